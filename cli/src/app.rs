@@ -15,7 +15,7 @@ use crate::output::Output;
 use crate::output::style::{Format, Verbosity};
 use crate::run;
 use crate::settings::installed::Installed;
-use crate::settings::{Settings, choice, format_of_raw, process_vars, style_of_raw};
+use crate::settings::{Settings, choice, format_from_raw_args, read_env_var, style_from_raw_args};
 
 /// Runs the program.
 pub(crate) fn main() -> ExitCode {
@@ -28,7 +28,7 @@ pub(crate) fn main() -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) => return report_parse_error(&error, &line, &early_output(&raw)).into(),
     };
-    let settings = match Settings::resolve(&cli.global, &process_vars, cli.command.settings_scope())
+    let settings = match Settings::resolve(&cli.global, &read_env_var, cli.command.settings_scope())
     {
         Ok(settings) => settings,
         Err(failure) => return report_failure(&failure, &early_output(&raw)).into(),
@@ -39,7 +39,7 @@ pub(crate) fn main() -> ExitCode {
             _ => "only `dsctl doctor` supports junit, nagios and prometheus",
         };
         let failure = Failure::usage(text).hint("use -o table, json, jsonl, yaml, plain or name");
-        Output::new(Format::Table, settings.style).failure(&failure);
+        Output::new(Format::Table, settings.style).print_failure(&failure);
         return failure.exit.into();
     }
     let out = Output::new(settings.output, settings.style);
@@ -58,7 +58,7 @@ pub(crate) fn main() -> ExitCode {
     let result = run::run(cli.command, &subject, &ctx);
     let may_lack_access = result.as_ref().map_or_else(
         |failure| failure.fault.code == dsync_core::Code::Denied,
-        |exit| *exit == Exit::Findings && process_vars("DSCTL_TOKEN").is_none(),
+        |exit| *exit == Exit::Findings && read_env_var("DSCTL_TOKEN").is_none(),
     );
     let exit = result.unwrap_or_else(|failure| report_failure(&failure, &ctx.out));
     if may_lack_access
@@ -76,13 +76,13 @@ pub(crate) fn main() -> ExitCode {
 /// Prints a failure and returns its exit code. With `-o nagios`, every failure exits with the
 /// UNKNOWN status.
 fn report_failure(failure: &Failure, out: &Output) -> Exit {
-    out.failure(failure);
+    out.print_failure(failure);
     if out.format() == Format::Nagios { Exit::Unknown } else { failure.exit }
 }
 
 /// Creates an output for messages that are printed before the settings are resolved.
 fn early_output(raw: &[OsString]) -> Output {
-    Output::new(format_of_raw(raw, &process_vars), style_of_raw(raw, &process_vars))
+    Output::new(format_from_raw_args(raw, &read_env_var), style_from_raw_args(raw, &read_env_var))
 }
 
 /// Help and version exit with success; everything else that clap refuses is a usage error.
@@ -90,6 +90,6 @@ fn report_parse_error(error: &clap::Error, line: &[OsString], out: &Output) -> E
     if error.use_stderr() {
         return report_failure(&usage::from_clap_error(error, line), out);
     }
-    out.styled(&usage::render_help_or_version(error, line))
+    out.print_styled(&usage::render_help_or_version(error, line))
         .map_or_else(|failure| failure.exit, |()| Exit::Done)
 }

@@ -16,8 +16,8 @@ use dsync_ops::{Backend, Call, Error, Result, Served};
 
 use crate::ctx::Ctx;
 use crate::error::Failure;
-use crate::settings::process_vars;
-use crate::survey::{self, client};
+use crate::settings::read_env_var;
+use crate::survey::{self, client_for_route};
 
 /// An error suggests retrying with the request id only if the nodes remember the id for at least
 /// this long.
@@ -25,19 +25,19 @@ const MANUAL_RETRY_WINDOW: Duration = Duration::from_secs(60);
 
 /// Returns the trace that `queue work` or another caller has put into the environment.
 fn inherited_trace() -> Option<TraceContext> {
-    let parent = process_vars("TRACEPARENT")?;
-    TraceContext::parse(&parent, &process_vars("TRACESTATE").unwrap_or_default())
+    let parent = read_env_var("TRACEPARENT")?;
+    TraceContext::parse(&parent, &read_env_var("TRACESTATE").unwrap_or_default())
 }
 
 #[async_trait]
 impl Backend for Ctx {
     async fn lock(&self, request: LockRequest) -> Result<Served<LockReply>> {
-        into_served_result(self.lock_waiting(request, Duration::ZERO).await)
+        into_served_result(self.send_waiting_lock_request(request, Duration::ZERO).await)
     }
 
     async fn queue(&self, mut request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
         if let QueueRequest::Do { command, .. } = &mut request {
-            if process_vars("DSYNC_JOB_ID").is_some() {
+            if read_env_var("DSYNC_JOB_ID").is_some() {
                 command.mark_push_from_running_job();
             }
             if let Some(trace) = inherited_trace() {
@@ -45,27 +45,28 @@ impl Backend for Ctx {
             }
         }
         let is_remembered = request.rules().known_for() >= MANUAL_RETRY_WINDOW;
-        let options = self.options(self.settings.timeout + call.wait, None);
+        let options = self.call_options(self.settings.timeout + call.wait, None);
         let answer = self.client().call(request, &CallOptions { request_id: call.id, ..options });
-        into_served_result(self.outcome(answer.await).map_err(|failure| {
-            let failure = failure.of_request(call.id);
-            if is_remembered { failure } else { failure.once_only() }
+        into_served_result(self.convert_node_answer(answer.await).map_err(|failure| {
+            let failure = failure.with_request_id(call.id);
+            if is_remembered { failure } else { failure.mark_unsafe_to_retry() }
         }))
     }
 
     async fn cache(&self, request: CacheRequest, call: Call) -> Result<Served<CacheReply>> {
-        let options = CallOptions { request_id: call.id, ..self.options(self.left(), None) };
-        into_served_result(self.outcome(self.client().call(request, &options).await))
+        let options =
+            CallOptions { request_id: call.id, ..self.call_options(self.time_left(), None) };
+        into_served_result(self.convert_node_answer(self.client().call(request, &options).await))
     }
 
     async fn cache_at(&self, node: &NodeRef, request: CacheRequest) -> Result<Served<CacheReply>> {
         let route = self.route_to(node);
-        let options = self.options(EACH, route.target.clone());
-        into_served_reply(client(self, &route).call(request, &options).await?)
+        let options = self.call_options(EACH, route.target.clone());
+        into_served_reply(client_for_route(self, &route).call(request, &options).await?)
     }
 
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
-        survey::directory(self).await.map_err(into_ops_error)
+        survey::list_known_nodes(self).await.map_err(into_ops_error)
     }
 
     async fn admin_at(
@@ -73,7 +74,14 @@ impl Backend for Ctx {
         route: &NodeRoute,
         request: AdminRequest,
     ) -> Result<Served<AdminReply>> {
-        into_served_result(self.admin_by(client(self, route), request, route.admin_target()).await)
+        into_served_result(
+            self.send_admin_request_via(
+                client_for_route(self, route),
+                request,
+                route.admin_target(),
+            )
+            .await,
+        )
     }
 
     async fn admin_within(
@@ -82,8 +90,8 @@ impl Backend for Ctx {
         request: AdminRequest,
         limit: Duration,
     ) -> Result<Served<AdminReply>> {
-        let options = self.options(limit, route.admin_target());
-        into_served_reply(client(self, route).call(request, &options).await?)
+        let options = self.call_options(limit, route.admin_target());
+        into_served_reply(client_for_route(self, route).call(request, &options).await?)
     }
 
     fn route_to(&self, node: &NodeRef) -> NodeRoute {
@@ -99,7 +107,7 @@ impl Backend for Ctx {
     }
 
     fn expected(&self) -> Vec<NodeRef> {
-        survey::expected(self)
+        survey::expected_nodes(self)
     }
 
     fn request_id(&self) -> u128 {

@@ -31,7 +31,7 @@ use crate::output::Output;
 
 use self::guardian::Guardian;
 use self::platform::{HAS_GUARDIAN, Relay, prepare_guardian};
-use self::start_errors::cannot_start;
+use self::start_errors::start_failure;
 use self::stop::Stop;
 use self::terminal::TerminalGuard;
 
@@ -100,8 +100,9 @@ struct Warned {
 /// The exit codes of env(1): 127 if the command is not found, 126 if it is not executable, else
 /// 125. After the deadline: 73.
 pub(crate) fn start(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Child> {
-    let terminal = options.group.then(TerminalGuard::if_unshared).flatten();
-    let mut child = spawn(prepare(command, options)?, command, options, terminal, HAS_GUARDIAN)?;
+    let terminal = options.group.then(TerminalGuard::new_if_terminal_unshared).flatten();
+    let mut child =
+        spawn(build_command(command, options)?, command, options, terminal, HAS_GUARDIAN)?;
     if has_terminal() {
         child.start_relay();
     }
@@ -117,7 +118,7 @@ pub(crate) fn start_piped(
     options: &SpawnOptions<'_>,
     reads_stdout: bool,
 ) -> Result<(Child, ChildStdin, Option<ChildStdout>, ChildStderr)> {
-    let mut starting = prepare(command, options)?;
+    let mut starting = build_command(command, options)?;
     if reads_stdout {
         starting.stdout(Stdio::piped());
     }
@@ -126,7 +127,7 @@ pub(crate) fn start_piped(
     let stdout = child.process.stdout.take();
     match (child.process.stdin.take(), child.process.stderr.take()) {
         (Some(stdin), Some(stderr)) => Ok((child, stdin, stdout, stderr)),
-        _ => Err(run_failed("the command has no pipes".to_owned())),
+        _ => Err(run_failed_error("the command has no pipes".to_owned())),
     }
 }
 
@@ -138,14 +139,14 @@ pub(crate) fn start_with_stdout_pipe(
     command: &[OsString],
     options: &SpawnOptions<'_>,
 ) -> Result<(Child, ChildStdout)> {
-    let mut starting = prepare(command, options)?;
+    let mut starting = build_command(command, options)?;
     starting.stdout(Stdio::piped());
     let mut child = spawn(starting, command, options, None, HAS_GUARDIAN)?;
     let stdout = child.process.stdout.take();
-    Ok((child, stdout.ok_or_else(|| run_failed("the command has no pipe".to_owned()))?))
+    Ok((child, stdout.ok_or_else(|| run_failed_error("the command has no pipe".to_owned()))?))
 }
 
-fn prepare(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Command> {
+fn build_command(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Command> {
     let Some((program, arguments)) = command.split_first() else {
         return Err(Failure::usage("a command is missing after --"));
     };
@@ -165,7 +166,7 @@ fn spawn(
     can_guard: bool,
 ) -> Result<Child> {
     let program = command.first().map(OsString::as_os_str).unwrap_or_default();
-    let no_guardian = |error| run_failed(format!("cannot supervise the command: {error}"));
+    let no_guardian = |error| run_failed_error(format!("cannot supervise the command: {error}"));
     let has_guardian = options.group && can_guard;
     if options.group {
         starting.process_group(0);
@@ -178,14 +179,14 @@ fn spawn(
     if options.group {
         system::ignore_sigttin_and_sigttou(&mut starting, terminal::is_in_foreground());
     }
-    system::before_exec(&mut starting, has_guardian, options.deadline);
+    system::install_pre_exec_hook(&mut starting, has_guardian, options.deadline);
     // Install a SIGCHLD handler. If dsctl has inherited SIGCHLD as ignored, the kernel would
     // otherwise discard the exit statuses of its children.
     drop(signal(SignalKind::child()).map_err(no_guardian)?);
-    let process = starting.spawn().map_err(|error| cannot_start(program, &error))?;
+    let process = starting.spawn().map_err(|error| start_failure(program, &error))?;
     let pid = process.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     let Some(pid) = pid else {
-        return Err(run_failed("the command has no process id".to_owned()));
+        return Err(run_failed_error("the command has no process id".to_owned()));
     };
     let guardian = prepared.map(|(socket, timer)| Guardian::connect(pid, socket, timer));
     let guardian = guardian.transpose().map_err(no_guardian)?;
@@ -213,13 +214,15 @@ fn spawn(
 }
 
 /// Returns the signal that has stopped a direct child since the last call, if any.
-fn stopping_signal(child: Pid) -> Option<Signal> {
+fn poll_stop_signal(child: Pid) -> Option<Signal> {
     let status = waitid(WaitId::Pid(child), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
     Signal::from_named_raw(status.ok()??.stopping_signal()?)
 }
 
-fn run_failed(message: String) -> Failure {
-    Failure::new(Code::Internal, message).named("run_failed").exit(Exit::RunFailed)
+fn run_failed_error(message: String) -> Failure {
+    Failure::new(Code::Internal, message)
+        .with_error_name("run_failed")
+        .with_exit_code(Exit::RunFailed)
 }
 
 impl Drop for Child {
@@ -259,7 +262,7 @@ impl Child {
                 }
                 match tokio::time::timeout(POLL_INTERVAL, self.process.wait()).await {
                     Ok(ended) => break ended,
-                    Err(_) => self.stopped = stopping_signal(self.pid).or(self.stopped),
+                    Err(_) => self.stopped = poll_stop_signal(self.pid).or(self.stopped),
                 }
                 continue;
             };
@@ -270,8 +273,8 @@ impl Child {
                 }
             }
         };
-        let ended =
-            ended.map_err(|error| run_failed(format!("cannot wait for the command: {error}")))?;
+        let ended = ended
+            .map_err(|error| run_failed_error(format!("cannot wait for the command: {error}")))?;
         self.status = Some(ended);
         self.terminal = None;
         if let Some(key) = self.relay.as_mut().and_then(Relay::finish) {
@@ -337,7 +340,7 @@ impl Child {
     /// Forwards a signal that dsctl received. Skips Ctrl-Z, which would stop dsctl too so that it
     /// could not resume the command, and signals that the terminal has already sent to a shared
     /// process group.
-    pub(crate) fn pass_on(&mut self, signal: Signal) {
+    pub(crate) fn forward_signal(&mut self, signal: Signal) {
         if signal == Signal::INT && std::mem::take(&mut self.has_raised_interrupt) {
             return;
         }
@@ -365,13 +368,13 @@ impl Child {
 
     /// Returns whether dsctl was denied permission to signal the command, which runs as another
     /// user.
-    pub(crate) fn is_out_of_reach(&self) -> bool {
+    pub(crate) fn is_signal_permission_denied(&self) -> bool {
         self.warned.out_of_reach
     }
 }
 
 /// Converts the command's exit status into the exit code of `lock run`.
-pub(crate) fn exit_of(status: ExitStatus) -> Exit {
+pub(crate) fn exit_code_for_status(status: ExitStatus) -> Exit {
     let byte = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
     match (status.code(), status.signal()) {
         (Some(code), _) => Exit::Child(byte(code)),

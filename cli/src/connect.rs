@@ -19,7 +19,11 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Creates a client that connects on its first call. Because a user is waiting, it fails if no
 /// endpoint completes the handshake in time, and immediately if all refuse the connection.
-pub(crate) fn client(net: &Net, endpoints: &[String], handshake_timeout: Duration) -> Client {
+pub(crate) fn fail_fast_client(
+    net: &Net,
+    endpoints: &[String],
+    handshake_timeout: Duration,
+) -> Client {
     new_client(net, endpoints, handshake_timeout).fail_fast()
 }
 

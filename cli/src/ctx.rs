@@ -46,7 +46,7 @@ impl Ctx {
     }
 
     /// Returns a fresh context with the same settings, a full timeout and new connections.
-    pub(crate) fn again(&self) -> Self {
+    pub(crate) fn fresh_copy(&self) -> Self {
         Self::new(self.settings.clone(), self.out.clone())
     }
 
@@ -63,7 +63,7 @@ impl Ctx {
             let mut endpoints = self.settings.endpoints.clone();
             let by = rand::random_range(0..endpoints.len().max(1));
             endpoints.rotate_left(by);
-            let client = connect::client(self.net(), &endpoints, self.settings.timeout);
+            let client = connect::fail_fast_client(self.net(), &endpoints, self.settings.timeout);
             match self.settings.context {
                 Some((_, Some(locks))) => client.expect_cluster(Role::Lock, locks),
                 Some(_) | None => client,
@@ -72,14 +72,14 @@ impl Ctx {
     }
 
     /// Saves the cluster id of the lock nodes in the context file. Errors are ignored.
-    fn remember_cluster(&self) {
+    fn save_cluster_id(&self) {
         let Some((name, None)) = &self.settings.context else { return };
         let (Ok(file), Some(met)) =
             (self.settings.context_file(), self.client().cluster(Role::Lock))
         else {
             return;
         };
-        let noted = Contexts::change(file, |contexts| {
+        let noted = Contexts::update_file(file, |contexts| {
             if let Some(context) = contexts.contexts.get_mut(name) {
                 context.locks.get_or_insert_with(|| met.to_string());
             }
@@ -89,7 +89,7 @@ impl Ctx {
     }
 
     /// Extends the time limit by the time that the user wants to wait.
-    pub(crate) fn extend(&self, by: Duration) {
+    pub(crate) fn extend_deadline(&self, by: Duration) {
         *self.until.lock() += by;
     }
 
@@ -99,26 +99,26 @@ impl Ctx {
     }
 
     /// Returns the time left until the command's deadline.
-    pub(crate) fn left(&self) -> Duration {
+    pub(crate) fn time_left(&self) -> Duration {
         self.until.lock().saturating_duration_since(Instant::now())
     }
 
     /// Returns call options whose timeout is `within`, or the command's remaining time if that is
     /// shorter.
-    pub(crate) fn options(&self, within: Duration, target: Option<String>) -> CallOptions {
+    pub(crate) fn call_options(&self, within: Duration, target: Option<String>) -> CallOptions {
         // A timeout of zero would select the library's default.
-        let timeout = within.min(self.left()).max(Duration::from_millis(1));
+        let timeout = within.min(self.time_left()).max(Duration::from_millis(1));
         CallOptions { timeout, request_id: self.request_id, target }
     }
 
     /// Sends a request to the lock service with the normal timeout. The time added by `--wait` is
     /// not spent on finding a leader.
     pub(crate) async fn lock(&self, request: LockRequest) -> Result<Answer<LockReply>> {
-        self.lock_waiting(request, Duration::ZERO).await
+        self.send_waiting_lock_request(request, Duration::ZERO).await
     }
 
     /// Sends a request that the lock service may hold for up to `wait` before it replies.
-    pub(crate) async fn lock_waiting(
+    pub(crate) async fn send_waiting_lock_request(
         &self,
         request: LockRequest,
         wait: Duration,
@@ -129,10 +129,10 @@ impl Ctx {
         if changes && !is_known && !self.agreed.swap(true, Ordering::Relaxed) {
             self.client().agree().await?;
         }
-        let options = self.options(self.settings.timeout + wait, None);
-        let answer = self.outcome(self.client().call(request, &options).await)?;
+        let options = self.call_options(self.settings.timeout + wait, None);
+        let answer = self.convert_node_answer(self.client().call(request, &options).await)?;
         if changes {
-            self.remember_cluster();
+            self.save_cluster_id();
         }
         Ok(answer)
     }
@@ -143,31 +143,31 @@ impl Ctx {
         request: AdminRequest,
         target: Option<String>,
     ) -> Result<Answer<AdminReply>> {
-        self.admin_by(self.client(), request, target).await
+        self.send_admin_request_via(self.client(), request, target).await
     }
 
-    /// Sends an admin request through another client.
-    pub(crate) async fn admin_by(
+    /// Sends an admin request through the given client instead of the command's own client.
+    pub(crate) async fn send_admin_request_via(
         &self,
         client: &Client,
         request: AdminRequest,
         target: Option<String>,
     ) -> Result<Answer<AdminReply>> {
-        let options = self.options(self.left(), target);
+        let options = self.call_options(self.time_left(), target);
         // Nodes do not store request ids for admin requests.
-        let answer = self.outcome(client.call(request, &options).await);
-        answer.map_err(Failure::once_only)
+        let answer = self.convert_node_answer(client.call(request, &options).await);
+        answer.map_err(Failure::mark_unsafe_to_retry)
     }
 
     /// Turns a fault of dsctl or of the node into a failure with the request id.
-    pub(crate) fn outcome<T>(
+    pub(crate) fn convert_node_answer<T>(
         &self,
         result: std::result::Result<NodeAnswer<T>, CausedFault>,
     ) -> Result<Answer<T>> {
         match result {
             Ok(NodeAnswer { result: Err(fault), .. }) | Err(fault) => {
                 let other = fault.code == Code::WrongCluster;
-                let failure = Failure::from(fault).of_request(self.request_id);
+                let failure = Failure::from(fault).with_request_id(self.request_id);
                 let nodes = if self.settings.expected.is_empty() {
                     format!("-e {}", self.settings.endpoints.join(","))
                 } else {
@@ -193,6 +193,6 @@ pub(crate) fn random_id() -> u128 {
 
 /// Returns the error for a reply that does not match its request, which means that the node runs
 /// another version.
-pub(crate) fn unexpected(served_by: &str) -> Failure {
-    dsync_ops::Error::unexpected(served_by).into()
+pub(crate) fn unexpected_reply_failure(served_by: &str) -> Failure {
+    dsync_ops::Error::unexpected_reply(served_by).into()
 }

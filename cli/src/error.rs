@@ -13,7 +13,7 @@ use dsync_ops::documents::ids::hex_id;
 /// A failure of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
-    /// The error.
+    /// The underlying error, with its code and message.
     pub(crate) fault: Fault,
     /// The machine-readable cause of the error, if known.
     pub(crate) cause: Option<Box<Cause>>,
@@ -57,7 +57,7 @@ impl From<Fault> for Failure {
 impl From<error::CausedFault> for Failure {
     fn from(fault: error::CausedFault) -> Self {
         let (fault, cause) = fault.split();
-        let exit = Exit::of(fault.code);
+        let exit = Exit::for_error_code(fault.code);
         Self {
             fault,
             cause,
@@ -85,14 +85,16 @@ impl From<Error> for Failure {
         };
         match error.reason {
             // This is a data error, not a usage error.
-            Some(Reason::TooLarge) => failure.exit(Exit::Data),
+            Some(Reason::TooLarge) => failure.with_exit_code(Exit::Data),
             // Keep the error name `wrong_role`.
             Some(Reason::NoRaftGroup) => failure,
             Some(Reason::NotANumber | Reason::Overflow) => {
-                Self { name, ..failure }.exit(Exit::Data)
+                Self { name, ..failure }.with_exit_code(Exit::Data)
             }
-            Some(Reason::JobDead) => Self { name, ..failure }.exit(Exit::JobDead),
-            Some(Reason::JobCancelled) => Self { name, ..failure }.exit(Exit::JobCancelled),
+            Some(Reason::JobDead) => Self { name, ..failure }.with_exit_code(Exit::JobDead),
+            Some(Reason::JobCancelled) => {
+                Self { name, ..failure }.with_exit_code(Exit::JobCancelled)
+            }
             Some(
                 Reason::RequestIdReused
                 | Reason::JobExists
@@ -131,14 +133,15 @@ impl Failure {
 
     /// Replaces the exit code, which otherwise follows from the error code.
     #[must_use]
-    pub(crate) fn exit(mut self, exit: Exit) -> Self {
+    pub(crate) fn with_exit_code(mut self, exit: Exit) -> Self {
         self.exit = exit;
         self
     }
 
-    /// Sets a more specific name in JSON.
+    /// Sets the error's name in JSON output, for errors that need a more specific name than their
+    /// error code.
     #[must_use]
-    pub(crate) fn named(mut self, name: &'static str) -> Self {
+    pub(crate) fn with_error_name(mut self, name: &'static str) -> Self {
         self.name = Some(name);
         self
     }
@@ -150,9 +153,9 @@ impl Failure {
         self
     }
 
-    /// Adds the request id.
+    /// Records the id of the request that failed.
     #[must_use]
-    pub(crate) fn of_request(mut self, id: u128) -> Self {
+    pub(crate) fn with_request_id(mut self, id: u128) -> Self {
         self.request_id = NonZero::new(id);
         self
     }
@@ -160,7 +163,7 @@ impl Failure {
     /// Records how many jobs were pushed before the failure. A retry with the same request id
     /// pushes only the remaining jobs.
     #[must_use]
-    pub(crate) fn after_pushing(mut self, jobs: u64, request_id: u128) -> Self {
+    pub(crate) fn with_pushed_jobs(mut self, jobs: u64, request_id: u128) -> Self {
         self.request_id = NonZero::new(request_id);
         self.pushed = Some(Box::new(jobs));
         if jobs == 0 {
@@ -183,7 +186,7 @@ impl Failure {
     /// Marks the request as unsafe to retry if its outcome is unknown, because the nodes would not
     /// recognise a retry and could apply it twice.
     #[must_use]
-    pub(crate) fn once_only(mut self) -> Self {
+    pub(crate) fn mark_unsafe_to_retry(mut self) -> Self {
         if self.fault.effect == Effect::Unknown {
             self.request_id = None;
             self.fault.hint = Some(CHECK_FIRST_HINT.to_owned());
@@ -211,7 +214,7 @@ impl Failure {
     }
 
     /// Returns the human-readable lines: the error, whether the request took effect, and the hint.
-    pub(crate) fn lines(&self) -> Vec<String> {
+    pub(crate) fn message_lines(&self) -> Vec<String> {
         let mut lines = vec![format!("error: {}", self.fault.message)];
         match (self.fault.effect, self.request_id) {
             (Effect::None, _) => {}
@@ -235,7 +238,7 @@ impl Failure {
     }
 }
 
-/// Returns the effect's name in JSON.
+/// Returns the name under which JSON output reports whether a request took effect.
 const fn outcome_name(effect: Effect) -> &'static str {
     match effect {
         Effect::None => "none",
@@ -251,16 +254,21 @@ mod tests {
     #[test]
     fn failed_bulk_push_reports_the_jobs_already_pushed() {
         let broken = Failure::usage("line 3: it is not a JSON object");
-        let none = broken.clone().after_pushing(0, 0xabc);
+        let none = broken.clone().with_pushed_jobs(0, 0xabc);
         assert_eq!((none.fault.effect, none.fault.hint.as_deref()), (Effect::None, None));
-        let some = broken.after_pushing(2, 0xabc);
+        let some = broken.with_pushed_jobs(2, 0xabc);
         let error = &some.document()["error"];
         assert_eq!((&error["outcome"], &error["pushed"]), (&"done".into(), &2.into()));
         assert_eq!(error["request_id"], hex_id(0xabc));
         let hint = error["hint"].as_str().unwrap();
         assert!(hint.starts_with("fix the problem and repeat with --request-id 0000"), "{hint}");
-        assert!(some.lines()[1].contains("part of the request"), "{:?}", some.lines());
-        let lost = Failure::from(Fault::unknown("no answer").hint("wait")).after_pushing(2, 0xabc);
+        assert!(
+            some.message_lines()[1].contains("part of the request"),
+            "{:?}",
+            some.message_lines()
+        );
+        let lost =
+            Failure::from(Fault::unknown("no answer").hint("wait")).with_pushed_jobs(2, 0xabc);
         assert_eq!(lost.fault.effect, Effect::Unknown);
         assert!(lost.fault.hint.unwrap().starts_with("wait; repeat with"));
     }
@@ -268,14 +276,16 @@ mod tests {
     #[test]
     fn retry_by_request_id_is_suggested_only_when_it_is_safe() {
         let unknown =
-            Failure::from(Fault::unknown("no answer").hint("repeat it")).of_request(0xabc);
-        assert!(unknown.lines().iter().any(|line| line.contains("--request-id")));
-        let once = unknown.once_only();
-        let lines = once.lines().join("\n");
+            Failure::from(Fault::unknown("no answer").hint("repeat it")).with_request_id(0xabc);
+        assert!(unknown.message_lines().iter().any(|line| line.contains("--request-id")));
+        let once = unknown.mark_unsafe_to_retry();
+        let lines = once.message_lines().join("\n");
         assert!(!lines.contains("--request-id") && !lines.contains("hint: repeat"), "{lines}");
         assert!(lines.contains("outcome: unknown") && lines.contains(CHECK_FIRST_HINT), "{lines}");
         assert_eq!(once.document()["error"]["request_id"], Value::Null);
-        let none = Failure::from(Fault::unavailable("no leader")).of_request(0xabc).once_only();
+        let none = Failure::from(Fault::unavailable("no leader"))
+            .with_request_id(0xabc)
+            .mark_unsafe_to_retry();
         assert_eq!(none.request_id, NonZero::new(0xabc));
     }
 }

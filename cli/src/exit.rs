@@ -10,7 +10,7 @@ pub(crate) enum Exit {
     Done,
     Findings,
     Warnings,
-    /// A monitoring plugin that could not check the state.
+    /// `dsctl` ran as a monitoring plugin, and could not check the state.
     Unknown,
     Usage,
     Data,
@@ -31,7 +31,7 @@ pub(crate) enum Exit {
     NoSuchCommand,
     /// The exit code of a child process or of a monitoring plugin.
     Child(u8),
-    /// Ended by this signal.
+    /// The command was ended by the signal with this number.
     Signal(u8),
 }
 
@@ -119,7 +119,7 @@ impl Exit {
     }
 
     /// Returns the exit code for an error code.
-    pub(crate) const fn of(code: Code) -> Self {
+    pub(crate) const fn for_error_code(code: Code) -> Self {
         match code {
             Code::InvalidArgument => Self::Usage,
             Code::NotFound => Self::NotFound,
@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn every_code_ends_with_the_number_of_the_contract() {
-        let found = Code::ALL.map(|code| format!("{} {}", code.as_str(), Exit::of(code).number()));
+        let found = Code::ALL
+            .map(|code| format!("{} {}", code.as_str(), Exit::for_error_code(code).number()));
         insta::assert_snapshot!(found.join("\n"), @"
         invalid_argument 64
         not_found 66

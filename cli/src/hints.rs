@@ -89,7 +89,7 @@ async fn did_you_mean_hint(ctx: &Ctx, subject: &Subject) -> Option<String> {
         Subject::Lock(name, Unknown::Fails)
             if lock::service::find(ctx, name).await.ok()?.is_none() =>
         {
-            let (held, _) = lock::List::default().page(ctx).await.ok()?;
+            let (held, _) = lock::List::default().fetch_page(ctx).await.ok()?;
             let near = closest_name(name.as_str(), held.iter().map(|lock| lock.name.as_str()))?;
             Some(format!("did you mean the lock {near}?"))
         }

@@ -62,7 +62,10 @@ pub(crate) fn empty_stdin_warning(given: Option<&str>, bytes: &[u8], what: &str)
 
 /// Opens a file for reading.
 pub(crate) fn open_file(file: &Path) -> Result<Box<dyn Read + Send>> {
-    Ok(Box::new(File::open(file).map_err(|error| unreadable(&file.display().to_string(), &error))?))
+    Ok(Box::new(
+        File::open(file)
+            .map_err(|error| unreadable_input_error(&file.display().to_string(), &error))?,
+    ))
 }
 
 /// Reads the whole input. Fails with `too_large_hint` if the input exceeds `max_bytes`.
@@ -81,7 +84,7 @@ pub(crate) fn bytes(
         // If reading stopped at the limit, the input may be larger still.
         let more = if u64::try_from(bytes.len()) == Ok(READ_MAX) { "more than " } else { "" };
         let text = format!("the {what} has {more}{} bytes, the limit is {max_bytes}", bytes.len());
-        return Err(bad_data(text).hint(too_large_hint));
+        return Err(bad_data_error(text).hint(too_large_hint));
     }
     Ok(bytes)
 }
@@ -89,20 +92,22 @@ pub(crate) fn bytes(
 fn read_up_to_limit(from: impl Read, what: &str) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let read = from.take(READ_MAX).read_to_end(&mut bytes);
-    read.map_err(|error| unreadable(what, &error))?;
+    read.map_err(|error| unreadable_input_error(what, &error))?;
     Ok(bytes)
 }
 
 /// Returns the error for invalid input data, which exits with code 65.
-pub(crate) fn bad_data(message: String) -> Failure {
-    Failure::new(Code::InvalidArgument, message).named("bad_data").exit(Exit::Data)
+pub(crate) fn bad_data_error(message: String) -> Failure {
+    Failure::new(Code::InvalidArgument, message)
+        .with_error_name("bad_data")
+        .with_exit_code(Exit::Data)
 }
 
 /// Returns the error for an input that cannot be read.
-pub(crate) fn unreadable(what: &str, error: &io::Error) -> Failure {
-    let failure = bad_data(format!("cannot read {what}: {error}"));
+pub(crate) fn unreadable_input_error(what: &str, error: &io::Error) -> Failure {
+    let failure = bad_data_error(format!("cannot read {what}: {error}"));
     match error.kind() {
-        io::ErrorKind::NotFound => failure.exit(Exit::NotFound),
+        io::ErrorKind::NotFound => failure.with_exit_code(Exit::NotFound),
         _ => failure,
     }
 }

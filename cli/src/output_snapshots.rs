@@ -27,19 +27,19 @@ use serde_json::{Value, json};
 use crate::about::view as misc;
 use crate::bench::counters::Report;
 use crate::bench::view as bench;
-use crate::cluster::wait::{Goal, waited};
+use crate::cluster::wait::{Goal, wait_result_view};
 use crate::context::view as context;
 use crate::error::Failure;
-use crate::node::ping::pings;
+use crate::node::ping::pings_view;
 use crate::output::style::Format;
 use crate::output::{View, text_for_test};
-use crate::raft::snapshot::saved;
+use crate::raft::snapshot::save_result_view;
 use crate::settings::context::{Context, Contexts};
 use crate::top::args::Tab;
 use crate::top::view as top;
 
 /// Returns a view's JSON document, and asserts that its YAML form parses to the same value.
-fn document(view: &View) -> Value {
+fn checked_json_document(view: &View) -> Value {
     let yaml = text_for_test(view, Format::Yaml);
     let document = serde_json::from_str(&text_for_test(view, Format::Json)).unwrap();
     assert_eq!(serde_norway::from_str::<Value>(&yaml).unwrap(), document, "{yaml}");
@@ -48,7 +48,7 @@ fn document(view: &View) -> Value {
 
 /// Compares a view's text and JSON Lines output with the snapshot `name`. The JSON document must
 /// hold the same data, so for a list only its other fields and its item count are recorded.
-pub(crate) fn record(name: &str, view: &View) {
+pub(crate) fn assert_view_snapshot(name: &str, view: &View) {
     use std::fmt::Write as _;
     let mut all = String::new();
     for (title, format) in
@@ -59,7 +59,7 @@ pub(crate) fn record(name: &str, view: &View) {
     let lines = text_for_test(view, Format::Jsonl);
     let mut records: Vec<Value> =
         lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let mut whole = document(view);
+    let mut whole = checked_json_document(view);
     if let Some(items) = whole.get_mut("items").filter(|_| view.document.item_kind.is_some()) {
         for record in &mut records {
             let fields = record.as_object_mut().unwrap();
@@ -178,45 +178,60 @@ fn lock_command_output_matches_snapshots() {
     let session = SessionId(9_007_199_254_740_993);
     let owner = name("ci@build7");
     let left = Duration::from_millis(29_996);
-    record(
+    assert_view_snapshot(
         "lock-acquire",
-        &LockGrant::of(&grant, &owner, session, lease, left, "node-lock-2").view(),
+        &LockGrant::from_grant(&grant, &owner, session, lease, left, "node-lock-2").view(),
     );
-    record("lock-release", &LockRelease::of(&grant.lock, grant.token, 0).view());
+    assert_view_snapshot("lock-release", &LockRelease::new(&grant.lock, grant.token, 0).view());
     let lock = || grant.lock.to_string();
     let token = Long(4711);
     let renewal = LockRenewal { name: lock(), token, session: Long(12), expires_in_ms: 30_000 };
-    record("lock-renew", &renewal.view());
-    record("lock-convert", &LockConversion::of(&grant).view());
-    record(
+    assert_view_snapshot("lock-renew", &renewal.view());
+    assert_view_snapshot("lock-convert", &LockConversion::from_grant(&grant).view());
+    assert_view_snapshot(
         "lock-validate",
-        &LockValidation::of(&name("pool"), &holder("a@x", 5, Mode::Shared)).view(),
+        &LockValidation::from_holder(&name("pool"), &holder("a@x", 5, Mode::Shared)).view(),
     );
     let reason = "host is gone".to_owned();
-    record(
+    assert_view_snapshot(
         "lock-force-release",
         &LockForceRelease { name: lock(), released: true, token, reason }.view(),
     );
-    record("lock-show", &Lock::of(&held_lock(), &holders_with_notes()).view());
-    record("lock-show-more", &Lock::of(&lock_with_truncated_lists(), &Holders::default()).view());
-    record(
-        "lock-list-more",
-        &LockList::of(&[lock_with_truncated_lists()], false, &holders_with_notes()).view(),
+    assert_view_snapshot("lock-show", &Lock::from_view(&held_lock(), &holders_with_notes()).view());
+    assert_view_snapshot(
+        "lock-show-more",
+        &Lock::from_view(&lock_with_truncated_lists(), &Holders::default()).view(),
     );
-    record("lock-deadlocks-more", &LockWaitGraph::of(&deadlock_cycle(), true).view());
-    record("lock-show-delayed", &Lock::of(&delayed_lock(), &Holders::default()).view());
-    record(
+    assert_view_snapshot(
+        "lock-list-more",
+        &LockList::from_locks(&[lock_with_truncated_lists()], false, &holders_with_notes()).view(),
+    );
+    assert_view_snapshot(
+        "lock-deadlocks-more",
+        &LockWaitGraph::from_steps(&deadlock_cycle(), true).view(),
+    );
+    assert_view_snapshot(
+        "lock-show-delayed",
+        &Lock::from_view(&delayed_lock(), &Holders::default()).view(),
+    );
+    assert_view_snapshot(
         "lock-list",
-        &LockList::of(
+        &LockList::from_locks(
             &[held_lock(), semaphore_lock(), delayed_lock()],
             false,
             &holders_with_notes(),
         )
         .view(),
     );
-    record("lock-list-empty", &LockList::of(&[], false, &holders_with_notes()).view());
-    record("lock-deadlocks", &LockWaitGraph::of(&deadlock_cycle(), false).view());
-    record("lock-deadlocks-empty", &LockWaitGraph::of(&[], false).view());
+    assert_view_snapshot(
+        "lock-list-empty",
+        &LockList::from_locks(&[], false, &holders_with_notes()).view(),
+    );
+    assert_view_snapshot(
+        "lock-deadlocks",
+        &LockWaitGraph::from_steps(&deadlock_cycle(), false).view(),
+    );
+    assert_view_snapshot("lock-deadlocks-empty", &LockWaitGraph::from_steps(&[], false).view());
 }
 
 #[test]
@@ -241,7 +256,10 @@ fn lock_event_output_matches_snapshots() {
     ];
     for (at, kind) in kinds.into_iter().enumerate() {
         let event = Event { index: 10_423, at_ms: 5_000, kind };
-        record(&format!("lock-event-{at}"), &LockEvent::of(&event.into()).view());
+        assert_view_snapshot(
+            &format!("lock-event-{at}"),
+            &LockEvent::from_details(&event.into()).view(),
+        );
     }
 }
 
@@ -255,12 +273,12 @@ fn raft_group() -> Group {
         state: "leader".to_owned(),
         quorum_ack_age_ms: Some(12),
         leader_contact_age_ms: None,
-        ..raft::sample::status("node-lock-1")
+        ..raft::sample::sample_status("node-lock-1")
     };
     let follower = dsync::api::RaftStatus {
         address: "127.0.0.1:8002".to_owned(),
         id: 2 << 32 | 1,
-        ..raft::sample::status("node-lock-2")
+        ..raft::sample::sample_status("node-lock-2")
     };
     let refused = Fault::unavailable("127.0.0.1:8003: connection refused");
     let replies = vec![
@@ -278,14 +296,14 @@ fn redis_queue_group() -> Group {
 #[test]
 fn raft_command_output_matches_snapshots() {
     let groups = [raft_group(), redis_queue_group()];
-    record("raft-leader", &RaftLeader::of(&groups[..1]).unwrap().view());
-    record("raft-leader-both", &RaftLeader::of(&groups).unwrap().view());
-    record("raft-peers", &RaftPeers::of(&groups[..1]).unwrap().view());
+    assert_view_snapshot("raft-leader", &RaftLeader::from_groups(&groups[..1]).unwrap().view());
+    assert_view_snapshot("raft-leader-both", &RaftLeader::from_groups(&groups).unwrap().view());
+    assert_view_snapshot("raft-peers", &RaftPeers::from_groups(&groups[..1]).unwrap().view());
     let troubled = dsync::api::RaftStatus {
         problems: vec!["node-lock-3 does not answer".to_owned()],
         ..groups[0].replies[0].answer.clone().unwrap()
     };
-    record("raft-status", &RaftDetails::of(troubled).view());
+    assert_view_snapshot("raft-status", &RaftDetails::from_status(troubled).view());
     let probe = |index: u64, replied_us: u64| {
         let probe = Probe {
             index,
@@ -295,62 +313,83 @@ fn raft_command_output_matches_snapshots() {
             committed_us: 420,
             applied_us: 450,
         };
-        RaftProbe::of(Role::Lock, probe, "node-lock-1".to_owned(), replied_us)
+        RaftProbe::from_reply(Role::Lock, probe, "node-lock-1".to_owned(), replied_us)
     };
     let items = vec![probe(10_424, 900), probe(10_425, 1_250)];
-    record("raft-probe", &RaftProbes { items }.view());
+    assert_view_snapshot("raft-probe", &RaftProbes { items }.view());
     let change = Change {
         node: "node-lock-2".to_owned(),
         message: "it leads now".to_owned(),
         served_by: "node-lock-1".to_owned(),
         role: "lock",
     };
-    record("raft-transfer", &RaftTransfer { change }.view());
-    record("raft-snapshot", &saved(Path::new("locks.snap"), 1_572_864, Role::Lock, "node-lock-1"));
+    assert_view_snapshot("raft-transfer", &RaftTransfer { change }.view());
+    assert_view_snapshot(
+        "raft-snapshot",
+        &save_result_view(Path::new("locks.snap"), 1_572_864, Role::Lock, "node-lock-1"),
+    );
 }
 
 #[test]
 fn cluster_command_output_matches_snapshots() {
-    record("cluster-status", &ClusterStatus::of(&cluster::sample::replies(), &[]).view());
+    assert_view_snapshot(
+        "cluster-status",
+        &ClusterStatus::from_replies(&cluster::sample::sample_replies(), &[]).view(),
+    );
     let group = raft_group();
     let mut known: Vec<_> = group.replies.iter().map(|one| one.known.clone()).collect();
     known.push(NodeRef { node: None, role: None, address: "127.0.0.1:9001".to_owned() });
     let groups = [group, redis_queue_group()];
-    record("cluster-topology", &ClusterTopology::of(&known, &groups[..1], &known[..1]).view());
-    record("cluster-topology-both", &ClusterTopology::of(&known, &groups, &[]).view());
-    record("cluster-wait", &waited(Goal::Nodes(3), "3 of 3 nodes serve", 1_250));
+    assert_view_snapshot(
+        "cluster-topology",
+        &ClusterTopology::from_groups(&known, &groups[..1], &known[..1]).view(),
+    );
+    assert_view_snapshot(
+        "cluster-topology-both",
+        &ClusterTopology::from_groups(&known, &groups, &[]).view(),
+    );
+    assert_view_snapshot(
+        "cluster-wait",
+        &wait_result_view(Goal::Nodes(3), "3 of 3 nodes serve", 1_250),
+    );
 }
 
 #[test]
 fn top_output_matches_snapshots() {
-    record("top", &top::once(&top::sample::sample(), None));
-    record("top-nobody", &top::once(&top::sample::nobody(), Some(Tab::Locks)));
+    assert_view_snapshot("top", &top::once(&top::sample::sample(), None));
+    assert_view_snapshot(
+        "top-nobody",
+        &top::once(&top::sample::unreachable_cluster_sample(), Some(Tab::Locks)),
+    );
 }
 
 #[test]
 fn node_command_output_matches_snapshots() {
-    let mut info = cluster::sample::info(1);
+    let mut info = cluster::sample::sample_node_info(1);
     info.problems = vec!["disk 95 % full".to_owned()];
-    record("node-info", &NodeDetails::of(&info).view());
-    record("node-config", &NodeConfig::of(&info).view());
-    record("node-version", &NodeVersion::of(&info).view());
-    record("node-ping", &pings("127.0.0.1:8001", &[("node-lock-1".to_owned(), 850)]));
+    assert_view_snapshot("node-info", &NodeDetails::from_info(&info).view());
+    assert_view_snapshot("node-config", &NodeConfig::from_info(&info).view());
+    assert_view_snapshot("node-version", &NodeVersion::from_info(&info).view());
+    assert_view_snapshot(
+        "node-ping",
+        &pings_view("127.0.0.1:8001", &[("node-lock-1".to_owned(), 850)]),
+    );
 }
 
 #[test]
 fn version_context_and_bench_output_matches_snapshots() {
-    record("version", &misc::version("0.1.0"));
+    assert_view_snapshot("version", &misc::version_view("0.1.0"));
     let prod = Context {
         endpoints: vec!["10.0.0.1:8001".to_owned(), "10.0.0.2:8001".to_owned()],
         node_files: vec!["/etc/dsync/lock_node1.env".to_owned()],
         timeout_ms: Some(10_000),
         ..Context::default()
     };
-    record("context-show", &context::one("prod", &prod, true));
+    assert_view_snapshot("context-show", &context::context_view("prod", &prod, true));
     let mut contexts = Contexts { current: Some("prod".to_owned()), ..Contexts::default() };
     contexts.contexts.insert("prod".to_owned(), prod);
     contexts.contexts.insert("test".to_owned(), Context::default());
-    record("context-list", &context::list(&contexts));
+    assert_view_snapshot("context-list", &context::context_list_view(&contexts));
     let report = Report {
         what: "lock",
         clients: 64,
@@ -368,18 +407,18 @@ fn version_context_and_bench_output_matches_snapshots() {
         interrupted: None,
     };
     let missed = ["the rate is 18234.6/s, the minimum is 20000.0/s".to_owned()];
-    record("bench-lock", &bench::report(&report, &missed));
+    assert_view_snapshot("bench-lock", &bench::report_view(&report, &missed));
 }
 
 #[test]
 fn text_and_json_error_output_matches_snapshot() {
     let mut lost = Failure::from(Fault::unknown("no answer from 127.0.0.1:8001 within 5s"))
         .hint("repeat it")
-        .of_request(0xabc);
+        .with_request_id(0xabc);
     let refused = Failure::new(Code::NotOwner, "deploy/prod is held by a@x");
     let mut texts = Vec::new();
     for failure in [&lost, &refused] {
-        texts.push(failure.lines().join("\n"));
+        texts.push(failure.message_lines().join("\n"));
         let view = View::document("Error", failure.document());
         texts.push(text_for_test(&view, Format::Json));
         texts.push(text_for_test(&view, Format::Jsonl));
@@ -388,14 +427,14 @@ fn text_and_json_error_output_matches_snapshot() {
         insta::assert_snapshot!("errors", texts.join("\n"));
     });
     lost.fault.effect = Effect::Done;
-    assert!(lost.lines().contains(&"outcome: the request was carried out".to_owned()));
+    assert!(lost.message_lines().contains(&"outcome: the request was carried out".to_owned()));
 }
 
 #[test]
 fn strings_that_resemble_other_types_round_trip_through_yaml() {
     let texts = ["no", "4711", "1e3", "null", "a: b", "- x", "multi\nline", "2026-01-01", ""];
     let view = View::document("Lock", json!({ "no": texts, "sub": { "a": [], "b": {} } }));
-    assert_eq!(document(&view)["no"], json!(texts));
+    assert_eq!(checked_json_document(&view)["no"], json!(texts));
     let yaml = text_for_test(&view, Format::Yaml);
     // YAML 1.1 readers take a plain `no` for false.
     assert!(yaml.contains("- \"no\"") && yaml.contains("- \"4711\""), "{yaml}");
@@ -403,7 +442,7 @@ fn strings_that_resemble_other_types_round_trip_through_yaml() {
 
 #[test]
 fn control_characters_in_node_replies_are_escaped() {
-    let mut info = cluster::sample::info(1);
+    let mut info = cluster::sample::sample_node_info(1);
     info.state = "\u{1b}[2Jgone\nnode-lock-9  leader".to_owned();
     info.problems = vec!["\u{7}bell".to_owned()];
     let replies = vec![NodeReply {
@@ -414,7 +453,7 @@ fn control_characters_in_node_replies_are_escaped() {
         },
         answer: Ok(info),
     }];
-    let text = text_for_test(&ClusterStatus::of(&replies, &[]).view(), Format::Table);
+    let text = text_for_test(&ClusterStatus::from_replies(&replies, &[]).view(), Format::Table);
     assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{text:?}");
     assert_eq!(text.lines().count(), 3, "{text}");
 }

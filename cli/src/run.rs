@@ -23,8 +23,12 @@ pub(crate) fn run(command: Command, subject: &Subject, ctx: &Ctx) -> Result<Exit
         Command::Top(args) => block_on(run_with_hints(ctx, subject, top::run(&args, ctx))),
         Command::Node(verb) => block_on(run_with_hints(ctx, subject, verb.run(ctx))),
         Command::Doctor(verb) => block_on(doctor::run(verb, ctx)),
-        Command::Logs(args) => block_on(run_with_hints(ctx, subject, logs::lines(args, ctx))),
-        Command::Events(args) => block_on(run_with_hints(ctx, subject, logs::events(args, ctx))),
+        Command::Logs(args) => {
+            block_on(run_with_hints(ctx, subject, logs::show_log_lines(args, ctx)))
+        }
+        Command::Events(args) => {
+            block_on(run_with_hints(ctx, subject, logs::show_events(args, ctx)))
+        }
         Command::Backup(args) => {
             block_on(run_with_hints(ctx, subject, backup::save(&args.file, ctx)))
         }
@@ -44,14 +48,14 @@ pub(crate) fn run(command: Command, subject: &Subject, ctx: &Ctx) -> Result<Exit
     }
 }
 
-/// Runs on the current thread only, which is enough for one command.
+/// Runs `work` to completion on a single-threaded runtime, which is enough for one command.
 fn block_on(work: impl Future<Output = Result<Exit>>) -> Result<Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime {
         Ok(runtime) => {
             let result = runtime.block_on(work);
             runtime.block_on(crate::output::flush_notes());
-            // Does not wait for a name lookup that still runs.
+            // Do not wait for a DNS lookup that is still running.
             runtime.shutdown_background();
             result
         }

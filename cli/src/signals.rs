@@ -58,20 +58,20 @@ pub(crate) struct Signals {
 impl Signals {
     /// Listens for termination signals except SIGALRM. With no child command to stop, it is safe to
     /// let SIGALRM kill dsctl.
-    pub(crate) fn ending() -> Result<Self> {
+    pub(crate) fn listen_for_termination() -> Result<Self> {
         Self::listen_for(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])
     }
 
     /// Listens for termination signals, and catches Ctrl-Z, SIGUSR1 and SIGUSR2 so that they do not
     /// suspend or kill dsctl. While dsctl is suspended, a command in its own process group would
     /// keep running without lease renewals.
-    pub(crate) fn ending_not_stopping() -> Result<Self> {
-        Self::forwarded(false)
+    pub(crate) fn listen_for_termination_without_suspend() -> Result<Self> {
+        Self::listen_for_forwarding(false)
     }
 
     /// Listens for all signals that are forwarded to a child. Unless `stopping` is set, also
     /// catches Ctrl-Z so that it does not suspend `dsctl`.
-    pub(crate) fn forwarded(stopping: bool) -> Result<Self> {
+    pub(crate) fn listen_for_forwarding(stopping: bool) -> Result<Self> {
         let mut signals = [&ENDING[..], &NOTIFICATIONS].concat();
         signals.extend((!stopping).then_some(Signal::TSTP));
         Self::listen_for(&signals)
@@ -137,7 +137,7 @@ impl Signals {
 }
 
 /// Returns the exit code of a command that `signal` terminated.
-pub(crate) fn exit_of(signal: Signal) -> Exit {
+pub(crate) fn exit_code_for_signal(signal: Signal) -> Exit {
     Exit::Signal(u8::try_from(signal.as_raw()).unwrap_or(127))
 }
 
@@ -159,9 +159,11 @@ fn ignored_mask(status: &str) -> u64 {
 pub(crate) const INTERRUPTED: &str = "interrupted";
 
 /// Returns the failure of a command that `signal` interrupted.
-pub(crate) fn interrupted(signal: Signal) -> Failure {
+pub(crate) fn interrupted_error(signal: Signal) -> Failure {
     let text = format!("interrupted by signal {}; the request was abandoned", signal.as_raw());
-    Failure::new(Code::Timeout, text).named(INTERRUPTED).exit(exit_of(signal))
+    Failure::new(Code::Timeout, text)
+        .with_error_name(INTERRUPTED)
+        .with_exit_code(exit_code_for_signal(signal))
 }
 
 #[cfg(test)]
@@ -177,7 +179,7 @@ mod tests {
 
     #[test]
     fn signal_exit_code_is_128_plus_the_signal_number() {
-        assert_eq!(exit_of(Signal::INT).number(), 130);
-        assert_eq!(exit_of(Signal::TERM).number(), 143);
+        assert_eq!(exit_code_for_signal(Signal::INT).number(), 130);
+        assert_eq!(exit_code_for_signal(Signal::TERM).number(), 143);
     }
 }

@@ -4,24 +4,27 @@
 use dsync::Client;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::protocol::name::Name;
-use dsync_ops::cluster::survey::learn;
+use dsync_ops::cluster::survey::add_or_merge_node;
 use dsync_ops::node::{NodeRef, NodeReply, NodeRoute};
 use dsync_ops::{Error, parse};
 
 use crate::connect;
-use crate::ctx::{Ctx, unexpected};
+use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::error::Result;
 
 /// Returns the user-specified endpoints that are not in `nodes` and do not respond.
-pub(crate) async fn silent_endpoints(nodes: &[NodeReply<NodeInfo>], ctx: &Ctx) -> Vec<String> {
+pub(crate) async fn find_unresponsive_endpoints(
+    nodes: &[NodeReply<NodeInfo>],
+    ctx: &Ctx,
+) -> Vec<String> {
     if ctx.settings.has_default_endpoints {
         return Vec::new();
     }
-    dsync_ops::cluster::survey::silent_endpoints(ctx, nodes).await
+    dsync_ops::cluster::survey::find_unreachable_endpoints(ctx, nodes).await
 }
 
 /// Returns every node that the cluster or a node file names.
-pub(crate) async fn directory(ctx: &Ctx) -> Result<Vec<NodeRef>> {
+pub(crate) async fn list_known_nodes(ctx: &Ctx) -> Result<Vec<NodeRef>> {
     let mut all: Vec<NodeRef> = Vec::new();
     let answer =
         ctx.admin(AdminRequest::Directory, NodeRoute::for_listing_nodes().admin_target()).await;
@@ -30,28 +33,28 @@ pub(crate) async fn directory(ctx: &Ctx) -> Result<Vec<NodeRef>> {
             Ok(AdminReply::Directory(entries)) => {
                 for entry in entries {
                     let node = Some(entry.node.to_string());
-                    learn(
+                    add_or_merge_node(
                         &mut all,
                         NodeRef { node, role: Some(entry.role), address: entry.address },
                     );
                 }
                 let node = Some(answer.served_by);
-                learn(&mut all, NodeRef { node, role: None, address: answer.address });
+                add_or_merge_node(&mut all, NodeRef { node, role: None, address: answer.address });
             }
-            _ => return Err(unexpected(&answer.served_by)),
+            _ => return Err(unexpected_reply_failure(&answer.served_by)),
         },
         // With node files there is a list to show even if no node answers.
         Err(failure) if ctx.settings.expected.is_empty() => return Err(failure),
         Err(_) => {}
     }
-    for one in expected(ctx) {
-        learn(&mut all, one);
+    for one in expected_nodes(ctx) {
+        add_or_merge_node(&mut all, one);
     }
     Ok(all)
 }
 
 /// Returns the nodes in the node files.
-pub(crate) fn expected(ctx: &Ctx) -> Vec<NodeRef> {
+pub(crate) fn expected_nodes(ctx: &Ctx) -> Vec<NodeRef> {
     let all = ctx.settings.expected.iter();
     all.map(|one| NodeRef { node: one.node.clone(), role: one.role, address: one.address.clone() })
         .collect()
@@ -64,7 +67,7 @@ pub(crate) fn route_to_named(ctx: &Ctx, node: &str) -> dsync_ops::Result<NodeRou
         return Ok(NodeRoute::forwarded(Name::parse("node", node)?));
     }
     let endpoint = parse::endpoint(node).map_err(Error::usage)?;
-    let client = connect::client(ctx.net(), &[endpoint], ctx.settings.timeout);
+    let client = connect::fail_fast_client(ctx.net(), &[endpoint], ctx.settings.timeout);
     Ok(NodeRoute { direct: Some(client), ..NodeRoute::default() })
 }
 
@@ -81,13 +84,13 @@ pub(crate) fn route_to(ctx: &Ctx, known: &NodeRef) -> NodeRoute {
     }
     let address = std::slice::from_ref(&known.address);
     NodeRoute {
-        direct: Some(connect::client(ctx.net(), address, connect::HANDSHAKE_TIMEOUT)),
+        direct: Some(connect::fail_fast_client(ctx.net(), address, connect::HANDSHAKE_TIMEOUT)),
         target: None,
         role: known.role,
     }
 }
 
 /// Returns the client that sends requests on a route.
-pub(crate) fn client<'a>(ctx: &'a Ctx, route: &'a NodeRoute) -> &'a Client {
+pub(crate) fn client_for_route<'a>(ctx: &'a Ctx, route: &'a NodeRoute) -> &'a Client {
     route.direct.as_ref().unwrap_or_else(|| ctx.client())
 }

@@ -17,7 +17,7 @@ pub(crate) struct WatchArgs {
     #[arg(long)]
     pub(crate) watch: bool,
     /// Time between refreshes, with --watch
-    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse::positive, requires = "watch", allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse::positive_duration, requires = "watch", allow_hyphen_values = true)]
     pub(crate) interval: Duration,
 }
 

@@ -176,7 +176,7 @@ async fn measure_churn(on_redis: bool) {
     let next = AtomicU32::new(0);
     let value = |_| Set::new(vec![0; 2_000]);
     write_keys(&nodes, (&next, 2_000), value).await;
-    let usage = nodes.any().usage().await.expect("it has a usage");
+    let usage = nodes.test_client_for_any_node().usage().await.expect("it has a usage");
     let fit = u32::try_from(usage.size.limit / (usage.size.bytes / usage.size.keys)).expect("few");
     write_keys(&nodes, (&next, fit), value).await;
     // Alternate with a baseline store of the same capacity in which keys are only overwritten. It
@@ -214,7 +214,8 @@ async fn measure_tag_memory(on_redis: bool) {
     };
     write_keys(&nodes, (&AtomicU32::new(0), COUNT), tagged).await;
     let mib = |bytes: u64| to_f64(bytes >> 10) / 1_024.0;
-    let counted = mib(nodes.any().usage().await.expect("it has a usage").size.bytes);
+    let counted =
+        mib(nodes.test_client_for_any_node().usage().await.expect("it has a usage").size.bytes);
     let grown = store_mib(&nodes) - idle;
     println!(
         "tags     {:5} store: {counted:.0} MiB counted, {grown:.0} MiB resident",

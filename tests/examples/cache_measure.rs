@@ -50,13 +50,13 @@ async fn measure_owned_writes(rounds: usize) {
     let nodes = Nodes::start(true, false, "LOG_LEVEL=warn\n").await;
     let node = nodes.at(0);
     let value = "x".repeat(100);
-    node.act("held", set_action(&value)).await.expect("it is set");
+    node.apply_action("held", set_action(&value)).await.expect("it is set");
     node.get("held").await.expect("the node has it alone since");
     let mut raw = nodes.redis.as_ref().expect("there is a Redis").connection();
     let (mut writes, mut hops, mut sets) = (Times::default(), Times::default(), Times::default());
     for round in 0..rounds + rounds / 10 {
         let begun = Instant::now();
-        node.act("held", set_action(&value)).await.expect("it is set");
+        node.apply_action("held", set_action(&value)).await.expect("it is set");
         let written = begun.elapsed();
         let begun = Instant::now();
         node.get_with_version("held", None).await.expect("it is read");
@@ -89,7 +89,7 @@ async fn measure_remote_reads(rounds: usize) {
     let mut times = Times::default();
     let keys: Vec<String> = (0..rounds).map(|number| format!("remote/{number}")).collect();
     for key in &keys {
-        owner.act(key, set_action("x")).await.expect("it is set");
+        owner.apply_action(key, set_action("x")).await.expect("it is set");
         owner.get(key).await.expect("the node has it alone since");
     }
     let before = total_calls(&nodes).await;

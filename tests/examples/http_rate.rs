@@ -113,8 +113,8 @@ async fn run_with_library(dev: &Dev, what: &str, at: u64, until: Instant) -> u32
 async fn run_on_etcd(etcd: &str, at: u64, until: Instant) -> u32 {
     let mut web = Web::open(etcd).await;
     let mut ask = async |route: &str, body: Value| {
-        web.ask(&format!("POST /v3/{route}"), &[], body.to_string().as_bytes()).await;
-        let answer = web.answer().await.expect("an answer");
+        web.send_request(&format!("POST /v3/{route}"), &[], body.to_string().as_bytes()).await;
+        let answer = web.read_response().await.expect("an answer");
         assert_eq!(answer.status, 200, "{route}: {}", answer.text());
         answer.json()
     };
@@ -139,8 +139,8 @@ async fn run_over_http(dev: &Dev, what: &str, at: u64, until: Instant) -> u32 {
     };
     let mut web = Web::open(address).await;
     let mut ask = async |line: String, body: &[u8]| {
-        web.ask(&line, &[], body).await;
-        let answer = web.answer().await.expect("an answer");
+        web.send_request(&line, &[], body).await;
+        let answer = web.read_response().await.expect("an answer");
         assert!(answer.status < 300, "{line}: {}", answer.text());
         answer
     };

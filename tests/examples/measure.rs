@@ -18,7 +18,7 @@ use dsync_core::lock::{Command, Lookup, Outcome, Token};
 use dsync_tests::load::holdings::{self, acquire, call, name, request};
 use dsync_tests::process::stats::Usage;
 use dsync_tests::process::{Access, Cluster, Plan};
-use dsync_tests::wire::hail;
+use dsync_tests::wire::test_client_hello;
 use futures::StreamExt;
 use tokio::time::{Instant, sleep};
 
@@ -95,7 +95,7 @@ async fn measure_restart(locks: u64) {
     for part in 0..locks.div_ceil(10_000) {
         let session = holdings::open(&client, "restart", TTL_MS).await;
         let count = 10_000.min(locks - part * 10_000);
-        holdings::hold(&client, session, &format!("part-{part}"), count).await;
+        holdings::acquire_many_locks(&client, session, &format!("part-{part}"), count).await;
     }
     println!("restart: {locks} locks taken in {} ms", begin.elapsed().as_millis());
     cluster.kill_all();
@@ -228,7 +228,7 @@ async fn measure_connect(times: u64) {
         }
         let cluster = Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await;
         let token = net.token().map(|token| token.expose().to_owned());
-        let hello = ClientHello { auth: token, ..hail(Plane::Client) };
+        let hello = ClientHello { auth: token, ..test_client_hello(Plane::Client) };
         let address = cluster.endpoints();
         let limit = Duration::from_secs(5);
         let mut took = Vec::new();

@@ -109,7 +109,7 @@ pub struct WriteLatencies {
     pub longest: Duration,
     /// The mean duration of one run of the command.
     pub lasted: Duration,
-    /// Why writes were refused.
+    /// The error messages of the writes that were refused.
     pub refused: Vec<String>,
     /// Error messages of the runs that ended with an unexpected exit code.
     pub failed: Vec<String>,
@@ -209,7 +209,7 @@ impl LatencyRig {
             _ => word,
         });
         let words: Vec<&str> = words.chain(["--timeout", "10m"]).collect();
-        // On a slow machine, Redis takes minutes to give a million jobs.
+        // On a slow machine, reading a million jobs from Redis takes minutes.
         let limit = Duration::from_secs(660);
         let run = dsctl::run_within(dsctl::command(&self.cluster.endpoints(), &words), limit).await;
         drop(std::fs::remove_file(file));

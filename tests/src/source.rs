@@ -214,7 +214,7 @@ pub fn pages(folder: &str) -> Vec<String> {
 }
 
 /// Returns the concatenated operations pages whose code blocks need only nodes or Compose to run.
-pub fn procedures() -> String {
+pub fn read_procedure_pages() -> String {
     let read = |page| {
         fs::read_to_string(root().join(format!("docs/operate/{page}.md")))
             .expect("the page is there")

@@ -171,7 +171,7 @@ const OWNERS: [Owner; 9] = [
 
 #[test]
 fn crates_depend_only_on_allowed_workspace_crates() {
-    let packages = packages();
+    let packages = dependencies_by_crate();
     let ours: BTreeSet<&str> = ARROWS.iter().map(|(name, _)| *name).collect();
     assert_eq!(ours, packages.keys().map(String::as_str).collect(), "crates of the workspace");
     for (name, allowed) in ARROWS {
@@ -204,7 +204,7 @@ fn the_programs_have_no_test_code() {
 
 #[test]
 fn the_core_depends_only_on_crates_without_io() {
-    for dependency in &packages()["dsync-core"] {
+    for dependency in &dependencies_by_crate()["dsync-core"] {
         assert!(
             dependency.dev || CORE_DEPENDENCIES.contains(&dependency.name.as_str()),
             "dsync-core depends on {}: only {CORE_DEPENDENCIES:?} are known to be pure",
@@ -310,7 +310,7 @@ fn dsctl_module_dependencies() -> Needs {
             let used = code[..at].ends_with("use ");
             let path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
             let end = rest.find(|c| if used { c == ';' } else { !path(c) });
-            leaves(&rest[..end.unwrap_or(rest.len())], &mut paths);
+            expand_use_tree(&rest[..end.unwrap_or(rest.len())], &mut paths);
         }
         paths.iter().filter_map(|path| known(path)).collect()
     };
@@ -318,7 +318,7 @@ fn dsctl_module_dependencies() -> Needs {
 }
 
 /// Expands a `use` tree into its full paths, and appends them to `into`.
-fn leaves(tree: &str, into: &mut Vec<String>) {
+fn expand_use_tree(tree: &str, into: &mut Vec<String>) {
     let Some((head, rest)) = tree.split_once('{') else {
         into.push(tree.trim().to_owned());
         return;
@@ -331,7 +331,7 @@ fn leaves(tree: &str, into: &mut Vec<String>) {
             '{' => depth += 1,
             '}' => depth -= 1,
             ',' if depth == 0 => {
-                leaves(&format!("{}{}", head.trim(), body[start..at].trim()), into);
+                expand_use_tree(&format!("{}{}", head.trim(), body[start..at].trim()), into);
                 start = at + 1;
             }
             _ => {}
@@ -401,7 +401,7 @@ fn cargo(args: &[&str]) -> Vec<u8> {
 }
 
 /// Returns the direct dependencies of each crate in the workspace.
-fn packages() -> BTreeMap<String, Vec<Dependency>> {
+fn dependencies_by_crate() -> BTreeMap<String, Vec<Dependency>> {
     let metadata = cargo(&["metadata", "--format-version", "1", "--no-deps", "--offline"]);
     let metadata: Value = serde_json::from_slice(&metadata).unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();

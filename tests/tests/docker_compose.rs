@@ -22,17 +22,17 @@ const UNOPTIMIZED_IMAGE_MB: u64 = 80;
 /// An empty endpoint list, so that `dsctl` uses its defaults, which are the published ports.
 const ANY: &str = "";
 
-fn size_of(image: &str) -> u64 {
+fn image_size_bytes(image: &str) -> u64 {
     let output = docker(&["image", "inspect", "--format", "{{.Size}}", image]);
     String::from_utf8_lossy(&output.stdout).trim().parse().expect("a size")
 }
 
-async fn up() -> Compose {
+async fn start_compose_stack() -> Compose {
     let compose = Compose::of("docker-compose.yml");
     compose.run(&["up", "-d", "--no-build"]);
     let took = compose.wait_healthy(SERVICES).await;
     println!("all healthy {:.1} s after they were started", took.as_secs_f64());
-    compose.enter();
+    compose.use_cluster_credentials();
     compose
 }
 
@@ -42,12 +42,12 @@ async fn dsctl_json(arguments: &[&str]) -> serde_json::Value {
     dsctl::run(ANY, &arguments).await.ok()
 }
 
-/// Uses locks, jobs and the cache through the published ports. Their data survives `down` and `up`,
+/// Uses locks, jobs and the cache through the published ports. Their data survives `down` and `start_compose_stack`,
 /// and `down --volumes` removes it.
 #[tokio::test]
 async fn data_survives_compose_down_unless_volumes_are_removed() {
-    let compose = up().await;
-    let added = size_of(IMAGE).saturating_sub(size_of("debian:bookworm-slim"));
+    let compose = start_compose_stack().await;
+    let added = image_size_bytes(IMAGE).saturating_sub(image_size_bytes("debian:bookworm-slim"));
     println!(
         "the image adds {:.1} MB to its base",
         f64::from(u32::try_from(added / 1_000).unwrap_or(0)) / 1_000.0
@@ -68,7 +68,7 @@ async fn data_survives_compose_down_unless_volumes_are_removed() {
     let mut command = dsctl::command(ANY, &["doctor", "docker", "-o", "json"]);
     command.current_dir(root());
     let report = Diagnosis::from(dsctl::run_command(command).await);
-    // The machine may have little memory or room on its disk.
+    // Allow warnings, because the test machine may be low on memory or disk space.
     assert_eq!(report.run.code, 0, "{}", report.run);
     assert!(
         report.run.stdout.contains(&format!("{SERVICES} containers are running")),
@@ -94,9 +94,9 @@ async fn data_survives_compose_down_unless_volumes_are_removed() {
     compose.down(&["--volumes"]);
     compose.run(&["up", "-d", "--no-build"]);
     compose.wait_healthy(SERVICES).await;
-    // The secret was in a volume, too.
+    // The cluster secret was also removed with the volumes, so the old credentials are rejected.
     dsctl::run(ANY, &["lock", "show", "kept"]).await.expect(77);
-    compose.enter();
+    compose.use_cluster_credentials();
     dsctl::run(ANY, &["lock", "show", "kept"]).await.expect(66);
     dsctl::run(ANY, &["cache", "get", "k7002"]).await.expect(66);
 }
@@ -104,7 +104,7 @@ async fn data_survives_compose_down_unless_volumes_are_removed() {
 /// Checks that Sentinel replies give the published port to clients on the host, and the service
 /// name to clients in a container.
 async fn check_sentinel_addresses_are_reachable(compose: &Compose) {
-    let token = access::used().expect("it was entered").token;
+    let token = access::current_access().expect("it was entered").token;
     let mut outside = Resp::open("127.0.0.1:7002").await;
     assert_eq!(outside.call(["AUTH", token.expose()]).await, "+OK");
     let address = ("SENTINEL get-master-addr-by-name dsync", "*2 $9 127.0.0.1 $4 7002");
@@ -123,7 +123,7 @@ async fn check_sentinel_addresses_are_reachable(compose: &Compose) {
 /// doctor names each, and both come back.
 #[tokio::test]
 async fn killed_and_disconnected_containers_are_diagnosed_and_recover() {
-    let compose = up().await;
+    let compose = start_compose_stack().await;
     let lock = dsctl_json(&["lock", "acquire", "kept", "--ttl", "1h"]).await;
     let leader = dsctl_json(&["raft", "leader"]).await["leader"]["node"]
         .as_str()
@@ -138,7 +138,9 @@ async fn killed_and_disconnected_containers_are_diagnosed_and_recover() {
     assert!(report.run.stdout.contains("exited with code 137"), "{}", report.run);
     compose.run(&["start", &service]);
     compose.wait_healthy(SERVICES).await;
-    Diagnosis::with(ANY, &["doctor", "cluster", "health", "--wait", "30s"]).await.expect_healthy();
+    Diagnosis::run_command(ANY, &["doctor", "cluster", "health", "--wait", "30s"])
+        .await
+        .expect_healthy();
     let cut = if service == "node_lock_2" { "node_lock_3" } else { "node_lock_2" };
     let container = compose.container(cut);
     let networks = docker(&[
@@ -153,13 +155,15 @@ async fn killed_and_disconnected_containers_are_diagnosed_and_recover() {
     sleep(Duration::from_secs(3)).await;
     let report = Diagnosis::of(ANY).await;
     assert_eq!(report.verdict, "failed", "{}", report.run);
-    assert_eq!(report.root().1, cut.replace('_', "-"), "{}", report.run);
+    assert_eq!(report.root_cause().1, cut.replace('_', "-"), "{}", report.run);
     assert!(report.run.stdout.contains("is not on dist_sys_net"), "{}", report.run);
     assert_eq!(dsctl_json(&["lock", "show", "kept"]).await["holders"][0]["token"], lock["token"]);
     assert_no_secret_is_exposed(&compose);
     let alias = ["network", "connect", "--alias", cut, &network, &container];
     assert!(docker(&alias).status.success());
-    Diagnosis::with(ANY, &["doctor", "cluster", "health", "--wait", "40s"]).await.expect_healthy();
+    Diagnosis::run_command(ANY, &["doctor", "cluster", "health", "--wait", "40s"])
+        .await
+        .expect_healthy();
 }
 
 /// Asserts that neither the secret nor anything derived from it appears in container metadata,
@@ -191,7 +195,7 @@ fn assert_no_secret_is_exposed(compose: &Compose) {
 /// Replicas join the ring under load and leave it again; no job is lost, none comes twice.
 #[tokio::test]
 async fn scaling_queue_nodes_under_load_loses_and_duplicates_no_job() {
-    let compose = up().await;
+    let compose = start_compose_stack().await;
     let pushing = tokio::spawn(async {
         for number in 0..300 {
             let id = format!("job-{number}");

@@ -16,7 +16,7 @@ const ANY: &str = "";
 /// Runs the shell block `name` from docs/operate, with the backup in `home`. Returns whether it
 /// succeeded, and its stderr.
 fn run_documented_procedure(compose: &Compose, home: &Path, name: &str) -> (bool, String) {
-    let page = dsync_tests::source::procedures();
+    let page = dsync_tests::source::read_procedure_pages();
     let begins = format!("<!-- test: {name} -->\n```sh\n");
     let commands = page.split_once(&begins).and_then(|(_, rest)| rest.split_once("```"));
     let (commands, _) = commands.expect("a block of commands");
@@ -26,10 +26,10 @@ fn run_documented_procedure(compose: &Compose, home: &Path, name: &str) -> (bool
 }
 
 /// Starts one node of each role and Redis, and waits until they are healthy.
-async fn up(compose: &Compose) {
+async fn start_compose_stack(compose: &Compose) {
     compose.run(&["up", "-d", "--no-build"]);
     compose.wait_healthy(4).await;
-    compose.enter();
+    compose.use_cluster_credentials();
 }
 
 async fn assert_output_contains(command: &[&str], what: &str) {
@@ -48,7 +48,7 @@ async fn the_documented_redis_restore_works_after_all_volumes_are_lost() {
         let (succeeded, said) = run_documented_procedure(&compose, home.path(), name);
         assert_eq!(succeeded, well, "{name}\n{said}");
     };
-    up(&compose).await;
+    start_compose_stack(&compose).await;
     assert_output_contains(&["queue", "push", "q", "kept", "--id", "kept"], "kept").await;
     assert_output_contains(&["cache", "set", "k", "kept"], "version").await;
     fs::write(&backup, "REDIS0010").expect("it is writable");
@@ -61,7 +61,7 @@ async fn the_documented_redis_restore_works_after_all_volumes_are_lost() {
     assert_eq!(fs::read(&backup).expect("a backup"), saved);
 
     compose.down(&["--volumes"]);
-    up(&compose).await;
+    start_compose_stack(&compose).await;
     ends(RESTORE, true);
     assert_output_contains(&["queue", "peek", "q"], "kept").await;
     assert_output_contains(&["cache", "get", "k"], "kept").await;

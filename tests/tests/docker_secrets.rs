@@ -22,7 +22,7 @@ async fn the_documented_steps_rotate_the_secret_under_compose() {
     compose.run(&start);
     // Wait for the nodes and for Redis.
     compose.wait_healthy(NODES.len() + 1).await;
-    compose.enter();
+    compose.use_cluster_credentials();
     let secret = || {
         let text = compose.run(&["exec", "-T", "node_lock_1", "cat", "/etc/dsync/cluster.secret"]);
         ClusterSecret::parse(&text).expect("a secret")
@@ -43,7 +43,7 @@ async fn the_documented_steps_rotate_the_secret_under_compose() {
         [8001, 8002, 8003, 9001, 9002, 9003].map(|port| format!("127.0.0.1:{port}")).to_vec();
     let mut steps = Steps::read("Compose");
     steps.site = format!("{}nodes='{}'\n", steps.site, NODES.join(" "));
-    steps.take(&endpoints, home.path(), follow).await;
+    steps.run_all(&endpoints, home.path(), follow).await;
     let new = secret();
     assert_only_new_secret_works(&old, &new, &endpoints.join(",")).await;
     let opens = |secret: &ClusterSecret| {

@@ -80,7 +80,7 @@ async fn a_follower_far_behind_gets_a_snapshot_and_then_leads() {
     let mut local = start().await;
     let client = local.client();
     let session = holdings::open(&client, "holders", TTL_MS).await;
-    holdings::hold(&client, session, "lock", 20).await;
+    holdings::acquire_many_locks(&client, session, "lock", 20).await;
     let (_, watched, _) = events(&client, 0).await;
     let behind = (local.leader().await + 1) % 3;
     let last = local.status(behind).await.unwrap().last_log_index;
@@ -93,21 +93,21 @@ async fn a_follower_far_behind_gets_a_snapshot_and_then_leads() {
     .await;
     let held = lock_summaries(&client).await;
     local.run(behind).await;
-    let views = local.converge().await;
+    let views = local.wait_for_convergence().await;
     assert!(views[behind].snapshot > last, "{:?}", views[behind]);
     // The node's log starts after the snapshot, so it did not catch up entry by entry.
     assert_purged_past(&views[behind], last);
     assert!(views[behind].purged >= view.purged, "{:?}", views[behind]);
     assert_eq!(lock_summaries(&client).await, held);
-    local.lead(behind).await;
+    local.transfer_leadership_to(behind).await;
     assert_serves_restored_state(&client, watched, &held).await;
 
     // The node must serve equally well after a restart from its own disk.
     local.stop(behind).await;
     local.run(behind).await;
     let held = lock_summaries(&client).await;
-    local.converge().await;
-    local.lead(behind).await;
+    local.wait_for_convergence().await;
+    local.transfer_leadership_to(behind).await;
     assert_serves_restored_state(&client, watched, &held).await;
 }
 
@@ -134,8 +134,8 @@ async fn a_wiped_node_gets_a_snapshot_votes_and_leads() {
         (clean && view.voters.iter().all(|(_, _, id)| *id != old)).then_some(())
     })
     .await;
-    let views = local.converge().await;
+    let views = local.wait_for_convergence().await;
     assert_purged_past(&views[wiped], 1);
-    local.lead(wiped).await;
+    local.transfer_leadership_to(wiped).await;
     assert_serves_restored_state(&client, watched, &held).await;
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsd::app::dev::lock_node;
+use dsd::app::dev::lock_node_config;
 use dsd::app::run::real_host;
 use dsd::cluster::directory::{Nodes, OwnHello};
 use dsd::raft::storage::identity::Identity;
@@ -17,7 +17,7 @@ use dsd::raft::storage::log::{LogOptions, LogStore};
 use dsd::raft::storage::snapshot::SnapshotStore;
 use dsd::raft::{
     Core, Encode, Engine, EngineOptions, Machine, RaftGroup, Read, Source, Transport, encode_later,
-    follow,
+    spawn_leadership_monitor,
 };
 use dsd::telemetry::Metrics;
 use dsync_core::compat::format::{Format, Rule};
@@ -130,11 +130,13 @@ struct Node {
 /// Starts the node in `dir`. A new cluster is formed at `format`.
 async fn start(dir: &Path, format: Format) -> Node {
     let host = real_host(1, &LimitsConfig::default());
-    let config = lock_node(0, &[9], dir);
+    let config = lock_node_config(0, &[9], dir);
     let id = config.node_id.as_str();
     let mut identity =
         Identity::open(Arc::clone(&host.fs), dir, id, Role::Lock, 5, host.started_ms).unwrap();
-    identity.join(identity.cluster().unwrap_or(ClusterId::formed_at(format, 7))).unwrap();
+    identity
+        .save_cluster_id(identity.cluster().unwrap_or(ClusterId::formed_at(format, 7)))
+        .unwrap();
     let log = LogStore::open(Arc::clone(&host.fs), &dir.join("log"), LogOptions::default());
     let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots"));
     let transport = Transport::new(
@@ -163,12 +165,12 @@ async fn start(dir: &Path, format: Format) -> Node {
     let on = (Timers::default(), EngineOptions { snapshot_every: 5, ..EngineOptions::default() });
     let engine = Engine::open(Stock::default(), log.unwrap(), snapshots.unwrap(), transport, on);
     let engine = engine.await.unwrap();
-    let leadership = follow(Core::clone(&engine));
+    let leadership = spawn_leadership_monitor(Core::clone(&engine));
     let identity = Arc::new(Mutex::new(identity));
     let group =
         RaftGroup::new(&engine, &identity, leadership.clone(), Role::Lock, 7, &Command::Change(0));
     while group.voters().is_empty() {
-        group.step(&me, &[]).await;
+        group.process_discovery_round(&me, &[]).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let state =

@@ -118,7 +118,7 @@ async fn nodes_killed_while_they_write_snapshots_lose_no_job() {
         cluster.node(*at).spawn();
     }
     println!("{} of 3 had ended by themselves", down.len());
-    let found = load.judge(&cluster.client("judge"), &queue, true).await;
+    let found = load.finish_and_check(&cluster.client("judge"), &queue, true).await;
     println!("{killed} nodes killed while they wrote a snapshot: {found:?}");
     assert!(killed > 0, "no node was seen to write a snapshot");
     cluster.wait_for_convergence().await;

@@ -7,7 +7,7 @@ use crate::args::usage::command_with_global_options_hidden;
 use crate::error::{Failure, Result};
 
 /// Returns the fully built subcommand at the path `words`, such as `lock acquire`.
-pub(crate) fn resolve(words: &[String]) -> Result<Command> {
+pub(crate) fn resolve_subcommand(words: &[String]) -> Result<Command> {
     find_subcommand(Cli::command(), words)
 }
 

@@ -13,6 +13,6 @@ use super::args::Completion;
 pub(crate) fn run(args: &Completion, ctx: &Ctx) -> Result<Exit> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "dsctl", &mut script);
-    ctx.out.raw(&String::from_utf8_lossy(&script))?;
+    ctx.out.print_raw(&String::from_utf8_lossy(&script))?;
     Ok(Exit::Done)
 }

@@ -10,8 +10,8 @@ use super::{commands, view};
 /// Explains a command, or prints the exit codes.
 pub(crate) fn run(args: &Help, ctx: &Ctx) -> Result<Exit> {
     match args.topic.as_slice() {
-        [topic] if topic == "exit-codes" => ctx.out.show(&view::exit_codes(TABLE))?,
-        words => ctx.out.styled(&commands::long_help(words)?)?,
+        [topic] if topic == "exit-codes" => ctx.out.show(&view::exit_codes_view(TABLE))?,
+        words => ctx.out.print_styled(&commands::long_help(words)?)?,
     }
     Ok(Exit::Done)
 }

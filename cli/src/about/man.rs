@@ -17,16 +17,16 @@ use super::commands;
 /// Prints one manual page, or writes all of them.
 pub(crate) fn run(args: &Man, ctx: &Ctx) -> Result<Exit> {
     let Some(directory) = &args.dir else {
-        let page = render_page(commands::resolve(&args.command)?)?;
-        ctx.out.raw(&page)?;
+        let page = render_page(commands::resolve_subcommand(&args.command)?)?;
+        ctx.out.print_raw(&page)?;
         return Ok(Exit::Done);
     };
     fs::create_dir_all(directory).map_err(|error| write_error(directory, &error))?;
     let mut written = 0_usize;
-    write_pages(commands::resolve(&[])?, directory, &mut written)?;
+    write_pages(commands::resolve_subcommand(&[])?, directory, &mut written)?;
     let text = format!("{written} pages written to {}", directory.display());
     let place = directory.display().to_string();
-    ctx.out.done("ManualPages", json!({"directory": place, "pages": written}), &text)?;
+    ctx.out.report_success("ManualPages", json!({"directory": place, "pages": written}), &text)?;
     Ok(Exit::Done)
 }
 
@@ -35,7 +35,7 @@ fn write_pages(command: Command, directory: &Path, written: &mut usize) -> Resul
     for sub in command.get_subcommands() {
         write_pages(sub.clone(), directory, written)?;
     }
-    let file = directory.join(format!("{}.1", file_name(&command)));
+    let file = directory.join(format!("{}.1", man_page_name(&command)));
     let text = render_page(command)?;
     fs::write(&file, text).map_err(|error| write_error(&file, &error))?;
     *written += 1;
@@ -43,12 +43,12 @@ fn write_pages(command: Command, directory: &Path, written: &mut usize) -> Resul
 }
 
 /// Returns the name of a command's manual page, such as `dsctl-lock-acquire`.
-fn file_name(command: &Command) -> String {
+fn man_page_name(command: &Command) -> String {
     command.get_display_name().unwrap_or_else(|| command.get_name()).replace(' ', "-")
 }
 
 fn render_page(command: Command) -> Result<String> {
-    let name = file_name(&command);
+    let name = man_page_name(&command);
     let mut text = Vec::new();
     clap_mangen::Man::new(command.disable_help_flag(true))
         .title(name.to_uppercase())
@@ -71,7 +71,8 @@ mod tests {
     fn every_command_has_a_page() {
         let directory = tempfile::tempdir().unwrap();
         let mut written = 0;
-        write_pages(commands::resolve(&[]).unwrap(), directory.path(), &mut written).unwrap();
+        write_pages(commands::resolve_subcommand(&[]).unwrap(), directory.path(), &mut written)
+            .unwrap();
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), written);
         let page = fs::read_to_string(directory.path().join("dsctl-lock-acquire.1")).unwrap();
         assert!(page.contains(".TH DSCTL-LOCK-ACQUIRE 1"), "{page}");

@@ -9,6 +9,6 @@ use super::view;
 
 /// Prints the version of this program.
 pub(crate) fn run(ctx: &Ctx) -> Result<Exit> {
-    ctx.out.show(&view::version(VERSION))?;
+    ctx.out.show(&view::version_view(VERSION))?;
     Ok(Exit::Done)
 }

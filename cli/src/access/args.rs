@@ -72,7 +72,7 @@ pub(crate) enum Token {
         #[arg(long, value_enum)]
         role: RightArg,
         /// Time until it expires [default: never]
-        #[arg(long, value_name = "DURATION", value_parser = parse::positive)]
+        #[arg(long, value_name = "DURATION", value_parser = parse::positive_duration)]
         expires: Option<Duration>,
         /// Only for names that begin with this text, and only over HTTP, SQS and the Redis protocol; may be repeated
         #[arg(long = "prefix", value_name = "TEXT", value_parser = prefix)]

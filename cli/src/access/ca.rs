@@ -20,13 +20,15 @@ const REQUEST: &[u8] = b"GET /v1/node/ca HTTP/1.0\r\n\r\n";
 pub(crate) async fn run(ctx: &Ctx) -> Result<Exit> {
     let mut failure = Failure::usage("no endpoint was specified");
     for endpoint in &ctx.settings.endpoints {
-        let asked =
-            tokio::time::timeout(NODE_TIMEOUT.min(ctx.left()), fetch_ca_response(ctx, endpoint))
-                .await;
+        let asked = tokio::time::timeout(
+            NODE_TIMEOUT.min(ctx.time_left()),
+            fetch_ca_response(ctx, endpoint),
+        )
+        .await;
         let said = asked.unwrap_or_else(|_| Err("the node does not answer".to_owned()));
         match said.as_deref().map(|said| said.split_once("\r\n\r\n")) {
             Ok(Some((head, pem))) if head.split(' ').nth(1) == Some("200") => {
-                ctx.out.raw(pem)?;
+                ctx.out.print_raw(pem)?;
                 return Ok(Exit::Done);
             }
             Ok(Some((head, body))) => return Err(http_error(ctx, endpoint, head, body)),

@@ -1,4 +1,4 @@
-//! Results of `init` and `token`.
+//! Results of `init_view` and `token`.
 
 use std::path::Path;
 
@@ -10,13 +10,13 @@ use serde_json::json;
 use crate::output::{Cell, Table, View};
 
 /// Builds the output of `dsctl init`.
-pub(crate) fn init(secret: &Path, authority: Fingerprint, context: Option<&str>) -> View {
+pub(crate) fn init_view(secret: &Path, authority: Fingerprint, context: Option<&str>) -> View {
     let file = secret.display().to_string();
     let authority = authority.to_string();
     let fields = json!({"secret_file": file, "authority": authority, "context": context});
     View::document("Init", fields)
-        .columns("SECRET:secret_file,AUTHORITY:authority,CONTEXT:context")
-        .named("secret_file")
+        .with_column_table("SECRET:secret_file,AUTHORITY:authority,CONTEXT:context")
+        .with_name_field("secret_file")
         .note(format!("each node needs CLUSTER_SECRET_FILE={file}, or a copy of that file"))
 }
 
@@ -25,11 +25,13 @@ pub(crate) fn token(name: &str, right: Right, token: &Token, ends_s: Option<u64>
     let role = right.as_str();
     let token = token.expose();
     let fields = json!({"name": name, "role": role, "token": token, "expires_s": ends_s});
-    View::document("Token", fields).columns("NAME:name,ROLE:role,TOKEN:token").named("token")
+    View::document("Token", fields)
+        .with_column_table("NAME:name,ROLE:role,TOKEN:token")
+        .with_name_field("token")
 }
 
 /// Builds the output of `dsctl token list`, which omits the secret token values.
-pub(crate) fn tokens(list: &TokenList, stored: &ClusterTokens, now_s: u64) -> View {
+pub(crate) fn token_list_view(list: &TokenList, stored: &ClusterTokens, now_s: u64) -> View {
     let items = list.entries.iter().map(|entry| {
         json!({
             "name": entry.name,
@@ -47,10 +49,12 @@ pub(crate) fn tokens(list: &TokenList, stored: &ClusterTokens, now_s: u64) -> Vi
         Some(end) => Cell::Ms(end.saturating_sub(now_s) * 1_000),
     };
     let view = View::list("TokenList", "Token", items);
-    let table = Table::of(view.document.records(), "NAME:name,ROLE:role,EXPIRES")
+    let table = Table::from_documents(view.document.records(), "NAME:name,ROLE:role,EXPIRES")
         .fill("EXPIRES", list.entries.iter().map(expires));
     let age = |entry| {
-        Cell::or_none(stored.creation(entry), |it| Cell::Ms(now_s.saturating_sub(it.at_s) * 1_000))
+        Cell::from_option(stored.creation(entry), |it| {
+            Cell::Ms(now_s.saturating_sub(it.at_s) * 1_000)
+        })
     };
     let prefixes = |entry: &Entry| {
         Cell::text(if entry.prefixes.is_empty() {
@@ -59,10 +63,11 @@ pub(crate) fn tokens(list: &TokenList, stored: &ClusterTokens, now_s: u64) -> Vi
             entry.prefixes.join(",")
         })
     };
-    let details = Table::of(view.document.records(), "CREATED BY:created_by,AGE,PREFIXES")
-        .fill("AGE", list.entries.iter().map(age))
-        .fill("PREFIXES", list.entries.iter().map(prefixes));
+    let details =
+        Table::from_documents(view.document.records(), "CREATED BY:created_by,AGE,PREFIXES")
+            .fill("AGE", list.entries.iter().map(age))
+            .fill("PREFIXES", list.entries.iter().map(prefixes));
     view.table(table.clone())
-        .with_terminal_sections(vec![Section::Table(table.beside(details))])
-        .named("name")
+        .with_terminal_sections(vec![Section::Table(table.with_columns_from(details))])
+        .with_name_field("name")
 }

@@ -283,7 +283,7 @@ fn invalid_arguments_exit_64_with_a_helpful_message() {
         texts.push(format!(
             "$ dsctl {}\n{}",
             bad.join(" ").escape_debug(),
-            failure.lines().join("\n")
+            failure.message_lines().join("\n")
         ));
     }
     insta::with_settings!({ prepend_module_to_snapshot => false, omit_expression => true }, {

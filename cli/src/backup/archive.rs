@@ -116,7 +116,7 @@ impl Draft {
         // A tar archive ends with two zero-filled blocks.
         self.file.as_file().set_len(self.header_offset + 2 * BLOCK_SIZE)?;
         self.file.as_file().sync_all()?;
-        let parts = read(&self.file.reopen()?)?;
+        let parts = read_and_verify_parts(&self.file.reopen()?)?;
         self.file.persist(destination)?;
         File::open(parent_dir(destination))?.sync_all()?;
         Ok(parts)
@@ -135,7 +135,7 @@ fn invalid_data_error(why: impl Into<String>) -> io::Error {
 ///
 /// # Errors
 /// Fails if the file cannot be read, is not a dsync backup, or is damaged.
-pub(super) fn read(file: &File) -> io::Result<Vec<Part>> {
+pub(super) fn read_and_verify_parts(file: &File) -> io::Result<Vec<Part>> {
     let mut archive = tar::Archive::new(file);
     let mut parts = Vec::new();
     let mut contents = FIRST_LINE.to_owned();
@@ -214,7 +214,7 @@ mod tests {
         let whole = std::fs::read(&destination).unwrap();
         let opens = |bytes: &[u8]| {
             std::fs::write(&destination, bytes).unwrap();
-            read(&File::open(&destination).unwrap()).is_ok()
+            read_and_verify_parts(&File::open(&destination).unwrap()).is_ok()
         };
         assert!(opens(&whole));
         for at in (512..525).chain(1_536..1_547).chain([0, 1_024, 2_048, 2_560]) {

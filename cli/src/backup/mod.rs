@@ -25,8 +25,8 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{self, Cell, Table, View, human};
 use crate::raft::snapshot::{self, file_error};
-use crate::signals::{Signals, interrupted};
-use crate::survey::silent_endpoints;
+use crate::signals::{Signals, interrupted_error};
+use crate::survey::find_unresponsive_endpoints;
 
 /// The arguments of `dsctl backup` and `dsctl restore`.
 #[derive(Debug, Args)]
@@ -46,7 +46,7 @@ enum RoleStorage {
 
 async fn find_role_storage(role: Role, ctx: &Ctx) -> Result<RoleStorage> {
     ctx.renew_time();
-    let error = match group_route::of(Some(role), ctx).await {
+    let error = match group_route::route_for_role(Some(role), ctx).await {
         Ok(group) => return Ok(RoleStorage::Raft(group.route)),
         Err(error) if error.fault.code == Code::WrongRole => return Ok(RoleStorage::Redis),
         Err(error) if matches!(error.fault.code, Code::Denied | Code::WrongCluster) => {
@@ -69,8 +69,8 @@ async fn is_role_absent(role: Role, ctx: &Ctx) -> Result<bool> {
     let nodes = survey::node_infos(ctx).await?;
     let may_be = |one: &NodeRef| one.node.is_none() || one.role.is_none_or(|its| its == role);
     if nodes.iter().any(|one| may_be(&one.known))
-        || !survey::unheard(&nodes).is_empty()
-        || !silent_endpoints(&nodes, ctx).await.is_empty()
+        || !survey::never_reached_addresses(&nodes).is_empty()
+        || !find_unresponsive_endpoints(&nodes, ctx).await.is_empty()
     {
         return Ok(false);
     }
@@ -89,10 +89,10 @@ async fn is_role_absent(role: Role, ctx: &Ctx) -> Result<bool> {
 /// file is left unchanged.
 pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
     let file = &output::resolve_output_file(file)?;
-    let mut signals = Signals::ending()?;
+    let mut signals = Signals::listen_for_termination()?;
     tokio::select! {
         view = write_backup(file, ctx) => ctx.out.show(&view?)?,
-        signal = signals.next_ending() => return Err(interrupted(signal)),
+        signal = signals.next_ending() => return Err(interrupted_error(signal)),
     }
     Ok(Exit::Done)
 }
@@ -127,11 +127,11 @@ async fn write_backup(file: &Path, ctx: &Ctx) -> Result<View> {
     let items: Vec<_> = parts.iter().map(item).collect();
     let fields = json!({"file": file.display().to_string(), "parts": items, "in_redis": in_redis, "absent": absent});
     let view = View::document("Backup", fields);
-    let table = Table::of(view.document.each("parts"), "PART:part,SIZE")
+    let table = Table::from_documents(view.document.array_field("parts"), "PART:part,SIZE")
         .fill("SIZE", parts.iter().map(|part| Cell::text(human::bytes(part.size))));
     let mut view = view
         .table(table)
-        .named("file")
+        .with_name_field("file")
         .note(format!("{} was written and verified.", file.display()));
     if !in_redis.is_empty() {
         view = view.note(format!(
@@ -155,15 +155,15 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
     if !file.is_file() || is_snapshot(&mut from) {
         return snapshot::restore(file, None, ctx).await;
     }
-    let parts = archive::read(&from).map_err(|why| {
+    let parts = archive::read_and_verify_parts(&from).map_err(|why| {
         Failure::new(Code::InvalidArgument, format!("{} cannot be restored: {why}", file.display()))
             .hint("nothing was changed; use an unmodified, uncompressed file from `dsctl backup`")
-            .exit(Exit::Data)
+            .with_exit_code(Exit::Data)
     })?;
     for part in &parts {
         if let Kind::State(role) = part.kind {
-            let route = require_raft_route(role, ctx).await?;
-            snapshot::check_room(
+            let route = find_required_raft_route(role, ctx).await?;
+            snapshot::check_space_for_snapshot(
                 &from,
                 file,
                 part.offset..part.offset + part.size,
@@ -178,18 +178,18 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
     let question = format!(
         "Restore {} from {} ({})? It replaces all jobs or cached values of these roles.",
         file.display(),
-        human::utc(parts.first().map_or(0, |part| part.saved_at.saturating_mul(1_000))),
+        human::format_utc(parts.first().map_or(0, |part| part.saved_at.saturating_mul(1_000))),
         names.join(", ")
     );
     output::confirm(&question, ctx.settings.yes)?;
     let mut items = Vec::new();
     let mut results = Vec::new();
-    let mut signals = Signals::ending()?;
+    let mut signals = Signals::listen_for_termination()?;
     for (at, part) in parts.iter().enumerate() {
         let done = names.get(..at).unwrap_or_default();
         let restored = tokio::select! {
             restored = restore_part(&mut from, file, *part, ctx) => restored,
-            signal = signals.next_ending() => Err(interrupted(signal)),
+            signal = signals.next_ending() => Err(interrupted_error(signal)),
         };
         let (count, result) = restored.map_err(|it| partial_restore_error(it, done))?;
         items.push(json!({"part": part.kind.as_str(), "bytes": part.size, "restored": count}));
@@ -197,9 +197,9 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
     }
     let view =
         View::document("Restore", json!({"file": file.display().to_string(), "parts": items}));
-    let table =
-        Table::of(view.document.each("parts"), "PART:part,RESTORED").fill("RESTORED", results);
-    ctx.out.show(&view.table(table).named("file"))?;
+    let table = Table::from_documents(view.document.array_field("parts"), "PART:part,RESTORED")
+        .fill("RESTORED", results);
+    ctx.out.show(&view.table(table).with_name_field("file"))?;
     Ok(Exit::Done)
 }
 
@@ -208,7 +208,7 @@ fn is_snapshot(from: &mut File) -> bool {
     from.read(&mut head).is_ok() && from.rewind().is_ok() && Header::read(&head).is_ok()
 }
 
-async fn require_raft_route(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
+async fn find_required_raft_route(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
     let why = match find_role_storage(role, ctx).await? {
         RoleStorage::Raft(route) => return Ok(route),
         RoleStorage::Redis => "keep their data in Redis",
@@ -233,8 +233,9 @@ async fn restore_part(
     from.seek(SeekFrom::Start(offset)).map_err(failed)?;
     if let Kind::State(role) = kind {
         let (report, _) =
-            snapshot::upload(from, file, size, require_raft_route(role, ctx).await?, ctx).await?;
-        let back = Restored::in_report(role, &report);
+            snapshot::upload(from, file, size, find_required_raft_route(role, ctx).await?, ctx)
+                .await?;
+        let back = Restored::parse_report(role, &report);
         // Restoring locks only adds to them: existing locks are left unchanged.
         let how = if role == Role::Lock { " added" } else { "" };
         let text = back.map_or(report, |back| format!("{back}{how}"));

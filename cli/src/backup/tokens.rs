@@ -31,7 +31,7 @@ fn trusted_ca_comment_lines(ctx: &Ctx) -> Vec<String> {
 /// tokens.
 pub(super) async fn save(ctx: &Ctx) -> Result<Option<String>> {
     let list = merge_into_cluster(&ClusterTokens::default(), ctx).await?;
-    Ok(list.map(|list| trusted_ca_comment_lines(ctx).concat() + &list.print()))
+    Ok(list.map(|list| trusted_ca_comment_lines(ctx).concat() + &list.serialize_text()))
 }
 
 /// Restores the tokens in `text`. Returns the number of added tokens and a human-readable summary

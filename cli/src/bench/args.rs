@@ -44,7 +44,7 @@ pub(crate) enum Bench {
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct BenchRun {
     /// How long to measure
-    #[arg(long, short = 'd', value_name = "DURATION", default_value = "10s", value_parser = parse::positive, allow_hyphen_values = true)]
+    #[arg(long, short = 'd', value_name = "DURATION", default_value = "10s", value_parser = parse::positive_duration, allow_hyphen_values = true)]
     pub(crate) duration: Duration,
     /// How long to warm up first
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = parse::duration, allow_hyphen_values = true)]
@@ -147,8 +147,8 @@ fn slo(text: &str) -> Result<Slo, String> {
     };
     let (what, value) = text.trim().split_once('=').ok_or_else(bad)?;
     match what {
-        "p50" => parse::positive(value).map(Slo::P50),
-        "p99" => parse::positive(value).map(Slo::P99),
+        "p50" => parse::positive_duration(value).map(Slo::P50),
+        "p99" => parse::positive_duration(value).map(Slo::P99),
         "rate" => match value.parse::<f64>() {
             Ok(rate) if rate.is_finite() && rate > 0.0 => Ok(Slo::Rate(rate)),
             _ => Err(bad()),

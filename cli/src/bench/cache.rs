@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use crate::ctx::random_id;
 use crate::error::{Failure, Result};
 use crate::output::progress;
-use crate::signals::{Signals, interrupted};
+use crate::signals::{Signals, interrupted_error};
 
 use super::args::BenchCache;
 use super::counters::Report;
@@ -48,7 +48,7 @@ pub(super) async fn run(args: &BenchCache, ctx: &Ctx) -> Result<Report> {
              key",
         ));
     }
-    let mut signals = Signals::ending()?;
+    let mut signals = Signals::listen_for_termination()?;
     let clients: Vec<_> = create_connections(args.run.connections, ctx)
         .iter()
         .map(|client| CacheClient::new(client).timeout(ctx.settings.timeout))
@@ -63,10 +63,10 @@ pub(super) async fn run(args: &BenchCache, ctx: &Ctx) -> Result<Report> {
     };
     // The first call finds out whether the cluster has a cache.
     let found = first.get(&plan.key(0)).await;
-    found.map_err(|error| Failure::from(fault_of(error)))?;
+    found.map_err(|error| Failure::from(cache_error_to_fault(error)))?;
     let filled = tokio::select! {
         filled = plan.fill(first, ctx) => filled,
-        signal = signals.next_ending() => Err(interrupted(signal)),
+        signal = signals.next_ending() => Err(interrupted_error(signal)),
     };
     if let Err(failure) = filled {
         plan.clean_up(first, ctx, &mut signals).await;
@@ -76,14 +76,22 @@ pub(super) async fn run(args: &BenchCache, ctx: &Ctx) -> Result<Report> {
     let measured = Measured::begin(args.run, CLEANUP_TIMEOUT);
     let loops: FuturesUnordered<_> = (0..args.clients)
         .zip(clients.iter().cycle())
-        .map(|(_, client)| measured.repeat(async || plan.request(client).await.map_err(fault_of)))
+        .map(|(_, client)| {
+            measured.repeat(async || {
+                plan.send_random_request(client).await.map_err(cache_error_to_fault)
+            })
+        })
         .collect();
     let (left, elapsed) = measured.drive(loops, "keys", ctx, &mut signals).await;
     let interrupted = signals.ended_by();
     measured.record_timeouts(left);
     plan.clean_up(first, ctx, &mut signals).await;
-    let report =
-        measured.counters.borrow().report("cache", args.clients, args.run.connections, elapsed);
+    let report = measured.counters.borrow().build_report(
+        "cache",
+        args.clients,
+        args.run.connections,
+        elapsed,
+    );
     Ok(Report { interrupted, ..report })
 }
 
@@ -93,7 +101,10 @@ impl Plan {
     }
 
     /// Sends one request that reads or sets a batch of random keys. Returns the number of keys.
-    async fn request(&self, client: &CacheClient) -> std::result::Result<usize, CacheError> {
+    async fn send_random_request(
+        &self,
+        client: &CacheClient,
+    ) -> std::result::Result<usize, CacheError> {
         let keys: Vec<_> =
             (0..self.batch).map(|_| self.key(rand::random_range(0..self.keys))).collect();
         if rand::random_range(0..100) >= self.reads {
@@ -121,13 +132,14 @@ impl Plan {
 
     /// Sets every key once.
     async fn fill(&self, client: &CacheClient, ctx: &Ctx) -> Result<()> {
-        let bar = progress::steps(&ctx.out, u64::from(self.keys), "setting keys".to_owned());
+        let bar =
+            progress::step_progress_bar(&ctx.out, u64::from(self.keys), "setting keys".to_owned());
         let mut next = 0;
         while next < self.keys {
             let end = next.saturating_add(FILL_BATCH_SIZE).min(self.keys);
             let keys = (next..end).map(|number| self.key(number)).collect();
             let set = self.set(client, keys).await;
-            set.map_err(|error| Failure::from(fault_of(error)).once_only())?;
+            set.map_err(|error| Failure::from(cache_error_to_fault(error)).mark_unsafe_to_retry())?;
             bar.inc(u64::from(end - next));
             next = end;
         }
@@ -152,7 +164,7 @@ impl Plan {
     }
 }
 
-fn fault_of(error: CacheError) -> Fault {
+fn cache_error_to_fault(error: CacheError) -> Fault {
     match error {
         CacheError::Unknown { fault, .. }
         | CacheError::Unavailable(fault)

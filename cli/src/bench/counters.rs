@@ -61,30 +61,30 @@ impl Counters {
     }
 
     /// Records a failed operation. Only the first error message is kept.
-    pub(super) fn error(&mut self, fault: &Fault) {
+    pub(super) fn record_error(&mut self, fault: &Fault) {
         self.errors += 1;
         self.error.get_or_insert_with(|| fault.message.clone());
     }
 
     /// Returns the number of successful operations so far.
-    pub(super) fn operations(&self) -> u64 {
+    pub(super) fn operation_count(&self) -> u64 {
         self.latencies.as_ref().map_or(0, Histogram::len)
     }
 
     /// Returns the number of failed operations so far.
-    pub(super) fn errors(&self) -> u64 {
+    pub(super) fn error_count(&self) -> u64 {
         self.errors
     }
 
     /// Computes the throughput and the latency percentiles.
-    pub(super) fn report(
+    pub(super) fn build_report(
         &self,
         what: &'static str,
         clients: u32,
         connections: u32,
         elapsed: Duration,
     ) -> Report {
-        let operations = self.operations();
+        let operations = self.operation_count();
         let counted: f64 = f64::from(u32::try_from(operations).unwrap_or(u32::MAX));
         let ms = |quantile: f64| {
             let us = self.latencies.as_ref().map_or(0, |l| l.value_at_quantile(quantile));
@@ -119,9 +119,9 @@ mod tests {
         for ms in 1..=100 {
             counters.operation(Duration::from_millis(ms));
         }
-        counters.error(&Fault::unavailable("first"));
-        counters.error(&Fault::unavailable("second"));
-        let report = counters.report("lock", 4, 2, Duration::from_secs(2));
+        counters.record_error(&Fault::unavailable("first"));
+        counters.record_error(&Fault::unavailable("second"));
+        let report = counters.build_report("lock", 4, 2, Duration::from_secs(2));
         assert!((report.rate - 50.0).abs() < 1e-9);
         assert!((report.p50_ms - 50.0).abs() < 0.1, "{}", report.p50_ms);
         assert!((report.p99_ms - 99.0).abs() < 0.1, "{}", report.p99_ms);

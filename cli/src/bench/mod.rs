@@ -26,7 +26,7 @@ use crate::ctx::{Ctx, random_id};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{human, progress};
-use crate::signals::{Signals, exit_of, interrupted};
+use crate::signals::{Signals, exit_code_for_signal, interrupted_error};
 
 use self::args::{Bench, BenchLock, BenchRun, Slo};
 use self::counters::{Counters, Report};
@@ -47,13 +47,13 @@ pub(super) async fn run(verb: Bench, ctx: &Ctx) -> Result<Exit> {
         Bench::Cache(args) => (cache::run(&args, ctx).await?, args.slo),
     };
     let missed = missed_limits(&slo, &report);
-    ctx.out.show(&view::report(&report, &missed))?;
+    ctx.out.show(&view::report_view(&report, &missed))?;
     for one in &missed {
         ctx.out.note(&format!("missed: {one}"));
     }
     Ok(match report.interrupted {
-        // An interrupted run is not the measurement that was requested.
-        Some(signal) => exit_of(signal),
+        // Exit with the signal's code, because an interrupted run is an incomplete measurement.
+        Some(signal) => exit_code_for_signal(signal),
         None if missed.is_empty() => Exit::Done,
         None => Exit::Findings,
     })
@@ -95,7 +95,7 @@ impl Measured {
                 }
                 Ok(_) => {}
                 Err(fault) => {
-                    self.counters.borrow_mut().error(&fault);
+                    self.counters.borrow_mut().record_error(&fault);
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             }
@@ -106,7 +106,7 @@ impl Measured {
     fn record_timeouts(&self, clients: usize) {
         let mut counters = self.counters.borrow_mut();
         for _ in 0..clients {
-            counters.error(&Fault::new(Code::Timeout, "no answer when the benchmark ended"));
+            counters.record_error(&Fault::new(Code::Timeout, "no answer when the benchmark ended"));
         }
     }
 
@@ -121,7 +121,7 @@ impl Measured {
         signals: &mut Signals,
     ) -> (usize, Duration) {
         let BenchRun { warmup, duration, .. } = self.run;
-        let bar = progress::time(&ctx.out, warmup + duration, "measuring".to_owned());
+        let bar = progress::time_progress_bar(&ctx.out, warmup + duration, "measuring".to_owned());
         let mut tick = tokio::time::interval(Duration::from_millis(200));
         let left = loop {
             tokio::select! {
@@ -130,8 +130,8 @@ impl Measured {
                     let gone = (now + warmup).saturating_duration_since(self.from);
                     bar.set_position(human::millis(gone));
                     let counters = self.counters.borrow();
-                    let done = counters.operations();
-                    let errors = counters.errors();
+                    let done = counters.operation_count();
+                    let errors = counters.error_count();
                     bar.set_message(format!("{done} {what}, {errors} errors"));
                 }
                 () = tokio::time::sleep_until(self.until + self.grace) => break loops.len(),
@@ -177,7 +177,7 @@ fn create_connections(connections: u32, ctx: &Ctx) -> Vec<Client> {
             let mut turned = endpoints.clone();
             let by = usize::try_from(at).unwrap_or(0) % turned.len().max(1);
             turned.rotate_left(by);
-            connect::client(ctx.net(), &turned, connect::HANDSHAKE_TIMEOUT)
+            connect::fail_fast_client(ctx.net(), &turned, connect::HANDSHAKE_TIMEOUT)
         })
         .collect()
 }
@@ -208,7 +208,7 @@ impl Worker {
         };
         let key = RequestKey::Detached(random_id());
         let request = Request { key, first_outstanding: 0, command };
-        match call(&client, LockRequest::Do(request), timeout).await? {
+        match send_lock_request(&client, LockRequest::Do(request), timeout).await? {
             LockReply::Outcome(Outcome::SessionOpened { session, .. }) => {
                 Ok(Self { client, session, seq: 0, timeout })
             }
@@ -217,15 +217,19 @@ impl Worker {
     }
 
     /// Runs a command with the session's next sequence number.
-    async fn change(&mut self, command: Command) -> std::result::Result<Outcome, Fault> {
+    async fn send_next_command(&mut self, command: Command) -> std::result::Result<Outcome, Fault> {
         self.seq += 1;
-        self.request(self.seq, command).await
+        self.send_command_with_seq(self.seq, command).await
     }
 
-    async fn request(&self, seq: u64, command: Command) -> std::result::Result<Outcome, Fault> {
+    async fn send_command_with_seq(
+        &self,
+        seq: u64,
+        command: Command,
+    ) -> std::result::Result<Outcome, Fault> {
         let key = RequestKey::Session { session: self.session, seq };
         let request = Request { key, first_outstanding: seq, command };
-        match call(&self.client, LockRequest::Do(request), self.timeout).await? {
+        match send_lock_request(&self.client, LockRequest::Do(request), self.timeout).await? {
             LockReply::Outcome(outcome) => Ok(outcome),
             other => Err(unexpected_reply_error(&other)),
         }
@@ -234,7 +238,7 @@ impl Worker {
     /// Keeps the session alive.
     async fn keep_alive(&self) -> std::result::Result<(), Fault> {
         let request = LockRequest::KeepAlive { session: self.session };
-        match call(&self.client, request, self.timeout).await? {
+        match send_lock_request(&self.client, request, self.timeout).await? {
             LockReply::KeptAlive { .. } => Ok(()),
             other => Err(unexpected_reply_error(&other)),
         }
@@ -243,7 +247,7 @@ impl Worker {
     /// Closes the session, which releases its locks and withdraws its requests.
     async fn close(self) -> bool {
         matches!(
-            self.request(LAST_SEQ, Command::CloseSession).await,
+            self.send_command_with_seq(LAST_SEQ, Command::CloseSession).await,
             Ok(Outcome::SessionClosed | Outcome::SessionExpired)
         )
     }
@@ -254,7 +258,7 @@ const LAST_SEQ: u64 = 0xffff_ffff;
 
 /// Sends a lock request without a request id, and therefore without retries. A lost reply counts as
 /// an error.
-async fn call(
+async fn send_lock_request(
     client: &Client,
     request: LockRequest,
     timeout: Duration,
@@ -293,13 +297,13 @@ async fn open_sessions(
     let failed = loop {
         let opened = tokio::select! {
             opened = opening.next() => opened,
-            signal = signals.next_ending() => break interrupted(signal),
+            signal = signals.next_ending() => break interrupted_error(signal),
         };
         match opened {
             None => return Ok(workers),
             Some(Ok(worker)) => workers.push(worker),
             // The other sessions of this measurement would fail in the same way.
-            Some(Err(fault)) => break Failure::from(fault).once_only(),
+            Some(Err(fault)) => break Failure::from(fault).mark_unsafe_to_retry(),
         }
         bar.inc(1);
     };

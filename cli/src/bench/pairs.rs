@@ -17,7 +17,9 @@ use crate::signals::Signals;
 
 use super::args::BenchLock;
 use super::counters::Report;
-use super::{CLEANUP_TIMEOUT, Ctx, Measured, Worker, call, close_sessions, open_sessions};
+use super::{
+    CLEANUP_TIMEOUT, Ctx, Measured, Worker, close_sessions, open_sessions, send_lock_request,
+};
 
 /// Maximum wait of one long poll.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,8 +35,12 @@ struct Plan {
 
 /// Runs the lock benchmark. One operation is an acquire followed by a release.
 pub(super) async fn run(args: &BenchLock, ctx: &Ctx) -> Result<Report> {
-    let mut signals = Signals::ending()?;
-    let opening = progress::steps(&ctx.out, u64::from(args.clients), "opening sessions".to_owned());
+    let mut signals = Signals::listen_for_termination()?;
+    let opening = progress::step_progress_bar(
+        &ctx.out,
+        u64::from(args.clients),
+        "opening sessions".to_owned(),
+    );
     let workers = open_sessions(args, args.clients, ctx, &opening, &mut signals).await?;
     opening.finish_and_clear();
 
@@ -54,7 +60,7 @@ pub(super) async fn run(args: &BenchLock, ctx: &Ctx) -> Result<Report> {
     close_sessions(workers, ctx, &mut signals).await;
     let what = if args.contended { "lock-contended" } else { "lock" };
     let report =
-        measured.counters.borrow().report(what, args.clients, args.run.connections, elapsed);
+        measured.counters.borrow().build_report(what, args.clients, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
 }
 
@@ -82,7 +88,7 @@ async fn acquire_and_release(
     let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
     let plain = Acquire::new(wants, Requester::Owner { owner: plan.owner.clone(), age: 0 });
     let command = Acquire { wait_ms: human::millis(wait), ..plain }.into();
-    let outcome = match worker.change(command).await? {
+    let outcome = match worker.send_next_command(command).await? {
         Outcome::Queued { .. } => wait_for_outcome(worker, plan).await?,
         outcome => outcome,
     };
@@ -91,7 +97,7 @@ async fn acquire_and_release(
         other => return Err(unexpected_outcome_error("acquire", &other)),
     };
     let command = Command::Release { lock: lock.clone(), token, owner: None, all: true };
-    match worker.change(command).await? {
+    match worker.send_next_command(command).await? {
         Outcome::Released { .. } => Ok(()),
         other => Err(unexpected_outcome_error("release", &other)),
     }
@@ -104,7 +110,7 @@ async fn wait_for_outcome(worker: &Worker, plan: &Plan) -> std::result::Result<O
     let wait_ms = human::millis(slice);
     loop {
         let request = LockRequest::Await { key, wait_ms };
-        match call(&worker.client, request, worker.timeout + slice).await? {
+        match send_lock_request(&worker.client, request, worker.timeout + slice).await? {
             LockReply::Lookup(Lookup::Done(outcome)) => return Ok(outcome),
             LockReply::Lookup(Lookup::Pending { .. }) => worker.keep_alive().await?,
             // The node has not applied the request yet.
@@ -117,6 +123,6 @@ async fn wait_for_outcome(worker: &Worker, plan: &Plan) -> std::result::Result<O
 }
 
 fn unexpected_outcome_error(what: &str, outcome: &Outcome) -> Fault {
-    let fault = crate::lock::refusal::of(outcome, what).fault;
+    let fault = crate::lock::refusal::failure_for_outcome(outcome, what).fault;
     Fault::new(Code::Conflict, format!("{what}: {}", fault.message))
 }

@@ -37,7 +37,7 @@ struct Plan {
 
 /// Runs the queue benchmark. One operation is the push, pop and ack of a job.
 pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
-    let mut signals = Signals::ending()?;
+    let mut signals = Signals::listen_for_termination()?;
     let clients = create_connections(args.run.connections, ctx);
     let first = format!("bench/{:032x}", random_id());
     let others = (1..args.queues).map(|at| Name::parse("queue", &format!("{first}/{at}")));
@@ -59,7 +59,7 @@ pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
     let driven = if args.plain {
         let loops = (0..args.clients)
             .zip(clients.iter().cycle())
-            .map(|(_, client)| measured.repeat(async || plan.cycle(client).await));
+            .map(|(_, client)| measured.repeat(async || plan.push_pop_and_ack_batch(client).await));
         Ok(measured.drive(loops.collect(), "jobs", ctx, &mut signals).await)
     } else {
         run_with_workers(&plan, &clients, args.clients, &measured, ctx, &mut signals).await
@@ -68,8 +68,12 @@ pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
     clean_up(ctx, &plan, first).await;
     let (left, elapsed) = driven?;
     measured.record_timeouts(left);
-    let report =
-        measured.counters.borrow().report("queue", args.clients, args.run.connections, elapsed);
+    let report = measured.counters.borrow().build_report(
+        "queue",
+        args.clients,
+        args.run.connections,
+        elapsed,
+    );
     Ok(Report { interrupted, ..report })
 }
 
@@ -87,7 +91,9 @@ async fn run_with_workers(
     let owner = plan.consumer.as_str();
     let workers = &Workers::new(used, queue, owner, clients * plan.batch, plan.timeout)?;
     let loops = (0..clients).zip(workers.producers.iter().cycle()).map(|(_, producer)| {
-        measured.repeat(async || workers.cycle(producer, &plan.payload, plan.batch).await)
+        measured.repeat(async || {
+            workers.push_and_await_delivery(producer, &plan.payload, plan.batch).await
+        })
     });
     let mut working = std::pin::pin!(workers.run());
     let driven = tokio::select! {
@@ -104,7 +110,7 @@ fn check_push_size(plan: &Plan) -> Result<()> {
     Ok(dsync_core::queue::check(&Command::basic_push(plan.jobs()))?)
 }
 
-/// Deletes the queues.
+/// Deletes the queues that the benchmark has used.
 async fn clean_up(ctx: &Ctx, plan: &Plan, client: &Client) {
     let delete = |queue| plan.send_command(client, queue, Command::Delete);
     let all = std::iter::once(&plan.queue).chain(&plan.others).map(delete);
@@ -125,7 +131,7 @@ async fn clean_up(ctx: &Ctx, plan: &Plan, client: &Client) {
 impl Plan {
     /// Pushes, pops and acknowledges one batch. Returns the number of acknowledged jobs, which can
     /// differ from the number of pushed ones, because the clients share the queue.
-    async fn cycle(&self, client: &Client) -> std::result::Result<usize, Fault> {
+    async fn push_pop_and_ack_batch(&self, client: &Client) -> std::result::Result<usize, Fault> {
         let queue = self.others.get(rand::random_range(0..=self.others.len()));
         let queue = queue.unwrap_or(&self.queue);
         match self.send_command(client, queue, Command::basic_push(self.jobs())).await? {

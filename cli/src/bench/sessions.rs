@@ -15,11 +15,12 @@ use super::{CLEANUP_TIMEOUT, Ctx, Measured, Worker, close_sessions, open_session
 
 /// Keeps sessions alive for a while. An operation is one keep-alive.
 pub(super) async fn run(args: &BenchLock, count: u32, ctx: &Ctx) -> Result<Report> {
-    let mut signals = Signals::ending()?;
-    let opening = progress::steps(&ctx.out, u64::from(count), "opening sessions".to_owned());
+    let mut signals = Signals::listen_for_termination()?;
+    let opening =
+        progress::step_progress_bar(&ctx.out, u64::from(count), "opening sessions".to_owned());
     let workers = open_sessions(args, count, ctx, &opening, &mut signals).await?;
     opening.finish_and_clear();
-    ctx.out.detail(&format!("{count} sessions are open"));
+    ctx.out.print_verbose(&format!("{count} sessions are open"));
 
     let run = BenchRun { warmup: Duration::ZERO, ..args.run };
     let measured = Measured::begin(run, CLEANUP_TIMEOUT);
@@ -36,7 +37,7 @@ pub(super) async fn run(args: &BenchLock, count: u32, ctx: &Ctx) -> Result<Repor
     measured.record_timeouts(left);
     close_sessions(workers, ctx, &mut signals).await;
     let report =
-        measured.counters.borrow().report("sessions", count, args.run.connections, elapsed);
+        measured.counters.borrow().build_report("sessions", count, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
 }
 
@@ -52,7 +53,7 @@ async fn keep_session_alive(worker: Worker, first: Instant, period: Duration, me
         let result = worker.keep_alive().await;
         match result {
             Ok(()) => measured.counters.borrow_mut().operation(sent.elapsed()),
-            Err(fault) => measured.counters.borrow_mut().error(&fault),
+            Err(fault) => measured.counters.borrow_mut().record_error(&fault),
         }
         next += period;
     }

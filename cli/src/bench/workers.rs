@@ -36,8 +36,10 @@ impl Workers {
         let (mut producers, mut consumers) = (Vec::new(), Vec::new());
         for client in clients {
             let client = client.clone().timeout(timeout);
-            producers.push(Producer::new(&client, queue).map_err(fault_of)?);
-            consumers.push(Consumer::new(&client, queue, options.clone()).map_err(fault_of)?);
+            producers.push(Producer::new(&client, queue).map_err(queue_error_to_fault)?);
+            consumers.push(
+                Consumer::new(&client, queue, options.clone()).map_err(queue_error_to_fault)?,
+            );
         }
         Ok(Self { producers, consumers, handled: Arc::new(Semaphore::new(0)), timeout })
     }
@@ -51,7 +53,7 @@ impl Workers {
                 std::future::ready(Ok(()))
             })
         });
-        try_join_all(runs).await.map(drop).map_err(fault_of)
+        try_join_all(runs).await.map(drop).map_err(queue_error_to_fault)
     }
 
     pub(super) fn stop(&self) {
@@ -60,7 +62,7 @@ impl Workers {
 
     /// Pushes `count` jobs, and waits until the workers have received that many. Acks cannot fall
     /// behind, because a worker reuses a slot only after its previous job was acknowledged.
-    pub(super) async fn cycle(
+    pub(super) async fn push_and_await_delivery(
         &self,
         producer: &Producer,
         payload: &[u8],
@@ -68,9 +70,9 @@ impl Workers {
     ) -> Result<usize, Fault> {
         let jobs: Vec<_> = (0..count).map(|_| Job::new(payload)).collect();
         if let [only] = jobs.as_slice() {
-            producer.push(only).await.map_err(fault_of)?;
+            producer.push(only).await.map_err(queue_error_to_fault)?;
         } else {
-            producer.push_many(&jobs).await.map_err(|failed| fault_of(failed.error))?;
+            producer.push_many(&jobs).await.map_err(|failed| queue_error_to_fault(failed.error))?;
         }
         let handled = tokio::time::timeout(self.timeout, self.handled.acquire_many(count)).await;
         let Ok(Ok(handled)) = handled else {
@@ -81,7 +83,7 @@ impl Workers {
     }
 }
 
-fn fault_of(error: QueueError) -> Fault {
+fn queue_error_to_fault(error: QueueError) -> Fault {
     if let QueueError::Fault(fault) = error {
         fault
     } else {

@@ -29,7 +29,7 @@ pub(crate) struct Get {
     #[arg(long = "tag", value_name = "TAG", value_parser = parse::name, requires = "or_load")]
     tags: Vec<Tag>,
     /// While another caller loads, accept a value that has expired at most this long ago
-    #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true, requires = "or_load")]
+    #[arg(long, value_name = "DURATION", value_parser = parse::positive_duration, allow_hyphen_values = true, requires = "or_load")]
     stale_while_loading: Option<Duration>,
     /// Maximum time to wait for another loader [default: as long as it runs]
     #[arg(long, value_name = "DURATION", value_parser = parse::wait, allow_hyphen_values = true, requires = "or_load")]
@@ -70,7 +70,7 @@ impl Execute for Mget {
         if ctx.settings.output != Format::Plain {
             return self.verb.execute(ctx).await;
         }
-        ctx.out.show(&self.verb.run(ctx).await?.whole_view())?;
+        ctx.out.show(&self.verb.run(ctx).await?.untruncated_view())?;
         Ok(Exit::Done)
     }
 }

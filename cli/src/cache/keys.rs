@@ -23,7 +23,7 @@ pub(crate) struct Keys {
     #[command(flatten)]
     verb: cache::Keys,
     /// Maximum number of keys [default: all]
-    #[arg(long, short = 'n', value_name = "N", value_parser = parse::some, allow_negative_numbers = true)]
+    #[arg(long, short = 'n', value_name = "N", value_parser = parse::positive_integer, allow_negative_numbers = true)]
     limit: Option<u64>,
 }
 
@@ -37,20 +37,20 @@ impl Execute for Keys {
             // A long list takes time, so each page gets the full timeout.
             ctx.renew_time();
             verb.page_size = u32::try_from(left.min(PAGE_SIZE)).unwrap_or(u32::MAX);
-            let (keys, more) = verb.page(ctx).await?;
+            let (keys, more) = verb.fetch_page(ctx).await?;
             left = left.saturating_sub(u64::try_from(keys.len()).unwrap_or(u64::MAX));
             verb.after = keys.last().map(|one| one.key.clone());
             if is_stream {
-                ctx.out.show(&CacheKeyList::of(&keys, more).view())?;
+                ctx.out.show(&CacheKeyList::from_page(&keys, more).view())?;
             } else {
                 found.extend(keys);
             }
-            if !more || verb.after.is_none() || left == 0 || ctx.out.reader_gone() {
+            if !more || verb.after.is_none() || left == 0 || ctx.out.check_reader_gone() {
                 break more;
             }
         };
         if !is_stream {
-            ctx.out.show(&CacheKeyList::of(&found, more).view())?;
+            ctx.out.show(&CacheKeyList::from_page(&found, more).view())?;
         }
         Ok(Exit::Done)
     }

@@ -14,7 +14,7 @@ use crate::child::{self, Child, SpawnOptions};
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input::bad_data;
+use crate::input::bad_data_error;
 use crate::output::style::Format;
 use crate::signals::{self, Signals};
 use crate::verbs::print;
@@ -39,7 +39,9 @@ pub(super) async fn run(
     let cache = CacheClient::new(ctx.client()).timeout(ctx.settings.timeout);
     let loaded = Box::pin(cache.get_or_load(key.as_str(), options, || run_loader(ctx, command)));
     let loaded = loaded.await.map_err(|error| match error {
-        LoadError::Cache(error) => service::error(error, Condition::Always, ctx.request_id).into(),
+        LoadError::Cache(error) => {
+            service::convert_change_error(error, Condition::Always, ctx.request_id).into()
+        }
         LoadError::Loader(failure) => failure,
     })?;
     if let Loaded::Fresh { stored: Err(why), .. } = &loaded {
@@ -50,7 +52,7 @@ pub(super) async fn run(
         return Ok(Exit::Done);
     }
     let document = match loaded {
-        Loaded::Cached(read) => CacheValue::of(key, &read),
+        Loaded::Cached(read) => CacheValue::from_read(key, &read),
         Loaded::Fresh { value, stored } => {
             let is_stored = stored.is_ok();
             let (version, served_by) =
@@ -59,7 +61,7 @@ pub(super) async fn run(
             let source = Source::Fetched;
             let ttl = ttl.filter(|_| is_stored);
             let read = Read { value, tags, version, source, ttl, served_by };
-            CacheValue::loaded(key, &read, is_stored)
+            CacheValue::from_loaded_value(key, &read, is_stored)
         }
     };
     print(ctx, &document)
@@ -68,7 +70,7 @@ pub(super) async fn run(
 /// Runs the loader and returns its output. If the loader fails or `dsctl` is interrupted, the
 /// output may be incomplete and is discarded.
 async fn run_loader(ctx: &Ctx, command: &[OsString]) -> Result<Vec<u8>> {
-    let mut signals = Signals::ending_not_stopping()?;
+    let mut signals = Signals::listen_for_termination_without_suspend()?;
     let options = SpawnOptions { variables: &[], group: true, deadline: None, out: &ctx.out };
     let (mut child, stdout) = child::start_with_stdout_pipe(command, &options)?;
     let signal = tokio::select! {
@@ -78,7 +80,7 @@ async fn run_loader(ctx: &Ctx, command: &[OsString]) -> Result<Vec<u8>> {
     child.signal(signal);
     drop(tokio::time::timeout(GRACE, child.wait()).await);
     child.kill();
-    Err(load_error("interrupted").exit(signals::exit_of(signal)))
+    Err(load_error("interrupted").with_exit_code(signals::exit_code_for_signal(signal)))
 }
 
 /// Reads the loader's stdout until every process has closed it, as a shell does. Returns
@@ -90,7 +92,7 @@ async fn read_loader_output(child: &mut Child, stdout: ChildStdout) -> Result<Ve
         let bytes =
             read.map_err(|error| load_error(&format!("cannot read the output: {error}")))?;
         if u64::try_from(bytes).is_ok_and(|bytes| bytes > OUTPUT_MAX) {
-            return Err(bad_data(format!(
+            return Err(bad_data_error(format!(
                 "the --or-load command printed more than {OUTPUT_MAX} bytes"
             )));
         }
@@ -99,7 +101,11 @@ async fn read_loader_output(child: &mut Child, stdout: ChildStdout) -> Result<Ve
     let ending = async {
         let status = child.wait().await?;
         let failed = || load_error(&format!("the loader failed ({status})"));
-        if status.success() { Ok(()) } else { Err(failed().exit(child::exit_of(status))) }
+        if status.success() {
+            Ok(())
+        } else {
+            Err(failed().with_exit_code(child::exit_code_for_status(status)))
+        }
     };
     let both = tokio::try_join!(biased; reading, ending);
     if both.is_err() {
@@ -109,5 +115,6 @@ async fn read_loader_output(child: &mut Child, stdout: ChildStdout) -> Result<Ve
 }
 
 fn load_error(why: &str) -> Failure {
-    Failure::new(Code::Internal, format!("{why}; nothing was stored")).named("load_failed")
+    Failure::new(Code::Internal, format!("{why}; nothing was stored"))
+        .with_error_name("load_failed")
 }

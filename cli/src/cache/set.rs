@@ -86,6 +86,6 @@ impl Execute for Mset {
             })
         };
         let pairs = self.pairs.into_iter().map(read).collect::<Result<_>>()?;
-        cache::Mset::of(pairs, &self.fields).execute(ctx).await
+        cache::Mset::from_pairs(pairs, &self.fields).execute(ctx).await
     }
 }

@@ -32,10 +32,10 @@ impl Execute for Stats {
         let mut previous = PreviousSample::default();
         repeat(ctx, self.watch.interval, async || {
             let replies = cache::Stats::fetch(ctx).await?;
-            let rates = previous.rates(&replies, Instant::now());
-            let usage = cache::Stats::usage(ctx, &replies).await;
-            let list = CacheStatsList::of(&replies, Some(&rates)).with_usage(usage);
-            Ok(list.with_lookups(&cache::Stats::lookups(ctx, &replies).await).view())
+            let rates = previous.update_and_compute_rates(&replies, Instant::now());
+            let usage = cache::Stats::fetch_usage(ctx, &replies).await;
+            let list = CacheStatsList::from_replies(&replies, Some(&rates)).with_usage(usage);
+            Ok(list.with_lookups(&cache::Stats::fetch_lookup_counts(ctx, &replies).await).view())
         })
         .await
     }
@@ -51,7 +51,11 @@ pub(crate) struct PreviousSample {
 
 impl PreviousSample {
     /// Returns the rates per second since the previous sample, and stores `now` as the new sample.
-    pub(crate) fn rates(&mut self, now: &[NodeReply<CacheStats>], at: Instant) -> Rates {
+    pub(crate) fn update_and_compute_rates(
+        &mut self,
+        now: &[NodeReply<CacheStats>],
+        at: Instant,
+    ) -> Rates {
         let passed = self.at.map_or(0.0, |before| at.duration_since(before).as_secs_f64());
         let answers = || now.iter().filter_map(|one| one.answer.as_ref().ok());
         let totals = |stats: &CacheStats| (stats.hits + stats.misses + stats.stale, stats.writes);
@@ -97,14 +101,16 @@ mod tests {
         let mut before = PreviousSample::default();
         let start = Instant::now();
         assert!(
-            before.rates(&[stats_reply("a", 10, 5)], start).is_empty(),
+            before.update_and_compute_rates(&[stats_reply("a", 10, 5)], start).is_empty(),
             "nothing to compare with"
         );
         let later = start + Duration::from_secs(2);
-        let rates = before.rates(&[stats_reply("a", 30, 6), stats_reply("new", 9, 9)], later);
+        let rates = before
+            .update_and_compute_rates(&[stats_reply("a", 30, 6), stats_reply("new", 9, 9)], later);
         let found: Vec<_> = rates.iter().map(|(name, rate)| (name.as_str(), *rate)).collect();
         assert_eq!(found, [("a", Rate { reads: 10.0, writes: 0.5 })]);
-        let rates = before.rates(&[stats_reply("a", 0, 0)], later + Duration::from_secs(1));
+        let rates = before
+            .update_and_compute_rates(&[stats_reply("a", 0, 0)], later + Duration::from_secs(1));
         let all: Vec<_> = rates.into_values().collect();
         assert_eq!(all, [Rate { reads: 0.0, writes: 0.0 }], "never below 0");
     }

@@ -19,7 +19,7 @@ use dsync_ops::{Answer as _, Long};
 
 use crate::output::style::Format;
 use crate::output::text_for_test;
-use crate::output_snapshots::record;
+use crate::output_snapshots::assert_view_snapshot;
 
 /// A number above 2^53, which a JSON parser that uses floats would round.
 const LARGE: u64 = 9_007_199_254_740_993;
@@ -55,12 +55,12 @@ fn connection_refused_reply<T>(number: u16) -> NodeReply<T> {
 
 #[test]
 fn get_and_mget_output_matches_snapshots() {
-    record(
+    assert_view_snapshot(
         "cache-get",
-        &CacheValue::of(&key("user/17"), &read(Some(b"ada"), Source::Shared)).view(),
+        &CacheValue::from_read(&key("user/17"), &read(Some(b"ada"), Source::Shared)).view(),
     );
     let binary = read(Some(&[0, 255]), Source::Stale(1_500));
-    record("cache-get-stale", &CacheValue::of(&key("logo"), &binary).view());
+    assert_view_snapshot("cache-get-stale", &CacheValue::from_read(&key("logo"), &binary).view());
     let keys = [key("user/17"), key("user/18"), key("logo"), key("long")];
     let long = "é".repeat(61);
     let all = [
@@ -69,17 +69,17 @@ fn get_and_mget_output_matches_snapshots() {
         binary,
         Read { ttl: None, ..read(Some(long.as_bytes()), Source::Exclusive) },
     ];
-    record("cache-mget", &CacheValueList::of(&keys, &all).view());
+    assert_view_snapshot("cache-mget", &CacheValueList::from_reads(&keys, &all).view());
 }
 
 #[test]
 fn write_command_output_matches_snapshots() {
     let served_by = || "cache-node-2".to_owned();
     let set = CacheSet { key: "user/17".to_owned(), version: Long(LARGE), served_by: served_by() };
-    record("cache-set", &set.view());
+    assert_view_snapshot("cache-set", &set.view());
     let key = "visits".to_owned();
     let number = i64::MIN.to_string();
-    record(
+    assert_view_snapshot(
         "cache-incr",
         &CacheSum { key, number, version: Long(3), served_by: served_by() }.view(),
     );
@@ -90,18 +90,24 @@ fn write_command_output_matches_snapshots() {
         error: None,
     };
     let results = vec![of("a", "set", Some(1)), of("b", "set", Some(LARGE))].into();
-    record("cache-mset", &CacheSetList { results }.view());
+    assert_view_snapshot("cache-mset", &CacheSetList { results }.view());
     let full =
         KeyResult { error: Some("b: the memory is full".to_owned()), ..of("b", "failed", None) };
     let results = vec![of("a", "set", Some(1)), full, of("c", "not-tried", None)].into();
-    record("cache-mset-some", &CacheSetList { results }.view());
+    assert_view_snapshot("cache-mset-some", &CacheSetList { results }.view());
     let results = vec![of("a", "deleted", None), of("b", "missing", None)].into();
-    record("cache-del", &CacheDeletionList { results }.view());
+    assert_view_snapshot("cache-del", &CacheDeletionList { results }.view());
     let prefix = |text: &str| Selector::Prefix(text.to_owned());
-    record("cache-invalidate", &CacheInvalidation::of(prefix("user/"), 17).view());
-    record("cache-invalidate-all", &CacheInvalidation::of(prefix(""), 0).view());
+    assert_view_snapshot(
+        "cache-invalidate",
+        &CacheInvalidation::from_selector(prefix("user/"), 17).view(),
+    );
+    assert_view_snapshot(
+        "cache-invalidate-all",
+        &CacheInvalidation::from_selector(prefix(""), 0).view(),
+    );
     let tag = Selector::Tag(Tag::parse("tag", "users").unwrap());
-    record("cache-invalidate-tag", &CacheInvalidation::of(tag, 2).view());
+    assert_view_snapshot("cache-invalidate-tag", &CacheInvalidation::from_selector(tag, 2).view());
 }
 
 #[test]
@@ -120,8 +126,8 @@ fn key_list_output_matches_snapshots() {
         one("user/18", &[], None),
         one("user/19", &[single], None),
     ];
-    record("cache-keys", &CacheKeyList::of(&keys, false).view());
-    record("cache-keys-none", &CacheKeyList::of(&[], false).view());
+    assert_view_snapshot("cache-keys", &CacheKeyList::from_page(&keys, false).view());
+    assert_view_snapshot("cache-keys-none", &CacheKeyList::from_page(&[], false).view());
 }
 
 fn line_view(state: &str, version: Option<u64>, lapsed: bool) -> LineView {
@@ -150,7 +156,10 @@ fn sample_inspection() -> Inspected {
 
 #[test]
 fn inspect_output_matches_snapshots() {
-    record("cache-inspect", &CacheInspection::of(&key("user/17"), sample_inspection()).view());
+    assert_view_snapshot(
+        "cache-inspect",
+        &CacheInspection::from_inspected(&key("user/17"), sample_inspection()).view(),
+    );
     let nowhere = Inspected {
         home: None,
         directory: "unknown".to_owned(),
@@ -162,7 +171,10 @@ fn inspect_output_matches_snapshots() {
         lines: Vec::new(),
         ..sample_inspection()
     };
-    record("cache-inspect-nowhere", &CacheInspection::of(&key("user/17"), nowhere).view());
+    assert_view_snapshot(
+        "cache-inspect-nowhere",
+        &CacheInspection::from_inspected(&key("user/17"), nowhere).view(),
+    );
 }
 
 fn stats(number: u16) -> CacheStats {
@@ -195,10 +207,13 @@ fn stats(number: u16) -> CacheStats {
 fn stats_output_matches_snapshots() {
     let idle = CacheStats { hits: 0, misses: 0, stale: 0, memory: None, ..stats(2) };
     let all = [node_reply(1, Ok(stats(1))), node_reply(2, Ok(idle)), connection_refused_reply(3)];
-    record("cache-stats", &CacheStatsList::of(&all, None).view());
+    assert_view_snapshot("cache-stats", &CacheStatsList::from_replies(&all, None).view());
     let rate = Rate { reads: 12.34, writes: 0.0 };
     let rates: Rates = [("cache-node-1".to_owned(), rate)].into_iter().collect();
-    record("cache-stats-watch", &CacheStatsList::of(&all, Some(&rates)).view());
+    assert_view_snapshot(
+        "cache-stats-watch",
+        &CacheStatsList::from_replies(&all, Some(&rates)).view(),
+    );
 }
 
 #[test]
@@ -218,8 +233,14 @@ fn lost_keys_output_matches_snapshots() {
         node_reply(2, Ok(vec![less, a, b])),
         connection_refused_reply(3),
     ];
-    record("cache-lost", &CacheLostList::of(&all, 1_795_580_345_000).view());
-    record("cache-lost-none", &CacheLostList::of(&[node_reply(1, Ok(Vec::new()))], 0).view());
+    assert_view_snapshot(
+        "cache-lost",
+        &CacheLostList::from_replies(&all, 1_795_580_345_000).view(),
+    );
+    assert_view_snapshot(
+        "cache-lost-none",
+        &CacheLostList::from_replies(&[node_reply(1, Ok(Vec::new()))], 0).view(),
+    );
 }
 
 #[test]
@@ -239,7 +260,7 @@ fn membership_view_output_matches_snapshots() {
         serving: true,
         lease_ms: Some(1_400),
     };
-    record("cache-view", &CacheView::of(view.clone()).view());
+    assert_view_snapshot("cache-view", &CacheView::from_report(view.clone()).view());
     let none = ViewReport {
         epoch: 0,
         members: Vec::new(),
@@ -248,15 +269,18 @@ fn membership_view_output_matches_snapshots() {
         serving: false,
         lease_ms: None,
     };
-    record("cache-view-none", &CacheView::of(none).view());
-    record("cache-view-waits", &CacheView::of(ViewReport { serving: false, ..view }).view());
+    assert_view_snapshot("cache-view-none", &CacheView::from_report(none).view());
+    assert_view_snapshot(
+        "cache-view-waits",
+        &CacheView::from_report(ViewReport { serving: false, ..view }).view(),
+    );
 }
 
 #[test]
 fn control_characters_in_values_are_escaped() {
     let evil = read(Some(b"\x1b[2J\x07"), Source::Shared);
-    let one = CacheValue::of(&key("k"), &evil).view();
-    for view in [one, CacheValueList::of(&[key("k")], std::slice::from_ref(&evil)).view()] {
+    let one = CacheValue::from_read(&key("k"), &evil).view();
+    for view in [one, CacheValueList::from_reads(&[key("k")], std::slice::from_ref(&evil)).view()] {
         let text = text_for_test(&view, Format::Table);
         assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{text:?}");
     }

@@ -8,7 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::platform::become_subreaper;
 use super::process_tree::{Process, descendants, descendants_in, kill_all};
-use super::system::ended_child;
+use super::system::peek_exited_child;
 
 // Thread-local state is sufficient, because all commands are supervised on one thread.
 thread_local! {
@@ -54,20 +54,20 @@ pub(super) fn register_child(child: Pid) {
 /// Forgets a child that has ended.
 pub(super) fn forget(child: Pid) {
     SPAWNED_CHILDREN.with_borrow_mut(|own| own.remove(&child.as_raw_pid()));
-    reap();
+    reap_orphans();
 }
 
 async fn reap_on_sigchld() {
     let Ok(mut changes) = signal(SignalKind::child()) else { return };
-    reap();
+    reap_orphans();
     while changes.recv().await.is_some() {
-        reap();
+        reap_orphans();
     }
 }
 
-fn reap() {
+fn reap_orphans() {
     while IS_REAPING.get()
-        && let Some(ended) = ended_child()
+        && let Some(ended) = peek_exited_child()
     {
         // Stop at a child that tokio must reap. `forget` resumes reaping afterwards.
         if SPAWNED_CHILDREN.with_borrow(|own| own.contains(&ended.as_raw_pid()))

@@ -56,7 +56,7 @@ impl Process {
 
     /// Returns whether the process ignores `signal`. For example, the background processes of a
     /// script ignore INT.
-    pub(super) fn ignores(self, signal: Signal) -> bool {
+    pub(super) fn is_ignoring_signal(self, signal: Signal) -> bool {
         is_ignored(&self.read_proc_file("status"), signal)
     }
 

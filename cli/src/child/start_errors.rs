@@ -11,10 +11,10 @@ use rustix::io::Errno;
 use super::system;
 use crate::error::Failure;
 use crate::exit::Exit;
-use crate::settings::process_vars;
+use crate::settings::read_env_var;
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "every other kind ends the same way")]
-pub(super) fn cannot_start(program: &OsStr, error: &io::Error) -> Failure {
+pub(super) fn start_failure(program: &OsStr, error: &io::Error) -> Failure {
     if error.raw_os_error() == Some(system::TOO_LATE) {
         let text = "the lease expired before the command could start";
         return Failure::new(Code::SessionExpired, text)
@@ -27,7 +27,9 @@ pub(super) fn cannot_start(program: &OsStr, error: &io::Error) -> Failure {
         _ => Exit::RunFailed,
     };
     let message = format!("cannot run {}: {error}", program.to_string_lossy());
-    let failure = Failure::new(Code::InvalidArgument, message).named("run_failed").exit(exit);
+    let failure = Failure::new(Code::InvalidArgument, message)
+        .with_error_name("run_failed")
+        .with_exit_code(exit);
     let missing = (exit == Exit::NoSuchCommand).then(|| resolve_program(program)).flatten();
     match missing.and_then(|script| missing_interpreter_hint(&script)) {
         Some(hint) => failure.hint(hint),
@@ -41,7 +43,7 @@ fn resolve_program(program: &OsStr) -> Option<PathBuf> {
     if program.components().count() > 1 {
         return program.is_file().then(|| program.to_owned());
     }
-    let folders = process_vars("PATH")?;
+    let folders = read_env_var("PATH")?;
     std::env::split_paths(&folders).map(|folder| folder.join(program)).find(|file| file.is_file())
 }
 

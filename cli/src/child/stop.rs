@@ -95,13 +95,13 @@ impl Child {
     }
 
     /// Limits the remaining time to [`SHORT_GRACE`], because the lease is certainly lost.
-    pub(crate) fn lose_lease(&mut self) {
+    pub(crate) fn mark_lease_lost(&mut self) {
         self.stop.is_lease_lost = true;
         self.set_deadline(boot_time() + SHORT_GRACE);
     }
 
-    /// Begins to stop the command and its descendants, unless that has begun already. From now on,
-    /// [`Self::wait`] waits for all of them.
+    /// Begins to stop the command and its descendants, unless they are already being stopped. From
+    /// now on, [`Self::wait`] waits for all of them.
     pub(crate) fn stop(&mut self, grace: Duration) {
         self.stop.grace.get_or_insert_with(|| Grace { start: boot_time(), length: grace });
     }
@@ -189,7 +189,8 @@ impl Child {
     /// Sends TERM to the processes that have not received it yet.
     fn send_term(&mut self, processes: &[Process], is_late: bool) {
         let own_group = self.pid.as_raw_pid();
-        // A command that has outlived HUP has only reloaded its settings.
+        // If a command keeps running after SIGHUP, it took the signal as a request to reload its
+        // settings.
         let has_ended_command = |signal: &Signal| {
             self.status.is_some_and(|it| {
                 *signal != Signal::HUP || termination_signal(it) == Some(Signal::HUP)
@@ -206,7 +207,7 @@ impl Child {
                 let is_orphan =
                     |one: &&Process| one.group == own_group && Some(one.parent) == guardian;
                 for orphan in processes.iter().filter(is_orphan) {
-                    if (is_late || orphan.ignores(earlier))
+                    if (is_late || orphan.is_ignoring_signal(earlier))
                         && self.stop.terminated.insert(orphan.id)
                     {
                         orphan.send(Signal::TERM);

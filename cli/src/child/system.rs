@@ -25,7 +25,11 @@ pub(super) fn boot_time() -> Duration {
 /// Installs a hook that runs between fork and exec. A child without a guardian is set to die with
 /// dsctl. The command does not start if the boot clock has passed `deadline`, which can happen
 /// after a suspend.
-pub(super) fn before_exec(command: &mut Command, has_guardian: bool, deadline: Option<Duration>) {
+pub(super) fn install_pre_exec_hook(
+    command: &mut Command,
+    has_guardian: bool,
+    deadline: Option<Duration>,
+) {
     let parent = getpid();
     // SAFETY: between fork and exec only async-signal-safe calls are allowed. This closure makes
     // plain system calls, allocates no memory and takes no lock.
@@ -96,7 +100,7 @@ pub(super) fn give_terminal(tty: impl AsFd, group: Pid) -> rustix::io::Result<()
 }
 
 /// Returns a child process that has exited but has not been reaped, without reaping it.
-pub(super) fn ended_child() -> Option<Pid> {
+pub(super) fn peek_exited_child() -> Option<Pid> {
     let how = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
     // SAFETY: waitid fills `found`, which outlives the call; without a child it stays zero.
     let pid = unsafe {

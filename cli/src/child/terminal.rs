@@ -16,7 +16,7 @@ use super::system::give_terminal;
 #[derive(Debug)]
 pub(super) struct TerminalGuard {
     tty: File,
-    /// The process group of the command, once that has started.
+    /// The process group of the command, or `None` until the command has started.
     to: Option<Pid>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn has_terminal() -> bool {
 /// Returns whether `dsctl` is in the terminal's foreground process group, and so receives its
 /// signals.
 pub(super) fn is_in_foreground() -> bool {
-    TerminalGuard::if_in_foreground().is_some()
+    TerminalGuard::new_if_in_foreground().is_some()
 }
 
 /// Requests the terminal from the outer `dsctl` that supervises this process. Returns false if
@@ -46,16 +46,16 @@ fn request_from_outer_dsctl() -> bool {
 
 impl TerminalGuard {
     /// Returns a guard if the terminal belongs to the process group of `dsctl`.
-    pub(super) fn if_in_foreground() -> Option<Self> {
+    pub(super) fn new_if_in_foreground() -> Option<Self> {
         let tty = open_controlling_terminal()?;
         tcgetpgrp(&tty).is_ok_and(|now| now == getpgrp()).then(|| Self { tty, to: None })
     }
 
     /// Returns a guard if a command may have the terminal from its start, because `dsctl` is a job
     /// of its own. Otherwise a calling script or a pager may need the terminal.
-    pub(super) fn if_unshared() -> Option<Self> {
+    pub(super) fn new_if_terminal_unshared() -> Option<Self> {
         let guard =
-            (stdin().is_terminal() && stdout().is_terminal()).then(Self::if_in_foreground)?;
+            (stdin().is_terminal() && stdout().is_terminal()).then(Self::new_if_in_foreground)?;
         guard.filter(|_| getpgrp() == getpid())
     }
 
@@ -92,7 +92,7 @@ impl Child {
         }
         let goes_on = match self.stopped {
             Some(Signal::TTIN | Signal::TTOU) => self.lend_terminal(),
-            // Ctrl-Z. A suspended command would lose its lease.
+            // Resume the command after Ctrl-Z, because a suspended command would lose its lease.
             Some(Signal::TSTP) => self.terminal.is_some(),
             _ => false,
         };
@@ -114,7 +114,7 @@ impl Child {
     pub(super) fn lend_terminal(&mut self) -> bool {
         self.start_relay();
         if self.terminal.is_none() {
-            self.terminal = TerminalGuard::if_in_foreground();
+            self.terminal = TerminalGuard::new_if_in_foreground();
         }
         let is_lent = self.terminal.as_mut().is_some_and(|terminal| terminal.lend(self.pid));
         let has_asked = std::mem::replace(&mut self.warned.wants_terminal, !is_lent);

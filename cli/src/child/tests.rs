@@ -15,10 +15,10 @@ fn start_command(words: &[&str], variables: &[(&'static str, String)]) -> Result
 #[tokio::test]
 async fn exit_code_reflects_the_childs_status_or_signal() {
     let mut child = start_command(&["sh", "-c", "exit 7"], &[]).unwrap();
-    assert_eq!(exit_of(child.wait().await.unwrap()).number(), 7);
+    assert_eq!(exit_code_for_status(child.wait().await.unwrap()).number(), 7);
     let mut child = start_command(&["sleep", "600"], &[]).unwrap();
     child.signal(Signal::TERM);
-    assert_eq!(exit_of(child.wait().await.unwrap()).number(), 143);
+    assert_eq!(exit_code_for_status(child.wait().await.unwrap()).number(), 143);
 }
 
 #[tokio::test]
@@ -28,7 +28,7 @@ async fn sigterm_terminates_a_suspended_child() {
         drop(tokio::time::timeout(Duration::from_millis(10), child.wait()).await);
     }
     child.signal(Signal::TERM);
-    assert_eq!(exit_of(child.wait().await.unwrap()).number(), 143);
+    assert_eq!(exit_code_for_status(child.wait().await.unwrap()).number(), 143);
 }
 
 #[tokio::test]
@@ -36,7 +36,7 @@ async fn kill_terminates_a_shell_that_waits_for_a_subprocess() {
     // The shell waits for its own child; KILL of the group must end both.
     let mut child = start_command(&["sh", "-c", "sleep 600; true"], &[]).unwrap();
     child.kill();
-    assert_eq!(exit_of(child.wait().await.unwrap()).number(), 137);
+    assert_eq!(exit_code_for_status(child.wait().await.unwrap()).number(), 137);
 }
 
 #[tokio::test]
@@ -59,7 +59,7 @@ async fn the_guardian_enforces_only_the_latest_deadline() {
     child.set_deadline(system::boot_time() + Duration::from_secs(600));
     assert!(tokio::time::timeout(Duration::from_millis(2_500), child.wait()).await.is_err());
     child.set_deadline(Duration::ZERO);
-    assert_eq!(exit_of(child.wait().await.unwrap()).number(), 137);
+    assert_eq!(exit_code_for_status(child.wait().await.unwrap()).number(), 137);
     assert!(child.has_expired());
 }
 
@@ -78,7 +78,7 @@ fn script_with_a_missing_interpreter_gets_a_specific_hint() {
         let file = folder.path().join(name);
         std::fs::write(&file, text).unwrap();
         let missing = std::io::Error::from_raw_os_error(Errno::NOENT.raw_os_error());
-        let failure = cannot_start(file.as_os_str(), &missing);
+        let failure = start_failure(file.as_os_str(), &missing);
         assert_eq!(failure.exit.number(), 127);
         failure.fault.hint.unwrap_or_default()
     };
@@ -104,7 +104,7 @@ async fn environment_variables_are_passed_to_the_command() {
     let check = "test \"$DSYNC_LOCK_TOKEN\" = 4711";
     let mut child =
         start_command(&["sh", "-c", check], &[("DSYNC_LOCK_TOKEN", "4711".to_owned())]).unwrap();
-    assert_eq!(exit_of(child.wait().await.unwrap()).number(), 0);
+    assert_eq!(exit_code_for_status(child.wait().await.unwrap()).number(), 0);
 }
 
 /// Starts a script in a plain process group, as on systems without a guardian. Returns once it has
@@ -113,7 +113,7 @@ async fn start_in_plain_group(script: &str) -> (Child, BufReader<ChildStdout>) {
     let command = ["sh", "-c", script].map(OsString::from);
     let out = Output::new(Format::Table, Style::default());
     let options = SpawnOptions { variables: &[], group: true, deadline: None, out: &out };
-    let mut starting = prepare(&command, &options).unwrap();
+    let mut starting = build_command(&command, &options).unwrap();
     starting.stdout(Stdio::piped());
     let mut child = spawn(starting, &command, &options, None, false).unwrap();
     let mut stdout = BufReader::new(child.process.stdout.take().unwrap());
@@ -136,7 +136,7 @@ async fn without_a_guardian_subprocesses_get_sigterm_and_a_grace_period() {
         "trap 'sleep 0.3; echo cleaned up; exit' TERM; echo ready; while :; do sleep 0.05; done";
     let (mut child, stdout) = start_in_plain_group(&format!("({worker}) & wait")).await;
     child.stop(Duration::from_secs(20));
-    assert_eq!(exit_of(child.wait().await.unwrap()).number(), 143);
+    assert_eq!(exit_code_for_status(child.wait().await.unwrap()).number(), 143);
     assert!(!child.has_group_members());
     assert_eq!(read_to_end(stdout).await, "cleaned up\n");
 }
@@ -145,7 +145,7 @@ async fn without_a_guardian_subprocesses_get_sigterm_and_a_grace_period() {
 async fn without_a_guardian_the_group_is_killed_when_the_lease_is_lost() {
     let script = "(trap '' TERM; echo ready; sleep 600) & wait";
     let (mut child, stdout) = start_in_plain_group(script).await;
-    child.lose_lease();
+    child.mark_lease_lost();
     child.stop(Duration::from_secs(600));
     child.wait().await.unwrap();
     assert_eq!(read_to_end(stdout).await, "");
@@ -165,5 +165,5 @@ async fn without_a_guardian_a_suspended_command_is_detected() {
         drop(tokio::time::timeout(2 * POLL_INTERVAL, child.wait()).await);
     }
     child.signal(Signal::TERM);
-    assert_eq!(exit_of(child.wait().await.unwrap()).number(), 143);
+    assert_eq!(exit_code_for_status(child.wait().await.unwrap()).number(), 143);
 }

@@ -32,10 +32,10 @@ impl Execute for Init {
             let answer = ctx.admin(AdminRequest::Ping, None).await;
             answer.is_err_and(|failure| failure.fault.code == Code::Unavailable)
         };
-        while ctx.left() > 2 * RETRY_INTERVAL && is_down().await {
+        while ctx.time_left() > 2 * RETRY_INTERVAL && is_down().await {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        if ctx.left() <= 2 * RETRY_INTERVAL {
+        if ctx.time_left() <= 2 * RETRY_INTERVAL {
             return dsync_ops::cluster::Init.execute(ctx).await;
         }
         let timeout = ctx.settings.timeout.max(FOUNDING_TIMEOUT);

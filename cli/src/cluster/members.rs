@@ -87,7 +87,7 @@ where
         };
         is_in_doubt |= error.fault.effect == Effect::Unknown;
         let is_early = error.fault.code == Code::NotFound && begun.elapsed() < unknown_for;
-        if !(is_transient(&error) || is_early) || ctx.left() <= POLL_INTERVAL * 5 {
+        if !(is_transient(&error) || is_early) || ctx.time_left() <= POLL_INTERVAL * 5 {
             if is_in_doubt {
                 error.fault.effect = Effect::Unknown;
             }
@@ -106,22 +106,22 @@ fn is_transient(error: &Error) -> bool {
 async fn wait_for_membership_change(mut members: ClusterMembers, ctx: &Ctx) -> Result<Exit> {
     let advice = std::mem::take(&mut members.advice);
     let mut said = String::new();
-    let bar = progress::steps(&ctx.out, members.last_index, String::new());
+    let bar = progress::step_progress_bar(&ctx.out, members.last_index, String::new());
     // The endpoints may all be nodes that are leaving.
     let others = Ctx::new(
-        Settings { endpoints: members.staying(), ..ctx.settings.clone() },
+        Settings { endpoints: members.remaining_addresses(), ..ctx.settings.clone() },
         ctx.out.clone(),
     );
     ctx.renew_time();
     while let Some(what) = members.pending.clone() {
         bar.set_length(members.last_index);
-        bar.set_position(members.last_index.saturating_sub(members.behind()));
+        bar.set_position(members.last_index.saturating_sub(members.max_joining_lag()));
         if what != said {
-            ctx.out.detail(&what);
+            ctx.out.print_verbose(&what);
             bar.set_message(what.clone());
             said = what;
         }
-        if ctx.left() <= POLL_INTERVAL * 5 {
+        if ctx.time_left() <= POLL_INTERVAL * 5 {
             bar.finish_and_clear();
             let hint = members.stuck.map_or_else(
                 || IN_PROGRESS_HINT.to_owned(),
@@ -137,10 +137,10 @@ async fn wait_for_membership_change(mut members: ClusterMembers, ctx: &Ctx) -> R
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         // An error is expected during an election, or from a node that has just left.
-        let mut now = ClusterMembers::of(members.role, ctx).await;
+        let mut now = ClusterMembers::fetch(members.role, ctx).await;
         if now.is_err() {
             others.renew_time();
-            now = ClusterMembers::of(members.role, &others).await;
+            now = ClusterMembers::fetch(members.role, &others).await;
         }
         if let Ok(now) = now {
             if now.stuck.is_none() {

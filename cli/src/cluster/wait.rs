@@ -68,15 +68,15 @@ impl Execute for Wait {
 }
 
 /// Builds the output of `cluster wait`.
-pub(crate) fn waited(goal: Goal, met: &str, waited_ms: u64) -> View {
+pub(crate) fn wait_result_view(goal: Goal, met: &str, waited_ms: u64) -> View {
     let goal = match goal {
         Goal::Leader => "leader".to_owned(),
         Goal::AllUp => "all-up".to_owned(),
         Goal::Nodes(count) => format!("nodes={count}"),
     };
     View::document("ClusterWait", json!({"goal": goal, "found": met, "waited_ms": waited_ms}))
-        .columns("GOAL:goal,FOUND:found,AFTER:waited_ms")
-        .named("goal")
+        .with_column_table("GOAL:goal,FOUND:found,AFTER:waited_ms")
+        .with_name_field("goal")
 }
 
 /// Waits for the goal. Exit code 75 if the time limit is reached first.
@@ -89,15 +89,15 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
         match check_goal(args, ctx).await {
             Ok(met) => {
                 spinner.finish_and_clear();
-                let elapsed = given.saturating_sub(ctx.left());
-                ctx.out.show(&waited(args.goal, &met, human::millis(elapsed)))?;
+                let elapsed = given.saturating_sub(ctx.time_left());
+                ctx.out.show(&wait_result_view(args.goal, &met, human::millis(elapsed)))?;
                 return Ok(Exit::Done);
             }
             // Keep the previous error, because this one may blame nodes that had no time to answer.
-            Err(_) if ctx.left() <= DEADLINE_MARGIN && !last.is_empty() => {}
+            Err(_) if ctx.time_left() <= DEADLINE_MARGIN && !last.is_empty() => {}
             Err(missing) if missing.message != last => {
                 spinner.set_message(missing.message.clone());
-                ctx.out.detail(&missing.message);
+                ctx.out.print_verbose(&missing.message);
                 // Waiting longer will not help if the client's credentials are rejected.
                 advice = (missing.code == Code::Denied).then(|| {
                     missing
@@ -108,7 +108,7 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
             }
             Err(_) => {}
         }
-        if ctx.left() <= POLL_INTERVAL {
+        if ctx.time_left() <= POLL_INTERVAL {
             spinner.finish_and_clear();
             let given = human::ms(human::millis(given));
             let hint = advice.as_deref().unwrap_or(
@@ -125,7 +125,7 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
 /// says what is missing.
 async fn check_goal(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
     if args.goal == Goal::Leader {
-        let groups = group::groups(ctx, args.of.role()).await;
+        let groups = group::fetch_groups(ctx, args.of.role()).await;
         return check_leaders(&groups.map_err(dsync_ops::Error::into_fault)?)
             .map_err(Fault::unavailable);
     }
@@ -135,16 +135,21 @@ async fn check_goal(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault
     if args.goal != Goal::AllUp {
         return Ok(met);
     }
-    let groups = group::groups(ctx, args.of.role()).await.map_err(dsync_ops::Error::into_fault)?;
+    let groups =
+        group::fetch_groups(ctx, args.of.role()).await.map_err(dsync_ops::Error::into_fault)?;
     check_no_voter_missing(&groups, &replies)
         .map_err(|why| Fault::unavailable(format!("{met}, but {why}")))?;
     // Report addresses that have never answered, but do not wait for them: those nodes may not
     // exist yet, or may be gone.
-    let mut unheard = if args.of.role().is_none() { survey::unheard(&replies) } else { Vec::new() };
+    let mut unheard = if args.of.role().is_none() {
+        survey::never_reached_addresses(&replies)
+    } else {
+        Vec::new()
+    };
     // If a node runs all roles, no nodes are expected on the default ports of the other roles.
     let has_all_roles = replies.iter().flat_map(|one| &one.answer).any(NodeInfo::has_all_roles);
     if !has_all_roles || !ctx.settings.has_default_endpoints {
-        unheard.extend(survey::silent_endpoints(ctx, &replies).await);
+        unheard.extend(survey::find_unreachable_endpoints(ctx, &replies).await);
     }
     unheard.sort_unstable();
     unheard.dedup();
@@ -167,7 +172,7 @@ fn check_no_voter_missing(
         // of the endpoints and the roles do not know each other.
         let answers = group.replies.iter().flat_map(|one| &one.answer);
         let newest = answers.max_by_key(|status| status.applied);
-        let voters = &verdict::leader(group).or_else(|why| newest.ok_or(why))?.voters;
+        let voters = &verdict::find_leader(group).or_else(|why| newest.ok_or(why))?.voters;
         if let Some((name, ..)) = voters.iter().find(|(name, ..)| !is_asked(name)) {
             return Err(format!(
                 "the voter {name} is missing: start it, or run `dsctl cluster remove {name}`"
@@ -202,7 +207,8 @@ fn check_leaders(groups: &[Group]) -> std::result::Result<String, String> {
         }
         [first, more @ ..] => (*first, more),
     };
-    let one = |group: &Group| verdict::leader(group).map(|leader| format!("{} leads", leader.node));
+    let one =
+        |group: &Group| verdict::find_leader(group).map(|leader| format!("{} leads", leader.node));
     if more.is_empty() {
         return one(first);
     }
@@ -255,7 +261,7 @@ mod tests {
 
     #[test]
     fn all_up_means_that_every_known_node_serves() {
-        let replies = sample::replies();
+        let replies = sample::sample_replies();
         let missing = check_serving_nodes(Goal::AllUp, &replies).unwrap_err();
         assert_eq!(missing, "2 of 3 nodes serve; node-lock-3: connection refused");
         assert_eq!(check_serving_nodes(Goal::AllUp, &replies[..2]).unwrap(), "2 of 2 nodes serve");
@@ -264,13 +270,13 @@ mod tests {
 
     #[test]
     fn all_up_requires_every_raft_voter_to_be_accounted_for() {
-        let replies = sample::replies();
+        let replies = sample::sample_replies();
         let group = |answer| Group {
             role: Role::Lock,
             replies: vec![NodeReply { known: replies[0].known.clone(), answer }],
             elsewhere: false,
         };
-        let mut leader = dsync_ops::raft::sample::status("node-lock-1");
+        let mut leader = dsync_ops::raft::sample::sample_status("node-lock-1");
         (leader.state, leader.quorum_ack_age_ms) = ("leader".to_owned(), Some(5));
         let mut replacing = leader.clone();
         replacing.voters.push(leader.voters[2].clone());
@@ -285,7 +291,7 @@ mod tests {
                 .unwrap_err()
                 .contains("the voter node-lock-3")
         );
-        let follower = [group(Ok(dsync_ops::raft::sample::status("node-lock-1")))];
+        let follower = [group(Ok(dsync_ops::raft::sample::sample_status("node-lock-1")))];
         assert_eq!(check_no_voter_missing(&follower, &replies), Ok(()));
         assert!(
             check_no_voter_missing(&follower, &replies[..2]).unwrap_err().contains("node-lock-3")
@@ -298,7 +304,7 @@ mod tests {
 
     #[test]
     fn nodes_of_other_roles_are_not_waited_for() {
-        let mut replies = sample::replies();
+        let mut replies = sample::sample_replies();
         let mut queue = replies[2].clone();
         (queue.known.role, queue.known.node) = (Some(Role::Queue), Some("node-queue-1".to_owned()));
         replies[2] = queue;
@@ -316,7 +322,7 @@ mod tests {
 
     #[test]
     fn node_count_goal_is_met_once_enough_nodes_are_serving() {
-        let replies = sample::replies();
+        let replies = sample::sample_replies();
         assert!(check_serving_nodes(Goal::Nodes(2), &replies).is_ok());
         assert_eq!(
             check_serving_nodes(Goal::Nodes(3), &replies).unwrap_err(),

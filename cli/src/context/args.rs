@@ -66,7 +66,7 @@ pub(crate) struct ContextAdd {
     #[arg(long, value_name = "FILE")]
     pub(crate) node_file: Vec<PathBuf>,
     /// Default of --timeout
-    #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::positive_duration, allow_hyphen_values = true)]
     pub(crate) default_timeout: Option<Duration>,
     /// Make it the default
     #[arg(long = "use")]

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
-use dsync_core::text::utf8;
+use dsync_core::text::convert_to_utf8;
 use serde_json::json;
 
 use crate::ctx::Ctx;
@@ -17,7 +17,7 @@ use crate::output::human;
 use crate::settings::access::Access;
 use crate::settings::context::{Context, Contexts};
 use crate::settings::installed::Installed;
-use crate::settings::process_vars;
+use crate::settings::read_env_var;
 
 use self::args::{Context as Verb, ContextAdd};
 
@@ -30,7 +30,7 @@ pub(super) fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
     match verb {
         Verb::Export { .. } => {}
         Verb::Import { from, name } => import(ctx, from.as_deref(), name, file)?,
-        Verb::List => ctx.out.show(&view::list(&Contexts::read(file)?))?,
+        Verb::List => ctx.out.show(&view::context_list_view(&Contexts::read(file)?))?,
         Verb::Show { name } => {
             let contexts = Contexts::read(file)?;
             let name = name.or_else(|| contexts.current.clone()).ok_or_else(|| {
@@ -40,10 +40,10 @@ pub(super) fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
             })?;
             let context = contexts.get(&name)?;
             let in_use = contexts.current.as_ref() == Some(&name);
-            ctx.out.show(&view::one(&name, context, in_use))?;
+            ctx.out.show(&view::context_view(&name, context, in_use))?;
         }
         Verb::Use { name } => {
-            let contexts = Contexts::change(file, |contexts| {
+            let contexts = Contexts::update_file(file, |contexts| {
                 contexts.current = match name.as_str() {
                     "-" => None,
                     _ => contexts.get(&name).map(|_| Some(name))?,
@@ -54,7 +54,7 @@ pub(super) fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
         }
         Verb::Add(args) => add(ctx, args, file)?,
         Verb::Remove { name } => {
-            Contexts::change(file, |contexts| {
+            Contexts::update_file(file, |contexts| {
                 contexts.get(&name)?;
                 contexts.contexts.remove(&name);
                 if contexts.current.as_ref() == Some(&name) {
@@ -63,7 +63,7 @@ pub(super) fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
                 Ok(())
             })?;
             let text = format!("context {name} removed");
-            ctx.out.done("ContextRemoved", json!({"name": name}), &text)?;
+            ctx.out.report_success("ContextRemoved", json!({"name": name}), &text)?;
         }
     }
     Ok(Exit::Done)
@@ -79,7 +79,7 @@ fn export(name: Option<String>, ctx: &Ctx) -> Result<Exit> {
         let mut context = contexts.get(&name)?.clone();
         // A secret that is set in the environment takes precedence over a stored token, which may
         // be derived from an older secret.
-        if let Some(access) = Access::of_node(&process_vars)?.filter(|_| !named) {
+        if let Some(access) = Access::from_node_variables(&read_env_var)?.filter(|_| !named) {
             context.access = Some(access);
         }
         Exported { name, context }
@@ -106,7 +106,7 @@ fn export(name: Option<String>, ctx: &Ctx) -> Result<Exit> {
     }
     let text = serde_json::to_string(&context)
         .map_err(|error| Failure::new(Code::Internal, error.to_string()))?;
-    ctx.out.raw(&format!("{text}\n"))?;
+    ctx.out.print_raw(&format!("{text}\n"))?;
     Ok(Exit::Done)
 }
 
@@ -132,15 +132,16 @@ fn import(ctx: &Ctx, from: Option<&str>, name: Option<String>, file: &Path) -> R
         EXPORTED_MAX,
         hint,
     )?;
-    let imported: Exported = serde_json::from_slice(&utf8(&bytes)).map_err(|error| {
-        super::input::bad_data(format!("the input is not an exported context: {error}")).hint(hint)
+    let imported: Exported = serde_json::from_slice(&convert_to_utf8(&bytes)).map_err(|error| {
+        super::input::bad_data_error(format!("the input is not an exported context: {error}"))
+            .hint(hint)
     })?;
     let name = String::from(Name::parse("context", &name.unwrap_or(imported.name))?);
     let mut context = imported.context;
     // Drop node files that exist only on the exporting machine, because every command would fail to
     // read them.
     context.node_files.retain(|file| Path::new(file).exists());
-    let view = Contexts::change(file, |contexts| {
+    let view = Contexts::update_file(file, |contexts| {
         // Prefer the endpoints given here: a node does not know how this machine reaches it, and
         // the exported addresses may be unreachable from here.
         if context.endpoints.is_empty() || ctx.settings.endpoints_by_flag {
@@ -150,7 +151,7 @@ fn import(ctx: &Ctx, from: Option<&str>, name: Option<String>, file: &Path) -> R
         {
             context.endpoints.clone_from(&before.endpoints);
         }
-        let view = view::one(&name, &context, true);
+        let view = view::context_view(&name, &context, true);
         contexts.current = Some(name.clone());
         contexts.contexts.insert(name, context);
         Ok(view)
@@ -180,7 +181,7 @@ fn add(ctx: &Ctx, args: ContextAdd, file: &Path) -> Result<()> {
             .hint(format!("dsctl context add {name} --endpoints 10.0.0.1:8001,10.0.0.2:8001")));
     }
     let timeout_ms = args.default_timeout.map(human::millis);
-    let view = Contexts::change(file, |contexts| {
+    let view = Contexts::update_file(file, |contexts| {
         let access = contexts.contexts.get(&name).and_then(|known| known.access.clone());
         // Clear the stored cluster id, so that it is learned again.
         let context = Context { endpoints, node_files, timeout_ms, access, locks: None };
@@ -188,7 +189,7 @@ fn add(ctx: &Ctx, args: ContextAdd, file: &Path) -> Result<()> {
             contexts.current = Some(name.clone());
         }
         let in_use = contexts.current.as_ref() == Some(&name);
-        let view = view::one(&name, &context, in_use);
+        let view = view::context_view(&name, &context, in_use);
         contexts.contexts.insert(name, context);
         Ok(view)
     })?;
@@ -197,7 +198,7 @@ fn add(ctx: &Ctx, args: ContextAdd, file: &Path) -> Result<()> {
 
 fn show_current(ctx: &Ctx, contexts: &Contexts) -> Result<()> {
     let Some(name) = &contexts.current else {
-        return ctx.out.done("Context", json!({"name": null}), "no context is in use");
+        return ctx.out.report_success("Context", json!({"name": null}), "no context is in use");
     };
-    ctx.out.show(&view::one(name, contexts.get(name)?, true))
+    ctx.out.show(&view::context_view(name, contexts.get(name)?, true))
 }

@@ -6,23 +6,27 @@ use crate::output::{Cell, Table, View};
 use crate::settings::context::{Context, Contexts};
 
 /// Builds the output of `context list`.
-pub(crate) fn list(contexts: &Contexts) -> View {
+pub(crate) fn context_list_view(contexts: &Contexts) -> View {
     let in_use = |name: &String| contexts.current.as_ref() == Some(name);
-    let items = contexts.contexts.iter().map(|(name, one)| fields(name, one, in_use(name)));
+    let items =
+        contexts.contexts.iter().map(|(name, one)| context_to_json(name, one, in_use(name)));
     let view = View::list("ContextList", "Context", items);
-    let table = Table::of(view.document.records(), "NAME:name,IN USE,ENDPOINTS")
+    let table = Table::from_documents(view.document.records(), "NAME:name,IN USE,ENDPOINTS")
         .fill("IN USE", contexts.contexts.keys().map(|name| in_use_marker(in_use(name))))
         .fill("ENDPOINTS", contexts.contexts.values().map(endpoints_cell));
-    view.table(table).named("name")
+    view.table(table).with_name_field("name")
 }
 
 /// Builds the output that describes a single context.
-pub(crate) fn one(name: &str, context: &Context, in_use: bool) -> View {
-    let view = View::document("Context", fields(name, context, in_use));
-    let table = Table::of(view.document.records(), "NAME:name,IN USE,ENDPOINTS,TIMEOUT:timeout_ms")
-        .fill("IN USE", [in_use_marker(in_use)])
-        .fill("ENDPOINTS", [endpoints_cell(context)]);
-    view.table(table).named("name")
+pub(crate) fn context_view(name: &str, context: &Context, in_use: bool) -> View {
+    let view = View::document("Context", context_to_json(name, context, in_use));
+    let table = Table::from_documents(
+        view.document.records(),
+        "NAME:name,IN USE,ENDPOINTS,TIMEOUT:timeout_ms",
+    )
+    .fill("IN USE", [in_use_marker(in_use)])
+    .fill("ENDPOINTS", [endpoints_cell(context)]);
+    view.table(table).with_name_field("name")
 }
 
 fn in_use_marker(in_use: bool) -> Cell {
@@ -35,7 +39,7 @@ fn endpoints_cell(context: &Context) -> Cell {
     Cell::text(all.join(","))
 }
 
-fn fields(name: &str, context: &Context, in_use: bool) -> Value {
+fn context_to_json(name: &str, context: &Context, in_use: bool) -> Value {
     json!({
         "name": name,
         "in_use": in_use,

@@ -11,7 +11,7 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 
 /// Fails if `file` already exists. Called before any data is collected.
-pub(super) fn check_is_free(file: &Path) -> Result<()> {
+pub(super) fn check_file_does_not_exist(file: &Path) -> Result<()> {
     // A broken symbolic link counts too.
     if file.symlink_metadata().is_ok() { Err(already_exists_error(file)) } else { Ok(()) }
 }
@@ -39,7 +39,11 @@ pub(super) fn write(file: &Path, bytes: &[u8]) -> Result<()> {
     let cannot = |error: &io::Error| {
         let text = format!("cannot write {}: {error}", file.display());
         let failure = Failure::new(Code::Internal, text);
-        if error.kind() == ErrorKind::NotFound { failure.exit(Exit::NotFound) } else { failure }
+        if error.kind() == ErrorKind::NotFound {
+            failure.with_exit_code(Exit::NotFound)
+        } else {
+            failure
+        }
     };
     // The temporary file has mode 0600, and is removed on error.
     let mut draft = tempfile::Builder::new()
@@ -89,10 +93,10 @@ mod tests {
     fn bundle_is_private_and_never_overwrites_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("x.tar.gz");
-        check_is_free(&file).unwrap();
+        check_file_does_not_exist(&file).unwrap();
         write(&file, b"first").unwrap();
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-        assert_eq!(check_is_free(&file).unwrap_err().exit, Exit::Conflict);
+        assert_eq!(check_file_does_not_exist(&file).unwrap_err().exit, Exit::Conflict);
         assert_eq!(write(&file, b"second").unwrap_err().exit, Exit::Conflict);
         assert_eq!(std::fs::read(&file).unwrap(), b"first");
         assert_eq!(folder.path().read_dir().unwrap().count(), 1, "no draft is left");

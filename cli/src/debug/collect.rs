@@ -23,12 +23,12 @@ use dsync_ops::{Answer as _, Backend as _, Error};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::ctx::{Ctx, unexpected};
+use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::doctor;
 use crate::error::{Failure, Result};
-use crate::survey::client;
+use crate::survey::client_for_route;
 
-use super::masked::masked;
+use super::masked::mask_secrets;
 
 /// Timeout of one request. A node may need up to a second to ask another one.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_300);
@@ -37,43 +37,43 @@ const QUEUES_MAX: u32 = 1_000;
 
 type Answer<T> = std::result::Result<T, Fault>;
 
-/// The collected data.
+/// The data that was collected for a debug bundle.
 #[derive(Debug, Default)]
 pub(super) struct Collected {
     /// The name and contents of each file in the bundle.
     pub(super) files: Vec<(String, Vec<u8>)>,
-    /// Nodes that answered.
+    /// The nodes that answered the requests for the bundle.
     pub(super) nodes: Vec<String>,
     /// The items that could not be collected, each with the reason.
     pub(super) missing: Vec<(String, String)>,
 }
 
 impl Collected {
-    pub(super) fn text(&mut self, name: &str, text: String) {
+    pub(super) fn add_text_file(&mut self, name: &str, text: String) {
         self.files.push((name.to_owned(), text.into_bytes()));
     }
 
     /// Adds a document with its secrets masked.
-    fn document(&mut self, name: &str, document: Value) {
-        let text = serde_json::to_string_pretty(&masked(document)).unwrap_or_default();
-        self.text(name, text + "\n");
+    fn add_document(&mut self, name: &str, document: Value) {
+        let text = serde_json::to_string_pretty(&mask_secrets(document)).unwrap_or_default();
+        self.add_text_file(name, text + "\n");
     }
 
-    /// Adds an answer, or the reason why there is none.
-    fn answer<T>(&mut self, name: &str, answer: Answer<T>, of: impl FnOnce(T) -> Value) {
+    /// Adds a node's answer to the bundle as a document, or records why the answer is missing.
+    fn add_answer<T>(&mut self, name: &str, answer: Answer<T>, of: impl FnOnce(T) -> Value) {
         match answer {
-            Ok(answer) => self.document(name, of(answer)),
+            Ok(answer) => self.add_document(name, of(answer)),
             // The node stores its data in Redis, so it has no Raft status.
             Err(fault) if fault.code == Code::WrongRole => {}
             Err(fault) => self.missing.push((name.to_owned(), fault.message)),
         }
     }
 
-    fn lines(&mut self, name: &str, answer: Answer<Vec<Logged>>) {
+    fn add_log_lines(&mut self, name: &str, answer: Answer<Vec<Logged>>) {
         match answer {
             Ok(lines) => {
-                let lines = lines.iter().map(|one| masked(one.fields()).to_string() + "\n");
-                self.text(name, lines.collect());
+                let lines = lines.iter().map(|one| mask_secrets(one.fields()).to_string() + "\n");
+                self.add_text_file(name, lines.collect());
             }
             Err(fault) => self.missing.push((name.to_owned(), fault.message)),
         }
@@ -85,9 +85,11 @@ impl Collected {
 /// # Errors
 /// Fails if no node responds.
 pub(super) async fn all(ctx: &Ctx) -> Result<Collected> {
-    let (report, of_nodes) = tokio::join!(doctor::report(ctx), collect_from_all_nodes(ctx));
+    let (report, of_nodes) =
+        tokio::join!(doctor::diagnose_without_writes(ctx), collect_from_all_nodes(ctx));
     let mut collected = of_nodes?;
-    collected.document("doctor.json", DoctorReport::of(&report).document().whole());
+    collected
+        .add_document("doctor.json", DoctorReport::from_report(&report).document().complete_json());
     Ok(collected)
 }
 
@@ -116,7 +118,7 @@ async fn collect_from_all_nodes(ctx: &Ctx) -> Result<Collected> {
     let versions = once.map(|(_, info)| json!({"node": info.node, "version": info.version}));
     let versions: Vec<Value> = versions.collect();
     let own = crate::version::VERSION;
-    collected.document("versions.json", json!({"dsctl": own, "nodes": versions}));
+    collected.add_document("versions.json", json!({"dsctl": own, "nodes": versions}));
     let (each, ()) = tokio::join!(
         join_all(met.iter().map(|(known, info)| collect_from_node(ctx, known, info))),
         collect_service_data(ctx, &met, &mut collected),
@@ -131,22 +133,25 @@ async fn collect_from_all_nodes(ctx: &Ctx) -> Result<Collected> {
 /// Collects the information, Raft status, environment, log and events of one node.
 async fn collect_from_node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Collected {
     let way = ctx.route_to(known);
-    let (mut log, mut events) = (Source::of(known, ctx), Source::of(known, ctx));
+    let (mut log, mut events) = (Source::from_node(known, ctx), Source::from_node(known, ctx));
     let wanted = |kind| LogFilter { level: LogLevel::Trace, kind };
     let (raft, around, log, events) = tokio::join!(
         send_admin_request(ctx, &way, AdminRequest::RaftStatus),
         send_admin_request(ctx, &way, AdminRequest::Surroundings { writes: false }),
-        log.lines(wanted(Kind::Lines), Duration::ZERO, ctx),
-        events.lines(wanted(Kind::Events), Duration::ZERO, ctx),
+        log.fetch_new_lines(wanted(Kind::Lines), Duration::ZERO, ctx),
+        events.fetch_new_lines(wanted(Kind::Events), Duration::ZERO, ctx),
     );
     let role = if info.has_all_roles() { format!("/{}", info.role) } else { String::new() };
     let folder = format!("nodes/{}{role}", file_name(&info.node));
     let mut one = Collected::default();
-    one.document(&format!("{folder}/info.json"), NodeDetails::of(info).document().whole());
-    one.answer(&format!("{folder}/raft.json"), raft, admin_reply_to_json);
-    one.answer(&format!("{folder}/around.json"), around, admin_reply_to_json);
-    one.lines(&format!("{folder}/log.jsonl"), log);
-    one.lines(&format!("{folder}/events.jsonl"), events);
+    one.add_document(
+        &format!("{folder}/info.json"),
+        NodeDetails::from_info(info).document().complete_json(),
+    );
+    one.add_answer(&format!("{folder}/raft.json"), raft, admin_reply_to_json);
+    one.add_answer(&format!("{folder}/around.json"), around, admin_reply_to_json);
+    one.add_log_lines(&format!("{folder}/log.jsonl"), log);
+    one.add_log_lines(&format!("{folder}/events.jsonl"), events);
     one
 }
 
@@ -163,7 +168,7 @@ async fn send_admin_request(
 
 fn admin_reply_to_json(reply: AdminReply) -> Value {
     match reply {
-        AdminReply::Raft(status) => RaftDetails::of(*status).document().whole(),
+        AdminReply::Raft(status) => RaftDetails::from_status(*status).document().complete_json(),
         AdminReply::Surroundings(around) => serde_json::to_value(around).unwrap_or_default(),
         _ => Value::Null,
     }
@@ -185,49 +190,50 @@ async fn collect_service_data(ctx: &Ctx, met: &[(NodeRef, NodeInfo)], to: &mut C
             fetch_queue_document(ctx, QueueRequest::Read(query)),
             fetch_queue_document(ctx, QueueRequest::Ring { queue: None })
         );
-        to.answer("queues.json", queues, |document| document.whole());
-        to.answer("ring.json", ring, |document| document.whole());
+        to.add_answer("queues.json", queues, |document| document.complete_json());
+        to.add_answer("ring.json", ring, |document| document.complete_json());
     }
     if has(Role::Cache) {
         let nodes = met.iter().filter(|(_, info)| info.role == Role::Cache);
         let (view, stats) = tokio::join!(
-            cache_view(ctx),
-            join_all(nodes.map(|(known, _)| cache_stats(ctx, known)))
+            fetch_cache_view(ctx),
+            join_all(nodes.map(|(known, _)| fetch_cache_stats(ctx, known)))
         );
-        to.answer("cache.json", view, |document| document.whole());
-        let lookups = dsync_ops::cache::Stats::lookups(ctx, &stats).await;
-        let stats = CacheStatsList::of(&stats, None).with_lookups(&lookups);
-        to.document("cache-stats.json", stats.document().whole());
+        to.add_answer("cache.json", view, |document| document.complete_json());
+        let lookups = dsync_ops::cache::Stats::fetch_lookup_counts(ctx, &stats).await;
+        let stats = CacheStatsList::from_replies(&stats, None).with_lookups(&lookups);
+        to.add_document("cache-stats.json", stats.document().complete_json());
     }
 }
 
 async fn fetch_queue_document(ctx: &Ctx, request: QueueRequest) -> Answer<Document> {
-    let answer = ctx.client().queue(request, ctx.options(REQUEST_TIMEOUT, None)).await?;
+    let answer = ctx.client().queue(request, ctx.call_options(REQUEST_TIMEOUT, None)).await?;
     match answer.result? {
         QueueReply::Seen { seen: QueryResult::Queues { items, more }, .. } => {
-            Ok(QueueList::of(&items, more, None).document())
+            Ok(QueueList::from_stats(&items, more, None).document())
         }
-        QueueReply::Ring(ring) => Ok(QueueRing::of(ring, None).document()),
-        _ => Err(unexpected(&answer.served_by).fault),
+        QueueReply::Ring(ring) => Ok(QueueRing::from_ring(ring, None).document()),
+        _ => Err(unexpected_reply_failure(&answer.served_by).fault),
     }
 }
 
-async fn cache_view(ctx: &Ctx) -> Answer<Document> {
-    let answer = ctx.client().cache(CacheRequest::View, ctx.options(REQUEST_TIMEOUT, None)).await?;
+async fn fetch_cache_view(ctx: &Ctx) -> Answer<Document> {
+    let answer =
+        ctx.client().cache(CacheRequest::View, ctx.call_options(REQUEST_TIMEOUT, None)).await?;
     match answer.result? {
-        CacheReply::View(view) => Ok(CacheView::of(view).document()),
-        _ => Err(unexpected(&answer.served_by).fault),
+        CacheReply::View(view) => Ok(CacheView::from_report(view).document()),
+        _ => Err(unexpected_reply_failure(&answer.served_by).fault),
     }
 }
 
-async fn cache_stats(ctx: &Ctx, known: &NodeRef) -> NodeReply<CacheStats> {
+async fn fetch_cache_stats(ctx: &Ctx, known: &NodeRef) -> NodeReply<CacheStats> {
     let way = ctx.route_to(known);
     let asked = async {
-        let options = ctx.options(REQUEST_TIMEOUT, way.target.clone());
-        let answer = client(ctx, &way).cache(CacheRequest::Stats, options).await?;
+        let options = ctx.call_options(REQUEST_TIMEOUT, way.target.clone());
+        let answer = client_for_route(ctx, &way).cache(CacheRequest::Stats, options).await?;
         match answer.result? {
             CacheReply::Stats(stats) => Ok(*stats),
-            _ => Err(unexpected(&answer.served_by).fault),
+            _ => Err(unexpected_reply_failure(&answer.served_by).fault),
         }
     };
     NodeReply { answer: asked.await, known: known.clone() }

@@ -4,16 +4,17 @@ use dsync_core::logs::{MASKED, is_secret, mask};
 use serde_json::Value;
 
 /// Masks every secret in a document, both in fields with secret names and inside strings.
-pub(super) fn masked(value: Value) -> Value {
+pub(super) fn mask_secrets(value: Value) -> Value {
     match value {
         Value::String(text) => Value::String(mask(&text)),
-        Value::Array(items) => items.into_iter().map(masked).collect(),
+        Value::Array(items) => items.into_iter().map(mask_secrets).collect(),
         Value::Object(fields) => {
-            // A setting: `{"key": "REDIS_PASSWORD", "value": …}`.
+            // A setting has its secret name in the `key` field, as in `{"key": "REDIS_PASSWORD",
+            // "value": …}`.
             let of_secret = fields.get("key").and_then(Value::as_str).is_some_and(is_secret);
             let fields = fields.into_iter().map(|(name, value)| {
                 let secret = is_secret(&name) || (of_secret && name == "value");
-                let value = if secret { mask_secret_value(value) } else { masked(value) };
+                let value = if secret { mask_secret_value(value) } else { mask_secrets(value) };
                 (name, value)
             });
             Value::Object(fields.collect())
@@ -57,6 +58,6 @@ mod tests {
             "fields": {"token": "****", "secret": "", "credentials": null, "lock": "deploy/prod"},
             "warnings": ["cannot reach redis://****@db"],
         });
-        assert_eq!(masked(document), expected);
+        assert_eq!(mask_secrets(document), expected);
     }
 }

@@ -22,27 +22,28 @@ const EXTRA_TIMEOUT: Duration = Duration::from_secs(5);
 /// Runs a subcommand.
 pub(super) async fn run(verb: DebugVerb, ctx: &Ctx) -> Result<Exit> {
     match verb {
-        DebugVerb::Bundle(args) => bundle(args, ctx).await,
+        DebugVerb::Bundle(args) => create_bundle(args, ctx).await,
     }
 }
 
-/// Collects the data, then writes the file.
-async fn bundle(args: Bundle, ctx: &Ctx) -> Result<Exit> {
+/// Collects troubleshooting data from the cluster, and writes it to the bundle file.
+async fn create_bundle(args: Bundle, ctx: &Ctx) -> Result<Exit> {
     let now_ms = human::millis(human::since_1970());
-    let name = format!("dsync-debug-{}", compact_timestamp(&human::utc(now_ms)));
+    let name = format!("dsync-debug-{}", compact_timestamp(&human::format_utc(now_ms)));
     let file = args.file.unwrap_or_else(|| PathBuf::from(format!("{name}.tar.gz")));
-    archive::check_is_free(&file)?;
-    ctx.extend(EXTRA_TIMEOUT);
+    archive::check_file_does_not_exist(&file)?;
+    ctx.extend_deadline(EXTRA_TIMEOUT);
     let spinner = progress::spinner(&ctx.out, "asking all nodes".to_owned());
-    // Boxed, because it contains the answers of all nodes.
+    // Box the future, which is large because it contains the answers of all nodes.
     let collected = Box::pin(collect::all(ctx)).await;
     spinner.finish_and_clear();
     let mut collected = collected?;
-    collected.text("README.txt", readme::text(&collected, &human::utc(now_ms)));
+    collected
+        .add_text_file("README.txt", readme::readme_text(&collected, &human::format_utc(now_ms)));
     let bytes = archive::pack(&name, now_ms / 1_000, &collected.files)?;
     archive::write(&file, &bytes)?;
     let size = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-    ctx.out.show(&view::bundle(&file, size, &collected.nodes, &collected.missing))?;
+    ctx.out.show(&view::bundle_view(&file, size, &collected.nodes, &collected.missing))?;
     Ok(Exit::Done)
 }
 

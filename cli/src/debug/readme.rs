@@ -20,7 +20,7 @@ cache-stats.json            the statistics of every cache node
 ";
 
 /// Returns the README of a bundle. `at` is the time at which the collection started.
-pub(super) fn text(collected: &Collected, at: &str) -> String {
+pub(super) fn readme_text(collected: &Collected, at: &str) -> String {
     let mut text = format!(
         "`dsctl debug bundle` collected these files from a dsync cluster at {at}, for \
          troubleshooting.\n\n{FILES}\nThe bundle contains no job payloads, cache keys or cached \

@@ -86,7 +86,7 @@ pub(crate) enum DoctorCluster {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct DoctorOptions {
     /// Repeat while there are failures, for at most this long
-    #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::positive_duration, allow_hyphen_values = true)]
     pub(crate) wait: Option<Duration>,
     /// Skip the checks that write: a lock, a job, a key, a no-op in a log
     #[arg(long)]

@@ -2,26 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::doctor::{Build, Compose, Port, Service, expanded};
+use dsync_core::doctor::{Build, Compose, Port, Service, expand_variables};
 use serde_norway::{Mapping, Value};
 
 /// The maximum nesting depth of YAML merge keys (`<<`) that is resolved.
 const MERGES: usize = 4;
 
 /// Returns the value of a variable, if it has one.
-pub(super) type NodeRef<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(super) type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Parses a compose file, and substitutes variables with their values from `known`.
 ///
 /// # Errors
 /// Returns the reason why the text is not a valid compose file, with the line for a syntax error.
-pub(super) fn parse(text: &str, known: NodeRef<'_>) -> Result<Compose, String> {
+pub(super) fn parse(text: &str, known: VariableLookup<'_>) -> Result<Compose, String> {
     let mut whole: Value = serde_norway::from_str(text).map_err(|error| error.to_string())?;
     // A merged mapping may contain another merge.
     for _ in 0..MERGES {
         whole.apply_merge().map_err(|error| error.to_string())?;
     }
-    expand(&mut whole, known);
+    expand_variables_in_yaml(&mut whole, known);
     let Some(top) = whole.as_mapping() else {
         return Err("it is not a mapping with services: at the top level".to_owned());
     };
@@ -33,7 +33,7 @@ pub(super) fn parse(text: &str, known: NodeRef<'_>) -> Result<Compose, String> {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Mapping(all)) => all
             .iter()
-            .filter_map(|(name, body)| Some(service(scalar_to_string(name)?, body)))
+            .filter_map(|(name, body)| Some(parse_service(scalar_to_string(name)?, body)))
             .collect::<Result<_, _>>()?,
         Some(_) => return Err("services: is not a mapping".to_owned()),
     };
@@ -41,12 +41,14 @@ pub(super) fn parse(text: &str, known: NodeRef<'_>) -> Result<Compose, String> {
 }
 
 /// Replaces variables by their values. Keys cannot contain variables.
-fn expand(value: &mut Value, known: NodeRef<'_>) {
+fn expand_variables_in_yaml(value: &mut Value, known: VariableLookup<'_>) {
     match value {
-        Value::String(text) if text.contains('$') => *text = expanded(text, known),
-        Value::Sequence(all) => all.iter_mut().for_each(|one| expand(one, known)),
-        Value::Mapping(all) => all.values_mut().for_each(|one| expand(one, known)),
-        Value::Tagged(one) => expand(&mut one.value, known),
+        Value::String(text) if text.contains('$') => *text = expand_variables(text, known),
+        Value::Sequence(all) => all.iter_mut().for_each(|one| expand_variables_in_yaml(one, known)),
+        Value::Mapping(all) => {
+            all.values_mut().for_each(|one| expand_variables_in_yaml(one, known));
+        }
+        Value::Tagged(one) => expand_variables_in_yaml(&mut one.value, known),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
@@ -71,16 +73,16 @@ fn string_list(value: Option<&Value>) -> Vec<String> {
     }
 }
 
-fn service(name: String, body: &Value) -> Result<Service, String> {
+fn parse_service(name: String, body: &Value) -> Result<Service, String> {
     let Some(body) = body.as_mapping() else {
         return Err(format!("service {name} is not a mapping"));
     };
     let deploy = body.get("deploy").and_then(|deploy| deploy.get("replicas"));
     let replicas = body.get("scale").or(deploy).and_then(Value::as_u64).unwrap_or(0);
     Ok(Service {
-        build: build(body.get("build")),
+        build: parse_build(body.get("build")),
         image: body.get("image").and_then(scalar_to_string),
-        environment: environment(body.get("environment")),
+        environment: parse_environment(body.get("environment")),
         env_files: env_files(body.get("env_file")),
         optional_files: optional_env_files(body.get("env_file")),
         file_problems: Vec::new(),
@@ -88,11 +90,11 @@ fn service(name: String, body: &Value) -> Result<Service, String> {
         extends: body.contains_key("extends"),
         networks: string_list(body.get("networks")),
         network_mode: body.get("network_mode").and_then(scalar_to_string),
-        aliases: aliases(body.get("networks")),
-        volumes: volumes(body.get("volumes")),
-        ports: ports(body.get("ports")),
-        depends_on: depends_on(body.get("depends_on")),
-        health: health(body.get("healthcheck")),
+        aliases: parse_network_aliases(body.get("networks")),
+        volumes: parse_named_volumes(body.get("volumes")),
+        ports: parse_ports(body.get("ports")),
+        depends_on: parse_depends_on(body.get("depends_on")),
+        health: parse_healthcheck_command(body.get("healthcheck")),
         container_name: body.get("container_name").and_then(scalar_to_string),
         replicas,
         profiles: string_list(body.get("profiles")),
@@ -100,7 +102,7 @@ fn service(name: String, body: &Value) -> Result<Service, String> {
     })
 }
 
-fn build(value: Option<&Value>) -> Option<Build> {
+fn parse_build(value: Option<&Value>) -> Option<Build> {
     let dockerfile = || "Dockerfile".to_owned();
     match value? {
         Value::Mapping(fields) => Some(Build {
@@ -117,7 +119,7 @@ fn build(value: Option<&Value>) -> Option<Build> {
     }
 }
 
-fn environment(value: Option<&Value>) -> BTreeMap<String, String> {
+fn parse_environment(value: Option<&Value>) -> BTreeMap<String, String> {
     match value {
         Some(Value::Mapping(all)) => all
             .iter()
@@ -147,7 +149,7 @@ fn shell_variable_reference(key: &str) -> String {
 }
 
 /// Returns the aliases of a service on all its networks.
-fn aliases(networks: Option<&Value>) -> Vec<String> {
+fn parse_network_aliases(networks: Option<&Value>) -> Vec<String> {
     let Some(Value::Mapping(all)) = networks else { return Vec::new() };
     all.values().flat_map(|network| string_list(network.get("aliases"))).collect()
 }
@@ -174,7 +176,7 @@ fn env_files(value: Option<&Value>) -> Vec<String> {
 
 /// Returns the named volumes of a service. Bind mounts are skipped, because they need no
 /// definition.
-fn volumes(value: Option<&Value>) -> Vec<String> {
+fn parse_named_volumes(value: Option<&Value>) -> Vec<String> {
     let Some(Value::Sequence(all)) = value else { return Vec::new() };
     let named = all.iter().filter_map(|one| match one {
         Value::Mapping(fields) => {
@@ -189,7 +191,7 @@ fn volumes(value: Option<&Value>) -> Vec<String> {
     named.filter(|source| !source.starts_with(['.', '/', '~', '$'])).collect()
 }
 
-fn ports(value: Option<&Value>) -> Vec<Port> {
+fn parse_ports(value: Option<&Value>) -> Vec<Port> {
     let Some(Value::Sequence(all)) = value else { return Vec::new() };
     let one = |value: &Value| match value {
         Value::Mapping(fields) => Some(Port {
@@ -219,7 +221,7 @@ fn ports(value: Option<&Value>) -> Vec<Port> {
     all.iter().filter_map(one).collect()
 }
 
-fn depends_on(value: Option<&Value>) -> Vec<(String, String)> {
+fn parse_depends_on(value: Option<&Value>) -> Vec<(String, String)> {
     match value {
         Some(Value::Mapping(all)) => all
             .iter()
@@ -234,7 +236,7 @@ fn depends_on(value: Option<&Value>) -> Vec<(String, String)> {
     }
 }
 
-fn health(value: Option<&Value>) -> Option<String> {
+fn parse_healthcheck_command(value: Option<&Value>) -> Option<String> {
     let body = value?;
     if body.get("disable").and_then(Value::as_bool) == Some(true) {
         return None;

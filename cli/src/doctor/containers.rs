@@ -9,7 +9,7 @@ use futures::future::join_all;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::docker::{DockerOutput, log_of, read_compose, run_docker};
+use super::docker::{DockerOutput, fetch_container_log, read_compose, run_docker};
 
 /// A Docker filter for service containers. It excludes one-off `compose run` containers, whose exit
 /// status says nothing about the service.
@@ -31,12 +31,16 @@ pub(super) struct ContainerInfo {
 
 /// Returns the containers of the Compose projects that have a node at one of these addresses, or
 /// nothing if Docker is too slow. Containers of other programs may use the same ports.
-pub(super) async fn examine(reach: &[DialResult], until: Instant) -> Vec<ContainerInfo> {
+pub(super) async fn find_cluster_containers(
+    reach: &[DialResult],
+    until: Instant,
+) -> Vec<ContainerInfo> {
     let examined = async {
         let mut all = all().await;
         let is_meant = |one: &&ContainerInfo| {
             let is_at = |dialed: &DialResult| one.seen.is_at(&dialed.address);
-            // After a failed init, Compose 1 does not create the containers of nodes.
+            // Version 1 of Compose does not create the nodes' containers if the init container has
+            // failed.
             one.is_node && (reach.iter().any(is_at) || one.seen.is_failed_init())
         };
         let meant: Vec<&ContainerInfo> = all.iter().filter(is_meant).collect();
@@ -58,11 +62,11 @@ pub(super) async fn examine(reach: &[DialResult], until: Instant) -> Vec<Contain
 /// Adds the end of the log to each container that has failed or restarted.
 pub(super) async fn add_logs(all: impl Iterator<Item = &mut ContainerObservation>) {
     let ended = all.filter(|one| one.exit_code != 0 || one.restarts > 0);
-    join_all(ended.map(async |one| one.log = log_of(&one.name).await)).await;
+    join_all(ended.map(async |one| one.log = fetch_container_log(&one.name).await)).await;
 }
 
 /// Runs the checks on the containers of a project.
-pub(super) fn checks(all: &[ContainerInfo]) -> Vec<Check> {
+pub(super) fn run_container_checks(all: &[ContainerInfo]) -> Vec<Check> {
     // Version 1 of Compose stores the path as it was typed.
     let file = all.first().and_then(|one| {
         Some(Path::new(&one.folder).join(Path::new(one.files.split(',').next()?).file_name()?))

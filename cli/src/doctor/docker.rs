@@ -7,12 +7,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dsync_core::doctor::{
-    Compose, DockerObservation, DockerfileObservation, Tool, copies, is_ignored, locked,
+    Compose, DockerObservation, DockerfileObservation, Tool, is_ignored, parse_copy_sources,
+    parse_locked_packages,
 };
 use dsync_core::text;
 use tokio::process::Command;
 
-use crate::settings::{node_file, process_vars};
+use crate::settings::{node_file, read_env_var};
 
 use super::{compose, containers, host};
 
@@ -20,10 +21,10 @@ use super::{compose, containers, host};
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Collects the observations for `dsctl doctor docker`.
-pub(super) async fn examine(file: &str) -> DockerObservation {
+pub(super) async fn observe_docker(file: &str) -> DockerObservation {
     let compose = read_compose(file);
     let dockerfiles =
-        compose.as_ref().map(|compose| dockerfiles(file, compose)).unwrap_or_default();
+        compose.as_ref().map(|compose| inspect_dockerfiles(file, compose)).unwrap_or_default();
     let client = match run_docker(&["--version"]).await {
         DockerOutput::Success(text) => {
             Tool::There(text.trim_start_matches("Docker version ").to_owned())
@@ -54,24 +55,25 @@ pub(super) async fn examine(file: &str) -> DockerObservation {
 
 /// Reads and parses a compose file, resolving variables from the environment and from `.env`.
 pub(super) fn read_compose(file: &str) -> Result<Compose, String> {
-    read(file).and_then(|text| {
-        let beside = node_file::read(&folder(file).join(".env").to_string_lossy()).file.lines;
+    read_compose_text(file).and_then(|text| {
+        let beside =
+            node_file::read(&compose_file_dir(file).join(".env").to_string_lossy()).file.lines;
         let of_file = |name: &str| beside.iter().rev().find(|line| line.key == name);
         let known = |name: &str| {
-            process_vars(name).or_else(|| of_file(name).map(|line| line.value.clone()))
+            read_env_var(name).or_else(|| of_file(name).map(|line| line.value.clone()))
         };
         compose::parse(&text, &known).map(|compose| with_env_files(file, compose))
     })
 }
 
 /// Reads a compose file and decodes it as text.
-fn read(file: &str) -> Result<String, String> {
+fn read_compose_text(file: &str) -> Result<String, String> {
     let bytes = fs::read(file).map_err(|error| format!("{file}: {error}"))?;
     text::decode(&bytes).map_err(|why| format!("{file} {why}"))
 }
 
 /// Returns the directory of a compose file, which its relative paths start from.
-fn folder(file: &str) -> PathBuf {
+fn compose_file_dir(file: &str) -> PathBuf {
     Path::new(file).parent().map_or_else(|| PathBuf::from("."), Path::to_owned)
 }
 
@@ -79,7 +81,7 @@ fn folder(file: &str) -> PathBuf {
 fn with_env_files(file: &str, mut compose: Compose) -> Compose {
     for service in &mut compose.services {
         for path in service.env_files.iter().rev() {
-            let place = folder(file).join(path);
+            let place = compose_file_dir(file).join(path);
             if service.optional_files.contains(path) && !place.exists() {
                 continue;
             }
@@ -108,7 +110,7 @@ pub(super) async fn run_docker(arguments: &[&str]) -> DockerOutput {
 }
 
 /// Returns the last lines of a container's log; empty if they cannot be read.
-pub(super) async fn log_of(container: &str) -> String {
+pub(super) async fn fetch_container_log(container: &str) -> String {
     let mut command = Command::new("docker");
     command.args(["logs", "--tail", "30", container]).stdin(Stdio::null()).kill_on_drop(true);
     let output =
@@ -174,7 +176,7 @@ async fn query_docker(observed: &mut DockerObservation, file: &str) {
             let field = |at: usize| fields.get(at).copied().unwrap_or_default();
             observed.engine = Tool::There(field(0).to_owned());
             observed.machine = field(1).parse().ok().zip(field(2).parse().ok());
-            // The engine may run on another machine. Then its disk is not visible here.
+            // The free space may be unknown, because the Docker engine may run on another machine.
             (observed.disk_free, observed.inodes_free) = host::free_disk_space(Path::new(field(3)));
         }
         DockerOutput::Failed(why) if why.contains("permission denied") => {
@@ -233,11 +235,11 @@ async fn add_containers_and_volumes(observed: &mut DockerObservation, file: &str
 }
 
 /// Inspects the Dockerfile of each service that has a build section.
-fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileObservation> {
-    let folder = folder(file);
+fn inspect_dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileObservation> {
+    let folder = compose_file_dir(file);
     let built =
         compose.services.iter().filter_map(|service| Some((service, service.build.as_ref()?)));
-    // The value of a variable in a path is unknown here.
+    // Skip builds whose paths contain a variable, because its value is unknown here.
     built
         .filter(|(_, build)| !build.context.contains('$') && !build.dockerfile.contains('$'))
         .map(|(service, build)| {
@@ -245,7 +247,7 @@ fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileObse
             let path = context.join(&build.dockerfile);
             let text = fs::read_to_string(&path).ok();
             let ignore = fs::read_to_string(context.join(".dockerignore")).unwrap_or_default();
-            let copied = text.as_deref().map(copies).unwrap_or_default();
+            let copied = text.as_deref().map(parse_copy_sources).unwrap_or_default();
             let sources = copied.into_iter().map(|copy| {
                 let there = copy_source_exists(&context, &copy.source);
                 let ignored = is_ignored(&ignore, &copy.source);
@@ -257,7 +259,7 @@ fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileObse
                 sources: sources.collect(),
                 locked: fs::read_to_string(context.join("Cargo.lock"))
                     .ok()
-                    .map(|text| locked(&text)),
+                    .map(|text| parse_locked_packages(&text)),
                 text,
             };
             (service.name.clone(), observed)

@@ -16,9 +16,12 @@ use crate::settings::env_file::Expected;
 use super::observe;
 
 /// Collects the observations for `dsctl doctor host`.
-pub(super) async fn examine(expected: &[Expected], access: Option<&Access>) -> HostObservation {
+pub(super) async fn observe_host(
+    expected: &[Expected],
+    access: Option<&Access>,
+) -> HostObservation {
     let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
-    let own = addresses(&read("/proc/net/fib_trie"), &read("/proc/net/if_inet6"));
+    let own = parse_local_addresses(&read("/proc/net/fib_trie"), &read("/proc/net/if_inet6"));
     let is_here = |address: &str| {
         let mut resolved = address.to_socket_addrs().into_iter().flatten();
         resolved.any(|at| at.ip().is_loopback() || own.contains(&at.ip()))
@@ -50,7 +53,7 @@ pub(super) fn free_disk_space(folder: &Path) -> (Option<u64>, Option<u64>) {
 }
 
 /// Returns the addresses of this machine, from the kernel's routes and its IPv6 interfaces.
-fn addresses(routes: &str, interfaces: &str) -> Vec<IpAddr> {
+fn parse_local_addresses(routes: &str, interfaces: &str) -> Vec<IpAddr> {
     let mut found = Vec::new();
     let mut last: Option<IpAddr> = None;
     for line in routes.lines().map(str::trim) {
@@ -93,10 +96,12 @@ async fn dial(address: &str, access: Option<&Access>) -> Option<Dial> {
     let found =
         dsync::dial::check(&connect::network(access), address, &client_hello, observe::EACH).await;
     if access.is_none() || found.node.is_some() {
-        return observations::dial(found);
+        return observations::convert_dial_report(found);
     }
     let plain = connect::network(None);
-    observations::dial(dsync::dial::check(&plain, address, &client_hello, observe::EACH).await)
+    observations::convert_dial_report(
+        dsync::dial::check(&plain, address, &client_hello, observe::EACH).await,
+    )
 }
 
 /// Classifies what is listening on a port that one of `nodes` needs. Also returns the node to
@@ -128,7 +133,7 @@ fn available_memory() -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn file(node: &str, address: &str, listen: &str) -> Expected {
+    fn expected_node(node: &str, address: &str, listen: &str) -> Expected {
         let address = address.to_owned();
         let listen = Some(listen.to_owned());
         Expected { node: Some(node.to_owned()), role: None, address, listen }
@@ -153,14 +158,15 @@ mod tests {
     #[test]
     fn listen_ports_are_checked_for_nodes_that_may_run_on_this_machine() {
         let here = |place: &str, nodes: &str| (place.to_owned(), nodes.to_owned());
-        let first = file("l1", "10.0.0.1:8001", "127.0.0.1:8001");
-        let second = file("l2", "10.0.0.2:8002", "127.0.0.1:8002");
+        let first = expected_node("l1", "10.0.0.1:8001", "127.0.0.1:8001");
+        let second = expected_node("l2", "10.0.0.2:8002", "127.0.0.1:8002");
         let all = [first.clone(), second, peer("10.0.0.3:8001")];
         assert_eq!(checked_addresses(&all, &["10.0.0.1"]), [here("127.0.0.1:8001", "l1")]);
         // Behind NAT, it is unknown which node file belongs to this machine.
-        let third = file("l3", "10.0.0.3:8001", "127.0.0.1:8001");
+        let third = expected_node("l3", "10.0.0.3:8001", "127.0.0.1:8001");
         assert_eq!(checked_addresses(&[first, third], &[]), [here("127.0.0.1:8001", "l1 l3")]);
-        let local = [file("l1", "127.0.0.1:8001", "127.0.0.1:8001"), peer("127.0.0.1:8002")];
+        let local =
+            [expected_node("l1", "127.0.0.1:8001", "127.0.0.1:8001"), peer("127.0.0.1:8002")];
         let both = [here("127.0.0.1:8001", "l1"), here("127.0.0.1:8002", "")];
         assert_eq!(checked_addresses(&local, &[]), both);
     }
@@ -191,6 +197,6 @@ mod tests {
                       |-- 10.0.0.1\n        /32 host LOCAL\n     |-- 10.0.0.255\n        /32 link BROADCAST\n";
         let interfaces = "fd000000000000000000000000000002 04 40 00 82     eth0\n";
         let wanted: Vec<IpAddr> = ["10.0.0.1", "fd00::2"].map(|ip| ip.parse().unwrap()).into();
-        assert_eq!(addresses(routes, interfaces), wanted);
+        assert_eq!(parse_local_addresses(routes, interfaces), wanted);
     }
 }

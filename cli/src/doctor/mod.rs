@@ -69,13 +69,13 @@ pub(super) async fn run(args: DoctorArgs, ctx: &Ctx) -> Result<Exit> {
             Ok(exit_code_for_report(&report, fail_on, ctx.out.format()))
         }
         Doctor::Docker { file, fail_on } => {
-            let report = doctor::check_docker(&docker::examine(&file).await);
+            let report = doctor::check_docker(&docker::observe_docker(&file).await);
             view::show(&report, &ctx.out)?;
             Ok(exit_code_for_report(&report, fail_on, ctx.out.format()))
         }
         Doctor::Host { fail_on } => {
             let report = doctor::check_host(
-                &host::examine(&ctx.settings.expected, ctx.settings.access.as_ref()).await,
+                &host::observe_host(&ctx.settings.expected, ctx.settings.access.as_ref()).await,
             );
             view::show(&report, &ctx.out)?;
             Ok(exit_code_for_report(&report, fail_on, ctx.out.format()))
@@ -86,7 +86,7 @@ pub(super) async fn run(args: DoctorArgs, ctx: &Ctx) -> Result<Exit> {
 }
 
 /// Diagnoses the cluster without test writes, and returns the report.
-pub(super) async fn report(ctx: &Ctx) -> Report {
+pub(super) async fn diagnose_without_writes(ctx: &Ctx) -> Report {
     let plan = Plan { scope: Scope::Cluster, writes: false, containers: false };
     doctor::diagnose(&Box::pin(observe::observe(ctx, plan)).await, plan.scope)
 }

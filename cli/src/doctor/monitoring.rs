@@ -4,7 +4,7 @@ use dsync_core::doctor::{Check, Report, Status, Verdict};
 use dsync_ops::doctor::DoctorReport;
 
 /// Formats the report as a JUnit test suite, with one test case per check.
-pub(crate) fn junit(report: &Report) -> String {
+pub(crate) fn format_junit(report: &Report) -> String {
     let count =
         |status: Status| report.checks.iter().filter(|check| check.status == status).count();
     let mut lines = vec![
@@ -61,14 +61,14 @@ fn escape_xml(text: &str) -> String {
 }
 
 /// Formats the report as one line with performance data, for Nagios and Icinga.
-pub(crate) fn nagios(report: &Report) -> String {
+pub(crate) fn format_nagios(report: &Report) -> String {
     let word = match report.verdict {
         Verdict::Healthy => "OK",
         Verdict::Degraded => "WARNING",
         Verdict::Failed => "CRITICAL",
     };
     let why = report.root_cause.as_ref().map_or_else(
-        || DoctorReport::of(report).summary(),
+        || DoctorReport::from_report(report).summary(),
         |root| {
             let node = root.node.as_deref().unwrap_or("cluster");
             format!("{} {node}: {}", root.id, root.summary)
@@ -84,7 +84,7 @@ pub(crate) fn nagios(report: &Report) -> String {
 }
 
 /// Formats the report as one metric per check, for the textfile collector of the node exporter.
-pub(crate) fn prometheus(report: &Report) -> String {
+pub(crate) fn format_prometheus(report: &Report) -> String {
     let mut lines = vec![
         "# HELP dsync_doctor_check 1 if the check has that status.".to_owned(),
         "# TYPE dsync_doctor_check gauge".to_owned(),

@@ -12,14 +12,14 @@ use dsync_core::queue::{Query, QueryResult};
 use dsync_ops::doctor::collect::Examinee;
 
 use crate::connect;
-use crate::ctx::{Ctx, unexpected};
+use crate::ctx::{Ctx, unexpected_reply_failure};
 
 use super::observe::EACH;
 
 /// A node that answered, and the route to it.
 pub(super) struct ReachedNode {
     pub(super) route: Route,
-    /// The address at which it answered.
+    /// The address at which the node answered.
     pub(super) reached: String,
     pub(super) info: NodeInfo,
 }
@@ -34,7 +34,7 @@ pub(super) struct Route {
 }
 
 /// Returns call options with the timeout `within`, regardless of the command's deadline.
-pub(super) fn options(ctx: &Ctx, within: Duration, target: Option<String>) -> CallOptions {
+pub(super) fn call_options(ctx: &Ctx, within: Duration, target: Option<String>) -> CallOptions {
     // A timeout of zero would select the library's default.
     let timeout = within.max(Duration::from_millis(1));
     CallOptions { timeout, request_id: ctx.request_id, target }
@@ -42,8 +42,9 @@ pub(super) fn options(ctx: &Ctx, within: Duration, target: Option<String>) -> Ca
 
 impl Route {
     /// Returns the direct route to an address.
-    pub(super) fn to(ctx: &Ctx, address: &str) -> Self {
-        let client = connect::client(ctx.net(), &[address.to_owned()], connect::HANDSHAKE_TIMEOUT);
+    pub(super) fn direct(ctx: &Ctx, address: &str) -> Self {
+        let client =
+            connect::fail_fast_client(ctx.net(), &[address.to_owned()], connect::HANDSHAKE_TIMEOUT);
         Self { client, target: None, role: None }
     }
 
@@ -63,7 +64,7 @@ impl Route {
         request: AdminRequest,
         within: Duration,
     ) -> Result<AdminReply, Fault> {
-        let asked = self.client.admin(request, options(ctx, within, self.admin_target()));
+        let asked = self.client.admin(request, call_options(ctx, within, self.admin_target()));
         let late = |_| Fault::unavailable(format!("no answer within {} ms", within.as_millis()));
         tokio::time::timeout(within, asked).await.map_err(late)??.result
     }
@@ -71,7 +72,7 @@ impl Route {
     pub(super) async fn info(&self, ctx: &Ctx) -> Result<NodeInfo, Fault> {
         match self.ask(ctx, AdminRequest::NodeInfo, EACH).await? {
             AdminReply::Node(info) => Ok(*info),
-            _ => Err(unexpected("the node").fault),
+            _ => Err(unexpected_reply_failure("the node").fault),
         }
     }
 
@@ -104,7 +105,7 @@ impl Examinee for RemoteNode<'_> {
 
     async fn query(&self, query: Query, timeout: Duration) -> Option<QueryResult> {
         let Self(ctx, ReachedNode { route, .. }) = self;
-        let options = options(ctx, timeout, route.target.clone());
+        let options = call_options(ctx, timeout, route.target.clone());
         let asked = route.client.queue(QueueRequest::Read(query), options);
         match tokio::time::timeout(timeout, asked).await.ok()?.ok()?.result.ok()? {
             QueueReply::Seen { seen, .. } => Some(seen),

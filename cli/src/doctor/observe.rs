@@ -26,7 +26,7 @@ use crate::settings::{Installed, local_endpoints, node_file};
 use super::node_client::{ReachedNode, RemoteNode, Route};
 use super::{containers, writes};
 
-/// Timeout of one request.
+/// Timeout of each request that the doctor sends to a node.
 pub(super) const EACH: Duration = collect::REQUEST_TIMEOUT;
 /// The time budget for an observation, up to the last test write.
 const OBSERVATION_TIMEOUT: Duration = Duration::from_millis(4_500);
@@ -41,7 +41,7 @@ pub(super) struct Plan {
     pub(super) containers: bool,
 }
 
-/// Collects everything that the plan needs.
+/// Collects the observations that the checks in `plan` need.
 pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let until = Instant::now() + OBSERVATION_TIMEOUT;
     let covers = |scope| plan.scope == Scope::Cluster || plan.scope == scope;
@@ -50,28 +50,33 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let met = split_multi_role_nodes(ctx, met).await;
     let examinees: Vec<_> = met.iter().map(|one| RemoteNode(ctx, one)).collect();
     let writes_redis = plan.writes && covers(Scope::Redis);
-    let mut samples = NodeSamples::take(&examinees, writes_redis).await;
-    // Nodes of earlier versions would show the probes in their listings.
+    let mut samples = NodeSamples::observe_nodes(&examinees, writes_redis).await;
+    // Skip the probes if a node may run an earlier version, which would show the probes' data in
+    // its listings.
     let probes = (writes_redis || plan.writes && covers(Scope::Write)) && samples.have_all_reported;
     let infos = met.iter().map(|one| &one.info).collect::<Vec<_>>();
     let nodes = &samples.nodes;
     let lacks_redis =
         |node: &NodeObservation| node.problems.iter().any(|it| it.about == About::Store);
-    let is_missed = doctor::is_missed(&reach, nodes) || nodes.iter().any(lacks_redis);
+    let is_missed = doctor::is_any_node_unreachable(&reach, nodes) || nodes.iter().any(lacks_redis);
     let (work, write, probes, cache, queues, upgrades, containers, again) = tokio::join!(
-        run_if(plan.scope == Scope::Cluster, work::observe(ctx, &infos)),
-        run_if(plan.writes && covers(Scope::Write), writes::try_writes(ctx, &met, nodes, until)),
-        run_if(probes, writes::probe(ctx, &met, until)),
+        run_if(plan.scope == Scope::Cluster, work::find_stuck_work(ctx, &infos)),
+        run_if(
+            plan.writes && covers(Scope::Write),
+            writes::measure_test_writes(ctx, &met, nodes, until)
+        ),
+        run_if(probes, writes::probe_roles(ctx, &met, until)),
         run_if(covers(Scope::Write), writes::cache_usage(ctx, &met)),
         run_if(covers(Scope::Redis), collect::audit_queues(&examinees)),
-        run_if(covers(Scope::Network), collect::upgrades(&examinees)),
-        run_if(is_missed || plan.containers, containers::examine(&reach, until)),
-        samples.second_sample(&examinees),
+        run_if(covers(Scope::Network), collect::fetch_upgrades(&examinees)),
+        run_if(is_missed || plan.containers, containers::find_cluster_containers(&reach, until)),
+        samples.take_second_sample(&examinees),
     );
     samples.add_second_sample(again);
     let NodeSamples { nodes, exits, .. } = samples;
     let exits = reach.iter().filter_map(local_exit_report).chain(exits).collect();
-    let of_containers = if plan.containers { containers::checks(&containers) } else { Vec::new() };
+    let of_containers =
+        if plan.containers { containers::run_container_checks(&containers) } else { Vec::new() };
     let containers = containers.into_iter().map(|one| one.seen).collect();
     let is_whole = plan.scope == Scope::Cluster;
     let of_installed_file = is_whole.then(|| check_installed_file(ctx, &reach, &nodes));
@@ -135,8 +140,8 @@ async fn run_if<T: Default>(is_wanted: bool, work: impl Future<Output = T>) -> T
 /// Returns the exit report that a node left on this machine, if nothing listens at its address.
 fn local_exit_report(dialed: &DialResult) -> Option<ExitReport> {
     let (host, port) = dialed.address.rsplit_once(':')?;
-    let words =
-        notes::read(port.parse().ok()?).filter(|_| dialed.dial.class == DialClass::Refused)?;
+    let words = notes::read_exit_report(port.parse().ok()?)
+        .filter(|_| dialed.dial.class == DialClass::Refused)?;
     let is_its = matches!(host, "127.0.0.1" | "localhost") || words.address == dialed.address;
     is_its.then(|| ExitReport { address: dialed.address.clone(), ..words })
 }
@@ -178,7 +183,7 @@ async fn contact_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
         if dialed.dial.class != DialClass::Ok {
             return (dialed, None);
         }
-        let route = Route::to(ctx, &dialed.address);
+        let route = Route::direct(ctx, &dialed.address);
         match route.info(ctx).await {
             Ok(info) => {
                 let reached = dialed.address.clone();
@@ -216,7 +221,7 @@ async fn contact_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
 async fn dial_from_here(ctx: &Ctx, address: &str) -> Dial {
     let report = dsync::dial::check(ctx.net(), address, &client_hello(), EACH).await;
     let other = || Dial { class: DialClass::Foreign, detail: "unknown".to_owned(), node: None };
-    seen::dial(report).unwrap_or_else(other)
+    seen::convert_dial_report(report).unwrap_or_else(other)
 }
 
 /// Adds a node, unless it was already reached at another address.
@@ -284,8 +289,8 @@ async fn contact_discovered_nodes(
                 // Fill in the name and role of an address that was already dialled.
                 dialed.node = dialed.node.take().or_else(|| discovered.node.clone());
                 dialed.role = dialed.role.or(discovered.role);
-                // The node may be up even though new connections fail, or those from this machine
-                // do.
+                // The node may be up even though it accepts no new connections, or none from this
+                // machine.
                 let class = dialed.dial.class;
                 let is_closed = class.is_nobody() || class == DialClass::Timeout;
                 if round == 0 && is_closed && discovered.answered_hello && !met.iter().any(is_it) {
@@ -308,7 +313,7 @@ async fn contact_discovered_nodes(
         for (dialed, found) in asked {
             reach.push(dialed);
             let infos: Vec<&NodeInfo> = met.iter().map(|one| &one.info).collect();
-            if let Some(one) = found.filter(|one| !seen::is_stranger(&infos, &one.info)) {
+            if let Some(one) = found.filter(|one| !seen::is_foreign_node(&infos, &one.info)) {
                 add_unless_known(met, one);
             }
         }
@@ -335,9 +340,9 @@ async fn contact_discovered_node(
     let direct = dial.class == DialClass::Ok && (node.is_none() || dial.node == node);
     let (route, info, through) = match inside {
         inside if !direct => (through, inside, Some(by)),
-        Ok(info) => (Route::to(ctx, &address), Ok(info), None),
+        Ok(info) => (Route::direct(ctx, &address), Ok(info), None),
         Err(_) => {
-            let route = Route::to(ctx, &address);
+            let route = Route::direct(ctx, &address);
             let info = route.info(ctx).await;
             (route, info, None)
         }

@@ -13,18 +13,20 @@ use super::monitoring;
 /// Prints a report in the requested format.
 pub(crate) fn show(report: &Report, out: &Output) -> Result<()> {
     match out.format() {
-        Format::Junit => out.raw(&monitoring::junit(report)),
-        Format::Nagios => out.raw(&monitoring::nagios(report)),
-        Format::Prometheus => out.raw(&monitoring::prometheus(report)),
+        Format::Junit => out.print_raw(&monitoring::format_junit(report)),
+        Format::Nagios => out.print_raw(&monitoring::format_nagios(report)),
+        Format::Prometheus => out.print_raw(&monitoring::format_prometheus(report)),
         Format::Table if out.is_verbose() => {
-            out.show(&DoctorReport::of(report).full(output::width()))
+            out.show(&DoctorReport::from_report(report).full_view(output::prose_width()))
         }
-        Format::Table => out.show(&DoctorReport::of(report).brief(output::width())),
+        Format::Table => {
+            out.show(&DoctorReport::from_report(report).brief_view(output::prose_width()))
+        }
         Format::Json
         | Format::Jsonl
         | Format::Yaml
         | Format::Plain
         | Format::Name
-        | Format::Token => out.show(&DoctorReport::of(report).view()),
+        | Format::Token => out.show(&DoctorReport::from_report(report).view()),
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::ctx::Ctx;
 use crate::output::human;
 
-use super::node_client::{ReachedNode, options};
+use super::node_client::{ReachedNode, call_options};
 use super::observe::EACH;
 
 /// Number of test writes.
@@ -33,7 +33,11 @@ const REPLY_MARGIN: Duration = Duration::from_millis(300);
 
 /// Probes every running role through every node. With a read-only token the probes are denied, and
 /// yield no results.
-pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec<ClientProbe> {
+pub(super) async fn probe_roles(
+    ctx: &Ctx,
+    met: &[ReachedNode],
+    until: Instant,
+) -> Vec<ClientProbe> {
     let within = PROBE_TIMEOUT.min(until.saturating_duration_since(Instant::now() + REPLY_MARGIN));
     if within < EACH / 2 {
         return Vec::new();
@@ -64,13 +68,13 @@ pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec
 pub(super) async fn cache_usage(ctx: &Ctx, met: &[ReachedNode]) -> Option<Usage> {
     let serves = |one: &&ReachedNode| one.info.role == Role::Cache && one.info.state == "serving";
     let client = &met.iter().find(serves)?.route.client;
-    let asked = client.cache(CacheRequest::Usage, options(ctx, EACH, None));
+    let asked = client.cache(CacheRequest::Usage, call_options(ctx, EACH, None));
     let reply = tokio::time::timeout(EACH, asked).await.ok()?.ok()?.result.ok()?;
     if let CacheReply::Usage(usage) = reply { Some(usage) } else { None }
 }
 
 /// Measures some test writes, at each leader and through its followers.
-pub(super) async fn try_writes(
+pub(super) async fn measure_test_writes(
     ctx: &Ctx,
     met: &[ReachedNode],
     nodes: &[NodeObservation],
@@ -100,7 +104,8 @@ pub(super) async fn try_writes(
     if write.denied || !write.failures.is_empty() || write.probes.iter().any(is_slow) {
         return Some(write);
     }
-    // A node that is itself reached through another one says nothing about its own connection.
+    // Use only followers that are reached directly. A write that passes through a third node would
+    // not measure the follower's own connection.
     let near = others.into_iter().filter(|(by, _)| by.route.target.is_none());
     let ways = near.filter_map(|(by, node)| {
         let follows = node.raft.last()?.leader.as_ref()?;
@@ -111,7 +116,8 @@ pub(super) async fn try_writes(
                 .find(|leader| leader.info.node == *follows && leader.info.role == node.role)?,
         ))
     });
-    write.handed = join_all(ways.map(|(by, leader)| forward_request(ctx, by, leader))).await;
+    write.handed =
+        join_all(ways.map(|(by, leader)| measure_forwarded_write(ctx, by, leader))).await;
     Some(write)
 }
 
@@ -164,10 +170,17 @@ async fn time_writes(
 }
 
 /// Measures one write that a node forwards to its leader.
-async fn forward_request(ctx: &Ctx, by: &ReachedNode, leader: &ReachedNode) -> ForwardedWrite {
+async fn measure_forwarded_write(
+    ctx: &Ctx,
+    by: &ReachedNode,
+    leader: &ReachedNode,
+) -> ForwardedWrite {
     let begun = Instant::now();
-    let options =
-        options(ctx, EACH, by.route.clone().forwarding_to(&leader.info.address).admin_target());
+    let options = call_options(
+        ctx,
+        EACH,
+        by.route.clone().forwarding_to(&leader.info.address).admin_target(),
+    );
     let asked = by.route.client.admin(AdminRequest::RaftProbe, options).await;
     let trip_us = match asked.map(|answer| answer.result) {
         Ok(Ok(_)) => Ok(human::micros(begun.elapsed())),

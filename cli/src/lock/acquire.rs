@@ -15,7 +15,7 @@ use crate::verbs::Execute;
 
 use super::args::Acquire;
 use super::lease::renewer::{LeaseRenewer, MAX_HOLD_IS_OVER};
-use super::lease::take::{AcquireOptions, Acquired, release_locks, take};
+use super::lease::take::{AcquireOptions, Acquired, acquire_locks, release_locks};
 use super::{BY_KEEPALIVE, Ctx, calling_script, owner};
 
 /// Timeout for releasing the lock before `dsctl` exits.
@@ -34,8 +34,8 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
     } else {
         calling_script::session_description(args.common.id.is_some())
     };
-    let mut ask = args.verb.options.request(ctx, vec![args.verb.name], meta)?;
-    ctx.extend(ask.wait);
+    let mut ask = args.verb.options.build_request(ctx, vec![args.verb.name], meta)?;
+    ctx.extend_deadline(ask.wait);
     let around = &ctx.settings.lock_ids;
     let id = args.common.id.as_ref();
     if !around.is_empty() || id.is_some() {
@@ -49,10 +49,11 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
         skips: args.common.skip_exit_code.is_some(),
         unconfirmed: Cell::default(),
     };
-    let mut signals = Signals::ending()?;
-    let held = match (take(ctx, &options, &mut signals).await, args.common.skip_exit_code) {
+    let mut signals = Signals::listen_for_termination()?;
+    let held = match (acquire_locks(ctx, &options, &mut signals).await, args.common.skip_exit_code)
+    {
         (Err(failure), Some(code)) if failure.busy => {
-            ctx.out.detail(&failure.fault.message);
+            ctx.out.print_verbose(&failure.fault.message);
             return Ok(Exit::Child(code));
         }
         (taken, _) => taken?,
@@ -69,7 +70,7 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
 
 fn print_grants(ctx: &Ctx, ask: &AcquireRequest, held: &Acquired) -> Result<()> {
     let now = ctx.net().boot_time();
-    if held.lease.left(now).is_zero() {
+    if held.lease.time_remaining(now).is_zero() {
         let why = "the lease expired before the token could be printed";
         return Err(
             Failure::new(Code::SessionExpired, why).hint("the machine may have been suspended")
@@ -77,9 +78,15 @@ fn print_grants(ctx: &Ctx, ask: &AcquireRequest, held: &Acquired) -> Result<()> 
     }
     let left = (held.lease.confirmed + held.lease.ttl).saturating_sub(now);
     for grant in &held.grants {
-        let grant =
-            LockGrant::of(grant, &ask.owner, held.session, held.lease.ttl, left, &held.served_by);
-        ctx.out.deliver(&grant.view())?;
+        let grant = LockGrant::from_grant(
+            grant,
+            &ask.owner,
+            held.session,
+            held.lease.ttl,
+            left,
+            &held.served_by,
+        );
+        ctx.out.show_or_fail(&grant.view())?;
     }
     Ok(())
 }
@@ -111,7 +118,7 @@ async fn hold_until_interrupted(ctx: &Ctx, held: &Acquired, signals: &mut Signal
     let end = loop {
         let now = ctx.net().boot_time();
         let kept = renewer.state().with_max_hold(held, Duration::ZERO, now);
-        let left = kept.lease.left(now);
+        let left = kept.lease.time_remaining(now);
         if kept.is_at_max_hold && left.is_zero() {
             return Err(lock_lost_error(MAX_HOLD_IS_OVER));
         }
@@ -142,6 +149,6 @@ async fn hold_until_interrupted(ctx: &Ctx, held: &Acquired, signals: &mut Signal
 
 fn lock_lost_error(why: &str) -> Failure {
     Failure::new(Code::SessionExpired, format!("the lock is lost: {why}"))
-        .named("lock_lost")
-        .exit(Exit::LockLost)
+        .with_error_name("lock_lost")
+        .with_exit_code(Exit::LockLost)
 }

@@ -96,7 +96,7 @@ fn parent_script_processes() -> Vec<Process> {
     std::iter::once(nearest).chain(copies).copied().take(RECORDED_PROCESSES_MAX).collect()
 }
 
-/// Builds the session description for `lock acquire`. If `is_shared` is set, several commands form
+/// Builds the session description for `lock acquire`. If `may_have_remote_consumers` is set, several commands form
 /// one owner and any of them may release the lock, so no script is recorded.
 pub(super) fn session_description(is_shared: bool) -> String {
     let script = if is_shared { Vec::new() } else { parent_script_processes() };

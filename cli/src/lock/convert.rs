@@ -13,7 +13,7 @@ use dsync_ops::lock::service::execute;
 use crate::error::Result;
 use crate::exit::Exit;
 use crate::output::progress;
-use crate::signals::{Signals, interrupted};
+use crate::signals::{Signals, interrupted_error};
 
 use super::Ctx;
 use super::lease::service::CommandWaiter;
@@ -30,21 +30,21 @@ pub(crate) struct Convert {
 impl Execute for Convert {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
         let verb = self.verb;
-        ctx.extend(verb.wait);
+        ctx.extend_deadline(verb.wait);
         let outcome = match execute(ctx, verb.command()).await? {
             Outcome::Queued { .. } => {
                 wait(ctx, &verb, RequestKey::Detached(ctx.request_id)).await?
             }
             decided => decided,
         };
-        print(ctx, &verb.answer(ctx, &outcome).await?)
+        print(ctx, &verb.answer_from_outcome(ctx, &outcome).await?)
     }
 }
 
 /// Waits for the outcome of the conversion while keeping the grant's session alive. After a
 /// signal or a failure, tries to withdraw the request.
 async fn wait(ctx: &Ctx, args: &lock::Convert, key: RequestKey) -> Result<Outcome> {
-    let mut signals = Signals::ending()?;
+    let mut signals = Signals::listen_for_termination()?;
     let waiter = CommandWaiter::new(ctx);
     let own = args.lease(ctx, waiter.now()).await?;
     let mut wait = Wait::new(key, waiter.limits(own.map_or(Duration::ZERO, |(_, own)| own.ttl)));
@@ -57,7 +57,7 @@ async fn wait(ctx: &Ctx, args: &lock::Convert, key: RequestKey) -> Result<Outcom
     );
     let mut end = tokio::select! {
         end = drive(&waiter, &mut wait) => end,
-        signal = signals.next_ending() => Err(interrupted(signal)),
+        signal = signals.next_ending() => Err(interrupted_error(signal)),
     };
     spinner.finish_and_clear();
     if let Some(withdrawal) = wait.withdrawal()

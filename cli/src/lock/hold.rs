@@ -13,7 +13,7 @@ use crate::signals::Signals;
 use super::lease::take::{Acquired, release_locks};
 use super::{BY_HOLD, Ctx};
 
-/// How much longer than the planned release the lease is made to last.
+/// The margin by which the lease outlasts the planned release of the locks.
 const MARGIN: Duration = Duration::from_secs(2);
 
 /// Asks the cluster to release the locks after `rest`. Returns whether the cluster confirmed the

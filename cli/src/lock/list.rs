@@ -1,11 +1,11 @@
-//! `dsctl lock list`: once, or followed by events.
+//! `dsctl lock list`, which prints the locks and, with `--watch`, then streams their events.
 
 use clap::Args;
 use dsync_core::lock::Event;
 use dsync_ops::lock::{self, lock_of};
 use dsync_ops::{Answer as _, Operation as _};
 
-use super::watch::{Watched, follow};
+use super::watch::{Watched, print_state_and_follow_events};
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
@@ -23,7 +23,11 @@ pub(crate) struct List {
 
 impl Execute for List {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        if self.watch { follow(ctx, self.verb).await } else { self.verb.execute(ctx).await }
+        if self.watch {
+            print_state_and_follow_events(ctx, self.verb).await
+        } else {
+            self.verb.execute(ctx).await
+        }
     }
 }
 

@@ -20,12 +20,13 @@ use self::convert::Convert;
 use self::list::List;
 use self::release::Release;
 use self::show::Show;
-use crate::ctx::{Ctx, unexpected};
+use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::verbs::subcommands;
 
 dsync_ops::lock_verbs!(subcommands);
 
-/// Descriptions of sessions that a running dsctl keeps alive.
+/// The session descriptions of `lock run` and `lock acquire --keepalive`, which keep their sessions
+/// alive while they run.
 const BY_RUN: &str = dsync_ops::lock::Release::HELD_BY_DSCTL[0];
 const BY_KEEPALIVE: &str = dsync_ops::lock::Release::HELD_BY_DSCTL[1];
 /// Description of the session of a `lock run` that has ended.

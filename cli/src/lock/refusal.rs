@@ -7,12 +7,16 @@ use dsync_ops::lock::refusal;
 use crate::error::Failure;
 
 /// Returns the failure for an unsuccessful outcome. `what` names the lock or locks in the message.
-pub(crate) fn of(outcome: &Outcome, what: &str) -> Failure {
-    refusal::of(outcome, what).into()
+pub(crate) fn failure_for_outcome(outcome: &Outcome, what: &str) -> Failure {
+    refusal::error_from_outcome(outcome, what).into()
 }
 
 /// Adds a hint for an owner that holds the lock itself, and may expect to get it again.
-pub(crate) fn for_owner(failure: Failure, outcome: &Outcome, owner: &Name) -> Failure {
+pub(crate) fn add_hint_if_owner_holds_lock(
+    failure: Failure,
+    outcome: &Outcome,
+    owner: &Name,
+) -> Failure {
     let Outcome::WouldBlock { holders, .. } = outcome else { return failure };
     if holders.iter().all(|holder| holder.owner != *owner) {
         return failure;
@@ -47,8 +51,16 @@ mod tests {
     #[test]
     fn owner_blocked_by_its_own_lock_gets_a_hint_about_the_id_flag() {
         let outcome = Outcome::WouldBlock { holders: vec![holder(4711)], delay: None };
-        let hint =
-            |owner| for_owner(of(&outcome, "deploy"), &outcome, &name(owner)).fault.hint.unwrap();
+        let hint = |owner| {
+            add_hint_if_owner_holds_lock(
+                failure_for_outcome(&outcome, "deploy"),
+                &outcome,
+                &name(owner),
+            )
+            .fault
+            .hint
+            .unwrap()
+        };
         assert!(hint("ci@build7").contains("the same --id"));
         assert_eq!(hint("other@x"), "wait for it with --wait 30s");
     }
@@ -83,7 +95,7 @@ mod tests {
         let lines: Vec<_> = outcomes
             .iter()
             .map(|outcome| {
-                let failure = of(outcome, "deploy");
+                let failure = failure_for_outcome(outcome, "deploy");
                 format!("{} {}", failure.exit.number(), failure.fault.message)
             })
             .collect();

@@ -4,7 +4,7 @@ use clap::Args;
 use dsync_core::Code;
 use dsync_core::lock::{Holder, RequestKey, Token};
 use dsync_core::protocol::name::Name;
-use dsync_ops::lock::service::{decided, find, session};
+use dsync_ops::lock::service::{fetch_outcome, find, find_session};
 use dsync_ops::lock::{self, refusal};
 use dsync_ops::parse;
 
@@ -47,9 +47,9 @@ impl Execute for Release {
         // On a retry, replay the earlier outcome, because the lock may be free or have another
         // holder by now.
         if let Some(id) = ctx.settings.request_id
-            && let Some(outcome) = decided(ctx, RequestKey::Detached(id)).await?
+            && let Some(outcome) = fetch_outcome(ctx, RequestKey::Detached(id)).await?
         {
-            return print(ctx, &self.verb.answer(ctx, &outcome).await?);
+            return print(ctx, &self.verb.answer_from_outcome(ctx, &outcome).await?);
         }
         if self.verb.token.is_none() {
             self.verb.token = Some(self.own_token(ctx).await?);
@@ -64,16 +64,19 @@ impl Release {
         let name = &self.verb.name;
         let owner = ctx.settings.owner(self.owner.as_ref())?;
         let holders = find(ctx, name).await?.map(|lock| lock.holders).unwrap_or_default();
-        let grant = only_grant(name, &owner, &holders)?;
+        let grant = find_single_grant(name, &owner, &holders)?;
         // Inside `lock run`, a re-entered lock may be released, because that removes only one
         // level.
         let entered = grant.count > 1 && !ctx.settings.lock_ids.is_empty();
-        if !entered && let Some(command) = lock::Release::dsctl_command(ctx, grant.session).await? {
+        if !entered
+            && let Some(command) =
+                lock::Release::fetch_dsctl_session_label(ctx, grant.session).await?
+        {
             return Err(held_by_dsctl_error(name, grant, command));
         }
         if !entered
             && self.owner.is_none()
-            && let Some(other) = session(ctx, grant.session)
+            && let Some(other) = find_session(ctx, grant.session)
                 .await?
                 .and_then(|it| calling_script::find_holder_outside_own_script(&it.meta))
         {
@@ -112,7 +115,7 @@ fn held_by_other_error(name: &Name, grant: &Holder, other: OtherHolder) -> Failu
 }
 
 /// Returns this owner's grant, or an error unless it has exactly one.
-fn only_grant<'a>(name: &Name, owner: &Name, holders: &'a [Holder]) -> Result<&'a Holder> {
+fn find_single_grant<'a>(name: &Name, owner: &Name, holders: &'a [Holder]) -> Result<&'a Holder> {
     let own: Vec<_> = holders.iter().filter(|holder| holder.owner == *owner).collect();
     match (own.as_slice(), holders) {
         ([one], _) => Ok(*one),
@@ -163,9 +166,10 @@ mod tests {
         let lock = name("deploy");
         let me = name("me@here");
         let holders = [holder("a", 1), holder("me@here", 2)];
-        let found = only_grant(&lock, &me, &holders).unwrap();
+        let found = find_single_grant(&lock, &me, &holders).unwrap();
         assert_eq!(found.token, Token(2));
-        let exit = |holders: &[Holder]| only_grant(&lock, &me, holders).unwrap_err().exit.number();
+        let exit =
+            |holders: &[Holder]| find_single_grant(&lock, &me, holders).unwrap_err().exit.number();
         assert_eq!(exit(&[]), 66);
         assert_eq!(exit(&[holder("a", 1)]), 77);
         assert_eq!(exit(&[holder("me@here", 1), holder("me@here", 2)]), 73);

@@ -16,11 +16,13 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{human, ids};
 use crate::settings::LOCK_IDS;
-use crate::signals::{Signals, exit_of, interrupted};
+use crate::signals::{Signals, exit_code_for_signal, interrupted_error};
 use crate::verbs::Execute;
 
 use super::args::Run;
-use super::lease::take::{AcquireOptions, Acquired, release_locks, take, withdraw_until_answered};
+use super::lease::take::{
+    AcquireOptions, Acquired, acquire_locks, release_locks, withdraw_until_answered,
+};
 use super::supervise::supervise;
 use super::{BY_RUN, Ctx, hold, owner};
 
@@ -37,7 +39,7 @@ impl Execute for Run {
 
 /// Holds locks while a command runs, and returns its exit code.
 async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
-    let mut signals = Signals::forwarded(args.foreground)?;
+    let mut signals = Signals::listen_for_forwarding(args.foreground)?;
     if ctx.settings.request_id.is_some() {
         ctx.out.note("`lock run` does not use the request id: every invocation runs the command");
     }
@@ -47,11 +49,11 @@ async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
         let options = acquire_options(&args, ctx)?;
         let ended = acquire_and_run(&args, &options, ctx, &mut signals).await;
         if signals.ended_by() == Some(Signal::ALARM) {
-            return Ok(exit_of(Signal::ALARM));
+            return Ok(exit_code_for_signal(Signal::ALARM));
         }
         let Err(failure) = &ended else { return ended };
         if let Some(code) = args.common.skip_exit_code.filter(|_| failure.busy) {
-            ctx.out.detail(&failure.fault.message);
+            ctx.out.print_verbose(&failure.fault.message);
             return Ok(Exit::Child(code));
         }
         // HUP usually means "reload", so it does not prevent a retry. If it terminated the command,
@@ -64,7 +66,7 @@ async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
         ctx.out
             .note_in_background(format!("{}; waiting for the lock again", failure.fault.message));
         tokio::select! {
-            signal = signals.next_ending() => return Err(interrupted(signal)),
+            signal = signals.next_ending() => return Err(interrupted_error(signal)),
             () = prepare_next_attempt(ctx, options.unconfirmed.get()) => ctx.renew_time(),
         }
     }
@@ -95,11 +97,11 @@ async fn acquire_and_run(
     ctx: &Ctx,
     signals: &mut Signals,
 ) -> Result<Exit> {
-    ctx.extend(options.ask.wait);
-    let held = take(ctx, options, signals).await.map_err(Failure::once_only)?;
+    ctx.extend_deadline(options.ask.wait);
+    let held = acquire_locks(ctx, options, signals).await.map_err(Failure::mark_unsafe_to_retry)?;
     let began = ctx.net().boot_time();
     let opts = SpawnOptions {
-        variables: &variables(&held, &options.ask),
+        variables: &child_environment(&held, &options.ask),
         group: !args.foreground,
         deadline: Some(held.lease.deadline()),
         out: &ctx.out,
@@ -155,7 +157,7 @@ fn acquire_options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
     } else {
         args.wait.unwrap_or(Duration::from_millis(DAY_MS))
     };
-    let (note, max_hold) = args.grant.clone().checked(ctx)?;
+    let (note, max_hold) = args.grant.clone().validate(ctx)?;
     if args.hold_at_least.zip(max_hold).is_some_and(|(least, most)| least > most) {
         return Err(Failure::usage("--hold-at-least is longer than --max-hold"));
     }
@@ -172,7 +174,7 @@ fn acquire_options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
         note,
         max_hold,
     };
-    // Never the id from --request-id, because two commands must not share a grant.
+    // Never use the id from --request-id here, because two commands must not share a grant.
     Ok(AcquireOptions {
         ask,
         id: random_id(),
@@ -184,14 +186,14 @@ fn acquire_options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
 
 /// Returns the environment variables for the command. With several locks, the name, token and mode
 /// have one line per lock.
-fn variables(held: &Acquired, ask: &AcquireRequest) -> Vec<(&'static str, String)> {
+fn child_environment(held: &Acquired, ask: &AcquireRequest) -> Vec<(&'static str, String)> {
     let lines = |text: fn(&Grant) -> String| -> String {
         held.grants.iter().map(text).collect::<Vec<_>>().join("\n")
     };
     vec![
         ("DSYNC_LOCK_NAME", lines(|grant| grant.lock.to_string())),
         ("DSYNC_LOCK_TOKEN", lines(|grant| grant.token.0.to_string())),
-        ("DSYNC_LOCK_MODE", lines(|grant| ids::mode(grant.mode))),
+        ("DSYNC_LOCK_MODE", lines(|grant| ids::format_mode(grant.mode))),
         ("DSYNC_LOCK_SESSION", held.session.0.to_string()),
         ("DSYNC_LOCK_OWNER", ask.owner.to_string()),
         ("DSYNC_LOCK_TTL_MS", human::millis(held.lease.ttl).to_string()),

@@ -1,4 +1,4 @@
-//! `dsctl lock show`: once, or followed by events.
+//! `dsctl lock show`, which prints a lock and, with `--watch`, then streams its events.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use dsync_ops::Answer as _;
 use dsync_ops::lock::service::find;
 use dsync_ops::lock::{self, Lock};
 
-use super::watch::{Watched, follow};
+use super::watch::{Watched, print_state_and_follow_events};
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
@@ -30,7 +30,7 @@ impl Execute for Show {
         if !self.watch {
             return self.verb.execute(ctx).await;
         }
-        follow(
+        print_state_and_follow_events(
             ctx,
             LockWithSessions { name: self.verb.name, sessions: BTreeSet::new(), has_listed: false },
         )
@@ -69,7 +69,7 @@ impl Watched for LockWithSessions {
             more_waiters: 0,
         });
         let Some(lock) = found.or(free) else { return Ok(()) };
-        ctx.out.show_next(&Lock::read(ctx, &lock).await.view())
+        ctx.out.show_next(&Lock::fetch_details(ctx, &lock).await.view())
     }
 
     fn wants(&mut self, event: &Event) -> bool {

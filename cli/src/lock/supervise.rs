@@ -31,7 +31,7 @@ pub(super) async fn supervise(
     args: &Run,
     signals: &mut Signals,
 ) -> Result<Exit> {
-    let grace = deadline::grace(held.lease, args.grace);
+    let grace = deadline::grace_period(held.lease, args.grace);
     let mut renewer =
         LeaseRenewer::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
     // The error to exit with, once the command is being stopped because of its lock.
@@ -42,7 +42,7 @@ pub(super) async fn supervise(
         let schedule = deadline::schedule(&state, grace);
         child.set_deadline(schedule.deadline);
         if state.lost.is_some() {
-            child.lose_lease();
+            child.mark_lease_lost();
         }
         if now >= schedule.stop_at && !child.is_stopping() {
             child.stop(grace);
@@ -61,9 +61,9 @@ pub(super) async fn supervise(
             status = child.wait() => {
                 let status = status?;
                 let expiry = || child.has_expired().then(|| lost_while_suspended_error(&state, args));
-                // Stdout belongs to the command.
+                // Report a failure on stderr, because stdout is reserved for the command's output.
                 match loss.take().or_else(expiry).map(Failure::on_stderr) {
-                    Some(loss) if child.is_out_of_reach() => {
+                    Some(loss) if child.is_signal_permission_denied() => {
                         return Err(loss.hint(
                             "the command kept running without the lock: dsctl has no permission to stop it",
                         ));
@@ -71,12 +71,12 @@ pub(super) async fn supervise(
                     Some(loss) => return Err(loss),
                     None if !child.is_stopping()
                         && must_stop_leftovers(&mut child, status, args, signals).await => child.stop(grace),
-                    None => return Ok(child::exit_of(status)),
+                    None => return Ok(child::exit_code_for_status(status)),
                 }
             }
             signal = signals.next() => {
                 // SIGALRM marks a time limit. Many programs ignore it, so kill the command.
-                if signal == Signal::ALARM { child.kill() } else { child.pass_on(signal) }
+                if signal == Signal::ALARM { child.kill() } else { child.forward_signal(signal) }
             }
             () = renewer.changed() => {}
             () = sleep(until_stop.min(POLL_INTERVAL)) => {}
@@ -94,7 +94,7 @@ async fn must_stop_leftovers(
 ) -> bool {
     // systemd may signal dsctl and the command together, and the exit may be noticed first.
     if let Ok(signal) = timeout(SIGNAL_LAG, signals.next_ending()).await {
-        child.pass_on(signal);
+        child.forward_signal(signal);
     }
     if child.was_signaled_to_stop(status) {
         return true;
@@ -132,8 +132,8 @@ fn lock_lost_error(lease_state: &LeaseState) -> Failure {
     };
     Failure::new(Code::SessionExpired, format!("the lock was lost: {}", loss_reason(lease_state)))
         .hint(hint)
-        .named("lock_lost")
-        .exit(Exit::LockLost)
+        .with_error_name("lock_lost")
+        .with_exit_code(Exit::LockLost)
 }
 
 /// Returns the error for a lease that ended before `dsctl` could ask the command to stop.

@@ -8,7 +8,7 @@ use dsync_core::lock::Event;
 use dsync_ops::Answer as _;
 use dsync_ops::lock::LockEvent;
 
-use super::{Ctx, unexpected};
+use super::{Ctx, unexpected_reply_failure};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::human;
@@ -30,13 +30,16 @@ pub(super) trait Watched {
 
 /// Prints the locks and then streams their events, until the reader of stdout goes away. After the
 /// first listing has succeeded, requests are retried through any outage.
-pub(super) async fn follow(ctx: &Ctx, mut watched: impl Watched) -> Result<Exit> {
+pub(super) async fn print_state_and_follow_events(
+    ctx: &Ctx,
+    mut watched: impl Watched,
+) -> Result<Exit> {
     let mut next = print_state_or_next_events(ctx, None, &mut watched).await?;
     let mut in_outage = false;
     loop {
         // A watch runs until it is stopped, so the time limit applies to each page.
         ctx.renew_time();
-        ctx.extend(LONG_POLL_TIMEOUT);
+        ctx.extend_deadline(LONG_POLL_TIMEOUT);
         let result = tokio::select! {
             result = print_state_or_next_events(ctx, next, &mut watched) => result,
             () = ctx.out.wait_until_reader_gone() => return Ok(Exit::Done),
@@ -76,13 +79,13 @@ async fn print_state_or_next_events(
         return Ok(None);
     }
     for one in page.items.iter().filter(|one| watched.wants(&one.event)) {
-        ctx.out.show_next(&LockEvent::of(one).view())?;
+        ctx.out.show_next(&LockEvent::from_details(one).view())?;
     }
     Ok(Some(page.next_index))
 }
 
 async fn fetch_events(ctx: &Ctx, from_index: u64, wait: Duration) -> Result<EventPage> {
     let request = LockRequest::Watch { from_index, wait_ms: human::millis(wait) };
-    let answer = ctx.lock_waiting(request, wait).await?;
-    answer.result?.into_events().ok_or_else(|| unexpected(&answer.served_by))
+    let answer = ctx.send_waiting_lock_request(request, wait).await?;
+    answer.result?.into_events().ok_or_else(|| unexpected_reply_failure(&answer.served_by))
 }

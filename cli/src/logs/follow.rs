@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsync_ops::logs::source::{self, LogFilter, Source, width};
-use dsync_ops::logs::{Logged, in_order};
+use dsync_ops::logs::source::{self, LogFilter, Source, max_label_width};
+use dsync_ops::logs::{Logged, sort_by_time};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
@@ -29,7 +29,7 @@ pub(super) async fn run(
     filter: LogFilter,
     ctx: &Ctx,
 ) -> Result<Exit> {
-    let width = width(&sources);
+    let width = max_label_width(&sources);
     // The channel holds one page per node, so a fast reader waits until earlier pages are printed.
     let (sender, arrived) = mpsc::channel(sources.len().max(1));
     let reading = async {
@@ -61,7 +61,8 @@ async fn discover_new_nodes(known: &[String], ctx: &Ctx) -> Vec<Source> {
     ctx.renew_time();
     // Nodes that did not answer are asked again in the next round.
     let mut found = source::all(&[], ctx).await.unwrap_or_default();
-    found.retain(|one| one.answered() && !known.iter().any(|address| address == one.address()));
+    found
+        .retain(|one| one.was_reachable() && !known.iter().any(|address| address == one.address()));
     found
 }
 
@@ -75,8 +76,8 @@ async fn follow_node_log(
     loop {
         // This runs until it is stopped, so the time limit applies to each request.
         ctx.renew_time();
-        ctx.extend(LONG_POLL_TIMEOUT);
-        match source.lines(filter, LONG_POLL_TIMEOUT, ctx).await {
+        ctx.extend_deadline(LONG_POLL_TIMEOUT);
+        match source.fetch_new_lines(filter, LONG_POLL_TIMEOUT, ctx).await {
             Ok(lines) => {
                 if std::mem::take(&mut source.silent) {
                     ctx.out.note(&format!("{} answers again", source.label()));
@@ -108,7 +109,7 @@ async fn print_sorted_lines(
         while let Ok(more) = arrived.try_recv() {
             lines.extend(more);
         }
-        in_order(&mut lines);
+        sort_by_time(&mut lines);
         for one in &lines {
             ctx.out.show_next(&one.view(filter.kind, width))?;
         }

@@ -13,8 +13,8 @@ use crate::error::Result;
 use crate::exit::Exit;
 use crate::verbs::Execute as _;
 
-/// Shows log lines.
-pub(super) async fn lines(verb: Logs, ctx: &Ctx) -> Result<Exit> {
+/// Runs `dsctl logs`, which prints the log lines of the nodes.
+pub(super) async fn show_log_lines(verb: Logs, ctx: &Ctx) -> Result<Exit> {
     if verb.tail.follow {
         print_and_follow(&verb.tail, verb.filter(), ctx).await
     } else {
@@ -22,8 +22,8 @@ pub(super) async fn lines(verb: Logs, ctx: &Ctx) -> Result<Exit> {
     }
 }
 
-/// Shows events.
-pub(super) async fn events(verb: Events, ctx: &Ctx) -> Result<Exit> {
+/// Runs `dsctl events`, which prints the events that the nodes have logged.
+pub(super) async fn show_events(verb: Events, ctx: &Ctx) -> Result<Exit> {
     if verb.tail.follow {
         print_and_follow(&verb.tail, Events::FILTER, ctx).await
     } else {
@@ -31,10 +31,10 @@ pub(super) async fn events(verb: Events, ctx: &Ctx) -> Result<Exit> {
     }
 }
 
-/// Prints the last lines one by one, and then new ones.
+/// Prints the most recent log lines, and then streams new lines as the nodes log them.
 async fn print_and_follow(tail: &Tail, filter: LogFilter, ctx: &Ctx) -> Result<Exit> {
-    let Latest { lines, sources, .. } = tail.latest(filter, ctx).await?;
-    let width = source::width(&sources);
+    let Latest { lines, sources, .. } = tail.fetch_latest(filter, ctx).await?;
+    let width = source::max_label_width(&sources);
     for one in &lines {
         ctx.out.show_next(&one.view(filter.kind, width))?;
     }

@@ -1,10 +1,10 @@
-//! Records log lines and events in every format.
+//! Snapshot tests of log lines and events in every output format.
 
 use dsync::api::{LogLevel, LogLine};
 use dsync_ops::Answer as _;
 use dsync_ops::logs::{Kind, LogLineList, Logged, NodeEventList};
 
-use crate::output_snapshots::record;
+use crate::output_snapshots::assert_view_snapshot;
 
 fn sample(node: &str, at_ms: u64, event: Option<&str>) -> Logged {
     let event = event.map(|name| ("event".to_owned(), name.to_owned()));
@@ -24,9 +24,9 @@ fn sample(node: &str, at_ms: u64, event: Option<&str>) -> Logged {
 fn log_and_event_output_matches_snapshots() {
     let event = sample("node-lock-1", 1_769_879_109_250, Some("leader-changed"));
     let items = vec![event.clone(), sample("n2", 1_769_879_109_251, None)];
-    record("logs", &LogLineList { items, unreachable: Vec::new(), width: 11 }.view());
-    record("event-next", &event.view(Kind::Events, 11));
-    record(
+    assert_view_snapshot("logs", &LogLineList { items, unreachable: Vec::new(), width: 11 }.view());
+    assert_view_snapshot("event-next", &event.view(Kind::Events, 11));
+    assert_view_snapshot(
         "events",
         &NodeEventList { items: vec![event], unreachable: Vec::new(), width: 11 }.view(),
     );

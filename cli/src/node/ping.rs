@@ -8,7 +8,7 @@ use dsync_ops::{Backend as _, Served};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::ctx::{Ctx, unexpected};
+use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::error::Result;
 use crate::exit::Exit;
 use crate::output::style::Format;
@@ -49,44 +49,46 @@ async fn run(addr: &str, count: u32, ctx: &Ctx) -> Result<Exit> {
         let sent = Instant::now();
         let Served { reply, by } = ctx.admin_at(&route, AdminRequest::Ping).await?;
         if reply != AdminReply::Pong {
-            return Err(unexpected(&by));
+            return Err(unexpected_reply_failure(&by));
         }
         let ping = (by, human::micros(sent.elapsed()));
         if is_whole {
             all.push(ping);
         } else if at == 0 {
-            ctx.out.show(&pings(addr, &[ping]))?;
+            ctx.out.show(&pings_view(addr, &[ping]))?;
         } else {
-            ctx.out.show(&next_ping(addr, ping))?;
+            ctx.out.show(&next_ping_row_view(addr, ping))?;
         }
-        if ctx.out.reader_gone() {
+        if ctx.out.check_reader_gone() {
             return Ok(Exit::Done);
         }
     }
     if is_whole {
-        ctx.out.show(&pings(addr, &all))?;
+        ctx.out.show(&pings_view(addr, &all))?;
     }
     Ok(Exit::Done)
 }
 
 /// Builds the output of `node ping` from each responding node's name and round-trip time in
 /// microseconds.
-pub(crate) fn pings(addr: &str, pings: &[(String, u64)]) -> View {
-    document(addr, pings).columns("NODE:node,ASKED AT:address,ROUND TRIP:rtt_us").named("node")
+pub(crate) fn pings_view(addr: &str, pings: &[(String, u64)]) -> View {
+    pings_document_view(addr, pings)
+        .with_column_table("NODE:node,ASKED AT:address,ROUND TRIP:rtt_us")
+        .with_name_field("node")
 }
 
-fn document(address: &str, pings: &[(String, u64)]) -> View {
+fn pings_document_view(address: &str, pings: &[(String, u64)]) -> View {
     let ping = |(node, us): &(String, u64)| json!({"node": node, "address": address, "rtt_us": us});
     View::list("NodePings", "NodePing", pings.iter().map(ping))
 }
 
 /// Builds the row for a later ping, aligned with the table that was printed for the first one.
-fn next_ping(addr: &str, ping: (String, u64)) -> View {
-    let view = document(addr, std::slice::from_ref(&ping)).named("node");
+fn next_ping_row_view(addr: &str, ping: (String, u64)) -> View {
+    let view = pings_document_view(addr, std::slice::from_ref(&ping)).with_name_field("node");
     let (node, us) = ping;
     let [first, second, last] = ["NODE", "ASKED AT", "ROUND TRIP"].map(str::len);
     // The time is aligned to the right.
-    let gap = last.saturating_sub(human::us(us).len());
+    let gap = last.saturating_sub(human::format_micros(us).len());
     let first = first.max(node.len());
     let second = second.max(addr.len()) + gap;
     let addr = addr.to_owned();
@@ -105,11 +107,11 @@ mod tests {
         let all = [("node-lock-1".to_owned(), 850), ("node-lock-1".to_owned(), 12_345)];
         let first = all.get(..1).unwrap();
         let [_, second] = all.clone();
-        let each = [pings("h:1", first), next_ping("h:1", second)];
+        let each = [pings_view("h:1", first), next_ping_row_view("h:1", second)];
         for format in [Format::Table, Format::Plain, Format::Jsonl, Format::Name] {
             let text = |view: &View| text_for_test(view, format);
             let one_by_one: String = each.iter().map(text).collect();
-            assert_eq!(one_by_one, text(&pings("h:1", &all)), "{format:?}");
+            assert_eq!(one_by_one, text(&pings_view("h:1", &all)), "{format:?}");
         }
     }
 }

@@ -37,7 +37,7 @@ pub(crate) async fn flush_notes() {
 
 /// Returns the width for wrapping prose: the terminal's, clamped to a readable range. Without a
 /// terminal, lines are not wrapped, so that scripts can match them.
-pub(crate) fn width() -> usize {
+pub(crate) fn prose_width() -> usize {
     terminal_width().map_or(usize::MAX, |columns| columns.clamp(40, 120))
 }
 
@@ -92,7 +92,7 @@ impl Output {
     }
 
     /// Returns whether results have colours.
-    pub(crate) fn colored(&self) -> bool {
+    pub(crate) fn is_colored(&self) -> bool {
         self.color_out
     }
 
@@ -103,7 +103,7 @@ impl Output {
 
     /// Checks whether stdout has no reader any more, without printing anything. If so, nothing more
     /// needs to be printed.
-    pub(crate) fn reader_gone(&self) -> bool {
+    pub(crate) fn check_reader_gone(&self) -> bool {
         let stdout = io::stdout();
         let mut asked = [PollFd::new(&stdout, PollFlags::empty())];
         let looked = rustix::event::poll(&mut asked, Some(&Timespec::default()));
@@ -118,13 +118,13 @@ impl Output {
     /// Waits until the reader of stdout goes away. It polls, because no write can fail while
     /// nothing is being printed.
     pub(crate) async fn wait_until_reader_gone(&self) {
-        while !self.reader_gone() {
+        while !self.check_reader_gone() {
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
 
     /// Returns whether progress bars may be drawn.
-    pub(crate) fn progress(&self) -> bool {
+    pub(crate) fn is_progress_enabled(&self) -> bool {
         self.progress
     }
 
@@ -144,7 +144,7 @@ impl Output {
 
     /// Prints a result that must not be lost. If stdout has no reader, prints the result to stderr
     /// and fails.
-    pub(crate) fn deliver(&self, view: &View) -> Result<()> {
+    pub(crate) fn show_or_fail(&self, view: &View) -> Result<()> {
         let text = self.render(view, self.format);
         self.write_result(&text)?;
         self.check_delivered().inspect_err(|_| print_unwritten(&text))
@@ -175,7 +175,7 @@ impl Output {
     }
 
     /// Prints a text unchanged: help, a completion script, a manual page.
-    pub(crate) fn raw(&self, text: &str) -> Result<()> {
+    pub(crate) fn print_raw(&self, text: &str) -> Result<()> {
         self.write(text)
     }
 
@@ -185,7 +185,7 @@ impl Output {
     }
 
     /// Prints clap's text, in colour if colours are on.
-    pub(crate) fn styled(&self, text: &clap::builder::StyledStr) -> Result<()> {
+    pub(crate) fn print_styled(&self, text: &clap::builder::StyledStr) -> Result<()> {
         if self.color_out {
             self.write(&text.ansi().to_string())
         } else {
@@ -196,13 +196,18 @@ impl Output {
     /// Prints a note for people to stderr, unless --quiet is set.
     pub(crate) fn note(&self, text: &str) {
         if self.verbosity != Verbosity::Quiet {
-            line_to_stderr(&format_for_stderr(text));
+            print_line_to_stderr(&format_for_stderr(text));
         }
     }
 
     /// Reports the success of a command that has no other result: as a document in JSON and YAML
     /// formats, and otherwise as a note.
-    pub(crate) fn done(&self, kind: &'static str, fields: Value, text: &str) -> Result<()> {
+    pub(crate) fn report_success(
+        &self,
+        kind: &'static str,
+        fields: Value,
+        text: &str,
+    ) -> Result<()> {
         match self.format {
             Format::Json | Format::Jsonl | Format::Yaml => self.show(&View::document(kind, fields)),
             Format::Table
@@ -223,21 +228,21 @@ impl Output {
         if self.verbosity != Verbosity::Quiet {
             let pending = PENDING_NOTES.try_read();
             drop(tokio::task::spawn_blocking(move || {
-                line_to_stderr(&format_for_stderr(&text));
+                print_line_to_stderr(&format_for_stderr(&text));
                 drop(pending);
             }));
         }
     }
 
-    /// Prints details for people with --verbose.
-    pub(crate) fn detail(&self, text: &str) {
+    /// Prints a human-readable detail to stderr if `--verbose` is set.
+    pub(crate) fn print_verbose(&self, text: &str) {
         if self.verbosity == Verbosity::Details {
-            line_to_stderr(&human::printable(text));
+            print_line_to_stderr(&human::printable(text));
         }
     }
 
     /// Prints a failure: as a document to stdout for programs, and as lines to stderr for people.
-    pub(crate) fn failure(&self, failure: &Failure) {
+    pub(crate) fn print_failure(&self, failure: &Failure) {
         match self.format {
             Format::Json | Format::Jsonl | Format::Yaml if !failure.stderr => {
                 let view = View::document("Error", failure.document());
@@ -261,13 +266,13 @@ impl Output {
             | Format::Junit
             | Format::Nagios
             | Format::Prometheus => {
-                for line in failure.lines() {
+                for line in failure.message_lines() {
                     let line = format_for_stderr(&line);
                     match (self.color_err, line.strip_prefix("error:")) {
                         (true, Some(rest)) => {
-                            line_to_stderr(&format!("\u{1b}[1;31merror:\u{1b}[0m{rest}"));
+                            print_line_to_stderr(&format!("\u{1b}[1;31merror:\u{1b}[0m{rest}"));
                         }
-                        _ => line_to_stderr(&line),
+                        _ => print_line_to_stderr(&line),
                     }
                 }
             }
@@ -306,8 +311,8 @@ fn format_for_stderr(text: &str) -> String {
 }
 
 fn print_unwritten(text: &str) {
-    line_to_stderr("the following output could not be written to stdout:");
-    line_to_stderr(text.trim_end());
+    print_line_to_stderr("the following output could not be written to stdout:");
+    print_line_to_stderr(text.trim_end());
 }
 
 /// Returns whether stdin and stderr are terminals, so that the user can answer a prompt.
@@ -377,7 +382,7 @@ pub(crate) async fn forward_child_stderr(said: Vec<u8>) {
 }
 
 /// Prints a line to stderr. Errors are ignored.
-fn line_to_stderr(line: &str) {
+fn print_line_to_stderr(line: &str) {
     writeln!(io::stderr().lock(), "{line}").unwrap_or_default();
 }
 
@@ -386,28 +391,29 @@ fn render_view(view: &View, format: Format, color: bool, width: usize) -> String
     match format {
         // The doctor creates the formats for monitoring itself.
         Format::Table | Format::Junit | Format::Nagios | Format::Prometheus => {
-            render::table(view, color, width)
+            render::render_table_format(view, color, width)
         }
-        Format::Plain => render::plain(view),
-        Format::Name => lines(view.names.iter().cloned()),
+        Format::Plain => render::render_plain_format(view),
+        Format::Name => join_lines(view.names.iter().cloned()),
         Format::Token => {
             let tokens =
                 view.document.records().iter().filter_map(|one| one.get("token")?.as_str());
-            lines(tokens.map(str::to_owned))
+            join_lines(tokens.map(str::to_owned))
         }
         Format::Json => {
-            let text = serde_json::to_string_pretty(&view.document.whole()).unwrap_or_default();
+            let text =
+                serde_json::to_string_pretty(&view.document.complete_json()).unwrap_or_default();
             format!("{}\n", human::printable_json(&text))
         }
         Format::Jsonl => {
-            let text = lines(view.document.lines().iter().map(Value::to_string));
+            let text = join_lines(view.document.record_documents().iter().map(Value::to_string));
             human::printable_json(&text).into_owned()
         }
-        Format::Yaml => yaml::text(&view.document.whole()),
+        Format::Yaml => yaml::format_yaml(&view.document.complete_json()),
     }
 }
 
-fn lines(texts: impl IntoIterator<Item = String>) -> String {
+fn join_lines(texts: impl IntoIterator<Item = String>) -> String {
     texts.into_iter().fold(String::new(), |mut all, line| {
         all.push_str(&line);
         all.push('\n');

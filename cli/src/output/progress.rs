@@ -13,7 +13,7 @@ pub(crate) fn spinner(out: &Output, text: String) -> ProgressBar {
         bar.set_style(style);
     }
     bar.set_message(text);
-    if out.progress() {
+    if out.is_progress_enabled() {
         bar.enable_steady_tick(Duration::from_millis(120));
     }
     bar
@@ -28,11 +28,11 @@ pub(crate) async fn wait_with_spinner<T>(
     wait: impl Future<Output = T>,
 ) -> T {
     const NOTE_DELAY: Duration = Duration::from_secs(1);
-    out.detail(&text);
+    out.print_verbose(&text);
     let bar = spinner(out, text.clone());
     let mut wait = std::pin::pin!(wait);
     let end = tokio::time::timeout(NOTE_DELAY, &mut wait).await.ok();
-    if end.is_none() && !(is_silent || out.progress() || out.is_verbose()) {
+    if end.is_none() && !(is_silent || out.is_progress_enabled() || out.is_verbose()) {
         out.note_in_background(text);
     }
     let end = match end {
@@ -49,12 +49,12 @@ pub(crate) fn bytes(out: &Output, total: u64, text: String) -> ProgressBar {
 }
 
 /// Creates a progress bar that counts up to `total` steps.
-pub(crate) fn steps(out: &Output, total: u64, text: String) -> ProgressBar {
+pub(crate) fn step_progress_bar(out: &Output, total: u64, text: String) -> ProgressBar {
     styled_bar(out, total, "{msg} [{bar:30}] {pos}/{len}", text)
 }
 
 /// Creates a progress bar that runs for the duration `total`.
-pub(crate) fn time(out: &Output, total: Duration, text: String) -> ProgressBar {
+pub(crate) fn time_progress_bar(out: &Output, total: Duration, text: String) -> ProgressBar {
     styled_bar(
         out,
         super::human::millis(total),
@@ -74,7 +74,7 @@ fn styled_bar(out: &Output, total: u64, template: &str, text: String) -> Progres
 }
 
 fn hide_if_disabled(out: &Output, bar: ProgressBar) -> ProgressBar {
-    if !out.progress() {
+    if !out.is_progress_enabled() {
         bar.set_draw_target(ProgressDrawTarget::hidden());
     }
     bar

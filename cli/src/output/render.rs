@@ -1,4 +1,4 @@
-//! Formats views as text, for people (`table`) and for `cut` and `awk` (`plain`).
+//! Formats views as text, for people (`table`) and for `cut` and `awk` (`render_plain_format`).
 
 use comfy_table::{
     Cell as Drawn, CellAlignment, Color, ContentArrangement, Table as Drawing, presets,
@@ -8,7 +8,7 @@ use super::view::{Cell, Look, Section, Severity, Table, View};
 use super::{fit, human};
 
 /// Renders a view as borderless tables with headings, for a terminal that is `width` columns wide.
-pub(crate) fn table(view: &View, color: bool, width: usize) -> String {
+pub(crate) fn render_table_format(view: &View, color: bool, width: usize) -> String {
     let mut text = String::new();
     let at_terminal = view.terminal_sections.as_ref().filter(|_| width < usize::MAX);
     for section in at_terminal.unwrap_or(&view.sections) {
@@ -29,7 +29,7 @@ pub(crate) fn table(view: &View, color: bool, width: usize) -> String {
 }
 
 /// Renders a view as tab-separated values, without headings.
-pub(crate) fn plain(view: &View) -> String {
+pub(crate) fn render_plain_format(view: &View) -> String {
     let mut text = String::new();
     for section in &view.sections {
         match section {
@@ -74,7 +74,7 @@ fn draw_within_width(table: &Table, color: bool, width: usize) -> String {
     let (narrow, left_out) = fit::apply_display_rules(table, width, human_cell);
     if narrow.rows.is_empty() || fit::table_width(&narrow, human_cell) <= width {
         let note = format!("\n(too wide: {}; `-o yaml` shows all)", left_out.join(", "));
-        return draw(&narrow, color) + if left_out.is_empty() { "" } else { &note };
+        return draw_table(&narrow, color) + if left_out.is_empty() { "" } else { &note };
     }
     let (whole, _) = fit::apply_display_rules(table, usize::MAX, human_cell);
     let block = |row: Vec<Cell>| {
@@ -90,8 +90,8 @@ fn draw_within_width(table: &Table, color: bool, width: usize) -> String {
     whole.rows.iter().cloned().map(block).collect::<Vec<_>>().join("\n\n")
 }
 
-fn draw(table: &Table, color: bool) -> String {
-    let right = right_columns(table);
+fn draw_table(table: &Table, color: bool) -> String {
+    let right = right_aligned_columns(table);
     let side = |at: usize| match right.get(at) {
         Some(true) => CellAlignment::Right,
         _ => CellAlignment::Left,
@@ -109,7 +109,7 @@ fn draw(table: &Table, color: bool) -> String {
 }
 
 /// Returns, for each column, whether it is numeric and therefore right-aligned.
-pub(crate) fn right_columns(table: &Table) -> Vec<bool> {
+pub(crate) fn right_aligned_columns(table: &Table) -> Vec<bool> {
     let is_right = |at: usize| {
         let mut known =
             table.rows.iter().filter_map(|row| row.get(at)).filter(|c| **c != Cell::None);
@@ -176,7 +176,7 @@ pub(crate) fn human_cell(cell: &Cell) -> String {
         Cell::Number(number) => number.to_string(),
         Cell::Decimal(number, digits) => format!("{number:.digits$}"),
         Cell::Ms(ms) => human::ms(*ms),
-        Cell::Us(us) => human::us(*us),
+        Cell::Us(us) => human::format_micros(*us),
         Cell::None => "-".to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! The style of the output: format, colours, and the amount of messages.
+//! The style of the output: its format, colours and verbosity.
 
 use clap::ValueEnum;
 
@@ -47,7 +47,7 @@ pub(crate) enum Color {
     Never,
 }
 
-/// Colours and the amount of messages.
+/// The colour settings and the verbosity of the output.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Style {
     pub(crate) color: Color,

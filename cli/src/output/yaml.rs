@@ -5,7 +5,7 @@ use dsync_ops::human::printable_json;
 use serde_json::{Map, Value};
 
 /// Formats a JSON object as YAML.
-pub(super) fn text(value: &Value) -> String {
+pub(super) fn format_yaml(value: &Value) -> String {
     let mut out = String::new();
     if let Value::Object(map) = value {
         write_object(&mut out, map, 0, false);
@@ -18,7 +18,7 @@ pub(super) fn text(value: &Value) -> String {
 fn write_object(out: &mut String, map: &Map<String, Value>, indent: usize, inline: bool) {
     for (at, (key, value)) in map.iter().enumerate() {
         if at > 0 || !inline {
-            pad(out, indent);
+            write_indent(out, indent);
         }
         out.push_str(&format_string(key));
         out.push(':');
@@ -44,7 +44,7 @@ fn write_field_value(out: &mut String, value: &Value, indent: usize) {
         | Value::Array(_)
         | Value::Object(_) => {
             out.push(' ');
-            out.push_str(&scalar(value));
+            out.push_str(&format_scalar(value));
             out.push('\n');
         }
     }
@@ -53,19 +53,19 @@ fn write_field_value(out: &mut String, value: &Value, indent: usize) {
 /// Writes items, each with a dash.
 fn write_array(out: &mut String, items: &[Value], indent: usize) {
     for item in items {
-        pad(out, indent);
+        write_indent(out, indent);
         out.push_str("- ");
         if let Some(map) = item.as_object().filter(|map| !map.is_empty()) {
             write_object(out, map, indent + 2, true);
         } else {
             // Lists in lists do not occur in dsync's documents. JSON is valid YAML.
-            out.push_str(&scalar(item));
+            out.push_str(&format_scalar(item));
             out.push('\n');
         }
     }
 }
 
-fn scalar(value: &Value) -> String {
+fn format_scalar(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), format_string)
 }
 
@@ -79,17 +79,17 @@ fn format_string(text: &str) -> String {
         "true" | "false" | "yes" | "no" | "on" | "off" | "null" | "y" | "n"
     );
     let plain = first && text.chars().all(safe) && !word;
-    if plain { text.to_owned() } else { quoted(text) }
+    if plain { text.to_owned() } else { quote_string(text) }
 }
 
 /// Quotes a string as JSON, and also escapes the characters that YAML forbids or treats as line
 /// breaks.
-fn quoted(text: &str) -> String {
+fn quote_string(text: &str) -> String {
     let json = Value::from(text).to_string();
     printable_json(&json).replace('\u{fffe}', "\\ufffe").replace('\u{ffff}', "\\uffff")
 }
 
-fn pad(out: &mut String, indent: usize) {
+fn write_indent(out: &mut String, indent: usize) {
     out.extend(std::iter::repeat_n(' ', indent));
 }
 
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn characters_that_yaml_forbids_are_escaped() {
         assert_eq!(
-            text(&json!({"a": "x\u{7f}\u{85}\u{2028}é"})),
+            format_yaml(&json!({"a": "x\u{7f}\u{85}\u{2028}é"})),
             "a: \"x\\u007f\\u0085\\u2028é\"\n"
         );
     }
@@ -116,7 +116,7 @@ mod tests {
                 "x", {}, [1, 2]
             ], "empty": [], "sub": {"a": true, "b": "multi\nline"}
         });
-        insta::assert_snapshot!(text(&value), @r#"
+        insta::assert_snapshot!(format_yaml(&value), @r#"
         kind: Lock
         token: "4711"
         free: null

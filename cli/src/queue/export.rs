@@ -19,9 +19,9 @@ use serde_json::json;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input::bad_data;
+use crate::input::bad_data_error;
 use crate::output::{self, View};
-use crate::signals::{Signals, interrupted};
+use crate::signals::{Signals, interrupted_error};
 
 use self::format::End;
 use self::source::{Copied, Source};
@@ -58,10 +58,12 @@ impl Execute for Export {
 }
 
 /// Builds the output of an export to a file.
-pub(super) fn exported(queue: &Name, file: &str, counts: End, changed: bool) -> View {
+pub(super) fn export_view(queue: &Name, file: &str, counts: End, changed: bool) -> View {
     let End { jobs, schedules } = counts;
     let fields = json!({"queue": queue, "file": file, "jobs": jobs, "schedules": schedules, "changed": changed});
-    View::document("QueueExport", fields).columns("QUEUE:queue,FILE:file,JOBS:jobs").named("file")
+    View::document("QueueExport", fields)
+        .with_column_table("QUEUE:queue,FILE:file,JOBS:jobs")
+        .with_name_field("file")
 }
 
 /// The destination of an export.
@@ -74,11 +76,11 @@ enum Sink {
 async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
     get(ctx, &args.queue).await?;
     let file = destination(args.file.as_deref(), ctx)?;
-    let mut signals = Signals::ending()?;
+    let mut signals = Signals::listen_for_termination()?;
     let mut sink = Sink::open(file.as_deref())?;
     let copied = tokio::select! {
-        copied = Source::new(ctx, &args.queue, &mut sink).copy(args.dead) => copied,
-        signal = signals.next_ending() => Err(interrupted(signal).on_stderr()),
+        copied = Source::new(ctx, &args.queue, &mut sink).write_export(args.dead) => copied,
+        signal = signals.next_ending() => Err(interrupted_error(signal).on_stderr()),
     };
     let Copied { counts, is_partial, cut, has_changed, is_complete } = match copied {
         Ok(copied) => copied,
@@ -88,7 +90,12 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
         }
     };
     if let Some(file) = sink.close()? {
-        ctx.out.show(&exported(&args.queue, &file.display().to_string(), counts, has_changed))?;
+        ctx.out.show(&export_view(
+            &args.queue,
+            &file.display().to_string(),
+            counts,
+            has_changed,
+        ))?;
     }
     if is_partial {
         ctx.out.note(
@@ -122,7 +129,9 @@ fn skipped_jobs_error(cut: &[JobId]) -> Failure {
             "{some} jobs were left out: their payloads are too long to peek at: {names}{more}"
         ),
     };
-    bad_data(why).hint("finish the upgrade, or fetch these jobs with `dsctl queue pop`").on_stderr()
+    bad_data_error(why)
+        .hint("finish the upgrade, or fetch these jobs with `dsctl queue pop`")
+        .on_stderr()
 }
 
 /// Returns the file to write, or `None` for stdout.
@@ -154,7 +163,7 @@ impl Sink {
         let line = dsync_ops::human::printable_json(line);
         match self {
             Self::Stdout => {
-                ctx.out.raw(&line)?;
+                ctx.out.print_raw(&line)?;
                 let cut =
                     || Failure::new(Code::Internal, "the export is incomplete: stdout was closed");
                 if ctx.out.is_closed() { Err(cut().on_stderr()) } else { Ok(()) }
@@ -188,7 +197,7 @@ fn write_error(file: &Path, error: &std::io::Error) -> Failure {
     let message = format!("cannot write {}: {error}", file.display());
     let failure = Failure::new(Code::Internal, message);
     match error.kind() {
-        std::io::ErrorKind::NotFound => failure.exit(Exit::NotFound),
+        std::io::ErrorKind::NotFound => failure.with_exit_code(Exit::NotFound),
         _ => failure,
     }
 }

@@ -9,16 +9,16 @@ use clap::Args;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Limits, PAYLOAD_MAX, SettingsChange};
 use dsync_core::schedule::ScheduleChange;
-use dsync_ops::queue::service::{details, execute_as, if_supported};
+use dsync_ops::queue::service::{execute_with_options, fetch_details, none_if_unsupported};
 use dsync_ops::queue::{JobFields, cron};
 use dsync_ops::{Call, parse};
 
-use super::export::format::{HEAD, Head, Line, ScheduleLine, VERSION, for_earlier_nodes};
+use super::export::format::{HEAD, Head, Line, ScheduleLine, VERSION, downgrade_job_line};
 use super::lines::{OtherLines, push_lines};
 use crate::ctx::{Ctx, random_id};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input::{bad_data, open_file};
+use crate::input::{bad_data_error, open_file};
 use crate::verbs::Execute;
 
 /// Bring back what `queue export` wrote, from a file or stdin
@@ -48,7 +48,7 @@ impl Execute for Import {
             Some(file) => open_file(file)?,
         };
         let queue = &self.queue;
-        let are_nodes_old = if_supported(details(ctx, queue).await)?.is_none();
+        let are_nodes_old = none_if_unsupported(fetch_details(ctx, queue).await)?.is_none();
         let left_out = Arc::new(AtomicBool::new(false));
         if are_nodes_old {
             from = Box::new(LegacyExportReader::new(from, Arc::clone(&left_out)));
@@ -76,7 +76,7 @@ const UNSUPPORTED_DATA_WARNING: &str = "warning: the upgrade of these nodes to f
     time limits, retention, attempts and errors of jobs";
 
 fn truncated_export_error() -> Failure {
-    bad_data("the export is truncated: its last line is missing".to_owned())
+    bad_data_error("the export is truncated: its last line is missing".to_owned())
         .hint("import the whole file; the jobs that were imported are not added again")
 }
 
@@ -86,7 +86,7 @@ pub(super) struct OnlyJobs;
 
 impl OtherLines for OnlyJobs {
     fn claims(&self, line: &str) -> bool {
-        Line::is_one(line)
+        Line::is_metadata_line(line)
     }
 
     async fn take(&mut self, line: &str) -> Result<()> {
@@ -100,7 +100,7 @@ fn parse_export_line(line: &str) -> Result<Line> {
         // Drop the position from serde's message, because it would be mistaken for a line number of
         // the file.
         let why = text.split(" at line ").next().unwrap_or_default();
-        bad_data(format!("the line is not in the export format: {why}"))
+        bad_data_error(format!("the line is not in the export format: {why}"))
     })
 }
 
@@ -119,7 +119,7 @@ struct MetadataImporter<'a> {
 
 impl OtherLines for MetadataImporter<'_> {
     fn claims(&self, line: &str) -> bool {
-        Line::is_one(line)
+        Line::is_metadata_line(line)
     }
 
     async fn take(&mut self, line: &str) -> Result<()> {
@@ -140,7 +140,7 @@ impl MetadataImporter<'_> {
         if head.version > VERSION {
             let why =
                 format!("the export has version {}, and this dsctl reads {VERSION}", head.version);
-            return Err(bad_data(why).hint("use the version of dsctl that wrote the export"));
+            return Err(bad_data_error(why).hint("use the version of dsctl that wrote the export"));
         }
         self.is_open = true;
         if let Some(reason) = head.paused {
@@ -163,20 +163,21 @@ impl MetadataImporter<'_> {
         ];
         for change in later_settings.into_iter().flatten() {
             // Skip a setting on nodes of earlier versions, which do not support it.
-            if_supported(self.send(Command::Adjust(Box::new(change))).await)?;
+            none_if_unsupported(self.send(Command::Adjust(Box::new(change))).await)?;
         }
         Ok(())
     }
 
     async fn add_schedule(&mut self, schedule: ScheduleLine) -> Result<()> {
-        let (name, new) = schedule.read().map_err(bad_data)?;
+        let (name, new) = schedule.parse_schedule().map_err(bad_data_error)?;
         if self.are_nodes_old {
             self.left_out.store(true, Ordering::Relaxed);
             return Ok(());
         }
         self.set_limits().await?;
         self.ctx.renew_time();
-        cron::change(self.ctx, self.queue, &name, ScheduleChange::Put(Box::new(new))).await?;
+        cron::change_schedule(self.ctx, self.queue, &name, ScheduleChange::Put(Box::new(new)))
+            .await?;
         Ok(())
     }
 
@@ -186,7 +187,7 @@ impl MetadataImporter<'_> {
             // import.
             let change =
                 SettingsChange { max_jobs: Some(limits.max_jobs), ..SettingsChange::default() };
-            if if_supported(self.send(Command::Adjust(Box::new(change))).await)?.is_none() {
+            if none_if_unsupported(self.send(Command::Adjust(Box::new(change))).await)?.is_none() {
                 self.send(Command::Limit { limits }).await?;
             }
             self.limits = None;
@@ -199,7 +200,7 @@ impl MetadataImporter<'_> {
         // Use a new request id for each command. Otherwise the second `Limit` would be treated as a
         // retry of the first.
         let call = Call::with_id(random_id());
-        execute_as(self.ctx, self.queue, command, call, None).await?.set()
+        execute_with_options(self.ctx, self.queue, command, call, None).await?.set()
     }
 }
 
@@ -227,7 +228,7 @@ impl Read for LegacyExportReader {
             self.from.by_ref().take(most).read_until(b'\n', &mut line)?;
             self.is_export |= line.starts_with(HEAD.as_bytes());
             if self.is_export
-                && let Some(reduced) = for_earlier_nodes(&line)
+                && let Some(reduced) = downgrade_job_line(&line)
             {
                 self.left_out.store(true, Ordering::Relaxed);
                 line = reduced.into_bytes();

@@ -55,7 +55,7 @@ pub(super) fn print_result(ctx: &Ctx, answer: &impl Answer, job: &QueueJobStatus
             } else {
                 text.lines().map(|line| printable(line) + "\n").collect()
             };
-            ctx.out.raw(&shown)?;
+            ctx.out.print_raw(&shown)?;
             if shown.as_bytes().trim_ascii_end() != result.trim_ascii_end() {
                 ctx.out.note("the result is shown as text; `-o plain` prints its bytes unchanged");
             }

@@ -11,23 +11,23 @@ use dsync_core::queue::{
     BATCH_BYTES_MAX, BATCH_MAX, Command, Outcome, PushItem, Pushed, Submission,
 };
 use dsync_ops::Call;
-use dsync_ops::queue::service::execute_as;
-use dsync_ops::queue::{JobFields, SentJob, delay_until, durability_not_reached, read_job};
+use dsync_ops::queue::service::execute_with_options;
+use dsync_ops::queue::{JobFields, SentJob, delay_until, durability_error, read_job};
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input::bad_data;
+use crate::input::bad_data_error;
 use crate::output::ids::hex_id;
 use crate::output::{View, progress};
-use crate::signals::{INTERRUPTED, Signals, interrupted};
+use crate::signals::{INTERRUPTED, Signals, interrupted_error};
 
 use super::line_reader::{Line, read_in_background};
 use crate::ctx::Ctx;
 
-/// How long a job waits for others, so that they are pushed in one batch.
+/// How long a job waits to be batched with later jobs before it is pushed.
 const LINGER: Duration = Duration::from_millis(20);
 
 /// Handles the input lines that are not jobs.
@@ -62,18 +62,18 @@ pub(super) async fn push_lines(
         count: Count::default(),
         bar: progress::spinner(&ctx.out, format!("pushing to {queue}")),
     };
-    let mut signals = Signals::ending()?;
+    let mut signals = Signals::listen_for_termination()?;
     let result = tokio::select! {
         result = stream.push_all(&mut lines, &template, others) => result,
-        signal = signals.next_ending() => Err(interrupted(signal)),
+        signal = signals.next_ending() => Err(interrupted_error(signal)),
     };
     stream.bar.finish_and_clear();
     let count = stream.count;
     if let Err(mut failure) = result {
         if failure.name == Some(INTERRUPTED) {
-            failure = stream.interrupted(failure);
+            failure = stream.with_progress_at_interrupt(failure);
         }
-        return Err(failure.after_pushing(count.all(), ctx.request_id));
+        return Err(failure.with_pushed_jobs(count.all(), ctx.request_id));
     }
     if stream.is_empty {
         ctx.out.note(
@@ -81,10 +81,9 @@ pub(super) async fn push_lines(
                       command that produced the input failed",
         );
     }
-    ctx.out.show(&pushed_many(queue, &count))?;
-    let shortfall = |reached| {
-        durability_not_reached(stream.durability, reached, "the jobs are", ctx.request_id)
-    };
+    ctx.out.show(&bulk_push_view(queue, &count))?;
+    let shortfall =
+        |reached| durability_error(stream.durability, reached, "the jobs are", ctx.request_id);
     // Report the error on stderr, because the result was already printed to stdout.
     count
         .durability
@@ -110,7 +109,7 @@ impl Count {
 }
 
 /// Builds the output of a bulk push.
-pub(super) fn pushed_many(queue: &Name, count: &Count) -> View {
+pub(super) fn bulk_push_view(queue: &Name, count: &Count) -> View {
     let fields = json!({
         "queue": queue,
         "pushed": count.all(),
@@ -119,8 +118,10 @@ pub(super) fn pushed_many(queue: &Name, count: &Count) -> View {
         "durability": count.durability.map(Durability::as_str),
     });
     View::document("QueuePushSummary", fields)
-        .columns("QUEUE:queue,CREATED:created,DUPLICATES:duplicates,DURABILITY:durability")
-        .named("queue")
+        .with_column_table(
+            "QUEUE:queue,CREATED:created,DUPLICATES:duplicates,DURABILITY:durability",
+        )
+        .with_name_field("queue")
 }
 
 /// Describes how many jobs were pushed before a failure, for its error message.
@@ -184,17 +185,22 @@ impl Stream<'_> {
                         .map_err(|why| self.with_line_numbers(&[number], why))?;
                     continue;
                 }
-                Some(Ok(line)) => match read_job(&line, template, self.id_bits(&line, number)) {
-                    Ok(job) => {
-                        self.add(job, number).await?;
-                        continue;
+                Some(Ok(line)) => {
+                    match read_job(&line, template, self.derive_job_id_bits(&line, number)) {
+                        Ok(job) => {
+                            self.add(job, number).await?;
+                            continue;
+                        }
+                        Err(error) => {
+                            let fault = error.into_fault();
+                            fault
+                                .hint
+                                .into_iter()
+                                .fold(bad_data_error(fault.message), Failure::hint)
+                        }
                     }
-                    Err(error) => {
-                        let fault = error.into_fault();
-                        fault.hint.into_iter().fold(bad_data(fault.message), Failure::hint)
-                    }
-                },
-                Some(Err(error)) => bad_data(error.to_string()),
+                }
+                Some(Err(error)) => bad_data_error(error.to_string()),
             };
             self.flush().await?;
             return Err(self.with_line_numbers(&[number], failure));
@@ -203,7 +209,7 @@ impl Stream<'_> {
 
     /// Derives the id of a job that has none from the request id, the line number and the content.
     /// A retry with the same request id then pushes no job twice, but a changed line is a new job.
-    fn id_bits(&self, line: &str, number: u64) -> u128 {
+    fn derive_job_id_bits(&self, line: &str, number: u64) -> u128 {
         // Retry jitter is derived from the low bits of the id, so these must differ for identical
         // lines.
         let hash = xxhash_rust::xxh3::xxh3_64_with_seed(line.as_bytes(), number);
@@ -232,15 +238,21 @@ impl Stream<'_> {
                 job.delay_ms = *delays.entry(at_ms).or_insert_with(|| delay_until(at_ms));
             }
         }
-        let sent: Vec<_> = jobs.iter().map(|item| SentJob::of(&item.submission)).collect();
+        let sent: Vec<_> =
+            jobs.iter().map(|item| SentJob::from_submission(&item.submission)).collect();
         self.ctx.renew_time();
         self.is_batch_in_flight = true;
         // Give each batch its own request id. Identical batches are still separate requests,
         // because their job ids may have become free again.
         let call = Call::with_id(self.ctx.request_id.wrapping_add(u128::from(*first)).max(1));
-        let pushed =
-            execute_as(self.ctx, self.queue, Command::push_items(jobs), call, self.durability)
-                .await;
+        let pushed = execute_with_options(
+            self.ctx,
+            self.queue,
+            Command::push_items(jobs),
+            call,
+            self.durability,
+        )
+        .await;
         self.is_batch_in_flight = false;
         let done = pushed.map_err(|mut error| {
             // Show the request id of the whole command, because that is the one to retry with.
@@ -250,9 +262,9 @@ impl Stream<'_> {
             self.with_line_numbers(&numbers, error.into())
         })?;
         let Outcome::Pushed(states) = &done.outcome else {
-            return Err(self.with_line_numbers(&numbers, done.unexpected().into()));
+            return Err(self.with_line_numbers(&numbers, done.unexpected_outcome_error().into()));
         };
-        self.count.durability = Some(weaker(self.count.durability, done.durability));
+        self.count.durability = Some(weaker_durability(self.count.durability, done.durability));
         self.count_outcomes(&numbers, &sent, states)
     }
 
@@ -265,12 +277,14 @@ impl Stream<'_> {
     ) -> Result<()> {
         let mut refused = None;
         for ((number, job), state) in numbers.iter().zip(sent).zip(states) {
-            match job.refusal(self.queue, state) {
+            match job.refusal_error(self.queue, state) {
                 Some(error) => refused.get_or_insert((*number, error, 0_u64)).2 += 1,
                 None if state.is_accepted() => self.count.created += 1,
                 None => self.count.duplicates += 1,
             }
-            if let Some(note) = job.note(state).filter(|note| !self.noted.contains(note)) {
+            if let Some(note) =
+                job.will_not_run_warning(state).filter(|note| !self.noted.contains(note))
+            {
                 self.noted.push(note);
                 self.bar.suspend(|| self.ctx.out.note(&format!("line {number}: {note}")));
             }
@@ -303,7 +317,7 @@ impl Stream<'_> {
 
     /// Adds the progress of the push to the failure after a signal. The outcome is unknown if a
     /// batch was in flight.
-    fn interrupted(&self, mut failure: Failure) -> Failure {
+    fn with_progress_at_interrupt(&self, mut failure: Failure) -> Failure {
         if self.is_batch_in_flight {
             failure.fault.effect = Effect::Unknown;
         }
@@ -319,7 +333,7 @@ impl Stream<'_> {
 }
 
 /// Returns the weaker of two durability levels.
-fn weaker(known: Option<Durability>, new: Durability) -> Durability {
+fn weaker_durability(known: Option<Durability>, new: Durability) -> Durability {
     let is = |one: &Durability| Some(*one) == known || *one == new;
     Durability::ALL.into_iter().find(is).unwrap_or(new)
 }

@@ -8,8 +8,8 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::queue::{Command, POP_MEMORY_MS, QueueDetails, Receipt, Stats};
 use dsync_core::{Code, Effect};
-use dsync_ops::queue::service::{details, execute, find};
-use dsync_ops::queue::{self, QueueJobList, rate_of};
+use dsync_ops::queue::service::{execute, fetch_details, find};
+use dsync_ops::queue::{self, QueueJobList, effective_rate_limit};
 use dsync_ops::{Answer as _, Operation as _};
 use tokio::time::Instant;
 
@@ -42,15 +42,15 @@ impl Execute for Pop {
 
 /// Pops jobs and prints them. Exit code 66 if there is none.
 async fn run(args: queue::Pop, ctx: &Ctx) -> Result<Exit> {
-    ctx.extend(args.wait);
+    ctx.extend_deadline(args.wait);
     let bar = progress::spinner(&ctx.out, format!("waiting for a job of {}", args.queue));
     let popped = poll_for_jobs(&args, ctx).await;
     bar.finish_and_clear();
     let popped = popped?;
     if popped.receipts.is_empty() {
-        return Err(no_job_error(&args, &popped, reached_limit(&args, ctx).await));
+        return Err(no_job_error(&args, &popped, fetch_blocking_limit(&args, ctx).await));
     }
-    if let Err(mut failure) = ctx.out.deliver(&popped.view()) {
+    if let Err(mut failure) = ctx.out.show_or_fail(&popped.view()) {
         if !args.ack && release_jobs(&args, ctx, popped.receipts).await {
             failure.fault.message.push_str("; the jobs were returned to the queue");
         }
@@ -78,17 +78,18 @@ async fn poll_for_jobs(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
         {
             Ok(popped) => popped,
             Err(failure) => {
-                doubt.add(begun - start, &failure.fault.clone().into());
+                doubt.record_failed_attempt(begun - start, &failure.fault.clone().into());
                 // A briefly unreachable node does not end the wait. Retry the same request, as long
                 // as the nodes will still remember its id when the retry times out.
                 let is_known =
                     doubt.may_repeat(start.elapsed() + RETRY_DELAY + ctx.settings.timeout);
                 if !is_known || !should_keep_waiting(args, ctx, &failure, heard) || left.is_zero() {
-                    let (fault, cause) =
-                        doubt.worst(CausedFault::join(failure.fault, failure.cause)).split();
+                    let (fault, cause) = doubt
+                        .most_informative_error(CausedFault::join(failure.fault, failure.cause))
+                        .split();
                     return Err(Failure { fault, cause, ..failure });
                 }
-                ctx.out.detail(&format!("still waiting: {}", failure.fault.message));
+                ctx.out.print_verbose(&format!("still waiting: {}", failure.fault.message));
                 tokio::time::sleep(RETRY_DELAY.min(left)).await;
                 continue;
             }
@@ -125,14 +126,14 @@ async fn release_jobs(args: &queue::Pop, ctx: &Ctx, receipts: Vec<Receipt>) -> b
 }
 
 /// Looks up the queue, and describes the limit that is holding back its jobs, if any.
-async fn reached_limit(args: &queue::Pop, ctx: &Ctx) -> Option<String> {
+async fn fetch_blocking_limit(args: &queue::Pop, ctx: &Ctx) -> Option<String> {
     let stats = find(ctx, &args.queue).await.ok()??.found;
     if stats.ready == 0 && stats.delayed == 0 {
         return None;
     }
     describe_blocking_limit(
         &stats,
-        &details(ctx, &args.queue).await.ok().flatten().unwrap_or_default(),
+        &fetch_details(ctx, &args.queue).await.ok().flatten().unwrap_or_default(),
     )
 }
 
@@ -141,7 +142,7 @@ fn describe_blocking_limit(stats: &Stats, details: &QueueDetails) -> Option<Stri
     let limits = &stats.limits;
     let settings = details.settings.unwrap_or_default();
     let most = u64::from(limits.max_in_flight);
-    let rate = rate_of(limits, &settings);
+    let rate = effective_rate_limit(limits, &settings);
     if stats.ready > 0 && most > 0 && stats.leased >= most {
         Some(format!("its limit of jobs in flight, {most} ({} ready)", stats.ready))
     } else if stats.ready > 0 && rate.0.is_some() {
@@ -158,7 +159,7 @@ fn no_job_error(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>)
     if let Some(reason) = &popped.paused {
         let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         return Failure::new(Code::NotFound, format!("{queue} is paused{why}"))
-            .named("paused")
+            .with_error_name("paused")
             .hint("`dsctl queue show QUEUE` shows why the queue is paused and how to resume it");
     }
     let when = match popped.next_ms {
@@ -169,6 +170,6 @@ fn no_job_error(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>)
     let what =
         limit.map_or_else(|| "no available job".to_owned(), |limit| format!("reached {limit}"));
     let failure = Failure::new(Code::NotFound, format!("{queue} has {what}{when}"));
-    let failure = failure.named("empty");
+    let failure = failure.with_error_name("empty");
     if args.wait.is_zero() { failure.hint("wait for a job with --wait 30s") } else { failure }
 }

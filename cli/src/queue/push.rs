@@ -57,7 +57,7 @@ impl Execute for Push {
         verb.fields.template(ctx)?;
         if self.jsonl || self.lines {
             let is_file = |text: &&str| {
-                if self.lines { *text != "-" && !text.starts_with('@') } else { names_a_file(text) }
+                if self.lines { *text != "-" && !text.starts_with('@') } else { is_file_name(text) }
             };
             let lines = match given.filter(is_file) {
                 Some(file) => open_file(Path::new(file))?,
@@ -84,7 +84,7 @@ impl Execute for Push {
         if let Some(at_ms) =
             at_ms.filter(|_| answer.status != "duplicate" && ctx.out.format() == Format::Table)
         {
-            ctx.out.raw(&format!("{}\n", format_due_time(at_ms)))?;
+            ctx.out.print_raw(&format!("{}\n", format_due_time(at_ms)))?;
         }
         Ok(exit)
     }
@@ -103,14 +103,14 @@ fn multiline_payload_warning(given: Option<&str>, payload: &[u8]) -> Option<Stri
 
 fn format_due_time(at_ms: u64) -> String {
     match delay_until(at_ms) {
-        0 => format!("due at {}, which has passed", human::utc(at_ms)),
-        ms => format!("due at {}, in {}", human::utc(at_ms), human::ms(ms)),
+        0 => format!("due at {}, which has passed", human::format_utc(at_ms)),
+        ms => format!("due at {}, in {}", human::format_utc(at_ms), human::ms(ms)),
     }
 }
 
 /// Returns whether the argument of --jsonl can only be the name of a file: it is neither JSON nor
 /// `-` or `@FILE`.
-fn names_a_file(text: &str) -> bool {
+fn is_file_name(text: &str) -> bool {
     let start = text.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
     text != "-" && !start.is_empty() && !start.starts_with(['@', '{', '['])
 }

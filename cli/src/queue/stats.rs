@@ -1,4 +1,4 @@
-//! `dsctl queue stats`: one queue or all, once or repeatedly.
+//! `dsctl queue stats`, which prints the job counts of one or all queues, once or repeatedly.
 
 use std::collections::BTreeMap;
 
@@ -43,17 +43,18 @@ impl Execute for Stats {
 impl Stats {
     /// Fetches the job counts and builds the output. Includes rates if there is a previous sample.
     async fn view(&self, ctx: &Ctx, previous: Option<&mut PreviousSample>) -> Result<View> {
-        let rates =
-            |now: &[core::Stats]| previous.map(|previous| previous.rates(now, Instant::now()));
+        let rates = |now: &[core::Stats]| {
+            previous.map(|previous| previous.update_and_compute_rates(now, Instant::now()))
+        };
         let Some(queue) = &self.queue else {
             let (all, more) = List::default().fetch(ctx).await?;
-            return Ok(QueueList::of(&all, more, rates(&all).as_ref())
+            return Ok(QueueList::from_stats(&all, more, rates(&all).as_ref())
                 .with_memory_usage(ctx)
                 .await?
                 .view());
         };
         let one = get(ctx, queue).await?;
-        Ok(QueueStats::of(&one, rates(std::slice::from_ref(&one.found)).as_ref())
+        Ok(QueueStats::from_reply(&one, rates(std::slice::from_ref(&one.found)).as_ref())
             .with_memory_usage(ctx)
             .await?
             .view())
@@ -69,7 +70,7 @@ pub(crate) struct PreviousSample {
 
 impl PreviousSample {
     /// Returns the rates per second since the previous sample, and stores `now` as the new sample.
-    pub(crate) fn rates(&mut self, now: &[core::Stats], at: Instant) -> Rates {
+    pub(crate) fn update_and_compute_rates(&mut self, now: &[core::Stats], at: Instant) -> Rates {
         let passed = self.at.map_or(0.0, |before| at.duration_since(before).as_secs_f64());
         let rates = now.iter().filter_map(|stats| {
             let before = self.totals.get(&stats.queue)?;
@@ -118,12 +119,17 @@ mod tests {
     fn rates_are_computed_from_the_previous_sample() {
         let mut before = PreviousSample::default();
         let start = Instant::now();
-        assert!(before.rates(&[stats("a", 10, 5)], start).is_empty(), "nothing to compare with");
+        assert!(
+            before.update_and_compute_rates(&[stats("a", 10, 5)], start).is_empty(),
+            "nothing to compare with"
+        );
         let later = start + Duration::from_secs(2);
-        let rates = before.rates(&[stats("a", 30, 6), stats("new", 9, 9)], later);
+        let rates =
+            before.update_and_compute_rates(&[stats("a", 30, 6), stats("new", 9, 9)], later);
         let found: Vec<_> = rates.iter().map(|(name, rate)| (name.as_str(), *rate)).collect();
         assert_eq!(found, [("a", Rate { pushed: 10.0, acked: 0.5 })]);
-        let rates = before.rates(&[stats("a", 0, 0)], later + Duration::from_secs(1));
+        let rates =
+            before.update_and_compute_rates(&[stats("a", 0, 0)], later + Duration::from_secs(1));
         let all: Vec<_> = rates.into_values().collect();
         assert_eq!(all, [Rate { pushed: 0.0, acked: 0.0 }], "never below 0");
     }

@@ -16,11 +16,11 @@ use dsync_ops::queue::{
 
 use crate::output::style::Format;
 use crate::output::{View, text_for_test};
-use crate::output_snapshots::record;
+use crate::output_snapshots::assert_view_snapshot;
 
-use super::export::exported;
+use super::export::export_view;
 use super::export::format::End;
-use super::lines::{Count, pushed_many};
+use super::lines::{Count, bulk_push_view};
 
 fn mails() -> Name {
     Name::parse("queue", "mails").unwrap()
@@ -85,7 +85,11 @@ fn stats_reply() -> QueryReply<Stats> {
 }
 
 fn pop_view(jobs: &[Delivery]) -> View {
-    QueueJobList::of(&mails(), &Popped { jobs: jobs.to_vec(), paused: None, next_ms: None }).view()
+    QueueJobList::from_popped(
+        &mails(),
+        &Popped { jobs: jobs.to_vec(), paused: None, next_ms: None },
+    )
+    .view()
 }
 
 fn pause_view(reason: Option<&str>) -> View {
@@ -97,29 +101,42 @@ fn pause_view(reason: Option<&str>) -> View {
 #[test]
 fn push_output_matches_snapshots() {
     let duplicate = Pushed::Duplicate { state: State::Leased };
-    record(
+    assert_view_snapshot(
         "queue-push",
-        &QueuePush::of(&mails(), &JobId::parse("a").unwrap(), &Pushed::Created, Durability::Quorum)
-            .view(),
+        &QueuePush::from_outcome(
+            &mails(),
+            &JobId::parse("a").unwrap(),
+            &Pushed::Created,
+            Durability::Quorum,
+        )
+        .view(),
     );
-    record(
+    assert_view_snapshot(
         "queue-push-again",
-        &QueuePush::of(&mails(), &JobId::parse("a").unwrap(), &duplicate, Durability::Memory)
-            .view(),
+        &QueuePush::from_outcome(
+            &mails(),
+            &JobId::parse("a").unwrap(),
+            &duplicate,
+            Durability::Memory,
+        )
+        .view(),
     );
     let count = Count { created: 998, duplicates: 2, durability: Some(Durability::Quorum) };
-    record("queue-push-many", &pushed_many(&mails(), &count));
-    record("queue-push-none", &pushed_many(&mails(), &Count::default()));
+    assert_view_snapshot("queue-push-many", &bulk_push_view(&mails(), &count));
+    assert_view_snapshot("queue-push-none", &bulk_push_view(&mails(), &Count::default()));
 }
 
 #[test]
 fn pop_and_nack_output_matches_snapshots() {
     let jobs = [delivery("order-17", "héllo\nada".as_bytes()), delivery("b", &[0, 255])];
-    record("queue-pop", &pop_view(&jobs));
+    assert_view_snapshot("queue-pop", &pop_view(&jobs));
     let one = receipt("order-17", 4_711);
     let two = receipt("b", 4_712);
     let done = [(&one, Settled::Done), (&two, Settled::Dead)];
-    record("queue-nack", &QueueReceiptList::of(&mails(), "nack", &done).view());
+    assert_view_snapshot(
+        "queue-nack",
+        &QueueReceiptList::from_results(&mails(), "nack", &done).view(),
+    );
 }
 
 #[test]
@@ -132,44 +149,59 @@ fn peek_and_job_output_matches_snapshots() {
     jobs[1].payload_bytes = 500_000;
     jobs[2].payload = vec![0xff; 3];
     jobs[2].payload_bytes = 3;
-    record("queue-peek", &QueueJobViewList::of(&mails(), &jobs, false).view());
-    record("queue-peek-none", &QueueJobViewList::of(&mails(), &[], false).view());
-    record(
+    assert_view_snapshot("queue-peek", &QueueJobViewList::from_jobs(&mails(), &jobs, false).view());
+    assert_view_snapshot(
+        "queue-peek-none",
+        &QueueJobViewList::from_jobs(&mails(), &[], false).view(),
+    );
+    assert_view_snapshot(
         "queue-dlq-list",
         &QueueDeadLetterList {
-            jobs: QueueJobViewList::of(&mails(), &jobs[3..], false),
+            jobs: QueueJobViewList::from_jobs(&mails(), &jobs[3..], false),
             next: None,
         }
         .view(),
     );
-    record("queue-job", &QueueJobView::of(&mails(), &jobs[3]).view());
-    record("queue-job-delayed", &QueueJobView::of(&mails(), &jobs[1]).view());
+    assert_view_snapshot("queue-job", &QueueJobView::from_view(&mails(), &jobs[3]).view());
+    assert_view_snapshot("queue-job-delayed", &QueueJobView::from_view(&mails(), &jobs[1]).view());
 }
 
 #[test]
 fn queue_management_output_matches_snapshots() {
     let mut open = stats_reply().found;
     (open.paused, open.oldest_ms) = (None, None);
-    record("queue-list", &QueueList::of(&[stats_reply().found, open], false, None).view());
-    record("queue-stats", &QueueStats::of(&stats_reply(), None).view());
+    assert_view_snapshot(
+        "queue-list",
+        &QueueList::from_stats(&[stats_reply().found, open], false, None).view(),
+    );
+    assert_view_snapshot("queue-stats", &QueueStats::from_reply(&stats_reply(), None).view());
     let rate = Rate { pushed: 12.34, acked: 0.0 };
     let rates = [(mails(), rate)].into_iter().collect();
-    record("queue-stats-watch", &QueueStats::of(&stats_reply(), Some(&rates)).view());
-    let first = Rates::new();
-    record("queue-list-watch", &QueueList::of(&[stats_reply().found], false, Some(&first)).view());
-    record("queue-show", &Queue::of(&stats_reply(), None).view());
-    record("queue-limit", &QueueLimits::of(&mails(), &Limits::default(), None).view());
-    record("queue-pause", &pause_view(Some("maintenance")));
-    record("queue-resume", &pause_view(None));
-    record("queue-purge", &QueueChange::of(&mails(), "purged", 17).view());
-    record(
-        "queue-export",
-        &exported(&mails(), "mails.jsonl", End { jobs: 17, schedules: 1 }, false),
+    assert_view_snapshot(
+        "queue-stats-watch",
+        &QueueStats::from_reply(&stats_reply(), Some(&rates)).view(),
     );
-    record("queue-audit", &QueueAudit::of(&mails(), vec![]).view());
-    record(
+    let first = Rates::new();
+    assert_view_snapshot(
+        "queue-list-watch",
+        &QueueList::from_stats(&[stats_reply().found], false, Some(&first)).view(),
+    );
+    assert_view_snapshot("queue-show", &Queue::from_reply(&stats_reply(), None).view());
+    assert_view_snapshot(
+        "queue-limit",
+        &QueueLimits::from_limits(&mails(), &Limits::default(), None).view(),
+    );
+    assert_view_snapshot("queue-pause", &pause_view(Some("maintenance")));
+    assert_view_snapshot("queue-resume", &pause_view(None));
+    assert_view_snapshot("queue-purge", &QueueChange::new(&mails(), "purged", 17).view());
+    assert_view_snapshot(
+        "queue-export",
+        &export_view(&mails(), "mails.jsonl", End { jobs: 17, schedules: 1 }, false),
+    );
+    assert_view_snapshot("queue-audit", &QueueAudit::from_findings(&mails(), vec![]).view());
+    assert_view_snapshot(
         "queue-audit-findings",
-        &QueueAudit::of(&mails(), vec!["bytes: 1, not 2".to_owned()]).view(),
+        &QueueAudit::from_findings(&mails(), vec!["bytes: 1, not 2".to_owned()]).view(),
     );
 }
 
@@ -187,9 +219,9 @@ fn ring_output_matches_snapshots() {
         partition: None,
         owner: None,
     };
-    record("queue-ring", &QueueRing::of(ring.clone(), None).view());
+    assert_view_snapshot("queue-ring", &QueueRing::from_ring(ring.clone(), None).view());
     (ring.partition, ring.owner) = (Some(85), Some("node-queue-2".to_owned()));
-    record("queue-ring-key", &QueueRing::of(ring, Some(mails())).view());
+    assert_view_snapshot("queue-ring-key", &QueueRing::from_ring(ring, Some(mails())).view());
 }
 
 #[test]

@@ -23,7 +23,7 @@ impl Execute for Snapshot {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
         match self.verb {
             Verb::Save(args) => match args.from {
-                Some(dir) => snapshot::save_from(&dir, &args.to.file, ctx),
+                Some(dir) => snapshot::save_from_data_dir(&dir, &args.to.file, ctx),
                 None => snapshot::save(&args.to.file, args.to.of.role(), ctx).await,
             },
             Verb::Restore(args) => snapshot::restore(&args.file, args.of.role(), ctx).await,

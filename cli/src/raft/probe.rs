@@ -20,7 +20,8 @@ pub(crate) struct Probe {
 
 impl Execute for Probe {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        let bar = progress::steps(&ctx.out, u64::from(self.count), "probing".to_owned());
+        let bar =
+            progress::step_progress_bar(&ctx.out, u64::from(self.count), "probing".to_owned());
         let probes = self.verb.measure(ctx, self.count, &|| bar.inc(1)).await;
         bar.finish_and_clear();
         print(ctx, &probes?)

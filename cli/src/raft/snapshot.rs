@@ -15,22 +15,23 @@ use dsync_core::protocol::error::Cause;
 use dsync_core::{Code, Effect};
 use dsync_ops::documents::Document;
 use dsync_ops::node::NodeRoute;
-use dsync_ops::queue::service::if_supported;
+use dsync_ops::queue::service::none_if_unsupported;
 use dsync_ops::raft::{Restored, group_route};
 use dsync_ops::{Backend as _, Served};
 use serde_json::json;
 
-use crate::ctx::{Ctx, unexpected};
+use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{self, Cell, Table, View, human, progress};
-use crate::signals::{Signals, interrupted};
+use crate::signals::{Signals, interrupted_error};
 
 /// Size of one chunk in bytes.
 const CHUNK_SIZE: usize = 256 * 1024;
 /// Maximum time for a node to restore a snapshot: no request may take longer.
 const RESTORE_MAX: Duration = Duration::from_secs(590);
-/// Time for a node to encode its state, in addition to the timeout: gigabytes on a slow machine.
+/// Extra time, beyond the command's timeout, for a node to encode its state. It must suffice for
+/// gigabytes on a slow machine.
 const ENCODE_MAX: Duration = Duration::from_secs(300);
 
 /// Writes the state to a file. An existing file is replaced only when the new one is complete and
@@ -40,13 +41,13 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
         return save_to_stdout(role, ctx).await;
     }
     let file = &output::resolve_output_file(file)?;
-    let place = group_route::of(role, ctx).await?;
+    let place = group_route::route_for_role(role, ctx).await?;
     let role = place.role;
     let draft = file.with_extension(format!("part.{}", std::process::id()));
-    let mut signals = Signals::ending()?;
+    let mut signals = Signals::listen_for_termination()?;
     let result = tokio::select! {
-        copied = copy_to(&draft, place.route, ctx) => copied,
-        signal = signals.next_ending() => Err(interrupted(signal)),
+        copied = download_to_file(&draft, place.route, ctx) => copied,
+        signal = signals.next_ending() => Err(interrupted_error(signal)),
     };
     let renamed = result.and_then(|(total, node)| {
         fs::rename(&draft, file).map_err(|error| file_error("write", file, &error))?;
@@ -56,18 +57,18 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
         fs::remove_file(&draft).unwrap_or_default();
     }
     let (total, node) = renamed?;
-    ctx.out.show(&saved(file, total, role, &node))?;
+    ctx.out.show(&save_result_view(file, total, role, &node))?;
     Ok(Exit::Done)
 }
 
 /// Writes the state to stdout. Other data may come before and after it.
 async fn save_to_stdout(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
-    let place = group_route::of(role, ctx).await?;
-    let mut signals = Signals::ending()?;
+    let place = group_route::route_for_role(role, ctx).await?;
+    let mut signals = Signals::listen_for_termination()?;
     let mut to = |piece: &[u8]| ctx.out.bytes(piece);
     let (total, node) = tokio::select! {
         copied = stream_snapshot(&mut to, place.route, ctx) => copied?,
-        signal = signals.next_ending() => return Err(interrupted(signal).on_stderr()),
+        signal = signals.next_ending() => return Err(interrupted_error(signal).on_stderr()),
     };
     ctx.out.check_delivered()?;
     ctx.out.note(&format!(
@@ -80,7 +81,7 @@ async fn save_to_stdout(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
 
 /// Writes the state from a data directory to a file. This runs the `dsd` that is installed next to
 /// this program, because only `dsd` can read a data directory.
-pub(super) fn save_from(dir: &Path, file: &Path, ctx: &Ctx) -> Result<Exit> {
+pub(super) fn save_from_data_dir(dir: &Path, file: &Path, ctx: &Ctx) -> Result<Exit> {
     let file = &output::resolve_output_file(file)?;
     let draft = file.with_extension(format!("part.{}", std::process::id()));
     let beside = std::env::current_exe().ok().map(|me| me.with_file_name("dsd"));
@@ -94,19 +95,19 @@ pub(super) fn save_from(dir: &Path, file: &Path, ctx: &Ctx) -> Result<Exit> {
         fs::remove_file(&draft).unwrap_or_default();
         let said = String::from_utf8_lossy(&run.stderr);
         let said = said.trim().trim_start_matches("dsd: ");
-        return Err(Failure::new(Code::InvalidArgument, said.to_owned()).exit(Exit::Data));
+        return Err(Failure::new(Code::InvalidArgument, said.to_owned()).with_exit_code(Exit::Data));
     }
     let mut written = File::open(&draft).map_err(|error| file_error("read", &draft, &error))?;
     let total = written.metadata().map_err(|error| file_error("read", &draft, &error))?.len();
     let role = read_snapshot_role(&mut written, &draft)?;
     fs::rename(&draft, file).map_err(|error| file_error("write", file, &error))?;
     let node = String::from_utf8_lossy(&run.stdout);
-    ctx.out.show(&saved(file, total, role, node.trim()))?;
+    ctx.out.show(&save_result_view(file, total, role, node.trim()))?;
     Ok(Exit::Done)
 }
 
 /// Copies the snapshot in chunks from the node that took it.
-async fn copy_to(draft: &Path, route: NodeRoute, ctx: &Ctx) -> Result<(u64, String)> {
+async fn download_to_file(draft: &Path, route: NodeRoute, ctx: &Ctx) -> Result<(u64, String)> {
     // The file contains names, values and payloads, so only its owner may read it.
     let made = File::options().write(true).create(true).truncate(true).mode(0o600).open(draft);
     let mut file = made.map_err(|error| file_error("write", draft, &error))?;
@@ -145,12 +146,12 @@ pub(crate) async fn stream_snapshot(
     loop {
         ctx.renew_time();
         if id == 0 {
-            ctx.extend(ENCODE_MAX);
+            ctx.extend_deadline(ENCODE_MAX);
         }
         let request = AdminRequest::SnapshotRead { id, offset };
         let (reply, served_by) = send_and_pin_route(&mut route, request, ctx).await?;
         let AdminReply::Snapshot { id: given, total, data } = reply else {
-            return Err(unexpected(&served_by));
+            return Err(unexpected_reply_failure(&served_by));
         };
         id = given;
         if data.is_empty() && offset < total {
@@ -168,7 +169,7 @@ pub(crate) async fn stream_snapshot(
     }
 }
 
-/// Restores the state from a file.
+/// Restores the state of a Raft group from a snapshot file.
 pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
     let mut from = File::open(file).map_err(|error| file_error("read", file, &error))?;
     let about = from.metadata().map_err(|error| file_error("read", file, &error))?;
@@ -179,11 +180,15 @@ pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
     }
     if total == 0 {
         return Err(Failure::new(Code::InvalidArgument, format!("{} is empty", file.display()))
-            .exit(Exit::Data));
+            .with_exit_code(Exit::Data));
     }
     let its = read_snapshot_role(&mut from, file)?;
-    let role =
-        group_route::agreed(&format!("{} is from", file.display()), Some(its), role, "--role")?;
+    let role = group_route::resolve_role(
+        &format!("{} is from", file.display()),
+        Some(its),
+        role,
+        "--role",
+    )?;
     let size = human::bytes(total);
     let what = match its {
         Role::Lock => "locks and sessions",
@@ -193,16 +198,16 @@ pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
     let question = format!("Restore {what} from {} ({size})?", file.display());
     output::confirm(&question, ctx.settings.yes)?;
     ctx.renew_time();
-    let route = group_route::of(role, ctx).await?.route;
-    check_room(&from, file, 0..total, its, &route, ctx).await?;
+    let route = group_route::route_for_role(role, ctx).await?.route;
+    check_space_for_snapshot(&from, file, 0..total, its, &route, ctx).await?;
     let (report, served_by) = upload(&mut from, file, total, route, ctx).await?;
-    ctx.out.show(&restored(file, total, its, &report, &served_by))?;
+    ctx.out.show(&restore_result_view(file, total, its, &report, &served_by))?;
     Ok(Exit::Done)
 }
 
 /// Fails if the nodes have no room for the snapshot in this range of the file. An upload would find
 /// that out only after they have deleted history for it. Nodes of earlier versions cannot check.
-pub(crate) async fn check_room(
+pub(crate) async fn check_space_for_snapshot(
     from: &File,
     file: &Path,
     range: Range<u64>,
@@ -217,7 +222,7 @@ pub(crate) async fn check_room(
         .map_err(|error| file_error("read", file, &error))?;
     ctx.renew_time();
     let request = AdminRequest::CheckRestore(RestoreCheck { bytes, end });
-    if_supported(ctx.admin_at(route, request).await).map(drop).map_err(|error| {
+    none_if_unsupported(ctx.admin_at(route, request).await).map(drop).map_err(|error| {
         let mut failure = Failure::from(error);
         let why = &failure.fault.message;
         failure.fault.message = format!("{why} ({role} nodes); nothing was restored");
@@ -250,13 +255,15 @@ pub(crate) async fn upload(
         if done {
             // The whole state is replicated through the log: allow a second for each megabyte, for
             // slow disks.
-            ctx.extend(Duration::from_millis(total / 1_000).min(RESTORE_MAX));
+            ctx.extend_deadline(Duration::from_millis(total / 1_000).min(RESTORE_MAX));
         }
         let request = AdminRequest::SnapshotWrite { id, offset, data, done };
         let answer = send_and_pin_route(&mut route, request, ctx).await;
         let (reply, served_by) =
             answer.map_err(|failure| chunk_upload_error(failure, offset, done))?;
-        let AdminReply::Done(report) = reply else { return Err(unexpected(&served_by)) };
+        let AdminReply::Done(report) = reply else {
+            return Err(unexpected_reply_failure(&served_by));
+        };
         offset += length;
         bar.set_position(offset);
         if done {
@@ -278,30 +285,40 @@ async fn send_and_pin_route(
     Ok((reply, by))
 }
 
-fn document(kind: &'static str, file: &Path, bytes: u64, role: Role, by: &str) -> Document {
+fn snapshot_document(
+    kind: &'static str,
+    file: &Path,
+    bytes: u64,
+    role: Role,
+    by: &str,
+) -> Document {
     let file = file.display().to_string();
     let role = role.as_str();
     Document::new(kind, json!({"file": file, "bytes": bytes, "served_by": by, "role": role}))
 }
 
 /// Builds the output of `raft snapshot save`.
-pub(crate) fn saved(file: &Path, bytes: u64, role: Role, by: &str) -> View {
-    let document = document("RaftSnapshot", file, bytes, role, by);
-    let table = Table::of(document.records(), "FILE:file,SIZE,SERVED BY:served_by,ROLE:role")
-        .fill("SIZE", [Cell::text(human::bytes(bytes))]);
-    View::from(document).table(table).named("file")
+pub(crate) fn save_result_view(file: &Path, bytes: u64, role: Role, by: &str) -> View {
+    let document = snapshot_document("RaftSnapshot", file, bytes, role, by);
+    let table =
+        Table::from_documents(document.records(), "FILE:file,SIZE,SERVED BY:served_by,ROLE:role")
+            .fill("SIZE", [Cell::text(human::bytes(bytes))]);
+    View::from(document).table(table).with_name_field("file")
 }
 
 /// Builds the output of `raft snapshot restore`, including the count that the node reported.
-fn restored(file: &Path, bytes: u64, role: Role, report: &str, by: &str) -> View {
-    let back = Restored::in_report(role, report);
+fn restore_result_view(file: &Path, bytes: u64, role: Role, report: &str, by: &str) -> View {
+    let back = Restored::parse_report(role, report);
     let count = back.map(|back| back.count);
-    let document = document("RaftRestore", file, bytes, role, by).and(json!({"restored": count}));
-    let table =
-        Table::of(document.records(), "FILE:file,SIZE,RESTORED,SERVED BY:served_by,ROLE:role")
-            .fill("SIZE", [Cell::text(human::bytes(bytes))])
-            .fill("RESTORED", [Cell::or_none(back, |back| Cell::text(back.to_string()))]);
-    View::from(document).table(table).named("file")
+    let document = snapshot_document("RaftRestore", file, bytes, role, by)
+        .with_fields(json!({"restored": count}));
+    let table = Table::from_documents(
+        document.records(),
+        "FILE:file,SIZE,RESTORED,SERVED BY:served_by,ROLE:role",
+    )
+    .fill("SIZE", [Cell::text(human::bytes(bytes))])
+    .fill("RESTORED", [Cell::from_option(back, |back| Cell::text(back.to_string()))]);
+    View::from(document).table(table).with_name_field("file")
 }
 
 /// Reads the role from a snapshot's header, and rewinds the file.
@@ -314,7 +331,7 @@ fn read_snapshot_role(from: &mut File, file: &Path) -> Result<Role> {
         Ok((header, _)) => Ok(header.role),
         Err(why) => {
             let why = format!("{} cannot be restored: {why}", file.display());
-            let failure = Failure::new(Code::InvalidArgument, why).exit(Exit::Data);
+            let failure = Failure::new(Code::InvalidArgument, why).with_exit_code(Exit::Data);
             Err(failure.hint(
                 "use a file that `dsctl raft snapshot save` wrote; for a file from \
                               `dsctl backup`, use `dsctl restore`",
@@ -329,7 +346,7 @@ fn chunk_upload_error(mut failure: Failure, offset: u64, is_last: bool) -> Failu
     let fault = &mut failure.fault;
     match fault.code {
         // The file is invalid, so this is a data error and not a usage error.
-        Code::InvalidArgument => failure.exit(Exit::Data),
+        Code::InvalidArgument => failure.with_exit_code(Exit::Data),
         Code::Unavailable | Code::Timeout if offset > 0 && !is_last => {
             let cause = Cause::RestoreInterrupted;
             if fault.effect == Effect::Unknown {
@@ -351,8 +368,8 @@ pub(crate) fn file_error(what: &str, file: &Path, error: &std::io::Error) -> Fai
     let failure =
         Failure::new(Code::Internal, format!("cannot {what} {}: {error}", file.display()));
     match (what, error.kind()) {
-        (_, std::io::ErrorKind::NotFound) => failure.exit(Exit::NotFound),
-        ("read", _) => failure.exit(Exit::Data),
+        (_, std::io::ErrorKind::NotFound) => failure.with_exit_code(Exit::NotFound),
+        ("read", _) => failure.with_exit_code(Exit::Data),
         _ => failure,
     }
 }
@@ -366,8 +383,9 @@ mod tests {
     #[test]
     fn only_the_last_piece_can_have_restored_something() {
         let says = |fault: Fault, offset, is_last| {
-            let failure = chunk_upload_error(Failure::from(fault).once_only(), offset, is_last);
-            (failure.exit.number(), failure.lines().join("; "))
+            let failure =
+                chunk_upload_error(Failure::from(fault).mark_unsafe_to_retry(), offset, is_last);
+            (failure.exit.number(), failure.message_lines().join("; "))
         };
         let lost = || Fault::unknown("request 7 may have taken effect (connection lost)");
         let stopped = Fault::unavailable("10.0.0.1:8001: connection refused");

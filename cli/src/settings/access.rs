@@ -69,7 +69,7 @@ impl TryFrom<Text> for Access {
 
 impl Access {
     /// Derives admin credentials from the cluster secrets. Returns `None` if there are no secrets.
-    pub(crate) fn of(secrets: &[ClusterSecret]) -> Option<Self> {
+    pub(crate) fn from_secrets(secrets: &[ClusterSecret]) -> Option<Self> {
         let token = secrets.first()?.token(Right::Admin);
         let authorities = secrets.iter().map(ClusterSecret::authority).collect();
         Some(Self { authorities, cluster: None, token })
@@ -93,8 +93,8 @@ impl Access {
 
     /// Derives credentials from a node's variables: `CLUSTER_SECRET` or `CLUSTER_SECRET_FILE`,
     /// `TLS_CA` and `TLS_CERT`.
-    pub(crate) fn of_node(vars: Vars<'_>) -> Result<Option<Self>> {
-        let Some(access) = Self::of(&secrets(vars)?) else { return Ok(None) };
+    pub(crate) fn from_node_variables(vars: Vars<'_>) -> Result<Option<Self>> {
+        let Some(access) = Self::from_secrets(&read_node_secrets(vars)?) else { return Ok(None) };
         let Some(file) = vars("TLS_CA") else { return Ok(Some(access)) };
         let own = vars("TLS_CERT").ok_or_else(|| {
             Failure::usage("TLS_CA is set without TLS_CERT, which contains the name of the cluster")
@@ -102,15 +102,15 @@ impl Access {
                     "copy both files from a node, or run \
                        `dsctl init --authority FILE --cluster NAME`",
                 )
-                .exit(Exit::Config)
+                .with_exit_code(Exit::Config)
         })?;
         let cluster = read_pem(Path::new(&own), "no cluster", cluster_in)?;
-        access.signed_by(Path::new(&file), cluster).map(Some)
+        access.with_trusted_authorities(Path::new(&file), cluster).map(Some)
     }
 
     /// Trusts only nodes whose certificates are signed by the authorities in `file` and name
     /// `cluster`. The authorities may sign for other clusters too, which must not see the token.
-    pub(crate) fn signed_by(self, file: &Path, cluster: String) -> Result<Self> {
+    pub(crate) fn with_trusted_authorities(self, file: &Path, cluster: String) -> Result<Self> {
         let authorities = read_pem(file, "no authority", authorities_in)?;
         Ok(Self { authorities, cluster: Some(cluster), ..self })
     }
@@ -137,12 +137,12 @@ fn read_pem<T>(
         let text = format!("{} contains {lacks}: {why}", file.display());
         Failure::usage(text)
             .hint("use the nodes' TLS_CA and TLS_CERT files, in PEM format")
-            .exit(Exit::Config)
+            .with_exit_code(Exit::Config)
     })
 }
 
 /// Returns the secrets in a node's environment, the current one first.
-pub(crate) fn secrets(vars: Vars<'_>) -> Result<Vec<ClusterSecret>> {
+pub(crate) fn read_node_secrets(vars: Vars<'_>) -> Result<Vec<ClusterSecret>> {
     let mut found = Vec::new();
     for key in ["CLUSTER_SECRET", "CLUSTER_SECRET_PREVIOUS"] {
         let text = match (vars(key), vars(&format!("{key}_FILE"))) {
@@ -156,7 +156,9 @@ pub(crate) fn secrets(vars: Vars<'_>) -> Result<Vec<ClusterSecret>> {
         }
         let secret = ClusterSecret::parse(&text);
         found.push(
-            secret.map_err(|why| Failure::usage(format!("{key}: {why}")).exit(Exit::Config))?,
+            secret.map_err(|why| {
+                Failure::usage(format!("{key}: {why}")).with_exit_code(Exit::Config)
+            })?,
         );
     }
     Ok(found)
@@ -168,6 +170,6 @@ fn read_secret(file: &Path) -> Result<String> {
         let text = format!("the cluster's secret {} {why}", file.display());
         Failure::new(Code::Denied, text)
             .hint(format!("run dsctl as a user that can read it; or, {}", any_token_hint()))
-            .exit(Exit::Config)
+            .with_exit_code(Exit::Config)
     })
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dsync_core::Code;
-use dsync_core::text::utf8;
+use dsync_core::text::convert_to_utf8;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Failure, Result};
@@ -17,7 +17,7 @@ use super::files::{FileMode, lock_file, replace, resolve_symlinks};
 
 /// Returns the path of the contexts file: `dsctl/contexts.json` in `$XDG_CONFIG_HOME` or
 /// `~/.config`.
-pub(crate) fn path(vars: Vars<'_>) -> Option<PathBuf> {
+pub(crate) fn contexts_file_path(vars: Vars<'_>) -> Option<PathBuf> {
     let base = vars("XDG_CONFIG_HOME")
         .map(PathBuf::from)
         .filter(|path| path.is_absolute())
@@ -69,12 +69,16 @@ impl Contexts {
             }
             Err(error) => return Err(invalid_file_error(file, &error)),
         };
-        serde_json::from_slice(&utf8(&bytes)).map_err(|error| invalid_file_error(file, &error))
+        serde_json::from_slice(&convert_to_utf8(&bytes))
+            .map_err(|error| invalid_file_error(file, &error))
     }
 
     /// Changes the file under a lock, so that two programs do not overwrite each other's changes.
     /// The file is replaced atomically, and only its owner may read it.
-    pub(crate) fn change<T>(file: &Path, with: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    pub(crate) fn update_file<T>(
+        file: &Path,
+        with: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
         let file = &resolve_symlinks(file);
         let _held = lock_file(file)?;
         let mut contexts = Self::read(file)?;
@@ -103,5 +107,5 @@ impl Contexts {
 fn invalid_file_error(file: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::new(Code::InvalidArgument, format!("cannot read {}: {error}", file.display()))
         .hint("fix the file, or remove it: `dsctl context add` makes a new one")
-        .exit(Exit::Config)
+        .with_exit_code(Exit::Config)
 }

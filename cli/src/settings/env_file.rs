@@ -123,7 +123,7 @@ pub(super) fn with_port(host: &str, port: &str) -> String {
 fn node_file_error(file: &str, why: &dyn std::fmt::Display) -> Failure {
     Failure::new(Code::InvalidArgument, format!("node file {file}: {why}"))
         .hint("check the file with `dsd --env-file FILE --node-type TYPE --check-config`")
-        .exit(Exit::Config)
+        .with_exit_code(Exit::Config)
 }
 
 #[cfg(test)]

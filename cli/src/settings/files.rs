@@ -15,11 +15,12 @@ use crate::exit::Exit;
 /// Who may read a newly created file. A replaced file keeps its owner and mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FileMode<'a> {
-    /// Only its owner.
+    /// Only the file's owner may read it.
     Owner,
-    /// Only the owner of the given file, because nodes may run as a different user than `dsctl`.
+    /// Only the owner of the given file may read the new file. This is needed because nodes may run
+    /// as a different user than `dsctl`.
     OwnerOf(&'a Path),
-    /// Everybody on this machine.
+    /// Every user on this machine may read the file.
     Everyone,
 }
 
@@ -139,7 +140,7 @@ fn copy_ownership(other: &Metadata, new: &File) -> io::Result<()> {
 
 fn file_error(what: &str, file: &Path, error: &io::Error) -> Failure {
     Failure::new(Code::Unavailable, format!("{} cannot be {what}: {error}", file.display()))
-        .exit(Exit::Config)
+        .with_exit_code(Exit::Config)
 }
 
 #[cfg(test)]

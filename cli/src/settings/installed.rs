@@ -81,13 +81,13 @@ impl Installed {
         endpoints
             .iter()
             .find(|address| own.contains(&address.replace("localhost:", "127.0.0.1:")))?;
-        Access::of_node(&|key| self.setting(key)).ok()?
+        Access::from_node_variables(&|key| self.setting(key)).ok()?
     }
 
     /// Returns a hint on how to use this machine's cluster secret, if the command ran with other
     /// credentials or none.
     pub(crate) fn access_hint(&self, used: Option<&Access>) -> Option<String> {
-        let Ok(own) = Access::of_node(&|key| self.setting(key)) else {
+        let Ok(own) = Access::from_node_variables(&|key| self.setting(key)) else {
             return used.is_none().then(|| {
                 "this user cannot read the cluster's secret: run dsctl as root".to_owned()
             });

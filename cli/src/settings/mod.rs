@@ -37,12 +37,12 @@ pub(crate) fn local_endpoints() -> Vec<String> {
 /// Default timeout of a command.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads a variable; an empty one counts as unset.
+/// A function that reads an environment variable. An empty variable counts as unset.
 pub(crate) type Vars<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Reads an environment variable, treating a blank value as unset. Invalid UTF-8 is replaced, so
 /// that no variable is silently ignored.
-pub(crate) fn process_vars(name: &str) -> Option<String> {
+pub(crate) fn read_env_var(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?.to_string_lossy().into_owned();
     (!value.trim().is_empty()).then_some(value)
 }
@@ -86,7 +86,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Combines the sources, in this order: flag, variable, default context, built-in default.
     pub(crate) fn resolve(global: &Global, vars: Vars<'_>, way: SettingsScope) -> Result<Self> {
-        let context_file = context::path(vars);
+        let context_file = context::contexts_file_path(vars);
         let place = match way {
             SettingsScope::None => ClusterAddresses::default(),
             SettingsScope::Named => ClusterAddresses {
@@ -129,7 +129,7 @@ impl Settings {
             output: output.unwrap_or_default(),
             style: Style {
                 color: color.unwrap_or_default(),
-                no_color: no_color(vars),
+                no_color: is_color_disabled(vars),
                 verbosity: verbosity(global, vars)?,
                 no_progress: global.no_progress || parse_bool_variable(vars, "DSCTL_NO_PROGRESS")?,
             },
@@ -161,7 +161,7 @@ impl Settings {
                 "contexts cannot be stored: neither XDG_CONFIG_HOME nor HOME is set",
             )
             .hint("set XDG_CONFIG_HOME to a directory that you can write to")
-            .exit(crate::exit::Exit::Config)
+            .with_exit_code(crate::exit::Exit::Config)
         })
     }
 
@@ -176,8 +176,8 @@ impl Settings {
 
 /// Finds the output format in the raw arguments, for errors that occur before the settings are
 /// resolved.
-pub(crate) fn format_of_raw(args: &[std::ffi::OsString], vars: Vars<'_>) -> Format {
-    let flag = raw_flag(args, |text, next| match short_output_flag_value(text) {
+pub(crate) fn format_from_raw_args(args: &[std::ffi::OsString], vars: Vars<'_>) -> Format {
+    let flag = find_in_raw_args(args, |text, next| match short_output_flag_value(text) {
         Some("") => next,
         Some(value) => Some(value.strip_prefix('=').unwrap_or(value)),
         None if text == "--output" => next,
@@ -197,18 +197,22 @@ fn short_output_flag_value(text: &str) -> Option<&str> {
 
 /// Finds the colour settings in the raw arguments, for help and errors that are printed before the
 /// settings are resolved.
-pub(crate) fn style_of_raw(args: &[std::ffi::OsString], vars: Vars<'_>) -> Style {
-    let flag = raw_flag(args, |text, next| match text {
+pub(crate) fn style_from_raw_args(args: &[std::ffi::OsString], vars: Vars<'_>) -> Style {
+    let flag = find_in_raw_args(args, |text, next| match text {
         "--color" => next,
         other => other.strip_prefix("--color="),
     });
     let variable = vars("DSCTL_COLOR");
     let color = flag.or(variable.as_deref()).and_then(|text| Color::from_str(text, true).ok());
-    Style { color: color.unwrap_or_default(), no_color: no_color(vars), ..Style::default() }
+    Style {
+        color: color.unwrap_or_default(),
+        no_color: is_color_disabled(vars),
+        ..Style::default()
+    }
 }
 
 /// Calls `of` with each argument before `--` and its successor, and returns the first value found.
-fn raw_flag<'a>(
+fn find_in_raw_args<'a>(
     args: &'a [std::ffi::OsString],
     of: impl Fn(&'a str, Option<&'a str>) -> Option<&'a str>,
 ) -> Option<&'a str> {
@@ -218,7 +222,7 @@ fn raw_flag<'a>(
 }
 
 /// Returns whether the environment disables colours.
-fn no_color(vars: Vars<'_>) -> bool {
+fn is_color_disabled(vars: Vars<'_>) -> bool {
     vars("NO_COLOR").is_some() || vars("TERM").is_some_and(|term| term == "dumb")
 }
 
@@ -275,7 +279,7 @@ impl ClusterAddresses {
         Ok(place)
     }
 
-    /// Uses the values of the named context, or of the default one.
+    /// Takes the cluster's settings from the context `name`, or else from the default context.
     fn use_context(&mut self, name: Option<String>, file: Option<&std::path::Path>) -> Result<()> {
         let Some(file) = file else {
             return match name {
@@ -324,12 +328,13 @@ fn find_access(
     if name.as_deref() == Some(context::NONE) {
         return Ok(None);
     }
-    // A broken file is reported where the endpoints are read from it.
+    // Ignore an invalid contexts file here. The code that reads the endpoints from it reports the
+    // error.
     let contexts = file.and_then(|file| Contexts::read(file).ok()).unwrap_or_default();
     let context = name.or(contexts.current).and_then(|name| contexts.contexts.get(&name).cloned());
     match context.and_then(|context| context.access) {
         Some(access) => Ok(Some(access)),
-        None => Ok(Access::of_node(vars)?
+        None => Ok(Access::from_node_variables(vars)?
             .or_else(|| Installed::find()?.credentials_for_endpoints(endpoints))),
     }
 }

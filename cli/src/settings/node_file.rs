@@ -1,4 +1,4 @@
-//! Reads node files like `dsd`. Their content is checked elsewhere.
+//! Reads node files in the same way as `dsd` does. Their settings are validated elsewhere.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -8,7 +8,8 @@ use dsync_core::config::{EnvFile, EnvLine, Inputs, Problem, dotenv, files_to_rea
 use dsync_core::doctor::NodeFile;
 use dsync_core::text;
 
-/// Reads one file. If that fails, the result has a problem instead of an error.
+/// Reads one node file. A read error is recorded in the `problems` of the result instead of being
+/// returned.
 pub(crate) fn read(name: &str) -> NodeFile {
     let mut one = NodeFile::default();
     name.clone_into(&mut one.file.name);
@@ -16,7 +17,7 @@ pub(crate) fn read(name: &str) -> NodeFile {
     let mut bytes = Vec::new();
     let read = File::open(name).and_then(|file| file.take(limit).read_to_end(&mut bytes));
     if let Err(error) = read {
-        one.problems.push(dotenv::unreadable(name, error));
+        one.problems.push(dotenv::unreadable_file_problem(name, error));
         return one;
     }
     let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];

@@ -1,13 +1,14 @@
 use super::*;
 use std::ffi::OsString;
 
-fn none(_: &str) -> Option<String> {
+fn no_variables(_: &str) -> Option<String> {
     None
 }
 
 #[test]
 fn defaults_are_the_local_ports_and_five_seconds() {
-    let settings = Settings::resolve(&Global::default(), &none, SettingsScope::Cluster).unwrap();
+    let settings =
+        Settings::resolve(&Global::default(), &no_variables, SettingsScope::Cluster).unwrap();
     assert_eq!(settings.endpoints.len(), 9);
     assert_eq!(settings.endpoints.first().unwrap(), "127.0.0.1:8001");
     assert_eq!(settings.timeout, Duration::from_secs(5));
@@ -72,13 +73,13 @@ fn context_supplies_endpoints_and_timeout_from_an_owner_only_file() {
     let home = tempfile::tempdir().unwrap();
     let root = home.path().to_str().unwrap().to_owned();
     let vars = |name: &str| (name == "XDG_CONFIG_HOME").then(|| root.clone());
-    let file = context::path(&vars).unwrap();
+    let file = context::contexts_file_path(&vars).unwrap();
     let prod = context::Context {
         endpoints: vec!["p:1".to_owned()],
         timeout_ms: Some(9_000),
         ..context::Context::default()
     };
-    Contexts::change(&file, |contexts| {
+    Contexts::update_file(&file, |contexts| {
         contexts.current = Some("prod".to_owned());
         contexts.contexts.insert("prod".to_owned(), prod);
         Ok(())
@@ -110,21 +111,27 @@ fn a_node_file_gives_endpoints_and_the_expected_nodes() {
     .unwrap();
     let path = file.to_str().unwrap().to_owned();
     let flags = Global { env_file: vec![path.clone()], ..Global::default() };
-    let settings = Settings::resolve(&flags, &none, SettingsScope::Cluster).unwrap();
+    let settings = Settings::resolve(&flags, &no_variables, SettingsScope::Cluster).unwrap();
     assert_eq!(settings.endpoints, ["127.0.0.1:8001", "127.0.0.1:8002"]);
     assert_eq!(settings.expected.len(), 2);
 
     let comma = Global { env_file: vec![format!("{path}, {path}")], ..Global::default() };
-    assert_eq!(Settings::resolve(&comma, &none, SettingsScope::Cluster).unwrap().expected.len(), 2);
+    assert_eq!(
+        Settings::resolve(&comma, &no_variables, SettingsScope::Cluster).unwrap().expected.len(),
+        2
+    );
 
     let both = Global { endpoints: vec!["x:1".into()], env_file: vec![path], ..Global::default() };
-    let settings = Settings::resolve(&both, &none, SettingsScope::Cluster).unwrap();
+    let settings = Settings::resolve(&both, &no_variables, SettingsScope::Cluster).unwrap();
     assert_eq!(settings.endpoints, ["x:1"]);
     assert_eq!(settings.expected.len(), 2);
 
     let missing = Global { env_file: vec!["/nonexistent/x.env".into()], ..Global::default() };
     assert_eq!(
-        Settings::resolve(&missing, &none, SettingsScope::Cluster).unwrap_err().exit.number(),
+        Settings::resolve(&missing, &no_variables, SettingsScope::Cluster)
+            .unwrap_err()
+            .exit
+            .number(),
         78
     );
 }
@@ -133,7 +140,7 @@ fn a_node_file_gives_endpoints_and_the_expected_nodes() {
 fn output_format_is_detected_in_unparsed_arguments() {
     let of = |args: &[&str]| {
         let args: Vec<_> = args.iter().map(OsString::from).collect();
-        format_of_raw(&args, &none)
+        format_from_raw_args(&args, &no_variables)
     };
     assert_eq!(of(&["dsctl", "bad", "-o", "json"]), Format::Json);
     assert_eq!(of(&["dsctl", "-ojson", "bad"]), Format::Json);
@@ -152,7 +159,7 @@ fn offline_commands_ignore_invalid_connection_settings() {
         "DSCTL_ENV_FILE" => Some("/nonexistent/x.env".to_owned()),
         _ => None,
     };
-    let file = context::path(&vars).unwrap();
+    let file = context::contexts_file_path(&vars).unwrap();
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     std::fs::write(&file, "{").unwrap();
     let resolve = |way| Settings::resolve(&Global::default(), &vars, way);
@@ -189,7 +196,7 @@ fn colour_settings_are_detected_in_unparsed_arguments() {
     let of = |args: &[&str], name: &str, value: &str| {
         let args: Vec<_> = args.iter().map(OsString::from).collect();
         let vars = |asked: &str| (asked == name).then(|| value.to_owned());
-        let style = style_of_raw(&args, &vars);
+        let style = style_from_raw_args(&args, &vars);
         (style.color, style.no_color)
     };
     assert_eq!(of(&["dsctl", "--help"], "", ""), (Color::Auto, false));

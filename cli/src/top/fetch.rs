@@ -17,12 +17,12 @@ use dsync_ops::{cache, lock, queue};
 
 use crate::ctx::Ctx;
 use crate::error::Result;
-use crate::survey::directory;
+use crate::survey::list_known_nodes;
 
 use super::{Caches, Cluster, Fetched, Locks, Queues};
 
 /// Fetches the data of a view, if that view is shown.
-pub(super) async fn if_wanted<T>(
+pub(super) async fn fetch_if_shown<T>(
     wanted: bool,
     fetched: impl Future<Output = Result<T>>,
 ) -> Option<Fetched<T>> {
@@ -35,29 +35,31 @@ pub(super) async fn if_wanted<T>(
 /// # Errors
 /// Fails if no node responds and `before` is empty.
 pub(super) async fn cluster(ctx: &Ctx, before: &[NodeRef]) -> Result<Cluster> {
-    let known = match directory(ctx).await {
+    let known = match list_known_nodes(ctx).await {
         Ok(known) => known,
         Err(failure) if before.is_empty() => return Err(failure),
         Err(_) => {
-            // This request gets the full timeout too.
+            // Restart the timeout, so that this request also gets the full time.
             ctx.renew_time();
             before.to_vec()
         }
     };
-    let (nodes, groups) = tokio::join!(survey::node_infos_of(ctx, known), group::groups(ctx, None));
+    let (nodes, groups) =
+        tokio::join!(survey::fetch_node_infos_from(ctx, known), group::fetch_groups(ctx, None));
     let processes = dsync_ops::cluster::NodeProcess::fetch(ctx, &nodes).await;
     Ok(Cluster { nodes, processes, groups: groups.unwrap_or_default() })
 }
 
 /// Fetches the first page of locks. If there are more, also fetches a page of the locks that have
 /// waiters.
-pub(super) async fn locks(ctx: &Ctx) -> Result<Locks> {
-    let (mut items, more) = lock::List::default().page(ctx).await?;
+pub(super) async fn fetch_locks(ctx: &Ctx) -> Result<Locks> {
+    let (mut items, more) = lock::List::default().fetch_page(ctx).await?;
     if more {
-        items.extend(lock::List { waiting: true, ..lock::List::default() }.page(ctx).await?.0);
+        items
+            .extend(lock::List { waiting: true, ..lock::List::default() }.fetch_page(ctx).await?.0);
     }
     let items = sort_by_waiters(items);
-    let holders = lock::Holders::first_of(ctx, &items).await;
+    let holders = lock::Holders::fetch_first_holders(ctx, &items).await;
     Ok(Locks { items, holders, more })
 }
 
@@ -73,42 +75,48 @@ fn sort_by_waiters(mut locks: Vec<LockView>) -> Vec<LockView> {
 }
 
 /// Fetches the first page of queues, and the node that serves each.
-pub(super) async fn queues(ctx: &Ctx) -> Result<Queues> {
+pub(super) async fn fetch_queues(ctx: &Ctx) -> Result<Queues> {
     let QueryReply { found: (items, more), owner, store } =
-        queue::List::default().page(ctx).await?;
+        queue::List::default().fetch_page(ctx).await?;
     let owners = match owner {
         Some(owner) => items.iter().map(|one| (one.queue.clone(), owner.clone())).collect(),
-        None => owners(&items, &queue::Ring::default().fetch(ctx).await?),
+        None => queue_owners(&items, &queue::Ring::default().fetch(ctx).await?),
     };
     Ok(Queues { items, more, owners, store, rates: BTreeMap::new() })
 }
 
 /// Computes which node serves each queue, in the same way as the nodes do.
-fn owners(queues: &[Stats], ring: &Ring) -> BTreeMap<Name, String> {
+fn queue_owners(queues: &[Stats], ring: &Ring) -> BTreeMap<Name, String> {
     let live = ring.members.iter().filter(|member| member.live);
     let live = live.filter_map(|member| Name::parse("node", &member.node).ok()).collect();
-    let ring = Assignment::of(&live);
+    let ring = Assignment::for_nodes(&live);
     let owner = |queue: &Name| Some((queue.clone(), ring.owner(partition_of(queue))?.to_string()));
     queues.iter().filter_map(|stats| owner(&stats.queue)).collect()
 }
 
 /// Fetches the statistics and the membership view of every cache node.
-pub(super) async fn caches(ctx: &Ctx) -> Result<Caches> {
+pub(super) async fn fetch_caches(ctx: &Ctx) -> Result<Caches> {
     let view = |reply| match reply {
         CacheReply::View(view) => Some(view),
         _ => None,
     };
     let (nodes, views) = tokio::join!(
         cache::Stats::fetch(ctx),
-        cache::service::survey(ctx, CacheRequest::View, view)
+        cache::service::query_all_nodes(ctx, CacheRequest::View, view)
     );
     let nodes = nodes?;
-    let usage = cache::Stats::usage(ctx, &nodes).await;
-    let lookups = cache::Stats::lookups(ctx, &nodes).await;
-    Ok(Caches { nodes, usage, lookups, views: answered(views?), rates: BTreeMap::new() })
+    let usage = cache::Stats::fetch_usage(ctx, &nodes).await;
+    let lookups = cache::Stats::fetch_lookup_counts(ctx, &nodes).await;
+    Ok(Caches {
+        nodes,
+        usage,
+        lookups,
+        views: view_reports_by_node(views?),
+        rates: BTreeMap::new(),
+    })
 }
 
-fn answered(views: Vec<NodeReply<ViewReport>>) -> BTreeMap<String, ViewReport> {
+fn view_reports_by_node(views: Vec<NodeReply<ViewReport>>) -> BTreeMap<String, ViewReport> {
     let answered =
         |one: NodeReply<ViewReport>| Some((one.known.label().to_owned(), one.answer.ok()?));
     views.into_iter().filter_map(answered).collect()
@@ -142,8 +150,8 @@ mod tests {
         let ring =
             |members| Ring { store: "redis".to_owned(), members, partition: None, owner: None };
         let queues = [sample::queue("mails"), sample::queue("images")];
-        let one = owners(&queues, &ring(vec![member("a", false), member("b", true)]));
+        let one = queue_owners(&queues, &ring(vec![member("a", false), member("b", true)]));
         assert_eq!(one.values().collect::<Vec<_>>(), ["b", "b"]);
-        assert!(owners(&queues, &ring(vec![member("a", false)])).is_empty());
+        assert!(queue_owners(&queues, &ring(vec![member("a", false)])).is_empty());
     }
 }

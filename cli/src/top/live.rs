@@ -11,11 +11,11 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::signals::{Signals, exit_of};
+use crate::signals::{Signals, exit_code_for_signal};
 use crate::{cache, queue};
 
 use super::args::Top;
-use super::screen::{Event, Screen, State, Step, step};
+use super::screen::{Event, Screen, State, Step, handle_key};
 use super::{Fetched, PartUpdate, Sample, fetch};
 
 /// Maximum number of updates that wait to be drawn.
@@ -23,22 +23,22 @@ const UPDATE_QUEUE_CAPACITY: usize = 4;
 
 /// Runs the live view until the user quits or a signal arrives.
 pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
-    let mut signals = Signals::ending()?;
+    let mut signals = Signals::listen_for_termination()?;
     let paused = Cell::new(false);
     let (updates, inbox) = channel(UPDATE_QUEUE_CAPACITY);
     let looking = FetchContext { ctx, interval: args.interval, paused: &paused, updates };
-    let mut screen = Screen::open(ctx.out.colored())?;
+    let mut screen = Screen::open(ctx.out.is_colored())?;
     let state = State::new(args.view.unwrap_or_default());
     tokio::select! {
         // Closing the terminal sends a signal, and drawing fails too. Report the signal.
         biased;
-        signal = signals.next_ending() => Ok(exit_of(signal)),
+        signal = signals.next_ending() => Ok(exit_code_for_signal(signal)),
         exit = draw(&mut screen, state, inbox, &paused) => exit,
         () = looking.poll_all() => Ok(Exit::Done),
     }
 }
 
-/// Draws the known data, and handles keys.
+/// Draws the latest data on the screen, and handles key presses.
 async fn draw(
     screen: &mut Screen,
     mut state: State,
@@ -56,12 +56,12 @@ async fn draw(
                 }
                 continue;
             }
-            event = screen.event() => event?,
+            event = screen.next_event() => event?,
         };
         match event {
             Event::Resized => {}
             Event::Suspend => screen.suspend()?,
-            Event::Key(key) => match step(&state, key, extent) {
+            Event::Key(key) => match handle_key(&state, key, extent) {
                 Step::Go(next) => state = next,
                 Step::Suspend => screen.suspend()?,
                 Step::Quit => return Ok(Exit::Done),
@@ -109,7 +109,7 @@ impl FetchContext<'_> {
     async fn poll_locks(&self) {
         let mut pace = self.refresh_timer();
         while let Some(ctx) = self.next_refresh(&mut pace).await {
-            self.send_update(PartUpdate::Locks(Fetched::now(fetch::locks(&ctx).await))).await;
+            self.send_update(PartUpdate::Locks(Fetched::now(fetch::fetch_locks(&ctx).await))).await;
         }
     }
 
@@ -117,9 +117,9 @@ impl FetchContext<'_> {
         let mut pace = self.refresh_timer();
         let mut before = queue::stats::PreviousSample::default();
         while let Some(ctx) = self.next_refresh(&mut pace).await {
-            let mut found = fetch::queues(&ctx).await;
+            let mut found = fetch::fetch_queues(&ctx).await;
             if let Ok(queues) = &mut found {
-                queues.rates = before.rates(&queues.items, Instant::now());
+                queues.rates = before.update_and_compute_rates(&queues.items, Instant::now());
             }
             self.send_update(PartUpdate::Queues(Fetched::now(found))).await;
         }
@@ -129,9 +129,9 @@ impl FetchContext<'_> {
         let mut pace = self.refresh_timer();
         let mut before = cache::stats::PreviousSample::default();
         while let Some(ctx) = self.next_refresh(&mut pace).await {
-            let mut found = Box::pin(fetch::caches(&ctx)).await;
+            let mut found = Box::pin(fetch::fetch_caches(&ctx)).await;
             if let Ok(caches) = &mut found {
-                caches.rates = before.rates(&caches.nodes, Instant::now());
+                caches.rates = before.update_and_compute_rates(&caches.nodes, Instant::now());
             }
             self.send_update(PartUpdate::Caches(Fetched::now(found))).await;
         }
@@ -152,7 +152,7 @@ impl FetchContext<'_> {
                 return None;
             }
             if !self.paused.get() {
-                return Some(self.ctx.again());
+                return Some(self.ctx.fresh_copy());
             }
         }
     }

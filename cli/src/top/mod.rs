@@ -16,7 +16,7 @@ use self::args::{Tab, Top};
 
 pub(crate) use sample::{Caches, Cluster, Fetched, Locks, PartUpdate, Queues, Sample};
 
-/// Draws until the user quits; with --once, prints one sample.
+/// Runs the live view until the user quits, or prints one sample with `--once`.
 pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
     if args.once {
         return Box::pin(print_once(args, ctx)).await;
@@ -37,9 +37,9 @@ async fn print_once(args: &Top, ctx: &Ctx) -> Result<Exit> {
     let wanted = |tab| args.view.is_none_or(|view| view == tab);
     let (cluster, locks, queues, caches) = tokio::join!(
         fetch::cluster(ctx, &[]),
-        fetch::if_wanted(wanted(Tab::Locks), fetch::locks(ctx)),
-        fetch::if_wanted(wanted(Tab::Queues), fetch::queues(ctx)),
-        fetch::if_wanted(wanted(Tab::Cache), fetch::caches(ctx)),
+        fetch::fetch_if_shown(wanted(Tab::Locks), fetch::fetch_locks(ctx)),
+        fetch::fetch_if_shown(wanted(Tab::Queues), fetch::fetch_queues(ctx)),
+        fetch::fetch_if_shown(wanted(Tab::Cache), fetch::fetch_caches(ctx)),
     );
     // If the cluster cannot be reached, this is reported once, and not for each part.
     let cluster = cluster?;

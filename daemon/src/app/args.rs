@@ -174,7 +174,7 @@ impl Args {
 impl NodeArgs {
     /// Returns the flags that set configuration keys.
     pub fn flags(&self) -> Vec<Flag> {
-        flags([
+        collect_given_flags([
             ("--node-type", Key::NodeType, &self.node_type),
             ("--data-dir", Key::DataDir, &self.data_dir),
             ("--log-format", Key::LogFormat, &self.log_format),
@@ -185,14 +185,16 @@ impl NodeArgs {
 impl HealthcheckArgs {
     /// Returns the flags that set configuration keys.
     pub fn flags(&self) -> Vec<Flag> {
-        flags([
+        collect_given_flags([
             ("--node-type", Key::NodeType, &self.node_type),
             ("--data-dir", Key::DataDir, &self.data_dir),
         ])
     }
 }
 
-fn flags<const N: usize>(given: [(&'static str, Key, &Option<String>); N]) -> Vec<Flag> {
+fn collect_given_flags<const N: usize>(
+    given: [(&'static str, Key, &Option<String>); N],
+) -> Vec<Flag> {
     given
         .into_iter()
         .filter_map(|(name, key, value)| Some(Flag { name, key, value: value.clone()? }))

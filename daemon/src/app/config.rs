@@ -23,7 +23,7 @@ use rustix::io::Errno;
 /// A valid configuration with its sources.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// The configuration.
+    /// The validated configuration of the node.
     pub config: NodeConfig,
     /// Each value with its source; secrets are masked.
     pub settings: Vec<Setting>,
@@ -36,7 +36,7 @@ const NAME_FILE: &str = "node_id";
 /// Maximum size of the file with the generated node name, in bytes.
 const NAME_FILE_MAX: usize = 256;
 
-/// Checks the format of the secrets, which the core does not know.
+/// Validates the format of the secrets, because `dsync_core` does not know that format.
 fn check_secrets(resolved: &Resolved) -> Result<(), Refused> {
     let given = &resolved.config.security;
     let secrets = [("CLUSTER_SECRET", &given.secret), ("CLUSTER_SECRET_PREVIOUS", &given.previous)];
@@ -65,7 +65,7 @@ pub fn check(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Ref
     };
     let secret = Path::new(installed::SECRET_FILE);
     if secret.exists()
-        && config::salvage(&inputs).security.secret.is_none()
+        && config::resolve_partial_config(&inputs).security.secret.is_none()
         && let Some(file) = inputs.files.iter_mut().find(is_installed)
     {
         if installed::add_default_secret_file(file)
@@ -129,7 +129,7 @@ pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refu
     if resolved.needs_name() {
         let dir = &resolved.config.data_dir;
         if read_stored_name(dir)?.is_none() {
-            store_name(dir, &resolved.new_name(rand::random()))?;
+            store_name(dir, &resolved.generate_node_name(rand::random()))?;
         }
         let name = read_stored_name(dir)?.unwrap_or_default();
         apply_name(&mut resolved, &name)?;
@@ -138,8 +138,8 @@ pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refu
 }
 
 /// Returns the valid settings of a configuration that was refused as a whole.
-pub fn salvage(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> NodeConfig {
-    config::salvage(&gather_inputs(files, flags))
+pub fn load_valid_settings(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> NodeConfig {
+    config::resolve_partial_config(&gather_inputs(files, flags))
 }
 
 /// Makes DATA_DIR absolute. A relative path depends on the working directory, which readers of the
@@ -157,7 +157,7 @@ fn finish_loading(resolved: Resolved) -> Loaded {
     let modes = [Key::ClusterSecretFile, Key::TokensFile].map(|key| mode_of_file(&resolved, key));
     let mut warnings = resolved.warnings.clone();
     for (key, file) in config::secret_files(&resolved.settings) {
-        if security::file_mode(file).is_some_and(config::is_exposed) {
+        if security::file_mode(file).is_some_and(config::is_accessible_to_others) {
             let why = format!(
                 "all users of this machine can read {file}: {}",
                 restrict_to_owner_command(file)
@@ -166,13 +166,13 @@ fn finish_loading(resolved: Resolved) -> Loaded {
         }
     }
     if let Some(file) = &resolved.config.security.tokens_file
-        && security::file_mode(file).is_some_and(config::is_writable)
+        && security::file_mode(file).is_some_and(config::is_writable_by_others)
     {
         let why =
             format!("other users can write {file} and add their own tokens: chmod go-w {file}");
         warnings.push(Warning::new(Key::TokensFile.name(), why));
     }
-    let of = security::old_redis_password(&resolved.config);
+    let of = security::outdated_redis_password_source(&resolved.config);
     let old = of.map(|of| {
         let why = format!(
             "it is derived from {of}, so anyone who has that secret can use Redis: `dsctl init \
@@ -290,7 +290,9 @@ fn read_file(path: &Path) -> Result<(EnvFile, Vec<Problem>), Problem> {
     let name = path.display().to_string();
     match read_bytes(path, dotenv::FILE_MAX) {
         Ok(bytes) => Ok(parse_file(&name, &bytes)),
-        Err(error) => Err(dotenv::unreadable(&name, describe_read_error(path, &error))),
+        Err(error) => {
+            Err(dotenv::unreadable_file_problem(&name, describe_read_error(path, &error)))
+        }
     }
 }
 
@@ -351,7 +353,7 @@ fn store_name(dir: &str, name: &str) -> Result<(), Refused> {
 
 fn apply_name(resolved: &mut Resolved, name: &str) -> Result<(), Refused> {
     let path = Path::new(&resolved.config.data_dir).join(NAME_FILE);
-    resolved.name_node(name).map_err(|why| name_file_error(&path, &why))
+    resolved.set_node_name(name).map_err(|why| name_file_error(&path, &why))
 }
 
 fn name_file_error(path: &Path, message: &str) -> Refused {

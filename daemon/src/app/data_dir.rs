@@ -15,23 +15,23 @@ use crate::raft::storage::fs::RealFs;
 use crate::raft::storage::identity::Owner;
 
 /// Returns the path of the file that records the node's DATA_DIR at its last start.
-fn note_path(config: &NodeConfig) -> Option<PathBuf> {
+fn data_dir_record_file(config: &NodeConfig) -> Option<PathBuf> {
     let NodeConfig { node_id, port, store, .. } = config;
-    notes::path(&format!("data-{node_id}-{port}"))
+    notes::private_note_path(&format!("data-{node_id}-{port}"))
         .filter(|_| *store == Store::Raft || config.has_all_roles)
 }
 
 /// Records the DATA_DIR of a node that has started.
-pub(super) fn record(config: &NodeConfig) {
-    exit_reason::make_folder();
-    if let Some(note) = note_path(config) {
+pub(super) fn record_data_dir(config: &NodeConfig) {
+    exit_reason::create_notes_dir();
+    if let Some(note) = data_dir_record_file(config) {
         drop(fs::write(note, &config.data_dir));
     }
 }
 
 /// Returns the DATA_DIR that this node had at its last start.
 pub(super) fn previous_data_dir(config: &NodeConfig) -> Option<String> {
-    fs::read_to_string(note_path(config)?).ok()
+    fs::read_to_string(data_dir_record_file(config)?).ok()
 }
 
 /// Returns a warning if the node starts empty although the data of its last start still exists.
@@ -45,13 +45,13 @@ pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
         let roles = NodeConfig { data_dir: dir.to_owned(), ..config.clone() }.roles();
         roles.into_iter().next().map(|role| PathBuf::from(role.data_dir))
     };
-    let cluster = Owner::of(&RealFs, &first(&before)?).ok()?.cluster?;
+    let cluster = Owner::read_from_dir(&RealFs, &first(&before)?).ok()?.cluster?;
     (!first(now)?.join("identity").exists()).then(|| {
         Explanation::new(format!(
             "this node started with an empty DATA_DIR {now}, but its data of cluster {cluster} is in {before}"
         ))
-        .of(Condition::DataLeftBehind { cluster })
-        .advise(format!(
+        .with_condition(Condition::DataLeftBehind { cluster })
+        .with_fix_in_message(format!(
             "stop all nodes with this warning, then start this one with DATA_DIR={before} (otherwise, \
              the next start continues without that data)"
         ))
@@ -60,20 +60,20 @@ pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
 
 /// Returns an error if DATA_DIR was written by a node with one role and this node has all roles, or
 /// vice versa. The layouts differ, so this node would not find the data.
-pub(super) fn node_type_mismatch(config: &NodeConfig) -> Option<Explanation> {
+pub(super) fn explain_node_type_mismatch(config: &NodeConfig) -> Option<Explanation> {
     let dir = Path::new(&config.data_dir);
     let fs = &RealFs;
     let found = if config.has_all_roles {
-        Owner::of(fs, dir).map(|owner| owner.role.as_str())
+        Owner::read_from_dir(fs, dir).map(|owner| owner.role.as_str())
     } else {
-        Owner::of(fs, &dir.join(Role::Lock.as_str())).map(|_| ALL_ROLES)
+        Owner::read_from_dir(fs, &dir.join(Role::Lock.as_str())).map(|_| ALL_ROLES)
     };
     let found = found.ok()?;
     let dir = dir.display();
     let wanted = config.node_type();
     let what =
         format!("DATA_DIR {dir} has the data of NODE_TYPE={found}, not of NODE_TYPE={wanted}");
-    Some(Explanation::new(what).advise(Fix::start(format!(
+    Some(Explanation::new(what).with_fix_in_message(Fix::start(format!(
         "set NODE_TYPE={found}, or use another DATA_DIR; to migrate the data, use `dsctl backup` and `dsctl restore`"
     ))))
 }
@@ -96,12 +96,14 @@ pub(super) fn with_advice(config: &NodeConfig, why: Explanation) -> Explanation 
                 Err(_) => format!("chown -R {me} {above}, if only dsync uses that folder"),
             };
             Explanation::new(format!("{}: {} belongs to user {owner}", why.summary, path.display()))
-                .of(why.condition)
-                .advise(Fix::start(format!(
+                .with_condition(why.condition)
+                .with_fix_in_message(Fix::start(format!(
                     "give user {me}, which runs dsd, write access ({how}), or set another DATA_DIR"
                 )))
         }
         None if why.fix.is_some() => why,
-        None => why.advise(Fix::start("check that path and its disk, or set another DATA_DIR")),
+        None => why.with_fix_in_message(Fix::start(
+            "check that path and its disk, or set another DATA_DIR",
+        )),
     }
 }

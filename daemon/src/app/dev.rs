@@ -39,7 +39,7 @@ pub struct Ports {
 }
 
 impl Ports {
-    fn of(&self, role: Role) -> &[u16] {
+    fn for_role(&self, role: Role) -> &[u16] {
         match role {
             Role::Lock => &self.lock,
             Role::Queue => &self.queue,
@@ -54,7 +54,7 @@ impl Ports {
 
 /// Builds an in-memory `.env` file for the `number`-th node of `role` in a local cluster.
 fn config_inputs(role: Role, number: usize, ports: &Ports) -> Inputs {
-    let own = ports.of(role);
+    let own = ports.for_role(role);
     let port = own.get(number).copied().unwrap_or_default();
     let peers: Vec<u16> = own.iter().copied().filter(|other| *other != port).collect();
     let others: Vec<u16> = ports.all().filter(|other| !own.contains(other)).collect();
@@ -63,9 +63,9 @@ fn config_inputs(role: Role, number: usize, ports: &Ports) -> Inputs {
         (Key::NodeType, role.to_string()),
         (Key::NodePort, port.to_string()),
         (Key::NodeAdvertise, format!("127.0.0.1:{port}")),
-        (Key::PeerAddresses, addresses(&peers).join(",")),
-        (Key::ClusterAddresses, addresses(&others).join(",")),
-        // Short numbers are easier to read and to type.
+        (Key::PeerAddresses, loopback_addresses(&peers).join(",")),
+        (Key::ClusterAddresses, loopback_addresses(&others).join(",")),
+        // Start counting at 1, because short numbers are easier to read and to type.
         (Key::CountFrom, "1".to_owned()),
     ];
     let line = |((key, value), number): ((Key, String), usize)| EnvLine {
@@ -80,12 +80,12 @@ fn config_inputs(role: Role, number: usize, ports: &Ports) -> Inputs {
 /// Returns the configuration of the `number`-th node of `role`. The data directory is set
 /// separately, because a `.env` file cannot represent every path.
 pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeConfig {
-    let config = config::salvage(&config_inputs(role, number, ports));
+    let config = config::resolve_partial_config(&config_inputs(role, number, ports));
     NodeConfig { data_dir: data_dir.join(&config.node_id).display().to_string(), ..config }
 }
 
 /// Returns the configuration of the `number`-th node in a local cluster that has only lock nodes.
-pub fn lock_node(number: usize, ports: &[u16], data_dir: &Path) -> NodeConfig {
+pub fn lock_node_config(number: usize, ports: &[u16], data_dir: &Path) -> NodeConfig {
     let ports = Ports { lock: ports.to_vec(), ..Ports::default() };
     node(Role::Lock, number, &ports, data_dir)
 }
@@ -97,7 +97,7 @@ pub fn lock_node(number: usize, ports: &[u16], data_dir: &Path) -> NodeConfig {
 /// Fails if the ports result in an invalid configuration.
 pub fn load(role: Role, number: usize, ports: &Ports, dir: &Path) -> Result<Loaded, CannotStart> {
     let mut loaded =
-        check_inputs(config_inputs(role, number, ports)).map_err(CannotStart::invalid)?;
+        check_inputs(config_inputs(role, number, ports)).map_err(CannotStart::invalid_config)?;
     loaded.config = node(role, number, ports, dir);
     for setting in loaded.settings.iter_mut().filter(|one| one.key == Key::DataDir.name()) {
         setting.value.clone_from(&loaded.config.data_dir);
@@ -111,7 +111,7 @@ pub fn load(role: Role, number: usize, ports: &Ports, dir: &Path) -> Result<Load
 /// See [`RunningNode::start`].
 pub async fn start_node(loaded: Loaded, recent: &Recent) -> Result<RunningNode, CannotStart> {
     let nodes = loaded.config.peers.len() + loaded.config.cluster.len() + 1;
-    let recent = recent.of_node(loaded.config.node_id.as_str());
+    let recent = recent.register_node(loaded.config.node_id.as_str());
     Ok(run::start(loaded, &recent, nodes).await?.0)
 }
 
@@ -155,13 +155,13 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
         cache: args.cache_ports.clone(),
     };
     if let Some(port) = find_duplicate_port(&ports) {
-        report::failure(format_args!("port {port} is given twice: each node needs its own"));
+        report::print_failure(format_args!("port {port} is given twice: each node needs its own"));
         return exit::USAGE.into();
     }
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
         Err(error) => {
-            report::failure(format_args!("cannot listen for signals: {error}"));
+            report::print_failure(format_args!("cannot listen for signals: {error}"));
             return exit::INTERNAL.into();
         }
     };
@@ -173,10 +173,14 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
     let greeting = async {
         settling.await;
         let text = if args.json { addresses_as_json(&ports) } else { start_message(&ports, &data) };
-        // Stdout may be a pipe that the log has filled.
-        run_blocking(move || report::line(text)).await;
+        // Print on a blocking thread, because stdout may be a pipe that the log has filled.
+        run_blocking(move || report::print_line(text)).await;
         if args.sample {
-            Box::pin(sample::run(&addresses(&ports.lock), &addresses(&ports.cache))).await;
+            Box::pin(sample::run(
+                &loopback_addresses(&ports.lock),
+                &loopback_addresses(&ports.cache),
+            ))
+            .await;
         }
         std::future::pending::<()>().await;
     };
@@ -187,7 +191,7 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
             "stopping; signal again to stop immediately"
         ),
         why = wait_for_failure(&mut nodes) => {
-            report::failure(why);
+            report::print_failure(why);
             return exit::INTERNAL.into();
         }
         () = greeting => {}
@@ -205,8 +209,8 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
 async fn wait_for_failure(nodes: &mut Vec<RunningNode>) -> String {
     let end = async |node: &RunningNode| {
         tokio::select! {
-            why = node.failed() => Some(format!("{} has failed: {why}", node.config().node_id)),
-            () = node.removed() => None,
+            why = node.wait_for_failure() => Some(format!("{} has failed: {why}", node.config().node_id)),
+            () = node.wait_until_removed() => None,
         }
     };
     while !nodes.is_empty() {
@@ -217,7 +221,7 @@ async fn wait_for_failure(nodes: &mut Vec<RunningNode>) -> String {
             return why;
         }
         let node = nodes.remove(at);
-        report::failure(format_args!(
+        report::print_failure(format_args!(
             "{} was removed from its group and is stopping",
             node.config().node_id
         ));
@@ -236,7 +240,7 @@ async fn start(
     loop {
         if args.free_ports {
             ports = free_ports(LOCK_PORTS.len()).await.map_err(|why| {
-                report::failure(why);
+                report::print_failure(why);
                 ExitCode::from(exit::UNAVAILABLE)
             })?;
         }
@@ -256,7 +260,7 @@ async fn start_all(
 ) -> Result<Vec<RunningNode>, CannotStart> {
     let mut nodes = Vec::new();
     for role in Role::ALL {
-        for number in 0..ports.of(role).len() {
+        for number in 0..ports.for_role(role).len() {
             match async { start_node(load(role, number, ports, data.path())?, recent).await }.await
             {
                 Ok(node) => nodes.push(node),
@@ -299,24 +303,24 @@ fn find_duplicate_port(ports: &Ports) -> Option<u16> {
 
 fn report_start_failure(error: &CannotStart) -> ExitCode {
     if error.exit == exit::UNAVAILABLE {
-        // The fix is different here than for a single configured node.
+        // Replace the error's suggested fix, which is meant for a single configured node.
         let what = &error.what.summary;
-        report::failure(format_args!(
+        report::print_failure(format_args!(
             "{what}; perhaps another dsync is running: stop it, or choose free ports with `dsd \
              dev --ports PORT,PORT,PORT --queue-ports PORT,PORT,PORT --cache-ports PORT,PORT,PORT`"
         ));
     } else {
-        report::failure(error);
+        report::print_failure(error);
     }
     error.exit.into()
 }
 
-fn addresses(ports: &[u16]) -> Vec<String> {
+fn loopback_addresses(ports: &[u16]) -> Vec<String> {
     ports.iter().map(|port| format!("127.0.0.1:{port}")).collect()
 }
 
 fn addresses_as_json(ports: &Ports) -> String {
-    let [lock, queue, cache] = Role::ALL.map(|role| addresses(ports.of(role)));
+    let [lock, queue, cache] = Role::ALL.map(|role| loopback_addresses(ports.for_role(role)));
     serde_json::json!({ "lock": lock, "queue": queue, "cache": cache }).to_string()
 }
 

@@ -28,7 +28,7 @@ const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Records the exit reason locally and at the other nodes. Errors are ignored, because the reason
 /// is already in the log.
-pub(super) fn record(mut config: NodeConfig, why: Explanation) {
+pub(super) fn record_exit_reason(mut config: NodeConfig, why: Explanation) {
     let why = why.map_texts(|text| mask_missing_files(&config, text));
     if config.node_id.is_empty() {
         UNNAMED.clone_into(&mut config.node_id);
@@ -38,27 +38,28 @@ pub(super) fn record(mut config: NodeConfig, why: Explanation) {
     // Another node may hold our port. Its address was dropped from the peers as our own, so add it
     // back.
     if why.condition == (Condition::CannotListen { is_in_use: true }) {
-        config.peers.push(config.dial_self());
+        config.peers.push(config.local_dial_address());
     }
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return;
     };
-    runtime
-        .block_on(async { tokio::join!(write_note(&config, &why), notify_peers(&config, &why)) });
+    runtime.block_on(async {
+        tokio::join!(write_exit_note(&config, &why), notify_peers(&config, &why))
+    });
     // Do not wait for a DNS lookup that is still running.
     runtime.shutdown_background();
 }
 
 /// Removes the exit reason that an earlier process on `port` has recorded.
-pub(super) fn forget(port: u16) {
-    if let Some(file) = notes::file(port) {
+pub(super) fn remove_exit_reason(port: u16) {
+    if let Some(file) = notes::exit_report_path(port) {
         drop(fs::remove_file(file));
     }
 }
 
 /// Creates the directory for the doctor's notes if it does not exist.
-pub(super) fn make_folder() {
-    drop(DirBuilder::new().mode(0o700).create(notes::folder()));
+pub(super) fn create_notes_dir() {
+    drop(DirBuilder::new().mode(0o700).create(notes::notes_directory()));
 }
 
 /// Masks the names of configured files that do not exist, because the operator may have entered a
@@ -72,28 +73,30 @@ fn mask_missing_files(config: &NodeConfig, why: &str) -> String {
 
 async fn notify_peers(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let net: Net = Arc::new(TcpNetwork);
-    let secured = Security::open(config).ok()?.map(|security| security.dialing(Arc::clone(&net)));
+    let secured =
+        Security::open(config).ok()?.map(|security| security.wrap_network_in_tls(Arc::clone(&net)));
     let net = secured.unwrap_or(net);
     let notices = config
         .roles()
         .into_iter()
-        .filter_map(|role| ShutdownNotice::of(&role, &network_for_role(&role, &net)));
-    join_few(notices.map(async |notice| notice.tell(why.clone()).await)).await;
+        .filter_map(|role| ShutdownNotice::for_node(&role, &network_for_role(&role, &net)));
+    join_few(notices.map(async |notice| notice.send_exit_reason(why.clone()).await)).await;
     Some(())
 }
 
-async fn write_note(config: &NodeConfig, why: &Explanation) -> Option<()> {
+async fn write_exit_note(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let NodeConfig { node_id, role, advertise, port, .. } = config;
-    let (net, hail): (Net, _) = (Arc::new(TcpNetwork), OwnHello::new(node_id).hail(Plane::Client));
+    let (net, hail): (Net, _) =
+        (Arc::new(TcpNetwork), OwnHello::new(node_id).client_hello(Plane::Client));
     // Write no note if another process has the port, because the note would be mistaken for the
     // exit reason of that process.
     let there =
         dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, PORT_CHECK_TIMEOUT).await;
     (there.class == DialClass::Refused.as_str()).then_some(())?;
-    make_folder();
+    create_notes_dir();
     let node = node_id.clone();
     let address = advertise.clone();
     let reason = why.clone();
     let exit = ExitReport { node, role: *role, address, ms_ago: 0, reason };
-    fs::write(notes::file(*port)?, notes::encode(exit)?).ok()
+    fs::write(notes::exit_report_path(*port)?, notes::encode(exit)?).ok()
 }

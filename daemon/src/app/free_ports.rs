@@ -7,7 +7,8 @@ use super::dev::Ports;
 
 /// Number of attempts to start on free ports: another program may take one first.
 pub(super) const TRIES: usize = 5;
-/// Ports below the range that the system uses for outgoing connections.
+/// The range in which free ports are searched. It lies below the range that the system uses for
+/// outgoing connections.
 const RANGE: std::ops::Range<u16> = 21_000..32_000;
 
 /// Finds currently free ports for `nodes` nodes of each role.

@@ -24,13 +24,13 @@ const SERVING: &str = "serving";
 /// Why a node is not healthy.
 #[derive(Debug, thiserror::Error)]
 pub enum Unhealthy {
-    /// No dsd answers.
+    /// No `dsd` process answers at the node's address.
     #[error(transparent)]
     Unreachable(#[from] ConnectError),
-    /// Another node answers.
+    /// A different node than the configured one answers at the address.
     #[error("{address}: node {found} answers instead of {expected}; one of them has a wrong port")]
     Other {
-        /// The address.
+        /// The address that was checked.
         address: String,
         /// The configured `NODE_ID`.
         expected: String,
@@ -62,30 +62,30 @@ pub fn run(args: &HealthcheckArgs) -> ExitCode {
     let loaded = match config::check_address(&args.env_file, args.flags()) {
         Ok(loaded) => loaded,
         Err(refused) => {
-            report::failure(refused);
+            report::print_failure(refused);
             return exit::CONFIG.into();
         }
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            report::failure(format_args!("cannot start the runtime: {error}"));
+            report::print_failure(format_args!("cannot start the runtime: {error}"));
             return exit::INTERNAL.into();
         }
     };
     let plain: Net = Arc::new(TcpNetwork);
     let net = match Security::open(&loaded.config) {
-        Ok(Some(security)) => security.dialing(plain),
+        Ok(Some(security)) => security.wrap_network_in_tls(plain),
         Ok(None) => plain,
         Err(why) => {
-            report::failure(why);
+            report::print_failure(why);
             return exit::CONFIG.into();
         }
     };
-    match runtime.block_on(ask(&net, &loaded.config, args.ready)) {
+    match runtime.block_on(check_node_health(&net, &loaded.config, args.ready)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(unhealthy) => {
-            report::failure(unhealthy);
+            report::print_failure(unhealthy);
             exit::UNHEALTHY.into()
         }
     }
@@ -98,8 +98,12 @@ pub fn run(args: &HealthcheckArgs) -> ExitCode {
 ///
 /// # Cancel safety
 /// Cancel safe: no connection stays open.
-pub async fn ask(net: &Net, config: &NodeConfig, ready: bool) -> Result<(), Unhealthy> {
-    let address = config.dial_self();
+pub async fn check_node_health(
+    net: &Net,
+    config: &NodeConfig,
+    ready: bool,
+) -> Result<(), Unhealthy> {
+    let address = config.local_dial_address();
     let hello = ClientHello {
         plane: Plane::Client,
         id: "healthcheck".to_owned(),
@@ -119,10 +123,14 @@ pub async fn ask(net: &Net, config: &NodeConfig, ready: bool) -> Result<(), Unhe
     let AdminReply::Node(info) = answer.result? else { return Err(Unhealthy::Odd) };
     // A node that is catching up counts as ready, because it needs time and a restart would not
     // help.
-    if [SERVING, CATCHING_UP].contains(&&*info.state) { Ok(()) } else { Err(not_ready(&info)) }
+    if [SERVING, CATCHING_UP].contains(&&*info.state) {
+        Ok(())
+    } else {
+        Err(not_ready_error(&info))
+    }
 }
 
-fn not_ready(info: &NodeInfo) -> Unhealthy {
+fn not_ready_error(info: &NodeInfo) -> Unhealthy {
     let separator = if info.problems.is_empty() { "" } else { ": " };
     let problems = format!("{separator}{}", info.problems.join("; "));
     Unhealthy::NotReady { state: info.state.clone(), problems }

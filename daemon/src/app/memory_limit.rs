@@ -6,7 +6,7 @@ use dsync_core::limits::memory::default_budget;
 
 /// Returns and logs the memory budget of the process: `MAX_MEMORY_BYTES` if set, otherwise a
 /// fraction of the system's limit.
-pub(super) fn budget(configured: Option<u64>) -> u64 {
+pub(super) fn memory_budget(configured: Option<u64>) -> u64 {
     let machine =
         (crate::platform::physical_memory().unwrap_or(u64::MAX), "the machine".to_owned());
     let lowest = lowest_memory_limit(|file| std::fs::read_to_string(file).ok());

@@ -6,12 +6,12 @@ use std::io::{self, Write as _};
 use dsync::api::Setting;
 
 /// Prints the reason for a failure to stderr.
-pub fn failure(why: impl Display) {
+pub fn print_failure(why: impl Display) {
     crate::telemetry::write_to_stderr(&format!("dsd: {why}"));
 }
 
 /// Prints a line to stdout. Ignores a closed pipe.
-pub fn line(text: impl Display) {
+pub fn print_line(text: impl Display) {
     writeln!(io::stdout().lock(), "{text}").unwrap_or_default();
 }
 

@@ -40,10 +40,10 @@ pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStar
     let config = loaded.config.clone();
     let (node, http) = start(loaded, recent, 1).await?;
     // These writes do not yield, so that a node that is killed right away has recorded its start.
-    exit_reason::forget(config.port);
-    data_dir::record(&config);
+    exit_reason::remove_exit_reason(config.port);
+    data_dir::record_data_dir(&config);
     super::stored_name::record_address(&config);
-    recent.starts.get_or_init(|| super::start_history::record(&config));
+    recent.starts.get_or_init(|| super::start_history::record_start(&config));
     let code = run_until_stopped(node, &mut signals).await?;
     if let Some(http) = http {
         http.stop().await;
@@ -58,7 +58,7 @@ pub(super) async fn start(
     recent: &Recent,
     nodes: usize,
 ) -> Result<(RunningNode, Option<HttpServer>), CannotStart> {
-    if let Some(why) = data_dir::node_type_mismatch(&config) {
+    if let Some(why) = data_dir::explain_node_type_mismatch(&config) {
         return Err(CannotStart::config(why));
     }
     let security = Security::open(&config).map_err(CannotStart::config)?;
@@ -80,11 +80,13 @@ pub(super) async fn start(
             Some(server.map_err(|error| CannotStart::unavailable(error.explanation()))?)
         }
     };
-    let budget = memory_limit::budget(config.limits.memory_bytes);
+    let budget = memory_limit::memory_budget(config.limits.memory_bytes);
     config.limits.memory_bytes = Some(budget / u64::try_from(nodes.max(1)).unwrap_or(1));
     let mut host = Host { security, ..real_host(nodes, &config.limits) };
     if config.has_all_roles {
-        host.limits = host.limits.within(fd_limit::raise().saturating_sub(2 * OWN_DESCRIPTORS));
+        host.limits = host
+            .limits
+            .fit_to_descriptor_limit(fd_limit::raise().saturating_sub(2 * OWN_DESCRIPTORS));
     }
     Ok((RunningNode::start(config, settings, telemetry, host).await?, http))
 }
@@ -101,14 +103,14 @@ pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
     let share = all / nodes.max(1);
     let descriptors = share.max(SHARE_MIN.min(all));
     let full = Limits::configured(asked);
-    let mut limits = full.within(descriptors);
+    let mut limits = full.fit_to_descriptor_limit(descriptors);
     if share < descriptors {
         // Clients can use all of their slots, which would leave no descriptor for the Raft log.
         limits.clients = (limits.clients * share / descriptors).max(1);
         limits.ungreeted_borrowed = limits.ungreeted_borrowed.min(limits.clients);
     }
-    // A cluster in one process is meant for a few clients, so it warns only below that number, and
-    // only once.
+    // A cluster in one process is meant for few clients, so warn only if the limit is below
+    // `FEW_CLIENTS`, and only once.
     let (clients, peers) = if nodes > 1 { (FEW_CLIENTS, 0) } else { (full.clients, full.nodes) };
     if limits.clients < clients || limits.nodes < peers {
         WARNED.call_once(|| {
@@ -124,7 +126,7 @@ pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
         fs: Arc::new(RealFs),
         log: LogOptions::default(),
         limits,
-        engine: EngineOptions::of_node(),
+        engine: EngineOptions::for_production(),
         security: None,
         seed: rand::random(),
         started_ms: std::time::UNIX_EPOCH
@@ -141,16 +143,16 @@ enum StopReason {
     Failed(Explanation),
     /// The node is no longer a member of its Raft group.
     Removed,
-    /// The other nodes know this node by this address, which differs from the advertised one.
+    /// The other nodes reach this node at the given address, which differs from the advertised one.
     AddressChanged(String),
 }
 
 async fn wait_for_stop_reason(node: &RunningNode, signals: &mut Signals) -> StopReason {
     tokio::select! {
         signal = signals.next() => StopReason::Asked(signal),
-        why = node.failed() => StopReason::Failed(why),
-        () = node.removed() => StopReason::Removed,
-        address = node.observed_address() => StopReason::AddressChanged(address),
+        why = node.wait_for_failure() => StopReason::Failed(why),
+        () = node.wait_until_removed() => StopReason::Removed,
+        address = node.wait_for_address_change() => StopReason::AddressChanged(address),
     }
 }
 
@@ -160,13 +162,14 @@ fn removal_explanation(node: &RunningNode) -> Explanation {
     let mut again =
         format!("move DATA_DIR {} away, start it, and run `dsctl cluster add`", config.data_dir);
     if !config.has_join_addresses() {
-        let members = node.service().peers_in_force().filter(|all| !all.is_empty());
+        let members = node.service().effective_peers().filter(|all| !all.is_empty());
         let members = members.map_or_else(|| "…".to_owned(), |all| all.join(","));
         let set = if config.has_all_roles { "set" } else { "replace PEER_ADDRESSES by" };
         again =
             format!("{set} JOIN={members} so that it cannot create a second cluster. Then {again}");
     }
-    let what = Explanation::new("this node was removed from its cluster").of(Condition::Removed);
+    let what = Explanation::new("this node was removed from its cluster")
+        .with_condition(Condition::Removed);
     what.detail(&format!("To add it again, {again}"))
 }
 
@@ -219,7 +222,9 @@ async fn restart_with_address(
     crate::telemetry::flush_log();
     let error = command.exec();
     let fix = Fix::start(format!("set NODE_ADVERTISE={address}"));
-    CannotStart::unavailable(Explanation::new(format!("cannot restart: {error}")).advise(fix))
+    CannotStart::unavailable(
+        Explanation::new(format!("cannot restart: {error}")).with_fix_in_message(fix),
+    )
 }
 
 async fn stop(node: RunningNode, signals: &mut Signals) -> ExitCode {

@@ -47,16 +47,18 @@ pub(super) async fn run(nodes: &[String], caches: &[String]) {
     let client = &client_of(nodes);
     let mut parts = vec![
         restart_forever(|| schedule(client).boxed()),
-        restart_forever(|| deploy(client).boxed()),
+        restart_forever(|| simulate_stuck_deployment(client).boxed()),
     ];
-    parts.extend(HOLDERS.map(|holder| restart_forever(move || hold(client, holder).boxed())));
+    parts.extend(HOLDERS.map(|holder| restart_forever(move || hold_lock(client, holder).boxed())));
     for (queue, rate, workers, takes_ms) in QUEUES {
-        parts.push(restart_forever(move || produce(client, queue, rate).boxed()));
+        parts.push(restart_forever(move || produce_jobs(client, queue, rate).boxed()));
         let worker =
             |number| restart_forever(move || work(client, queue, number, takes_ms).boxed());
         parts.extend((1..=workers).map(worker));
     }
-    parts.extend(caches.iter().map(|node| restart_forever(move || browse(node).boxed())));
+    parts.extend(
+        caches.iter().map(|node| restart_forever(move || simulate_product_reads(node).boxed())),
+    );
     join_few(parts).await;
 }
 
@@ -77,12 +79,12 @@ fn client_of(nodes: &[String]) -> Client {
     Client::new(ClientConfig { endpoints, connect_timeout: SECOND, name }, Arc::new(TcpNetwork))
 }
 
-async fn session(client: &Client, owner: &str, note: &str) -> Result<Session, LockError> {
+async fn open_session(client: &Client, owner: &str, note: &str) -> Result<Session, LockError> {
     Ok(Session::open(client, SessionOptions::new(owner).ttl(SECOND * 30)).await?.with_note(note))
 }
 
-async fn hold(client: &Client, (owner, note, lock, seconds): Holder) -> Done {
-    let session = session(client, owner, note).await?;
+async fn hold_lock(client: &Client, (owner, note, lock, seconds): Holder) -> Done {
+    let session = open_session(client, owner, note).await?;
     let guard = session.acquire(lock, &LONG_WAIT).await?;
     drop(timeout(SECOND * seconds, guard.lost()).await);
     Ok(session.close().await?)
@@ -90,10 +92,10 @@ async fn hold(client: &Client, (owner, note, lock, seconds): Holder) -> Done {
 
 /// Simulates a stuck deployment that blocks a chain of two other sessions, until a user
 /// force-releases a lock.
-async fn deploy(client: &Client) -> Done {
-    let release = session(client, "ci-runner-1", "release 4.2").await?;
-    let hotfix = session(client, "ci-runner-2", "hotfix of the cart").await?;
-    let backup = session(client, "backup-1", "nightly dump").await?;
+async fn simulate_stuck_deployment(client: &Client) -> Done {
+    let release = open_session(client, "ci-runner-1", "release 4.2").await?;
+    let hotfix = open_session(client, "ci-runner-2", "hotfix of the cart").await?;
+    let backup = open_session(client, "backup-1", "nightly dump").await?;
     let _stuck = release.acquire("deploy/prod", &LONG_WAIT).await?;
     let _migrating = hotfix.acquire("db/migrate", &LONG_WAIT).await?;
     let _next = tokio::select! {
@@ -120,7 +122,7 @@ async fn schedule(client: &Client) -> Done {
     std::future::pending().await
 }
 
-async fn produce(client: &Client, queue: &str, rate: f64) -> Done {
+async fn produce_jobs(client: &Client, queue: &str, rate: f64) -> Done {
     let producer = Producer::new(client, queue)?;
     let begun = Instant::now();
     for number in 1..u32::MAX {
@@ -159,7 +161,7 @@ async fn work(client: &Client, queue: &str, worker: u32, takes_ms: u32) -> Done 
 }
 
 /// Reads products, some much more often than others, and stores those that are missing.
-async fn browse(node: &str) -> Done {
+async fn simulate_product_reads(node: &str) -> Done {
     let cache = CacheClient::new(&client_of(&[node.to_owned()]));
     loop {
         let number = rand::random_range(1..=12_u32) * rand::random_range(1..=12_u32);

@@ -33,10 +33,15 @@ pub struct ShutdownNotice {
 impl ShutdownNotice {
     /// Creates a notice for the node with this configuration. Returns `None` if its name is
     /// invalid.
-    pub fn of(config: &NodeConfig, net: &Net) -> Option<Self> {
+    pub fn for_node(config: &NodeConfig, net: &Net) -> Option<Self> {
         let node = Name::parse("NODE_ID", &config.node_id).ok()?;
-        let to =
-            config.peers.iter().chain(&config.cluster).chain(config.seeds()).cloned().collect();
+        let to = config
+            .peers
+            .iter()
+            .chain(&config.cluster)
+            .chain(config.seed_addresses())
+            .cloned()
+            .collect();
         let address = config.advertise.clone();
         Some(Self { net: net.clone(), node, role: config.role, address, to })
     }
@@ -45,7 +50,7 @@ impl ShutdownNotice {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn tell(&self, reason: Explanation) {
+    pub async fn send_exit_reason(&self, reason: Explanation) {
         self.send(&self.to, reason, Format::FIRST).await;
     }
 
@@ -54,19 +59,19 @@ impl ShutdownNotice {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn leave(&self, known: Vec<DirectoryEntry>) {
+    pub async fn announce_clean_shutdown(&self, known: Vec<DirectoryEntry>) {
         let others = known.into_iter().filter(|entry| entry.node != self.node);
         let to: Vec<String> = others.map(|entry| entry.address).collect();
         self.send(
             &to,
-            Explanation::new(STOPPED).of(Condition::Stopped),
+            Explanation::new(STOPPED).with_condition(Condition::Stopped),
             Rule::LeaveNotices.since(),
         )
         .await;
     }
 
     async fn send(&self, to: &[String], reason: Explanation, since: Format) {
-        let hail = OwnHello::new(self.node.as_str()).hail(Plane::Peer);
+        let hail = OwnHello::new(self.node.as_str()).client_hello(Plane::Peer);
         let node = self.node.to_string();
         let address = self.address.clone();
         let exit = ExitReport { node, role: self.role, address, ms_ago: 0, reason };

@@ -16,7 +16,7 @@ use crate::app::config::{self, Loaded};
 use crate::app::threads::runtime_builder;
 use crate::app::{data_dir, demo, dev, exit, exit_reason, report, run};
 use crate::raft::backup::offline::{self, EmptyMachine};
-use crate::raft::storage::fs::{RealFs, write_new};
+use crate::raft::storage::fs::{RealFs, create_private_file};
 use crate::raft::storage::identity::Owner;
 use crate::roles::cache::BackingState;
 use crate::roles::lock::LockState;
@@ -48,9 +48,9 @@ fn execute(args: Args) -> ExitCode {
 
 fn run_node_command(args: &NodeArgs) -> ExitCode {
     let refuse = |refused: Refused| {
-        report::failure(refused);
+        report::print_failure(refused);
         if args.env_file.is_empty() {
-            report::failure(format_args!(
+            report::print_failure(format_args!(
                 "{NO_ENV_FILE} was given; `dsd --env-file envs/lock_node1.env --node-type lock` \
                  starts an example node, `dsd dev` a whole cluster"
             ));
@@ -61,27 +61,27 @@ fn run_node_command(args: &NodeArgs) -> ExitCode {
         return match config::check(&args.env_file, args.flags()) {
             Ok(loaded) => {
                 if let Err(why) = Security::open(&loaded.config) {
-                    return fail(exit::CONFIG, why);
+                    return report_failure_with_code(exit::CONFIG, why);
                 }
                 if args.print_config {
                     report::settings(&loaded.settings);
                 } else {
-                    report::line(summarize_config(&loaded.config));
+                    report::print_line(summarize_config(&loaded.config));
                 }
                 let warnings = loaded.warnings.iter().map(ToString::to_string);
                 for warning in warnings {
-                    report::failure(format_args!("warning: {warning}"));
+                    report::print_failure(format_args!("warning: {warning}"));
                 }
                 ExitCode::SUCCESS
             }
             Err(refused) => refuse(refused),
         };
     }
-    // The one place where a node ends with an error.
+    // Every error that ends a node is handled here.
     let (code, config, why) = match config::load(&args.env_file, args.flags()) {
         Err(refused) => {
-            let why = refused.without_values();
-            (refuse(refused), config::salvage(&args.env_file, args.flags()), why)
+            let why = refused.redacted_summary();
+            (refuse(refused), config::load_valid_settings(&args.env_file, args.flags()), why)
         }
         Ok(loaded) => {
             let config = loaded.config.clone();
@@ -92,29 +92,29 @@ fn run_node_command(args: &NodeArgs) -> ExitCode {
                     // A removed node records no exit reason, because its cluster no longer expects
                     // it to run.
                     if exit == exit::REMOVED {
-                        return fail(exit, &why);
+                        return report_failure_with_code(exit, &why);
                     }
-                    (fail(exit, &why), config, why)
+                    (report_failure_with_code(exit, &why), config, why)
                 }
             }
         }
     };
-    exit_reason::record(config, why);
+    exit_reason::record_exit_reason(config, why);
     code
 }
 
 fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
-    let recent = telemetry::init(&loaded.config).map_err(CannotStart::invalid)?;
+    let recent = telemetry::init(&loaded.config).map_err(CannotStart::invalid_config)?;
     for warning in &loaded.warnings {
         tracing::warn!(place = warning.place, "{}", warning.message);
         if warning.is_mistake {
             let fix = Fix::restart("correct that setting");
-            recent.add_mistake(Explanation::new(warning.to_string()).fix(fix));
+            recent.add_config_warning(Explanation::new(warning.to_string()).fix(fix));
         }
     }
     if let Some(why) = data_dir::left_behind(&loaded.config) {
         tracing::warn!("{why}");
-        recent.add_mistake(why);
+        recent.add_config_warning(why);
     }
     let cannot = |error| CannotStart::internal(format!("cannot start the runtime: {error}"));
     let runtime = runtime_builder().build().map_err(cannot)?;
@@ -122,7 +122,7 @@ fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
     let crashed = |_| {
         Err(CannotStart::internal(
             Explanation::new("the node has crashed")
-                .advise("start it again, and report this bug with its log"),
+                .with_fix_in_message("start it again, and report this bug with its log"),
         ))
     };
     let ended = runtime.block_on(work).unwrap_or_else(crashed);
@@ -158,30 +158,36 @@ fn run_cluster_command(
     asked: Option<String>,
     work: impl AsyncFnOnce(Recent) -> ExitCode,
 ) -> ExitCode {
-    let mut config = dev::lock_node(0, &[], Path::new(""));
+    let mut config = dev::lock_node_config(0, &[], Path::new(""));
     let init = if asked.is_some() { telemetry::init } else { telemetry::init_quiet };
     config.log_level = asked.unwrap_or_else(|| level.to_owned());
     match init(&config) {
         Ok(recent) => run_in_new_runtime(work(recent)),
-        Err(error) => fail(exit::INTERNAL, error),
+        Err(error) => report_failure_with_code(exit::INTERNAL, error),
     }
 }
 
 /// Writes a backup of a stopped node, and prints the node's name for `dsctl`.
 fn backup(args: &BackupArgs) -> ExitCode {
-    if Owner::of(&RealFs, &args.from.join(Role::Lock.as_str())).is_ok() {
+    if Owner::read_from_dir(&RealFs, &args.from.join(Role::Lock.as_str())).is_ok() {
         let why = "belongs to a node with all roles: back up each of its folders (lock, queue \
                    and cache) separately";
-        return fail(exit::INTERNAL, format_args!("{} {why}", args.from.display()));
+        return report_failure_with_code(
+            exit::INTERNAL,
+            format_args!("{} {why}", args.from.display()),
+        );
     }
     let (owner, whole) = match offline::backup(&RealFs, &args.from, empty_state_machine) {
         Ok(done) => done,
-        Err(why) => return fail(exit::INTERNAL, why),
+        Err(why) => return report_failure_with_code(exit::INTERNAL, why),
     };
-    if let Err(error) = write_new(&args.file, &whole) {
-        return fail(exit::INTERNAL, format_args!("cannot write {}: {error}", args.file.display()));
+    if let Err(error) = create_private_file(&args.file, &whole) {
+        return report_failure_with_code(
+            exit::INTERNAL,
+            format_args!("cannot write {}: {error}", args.file.display()),
+        );
     }
-    report::line(owner.node);
+    report::print_line(owner.node);
     ExitCode::SUCCESS
 }
 
@@ -201,11 +207,14 @@ fn run_in_new_runtime(work: impl Future<Output = ExitCode>) -> ExitCode {
             runtime.shutdown_timeout(dsync_core::raft::slow_disks::WRITE_TIMEOUT);
             code
         }
-        Err(error) => fail(exit::INTERNAL, format_args!("cannot start the runtime: {error}")),
+        Err(error) => report_failure_with_code(
+            exit::INTERNAL,
+            format_args!("cannot start the runtime: {error}"),
+        ),
     }
 }
 
-fn fail(code: exit::Exit, why: impl std::fmt::Display) -> ExitCode {
-    report::failure(why);
+fn report_failure_with_code(code: exit::Exit, why: impl std::fmt::Display) -> ExitCode {
+    report::print_failure(why);
     code.into()
 }

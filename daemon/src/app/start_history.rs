@@ -18,7 +18,7 @@ fn start_history_path(config: &NodeConfig) -> PathBuf {
 }
 
 /// Records that the node has started now. Returns the latest starts since the last clean shutdown.
-pub(super) fn record(config: &NodeConfig) -> Vec<Start> {
+pub(super) fn record_start(config: &NodeConfig) -> Vec<Start> {
     let earlier = fs::read_to_string(start_history_path(config)).unwrap_or_default();
     let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let mut starts: Vec<Start> = earlier.lines().filter_map(Start::parse).collect();

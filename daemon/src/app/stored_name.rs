@@ -12,13 +12,13 @@ use crate::raft::storage::fs::RealFs;
 use crate::raft::storage::identity::Owner;
 
 /// Returns the owner of each role's data in `dir`.
-fn owners(dir: &Path) -> impl Iterator<Item = Owner> {
-    Role::ALL.iter().filter_map(|role| Owner::of(&RealFs, &dir.join(role.as_str())).ok())
+fn data_owners(dir: &Path) -> impl Iterator<Item = Owner> {
+    Role::ALL.iter().filter_map(|role| Owner::read_from_dir(&RealFs, &dir.join(role.as_str())).ok())
 }
 
 /// Returns the name of the node that owns `dir`, if that node has joined a cluster.
 fn stored_member_name(dir: &Path) -> Option<String> {
-    owners(dir).find(|owner| owner.cluster.is_some()).map(|owner| owner.node)
+    data_owners(dir).find(|owner| owner.cluster.is_some()).map(|owner| owner.node)
 }
 
 /// Returns the path of the file that records the default DATA_DIR, so that the directory is found
@@ -66,7 +66,7 @@ pub(super) fn restore_name_and_data_dir(resolved: &mut Resolved) {
         && let Some(name) = stored_member_name(Path::new(&resolved.config.data_dir))
     {
         // Ignore errors: a mismatched name is reported when the data directory is opened.
-        drop(resolved.name_node(&name));
+        drop(resolved.set_node_name(&name));
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), R
     };
     // A node that was grown into a cluster may still have no `JOIN`, and would found a second one.
     let names_members = !config.join.is_empty() || !config.peers.is_empty();
-    let has_grown = owners(Path::new(&before)).any(|owner| owner.has_other_members);
+    let has_grown = data_owners(Path::new(&before)).any(|owner| owner.has_other_members);
     if !names_members && !has_grown && config.security.secret.is_none() {
         return Ok(());
     }

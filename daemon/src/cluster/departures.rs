@@ -53,12 +53,12 @@ impl Departures {
     }
 
     /// Discards the exit report of a node that has sent a hello again.
-    pub(super) fn heard(&self, hello: &Hello) {
+    pub(super) fn discard_report_on_hello(&self, hello: &Hello) {
         self.0.lock().retain(|old| !old.is_about(hello.node.as_str(), &hello.address));
     }
 
     /// Returns a message that says why the node with this name or address exited.
-    pub(super) fn reason(&self, node: &str, address: &str) -> Option<String> {
+    pub(super) fn exit_reason_message(&self, node: &str, address: &str) -> Option<String> {
         let all = self.0.lock();
         let Entry { at, exit, .. } = all.iter().find(|entry| entry.is_about(node, address))?;
         Some(format_exit_notice(at.elapsed().as_secs(), &exit.reason.message))

@@ -29,7 +29,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// An empty directory.
+    /// Creates an empty directory of nodes.
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
             started: Instant::now(),
@@ -50,11 +50,11 @@ impl Nodes {
     }
 
     /// Returns the running nodes of `role`, each with the time at which it became known.
-    pub fn running(&self, role: Role) -> Vec<(Greeted, Instant)> {
+    pub fn running_nodes(&self, role: Role) -> Vec<(Greeted, Instant)> {
         // Round up, so that an earlier event in the same millisecond does not compare as later.
         let since = |one: &Greeted| self.started + Duration::from_millis(one.since_ms + 1);
         self.with_clusters(|all, now| {
-            all.running(now, role).map(|one| (one.clone(), since(one))).collect()
+            all.running_nodes(now, role).map(|one| (one.clone(), since(one))).collect()
         })
     }
 
@@ -79,12 +79,12 @@ impl Nodes {
 
     /// Sets the nodes to keep, by name or address, and forgets others that are silent.
     pub fn keep(&self, names_and_addresses: BTreeSet<String>) {
-        self.directory.lock().keep(self.now_ms(), names_and_addresses);
+        self.directory.lock().set_permanent_nodes_and_prune(self.now_ms(), names_and_addresses);
     }
 
     /// Forgets a node that has shut down cleanly, unless [`Self::keep`] has listed it.
-    pub fn leave(&self, node: &str, address: &str) {
-        self.directory.lock().leave(self.now_ms(), node, address);
+    pub fn forget_departed_node(&self, node: &str, address: &str) {
+        self.directory.lock().record_clean_shutdown(self.now_ms(), node, address);
     }
 
     /// Forgets the processes that sent these hellos, except those on the list of nodes to keep.
@@ -92,7 +92,7 @@ impl Nodes {
         let mut directory = self.directory.lock();
         for Hello { node, address, incarnation, .. } in gone {
             if directory.get(node.as_str()).is_some_and(|entry| entry.incarnation == *incarnation) {
-                directory.leave(self.now_ms(), node.as_str(), address);
+                directory.record_clean_shutdown(self.now_ms(), node.as_str(), address);
             }
         }
     }
@@ -102,7 +102,8 @@ impl Nodes {
         self.directory.lock().has_left(address)
     }
 
-    /// All known nodes.
+    /// Returns all known nodes, except removed nodes and hidden non-members that have stopped
+    /// running.
     pub fn list(&self) -> Vec<DirectoryEntry> {
         let mut all = self.directory.lock().list(self.now_ms());
         let (roster, members, role) = &*self.removed.lock();
@@ -137,14 +138,14 @@ impl Nodes {
         *self.removed.lock() = (roster, members, role);
     }
 
-    /// The address of a node.
+    /// Returns the address of the node with this name, if it is known.
     pub fn address_of(&self, node: &str) -> Option<String> {
         self.directory.lock().get(node).map(|entry| entry.address.clone())
     }
 
-    /// Nodes of a role, most recently heard first.
-    pub fn of_role(&self, role: Role) -> Vec<DirectoryEntry> {
-        self.directory.lock().of_role(role)
+    /// Returns the nodes with `role`, starting with the one that was heard from most recently.
+    pub fn nodes_with_role(&self, role: Role) -> Vec<DirectoryEntry> {
+        self.directory.lock().nodes_with_role(role)
     }
 
     /// Returns the node whose name or address is `target`, or else the only node whose name is a
@@ -173,13 +174,13 @@ impl OwnHello {
         Self { node: node.to_owned(), version: crate::version::get().to_owned() }
     }
 
-    /// NODE_ID of this node.
+    /// Returns the `NODE_ID` of this node.
     pub fn node(&self) -> &str {
         &self.node
     }
 
     /// Returns the handshake message that opens a connection on `plane`.
-    pub fn hail(&self, plane: Plane) -> ClientHello {
+    pub fn client_hello(&self, plane: Plane) -> ClientHello {
         let id = self.node.clone();
         let version = self.version.clone();
         ClientHello { plane, id, version, auth: None }

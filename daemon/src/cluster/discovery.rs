@@ -32,7 +32,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 /// State of one configured node.
 #[derive(Debug, Default)]
 struct Slot {
-    /// When the hello was sent whose result this slot holds.
+    /// The send time of the hello that produced this slot's result.
     asked: Option<Instant>,
     connection: Option<PeerConnection>,
     hello: Option<(Instant, Hello)>,
@@ -78,7 +78,7 @@ struct Inner {
 }
 
 impl Discovery {
-    /// Creates a discovery for the configured nodes.
+    /// Creates the discovery service for the configured nodes.
     pub fn new(net: Net, own_hello: OwnHello, config: &NodeConfig, nodes: Arc<Nodes>) -> Self {
         let inner = Inner {
             net,
@@ -101,7 +101,7 @@ impl Discovery {
     ///
     /// # Cancel safety
     /// Cancel safe: answers so far are kept.
-    pub async fn round(
+    pub async fn run_hello_round(
         &self,
         me: &Hello,
         members: &BTreeSet<String>,
@@ -109,7 +109,7 @@ impl Discovery {
         seeds: BTreeSet<String>,
     ) {
         let mut all = self.find_moved_members(me, members, beside);
-        all.extend(self.listed().into_iter().chain(self.inner.others.iter().cloned()));
+        all.extend(self.peer_addresses().into_iter().chain(self.inner.others.iter().cloned()));
         let seeds: BTreeSet<String> = seeds.difference(&all).cloned().collect();
         all.extend(seeds.iter().cloned());
         *self.inner.seeds.lock() = seeds;
@@ -134,13 +134,13 @@ impl Discovery {
         self.inner.slots.lock().contains_key(address)
     }
 
-    fn listed(&self) -> Vec<String> {
+    fn peer_addresses(&self) -> Vec<String> {
         self.inner.peers.lock().clone()
     }
 
     /// Replaces the list of peers. Returns the last hellos of the nodes that are no longer peers.
-    pub fn follow(&self, peers: Vec<String>) -> Vec<Hello> {
-        let mut gone = self.listed();
+    pub fn replace_peers(&self, peers: Vec<String>) -> Vec<Hello> {
+        let mut gone = self.peer_addresses();
         gone.retain(|address| !peers.contains(address) && !self.inner.others.contains(address));
         self.inner.moved.lock().retain(|address| !peers.contains(address));
         self.inner.seeds.lock().retain(|address| !peers.contains(address));
@@ -153,9 +153,11 @@ impl Discovery {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn meet(&self, address: &str, me: &Hello) -> PeerAnswer {
-        let answer =
-            self.exchange_hellos(address, None, me).await.inspect(|(_, hello)| self.heard(hello));
+    pub async fn exchange_hellos_once(&self, address: &str, me: &Hello) -> PeerAnswer {
+        let answer = self
+            .exchange_hellos(address, None, me)
+            .await
+            .inspect(|(_, hello)| self.record_hello(hello));
         let format = answer.as_ref().map_or(Format::FIRST, |(connection, _)| connection.format());
         let hello = answer.map(|(_, hello)| hello).map_err(|error| error.detail);
         PeerAnswer { address: address.to_owned(), hello, format }
@@ -170,7 +172,7 @@ impl Discovery {
         beside: BTreeSet<String>,
     ) -> BTreeSet<String> {
         let inner = &self.inner;
-        let peers = self.listed();
+        let peers = self.peer_addresses();
         let mut before = inner.moved.lock();
         let slots = inner.slots.lock();
         let listed = || peers.iter().chain(&inner.others);
@@ -200,7 +202,7 @@ impl Discovery {
         slot.asked = asked;
         match answer {
             Ok((connection, hello)) => {
-                self.heard(&hello);
+                self.record_hello(&hello);
                 slot.format = Some(connection.format());
                 slot.connection = Some(connection);
                 slot.hello = Some((Instant::now(), hello));
@@ -224,7 +226,7 @@ impl Discovery {
         if let Some(connection) = open.filter(|open| !open.is_closed()) {
             return Ok(connection);
         }
-        let hail = self.inner.own_hello.hail(Plane::Peer);
+        let hail = self.inner.own_hello.client_hello(Plane::Peer);
         PeerConnection::open(&self.inner.net, address, &hail, HELLO_TIMEOUT)
             .await
             // Callers add the address to the message.
@@ -274,10 +276,10 @@ impl Discovery {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn observed_address(&self) -> String {
+    pub async fn wait_for_observed_address(&self) -> String {
         let mut called = self.inner.called.subscribe();
         let address = called.wait_for(Option::is_some).await.ok().and_then(|one| one.clone());
-        // `None` means that the discovery itself was dropped.
+        // `None` means that the `Discovery` itself was dropped.
         match address {
             Some(address) => address,
             None => std::future::pending().await,
@@ -285,8 +287,8 @@ impl Discovery {
     }
 
     /// Records a validated hello, whether it arrived as a request or as an answer.
-    pub fn heard(&self, hello: &Hello) {
-        self.inner.ended.heard(hello);
+    pub fn record_hello(&self, hello: &Hello) {
+        self.inner.ended.discard_report_on_hello(hello);
         self.inner.nodes.with_clusters(|all, now| all.record_greeting(now, hello));
         let itself = DirectoryEntry {
             node: hello.node.clone(),
@@ -300,15 +302,15 @@ impl Discovery {
     }
 
     /// Handles the notice of a node that it has stopped, with the reason.
-    pub fn ended(&self, exit: ExitReport) {
+    pub fn handle_exit_report(&self, exit: ExitReport) {
         let node = exit.node.as_str();
         let inner = &self.inner;
         if exit.reason.condition == Condition::Stopped {
-            inner.nodes.leave(node, &exit.address);
+            inner.nodes.forget_departed_node(node, &exit.address);
             return;
         }
         let running = if exit.reason.condition.is_address_or_data_dir_unavailable() {
-            self.running()
+            self.running_nodes()
         } else {
             Vec::new()
         };
@@ -319,7 +321,7 @@ impl Discovery {
             None if running.iter().any(|(name, _)| name == node) => Shared::Name,
             None => Shared::Nothing,
         };
-        let peers = self.listed();
+        let peers = self.peer_addresses();
         let mut listed = peers.iter().chain(&inner.others);
         let is_known =
             inner.nodes.address_of(node).is_some() || listed.any(|one| *one == exit.address);
@@ -332,7 +334,7 @@ impl Discovery {
     }
 
     /// Returns the names and addresses of this node and of the nodes that answered the last hello.
-    fn running(&self) -> Vec<(String, String)> {
+    fn running_nodes(&self) -> Vec<(String, String)> {
         let slots = self.inner.slots.lock();
         let answered = slots.values().filter(|slot| slot.error.is_none());
         let others = answered.filter_map(|slot| slot.hello.as_ref());
@@ -343,10 +345,12 @@ impl Discovery {
             .collect()
     }
 
-    /// The reason that the node at that address reported when it stopped.
+    /// Returns the reason that the node at `address` reported when it stopped.
     pub fn shutdown_reason(&self, address: &str) -> Option<String> {
         let met = self.inner.nodes.find(address);
-        self.inner.ended.reason(met.as_ref().map_or("", |met| met.node.as_str()), address)
+        self.inner
+            .ended
+            .exit_reason_message(met.as_ref().map_or("", |met| met.node.as_str()), address)
     }
 
     /// Returns the kind of connection failure if the last hello to `address` failed.
@@ -362,7 +366,7 @@ impl Discovery {
     /// Returns the last answer or error from each peer.
     pub fn answers(&self) -> Vec<PeerAnswer> {
         let moved = self.inner.moved.lock().clone();
-        self.answers_from(self.listed().iter().chain(&moved))
+        self.answers_from(self.peer_addresses().iter().chain(&moved))
     }
 
     /// Returns the last answer or error from each seed address.
@@ -388,20 +392,23 @@ impl Discovery {
         addresses.map(answer).collect()
     }
 
-    /// NODE_ID of this node.
+    /// Returns the `NODE_ID` of this node.
     pub fn node(&self) -> &str {
         self.inner.own_hello.node()
     }
 
-    /// The last announced format of each configured peer.
-    pub fn peers(&self) -> Vec<Member> {
+    /// Returns the format that each configured peer last announced.
+    pub fn peer_formats(&self) -> Vec<Member> {
         let (role, _) = self.inner.me;
-        self.listed().iter().map(|address| self.announced(role, address, address)).collect()
+        self.peer_addresses()
+            .iter()
+            .map(|address| self.announced_version(role, address, address))
+            .collect()
     }
 
     /// Returns the version and format that a member last announced, whether it is up or not. The
     /// member may be this node. `node` is its NODE_ID, or its address if the name is unknown.
-    pub fn announced(&self, role: Role, node: &str, address: &str) -> Member {
+    pub fn announced_version(&self, role: Role, node: &str, address: &str) -> Member {
         let (my_role, my_address) = &self.inner.me;
         if role == *my_role && node == self.inner.own_hello.node() {
             return Member {
@@ -430,7 +437,7 @@ impl Discovery {
     }
 
     /// Returns the state of each configured or moved node, for display.
-    pub fn view(&self) -> Vec<PeerView> {
+    pub fn peer_views(&self) -> Vec<PeerView> {
         let moved = self.inner.moved.lock();
         let slots = self.inner.slots.lock();
         let view = |address: &String| {
@@ -448,7 +455,7 @@ impl Discovery {
             }
         };
         let moved = moved.iter().filter(|address| !self.inner.nodes.has_left(address));
-        self.listed().iter().chain(&self.inner.others).chain(moved).map(view).collect()
+        self.peer_addresses().iter().chain(&self.inner.others).chain(moved).map(view).collect()
     }
 }
 
@@ -467,8 +474,9 @@ mod tests {
         let listener = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
         let free = listener.local_addr().unwrap().port();
         drop(listener);
-        let config = crate::app::dev::lock_node(0, &[1, free], std::path::Path::new("unused"));
-        let members = config.members();
+        let config =
+            crate::app::dev::lock_node_config(0, &[1, free], std::path::Path::new("unused"));
+        let members = config.member_addresses();
         let me = Hello {
             node: Name::parse("node", &config.node_id).unwrap(),
             role: Role::Lock,
@@ -485,14 +493,14 @@ mod tests {
         };
         let own_hello = OwnHello::new(&config.node_id);
         let discovery = Discovery::new(Arc::new(TcpNetwork), own_hello, &config, Nodes::new());
-        discovery.round(&me, &BTreeSet::new(), BTreeSet::new(), BTreeSet::new()).await;
+        discovery.run_hello_round(&me, &BTreeSet::new(), BTreeSet::new(), BTreeSet::new()).await;
         let answers = discovery.answers();
         let Decision::Wait(why) = formation::decide(&me, &answers) else { panic!("{answers:?}") };
         let reason = "connection refused: nothing listens there";
         assert!(why.ends_with(&format!("; 127.0.0.1:{free}: {reason}")), "{why}");
         assert_eq!(why.matches(&free.to_string()).count(), 1, "{why}");
         let seen: Vec<_> =
-            discovery.view().into_iter().filter_map(|view| view.last_error).collect();
+            discovery.peer_views().into_iter().filter_map(|view| view.last_error).collect();
         assert_eq!(seen, [reason]);
     }
 }

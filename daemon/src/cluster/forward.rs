@@ -67,7 +67,7 @@ impl Forwarder {
         Self { net, own_hello, node, role: config.role, address, nodes, routes: Mutex::default() }
     }
 
-    /// NODE_ID of this node.
+    /// Returns the `NODE_ID` of this node.
     pub fn node(&self) -> &str {
         &self.node
     }
@@ -78,11 +78,12 @@ impl Forwarder {
     }
 
     /// Wraps a result of this node as an answer.
-    pub fn answer<T>(&self, result: Result<T, CausedFault>) -> NodeAnswer<T> {
+    pub fn wrap_local_result<T>(&self, result: Result<T, CausedFault>) -> NodeAnswer<T> {
         NodeAnswer::new(self.node.clone(), self.address.clone(), result)
     }
 
-    /// The current address of a member.
+    /// Returns a Raft member's address from the directory, or else the address in its membership
+    /// record.
     pub fn address_of(&self, member: &RaftNode) -> String {
         self.nodes.address_of(&member.node).unwrap_or_else(|| member.address.clone())
     }
@@ -139,7 +140,7 @@ impl Forwarder {
         if role == self.role {
             self.nodes.own_cluster()
         } else {
-            self.nodes.with_clusters(|all, _| all.served(role))
+            self.nodes.with_clusters(|all, _| all.chosen_cluster(role))
         }
     }
 
@@ -177,7 +178,12 @@ impl Forwarder {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn keep_open(&self, address: &str, node: &str, within: Duration) -> bool {
+    pub async fn check_connections_alive(
+        &self,
+        address: &str,
+        node: &str,
+        within: Duration,
+    ) -> bool {
         let until = Instant::now() + within;
         let (calls, waits) = tokio::join!(
             biased;
@@ -190,8 +196,8 @@ impl Forwarder {
         calls && waits
     }
 
-    /// Like `keep_open`, but ignores earlier answers. Use it for a node that is not checked
-    /// regularly.
+    /// Like `check_connections_alive`, but ignores earlier answers. Use it for a node that is not
+    /// checked regularly.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -199,7 +205,7 @@ impl Forwarder {
         for kind in [Kind::Calls, Kind::Waits] {
             self.route_to(address, kind).answered.store(false, Ordering::Relaxed);
         }
-        self.keep_open(address, node, within).await
+        self.check_connections_alive(address, node, within).await
     }
 
     async fn check_connection(
@@ -210,8 +216,8 @@ impl Forwarder {
         until: Instant,
     ) -> bool {
         let route = self.route_to(address, kind);
-        let was_used =
-            route.answered.swap(false, Ordering::Relaxed) && route.connection.usable().is_some();
+        let was_used = route.answered.swap(false, Ordering::Relaxed)
+            && route.connection.current_if_open().is_some();
         let ready = self.prepare_request(address, &route, &RequestHeader::default(), until).await;
         let Ok((client, head, left)) = ready else { return false };
         if client.greeting().id != node {
@@ -270,9 +276,10 @@ impl Forwarder {
                  serves it"
             )));
         }
-        let client = match route.connection.usable() {
+        let client = match route.connection.current_if_open() {
             Some(open) => open,
-            // This is rare and large. The box keeps the future of every request small.
+            // Dialing is rare and its future is large, so box it to keep the future of every
+            // request small.
             None => Box::pin(self.dial(address, route, until)).await?,
         };
         let left = until.saturating_duration_since(Instant::now());
@@ -287,7 +294,7 @@ impl Forwarder {
         until: Instant,
     ) -> Result<NodeConnection, CausedFault> {
         let open = |within| async move {
-            let hail = self.own_hello.hail(Plane::Forward);
+            let hail = self.own_hello.client_hello(Plane::Forward);
             let opened = NodeConnection::open(&self.net, address, &hail, within).await;
             opened.map_err(|error| error.detail)
         };

@@ -21,8 +21,8 @@ impl<C> Default for SharedConnection<C> {
 }
 
 impl<C: Clone> SharedConnection<C> {
-    /// The connection, if it is open.
-    pub(crate) fn usable(&self) -> Option<Connection<C>> {
+    /// Returns the shared connection, if it is open.
+    pub(crate) fn current_if_open(&self) -> Option<Connection<C>> {
         self.open.lock().as_ref().filter(|open| !open.is_closed()).cloned()
     }
 
@@ -48,7 +48,7 @@ impl<C: Clone> SharedConnection<C> {
         let Ok(_dialing) = tokio::time::timeout(within, self.dialing.lock()).await else {
             return Err(format!("no connection within {} ms", within.as_millis()));
         };
-        if let Some(opened) = self.usable() {
+        if let Some(opened) = self.current_if_open() {
             return Ok(opened);
         }
         let opened = open(left()).await?;

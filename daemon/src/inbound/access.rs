@@ -9,13 +9,14 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
+use dsync_core::cache::op::Key;
 use dsync_core::node::Role;
 use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+use crate::roles::cache::{CacheState, Hit};
 use crate::security::Admission;
-use crate::server::LocalCache;
 
 /// The client or node at the other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,3 +115,30 @@ pub(crate) trait Authenticator: Send + Sync {
     /// Returns the CA certificates with which clients verify the nodes, in PEM format.
     fn authorities(&self) -> Option<String>;
 }
+
+/// Direct access to the cache of this node. The defaults are those of a node without a cache.
+pub trait LocalCache: Send + Sync {
+    /// Reads a key if this node has a current copy. That is not counted as a request. No rights are
+    /// checked here, so the gateway must check the key against the token's prefixes.
+    fn hit(&self, _key: &str) -> Option<Hit> {
+        None
+    }
+
+    /// Counts reads that [`hit`](Self::hit) has answered.
+    fn count_hits(&self, _hits: u64) {}
+
+    /// Counts a command for the cache that a gateway has refused as invalid.
+    fn count_refusal(&self) {}
+
+    /// Asks the other nodes for the key at which a `SCAN` cursor stopped.
+    fn find_key_for_scan_cursor(&self, _cursor: u64) -> BoxFuture<'_, Option<Key>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns the state of the cache, or `None` if this is not a cache node.
+    fn state(&self) -> Option<CacheState> {
+        None
+    }
+}
+
+impl LocalCache for () {}

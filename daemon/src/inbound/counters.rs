@@ -12,14 +12,14 @@ macro_rules! counters {
             pub(crate) refusals: super::refusals::Refusals,
         }
 
-        /// The values at one moment.
+        /// The values of the server's counters at one point in time.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
         pub struct CounterSnapshot {
             $($(#[doc = $doc])+ pub $name: u64,)+
         }
 
         impl Counters {
-            /// The current values.
+            /// Returns a snapshot of the current counter values.
             pub fn read(&self) -> CounterSnapshot {
                 CounterSnapshot { $($name: self.$name.load(Ordering::Relaxed),)+ }
             }
@@ -76,7 +76,7 @@ counters! {
 pub(crate) struct Gauge<'a>(&'a AtomicU64);
 
 impl<'a> Gauge<'a> {
-    pub(crate) fn up(of: &'a AtomicU64) -> Self {
+    pub(crate) fn increment(of: &'a AtomicU64) -> Self {
         of.fetch_add(1, Ordering::Relaxed);
         Self(of)
     }
@@ -88,6 +88,6 @@ impl Drop for Gauge<'_> {
     }
 }
 
-pub(crate) fn count(of: &AtomicU64) {
+pub(crate) fn increment_counter(of: &AtomicU64) {
     of.fetch_add(1, Ordering::Relaxed);
 }

@@ -95,12 +95,12 @@ impl HandshakeSlots {
     /// closes it to free one.
     ///
     /// Returns whether a connection was closed.
-    pub(crate) async fn make_slot(&self) -> bool {
-        self.make_slot_with(|| 0).await
+    pub(crate) async fn wait_for_free_slot(&self) -> bool {
+        self.wait_for_free_slot_with_extra(|| 0).await
     }
 
-    /// Like `make_slot`, but raises the limit by the current result of `borrowed`.
-    pub(crate) async fn make_slot_with(&self, borrowed: impl Fn() -> usize) -> bool {
+    /// Like `wait_for_free_slot`, but raises the limit by the current result of `borrowed`.
+    pub(crate) async fn wait_for_free_slot_with_extra(&self, borrowed: impl Fn() -> usize) -> bool {
         loop {
             let freed = self.freed.notified();
             let wait = {
@@ -127,7 +127,7 @@ impl HandshakeSlots {
     /// If the address has its maximum number of slots, its oldest connection is closed once its
     /// grace period is over, because many clients may share the address while only one of them is
     /// silent.
-    pub(crate) fn is_open_to(&self, address: IpAddr) -> bool {
+    pub(crate) fn admit_or_evict_for_address(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let mut inside = self.inside.lock();
         let from_there = inside.by_address.get(&address).copied().unwrap_or(0);
@@ -138,7 +138,7 @@ impl HandshakeSlots {
         oldest.is_some_and(|at| inside.evict(at, self.grace.max(OWN_GRACE)))
     }
 
-    pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Result<Slot, TooMany> {
+    pub(crate) fn acquire_slot(self: &Arc<Self>, address: IpAddr) -> Result<Slot, TooMany> {
         // A listener on `::` sees IPv4 clients as ::ffff:127.0.0.1.
         let address = address.to_canonical();
         let mut inside = self.inside.lock();
@@ -161,7 +161,7 @@ impl HandshakeSlots {
 
 impl Slot {
     /// Waits until this connection is evicted.
-    pub(crate) async fn must_leave(&self) {
+    pub(crate) async fn wait_for_eviction(&self) {
         self.leave.cancelled().await;
     }
 }
@@ -190,22 +190,22 @@ mod tests {
     #[tokio::test]
     async fn oldest_connection_is_evicted_after_its_grace_period() {
         let handshake_slots = HandshakeSlots::new(2, 1, Duration::from_millis(50));
-        let first = handshake_slots.enter(HERE).unwrap();
-        let second = handshake_slots.enter(HERE).unwrap();
+        let first = handshake_slots.acquire_slot(HERE).unwrap();
+        let second = handshake_slots.acquire_slot(HERE).unwrap();
         let began = Instant::now();
-        assert!(handshake_slots.make_slot().await, "someone had to leave");
+        assert!(handshake_slots.wait_for_free_slot().await, "someone had to leave");
         assert!(began.elapsed() >= Duration::from_millis(50), "not before its grace was over");
-        first.must_leave().await;
+        first.wait_for_eviction().await;
         assert!(!second.leave.is_cancelled());
         drop(first);
-        assert!(!handshake_slots.make_slot().await, "there is place now");
+        assert!(!handshake_slots.wait_for_free_slot().await, "there is place now");
     }
 
     #[tokio::test]
     async fn released_slot_is_reused_without_eviction() {
         let handshake_slots = HandshakeSlots::new(1, 1, Duration::from_secs(3_600));
-        let only = handshake_slots.enter(HERE).unwrap();
-        let (evicted, ()) = tokio::join!(handshake_slots.make_slot(), async {
+        let only = handshake_slots.acquire_slot(HERE).unwrap();
+        let (evicted, ()) = tokio::join!(handshake_slots.wait_for_free_slot(), async {
             tokio::time::sleep(Duration::from_millis(1)).await;
             drop(only);
         });
@@ -215,13 +215,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn address_at_its_limit_evicts_its_own_oldest_connection() {
         let handshake_slots = HandshakeSlots::new(10, 2, Duration::ZERO);
-        let [first, second] = [THERE; 2].map(|from| handshake_slots.enter(from).unwrap());
-        assert!(!handshake_slots.is_open_to(THERE), "both have just come");
+        let [first, second] = [THERE; 2].map(|from| handshake_slots.acquire_slot(from).unwrap());
+        assert!(!handshake_slots.admit_or_evict_for_address(THERE), "both have just come");
         tokio::time::advance(OWN_GRACE).await;
-        assert!(handshake_slots.is_open_to(THERE));
-        first.must_leave().await;
+        assert!(handshake_slots.admit_or_evict_for_address(THERE));
+        first.wait_for_eviction().await;
         assert!(!second.leave.is_cancelled());
-        let third = handshake_slots.enter(THERE).unwrap();
+        let third = handshake_slots.acquire_slot(THERE).unwrap();
         drop((first, second, third));
         let inside = handshake_slots.inside.lock();
         assert!(inside.slots.is_empty() && inside.by_address.is_empty());
@@ -231,8 +231,8 @@ mod tests {
     async fn eviction_prefers_the_address_that_holds_most_slots() {
         let handshake_slots = HandshakeSlots::new(3, 3, Duration::ZERO);
         let [oldest, second, third] =
-            [HERE, THERE, THERE].map(|from| handshake_slots.enter(from).unwrap());
-        assert!(handshake_slots.make_slot().await);
+            [HERE, THERE, THERE].map(|from| handshake_slots.acquire_slot(from).unwrap());
+        assert!(handshake_slots.wait_for_free_slot().await);
         let gone = [oldest, second, third].map(|slot| slot.leave.is_cancelled());
         assert_eq!(gone, [false, true, false]);
     }
@@ -240,15 +240,18 @@ mod tests {
     #[test]
     fn per_address_limit_applies_except_to_loopback() {
         let handshake_slots = HandshakeSlots::new(10, 1, Duration::from_secs(60));
-        let there = handshake_slots.enter(THERE).unwrap();
-        assert!(!handshake_slots.is_open_to(THERE) && handshake_slots.is_open_to(HERE));
-        assert_eq!(handshake_slots.enter(THERE).unwrap_err(), TooMany);
+        let there = handshake_slots.acquire_slot(THERE).unwrap();
+        assert!(
+            !handshake_slots.admit_or_evict_for_address(THERE)
+                && handshake_slots.admit_or_evict_for_address(HERE)
+        );
+        assert_eq!(handshake_slots.acquire_slot(THERE).unwrap_err(), TooMany);
         drop(there);
-        assert!(handshake_slots.is_open_to(THERE));
-        assert!(handshake_slots.enter(THERE).is_ok());
+        assert!(handshake_slots.admit_or_evict_for_address(THERE));
+        assert!(handshake_slots.acquire_slot(THERE).is_ok());
         let here_too = IpAddr::V6(std::net::Ipv4Addr::LOCALHOST.to_ipv6_mapped());
         let many: Vec<_> = [HERE, HERE, here_too, here_too]
-            .map(|from| handshake_slots.enter(from).unwrap())
+            .map(|from| handshake_slots.acquire_slot(from).unwrap())
             .into();
         drop(many);
         let inside = handshake_slots.inside.lock();

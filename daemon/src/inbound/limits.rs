@@ -61,7 +61,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The configured limits. The machine may not allow them: see [`Self::within`].
+    /// The configured limits. The machine may not allow them: see [`Self::fit_to_descriptor_limit`].
     pub fn configured(config: &LimitsConfig) -> Self {
         Self {
             ungreeted: config.ungreeted,
@@ -89,7 +89,7 @@ impl Limits {
     /// are left for the node's own files, because the node stops if the log cannot open its next
     /// file.
     #[must_use]
-    pub fn within(self, descriptors: usize) -> Self {
+    pub fn fit_to_descriptor_limit(self, descriptors: usize) -> Self {
         let left = descriptors.saturating_sub(OWN_DESCRIPTORS).max(DESCRIPTORS_MIN);
         let reserved = self.ungreeted.min(UNGREETED_RESERVED).min(left / 4);
         let nodes = self.nodes.min(left / 4);
@@ -119,16 +119,20 @@ mod tests {
     fn connections_leave_descriptors_for_the_node_itself() {
         let usual = Limits::default();
         let many = Limits { clients: 1_000_000, ungreeted: 65_536, nodes: 65_536, ..usual };
-        assert_eq!(usual.within(1 << 20), usual);
+        assert_eq!(usual.fit_to_descriptor_limit(1 << 20), usual);
         for descriptors in [160, 200, 256, 1_024, 4_096, 4_500, 100_000] {
             for limits in [usual, many] {
-                let limits = limits.within(descriptors);
+                let limits = limits.fit_to_descriptor_limit(descriptors);
                 let connections = limits.ungreeted + limits.clients + limits.nodes;
                 assert!(connections + OWN_DESCRIPTORS <= descriptors, "{descriptors}: {limits:?}");
             }
         }
-        assert_eq!(usual.within(5_000).clients, usual.clients, "clients come before handshakes");
-        let fewest = usual.within(0);
+        assert_eq!(
+            usual.fit_to_descriptor_limit(5_000).clients,
+            usual.clients,
+            "clients come before handshakes"
+        );
+        let fewest = usual.fit_to_descriptor_limit(0);
         assert!(fewest.clients_set_by.contains("ulimit"), "{fewest:?}");
         assert!(fewest.ungreeted.min(fewest.clients).min(fewest.nodes) > 0, "{fewest:?}");
     }

@@ -20,7 +20,7 @@ impl MessageBudget {
         Self { readers: part(bytes / 4), writers: part(bytes) }
     }
 
-    pub(crate) fn of(&self, right: Right) -> Arc<InboundBudget> {
+    pub(crate) fn budget_for_right(&self, right: Right) -> Arc<InboundBudget> {
         Arc::clone(match right {
             Right::Reader => &self.readers,
             Right::Writer | Right::Admin => &self.writers,

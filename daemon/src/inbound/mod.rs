@@ -16,10 +16,10 @@ pub(crate) mod replies;
 pub(crate) mod web_token;
 
 pub(crate) use self::limits::{ADMIN_CONNECTIONS, OWN_DESCRIPTORS};
-pub use access::Caller;
 pub(crate) use access::{Authenticator, AuthorizedHandler};
+pub use access::{Caller, LocalCache};
 pub use counters::{CounterSnapshot, Counters};
-pub(crate) use counters::{Gauge, count};
+pub(crate) use counters::{Gauge, increment_counter};
 pub use identity::Identity;
 pub use limits::Limits;
 pub(crate) use message_budget::MessageBudget;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{RoleService, RunningRole, environment};
 use crate::raft::{RaftNode, backup};
-use crate::roles::leader::no_leader;
+use crate::roles::leader::no_leader_fault;
 use crate::security::Security;
 use crate::store::redis::RedisLink;
 use crate::telemetry::LogFilter;
@@ -27,7 +27,7 @@ impl RoleService {
         until: Instant,
     ) -> NodeAnswer<AdminReply> {
         let forwarder = &self.parts.forwarder;
-        if let Some(target) = head.target.as_deref().filter(|t| !self.is_me(t)) {
+        if let Some(target) = head.target.as_deref().filter(|t| !self.is_local_target(t)) {
             return match self.address_of_target(target) {
                 // A request about one node must fail fast if that node does not answer.
                 Ok(address) => {
@@ -37,7 +37,7 @@ impl RoleService {
                     }
                     answer
                 }
-                Err(fault) => forwarder.answer(Err(fault)),
+                Err(fault) => forwarder.wrap_local_result(Err(fault)),
             };
         }
         if needs_leader(&request) {
@@ -53,14 +53,15 @@ impl RoleService {
                     // with the same name, so try the address in the Raft membership.
                     sent = forwarder.forward_request(&leader.address, &head, request, until).await;
                 }
-                return sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)));
+                return sent.unwrap_or_else(|fault| forwarder.wrap_local_result(Err(fault)));
             }
             // `Formats` is answered even without a leader.
             if !self.parts.storage.is_available() && request != AdminRequest::Formats {
-                return forwarder.answer(Err(no_leader(self.parts.me.config.role)));
+                return forwarder
+                    .wrap_local_result(Err(no_leader_fault(self.parts.me.config.role)));
             }
         }
-        forwarder.answer(self.handle_admin_locally(request, until).await)
+        forwarder.wrap_local_result(self.handle_admin_locally(request, until).await)
     }
 
     pub(super) async fn ask_node(
@@ -72,10 +73,10 @@ impl RoleService {
     ) -> NodeAnswer<AdminReply> {
         let forwarder = &self.parts.forwarder;
         let sent = forwarder.ask_node(address, head, request, until).await;
-        sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)))
+        sent.unwrap_or_else(|fault| forwarder.wrap_local_result(Err(fault)))
     }
 
-    pub(super) fn is_me(&self, target: &str) -> bool {
+    pub(super) fn is_local_target(&self, target: &str) -> bool {
         let config = &self.parts.me.config;
         let is_another =
             || self.parts.nodes.find(target).is_some_and(|it| it.node != self.parts.me.name);
@@ -116,7 +117,7 @@ impl RoleService {
     /// Returns the leader, if it is another node and supports the request's format.
     fn remote_leader_for(&self, request: &AdminRequest) -> Option<RaftNode> {
         let parts = &*self.parts;
-        let (id, node) = parts.storage.raft().filter(|raft| !raft.leads())?.leader()?;
+        let (id, node) = parts.storage.raft().filter(|raft| !raft.is_leader())?.leader()?;
         // A leader of an earlier version would take its own format for the end of the upgrade.
         let is_upgrade = matches!(request, AdminRequest::Formats | AdminRequest::FinishUpgrade);
         let needed = if is_upgrade { Format::LATEST } else { request.spec().since };
@@ -141,11 +142,11 @@ impl RoleService {
         Ok(AdminReply::Done(written))
     }
 
-    async fn replace(&self, node: String) -> Result<String, CausedFault> {
+    async fn replace_voter(&self, node: String) -> Result<String, CausedFault> {
         let raft = self.parts.storage.require_raft()?;
         // Run discovery again, because the node's last hello may predate the loss of its data.
         let (me, answers) = self.send_hellos().await;
-        raft.replace(&self.resolve_node_name(node), &me, &answers).await
+        raft.replace_voter(&self.resolve_node_name(node), &me, &answers).await
     }
 
     pub(super) fn security(&self) -> Result<&Arc<Security>, CausedFault> {
@@ -169,7 +170,14 @@ impl RoleService {
         let parts = &*self.parts;
         let servers = parts.storage.redis().map(RedisLink::servers).unwrap_or_default();
         AdminReply::Surroundings(Box::new(
-            environment::look(&parts.me, &servers, writes, &parts.redis_probes, disk).await,
+            environment::inspect_node_environment(
+                &parts.me,
+                &servers,
+                writes,
+                &parts.redis_probes,
+                disk,
+            )
+            .await,
         ))
     }
 
@@ -200,12 +208,12 @@ impl RoleService {
             }
             AdminRequest::RaftProbe => Box::pin(raft()?.probe(within)).await.map(AdminReply::Probe),
             AdminRequest::RaftTransfer { to } => {
-                Box::pin(raft()?.transfer(&self.resolve_node_name(to), within))
+                Box::pin(raft()?.transfer_leadership(&self.resolve_node_name(to), within))
                     .await
                     .map(AdminReply::Done)
             }
             AdminRequest::RaftReplace { node } => {
-                Box::pin(self.replace(node)).await.map(AdminReply::Done)
+                Box::pin(self.replace_voter(node)).await.map(AdminReply::Done)
             }
             AdminRequest::SnapshotRead { id, offset } => {
                 let reply = Box::pin(raft()?.read_backup(id, offset, within)).await;
@@ -248,7 +256,7 @@ impl RoleService {
             AdminRequest::Found(of) => Box::pin(self.create_cluster(of.role, until)).await,
             AdminRequest::Accept(of) => Box::pin(self.route_role_to_running_cluster(of.role)).await,
             AdminRequest::Tokens(change) => Box::pin(self.update_tokens(change.list)).await,
-            AdminRequest::Formats => self.upgrade().await,
+            AdminRequest::Formats => self.report_upgrade_status().await,
             AdminRequest::FinishUpgrade => self.finish_upgrade(within).await,
         }
     }

@@ -15,7 +15,7 @@ const EXTRA_ROUNDS_MAX: usize = 2;
 
 impl RoleService {
     /// Runs a discovery round: sends hellos to all nodes, and then acts on their answers.
-    pub async fn greet_round(&self) {
+    pub async fn run_discovery_round(&self) {
         let parts = &*self.parts;
         let first = self.send_hellos().await;
         self.exchange_tokens().await;
@@ -23,7 +23,7 @@ impl RoleService {
         if info::guesses_address(&parts.me.settings) {
             let config = &parts.me.config;
             let listed = if config.has_join_addresses() {
-                parts.discovery.answers_from(config.seeds())
+                parts.discovery.answers_from(config.seed_addresses())
             } else {
                 parts.discovery.answers()
             };
@@ -40,14 +40,14 @@ impl RoleService {
             .difference(&self.other_role_voter_addresses())
             .filter_map(|address| parts.nodes.find(address))
         {
-            parts.nodes.leave(gone.node.as_str(), &gone.address);
+            parts.nodes.forget_departed_node(gone.node.as_str(), &gone.address);
         }
         // If the leader's own address has changed, it sends itself a hello there. A member's new
         // address is only recorded after the member has answered at it.
         let has_moved =
             parts.storage.voters().get(&me.raft_id).is_some_and(|it| it.address != me.address);
-        if has_moved && parts.storage.raft().is_some_and(RaftGroup::leads) {
-            answers.push(Box::pin(parts.discovery.meet(&me.address, &me)).await);
+        if has_moved && parts.storage.raft().is_some_and(RaftGroup::is_leader) {
+            answers.push(Box::pin(parts.discovery.exchange_hellos_once(&me.address, &me)).await);
         }
         parts.storage.process_discovery_answers(&me, &answers).await;
         parts.storage.advance_redis_format_upgrade(&parts.discovery).await;
@@ -91,8 +91,8 @@ impl RoleService {
         let parts = &*self.parts;
         let me = self.own_hello().await;
         let members: BTreeSet<String> = parts.storage.member_names().into_iter().collect();
-        if let Some((peers, raft)) = self.peers_in_force().zip(parts.storage.raft()) {
-            let mut gone = parts.discovery.follow(peers);
+        if let Some((peers, raft)) = self.effective_peers().zip(parts.storage.raft()) {
+            let mut gone = parts.discovery.replace_peers(peers);
             let roster = raft.roster();
             // Forget only the former peers that joined the cluster and were then removed. The
             // others may still be running, at a new address or waiting to be added.
@@ -103,7 +103,12 @@ impl RoleService {
         }
         parts
             .discovery
-            .round(&me, &members, self.discovered_addresses(), self.extra_discovery_addresses(&me))
+            .run_hello_round(
+                &me,
+                &members,
+                self.discovered_addresses(),
+                self.extra_discovery_addresses(&me),
+            )
             .await;
         // Of the additional nodes, consider only those with this node's role. While this node has
         // no cluster, also ignore those that have none either.
@@ -124,9 +129,9 @@ impl RoleService {
         let parts = &*self.parts;
         let members = self.parts.storage.member_names();
         let mut seeds: BTreeSet<String> =
-            parts.me.config.seeds().cloned().chain(self.former_peers()).collect();
+            parts.me.config.seed_addresses().cloned().chain(self.former_peers()).collect();
         for role in self.other_roles().chain([me.role]) {
-            let reported = parts.nodes.of_role(role).into_iter().take(REPORTED_NODES_MAX);
+            let reported = parts.nodes.nodes_with_role(role).into_iter().take(REPORTED_NODES_MAX);
             parts.nodes.with_clusters(|all, now| {
                 // Skip nodes of another cluster. Sending them hellos would keep the two clusters in
                 // contact after the misconfiguration was fixed.
@@ -160,7 +165,7 @@ impl RoleService {
     /// configuration has the new addresses. And a removed node that restarts with no data and its
     /// old configuration must learn of this cluster before it founds another.
     pub(crate) fn former_peers(&self) -> Vec<String> {
-        let Some(peers) = self.peers_in_force() else { return Vec::new() };
+        let Some(peers) = self.effective_peers() else { return Vec::new() };
         self.parts.me.config.peers.iter().filter(|it| !peers.contains(it)).cloned().collect()
     }
 
@@ -176,7 +181,7 @@ impl RoleService {
     fn nodes_exempt_from_expiry(&self) -> BTreeSet<String> {
         let parts = &*self.parts;
         let config = &self.parts.me.config;
-        let peers = self.peers_in_force().unwrap_or_else(|| config.peers.clone());
+        let peers = self.effective_peers().unwrap_or_else(|| config.peers.clone());
         let mut all: BTreeSet<String> =
             parts.storage.member_names().into_iter().chain(peers).collect();
         all.extend(config.cluster.iter().cloned());

@@ -34,8 +34,11 @@ impl RoleService {
                 inode_hint: inode_shortage_hint(dir),
             })
         };
-        let facts =
-            if parts.fs.is_simulated() { look(dir) } else { FACTS.current(dir, look).await };
+        let facts = if parts.fs.is_simulated() {
+            look(dir)
+        } else {
+            FACTS.fresh_or_last_result(dir, look).await
+        };
         facts.unwrap_or_default()
     }
 }

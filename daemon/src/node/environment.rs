@@ -45,7 +45,7 @@ impl RedisProbeCache {
 ///
 /// # Cancel safety
 /// Cancel safe: the test key expires by itself.
-pub async fn look(
+pub async fn inspect_node_environment(
     LocalNode { config, is_container, .. }: &LocalNode,
     servers: &[String],
     writes: bool,

@@ -29,7 +29,7 @@ impl RoleService {
 }
 
 /// Updates the node's metrics and readiness until it stops.
-pub async fn watch(
+pub async fn run_metrics_updater(
     service: RoleService,
     mut leadership: watch::Receiver<Leadership>,
     stop: CancellationToken,
@@ -44,7 +44,7 @@ pub async fn watch(
             service.parts().telemetry.metrics.raft_leader_changes.inc_by(u64::from(now.mine));
             leader = id;
         }
-        refresh(&service, &now).await;
+        update_metrics_and_readiness(&service, &now).await;
         tokio::select! {
             // After Raft has ended, there are no more changes, but metrics are still needed.
             changed = leadership.changed(), if follows => follows = changed.is_ok(),
@@ -65,7 +65,9 @@ pub async fn update_metrics_on_each_scrape(service: RoleService) {
         let begun = Instant::now();
         let (queues, locks) = match role {
             RunningRole::Lock(role) => (None, role.collect_gauges().await),
-            RunningRole::Queue(role) => (role.figures(begun + QUEUE_METRICS_TIMEOUT).await, None),
+            RunningRole::Queue(role) => {
+                (role.collect_queue_metrics(begun + QUEUE_METRICS_TIMEOUT).await, None)
+            }
             RunningRole::Cache(_) => (None, None),
         };
         if me.config.runs_process_wide_tasks()
@@ -98,8 +100,8 @@ async fn update_process_metrics(service: &RoleService, start_time: u64) {
 fn update_connection_metrics(parts: &Parts) {
     let metrics = &parts.telemetry.metrics;
     let connections = parts.counters.read();
-    metrics.open_connections(Plane::Client, connections.clients);
-    metrics.open_connections(Plane::Peer, connections.peers);
+    metrics.set_open_connections(Plane::Client, connections.clients);
+    metrics.set_open_connections(Plane::Peer, connections.peers);
     for (why, total) in [
         (TurnedAway::Limit, connections.refused),
         (TurnedAway::Evicted, connections.evicted),
@@ -110,10 +112,10 @@ fn update_connection_metrics(parts: &Parts) {
         (TurnedAway::Stalled, connections.stalled),
         (TurnedAway::Frame, connections.bad_frames),
     ] {
-        metrics.turned_away(why, total);
+        metrics.set_rejected_connections(why, total);
     }
-    metrics.held_back(HeldBack::InFlight, connections.full);
-    metrics.held_back(HeldBack::Arriving, connections.waited);
+    metrics.set_delayed_requests(HeldBack::InFlight, connections.full);
+    metrics.set_delayed_requests(HeldBack::Arriving, connections.waited);
     let denied = connections.denied.saturating_sub(metrics.denied_requests.get());
     metrics.denied_requests.inc_by(denied);
     for ((protocol, reason), total) in parts.counters.refusals.totals() {
@@ -121,7 +123,7 @@ fn update_connection_metrics(parts: &Parts) {
     }
 }
 
-async fn refresh(service: &RoleService, now: &Leadership) {
+async fn update_metrics_and_readiness(service: &RoleService, now: &Leadership) {
     let parts = service.parts();
     let metrics = &parts.telemetry.metrics;
     drop(service.problems_with_ages());
@@ -133,12 +135,13 @@ async fn refresh(service: &RoleService, now: &Leadership) {
         RunningRole::Lock(_) => {}
         RunningRole::Queue(role) => {
             is_refused = role.write_refusal().is_some();
-            metrics.consumers.set(u64::try_from(role.waiters()).unwrap_or(u64::MAX));
+            metrics.consumers.set(u64::try_from(role.waiting_consumer_count()).unwrap_or(u64::MAX));
         }
-        RunningRole::Cache(role) => role.show(&metrics.cache),
+        RunningRole::Cache(role) => role.update_metrics(&metrics.cache),
     }
-    let initialized = parts.storage.initialized().await;
-    let raft = parts.storage.raft().map_or(EngineStats::NONE, |raft| raft.figures(initialized));
+    let initialized = parts.storage.is_initialized().await;
+    let raft =
+        parts.storage.raft().map_or(EngineStats::NONE, |raft| raft.engine_stats(initialized));
     metrics.raft_term.set(raft.term);
     metrics.raft_committed.set(raft.committed);
     metrics.raft_applied.set(raft.applied);
@@ -149,13 +152,13 @@ async fn refresh(service: &RoleService, now: &Leadership) {
     metrics.raft_pending_write.set(raft.pending_write.as_secs());
     metrics.raft_memory.set(raft.memory.map_or(0, |usage| usage.used));
     metrics.raft_memory_limit.set(raft.memory.map_or(0, |usage| usage.own.min(usage.limit)));
-    metrics.raft_state(raft.state);
+    metrics.set_raft_state(raft.state);
     let redis_up = parts.storage.redis().is_some_and(|link| link.problem().is_none());
     let takes_writes = parts.storage.redis().is_some_and(|link| !link.is_full()) && !is_refused;
     metrics.redis_up.set(u64::from(redis_up));
     metrics.redis_takes_writes.set(u64::from(redis_up && takes_writes));
     let readiness = &parts.telemetry.readiness;
-    let waiting = parts.storage.waiting_for();
+    let waiting = parts.storage.waiting_reason();
     if readiness.is_stopping() {
         return;
     }
@@ -173,7 +176,7 @@ async fn refresh(service: &RoleService, now: &Leadership) {
             Some(why) => readiness.set_not_ready(why),
             // Reads and commands that free memory still work, so load balancers must not exclude
             // the node.
-            None if redis_up && !takes_writes => readiness.set_ready_but(
+            None if redis_up && !takes_writes => readiness.set_degraded(
                 "its Redis accepts no writes: `dsctl doctor cluster redis` shows the reason",
             ),
             None => readiness.set_ready(),

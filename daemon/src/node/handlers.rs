@@ -19,8 +19,9 @@ use tokio::time::Instant;
 use super::hidden::{Listing as _, reserved_key_fault, reserved_name_fault, without_probes};
 use super::refused::Reply;
 use super::{RoleService, RunningRole};
+use crate::inbound::LocalCache;
 use crate::roles::cache::{CacheRole, CacheState, Hit};
-use crate::server::{Call, LocalCache, NodeHandler, PeerHandler};
+use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::telemetry::Outcome;
 
 impl RoleService {
@@ -35,7 +36,7 @@ impl RoleService {
         let answer = if let (Some(queue), 0) = (request.changed_queue(), head.hops)
             && let Some(fault) = reserved_name_fault(std::iter::once(queue))
         {
-            self.parts.forwarder.answer(Err(fault))
+            self.parts.forwarder.wrap_local_result(Err(fault))
         } else if request.is_listing() {
             let ask = |request| self.serve_queue(head, request, call.deadline);
             Box::pin(without_probes(request, ask)).await
@@ -54,11 +55,11 @@ impl RoleService {
         for (at, of) in [RequestKind::Get, RequestKind::Change].into_iter().enumerate() {
             let mut count: u64 = keys.iter().filter_map(|counts| counts.get(at)).sum();
             if of == kind && count > 0 {
-                metrics.request(kind, Outcome(Ok(())), begun.elapsed());
+                metrics.record_request(kind, Outcome(Ok(())), begun.elapsed());
                 count -= 1;
             }
             if count > 0 {
-                metrics.untimed_requests(of, Outcome(Ok(())), count);
+                metrics.record_untimed_requests(of, Outcome(Ok(())), count);
             }
         }
     }
@@ -77,7 +78,7 @@ impl RoleService {
         }
         let result = answer.result.as_ref().map_err(|fault| fault.code);
         let outcome = Outcome(result.and_then(|reply| reply.refusal().map_or(Ok(()), Err)));
-        self.parts.telemetry.metrics.request(kind, outcome, begun.elapsed());
+        self.parts.telemetry.metrics.record_request(kind, outcome, begun.elapsed());
     }
 }
 
@@ -140,7 +141,7 @@ impl NodeHandler for RoleService {
         let answer = if head.hops == 0
             && let Some(fault) = reserved_key_fault(&request)
         {
-            self.parts.forwarder.answer(Err(fault))
+            self.parts.forwarder.wrap_local_result(Err(fault))
         } else if request.is_listing() {
             let ask = |request| self.serve_cache(&head, request, call.deadline);
             Box::pin(without_probes(request, ask)).await
@@ -167,7 +168,7 @@ impl NodeHandler for RoleService {
             return None;
         };
         let begun = Instant::now();
-        let answer = role.call_at_once(request)?;
+        let answer = role.try_answer_immediately(request)?;
         self.record_request_metrics(head, request.spec().kind, begun, &answer);
         Some(answer)
     }
@@ -234,17 +235,29 @@ fn check_certificate_identity(call: &Call, node: &str, role: Role) -> Result<(),
 
 impl LocalCache for RoleService {
     fn hit(&self, key: &str) -> Option<Hit> {
-        if let RunningRole::Cache(role) = &self.parts.role { role.hit(key) } else { None }
+        if let RunningRole::Cache(role) = &self.parts.role {
+            role.try_read_locally(key)
+        } else {
+            None
+        }
     }
 
     fn count_hits(&self, hits: u64) {
         let get = CacheRequest::Get { keys: Vec::new(), max_stale_ms: None };
-        self.parts.telemetry.metrics.untimed_requests(get.spec().kind, Outcome(Ok(())), hits);
+        self.parts.telemetry.metrics.record_untimed_requests(
+            get.spec().kind,
+            Outcome(Ok(())),
+            hits,
+        );
     }
 
     fn count_refusal(&self) {
         let kind = CacheRequest::Do { changes: Vec::new() }.spec().kind;
-        self.parts.telemetry.metrics.untimed_requests(kind, Outcome(Err(Code::InvalidArgument)), 1);
+        self.parts.telemetry.metrics.record_untimed_requests(
+            kind,
+            Outcome(Err(Code::InvalidArgument)),
+            1,
+        );
     }
 
     fn find_key_for_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>> {
@@ -260,12 +273,12 @@ impl PeerHandler for RoleService {
     async fn hello(&self, call: Call, from: Hello) -> Result<Hello, CausedFault> {
         from.check()?;
         check_certificate_identity(&call, from.node.as_str(), from.role)?;
-        self.parts.discovery.heard(&from);
+        self.parts.discovery.record_hello(&from);
         let me = self.own_hello().await;
         if let Some(link) = self.parts.storage.redis()
-            && me.other_store(&from, "").is_some()
+            && me.detect_store_mismatch(&from, "").is_some()
         {
-            link.peer_differs();
+            link.notify_peer_store_mismatch();
         }
         Ok(me)
     }
@@ -276,7 +289,7 @@ impl PeerHandler for RoleService {
             dsync_core::protocol::name::Name::parse("NODE_ID", &exit.node)?.as_str(),
             exit.role,
         )?;
-        self.parts.discovery.ended(exit);
+        self.parts.discovery.handle_exit_report(exit);
         Ok(())
     }
 
@@ -288,7 +301,7 @@ impl PeerHandler for RoleService {
     ) -> Result<RaftReply, CausedFault> {
         check_certificate_identity(&call, &call.caller.id, self.parts.me.config.role)?;
         let by = call.caller.admission.member.as_ref().map(|member| member.node.as_str());
-        Box::pin(self.parts.storage.require_raft()?.call(by, to, request)).await
+        Box::pin(self.parts.storage.require_raft()?.handle_peer_call(by, to, request)).await
     }
 
     async fn cache(
@@ -299,7 +312,7 @@ impl PeerHandler for RoleService {
     ) -> Result<CacheAnswer, CausedFault> {
         check_certificate_identity(&call, from.node.as_str(), Role::Cache)?;
         if let RunningRole::Cache(role) = &self.parts.role {
-            return Box::pin(role.asked(from, request, call.deadline)).await;
+            return Box::pin(role.handle_peer_request(from, request, call.deadline)).await;
         }
         let text =
             format!("{} is not a cache node, but {} thinks it is", self.parts.me.name, from.node);

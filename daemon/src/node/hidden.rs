@@ -6,7 +6,7 @@ use dsync::api::{
     QueueRequest, ServiceRequest,
 };
 use dsync_core::Code;
-use dsync_core::doctor::is_probe;
+use dsync_core::doctor::is_probe_name;
 use dsync_core::lock::EventKind;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::{Query, QueryResult};
@@ -16,7 +16,7 @@ use dsync_core::queue::{Query, QueryResult};
 pub(super) fn reserved_name_fault(
     mut names: impl Iterator<Item = impl AsRef<str>>,
 ) -> Option<CausedFault> {
-    let name = names.find(|name| is_probe(name.as_ref()))?;
+    let name = names.find(|name| is_probe_name(name.as_ref()))?;
     let name = name.as_ref();
     let text = format!("the name {name} is reserved for `dsctl doctor`");
     Some(CausedFault::new(Code::InvalidArgument, text).hint("use another name"))
@@ -63,8 +63,8 @@ fn remove_probes_from_page<T: Clone>(
     more: bool,
     name: impl Fn(&T) -> &str,
 ) -> Option<T> {
-    let last = items.last().filter(|last| more && is_probe(name(last))).cloned();
-    items.retain(|item| !is_probe(name(item)));
+    let last = items.last().filter(|last| more && is_probe_name(name(last))).cloned();
+    items.retain(|item| !is_probe_name(name(item)));
     last.filter(|_| items.is_empty())
 }
 
@@ -72,7 +72,7 @@ fn is_user_event(event: &EventKind) -> bool {
     match event {
         EventKind::Granted { owner, .. }
         | EventKind::Released { owner, .. }
-        | EventKind::SessionExpired { owner, .. } => !is_probe(owner.as_str()),
+        | EventKind::SessionExpired { owner, .. } => !is_probe_name(owner.as_str()),
         EventKind::Revoke { .. } | EventKind::Deadlock(_) => true,
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn guesses_address(settings: &[Setting]) -> bool {
 impl RoleService {
     /// Checks whether this node can reach an address.
     pub(super) async fn dial_check(&self, address: &str) -> DialReport {
-        let hail = OwnHello::new(&self.parts.me.config.node_id).hail(HailPlane::Client);
+        let hail = OwnHello::new(&self.parts.me.config.node_id).client_hello(HailPlane::Client);
         let mut report = dsync::dial::check(&self.parts.net, address, &hail, DIAL_CHECK).await;
         if report.node.is_none()
             && let Some(words) = self.parts.discovery.shutdown_reason(address)
@@ -58,13 +58,14 @@ impl RoleService {
             (true, true) if !parts.storage.has_caught_up() => CATCHING_UP,
             (true, true) => "serving",
         };
-        let mut settings = security::with_tokens(&me.settings, parts.security.as_deref()).await;
+        let mut settings =
+            security::settings_with_token_status(&me.settings, parts.security.as_deref()).await;
         settings.extend(self.peers_as_setting());
         NodeInfo {
             node: me.config.node_id.clone(),
             role: me.config.role,
             address: me.config.advertise.clone(),
-            listen: me.config.listen(),
+            listen: me.config.listen_address(),
             version: hello.version,
             cluster: hello.cluster,
             incarnation: me.incarnation,
@@ -72,8 +73,8 @@ impl RoleService {
             state: state.to_owned(),
             problems,
             settings,
-            peers: parts.discovery.view(),
-            warnings: parts.telemetry.recent.list(),
+            peers: parts.discovery.peer_views(),
+            warnings: parts.telemetry.recent.warnings(),
             connections: u32::try_from(parts.counters.read().clients).unwrap_or(u32::MAX),
             pid: std::process::id(),
         }

@@ -11,7 +11,7 @@ use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
 use super::RoleService;
-use crate::roles::leader::answer_by;
+use crate::roles::leader::reply_deadline;
 use crate::task::join_few;
 
 /// Time between two checks whether the new cluster has a leader.
@@ -29,7 +29,7 @@ impl RoleService {
             let request = AdminRequest::Found(RoleRequest { role: *role });
             self.parts
                 .forwarder
-                .ask_node(&first.address, &head, request, answer_by(until))
+                .ask_node(&first.address, &head, request, reply_deadline(until))
                 .await?
                 .result
         });
@@ -71,8 +71,8 @@ impl RoleService {
             .hint("`dsctl cluster status` shows whether another request has founded it")
         })?;
         let raft = self.parts.storage.require_raft()?;
-        let cluster = raft.found(&me, &others).await?;
-        let until = answer_by(until);
+        let cluster = raft.create_cluster(&me, &others).await?;
+        let until = reply_deadline(until);
         while !raft.has_leader() && Instant::now() < until {
             tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
@@ -100,15 +100,21 @@ impl RoleService {
             return Err(CausedFault::new(Code::Conflict, text)
                 .hint("`dsctl cluster status` shows whether the cluster has formed"));
         }
-        let answers =
-            join_few(parts.me.config.join.iter().map(|address| parts.discovery.meet(address, &me)))
-                .await;
+        let answers = join_few(
+            parts
+                .me
+                .config
+                .join
+                .iter()
+                .map(|address| parts.discovery.exchange_hellos_once(address, &me)),
+        )
+        .await;
         // The nodes in `JOIN` may know of members that are not listed, so contact those too.
         self.contact_untried_addresses().await;
         let member = |role| {
             let (voter, _) = parts
                 .nodes
-                .running(role)
+                .running_nodes(role)
                 .into_iter()
                 .find(|(it, _)| it.standing == Standing::Voter)?;
             Some(format!("{} at {}", voter.node, voter.address))

@@ -33,12 +33,12 @@ impl RoleService {
         request: AdminRequest,
         until: Instant,
     ) -> NodeAnswer<AdminReply> {
-        let elsewhere = head.target.as_deref().is_some_and(|target| !self.is_me(target));
+        let elsewhere = head.target.as_deref().is_some_and(|target| !self.is_local_target(target));
         tokio::select! {
             answer = self.serve_admin(head, request, until) => answer,
             () = self.parts.stop.cancelled(), if elsewhere => {
                 let text = format!("{} is stopping", self.parts.me.name);
-                self.parts.forwarder.answer(Err(CausedFault::unavailable(text)))
+                self.parts.forwarder.wrap_local_result(Err(CausedFault::unavailable(text)))
             }
         }
     }

@@ -22,7 +22,7 @@ const NODES_MAX: usize = 16;
 const REMOVED_MAX: usize = 32;
 
 impl RoleService {
-    /// Answers a request about the members, at the leader.
+    /// Handles a request to list, add or remove Raft members. Runs on the leader.
     pub(super) async fn change_members(
         &self,
         request: MemberRequest,
@@ -46,17 +46,17 @@ impl RoleService {
                 ));
             }
             MemberRequest::Show => {
-                storage.require_raft()?.change(Wanted::Nothing, &me, &peers).await
+                storage.require_raft()?.change_members(Wanted::Nothing, &me, &peers).await
             }
             MemberRequest::Remove(nodes) => {
-                storage.require_raft()?.change(Wanted::Removed(&nodes), &me, &peers).await
+                storage.require_raft()?.change_members(Wanted::Removed(&nodes), &me, &peers).await
             }
             MemberRequest::Add(nodes) => {
                 let answers =
                     join_few(nodes.iter().map(|node| self.contact_new_member(node, &me))).await;
                 let answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
                 self.replace_same_name_voters(&me, &answers).await;
-                storage.require_raft()?.change(Wanted::Added(&answers), &me, &peers).await
+                storage.require_raft()?.change_members(Wanted::Added(&answers), &me, &peers).await
             }
         };
         list.map(|list| AdminReply::Members(Box::new(list)))
@@ -69,7 +69,7 @@ impl RoleService {
         let Some(raft) = self.parts.storage.raft() else { return };
         for hello in answers.iter().filter_map(|answer| answer.hello.as_ref().ok()) {
             // If the replacement is refused, the node goes through the normal steps for adding it.
-            drop(raft.replace(hello.node.as_str(), me, answers).await);
+            drop(raft.replace_voter(hello.node.as_str(), me, answers).await);
         }
     }
 
@@ -82,15 +82,16 @@ impl RoleService {
         let parts = &*self.parts;
         let config = &self.parts.me.config;
         if let Some(entry) = parts.nodes.find(given) {
-            return Ok(parts.discovery.meet(&entry.address, me).await);
+            return Ok(parts.discovery.exchange_hellos_once(&entry.address, me).await);
         }
         if let Some(address) = Address::parse(given).ok().filter(|_| config.has_join_addresses())
-            && let Ok(hello) = parts.discovery.meet(&address.to_string(), me).await.hello
+            && let Ok(hello) =
+                parts.discovery.exchange_hellos_once(&address.to_string(), me).await.hello
         {
-            return Ok(parts.discovery.meet(&hello.address, me).await);
+            return Ok(parts.discovery.exchange_hellos_once(&hello.address, me).await);
         }
         let members = parts.storage.member_names();
-        let others = parts.nodes.of_role(config.role).into_iter();
+        let others = parts.nodes.nodes_with_role(config.role).into_iter();
         let others = others.filter(|entry| members.iter().all(|name| name != entry.node.as_str()));
         let waiting: Vec<_> =
             others.map(|entry| format!("{} at {}", entry.node, entry.address)).collect();
@@ -113,7 +114,7 @@ impl RoleService {
     /// Returns the addresses of the other members if the configuration does not determine them,
     /// because the node uses `JOIN` or the membership has changed. Before a cluster exists, returns
     /// the addresses of its potential founders.
-    pub(crate) fn peers_in_force(&self) -> Option<Vec<String>> {
+    pub(crate) fn effective_peers(&self) -> Option<Vec<String>> {
         let parts = &*self.parts;
         let config = &self.parts.me.config;
         let raft = parts
@@ -138,7 +139,8 @@ impl RoleService {
                 .ok()
                 .is_none_or(|it| it.role == config.role && it.raft_id != parts.me.raft_id)
         };
-        let founders = parts.discovery.answers_from(config.seeds()).into_iter().filter(may_found);
+        let founders =
+            parts.discovery.answers_from(config.seed_addresses()).into_iter().filter(may_found);
         Some(founders.map(|answer| answer.address).collect())
     }
 
@@ -146,14 +148,14 @@ impl RoleService {
     pub(super) fn peers_as_setting(&self) -> Option<Setting> {
         let key = PEERS_IN_FORCE.to_owned();
         let source = "Raft log".to_owned();
-        Some(Setting { key, value: self.peers_in_force()?.join(","), source })
+        Some(Setting { key, value: self.effective_peers()?.join(","), source })
     }
 
     /// Returns a warning if this node has peers, but its configuration lists none because it was
     /// written for a single node.
     pub(super) fn outdated_config_problem(&self) -> Option<Problem> {
         let config = &self.parts.me.config;
-        let peers = self.peers_in_force().filter(|peers| !peers.is_empty())?;
+        let peers = self.effective_peers().filter(|peers| !peers.is_empty())?;
         let fix = Fix::restart(if config.has_all_roles {
             format!("set JOIN={},{}", config.advertise, peers.join(","))
         } else {
@@ -195,7 +197,8 @@ impl RoleService {
             address: address.to_owned(),
             // Use the maximum age, so that any real exit report from that address is newer.
             ms_ago: u64::MAX,
-            reason: Explanation::new("it was removed from its cluster").of(Condition::Removed),
+            reason: Explanation::new("it was removed from its cluster")
+                .with_condition(Condition::Removed),
         };
         gone.filter(|(node, address)| !is_in_use(node, address))
             .take(REMOVED_MAX)

@@ -67,7 +67,7 @@ pub struct LocalNode {
     pub settings: Vec<Setting>,
     /// The number that distinguishes this run of the node from earlier ones.
     pub incarnation: u64,
-    /// Raft id.
+    /// The node's id in its Raft group.
     pub raft_id: u64,
     /// When the node started.
     pub started: Instant,
@@ -78,11 +78,11 @@ pub struct LocalNode {
 /// The role of a running node.
 #[derive(Debug)]
 pub enum RunningRole {
-    /// Locks.
+    /// The node serves locks.
     Lock(LockRole),
-    /// Job queues.
+    /// The node serves job queues.
     Queue(QueueRole),
-    /// The coherent cache.
+    /// The node serves the coherent cache.
     Cache(CacheRole),
 }
 
@@ -167,7 +167,7 @@ impl RoleService {
     pub async fn own_hello(&self) -> Hello {
         let parts = &*self.parts;
         let me = &parts.me;
-        let members = me.config.members();
+        let members = me.config.member_addresses();
         let fingerprint = formation::fingerprint(&members);
         let voters = parts.storage.voters();
         Hello {
@@ -179,7 +179,7 @@ impl RoleService {
             raft_id: parts.storage.redis().map_or(me.raft_id, RedisLink::data_id),
             fingerprint: if me.config.has_join_addresses() { !fingerprint } else { fingerprint },
             members,
-            initialized: parts.storage.initialized().await,
+            initialized: parts.storage.is_initialized().await,
             cluster: *parts.storage.cluster().borrow(),
             voters: voters.into_iter().map(|(id, node)| (node.node, id)).collect(),
             directory: parts.nodes.list(),
@@ -206,7 +206,7 @@ impl RoleService {
         until: Instant,
     ) -> NodeAnswer<LockReply> {
         if head.target.is_some() {
-            return self.parts.forwarder.answer(Err(CausedFault::new(
+            return self.parts.forwarder.wrap_local_result(Err(CausedFault::new(
                 Code::InvalidArgument,
                 "lock requests always go to the leader: omit the target node",
             )));
@@ -225,7 +225,7 @@ impl RoleService {
         until: Instant,
     ) -> NodeAnswer<QueueReply> {
         if head.target.is_some() {
-            return self.parts.forwarder.answer(Err(CausedFault::new(
+            return self.parts.forwarder.wrap_local_result(Err(CausedFault::new(
                 Code::InvalidArgument,
                 "queue requests always go to the node in charge: omit the target node",
             )));
@@ -250,12 +250,12 @@ impl RoleService {
     ) -> NodeAnswer<CacheReply> {
         if let Some(target) = head.target.as_deref() {
             if !is_about_one_node(&request) {
-                return self.parts.forwarder.answer(Err(CausedFault::new(
+                return self.parts.forwarder.wrap_local_result(Err(CausedFault::new(
                     Code::InvalidArgument,
                     "any cache node serves any key: omit the target node",
                 )));
             }
-            if !self.is_me(target) {
+            if !self.is_local_target(target) {
                 let sent = match self.address_of_target(target) {
                     Ok(address) => {
                         let forwarder = &self.parts.forwarder;
@@ -265,7 +265,9 @@ impl RoleService {
                 };
                 // A request about one node must fail fast if that node does not answer.
                 return sent.unwrap_or_else(|fault| {
-                    self.parts.forwarder.answer(Err(CausedFault { retryable: false, ..fault }))
+                    self.parts
+                        .forwarder
+                        .wrap_local_result(Err(CausedFault { retryable: false, ..fault }))
                 });
             }
         }
@@ -274,7 +276,10 @@ impl RoleService {
         }
         if head.target.is_some() {
             let text = format!("{} is not a cache node", self.parts.me.name);
-            return self.parts.forwarder.answer(Err(CausedFault::new(Code::WrongRole, text)));
+            return self
+                .parts
+                .forwarder
+                .wrap_local_result(Err(CausedFault::new(Code::WrongRole, text)));
         }
         Box::pin(self.forward_to_role(Role::Cache, head, request, until)).await
     }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::RoleService;
 use crate::cluster::directory::Nodes;
-use crate::raft::storage::fs::{Fs, read_all, replace};
+use crate::raft::storage::fs::{Fs, read_all, replace_file_atomically};
 use crate::task::join_few;
 
 /// Maximum number of nodes of another role that are tried for one request.
@@ -73,7 +73,7 @@ impl RoleService {
         if text != *stored {
             let dir = Path::new(&parts.me.config.data_dir);
             parts.fs.create_dir_all(dir)?;
-            replace(&*parts.fs, dir, FILE, text.as_bytes())?;
+            replace_file_atomically(&*parts.fs, dir, FILE, text.as_bytes())?;
             *stored = text;
         }
         Ok(())
@@ -85,7 +85,7 @@ impl RoleService {
         let supports_cluster_pinning = self.supports_cluster_pinning();
         let way = || {
             nodes.with_clusters(|all, now| {
-                (all.served(role), all.route_for(now, role, supports_cluster_pinning))
+                (all.chosen_cluster(role), all.route_for(now, role, supports_cluster_pinning))
             })
         };
         let mut found = way();
@@ -99,7 +99,7 @@ impl RoleService {
         }
         match found {
             (_, Route::Anyone) => {
-                nodes.of_role(role).into_iter().map(|node| node.address).collect()
+                nodes.nodes_with_role(role).into_iter().map(|node| node.address).collect()
             }
             (_, Route::Voters(addresses)) => addresses,
         }
@@ -123,10 +123,10 @@ impl RoleService {
             {
                 Ok(answer) => return answer,
                 Err(fault) if fault.retryable && fault.effect == Effect::None => last = Some(fault),
-                Err(fault) => return forwarder.answer(Err(fault)),
+                Err(fault) => return forwarder.wrap_local_result(Err(fault)),
             }
         }
-        forwarder.answer(Err(self.unreachable_role_fault(role, last)))
+        forwarder.wrap_local_result(Err(self.unreachable_role_fault(role, last)))
     }
 
     /// Builds the error for a request that reached no node of `role`. `last` is the error of the
@@ -148,13 +148,13 @@ impl RoleService {
         if let Some(last) = last {
             return last;
         }
-        if let Some(cluster) = nodes.with_clusters(|all, _| all.served(role)) {
+        if let Some(cluster) = nodes.with_clusters(|all, _| all.chosen_cluster(role)) {
             return CausedFault::unavailable(format!(
                 "{me} does not know any voter of its {role} cluster {cluster}"
             ));
         }
         let unheard = config
-            .seeds()
+            .seed_addresses()
             .filter(|address| nodes.with_clusters(|all, _| all.at(address).is_none()));
         let tried: Vec<&str> = config.cluster.iter().chain(unheard).map(String::as_str).collect();
         if tried.is_empty() {
@@ -184,8 +184,10 @@ impl RoleService {
         }
         // Contact the nodes again, so that one that has just stopped does not count as running.
         let me = self.own_hello().await;
-        let heard = parts.nodes.running(role);
-        let again = join_few(heard.iter().map(|(one, _)| parts.discovery.meet(&one.address, &me)));
+        let heard = parts.nodes.running_nodes(role);
+        let again = join_few(
+            heard.iter().map(|(one, _)| parts.discovery.exchange_hellos_once(&one.address, &me)),
+        );
         let (answers, _) = tokio::join!(again, self.send_hellos());
         self.contact_untried_addresses().await;
         let (cluster, is_new) = parts.nodes.with_clusters(|all, now| {
@@ -193,7 +195,7 @@ impl RoleService {
                 .iter()
                 .filter(|answer| answer.hello.is_err())
                 .for_each(|answer| all.record_no_response(&answer.address));
-            all.accept(now, role)
+            all.accept_running_cluster(now, role)
         })?;
         self.update_forwarding_targets().map_err(|error| {
             CausedFault::new(
@@ -229,13 +231,15 @@ impl RoleService {
                 .with_clusters(|all, _| all.chosen_cluster_voters(role).cloned().collect());
             let was_tried =
                 voters.iter().all(|address| parts.discovery.has_attempted_hello(address));
-            (!voters.is_empty() && was_tried && parts.nodes.running(role).is_empty()).then(|| {
-                let what = format!(
-                    "no {role} node answers this node; the voters were last seen at {}",
-                    voters.join(", ")
-                );
-                Problem::failure("DS-WRITE-006", what).fix(format!("start the {role} nodes"))
-            })
+            (!voters.is_empty() && was_tried && parts.nodes.running_nodes(role).is_empty()).then(
+                || {
+                    let what = format!(
+                        "no {role} node answers this node; the voters were last seen at {}",
+                        voters.join(", ")
+                    );
+                    Problem::failure("DS-WRITE-006", what).fix(format!("start the {role} nodes"))
+                },
+            )
         };
         self.other_roles()
             .filter(|_| parts.me.config.has_join_addresses())

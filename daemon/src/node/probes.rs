@@ -12,7 +12,7 @@ use dsync::api::{
     RequestHeader,
 };
 use dsync_core::Code;
-use dsync_core::cache::op::{self, Action, Condition, Value, no_room};
+use dsync_core::cache::op::{self, Action, Condition, Value, cache_full_message};
 use dsync_core::doctor::PROBE_NAME;
 use dsync_core::lock::{self, Acquire, LockSpec, Mode, NewSession, Request, RequestKey, Requester};
 use dsync_core::node::Role;
@@ -53,7 +53,7 @@ impl RoleService {
         let probe = Probe { node: self, name, begun, until: begun + within };
         let done = async {
             match role {
-                _ if role != self.parts().me.config.role => probe.forward(role).await,
+                _ if role != self.parts().me.config.role => probe.probe_forwarding(role).await,
                 Role::Lock => probe.lock().await,
                 Role::Queue => probe.queue().await,
                 Role::Cache => probe.cache().await,
@@ -71,7 +71,7 @@ fn unexpected_answer(what: impl std::fmt::Debug) -> CausedFault {
 
 impl Probe<'_> {
     /// Sends a request, and retries it with the same id after retryable errors.
-    async fn ask<T, F: Future<Output = NodeAnswer<T>>>(
+    async fn send_with_retries<T, F: Future<Output = NodeAnswer<T>>>(
         &self,
         send: impl Fn(RequestHeader) -> F,
     ) -> Result<T, CausedFault> {
@@ -89,8 +89,8 @@ impl Probe<'_> {
 
     /// Checks that the nodes of another role can be reached, by sending them a read. Any answer
     /// from them counts as success, because they run their own probes.
-    async fn forward(&self, role: Role) -> Result<(), CausedFault> {
-        fn reached<T>(answer: NodeAnswer<T>, me: &Name) -> NodeAnswer<()> {
+    async fn probe_forwarding(&self, role: Role) -> Result<(), CausedFault> {
+        fn accept_any_remote_answer<T>(answer: NodeAnswer<T>, me: &Name) -> NodeAnswer<()> {
             let NodeAnswer { served_by, address, result, .. } = answer;
             let result = if served_by == me.as_str() { result.map(drop) } else { Ok(()) };
             NodeAnswer::new(served_by, address, result)
@@ -102,18 +102,19 @@ impl Probe<'_> {
             match role {
                 Role::Lock => {
                     let request = LockRequest::Get { lock: self.name.clone() };
-                    reached(node.serve_lock(&head, request, until).await, me)
+                    accept_any_remote_answer(node.serve_lock(&head, request, until).await, me)
                 }
-                Role::Queue => reached(
+                Role::Queue => accept_any_remote_answer(
                     node.serve_queue(&head, QueueRequest::Ring { queue: None }, until).await,
                     me,
                 ),
-                Role::Cache => {
-                    reached(node.serve_cache(&head, CacheRequest::View, until).await, me)
-                }
+                Role::Cache => accept_any_remote_answer(
+                    node.serve_cache(&head, CacheRequest::View, until).await,
+                    me,
+                ),
             }
         };
-        self.ask(send).await
+        self.send_with_retries(send).await
     }
 
     async fn lock_command(&self, command: lock::Command) -> Result<lock::Outcome, CausedFault> {
@@ -122,7 +123,7 @@ impl Probe<'_> {
             let request = Request { key, first_outstanding: 0, command: command.clone() };
             async move { self.node.serve_lock(&head, LockRequest::Do(request), self.until).await }
         };
-        match self.ask(send).await? {
+        match self.send_with_retries(send).await? {
             LockReply::Outcome(lock::Outcome::LimitReached(why)) => {
                 Err(CausedFault::new(Code::LimitReached, why))
             }
@@ -156,7 +157,7 @@ impl Probe<'_> {
         let request = &QueueRequest::Do { queue, command, wait_ms: 0, durability: None };
         let send =
             |head| async move { self.node.serve_queue(&head, request.clone(), self.until).await };
-        match self.ask(send).await? {
+        match self.send_with_retries(send).await? {
             QueueReply::Outcome { outcome: queue::Outcome::LimitReached(why), .. } => {
                 Err(CausedFault::new(Code::LimitReached, why))
             }
@@ -219,11 +220,11 @@ impl Probe<'_> {
             }
             answer
         };
-        if let CacheReply::Done(all) = self.ask(send).await?
+        if let CacheReply::Done(all) = self.send_with_retries(send).await?
             && let Some(Ok(changed)) = all.first()
             && let op::Outcome::Full { used, limit } = changed.outcome
         {
-            let fault = CausedFault::new(Code::LimitReached, no_room(used, limit));
+            let fault = CausedFault::new(Code::LimitReached, cache_full_message(used, limit));
             return Err(fault.hint("delete keys, let it evict (dsctl cache set-policy evict), or raise CACHE_MEMORY_BYTES on all cache nodes"));
         }
         Ok(())

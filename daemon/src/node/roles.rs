@@ -15,7 +15,8 @@ use dsync_core::protocol::error::CausedFault;
 use tokio::time::Instant;
 
 use super::{Parts, RoleService};
-use crate::server::{Call, LocalCache, NodeHandler, PeerHandler};
+use crate::inbound::LocalCache;
+use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::task::join_few;
 
 /// The handler of all connections. Cheap to clone.
@@ -139,7 +140,7 @@ impl NodeHandler for RoleDispatcher {
             && storage.cluster().borrow().is_none()
         {
             let text = format!("{} is not a member of a cache cluster yet", me.name);
-            return forwarder.answer(Err(CausedFault::unavailable(text)));
+            return forwarder.wrap_local_result(Err(CausedFault::unavailable(text)));
         }
         NodeHandler::cache(service, call, head, request).await
     }
@@ -153,11 +154,11 @@ impl NodeHandler for RoleDispatcher {
         let role = head.take_role().or(call.caller.role);
         let service = self.service_for(role);
         if service.parts.me.config.has_all_roles
-            && head.target.as_deref().is_none_or(|target| service.is_me(target))
+            && head.target.as_deref().is_none_or(|target| service.is_local_target(target))
             && let Some(result) =
                 Box::pin(self.answer_for_all_roles(&request, role, call.deadline)).await
         {
-            return service.parts.forwarder.answer(result);
+            return service.parts.forwarder.wrap_local_result(result);
         }
         service.admin(call, head, request).await
     }

@@ -68,7 +68,7 @@ impl RoleService {
         // cluster.
         let back =
             parts.storage.cluster().borrow().map(|cluster| Condition::DataLeftBehind { cluster });
-        let mut mistakes = parts.telemetry.recent.mistakes();
+        let mut mistakes = parts.telemetry.recent.config_warnings();
         mistakes.retain(|what| Some(&what.condition) != back.as_ref());
         let at_start = |what| Problem { since_ms, ..Problem::warning("DS-CONF-002", what) };
         let mut local_problems: Vec<Problem> = mistakes.into_iter().map(at_start).collect();
@@ -78,13 +78,15 @@ impl RoleService {
         local_problems.extend(
             self.outdated_config_problem().into_iter().chain(self.unreachable_role_problems()),
         );
-        let of_certificates = parts.security.iter().flat_map(|it| [it.problem(), it.expiry()]);
+        let of_certificates =
+            parts.security.iter().flat_map(|it| [it.problem(), it.certificate_expiry_problem()]);
         local_problems.extend(of_certificates.flatten());
         local_problems.extend(parts.counters.refusals.problems());
         let starts = parts.telemetry.recent.starts.get();
         local_problems.extend(starts.and_then(|starts| detect_crash_loop(starts, since_ms)));
         local_problems.extend(parts.role.cache().and_then(CacheRole::early_eviction_problem));
-        local_problems.extend(parts.telemetry.recent.repeated().map(|(text, lasting)| {
+        local_problems
+            .extend(parts.telemetry.recent.most_repeated_warning().map(|(text, lasting)| {
             let what = Explanation::new(format!("this warning is logged repeatedly: {text}")).fix(
                 "fix the cause of the warning; `dsctl logs --level warn` lists each occurrence",
             );
@@ -106,10 +108,10 @@ impl RoleService {
         let config = &self.parts().me.config;
         let raft = self.parts().storage.raft();
         NodeLoad {
-            leads: raft.is_some_and(|raft| raft.leads() && raft.has_leader()),
+            leads: raft.is_some_and(|raft| raft.is_leader() && raft.has_leader()),
             position: raft.map(|raft| {
                 let flushed = raft.engine().log().status().flushed.map_or(0, |id| id.index());
-                raft.engine().reached().applied.min(flushed)
+                raft.engine().log_progress().applied.min(flushed)
             }),
             budget_bytes: config.limits.memory_bytes,
             memory_bytes: resident_memory(),
@@ -121,7 +123,7 @@ impl RoleService {
     pub(super) async fn peer_reports(&self) -> Vec<PeerReport> {
         let parts = self.parts();
         let until = Instant::now() + RECHECK_TIMEOUT;
-        let reports = parts.discovery.view().into_iter().map(|peer| async move {
+        let reports = parts.discovery.peer_views().into_iter().map(|peer| async move {
             let address = peer.address;
             // Resolve the address again, because the last lookup may be as old as the connection.
             drop(tokio::time::timeout_at(until, parts.net.addresses(&address)).await);

@@ -16,7 +16,7 @@ impl RoleService {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn note_time(&self) {
+    pub async fn record_cluster_time(&self) {
         let Some(raft) = self.parts().storage.raft() else { return };
         if raft.leader().is_none() || !raft.has_leader() {
             return;

@@ -73,9 +73,9 @@ impl Storage {
     }
 
     /// Returns whether the Raft group has been formed. Always true with Redis.
-    pub async fn initialized(&self) -> bool {
+    pub async fn is_initialized(&self) -> bool {
         match self {
-            Self::Raft(group) => group.initialized().await,
+            Self::Raft(group) => group.is_initialized().await,
             Self::Redis(_) => true,
         }
     }
@@ -87,7 +87,7 @@ impl Storage {
 
     /// Returns the names of the Raft voters and learners. Empty with Redis.
     pub fn member_names(&self) -> Vec<String> {
-        self.raft().map(RaftGroup::names).unwrap_or_default()
+        self.raft().map(RaftGroup::member_names).unwrap_or_default()
     }
 
     /// Returns the Raft voters by id. Empty with Redis.
@@ -100,7 +100,7 @@ impl Storage {
     pub fn format(&self) -> Option<Format> {
         match self {
             Self::Raft(group) => group.cluster().borrow().map(|_| group.format()),
-            Self::Redis(store) => store.link().store().map(|_| store.link().format()),
+            Self::Redis(store) => store.link().store_id().map(|_| store.link().format()),
         }
     }
 
@@ -113,9 +113,9 @@ impl Storage {
     }
 
     /// Returns why this node is not a member yet or cannot use Redis, or an empty string.
-    pub fn waiting_for(&self) -> String {
+    pub fn waiting_reason(&self) -> String {
         match self {
-            Self::Raft(group) => group.waiting_for(),
+            Self::Raft(group) => group.waiting_reason(),
             Self::Redis(store) => store.unavailable_reason(),
         }
     }
@@ -131,7 +131,7 @@ impl Storage {
     /// Acts on the answers to a discovery round.
     pub async fn process_discovery_answers(&self, me: &Hello, peers: &[PeerAnswer]) {
         match self {
-            Self::Raft(group) => Box::pin(group.step(me, peers)).await,
+            Self::Raft(group) => Box::pin(group.process_discovery_round(me, peers)).await,
             Self::Redis(store) => store.check_peers_use_same_store(me, peers),
         }
     }
@@ -148,10 +148,10 @@ impl Storage {
     ///
     /// # Errors
     /// Fails if the node uses Redis and cannot query it.
-    pub async fn upgrade(&self, heard: &Discovery) -> Result<Upgrade, CausedFault> {
+    pub async fn upgrade_status(&self, heard: &Discovery) -> Result<Upgrade, CausedFault> {
         match self {
-            Self::Raft(group) => Ok(group.upgrade(heard)),
-            Self::Redis(store) => Box::pin(store.upgrade(heard)).await,
+            Self::Raft(group) => Ok(group.upgrade_status(heard)),
+            Self::Redis(store) => Box::pin(store.upgrade_progress(heard)).await,
         }
     }
 

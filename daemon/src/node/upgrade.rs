@@ -18,19 +18,19 @@ impl RoleService {
     pub(super) fn has_announced(&self, member: &RaftNode, format: Format) -> bool {
         let parts = self.parts();
         let role = parts.me.config.role;
-        let heard = parts.discovery.announced(role, &member.node, &member.address);
+        let heard = parts.discovery.announced_version(role, &member.node, &member.address);
         heard.format.is_some_and(|its| its >= format)
     }
 
     /// Returns the upgrade status, with the formats that the nodes of this role support.
-    pub(super) async fn upgrade(&self) -> Result<AdminReply, CausedFault> {
+    pub(super) async fn report_upgrade_status(&self) -> Result<AdminReply, CausedFault> {
         let parts = self.parts();
-        let mut upgrade = parts.storage.upgrade(&parts.discovery).await?;
+        let mut upgrade = parts.storage.upgrade_status(&parts.discovery).await?;
         if upgrade.check().is_err() {
             // A member may have been upgraded since its last hello. The timeout keeps an
             // unresponsive member from delaying the answer.
             drop(tokio::time::timeout(REFRESH_TIMEOUT, self.send_hellos()).await);
-            upgrade = parts.storage.upgrade(&parts.discovery).await?;
+            upgrade = parts.storage.upgrade_status(&parts.discovery).await?;
         }
         Ok(AdminReply::Formats(Box::new(upgrade)))
     }
@@ -45,14 +45,14 @@ impl RoleService {
         self.send_hellos().await;
         let parts = self.parts();
         parts.storage.advance_redis_format_upgrade(&parts.discovery).await;
-        let upgrade = parts.storage.upgrade(&parts.discovery).await?;
+        let upgrade = parts.storage.upgrade_status(&parts.discovery).await?;
         upgrade.check()?;
         if !upgrade.is_finished() {
             let raised = parts.storage.set_format(upgrade.latest, within).await;
             raised.map_err(add_upgrade_in_doubt_hint)?;
             tracing::info!(format = %upgrade.latest, "the upgrade is finished");
         }
-        self.upgrade().await
+        self.report_upgrade_status().await
     }
 }
 

@@ -69,17 +69,17 @@ fn proposal_error(error: &ProposeError) -> CausedFault {
 
 /// Returns the error for a restore that failed before its last piece was accepted, which leaves the
 /// state unchanged.
-fn interrupted(why: &str) -> CausedFault {
+fn restore_interrupted_fault(why: &str) -> CausedFault {
     CausedFault::outage(Cause::RestoreInterrupted).detail(why).hint("run the command again")
 }
 
-fn interrupted_by(error: &ProposeError) -> CausedFault {
+fn restore_fault_from_proposal_error(error: &ProposeError) -> CausedFault {
     match error {
         ProposeError::NotLeader | ProposeError::NotAppended => {
-            interrupted("the leader has changed")
+            restore_interrupted_fault("the leader has changed")
         }
         ProposeError::Refused(why) | ProposeError::NoQuorum(why) | ProposeError::Stopped(why) => {
-            interrupted(why)
+            restore_interrupted_fault(why)
         }
     }
 }
@@ -94,7 +94,7 @@ fn last_piece_error(error: &ProposeError) -> CausedFault {
             CausedFault { code: Code::Unavailable, ..CausedFault::unknown(text) }
                 .hint("check the state; it is safe to restore again")
         }
-        ProposeError::NotAppended => interrupted_by(error),
+        ProposeError::NotAppended => restore_fault_from_proposal_error(error),
         ProposeError::Refused(_) | ProposeError::NoQuorum(_) => proposal_error(error),
     }
 }
@@ -104,7 +104,7 @@ impl Transfers {
     ///
     /// # Errors
     /// `Unavailable`: no leader, no quorum, or the transfer was idle for too long.
-    pub async fn read(
+    pub async fn read_backup_piece(
         &self,
         engine: &Core,
         role: Role,
@@ -116,16 +116,17 @@ impl Transfers {
             // Reserve a transfer slot first, because a backup uses disk space or memory as soon as
             // its encoding starts.
             let slot = self.out.take(rand::random::<u64>() | 1).await?;
-            return take(engine, role, slot, within).await;
+            return create_backup(engine, role, slot, within).await;
         }
-        let taken = self.out.with(id, |taken| Arc::clone(taken)).ok_or_else(|| {
-            let why = "the node was restarted, or the download was idle for too long";
-            CausedFault::new(
-                Code::Unavailable,
-                format!("this node no longer has the backup: {why}"),
-            )
-            .hint("run the command again")
-        })?;
+        let taken =
+            self.out.with_transfer_data(id, |taken| Arc::clone(taken)).ok_or_else(|| {
+                let why = "the node was restarted, or the download was idle for too long";
+                CausedFault::new(
+                    Code::Unavailable,
+                    format!("this node no longer has the backup: {why}"),
+                )
+                .hint("run the command again")
+            })?;
         let reply = engine.run_blocking(move || taken.read_piece(id, offset)).await;
         let reply = reply.map_err(|error| internal_error(&error))??;
         if let AdminReply::Snapshot { total, data, .. } = &reply
@@ -142,7 +143,7 @@ impl Transfers {
     /// `InvalidArgument`: it is not a backup, is damaged, or belongs to another role or a later
     /// format; `LimitReached`: the disks or the memory have no room for it; `Unavailable`: the
     /// transfer was interrupted. Then nothing was changed.
-    pub async fn write(
+    pub async fn receive_backup_piece(
         &self,
         engine: &Core,
         role: Role,
@@ -187,8 +188,8 @@ impl Transfers {
         let (header, state) = opened.map_err(|error| internal_error(&error))??;
         let end = state.pieces.last_bytes();
         make_room(engine, memory_needed_for(end, state.pieces.len()), until).await?;
-        let count = replicate(engine, state, until).await?;
-        let text = Restored { role, count }.report(header.index);
+        let count = replicate_backup(engine, state, until).await?;
+        let text = Restored { role, count }.format_report(header.index);
         tracing::warn!(event = %NodeEvent::SnapshotRestored, "{text}");
         Ok(text)
     }
@@ -196,7 +197,7 @@ impl Transfers {
     /// Adds a piece to its upload, and returns the number of bytes received so far.
     fn collect(&self, upload: Upload) -> Result<u64, CausedFault> {
         let size = |pieces: &Chunks| u64::try_from(pieces.len()).unwrap_or(u64::MAX);
-        let added = self.into.with(upload.id, |pieces| {
+        let added = self.into.with_transfer_data(upload.id, |pieces| {
             let is_next = size(pieces) == upload.offset;
             if is_next {
                 pieces.push(Bytes::from(upload.data));
@@ -204,7 +205,7 @@ impl Transfers {
             is_next.then(|| size(pieces))
         });
         added.flatten().ok_or_else(|| {
-            interrupted("the leader has changed since the upload began, or the upload was idle for too long")
+            restore_interrupted_fault("the leader has changed since the upload began, or the upload was idle for too long")
         })
     }
 }
@@ -231,7 +232,11 @@ async fn make_room(engine: &Core, bytes: u64, until: Instant) -> Result<(), Caus
 
 /// Replicates `state` through the log in pieces; the last piece replaces the state on all nodes.
 /// Returns the number of restored locks, jobs or keys.
-async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u64, CausedFault> {
+async fn replicate_backup(
+    engine: &Core,
+    mut state: State,
+    until: Instant,
+) -> Result<u64, CausedFault> {
     if !engine.is_format_logged() {
         // The format entry also carries the cluster's origin. Without an origin, a new cluster
         // could mistake the backup for one of its own.
@@ -265,8 +270,8 @@ async fn await_preparatory_write<T>(
 ) -> Result<T, CausedFault> {
     tokio::time::timeout_at(until, written)
         .await
-        .map_err(|_| interrupted("the quorum did not answer in time"))?
-        .map_err(|error| interrupted_by(&error))
+        .map_err(|_| restore_interrupted_fault("the quorum did not answer in time"))?
+        .map_err(|error| restore_fault_from_proposal_error(&error))
 }
 
 /// Stores the backup in its slot so that the client can fetch the remaining pieces. A backup that
@@ -278,13 +283,16 @@ fn begin_download(slot: TransferSlot<Arc<EncodedBackup>>, taken: EncodedBackup) 
 }
 
 /// Creates a backup of everything acknowledged so far, and returns its first piece.
-async fn take(
+async fn create_backup(
     engine: &Core,
     role: Role,
     slot: TransferSlot<Arc<EncodedBackup>>,
     within: Duration,
 ) -> Result<AdminReply, CausedFault> {
-    engine.catch_up(within.min(CONFIRM_LEADER_TIMEOUT)).await.map_err(|e| proposal_error(&e))?;
+    engine
+        .wait_for_read_barrier(within.min(CONFIRM_LEADER_TIMEOUT))
+        .await
+        .map_err(|e| proposal_error(&e))?;
     // An untrimmed backup is better than none, for example if the disks are full.
     drop(tokio::time::timeout(within / 4, engine.free_memory_for_backup()).await);
     let (index, t_ms, state) = engine.backup();
@@ -306,7 +314,7 @@ fn internal_error(error: &std::io::Error) -> CausedFault {
     CausedFault::new(Code::Internal, format!("backup: {error}"))
 }
 
-/// The state in a backup.
+/// The encoded state from a backup, with its checksum.
 #[derive(Debug)]
 struct State {
     pieces: Chunks,
@@ -373,7 +381,7 @@ mod tests {
         for size in [1, 3, 1_000] {
             let (header, state) = open(split_into_pieces(&good, size), Role::Lock).unwrap();
             assert_eq!((header.index, state.checksum), (9, xxh3_64(b"state")));
-            assert_eq!(state.pieces.joined(), b"state");
+            assert_eq!(state.pieces.concatenate(), b"state");
         }
         let refused = open(split_into_pieces(&good, 9), Role::Queue).unwrap_err();
         assert!(refused.message.contains("lock nodes"), "{refused}");
@@ -421,6 +429,6 @@ mod tests {
         assert_eq!(transfers.collect(piece(0)).unwrap(), 3);
         assert_eq!(transfers.collect(piece(9)).unwrap_err().code, Code::Unavailable);
         assert_eq!(transfers.collect(piece(3)).unwrap(), 6);
-        assert_eq!(transfers.into.end(7).unwrap().1.joined(), [1, 2, 3, 1, 2, 3]);
+        assert_eq!(transfers.into.end(7).unwrap().1.concatenate(), [1, 2, 3, 1, 2, 3]);
     }
 }

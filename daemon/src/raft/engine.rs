@@ -132,7 +132,7 @@ impl<M: Machine> Engine<M> {
         timeout: Duration,
         look: impl FnOnce(&M) -> R,
     ) -> Result<R, ProposeError> {
-        self.core.catch_up(timeout).await?;
+        self.core.wait_for_read_barrier(timeout).await?;
         Ok(look(&self.shared.machine.lock().machine))
     }
 

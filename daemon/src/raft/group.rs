@@ -85,7 +85,7 @@ impl RaftGroup {
     }
 
     /// Returns whether this node is the leader.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.engine.leader_time().is_some()
     }
 
@@ -106,7 +106,7 @@ impl RaftGroup {
     /// Returns whether this node has applied the entries that it missed while down or partitioned.
     pub fn has_caught_up(&self) -> bool {
         let (_, applied) = self.engine.snapshot_and_applied_index();
-        self.leads() || applied >= self.engine.transport().catch_up_index()
+        self.is_leader() || applied >= self.engine.transport().catch_up_index()
     }
 
     /// Returns a receiver that watches the id of this node's cluster.
@@ -115,7 +115,7 @@ impl RaftGroup {
     }
 
     /// Returns the names of all voters and learners.
-    pub fn names(&self) -> Vec<String> {
+    pub fn member_names(&self) -> Vec<String> {
         self.members.names().collect()
     }
 
@@ -125,24 +125,24 @@ impl RaftGroup {
     }
 
     /// Returns true once the log contains a membership.
-    pub async fn initialized(&self) -> bool {
-        self.members.initialized().await
+    pub async fn is_initialized(&self) -> bool {
+        self.members.is_initialized().await
     }
 
     /// Returns why this node is not a member yet; empty if it is.
-    pub fn waiting_for(&self) -> String {
-        self.members.waiting_for()
+    pub fn waiting_reason(&self) -> String {
+        self.members.current_waiting_reason()
     }
 
     /// Exchanges log positions and rosters with the peers, then advances cluster formation and
     /// membership changes. Called after each discovery round.
-    pub async fn step(&self, me: &Hello, peers: &[PeerAnswer]) {
+    pub async fn process_discovery_round(&self, me: &Hello, peers: &[PeerAnswer]) {
         let formats = peers
             .iter()
             .filter_map(|peer| Some((peer.hello.as_ref().ok()?.node.to_string(), peer.format)));
         self.engine.report_position_to_all(&formats.collect()).await;
         self.engine.compare_all_rosters(peers).await;
-        self.members.step(me, peers).await;
+        self.members.advance_membership(me, peers).await;
     }
 
     /// Waits until this node's disk becomes nearly full, or has enough space again.
@@ -154,7 +154,11 @@ impl RaftGroup {
     ///
     /// # Errors
     /// `Conflict` if a peer's format is too old, or the cluster id cannot be stored.
-    pub async fn found(&self, me: &Hello, others: &[PeerAnswer]) -> Result<ClusterId, CausedFault> {
+    pub async fn create_cluster(
+        &self,
+        me: &Hello,
+        others: &[PeerAnswer],
+    ) -> Result<ClusterId, CausedFault> {
         self.members
             .initialize(me, others)
             .await
@@ -168,12 +172,12 @@ impl RaftGroup {
 
     /// Returns this node's Raft status report.
     pub fn status(&self, me: &Hello) -> RaftStatus {
-        status::status(&self.engine, me, &self.members.waiting_for())
+        status::status(&self.engine, me, &self.members.current_waiting_reason())
     }
 
     /// Returns the current problems of the engine and the membership.
     pub fn problems(&self) -> Vec<Problem> {
-        let mut found = status::problems(&self.engine, &self.members.waiting_for());
+        let mut found = status::problems(&self.engine, &self.members.current_waiting_reason());
         found.extend(
             self.members.problem().into_iter().chain(self.members.duplicate_name_problems()),
         );
@@ -181,9 +185,9 @@ impl RaftGroup {
     }
 
     /// Returns the engine statistics that are exported as metrics.
-    pub fn figures(&self, initialized: bool) -> EngineStats {
-        let is_changing = self.members.pending().is_some();
-        EngineStats { is_changing, ..self.engine.figures(initialized) }
+    pub fn engine_stats(&self, initialized: bool) -> EngineStats {
+        let is_changing = self.members.pending_change().is_some();
+        EngineStats { is_changing, ..self.engine.engine_stats(initialized) }
     }
 
     /// Proposes an empty entry and measures its stages.
@@ -198,34 +202,38 @@ impl RaftGroup {
     ///
     /// # Errors
     /// Fails if `node` is not a voter, or does not take over in time.
-    pub async fn transfer(&self, node: &str, within: Duration) -> Result<String, CausedFault> {
-        self.members.transfer(node, within).await
+    pub async fn transfer_leadership(
+        &self,
+        node: &str,
+        within: Duration,
+    ) -> Result<String, CausedFault> {
+        self.members.transfer_leadership(node, within).await
     }
 
     /// Replaces the voter named `node` with the new instance that now uses that name.
     ///
     /// # Errors
     /// The replacement is refused, or was not committed.
-    pub async fn replace(
+    pub async fn replace_voter(
         &self,
         node: &str,
         me: &Hello,
         peers: &[PeerAnswer],
     ) -> Result<String, CausedFault> {
-        self.members.replace_named(node, me, peers).await
+        self.members.replace_voter_by_name(node, me, peers).await
     }
 
     /// Adds or removes members, and lists them.
     ///
     /// # Errors
     /// The change is refused, or was not committed.
-    pub async fn change(
+    pub async fn change_members(
         &self,
         wanted: Wanted<'_>,
         me: &Hello,
         peers: &[PeerAnswer],
     ) -> Result<MemberList, CausedFault> {
-        self.members.change(wanted, me, peers).await
+        self.members.handle_member_request(wanted, me, peers).await
     }
 
     /// Returns each member's address as recorded in the log, keyed by name.
@@ -253,7 +261,7 @@ impl RaftGroup {
         at: u64,
         within: Duration,
     ) -> Result<AdminReply, CausedFault> {
-        self.backups.read(&self.engine, self.role, id, at, within).await
+        self.backups.read_backup_piece(&self.engine, self.role, id, at, within).await
     }
 
     /// Checks that there is room to restore a backup.
@@ -273,13 +281,13 @@ impl RaftGroup {
         piece: Upload,
         within: Duration,
     ) -> Result<String, CausedFault> {
-        self.backups.write(&self.engine, self.role, piece, within).await
+        self.backups.receive_backup_piece(&self.engine, self.role, piece, within).await
     }
 
     /// Returns this node's view of the progress of an upgrade.
-    pub fn upgrade(&self, heard: &Discovery) -> Upgrade {
+    pub fn upgrade_status(&self, heard: &Discovery) -> Upgrade {
         let members = self.members.addresses();
-        let members = members.iter().map(|(node, at)| heard.announced(self.role, node, at));
+        let members = members.iter().map(|(node, at)| heard.announced_version(self.role, node, at));
         Upgrade {
             role: self.role,
             in_force: self.engine.format(),
@@ -309,13 +317,13 @@ impl RaftGroup {
     ///
     /// # Errors
     /// The call is not meant for this node, or the engine has stopped.
-    pub async fn call(
+    pub async fn handle_peer_call(
         &self,
         by: Option<&str>,
         to: Destination,
         call: RaftCall,
     ) -> Result<RaftReply, CausedFault> {
-        self.service.call(by, to, call).await
+        self.service.handle_call(by, to, call).await
     }
 
     /// Transfers leadership, if this node leads.
@@ -328,7 +336,7 @@ impl RaftGroup {
             // Wait for the remaining entries to be applied. Once the server stops, this node can no
             // longer learn the outcome of proposals that callers are waiting for.
             let last = self.engine.log_positions().0.index;
-            let mut applied = self.engine.applied();
+            let mut applied = self.engine.watch_applied();
             let settled = applied.wait_for(|state| state.last.is_some_and(|id| id.index() >= last));
             drop(tokio::time::timeout(within / 2, settled).await);
         }

@@ -88,7 +88,7 @@ impl Members {
     }
 
     /// Returns true once the log contains a membership.
-    pub async fn initialized(&self) -> bool {
+    pub async fn is_initialized(&self) -> bool {
         // Check the log first, because discovery needs this result, and openraft does not answer
         // while it waits for the disk.
         let log = self.engine.log().status();
@@ -99,7 +99,7 @@ impl Members {
     }
 
     /// Returns why this node is not a member yet, or an empty string if it is.
-    pub fn waiting_for(&self) -> String {
+    pub fn current_waiting_reason(&self) -> String {
         // The node may have received a membership since the last discovery round.
         if self.voters().is_empty() { self.waiting_reason.lock().clone() } else { String::new() }
     }
@@ -117,10 +117,10 @@ impl Members {
 
     /// Advances cluster formation or, once the cluster is formed, membership changes. Called after
     /// each discovery round.
-    pub async fn step(self: &Arc<Self>, me: &Hello, peers: &[PeerAnswer]) {
-        if self.initialized().await {
+    pub async fn advance_membership(self: &Arc<Self>, me: &Hello, peers: &[PeerAnswer]) {
+        if self.is_initialized().await {
             self.set_waiting_reason(String::new());
-            self.repair(me, peers);
+            self.start_next_membership_fix(me, peers);
             self.drive_pending_change();
             return;
         }
@@ -182,7 +182,7 @@ impl Members {
                 cluster.format()
             ));
         }
-        let stored = self.identity.lock().join(cluster);
+        let stored = self.identity.lock().save_cluster_id(cluster);
         stored.map_err(|error| format!("cannot write the cluster's id to DATA_DIR: {error}"))?;
         self.engine.transport().set_cluster(cluster);
         log_cluster_formation(me, cluster, &members, self.identity.lock().dir());
@@ -251,7 +251,7 @@ impl Members {
     }
 
     /// Returns the raft id of the voter named `node`.
-    fn voter(&self, node: &str) -> Result<RaftId, CausedFault> {
+    fn voter_id_by_name(&self, node: &str) -> Result<RaftId, CausedFault> {
         let voters = self.voters();
         voters.iter().find(|(_, n)| n.node == node).map(|(id, _)| *id).ok_or_else(|| {
             // Sorted by name, because the order of raft ids is meaningless to users.
@@ -268,12 +268,16 @@ impl Members {
     ///
     /// # Errors
     /// `NotFound`: no such voter; `Unavailable`: it did not become the leader in time.
-    pub async fn transfer(&self, node: &str, within: Duration) -> Result<String, CausedFault> {
-        let to = self.voter(node)?;
+    pub async fn transfer_leadership(
+        &self,
+        node: &str,
+        within: Duration,
+    ) -> Result<String, CausedFault> {
+        let to = self.voter_id_by_name(node)?;
         if self.engine.leader_time().is_some() && to == self.engine.transport().raft_id() {
             return Ok(format!("{node} leads"));
         }
-        self.can_take_over(to, node)?;
+        self.check_transfer_target(to, node)?;
         let until = Instant::now() + within;
         // Wait for the target before pausing proposals, so that a target with a hung disk is
         // rejected without delaying any writes.
@@ -296,7 +300,7 @@ impl Members {
         node: &str,
         within: Duration,
     ) -> Result<String, CausedFault> {
-        self.can_take_over(to, node)?;
+        self.check_transfer_target(to, node)?;
         let until = Instant::now() + within;
         let term = self.engine.metrics().current_term;
         let started =
@@ -357,7 +361,7 @@ impl Members {
 
     /// Refuses a transfer to a voter that could not take over soon, because no writes are possible
     /// until there is a new leader.
-    fn can_take_over(&self, to: RaftId, node: &str) -> Result<(), CausedFault> {
+    fn check_transfer_target(&self, to: RaftId, node: &str) -> Result<(), CausedFault> {
         let Some(behind) = self.entries_behind(to) else { return Ok(()) };
         if !self.is_responsive(to) {
             return Err(CausedFault::unavailable(format!(
@@ -402,17 +406,17 @@ impl Members {
 
     /// Returns whether the last call to the voter succeeded recently.
     fn is_responsive(&self, id: RaftId) -> bool {
-        self.is_alive(id) && !self.failed_last(id)
+        self.is_alive(id) && !self.has_last_call_failed(id)
     }
 
-    fn failed_last(&self, id: RaftId) -> bool {
+    fn has_last_call_failed(&self, id: RaftId) -> bool {
         let contact = self.engine.transport().contact(id);
-        contact.is_some_and(|contact| contact.failed_last())
+        contact.is_some_and(|contact| contact.has_last_call_failed())
     }
 
     /// Waits until the most recent call to voter `id` has failed.
     async fn wait_until_unresponsive(&self, id: RaftId) {
-        while !self.failed_last(id) {
+        while !self.has_last_call_failed(id) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

@@ -29,7 +29,7 @@ openraft::declare_raft_types!(
 
 /// A position in the log.
 pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
-/// A vote.
+/// A Raft vote, as openraft represents it.
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 /// An entry of the log.
 pub type Entry = openraft::alias::EntryOf<TypeConfig>;

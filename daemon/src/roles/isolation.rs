@@ -54,7 +54,7 @@ fn has_leader(engine: &Core) -> bool {
     if engine.leader_time().is_some() {
         engine.quorum_lost_for().is_none()
     } else {
-        engine.hears_leader() || engine.transport().relay().is_some()
+        engine.hears_leader() || engine.transport().relay_for_unknown_leader().is_some()
     }
 }
 

@@ -87,11 +87,12 @@ impl<M: Machine> fmt::Debug for LeaderClient<M> {
     }
 }
 
-/// Where a request goes.
+/// The route by which a request reaches the leader.
 enum Route {
     Here,
     To(RaftId, RaftNode),
-    /// This node hears no leader, but the member at this address has one.
+    /// This node has no contact with a leader, so it relays requests through the member at this
+    /// address, which does.
     Through(String),
     /// This node is the leader, but no quorum has acknowledged it for this time.
     Alone(Duration),
@@ -128,7 +129,7 @@ impl<M: Machine> LeaderClient<M> {
     }
 
     /// Returns the token that is cancelled when the node stops.
-    pub fn stopping(&self) -> &CancellationToken {
+    pub fn shutdown_token(&self) -> &CancellationToken {
         &self.stopping
     }
 
@@ -142,20 +143,21 @@ impl<M: Machine> LeaderClient<M> {
     /// # Cancel safety
     /// A request that was proposed may still be executed.
     pub async fn call<C: LeaderCall>(&self, call: &C, until: Instant) -> NodeAnswer<C::Reply> {
-        let until = answer_by(until);
+        let until = reply_deadline(until);
         if !call.is_long_poll() {
             return self.serve(call, until).await;
         }
         tokio::select! {
             answer = self.serve(call, until) => answer,
             // The log no longer advances on this node, so let the client retry at another node.
-            () = self.stopping.cancelled() => self.forwarder.answer(Err(stopping())),
+            () = self.stopping.cancelled() => self.forwarder.wrap_local_result(Err(node_stopping_fault())),
         }
     }
 
     async fn serve<C: LeaderCall>(&self, call: &C, mut until: Instant) -> NodeAnswer<C::Reply> {
         let mut last = None;
-        let or_no_leader = |last: Option<CausedFault>| last.unwrap_or_else(|| no_leader(self.role));
+        let or_no_leader =
+            |last: Option<CausedFault>| last.unwrap_or_else(|| no_leader_fault(self.role));
         let mut leadership = self.leadership.clone();
         // The directory may have the address of the leader's earlier process. Then the address in
         // the log is used.
@@ -164,7 +166,7 @@ impl<M: Machine> LeaderClient<M> {
         let mut unknown = UnknownOutcome::new(call.known_for());
         loop {
             let sent = begun.elapsed();
-            let outcome = match self.route() {
+            let outcome = match self.choose_route() {
                 Route::Here => call.serve_locally(until).await.map_err(Some),
                 Route::To(leader, node) => {
                     let known = (!astray).then(|| self.forwarder.address_of(&node));
@@ -189,7 +191,9 @@ impl<M: Machine> LeaderClient<M> {
                 }
                 Route::Alone(age) => Err(Some(self.no_quorum_fault(age))),
                 Route::Through(_) | Route::Nowhere if call.was_forwarded() => {
-                    return self.forwarder.answer(Err(unknown.worst(or_no_leader(last))));
+                    return self.forwarder.wrap_local_result(Err(
+                        unknown.most_informative_error(or_no_leader(last))
+                    ));
                 }
                 Route::Through(by) => match self.relay(call, &by, until).await {
                     Ok(answer) if !should_retry_elsewhere(&answer) => return answer,
@@ -198,27 +202,33 @@ impl<M: Machine> LeaderClient<M> {
                 Route::Nowhere => Err(None),
             };
             match outcome {
-                Ok(reply) => return self.forwarder.answer(Ok(reply)),
-                Err(Some(fault)) if !fault.retryable => return self.forwarder.answer(Err(fault)),
+                Ok(reply) => return self.forwarder.wrap_local_result(Ok(reply)),
+                Err(Some(fault)) if !fault.retryable => {
+                    return self.forwarder.wrap_local_result(Err(fault));
+                }
                 Err(Some(fault)) => {
-                    unknown.add(sent, &fault);
+                    unknown.record_failed_attempt(sent, &fault);
                     last = Some(fault);
                 }
                 Err(None) => {}
             }
             until = begun + unknown.deadline(until.saturating_duration_since(begun));
             if self.should_stop_waiting(begun) {
-                let fault = unknown.worst(or_no_leader(last));
-                return self.forwarder.answer(Err(add_cut_off_cause(self.forwarder.node(), fault)));
+                let fault = unknown.most_informative_error(or_no_leader(last));
+                return self
+                    .forwarder
+                    .wrap_local_result(Err(add_cut_off_cause(self.forwarder.node(), fault)));
             }
             if Instant::now() + RETRY_INTERVAL >= until {
-                return self.forwarder.answer(Err(unknown.worst(or_no_leader(last))));
+                return self
+                    .forwarder
+                    .wrap_local_result(Err(unknown.most_informative_error(or_no_leader(last))));
             }
             // A new leader ends the pause immediately. Temporary errors are retried soon.
             let pause = tokio::time::sleep(RETRY_INTERVAL);
             tokio::select! {
                 changed = leadership.changed() => if changed.is_err() {
-                    return self.forwarder.answer(Err(stopping()));
+                    return self.forwarder.wrap_local_result(Err(node_stopping_fault()));
                 },
                 () = pause => {}
             }
@@ -230,7 +240,7 @@ impl<M: Machine> LeaderClient<M> {
     fn should_stop_waiting(&self, begun: Instant) -> bool {
         self.isolation.is_cut_off()
             && begun.elapsed() >= POLL_INTERVAL
-            && matches!(self.route(), Route::Alone(_) | Route::Nowhere)
+            && matches!(self.choose_route(), Route::Alone(_) | Route::Nowhere)
     }
 
     /// Sends a request to the leader, at this address or through another follower.
@@ -261,7 +271,7 @@ impl<M: Machine> LeaderClient<M> {
             // nevertheless, and the next leader recognises it by its key.
             () = deposed => {
                 self.forwarder.forget(&address);
-                Err(fault_of(ProposeError::NotLeader))
+                Err(propose_error_to_fault(ProposeError::NotLeader))
             }
             () = transport.await_relay(leader), if may_go_around => Err(unanswered_fault()),
         };
@@ -283,10 +293,11 @@ impl<M: Machine> LeaderClient<M> {
         until: Instant,
     ) -> Result<NodeAnswer<C::Reply>, CausedFault> {
         let lost = async {
-            while matches!(self.route(), Route::Through(now) if now == by) {
+            while matches!(self.choose_route(), Route::Through(now) if now == by) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-            // The leader may merely be reachable again: an answer that is in flight still counts.
+            // The direct route may have recovered without a change of leader, so wait briefly for a
+            // relayed reply that is still in flight.
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         // Relaying is rare, so box it to keep the future of every request small.
@@ -305,7 +316,7 @@ impl<M: Machine> LeaderClient<M> {
         leadership: &mut watch::Receiver<Leadership>,
     ) {
         loop {
-            match self.route() {
+            match self.choose_route() {
                 Route::To(now, _) if now == leader => {}
                 Route::Through(_) | Route::Nowhere => {}
                 Route::Here | Route::To(..) | Route::Alone(_) => return,
@@ -317,7 +328,7 @@ impl<M: Machine> LeaderClient<M> {
         }
     }
 
-    fn route(&self) -> Route {
+    fn choose_route(&self) -> Route {
         if self.engine.leader_time().is_some() {
             return match self.engine.quorum_lost_for() {
                 Some(age) => Route::Alone(age),
@@ -331,7 +342,11 @@ impl<M: Machine> LeaderClient<M> {
             {
                 Route::To(id, node)
             }
-            _ => self.engine.transport().relay().map_or(Route::Nowhere, Route::Through),
+            _ => self
+                .engine
+                .transport()
+                .relay_for_unknown_leader()
+                .map_or(Route::Nowhere, Route::Through),
         }
     }
 
@@ -348,13 +363,13 @@ impl<M: Machine> LeaderClient<M> {
 
 /// Returns the time by which to answer a request whose caller waits until `until`, so that the
 /// reply arrives in time.
-pub fn answer_by(until: Instant) -> Instant {
+pub fn reply_deadline(until: Instant) -> Instant {
     let left = until.saturating_duration_since(Instant::now());
     until - MARGIN.min(left / 2)
 }
 
 /// Returns the fault for a proposal that was not executed, or may not have been.
-pub fn fault_of(error: ProposeError) -> CausedFault {
+pub fn propose_error_to_fault(error: ProposeError) -> CausedFault {
     match error {
         // The entry may be in a deposed leader's log. The request key deduplicates a retry.
         ProposeError::NotLeader => CausedFault {
@@ -373,16 +388,16 @@ pub fn fault_of(error: ProposeError) -> CausedFault {
 
 /// Converts the error of a read into a fault. A read never has an effect.
 pub fn read_fault(error: ProposeError) -> CausedFault {
-    CausedFault { effect: Effect::None, ..fault_of(error) }
+    CausedFault { effect: Effect::None, ..propose_error_to_fault(error) }
 }
 
 /// Returns the fault for requests that are refused because the node is stopping.
-pub fn stopping() -> CausedFault {
+pub fn node_stopping_fault() -> CausedFault {
     CausedFault::outage(Cause::Stopping)
 }
 
 /// Returns the fault for requests that fail because there is no leader.
-pub fn no_leader(role: Role) -> CausedFault {
+pub fn no_leader_fault(role: Role) -> CausedFault {
     CausedFault::outage(Cause::NoLeader { role }).hint(format!(
         "see `dsctl raft leader`: a majority of the {role} nodes must run and reach each other, \
          and new nodes with JOIN need `dsctl cluster init`"

@@ -23,7 +23,7 @@ use crate::cluster::forward::Forwarder;
 use crate::raft::{Core, RaftNode};
 use crate::task::join_few;
 
-/// Minimum time between the starts of two checks.
+/// Minimum time between the starts of two checks of the route to the leader.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Minimum timeout of a ping. The election timeout is used if that is longer.
 const PING_TIMEOUT_MIN: Duration = Duration::from_millis(500);
@@ -73,7 +73,11 @@ async fn keep_connections_open(engine: Core, forwarder: Arc<Forwarder>) {
         let others = other_members(&engine).into_iter().filter(|(id, _)| Some(*id) != leader);
         join_few(others.map(|(_, other)| async move {
             forwarder
-                .keep_open(&forwarder.address_of(&other), &other.node, KEEP_OPEN_INTERVAL)
+                .check_connections_alive(
+                    &forwarder.address_of(&other),
+                    &other.node,
+                    KEEP_OPEN_INTERVAL,
+                )
                 .await
         }))
         .await;
@@ -111,7 +115,7 @@ impl LeaderRoute {
             transport.set_relay(relay.map(|by| (None, by)));
             return;
         };
-        if transport.relay().is_some() {
+        if transport.relay_for_unknown_leader().is_some() {
             transport.set_relay(None);
         }
         // A single failure may be due to an old connection, so ask the other followers only from
@@ -133,8 +137,9 @@ impl LeaderRoute {
         let since = since.unwrap_or_else(Instant::now);
         self.failing = Some((id, since));
         // The last heartbeats of a leader that has died may arrive just after the first failure.
-        let lives =
-            transport.leader_heard().is_some_and(|(of, at)| of == id && at > since + POLL_INTERVAL);
+        let lives = transport
+            .last_leader_contact()
+            .is_some_and(|(of, at)| of == id && at > since + POLL_INTERVAL);
         match others {
             FollowerAnswers::Reach(address) => transport.set_relay(Some((Some(id), address))),
             FollowerAnswers::Fail if lives => transport.unfollow(id),
@@ -165,7 +170,7 @@ impl LeaderRoute {
             (is_ours && info.state == "serving").then_some(address)
         };
         let mut found = None;
-        if let Some(known) = self.engine.transport().relay() {
+        if let Some(known) = self.engine.transport().relay_for_unknown_leader() {
             found = serves(known).await;
         }
         if found.is_none() {
@@ -185,7 +190,7 @@ impl LeaderRoute {
         addresses.dedup();
         let tried = join_few(addresses.into_iter().map(|address| async move {
             self.forwarder
-                .keep_open(&address, &leader.node, self.ping_timeout)
+                .check_connections_alive(&address, &leader.node, self.ping_timeout)
                 .await
                 .then_some(address)
         }));
@@ -221,12 +226,12 @@ impl LeaderRoute {
     }
 }
 
-/// The answers of the other followers.
+/// The result of pinging the leader through the other followers.
 enum FollowerAnswers {
     /// The follower at this address reaches the leader.
     Reach(String),
-    /// None of those that answered reaches it.
+    /// None of the followers that replied can reach the leader.
     Fail,
-    /// None of them answered.
+    /// None of the other followers replied.
     Silent,
 }

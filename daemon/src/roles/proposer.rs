@@ -24,7 +24,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::leader::fault_of;
+use super::leader::propose_error_to_fault;
 use crate::raft::{Engine, Leadership, Machine, ProposeError};
 use crate::task::spawn;
 use crate::telemetry::Metrics;
@@ -49,7 +49,7 @@ pub const CLEANUP_INTERVAL: Duration = Duration::from_secs(2);
 /// A machine whose log entries are batches of requests. An empty batch is a tick: it advances time,
 /// and expires what is due.
 pub trait Batched: Machine {
-    /// Bytes after which an entry takes no further request.
+    /// The size in bytes at which a log entry is full and accepts no further request.
     const ENTRY_BYTES: usize = 256 * 1024;
     /// True if the machine restarts its clock with each term: a new leader then proposes an entry
     /// at once, a tick if necessary.
@@ -119,7 +119,7 @@ impl From<NotProposed> for CausedFault {
             NotProposed::Late => {
                 Self::unavailable("the request timed out while waiting to be replicated")
             }
-            NotProposed::NotDone(error) => fault_of(error),
+            NotProposed::NotDone(error) => propose_error_to_fault(error),
         }
     }
 }
@@ -249,20 +249,20 @@ impl<M: Batched> Task<M> {
     async fn run(mut self) {
         let mut in_flight = FuturesUnordered::new();
         loop {
-            let may_send = self.may_send(in_flight.len());
+            let may_send = self.can_propose_another_entry(in_flight.len());
             if may_send && let Some(jobs) = self.next_entry() {
                 let settings = self.settings.clone();
                 let metrics = Arc::clone(&self.metrics);
-                let deadline = self.ticks.last();
+                let deadline = self.ticks.last_proposed_deadline();
                 let proposed = propose(self.engine.clone(), jobs, settings, metrics);
                 in_flight.push(async move { (proposed.await, deadline) });
                 continue;
             }
-            let wake = may_send.then(|| self.wake_at()).flatten();
+            let wake = may_send.then(|| self.next_wakeup_time()).flatten();
             tokio::select! {
                 biased;
                 Some((done, deadline)) = in_flight.next(), if !in_flight.is_empty() => if let Some(done) = done {
-                    self.backlog.answered(done.heard, done.unheard, self.elapsed_ms(Instant::now()));
+                    self.backlog.record_reply_deliveries(done.heard, done.unheard, self.elapsed_ms(Instant::now()));
                     self.ticks.on_commit(deadline);
                     self.drain_channel();
                 } else {
@@ -288,7 +288,7 @@ impl<M: Batched> Task<M> {
         }
     }
 
-    fn may_send(&self, in_flight: usize) -> bool {
+    fn can_propose_another_entry(&self, in_flight: usize) -> bool {
         let last = self.last_requests;
         let waiting = self.waiting.len();
         let is_full = Self::is_full(waiting, self.bytes);
@@ -339,7 +339,7 @@ impl<M: Batched> Task<M> {
             }
             let since_ms = self.elapsed_ms(job.submitted);
             if M::is_new_work(&job.item)
-                && !self.backlog.admits(since_ms, job.reply.is_closed(), now_ms)
+                && !self.backlog.should_propose(since_ms, job.reply.is_closed(), now_ms)
             {
                 drop(job.reply.send(Err(NotProposed::QueueFull)));
                 continue;
@@ -361,7 +361,7 @@ impl<M: Batched> Task<M> {
         let now_ms = self.elapsed_ms(Instant::now());
         let deadline = *self.deadlines.borrow();
         let tick = t.is_some_and(|t| {
-            self.ticks.is_due(deadline, t, now_ms) || self.ticks.is_unnoted(deadline, t)
+            self.ticks.is_due(deadline, t, now_ms) || self.ticks.should_record_time(deadline, t)
         });
         let by_itself =
             [self.lingering_until, self.term_opening_time(term)].into_iter().flatten().min();
@@ -375,7 +375,7 @@ impl<M: Batched> Task<M> {
             return None;
         }
         if let Some(t) = t {
-            self.ticks.note(t);
+            self.ticks.record_proposal(t);
         }
         self.opened_term = term.or(self.opened_term);
         self.last_requests = requests;
@@ -409,7 +409,7 @@ impl<M: Batched> Task<M> {
     }
 
     /// Returns when the next entry is due without a new command.
-    fn wake_at(&self) -> Option<Instant> {
+    fn next_wakeup_time(&self) -> Option<Instant> {
         let (term, t) = self.engine.leader_time().unzip();
         let pause = t.zip(*self.deadlines.borrow()).map(|(t, deadline)| pause_ms(deadline, t));
         let tick = pause.map(|ms| Instant::now() + Duration::from_millis(ms));
@@ -420,7 +420,7 @@ impl<M: Batched> Task<M> {
     }
 }
 
-/// How many answers to new work have reached their callers, and how many have not.
+/// Counts the replies to new work that reached their callers, and those that did not.
 #[derive(Default)]
 struct Answers {
     heard: usize,

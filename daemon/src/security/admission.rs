@@ -45,7 +45,7 @@ impl Admission {
         self.prefixes.is_none()
     }
 
-    fn of_node(right: Right, member: Member) -> Self {
+    fn for_node(right: Right, member: Member) -> Self {
         let who = member.to_string().into();
         Self { right, who, member: Some(member), prefixes: None, token: None }
     }
@@ -95,7 +95,7 @@ pub(super) fn admit(
     match (plane, member) {
         // Nodes also connect as clients, to check whether another node is up. They only get read
         // access.
-        (Plane::Client, Some(member)) => Ok(Admission::of_node(Right::Reader, member)),
+        (Plane::Client, Some(member)) => Ok(Admission::for_node(Right::Reader, member)),
         // A session can hold locks of many names, and only the gateways check them all.
         (Plane::Client, None) => match admit_client(token) {
             Ok(client) if client.prefixes.is_some() => denied(
@@ -105,7 +105,7 @@ pub(super) fn admit(
             admitted => admitted,
         },
         (Plane::Peer | Plane::Bulk | Plane::Forward, Some(member)) if member.node == id => {
-            Ok(Admission::of_node(Right::Admin, member))
+            Ok(Admission::for_node(Right::Admin, member))
         }
         (Plane::Peer | Plane::Bulk | Plane::Forward, Some(member)) => {
             denied(format!("the certificate belongs to {}, not to {id}", member.node))

@@ -12,7 +12,7 @@ use dsync_core::access::ClusterTokens;
 use dsync_core::protocol::error::CausedFault;
 
 use super::Security;
-use crate::raft::storage::fs::{Fs as _, RealFs, replace};
+use crate::raft::storage::fs::{Fs as _, RealFs, replace_file_atomically};
 use crate::task::{join_few, run_blocking};
 
 /// Name of the token file in DATA_DIR. Nodes of earlier versions ignore this file in a data
@@ -90,15 +90,17 @@ impl Security {
             return Err(CausedFault::new(Code::Incompatible, text)
                 .hint("run `dsctl cluster upgrade --finish` first, or use --file"));
         }
-        after.check(&before).map_err(|why| CausedFault::new(Code::LimitReached, why))?;
+        after
+            .check_size_limits(&before)
+            .map_err(|why| CausedFault::new(Code::LimitReached, why))?;
         self.tokens.merge(&more);
         // Skip the write for a plain listing. A node that cannot write must still list its tokens,
         // because otherwise none could be revoked.
         if !more.is_empty() {
             self.persist_tokens_if_changed().await?;
         }
-        let list = self.tokens.cluster_tokens_and_digest().0.print();
-        let accepted = self.tokens.unrevoked_tokens().print();
+        let list = self.tokens.cluster_tokens_and_digest().0.serialize_text();
+        let accepted = self.tokens.unrevoked_tokens().serialize_text();
         Ok(TokenReport { list, accepted })
     }
 
@@ -112,7 +114,7 @@ impl Security {
             self.tokens.merge(&parse(&news.list)?);
         }
         let (list, digest) = self.tokens.cluster_tokens_and_digest();
-        let list = if digest == news.digest { String::new() } else { list.print() };
+        let list = if digest == news.digest { String::new() } else { list.serialize_text() };
         Ok(TokenNews { digest, list })
     }
 
@@ -142,7 +144,7 @@ impl Security {
         if !self.tokens.has_file() {
             return std::future::pending().await;
         }
-        let mut changes = self.tokens.changes();
+        let mut changes = self.tokens.subscribe_to_changes();
         loop {
             drop(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await);
             let this = Arc::clone(self);
@@ -152,7 +154,7 @@ impl Security {
 
     /// Keeps storing the tokens received from other nodes. Never returns.
     pub(super) async fn keep_storing_tokens(self: &Arc<Self>) {
-        let mut changes = self.tokens.changes();
+        let mut changes = self.tokens.subscribe_to_changes();
         let mut has_failed = false;
         loop {
             let failure = self.persist_tokens_if_changed().await.err();
@@ -189,7 +191,7 @@ impl Security {
         let Some((dir, on_disk)) = &mut *stored else { return Ok(()) };
         let (list, digest) = self.tokens.cluster_tokens_and_digest();
         RealFs.create_dir_all(dir)?;
-        replace(&RealFs, dir, FILE, list.print().as_bytes())?;
+        replace_file_atomically(&RealFs, dir, FILE, list.serialize_text().as_bytes())?;
         *on_disk = digest;
         Ok(())
     }

@@ -28,7 +28,7 @@ const PKCS8_BEGIN: [u8; 36] = [
 const PKCS8_MIDDLE: [u8; 5] = [0xa1, 0x44, 0x03, 0x42, 0x00];
 
 /// Derives the CA for HTTP clients, and returns it with its certificate.
-pub(super) fn authority(secret: &ClusterSecret) -> Result<Authority, Failure> {
+pub(super) fn derive_https_ca(secret: &ClusterSecret) -> Result<Authority, Failure> {
     let key =
         SecretKey::from_slice(&secret.web_authority_key()).map_err(|error| error.to_string())?;
     let public = key.public_key().to_encoded_point(false);
@@ -37,17 +37,17 @@ pub(super) fn authority(secret: &ClusterSecret) -> Result<Authority, Failure> {
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ECDSA_P256_SHA256)?;
     // Include the cluster in the name, so that a trust store can hold the CAs of several clusters.
     let name = format!("dsync cluster {}", secret.authority().short());
-    node_cert::authority(key, &name)
+    node_cert::create_self_signed_ca(key, &name)
 }
 
 /// Returns the certificates of both authorities, in PEM.
-pub(super) fn authorities(secret: &ClusterSecret) -> Result<String, Failure> {
-    let web = authority(secret)?.1;
-    let nodes = node_cert::node_authority(secret)?.1;
-    Ok([web.der(), nodes.der()].map(|one| pem(one)).concat())
+pub(super) fn ca_certificates_pem(secret: &ClusterSecret) -> Result<String, Failure> {
+    let web = derive_https_ca(secret)?.1;
+    let nodes = node_cert::derive_node_ca(secret)?.1;
+    Ok([web.der(), nodes.der()].map(|one| encode_certificate_pem(one)).concat())
 }
 
-fn pem(certificate: &[u8]) -> String {
+fn encode_certificate_pem(certificate: &[u8]) -> String {
     let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
     let encoded = BASE64_STANDARD.encode(certificate);
     let mut rest = encoded.as_str();
@@ -61,7 +61,7 @@ fn pem(certificate: &[u8]) -> String {
 }
 
 /// Creates a certificate for a node with these host names and addresses.
-pub(super) fn mint(
+pub(super) fn issue_https_certificate(
     secret: &ClusterSecret,
     names: &[String],
     now: OffsetDateTime,
@@ -74,11 +74,11 @@ pub(super) fn mint(
         })
     };
     let names = names.iter().map(name).collect::<Result<_, _>>()?;
-    node_cert::sign(&key, &authority(secret)?, "dsync", names, now)
+    node_cert::sign(&key, &derive_https_ca(secret)?, "dsync", names, now)
 }
 
 /// Returns the host names and addresses that clients may use to reach this node.
-pub(super) fn names(config: &NodeConfig, machine: &str) -> Vec<String> {
+pub(super) fn certificate_host_names(config: &NodeConfig, machine: &str) -> Vec<String> {
     let host = |address: &str| split_address(address).ok().map(|(host, _)| host.to_owned());
     let given = config.security.names.iter().cloned();
     let own = [host(&config.advertise), Some(config.host.clone()), Some(machine.to_owned())];
@@ -88,14 +88,14 @@ pub(super) fn names(config: &NodeConfig, machine: &str) -> Vec<String> {
     // Drop unspecified addresses such as 0.0.0.0, and machine names that are not valid host names.
     names.retain(|name| match name.parse::<IpAddr>() {
         Ok(address) => !address.is_unspecified(),
-        Err(_) => is_host(name),
+        Err(_) => is_valid_host_name(name),
     });
     names.sort();
     names.dedup();
     names
 }
 
-fn is_host(name: &str) -> bool {
+fn is_valid_host_name(name: &str) -> bool {
     let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_' | b'*');
     !name.is_empty() && name.len() <= 253 && name.bytes().all(letter)
 }

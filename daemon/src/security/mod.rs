@@ -91,19 +91,20 @@ impl Security {
         let (trust, me, member) = match &given.tls {
             None => {
                 let keys = secrets.iter().map(ClusterSecret::authority).collect();
-                let me = node_cert::mint(&secret, &member, &roles, now);
-                let me = me.map_err(|error| cannot_mint(&error))?;
+                let me = node_cert::issue_node_certificate(&secret, &member, &roles, now);
+                let me = me.map_err(|error| certificate_creation_error(&error))?;
                 (Trust { keys, ..Trust::default() }, me, member)
             }
-            Some(files) => read_files(files, &member, &roles)?,
+            Some(files) => read_tls_files(files, &member, &roles)?,
         };
         let made = given.tls.is_none().then_some(now);
         let me = Arc::new(me);
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let names = https_cert::names(config, &machine);
+        let names = https_cert::certificate_host_names(config, &machine);
         let web = match made {
             Some(now) => Arc::new(
-                https_cert::mint(&secret, &names, now).map_err(|error| cannot_mint(&error))?,
+                https_cert::issue_https_certificate(&secret, &names, now)
+                    .map_err(|error| certificate_creation_error(&error))?,
             ),
             // An operator-provided certificate is presented to HTTP clients too.
             None => Arc::clone(&me),
@@ -125,12 +126,12 @@ impl Security {
 
     /// Returns, in PEM, the CA certificates with which HTTP clients verify the nodes, for both
     /// secrets during a rotation. Returns `None` if the operator provides the certificates.
-    pub fn authorities(&self) -> Option<String> {
+    pub fn ca_certificates_pem(&self) -> Option<String> {
         self.made?;
         [Some(&self.secret), self.previous.as_ref()]
             .into_iter()
             .flatten()
-            .map(|secret| https_cert::authorities(secret).ok())
+            .map(|secret| https_cert::ca_certificates_pem(secret).ok())
             .collect()
     }
 
@@ -145,7 +146,7 @@ impl Security {
     }
 
     /// Wraps `net` in TLS, so that it connects only to nodes of this cluster.
-    pub fn dialing(&self, net: Net) -> Net {
+    pub fn wrap_network_in_tls(&self, net: Net) -> Net {
         Arc::new(SecureNetwork::new(net, self.trust.clone(), Some(Arc::clone(&self.me))))
     }
 
@@ -162,7 +163,7 @@ impl Security {
     ///
     /// # Errors
     /// Returns the refusal to send to the client.
-    pub fn admit_web(&self, token: Option<&str>) -> Result<Admission, Refusal> {
+    pub fn admit_http_client(&self, token: Option<&str>) -> Result<Admission, Refusal> {
         if token.is_none() {
             return Err(Refusal::new("denied", "a token is required in the header Authorization"));
         }
@@ -179,7 +180,7 @@ impl Security {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn token_invalidated(&self, caller: &Admission) {
+    pub async fn wait_for_token_invalidation(&self, caller: &Admission) {
         match &caller.token {
             Some(known) => self.tokens.wait_until_invalid(known).await,
             None => std::future::pending().await,
@@ -191,16 +192,18 @@ impl Security {
         let renewing = async {
             let Some(mut made) = self.made else { return self.watch_certificate_files().await };
             loop {
-                // Short sleeps, because the clock may be changed or the machine suspended.
+                // Poll at short intervals instead of sleeping until the renewal is due, because the
+                // clock may be changed or the machine suspended.
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let now = OffsetDateTime::now_utc();
-                if !node_cert::is_due(made, now) {
+                if !node_cert::is_renewal_due(made, now) {
                     continue;
                 }
-                let newer = node_cert::mint(&self.secret, &self.member, &self.roles, now);
-                match newer
-                    .and_then(|me| Ok((me, https_cert::mint(&self.secret, &self.names, now)?)))
-                {
+                let newer =
+                    node_cert::issue_node_certificate(&self.secret, &self.member, &self.roles, now);
+                match newer.and_then(|me| {
+                    Ok((me, https_cert::issue_https_certificate(&self.secret, &self.names, now)?))
+                }) {
                     Ok((me, web)) => {
                         self.me.renew(me);
                         self.web.renew(web);
@@ -219,13 +222,16 @@ impl Security {
     }
 }
 
-fn cannot_mint(error: &node_cert::Failure) -> String {
+fn certificate_creation_error(error: &node_cert::Failure) -> String {
     format!("cannot make a certificate: {error}")
 }
 
 /// Returns the node's settings together with the current state of its token list, because the token
 /// file may have changed or become invalid since startup.
-pub async fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Setting> {
+pub async fn settings_with_token_status(
+    settings: &[Setting],
+    security: Option<&Security>,
+) -> Vec<Setting> {
     static MODE: DiskProbe<u32> = DiskProbe::new();
     let (marks, failure) = security.and_then(|security| security.tokens.status()).unzip();
     let one = |key: &str, value: String| Setting {
@@ -244,7 +250,9 @@ pub async fn with_tokens(settings: &[Setting], security: Option<&Security>) -> V
         let file =
             old.key.strip_suffix(" mode").and_then(|key| settings.iter().find(|it| it.key == key));
         let mode = match file {
-            Some(file) => MODE.current(Path::new(&file.value), |path| file_mode(path)).await,
+            Some(file) => {
+                MODE.fresh_or_last_result(Path::new(&file.value), |path| file_mode(path)).await
+            }
             None => None,
         };
         current.push(mode.map_or_else(|| old.clone(), |mode| one(&old.key, format!("{mode:o}"))));
@@ -259,9 +267,9 @@ pub(crate) fn file_mode(file: impl AsRef<Path>) -> Option<u32> {
     Some(std::fs::metadata(file).ok()?.permissions().mode() & 0o777)
 }
 
-/// Returns the names the outdated secret from which the Redis password was derived, if it was
-/// derived from one.
-pub fn old_redis_password(config: &NodeConfig) -> Option<&'static str> {
+/// Returns the name of the outdated secret from which the Redis password was derived, or `None` if
+/// it was not derived from one.
+pub fn outdated_redis_password_source(config: &NodeConfig) -> Option<&'static str> {
     let redis = config.redis.as_ref()?;
     let password = redis.password.as_ref()?.expose();
     let secret = |given: Option<&Secret>| ClusterSecret::parse(given?.expose()).ok();
@@ -290,13 +298,13 @@ pub fn parse(key: &str, secret: &Secret) -> Result<ClusterSecret, String> {
 
 /// Reads the certificates of the operator's CA; the node's certificate must contain its configured
 /// name.
-fn read_files(
+fn read_tls_files(
     files: &TlsFiles,
     member: &Member,
     roles: &[Role],
 ) -> Result<(Trust, Credentials, Member), String> {
-    let roots = certificates("TLS_CA", &files.ca)?;
-    let chain = certificates("TLS_CERT", &files.cert)?;
+    let roots = read_certificates("TLS_CA", &files.ca)?;
+    let chain = read_certificates("TLS_CERT", &files.cert)?;
     let key = read_pem(&files.key)
         .map_err(pem::Error::Io)
         .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
@@ -327,7 +335,7 @@ fn read_files(
 /// # Errors
 /// Fails if the file cannot be read or has no certificate. The message names the setting and the
 /// file.
-pub fn certificates(key: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn read_certificates(key: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let read = read_pem(file)
         .map_err(pem::Error::Io)
         .and_then(|text| CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>());
@@ -343,7 +351,7 @@ pub fn certificates(key: &str, file: &str) -> Result<Vec<CertificateDer<'static>
 /// # Errors
 /// Fails if the file cannot be read.
 pub fn read_pem(file: &str) -> std::io::Result<Vec<u8>> {
-    std::fs::read(file).map(|bytes| dsync_core::text::utf8(&bytes).into_owned())
+    std::fs::read(file).map(|bytes| dsync_core::text::convert_to_utf8(&bytes).into_owned())
 }
 
 #[cfg(test)]

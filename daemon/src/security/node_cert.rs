@@ -23,7 +23,7 @@ const ED25519_PKCS8: [u8; 16] = [
 
 /// Returns whether a certificate created at `made` should be renewed, because half of its validity
 /// has passed or the clock was set back to before its creation.
-pub(super) fn is_due(made: OffsetDateTime, now: OffsetDateTime) -> bool {
+pub(super) fn is_renewal_due(made: OffsetDateTime, now: OffsetDateTime) -> bool {
     now < made || now > made + VALID / 2
 }
 
@@ -34,15 +34,15 @@ pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
 pub(super) type Authority = (Issuer<'static, KeyPair>, Certificate);
 
 /// Derives the CA for node certificates from the cluster secret.
-pub(super) fn node_authority(secret: &ClusterSecret) -> Result<Authority, Failure> {
+pub(super) fn derive_node_ca(secret: &ClusterSecret) -> Result<Authority, Failure> {
     let seed = secret.authority_key();
     let pkcs8 = PrivatePkcs8KeyDer::from([&ED25519_PKCS8[..], &seed].concat());
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)?;
-    authority(key, "dsync cluster")
+    create_self_signed_ca(key, "dsync cluster")
 }
 
 /// Creates a self-signed CA with the given key and common name.
-pub(super) fn authority(key: KeyPair, name: &str) -> Result<Authority, Failure> {
+pub(super) fn create_self_signed_ca(key: KeyPair, name: &str) -> Result<Authority, Failure> {
     let mut authority = CertificateParams::default();
     authority.distinguished_name = common_name(name);
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -56,7 +56,7 @@ pub(super) fn authority(key: KeyPair, name: &str) -> Result<Authority, Failure> 
 ///
 /// # Errors
 /// Any error of the library.
-pub(super) fn mint(
+pub(super) fn issue_node_certificate(
     secret: &ClusterSecret,
     member: &Member,
     roles: &[Role],
@@ -69,7 +69,7 @@ pub(super) fn mint(
     // Metrics scrapers need a host name to verify, whichever address they connect to.
     names.push(SanType::DnsName("dsync".to_owned().try_into()?));
     let key = KeyPair::generate_for(&PKCS_ED25519)?;
-    sign(&key, &node_authority(secret)?, &member.node, names, now)
+    sign(&key, &derive_node_ca(secret)?, &member.node, names, now)
 }
 
 /// Issues a certificate for `key`, with `name` as its common name and `names` as its subject

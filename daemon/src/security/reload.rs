@@ -8,7 +8,7 @@ use dsync_core::problem::Problem;
 use dsync_ops::human;
 use parking_lot::Mutex;
 
-use super::{Security, read_files};
+use super::{Security, read_tls_files};
 use crate::task::run_blocking;
 use crate::telemetry::wall_ms;
 
@@ -68,7 +68,7 @@ impl Security {
     }
 
     fn reload(&self, files: &TlsFiles) -> Result<(), String> {
-        let (trust, me, member) = read_files(files, &self.member, &self.roles)?;
+        let (trust, me, member) = read_tls_files(files, &self.member, &self.roles)?;
         if member != self.member {
             return Err(format!("TLS_CERT: {} names {member}, not {}", files.cert, self.member));
         }
@@ -86,7 +86,7 @@ impl Security {
 
     /// Returns a problem if the operator-provided certificate or its CA expires soon or has
     /// expired.
-    pub fn expiry(&self) -> Option<Problem> {
+    pub fn certificate_expiry_problem(&self) -> Option<Problem> {
         let (TlsFiles { cert, ca, .. }, ((from, until), place)) =
             (&self.files.as_ref()?.files, self.me.validity()?);
         let which = if place == 0 {
@@ -96,7 +96,7 @@ impl Security {
         };
         Problem::certificate_expiry(
             &which,
-            &human::utc(until * 1_000),
+            &human::format_utc(until * 1_000),
             from,
             until,
             wall_ms() / 1_000,

@@ -14,7 +14,11 @@ const WITHIN: Duration = Duration::from_secs(5);
 fn certificate_is_renewed_at_half_its_validity_or_if_the_clock_goes_back() {
     let made = OffsetDateTime::UNIX_EPOCH + time::Duration::days(20_000);
     for (days, due) in [(0, false), (3, false), (4, true), (400, true), (-1, true)] {
-        assert_eq!(node_cert::is_due(made, made + time::Duration::days(days)), due, "{days}");
+        assert_eq!(
+            node_cert::is_renewal_due(made, made + time::Duration::days(days)),
+            due,
+            "{days}"
+        );
     }
 }
 
@@ -24,7 +28,7 @@ fn secret(byte: u8) -> ClusterSecret {
 
 fn security(node: &str, now: u8, before: Option<u8>) -> Arc<Security> {
     let text = |byte| Secret::new(secret(byte).print());
-    let mut config = crate::app::dev::lock_node(0, &[1], Path::new("unused"));
+    let mut config = crate::app::dev::lock_node_config(0, &[1], Path::new("unused"));
     node.clone_into(&mut config.node_id);
     config.security =
         Given { secret: Some(text(now)), previous: before.map(text), ..Given::default() };
@@ -60,7 +64,7 @@ async fn handshake(
     tokio::join!(serving, dialing)
 }
 
-fn plain() -> Net {
+fn plaintext_network() -> Net {
     Arc::new(TcpNetwork)
 }
 
@@ -68,7 +72,7 @@ fn plain() -> Net {
 async fn nodes_with_the_same_secret_authenticate_each_other_by_name() {
     let a = security("a", 1, None);
     let b = security("b", 1, None);
-    let (seen, met) = handshake(&a, b.dialing(plain())).await;
+    let (seen, met) = handshake(&a, b.wrap_network_in_tls(plaintext_network())).await;
     assert_eq!(seen.map(|m| (m.role, m.node)), Some((Role::Lock, "b".to_owned())));
     assert_eq!(met.unwrap().map(|m| m.node), Some("a".to_owned()));
 }
@@ -77,17 +81,18 @@ async fn nodes_with_the_same_secret_authenticate_each_other_by_name() {
 async fn nodes_with_another_secret_are_refused_with_a_reason() {
     let a = security("a", 1, None);
     let stranger = security("b", 2, None);
-    let (seen, met) = handshake(&a, stranger.dialing(plain())).await;
+    let (seen, met) = handshake(&a, stranger.wrap_network_in_tls(plaintext_network())).await;
     assert_eq!(seen, None);
     assert!(met.unwrap_err().contains("a different CLUSTER_SECRET"));
     // This node trusts the server's CA, but presents a certificate from a different CA.
     let trust = Trust { keys: vec![secret(1).authority()], ..Trust::default() };
-    let forged = SecureNetwork::new(plain(), trust.clone(), Some(Arc::clone(&stranger.me)));
+    let forged =
+        SecureNetwork::new(plaintext_network(), trust.clone(), Some(Arc::clone(&stranger.me)));
     let (seen, met) = handshake(&a, Arc::new(forged)).await;
     assert_eq!(seen, None);
     assert!(met.unwrap_err().contains("it rejected our certificate"));
     // A client has no certificate, and stays anonymous until it presents a token.
-    let client = SecureNetwork::new(plain(), trust, None);
+    let client = SecureNetwork::new(plaintext_network(), trust, None);
     let (seen, met) = handshake(&a, Arc::new(client)).await;
     assert_eq!(seen, None);
     assert!(met.is_ok());
@@ -103,11 +108,12 @@ async fn nodes_can_connect_throughout_a_two_round_secret_rotation() {
     let new = security("d", 2, None);
     for (one, other) in [(&old, &first), (&first, &second), (&second, &new)] {
         for (server, client) in [(one, other), (other, one)] {
-            let (seen, met) = handshake(server, client.dialing(plain())).await;
+            let (seen, met) =
+                handshake(server, client.wrap_network_in_tls(plaintext_network())).await;
             assert!(seen.is_some() && met.is_ok(), "{seen:?} {met:?}");
         }
     }
-    let (seen, met) = handshake(&old, new.dialing(plain())).await;
+    let (seen, met) = handshake(&old, new.wrap_network_in_tls(plaintext_network())).await;
     assert!(seen.is_none() && met.is_err());
 }
 
@@ -117,8 +123,10 @@ async fn expired_or_future_certificate_error_mentions_the_clock() {
     for (days, said) in [(-30, "by the clock here, it expired"), (30, "clock")] {
         let then = OffsetDateTime::now_utc() + time::Duration::days(days);
         let b = security("b", 1, None);
-        b.me.renew(node_cert::mint(&secret(1), &b.member, &b.roles, then).unwrap());
-        let (_, met) = handshake(&b, a.dialing(plain())).await;
+        b.me.renew(
+            node_cert::issue_node_certificate(&secret(1), &b.member, &b.roles, then).unwrap(),
+        );
+        let (_, met) = handshake(&b, a.wrap_network_in_tls(plaintext_network())).await;
         assert!(met.unwrap_err().contains(said));
     }
 }
@@ -156,7 +164,7 @@ fn tokens_grant_their_own_right_and_only_on_the_client_plane() {
 #[test]
 fn redis_password_derived_from_an_old_secret_is_detected() {
     let whose = |username: Option<&str>, password: String| {
-        let mut config = crate::app::dev::lock_node(0, &[1], Path::new("unused"));
+        let mut config = crate::app::dev::lock_node_config(0, &[1], Path::new("unused"));
         let text = |byte| Some(Secret::new(secret(byte).print()));
         config.security = Given { secret: text(1), previous: text(2), ..Given::default() };
         config.redis = Some(Redis {
@@ -173,7 +181,7 @@ fn redis_password_derived_from_an_old_secret_is_detected() {
             allow_unsafe: false,
             absolute_names: Vec::new(),
         });
-        old_redis_password(&config)
+        outdated_redis_password_source(&config)
     };
     let of = |byte| secret(byte).redis_password();
     assert_eq!(whose(Some(ClusterSecret::REDIS_USER), of(1)), None);

@@ -66,7 +66,7 @@ impl Tokens {
         let of =
             |secret: &ClusterSecret| Right::ALL.map(|right| (secret.token(right).hash(), right));
         let file = file.map(PathBuf::from);
-        let stamp = file.as_deref().map(stamp);
+        let stamp = file.as_deref().map(token_files_stamp);
         let list = file.as_deref().map_or_else(|| Ok(TokenList::default()), read)?;
         let tokens = Self {
             derived: secrets.iter().flat_map(of).collect(),
@@ -86,7 +86,8 @@ impl Tokens {
     /// last read of the file, if any. Returns `None` if there is neither a file nor a cluster list.
     pub(super) fn status(&self) -> Option<((String, String), Option<String>)> {
         let has_list = self.file.is_some() || !self.cluster_tokens_and_digest().0.is_empty();
-        has_list.then(|| (self.listed.borrow().marks(), self.failure.lock().clone()))
+        has_list
+            .then(|| (self.listed.borrow().fingerprints_and_names(), self.failure.lock().clone()))
     }
 
     /// Returns the cluster's token list and its digest.
@@ -96,13 +97,13 @@ impl Tokens {
     }
 
     /// Subscribes to changes of the list of named tokens. The expiry of a token is not a change.
-    pub(super) fn changes(&self) -> watch::Receiver<Arc<TokenList>> {
+    pub(super) fn subscribe_to_changes(&self) -> watch::Receiver<Arc<TokenList>> {
         self.listed.subscribe()
     }
 
     /// Returns all named tokens that are not revoked.
     pub(super) fn unrevoked_tokens(&self) -> ClusterTokens {
-        ClusterTokens::of(self.listed.borrow().entries.iter().cloned(), [])
+        ClusterTokens::from_parts(self.listed.borrow().entries.iter().cloned(), [])
     }
 
     /// Merges `more` into the cluster's list. This takes effect immediately, even if the list
@@ -120,7 +121,7 @@ impl Tokens {
     /// Applies the contents of `TOKENS_FILE`. Its tokens are valid only on this node, but its
     /// revocations apply to the whole cluster.
     fn apply_file_tokens(&self, file: TokenList) {
-        let revoked = ClusterTokens::of([], file.revoked.iter().copied());
+        let revoked = ClusterTokens::from_parts([], file.revoked.iter().copied());
         self.lists.lock().file = file;
         self.merge(&revoked);
     }
@@ -182,7 +183,7 @@ impl Tokens {
     /// missing file counts as empty.
     pub(super) fn reload_file_if_changed(&self) {
         let Some(file) = self.file.as_deref() else { return };
-        let now = Some(stamp(file));
+        let now = Some(token_files_stamp(file));
         if std::mem::replace(&mut *self.stamp.lock(), now) == now {
             return;
         }
@@ -235,7 +236,7 @@ fn remaining_validity(
 /// changes. `None` means that the file does not exist.
 type Stamp = [Option<(SystemTime, u64)>; 2];
 
-fn stamp(file: &Path) -> Stamp {
+fn token_files_stamp(file: &Path) -> Stamp {
     [file, &prefix_tokens_file(file)].map(|file| {
         let data = std::fs::metadata(file).ok()?;
         Some((data.modified().ok()?, data.len()))

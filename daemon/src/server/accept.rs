@@ -24,7 +24,7 @@ use crate::gateways::http::{Sampler, UsedKeys};
 use crate::gateways::resp;
 use crate::inbound::handshake_slots::{HandshakeSlots, Slot};
 use crate::inbound::memory::Budgets;
-use crate::inbound::{Counters, Identity, Limits, MessageBudget, count};
+use crate::inbound::{Counters, Identity, Limits, MessageBudget, increment_counter};
 use crate::security::Security;
 
 /// A server on one listener.
@@ -97,7 +97,7 @@ fn message_budget(
         let counters = Arc::clone(counters);
         let log_throttle = Arc::clone(log_throttle);
         InboundBudget::new(bytes, move || {
-            count(&counters.waited);
+            increment_counter(&counters.waited);
             if log_throttle.should_log("arriving") {
                 tracing::warn!(
                     "{bytes} bytes of long messages are being received (MAX_ARRIVING_BYTES): \
@@ -127,7 +127,7 @@ pub(super) struct AccessControl {
 }
 
 impl AccessControl {
-    fn of(security: Arc<Security>) -> Self {
+    fn from_security(security: Arc<Security>) -> Self {
         Self { acceptor: security.acceptor(), turns: Turns::new(), security }
     }
 }
@@ -200,7 +200,7 @@ impl Server {
             mixed: self.mixed,
             limits,
             counters: self.counters,
-            lock: self.security.map(AccessControl::of),
+            lock: self.security.map(AccessControl::from_security),
             handlers,
             handshake_slots,
             connection_slots: ConnectionSlots {
@@ -224,7 +224,8 @@ impl Server {
             () = stop.cancelled() => {}
         }
         tasks.close();
-        // Each connection enforces the same limit itself. This one is for connections that hang.
+        // Each connection enforces the drain timeout itself. This overall timeout is a fallback for
+        // connections that hang.
         let limit = limits.drain + limits.ungreeted_grace + limits.accept_pause;
         if tokio::time::timeout(limit, tasks.wait()).await.is_err() {
             tracing::warn!(
@@ -252,11 +253,11 @@ async fn accept<N: NodeHandler, P: PeerHandler>(
         let accepted = listener.accept().await;
         log_accept_state_change(&mut failing, &accepted);
         let Ok((stream, from)) = accepted else {
-            count(&shared.counters.accept_errors);
+            increment_counter(&shared.counters.accept_errors);
             tokio::time::sleep(shared.limits.accept_pause).await;
             continue;
         };
-        count(&shared.counters.accepted);
+        increment_counter(&shared.counters.accepted);
         let Some(slot) = reserve_handshake_slot(shared, from).await else { continue };
         number += 1;
         let shared = Arc::clone(shared);
@@ -271,7 +272,8 @@ async fn accept<N: NodeHandler, P: PeerHandler>(
     }
 }
 
-/// Logs the first of several consecutive failures, and when they end.
+/// Logs the first of several consecutive accept failures, and logs again when accepting works
+/// again.
 fn log_accept_state_change(failing: &mut bool, accepted: &io::Result<(Stream, SocketAddr)>) {
     match accepted {
         Err(error) if !*failing => tracing::warn!(%error, "cannot accept connections; retrying"),
@@ -283,8 +285,8 @@ fn log_accept_state_change(failing: &mut bool, accepted: &io::Result<(Stream, So
 
 async fn reserve_handshake_slot<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Slot> {
     // An address with too many connections must not displace others.
-    if !shared.handshake_slots.is_open_to(from.ip()) {
-        count(&shared.counters.refused);
+    if !shared.handshake_slots.admit_or_evict_for_address(from.ip()) {
+        increment_counter(&shared.counters.refused);
         let most = shared.limits.ungreeted_per_address;
         let why = format!(
             "refusing connections from an address: {most} of its connections have not greeted \
@@ -297,8 +299,8 @@ async fn reserve_handshake_slot<N, P>(shared: &Shared<N, P>, from: SocketAddr) -
     // connection keeps its descriptor when it becomes a client, so the total stays the same.
     let clients = &shared.connection_slots.clients;
     let borrowed = || shared.limits.ungreeted_borrowed.min(clients.available_permits());
-    if shared.handshake_slots.make_slot_with(borrowed).await {
-        count(&shared.counters.evicted);
+    if shared.handshake_slots.wait_for_free_slot_with_extra(borrowed).await {
+        increment_counter(&shared.counters.evicted);
         let most = shared.limits.ungreeted + borrowed();
         let why = format!(
             "{most} connections have not greeted yet (MAX_UNGREETED): closing the oldest ones"
@@ -307,7 +309,7 @@ async fn reserve_handshake_slot<N, P>(shared: &Shared<N, P>, from: SocketAddr) -
         // Yield, so that the evicted connection's task runs and closes its descriptor.
         tokio::task::yield_now().await;
     }
-    shared.handshake_slots.enter(from.ip()).ok()
+    shared.handshake_slots.acquire_slot(from.ip()).ok()
 }
 
 fn warn_throttled<N, P>(shared: &Shared<N, P>, from: SocketAddr, kind: &'static str, why: &str) {

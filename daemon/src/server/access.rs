@@ -19,11 +19,13 @@ use super::handler::NodeHandler;
 use super::log_throttle::LogThrottle;
 use super::placement::Placement;
 use super::serve::{ClientService, Scope};
+use crate::inbound::LocalCache;
 use crate::inbound::memory::Accounts;
-use crate::inbound::{Authenticator, AuthorizedHandler, Caller, Counters, Identity, count};
+use crate::inbound::{
+    Authenticator, AuthorizedHandler, Caller, Counters, Identity, increment_counter,
+};
 use crate::roles::cache::TOGETHER;
 use crate::security::{Admission, Security};
-use crate::server::LocalCache;
 
 /// Estimates the extra memory needed to process the keys of `request` concurrently.
 fn estimate_multi_key_memory(request: &CacheRequest) -> usize {
@@ -53,7 +55,7 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
         head: RequestHeader,
         request: LockRequest,
     ) -> BoxFuture<'_, NodeAnswer<LockReply>> {
-        let call = self.scope.call(until);
+        let call = self.scope.new_call_context(until);
         let handle = |head, request| self.handler.lock(call, head, request);
         Box::pin(self.scope.answer(Some(Role::Lock), 0, head, request, handle))
     }
@@ -64,7 +66,7 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
         head: RequestHeader,
         request: QueueRequest,
     ) -> BoxFuture<'_, NodeAnswer<QueueReply>> {
-        let call = self.scope.call(until);
+        let call = self.scope.new_call_context(until);
         let handle = |head, request| self.handler.queue(call, head, request);
         Box::pin(self.scope.answer(Some(Role::Queue), 0, head, request, handle))
     }
@@ -75,7 +77,7 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
         head: RequestHeader,
         request: CacheRequest,
     ) -> BoxFuture<'_, NodeAnswer<CacheReply>> {
-        let call = self.scope.call(until);
+        let call = self.scope.new_call_context(until);
         let handle = |head, request| self.handler.cache(call, head, request);
         Box::pin(self.scope.answer(
             Some(Role::Cache),
@@ -92,7 +94,7 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
         head: RequestHeader,
         request: AdminRequest,
     ) -> BoxFuture<'_, NodeAnswer<AdminReply>> {
-        let call = self.scope.call(until);
+        let call = self.scope.new_call_context(until);
         let handle = |head, request| self.handler.admin(call, head, request);
         Box::pin(self.scope.answer(None, 0, head, request, handle))
     }
@@ -164,7 +166,7 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
             let open = self.open.get_or_init(|| self.access(Admission::OPEN));
             return Ok(Arc::clone(open));
         };
-        let admission = security.admit_web(token)?;
+        let admission = security.admit_http_client(token)?;
         self.first_token
             .call_once(|| self.counters.origins.set_token(self.connection, admission.token_name()));
         Ok(self.access(admission))
@@ -177,7 +179,7 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
     fn invalidated(&self, caller: &Caller) -> BoxFuture<'static, ()> {
         let Some(security) = self.security.clone() else { return Box::pin(std::future::pending()) };
         let admission = caller.admission.clone();
-        Box::pin(async move { security.token_invalidated(&admission).await })
+        Box::pin(async move { security.wait_for_token_invalidation(&admission).await })
     }
 
     fn record_auth_failure(&self, refusal: &Refusal) {
@@ -186,7 +188,7 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
     }
 
     fn record_permission_denied(&self) {
-        count(&self.counters.denied);
+        increment_counter(&self.counters.denied);
     }
 
     fn record_refusal(&self, caller: Option<&Caller>, refused: Refused<'_>) {
@@ -199,6 +201,6 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
     }
 
     fn authorities(&self) -> Option<String> {
-        self.security.as_ref()?.authorities()
+        self.security.as_ref()?.ca_certificates_pem()
     }
 }

@@ -1,4 +1,4 @@
-//! One connection from its accept to its end.
+//! Handles one incoming connection, from the handshake until it closes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ use super::serve::{ClientService, PeerService, Scope};
 use super::visitors::{self, HttpConnection, RespConnection};
 use crate::gateways::{http, resp};
 use crate::inbound::handshake_slots::Slot;
-use crate::inbound::{Caller, Counters, Gauge, count};
+use crate::inbound::{Caller, Counters, Gauge, increment_counter};
 use crate::security::Admission;
 
 /// Performs the handshake of a connection, and then serves it.
@@ -45,10 +45,10 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     connection: u64,
 ) {
     let began = {
-        let _ungreeted = Gauge::up(&shared.counters.ungreeted);
+        let _ungreeted = Gauge::increment(&shared.counters.ungreeted);
         tokio::select! {
             began = perform_handshake(shared, stream, from) => began,
-            () = slot.must_leave() => return,
+            () = slot.wait_for_eviction() => return,
         }
     };
     let Some(began) = began else { return };
@@ -64,24 +64,25 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
             // A connection that names its role stays on that role's thread, so its requests need
             // not be counted for placement.
             let placed = rpc.hail.role.map_or(placed, |role| {
-                placement.count(role);
+                placement.record_request(role);
                 Placement::default()
             });
             async move { serve_rpc_connection(&server, *rpc, from, connection, placed).await }
                 .boxed()
         }
         Accepted::Resp(resp) => {
-            placed.count(Role::Cache);
+            placed.record_request(Role::Cache);
             async move { visitors::resp(&server, resp, from, connection, placed).await }.boxed()
         }
-        Accepted::Http(http) => {
-            async move { visitors::http(&server, http, from, connection, placed).await }.boxed()
+        Accepted::Http(http) => async move {
+            visitors::serve_http_connection(&server, http, from, connection, placed).await;
         }
+        .boxed(),
     };
     tokio::select! {
         biased;
         () = placement.run(shared, serving, names_role) => {}
-        Some(()) = OptionFuture::from(slot.as_ref().map(Slot::must_leave)) => {}
+        Some(()) = OptionFuture::from(slot.as_ref().map(Slot::wait_for_eviction)) => {}
     }
 }
 
@@ -105,14 +106,15 @@ async fn serve_rpc_connection<N: NodeHandler, P: PeerHandler>(
         Plane::Forward | Plane::Peer | Plane::Bulk => None,
     };
     let stall_timeouts = StallTimeouts { write_stall: limits.write_stall, idle };
-    let _open = Gauge::up(match plane {
+    let _open = Gauge::increment(match plane {
         Plane::Client | Plane::Forward => &shared.counters.clients,
         Plane::Peer | Plane::Bulk => &shared.counters.peers,
     });
     let _tracked = (plane == Plane::Client).then(|| {
         shared.counters.origins.track(connection, from.ip(), caller.admission.token_name())
     });
-    let inbound_budget = (plane == Plane::Client).then(|| shared.intake.of(caller.admission.right));
+    let inbound_budget =
+        (plane == Plane::Client).then(|| shared.intake.budget_for_right(caller.admission.right));
     let link = Link { stream, leftover, peer_format: format, stall_timeouts, inbound_budget };
     let scope = Scope {
         protocol: "dsync",
@@ -126,7 +128,7 @@ async fn serve_rpc_connection<N: NodeHandler, P: PeerHandler>(
     let talking = pin!(async {
         tokio::select! {
             biased;
-            () = token_invalidated(shared, &caller) => {}
+            () = wait_for_token_invalidation(shared, &caller) => {}
             ended = wait_and_serve_requests(shared, link, &scope) => return ended,
         }
         let service = ClientService { handler: shared.handlers.node.clone(), scope: scope.clone() };
@@ -146,22 +148,22 @@ async fn wait_and_serve_requests<N: NodeHandler, P: PeerHandler>(
     mut link: Link,
     scope: &Scope,
 ) -> io::Result<()> {
-    if first_bytes(shared, &mut link).await? {
+    if wait_for_first_bytes(shared, &mut link).await? {
         return serve_plane(shared, link, scope).await;
     }
     Ok(())
 }
 
-async fn token_invalidated<N, P>(shared: &Shared<N, P>, caller: &Caller) {
+async fn wait_for_token_invalidation<N, P>(shared: &Shared<N, P>, caller: &Caller) {
     match &shared.lock {
-        Some(lock) => lock.security.token_invalidated(&caller.admission).await,
+        Some(lock) => lock.security.wait_for_token_invalidation(&caller.admission).await,
         None => std::future::pending().await,
     }
     let Caller { address, id, .. } = caller;
     tracing::info!(from = %address, %id, "disconnected: its token is no longer valid");
 }
 
-/// How an accepted connection continues.
+/// An accepted connection, classified by its protocol.
 enum Accepted {
     /// The connection uses dsync's own protocol.
     Rpc(Box<RpcConnection>),
@@ -189,14 +191,16 @@ async fn perform_handshake<N, P>(
 ) -> Option<Accepted> {
     let local = local_address(&stream);
     let handshake = tokio::select! {
-        handshake = receive(shared, stream) => handshake,
+        handshake = accept_tls_and_read_hello(shared, stream) => handshake,
         () = shared.stop.cancelled() => return None,
     };
     let refused = match handshake {
         Ok((Some(mut stream), HandshakeResult::Hail(hail, leftover))) => {
             match admit_and_reserve_slot(shared, &stream, &hail) {
                 Ok((admission, slot_permit)) => {
-                    handshake::welcome(&mut stream, shared.identity_of(hail.role)).await.ok()?;
+                    handshake::send_welcome(&mut stream, shared.identity_of(hail.role))
+                        .await
+                        .ok()?;
                     let rpc = RpcConnection { stream, hail, admission, leftover, slot_permit };
                     return Some(Accepted::Rpc(Box::new(rpc)));
                 }
@@ -208,7 +212,7 @@ async fn perform_handshake<N, P>(
         }
         Ok((Some(mut stream), HandshakeResult::Http(_))) if !shared.limits.http => {
             let refusal = Refusal::new("http", "this node does not answer HTTP: it has HTTP=false");
-            handshake::refuse_busy(&mut stream, &http::refuse(&refusal, false)).await;
+            handshake::refuse_busy(&mut stream, &http::refusal_response(&refusal, false)).await;
             refusal
         }
         Ok((Some(mut stream), HandshakeResult::Http(head))) => {
@@ -216,7 +220,8 @@ async fn perform_handshake<N, P>(
                 // Answer health probes even without a slot. Otherwise a full node would be
                 // restarted, or lose its existing clients.
                 Err(refusal) if shared.stop.is_cancelled() || !http::is_probe(&head) => {
-                    handshake::refuse_busy(&mut stream, &http::refuse(&refusal, true)).await;
+                    handshake::refuse_busy(&mut stream, &http::refusal_response(&refusal, true))
+                        .await;
                     refusal
                 }
                 reserved => {
@@ -259,7 +264,7 @@ async fn perform_handshake<N, P>(
 }
 
 fn record_handshake_timeout<N, P>(shared: &Shared<N, P>, from: SocketAddr) {
-    count(&shared.counters.silent);
+    increment_counter(&shared.counters.silent);
     if shared.log_throttle.should_log("silent") {
         let limit = shared.limits.greet;
         tracing::info!(%from, "clients do not greet within {limit:?} (GREET_TIMEOUT_MS)");
@@ -268,14 +273,14 @@ fn record_handshake_timeout<N, P>(shared: &Shared<N, P>, from: SocketAddr) {
 
 /// Does the TLS handshake if the cluster has a secret, then reads the client's first message. Each
 /// step has its own timeout, because in a burst every handshake waits for all the others.
-async fn receive<N, P>(
+async fn accept_tls_and_read_hello<N, P>(
     shared: &Shared<N, P>,
     mut stream: Stream,
 ) -> Result<(Option<Stream>, HandshakeResult), Elapsed> {
     let limit = shared.limits.greet;
     let mut head = BytesMut::new();
     if let Some(lock) = &shared.lock {
-        let Some(head) = timeout(limit, handshake::first_bytes(&mut stream)).await? else {
+        let Some(head) = timeout(limit, handshake::read_first_bytes(&mut stream)).await? else {
             return Ok((None, HandshakeResult::Gone));
         };
         let handshake =
@@ -289,7 +294,7 @@ async fn receive<N, P>(
         }
     } else if shared.limits.resp && shared.identity_of(Some(Role::Cache)).role == Role::Cache {
         // Some Redis clients say nothing until their first command, and take a closed connection for a failure.
-        head = handshake::first_bytes(&mut stream).await.unwrap_or_default();
+        head = handshake::read_first_bytes(&mut stream).await.unwrap_or_default();
     }
     let node = shared.identity.node.as_str();
     let answers_resp = shared.limits.resp;
@@ -379,7 +384,7 @@ fn reserve_admin_slot<N, P>(
 ///
 /// Until then a connection needs little more than its socket: its buffers and tasks are created for
 /// the first request.
-async fn first_bytes<N, P>(shared: &Shared<N, P>, link: &mut Link) -> io::Result<bool> {
+async fn wait_for_first_bytes<N, P>(shared: &Shared<N, P>, link: &mut Link) -> io::Result<bool> {
     let Link { stream, leftover, stall_timeouts, .. } = link;
     if !leftover.is_empty() {
         return Ok(true);
@@ -438,7 +443,7 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
 
 /// Notes that a client has the maximum number of requests in flight, so that further ones wait.
 fn record_in_flight_limit<N, P>(shared: &Shared<N, P>, caller: &Caller) {
-    count(&shared.counters.full);
+    increment_counter(&shared.counters.full);
     if shared.log_throttle.should_log("in flight") {
         let most = shared.limits.in_flight_client;
         tracing::info!(
@@ -464,7 +469,7 @@ pub(super) fn record_connection_refusal(
         "stopping" => (&counters.refused, None),
         _ => (&counters.malformed, None),
     };
-    count(counter);
+    increment_counter(counter);
     // Thousands of attempts must not fill the log.
     if worth_a_line.is_some_and(|kind| log_throttle.should_log(kind)) {
         tracing::warn!(%from, %refusal, "refusing connections");
@@ -488,6 +493,6 @@ fn record_connection_end(counters: &Counters, caller: &Caller, ended: io::Result
         tracing::debug!(from = %caller.address, id = %caller.id, %error, "disconnected");
         return;
     };
-    count(of);
+    increment_counter(of);
     tracing::info!(from = %caller.address, id = %caller.id, %error, "connection ended");
 }

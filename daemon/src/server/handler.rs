@@ -14,15 +14,13 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader, TokenNews,
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
-use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::Hello;
 use dsync_core::protocol::error::CausedFault;
-use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::inbound::Caller;
-use crate::roles::cache::{CacheState, Hit};
+use crate::inbound::LocalCache;
 
 /// The context of a request.
 #[derive(Debug, Clone)]
@@ -87,38 +85,12 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Returns what the Redis gateway uses of this node's cache besides requests.
+    /// Returns the interface through which the Redis gateway accesses this node's cache directly,
+    /// without a request.
     fn local_cache(&self) -> &dyn LocalCache {
         &()
     }
 }
-
-/// Direct access to the cache of this node. The defaults are those of a node without a cache.
-pub trait LocalCache: Send + Sync {
-    /// Reads a key if this node has a current copy. That is not counted as a request. No rights are
-    /// checked here, so the gateway must check the key against the token's prefixes.
-    fn hit(&self, _key: &str) -> Option<Hit> {
-        None
-    }
-
-    /// Counts reads that [`hit`](Self::hit) has answered.
-    fn count_hits(&self, _hits: u64) {}
-
-    /// Counts a command for the cache that a gateway has refused as invalid.
-    fn count_refusal(&self) {}
-
-    /// Asks the other nodes for the key at which a `SCAN` cursor stopped.
-    fn find_key_for_scan_cursor(&self, _cursor: u64) -> BoxFuture<'_, Option<Key>> {
-        Box::pin(std::future::ready(None))
-    }
-
-    /// Returns the state of the cache, or `None` if this is not a cache node.
-    fn state(&self) -> Option<CacheState> {
-        None
-    }
-}
-
-impl LocalCache for () {}
 
 /// Answers requests of nodes. The rules of [`NodeHandler`] apply here too.
 pub trait PeerHandler: Clone + Send + Sync + 'static {

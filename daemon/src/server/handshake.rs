@@ -30,15 +30,15 @@ pub(super) struct Hail {
 /// The result of reading a connection's first message.
 pub(super) enum HandshakeResult {
     /// A valid handshake message, and the bytes that were read after it. The client waits for
-    /// [`welcome`].
+    /// [`send_welcome`].
     Hail(Hail, BytesMut),
     /// The head of an HTTP request, and what was read after it.
     Http(BytesMut),
     /// The beginning of a Redis command, and what was read after it.
     Resp(BytesMut),
-    /// Another protocol. The client got an answer.
+    /// The client uses an unsupported protocol, and has been sent an error.
     Foreign(Protocol),
-    /// A handshake that this node refuses. The client got an answer.
+    /// This node has refused the handshake, and has sent the refusal to the client.
     Refused(Refusal),
     /// The connection was closed, or broke.
     Gone,
@@ -48,7 +48,7 @@ pub(super) enum HandshakeResult {
 const CLOSED: &str = "this cluster requires TLS and a token";
 
 /// Reads the first bytes of a connection. Returns `None` if it was closed.
-pub(super) async fn first_bytes(stream: &mut Stream) -> Option<BytesMut> {
+pub(super) async fn read_first_bytes(stream: &mut Stream) -> Option<BytesMut> {
     let mut head = BytesMut::with_capacity(1_024);
     (stream.read_buf(&mut head).await.ok()? > 0).then_some(head)
 }
@@ -178,7 +178,7 @@ fn parse(line: &[u8]) -> Result<Hail, Malformed> {
 }
 
 /// Accepts the handshake by sending this node's identity.
-pub(super) async fn welcome(stream: &mut Stream, identity: &Identity) -> std::io::Result<()> {
+pub(super) async fn send_welcome(stream: &mut Stream, identity: &Identity) -> std::io::Result<()> {
     let line = identity.greeting().encode().map_err(std::io::Error::other)?;
     stream.write_all(line.as_bytes()).await?;
     stream.flush().await

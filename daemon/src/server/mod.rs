@@ -44,6 +44,6 @@ mod turns;
 mod visitors;
 
 pub use accept::{RoleThread, Server};
-pub use handler::{Call, Handlers, LocalCache, NodeHandler, PeerHandler};
+pub use handler::{Call, Handlers, NodeHandler, PeerHandler};
 
-pub use crate::inbound::{Caller, CounterSnapshot, Counters, Identity, Limits};
+pub use crate::inbound::{Caller, CounterSnapshot, Counters, Identity, Limits, LocalCache};

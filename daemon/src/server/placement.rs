@@ -63,7 +63,7 @@ impl Placement {
 
     /// Counts a request for `role`. Returns whether the connection is assigned to that role, which
     /// is always true for a connection that cannot move.
-    pub(super) fn count(&self, role: Role) -> bool {
+    pub(super) fn record_request(&self, role: Role) -> bool {
         let Some(state) = &self.0 else { return true };
         let mut affinity = state.affinity.lock();
         if affinity.record_request(role) {

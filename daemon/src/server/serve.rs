@@ -40,7 +40,7 @@ use crate::inbound::refusals::{LONGER_LEASE_HINT, Mistake, Named, is_refusal};
 use crate::inbound::replies::{
     UNCOUNTED_BYTES_MAX, call_within_reply_memory_budget, out_of_memory_fault,
 };
-use crate::inbound::{AuthorizedHandler, Caller, Counters, Gauge, Identity, count};
+use crate::inbound::{AuthorizedHandler, Caller, Counters, Gauge, Identity, increment_counter};
 use crate::telemetry::ADMIN;
 
 /// Number of lock conversions remembered per connection. `dsctl` only runs one at a time.
@@ -64,12 +64,12 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    pub(super) fn call(&self, deadline: Instant) -> Call {
+    pub(super) fn new_call_context(&self, deadline: Instant) -> Call {
         Call { caller: Arc::clone(&self.caller), deadline }
     }
 
     /// Refuses requests that the caller's role does not allow, and writes the audit log.
-    fn allow(
+    fn authorize_and_audit(
         &self,
         head: &RequestHeader,
         request: &impl ServiceRequest,
@@ -85,7 +85,7 @@ impl Scope {
             }
             return Ok(());
         }
-        count(&self.counters.denied);
+        increment_counter(&self.counters.denied);
         let text = format!("this needs a token with role {needs}; the token used has role {has}");
         let hint = token_creation_hint(
             needs,
@@ -145,20 +145,20 @@ impl Scope {
 
     /// Runs a handler, counts it, and answers the request if it panics. The future is passed
     /// pinned, so that each layer does not copy it.
-    async fn guard<T>(
+    async fn run_handler_catching_panics<T>(
         &self,
         what: &str,
         request_id: Option<u128>,
         handler: Pin<&mut impl Future<Output = T>>,
         failed: impl FnOnce(CausedFault) -> T,
     ) -> T {
-        count(&self.counters.requests);
-        let _in_flight = [&self.counters.in_flight, &self.memory.in_flight].map(Gauge::up);
+        increment_counter(&self.counters.requests);
+        let _in_flight = [&self.counters.in_flight, &self.memory.in_flight].map(Gauge::increment);
         let mut dropped = CountDrop { counters: &self.counters, armed: true };
         let result = AssertUnwindSafe(handler).catch_unwind().await;
         dropped.armed = false;
         result.unwrap_or_else(|panic| {
-            count(&self.counters.panics);
+            increment_counter(&self.counters.panics);
             let request = request_id.map(|id| format!("{id:032x}"));
             let why = panic_text(&*panic);
             tracing::error!(
@@ -189,13 +189,13 @@ impl Scope {
         let name = request.name().cloned();
         let name = name.as_ref().map(AsRef::as_ref);
         let _memory = match self
-            .allow(&head, &request)
+            .authorize_and_audit(&head, &request)
             .and_then(|()| self.reserve_memory(&request, work))
         {
             Ok(memory) => memory,
             Err(fault) => return self.record_if_refused::<R>(spec.name, name, self.refuse(fault)),
         };
-        let is_local = role.is_some_and(|role| self.placement.count(role));
+        let is_local = role.is_some_and(|role| self.placement.record_request(role));
         let span = if is_local { Span::none() } else { self.placement.node_span() };
         // Forwarding may open a connection to the leader, which stays on the thread that opens it. Only HTTP waits
         // for the move, because in other protocols a later request could overtake this one.
@@ -217,7 +217,7 @@ impl Scope {
         self.record_if_refused::<R>(
             spec.name,
             name,
-            self.guard(what, id, handled, |fault| self.refuse(fault)).await,
+            self.run_handler_catching_panics(what, id, handled, |fault| self.refuse(fault)).await,
         )
     }
 
@@ -285,7 +285,7 @@ struct CountDrop<'a> {
 impl Drop for CountDrop<'_> {
     fn drop(&mut self) {
         if self.armed {
-            count(&self.counters.dropped);
+            increment_counter(&self.counters.dropped);
         }
     }
 }
@@ -350,8 +350,8 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for ClientService<N> {
         }
         let answer = AssertUnwindSafe(|| self.handler.cache_at_once(head, request));
         let answer = std::panic::catch_unwind(answer).ok()??;
-        count(&self.scope.counters.requests);
-        self.scope.placement.count(Role::Cache);
+        increment_counter(&self.scope.counters.requests);
+        self.scope.placement.record_request(Role::Cache);
         Some(Box::new(NodeResponse::Cache(answer)))
     }
 }
@@ -370,36 +370,54 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
         request: Box<PeerRequest>,
     ) -> BoxFuture<'_, Answered<PeerResponse>> {
         let Self { handler, resp, scope } = self;
-        let call = scope.call(until);
-        // A separate future for each kind, so that frequent requests are not as large as a hello.
+        let call = scope.new_call_context(until);
+        // Use a separate future for each kind of request, so that frequent requests do not need the
+        // memory of the much larger hello future.
         match *request {
             PeerRequest::Hello { from } => Box::pin(async move {
                 let handled = pin!(handler.hello(call, from));
-                Box::new(PeerResponse::Hello(scope.guard("hello", None, handled, Err).await)).into()
+                Box::new(PeerResponse::Hello(
+                    scope.run_handler_catching_panics("hello", None, handled, Err).await,
+                ))
+                .into()
             }),
             PeerRequest::Raft { to, call: request } => Box::pin(async move {
                 let handled = pin!(handler.raft(call, to, request));
-                Box::new(PeerResponse::Raft(scope.guard("raft", None, handled, Err).await)).into()
+                Box::new(PeerResponse::Raft(
+                    scope.run_handler_catching_panics("raft", None, handled, Err).await,
+                ))
+                .into()
             }),
             PeerRequest::Cache { from, call: request } => Box::pin(async move {
                 let handled = pin!(handler.cache(call, from, request));
-                Box::new(PeerResponse::Cache(scope.guard("cache", None, handled, Err).await)).into()
+                Box::new(PeerResponse::Cache(
+                    scope.run_handler_catching_panics("cache", None, handled, Err).await,
+                ))
+                .into()
             }),
             PeerRequest::Exits { exit } => Box::pin(async move {
                 let handled = pin!(handler.ends(call, exit));
-                Box::new(PeerResponse::Exits(scope.guard("ends", None, handled, Err).await)).into()
+                Box::new(PeerResponse::Exits(
+                    scope.run_handler_catching_panics("ends", None, handled, Err).await,
+                ))
+                .into()
             }),
             PeerRequest::Tokens { news } => Box::pin(async move {
                 let handled = pin!(async { handler.tokens(news) });
-                Box::new(PeerResponse::Tokens(scope.guard("tokens", None, handled, Err).await))
-                    .into()
+                Box::new(PeerResponse::Tokens(
+                    scope.run_handler_catching_panics("tokens", None, handled, Err).await,
+                ))
+                .into()
             }),
             PeerRequest::ScanCursor { cursor } => Box::pin(async move {
-                Box::new(PeerResponse::ScanCursor(Ok(resp.cursor(cursor)))).into()
+                Box::new(PeerResponse::ScanCursor(Ok(resp.key_for_cursor(cursor)))).into()
             }),
             PeerRequest::Ends { words } => Box::pin(async move {
                 let handled = pin!(handler.ends(call, words.into()));
-                Box::new(PeerResponse::Ends(scope.guard("ends", None, handled, Err).await)).into()
+                Box::new(PeerResponse::Ends(
+                    scope.run_handler_catching_panics("ends", None, handled, Err).await,
+                ))
+                .into()
             }),
         }
     }

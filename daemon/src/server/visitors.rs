@@ -15,7 +15,7 @@ use super::handler::NodeHandler;
 use super::placement::Placement;
 use crate::gateways::{http, resp};
 use crate::inbound::memory::Accounts;
-use crate::inbound::{Authenticator, Gauge, count};
+use crate::inbound::{Authenticator, Gauge, increment_counter};
 
 /// A connection with an HTTP request.
 pub(super) struct HttpConnection {
@@ -58,7 +58,8 @@ fn authenticator<N: NodeHandler, P>(
     })
 }
 
-/// Starts to count the queues on a node that serves them, so that its web page opens with a history.
+/// Starts sampling queue statistics on a node that serves queues, so that its web page already has
+/// a history when it is first opened.
 pub(super) fn start_sampler<N: NodeHandler, P>(shared: &Shared<N, P>) {
     if shared.limits.http && shared.identity_of(Some(Role::Queue)).role == Role::Queue {
         // Accepted connections are numbered from 1.
@@ -71,7 +72,7 @@ pub(super) fn start_sampler<N: NodeHandler, P>(shared: &Shared<N, P>) {
 }
 
 /// Serves HTTP requests until the connection ends.
-pub(super) async fn http<N: NodeHandler, P>(
+pub(super) async fn serve_http_connection<N: NodeHandler, P>(
     shared: &Shared<N, P>,
     http_connection: HttpConnection,
     from: SocketAddr,
@@ -80,7 +81,7 @@ pub(super) async fn http<N: NodeHandler, P>(
 ) {
     let HttpConnection { stream, head, slot_permit } = http_connection;
     tracing::debug!(%from, connection, "connected by HTTP");
-    let _open = slot_permit.is_some().then(|| Gauge::up(&shared.counters.clients));
+    let _open = slot_permit.is_some().then(|| Gauge::increment(&shared.counters.clients));
     let _tracked = shared.counters.origins.track(connection, from.ip(), None);
     let memory = shared.budgets.open(connection);
     let state = http::HttpState {
@@ -101,7 +102,7 @@ pub(super) async fn http<N: NodeHandler, P>(
         shared.costly_connections.throttle_if_costly(serving.as_mut(), &memory).await
     {
         if error.kind() == io::ErrorKind::TimedOut {
-            count(&shared.counters.stalled);
+            increment_counter(&shared.counters.stalled);
         }
         tracing::debug!(%from, connection, %error, "HTTP connection ended");
     }
@@ -118,7 +119,7 @@ pub(super) async fn resp<N: NodeHandler, P>(
 ) {
     let RespConnection { stream, head, local, slot_permit } = resp_connection;
     tracing::debug!(%from, connection, "connected by the Redis protocol");
-    let _open = Gauge::up(&shared.counters.clients);
+    let _open = Gauge::increment(&shared.counters.clients);
     let _tracked = shared.counters.origins.track(connection, from.ip(), None);
     let memory = shared.budgets.open(connection);
     let state = resp::RespState {
@@ -141,9 +142,9 @@ pub(super) async fn resp<N: NodeHandler, P>(
         shared.costly_connections.throttle_if_costly(serving.as_mut(), &memory).await
     {
         if error.kind() == io::ErrorKind::TimedOut {
-            count(&shared.counters.stalled);
+            increment_counter(&shared.counters.stalled);
         } else if error.kind() == io::ErrorKind::InvalidData {
-            count(&shared.counters.bad_frames);
+            increment_counter(&shared.counters.bad_frames);
             super::rejected_connections::record_unreadable_message(
                 &shared.counters,
                 from,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// How long [`DiskProbe::current`] waits for a call.
+/// How long [`DiskProbe::fresh_or_last_result`] waits for a call.
 const TIMEOUT: Duration = Duration::from_millis(200);
 
 /// One kind of call, with its latest result for each path. At most one call for a path runs at a
@@ -30,7 +30,7 @@ impl<T: Clone + Send + Sync + 'static> DiskProbe<T> {
 
     /// Returns the previous result at once, and starts `call` for the next one. This suits callers
     /// that ask regularly.
-    pub(crate) fn previous(
+    pub(crate) fn last_result_and_refresh(
         &self,
         path: &Path,
         call: impl FnOnce(&Path) -> Option<T> + Send + 'static,
@@ -39,7 +39,7 @@ impl<T: Clone + Send + Sync + 'static> DiskProbe<T> {
     }
 
     /// Returns the result of `call`, or the previous one if the disk is slow.
-    pub(crate) async fn current(
+    pub(crate) async fn fresh_or_last_result(
         &self,
         path: &Path,
         call: impl FnOnce(&Path) -> Option<T> + Send + 'static,
@@ -82,12 +82,16 @@ mod tests {
     async fn the_previous_result_is_returned_while_a_call_hangs() {
         let probe = DiskProbe::new();
         let path = Path::new("disk");
-        while probe.current(path, |_| Some(1)).await.is_none() {}
+        while probe.fresh_or_last_result(path, |_| Some(1)).await.is_none() {}
 
         let (release, hang) = mpsc::sync_channel(1);
-        assert_eq!(probe.current(path, move |_| hang.recv().ok()).await, Some(1));
-        assert_eq!(probe.previous(path, |_| Some(3)), Some(1));
-        assert_eq!(probe.current(path, |_| Some(3)).await, Some(1), "no second call is started");
+        assert_eq!(probe.fresh_or_last_result(path, move |_| hang.recv().ok()).await, Some(1));
+        assert_eq!(probe.last_result_and_refresh(path, |_| Some(3)), Some(1));
+        assert_eq!(
+            probe.fresh_or_last_result(path, |_| Some(3)).await,
+            Some(1),
+            "no second call is started"
+        );
 
         release.send(2).unwrap();
         let mut latest = probe.0.lock()[path].subscribe();

@@ -95,7 +95,7 @@ impl StoreMetrics {
         );
     }
 
-    fn show(&self, usage: &Usage) {
+    fn update_from_usage(&self, usage: &Usage) {
         self.keys.set(usage.size.keys);
         self.bytes.set(usage.size.bytes);
         self.limit.set(usage.size.limit);
@@ -118,7 +118,7 @@ pub struct CacheCounters {
     pub epoch: u64,
     /// True if the node can answer requests.
     pub serving: bool,
-    /// Reads directly from the backing store.
+    /// The number of reads that went directly to the backing store.
     pub past: u64,
     /// The number of reads on Raft that found their key, and the number that did not.
     pub lookups: (u64, u64),
@@ -195,11 +195,11 @@ impl CacheMetrics {
         }
     }
 
-    /// Updates the metrics.
-    pub fn show(&self, now: &CacheCounters) {
+    /// Copies the cache role's current counters into the metrics.
+    pub fn update_from_counters(&self, now: &CacheCounters) {
         let stats = &now.stats;
         if let Some(usage) = &now.usage {
-            self.store.show(usage);
+            self.store.update_from_usage(usage);
         }
         for (state, count) in &now.states {
             self.lines.get_or_create(&ByState { state: State(*state) }).set(*count);

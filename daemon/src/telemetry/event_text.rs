@@ -13,7 +13,7 @@ pub(super) struct EventText {
 }
 
 impl EventText {
-    pub(super) fn of(event: &Event<'_>) -> Self {
+    pub(super) fn from_event(event: &Event<'_>) -> Self {
         let mut words = Self::default();
         event.record(&mut words);
         words
@@ -40,7 +40,7 @@ impl Visit for EventText {
 }
 
 /// Truncates `text` to `longest` characters, and appends an ellipsis if it was longer.
-pub(super) fn shortened(mut text: String, longest: usize) -> String {
+pub(super) fn truncate_with_ellipsis(mut text: String, longest: usize) -> String {
     if let Some((end, _)) = text.char_indices().nth(longest) {
         text.truncate(end);
         text.push('…');

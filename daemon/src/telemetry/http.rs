@@ -74,7 +74,7 @@ impl CannotListen {
     pub fn explanation(&self) -> Explanation {
         let Self { address, error, fix } = self;
         Explanation::new(format!("METRICS_ADDR={address}: cannot listen: {error}"))
-            .advise(Fix::start(*fix))
+            .with_fix_in_message(Fix::start(*fix))
     }
 }
 
@@ -159,7 +159,7 @@ async fn serve(mut listener: Limited, pages: Pages, stop: CancellationToken) {
     let pages = Arc::new(pages);
     let connections = TaskTracker::new();
     while let Some((stream, slot)) = stop.run_until_cancelled(listener.accept()).await {
-        connections.spawn(serve_one(stream, slot, Arc::clone(&pages), stop.clone()));
+        connections.spawn(serve_connection(stream, slot, Arc::clone(&pages), stop.clone()));
     }
     drop(listener);
     connections.close();
@@ -167,7 +167,7 @@ async fn serve(mut listener: Limited, pages: Pages, stop: CancellationToken) {
 }
 
 /// Serves a connection until it closes, is evicted, reaches [`LIFE_MAX`], or the server stops.
-async fn serve_one(stream: Stream, slot: Slot, pages: Arc<Pages>, stop: CancellationToken) {
+async fn serve_connection(stream: Stream, slot: Slot, pages: Arc<Pages>, stop: CancellationToken) {
     let service = service_fn(move |request: Request<Incoming>| {
         let pages = Arc::clone(&pages);
         async move { Ok::<_, Infallible>(pages.answer(&request.map(drop)).await) }
@@ -178,7 +178,7 @@ async fn serve_one(stream: Stream, slot: Slot, pages: Arc<Pages>, stop: Cancella
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = slot.must_leave() => Ok(()),
+        () = slot.wait_for_eviction() => Ok(()),
         () = tokio::time::sleep(LIFE_MAX) => Ok(()),
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
@@ -228,7 +228,7 @@ impl Pages {
             let why = origin::check_host(headers, &self.names).err()?;
             return Some(page(StatusCode::MISDIRECTED_REQUEST, format!("{why}: see TLS_NAMES\n")));
         };
-        match security.admit_web(token(headers).as_deref()) {
+        match security.admit_http_client(token(headers).as_deref()) {
             Ok(caller) if caller.has_no_prefix_limit() => None,
             Ok(_) => Some(page(
                 StatusCode::FORBIDDEN,
@@ -289,9 +289,9 @@ type PendingConnection = Pin<Box<dyn Future<Output = Option<(Stream, Slot)>> + S
 /// A listener that limits the number of its connections.
 struct Limited {
     listener: TcpListener,
-    /// Limit of silent connections.
+    /// The slots for connections that have not sent any data yet.
     silent: Arc<HandshakeSlots>,
-    /// Limit of active connections.
+    /// The slots for connections that have sent data.
     speaking: Arc<HandshakeSlots>,
     /// Performs TLS handshakes if clients start them.
     acceptor: Option<Acceptor>,
@@ -310,21 +310,21 @@ async fn prepare_connection(
     let mut first = [0];
     let spoken = tokio::select! {
         spoken = tokio::time::timeout(BEGIN_MAX, stream.peek(&mut first)) => spoken,
-        () = silent.must_leave() => return None,
+        () = silent.wait_for_eviction() => return None,
     };
     if spoken.ok()?.ok()? == 0 {
         return None;
     }
     drop(silent);
-    speaking.make_slot().await;
-    let slot = speaking.enter(from.ip()).ok()?;
+    speaking.wait_for_free_slot().await;
+    let slot = speaking.acquire_slot(from.ip()).ok()?;
     let Some(acceptor) = acceptor else {
         let stream: Stream = Box::new(stream);
         return Some((stream, slot));
     };
     let shaken = tokio::select! {
         shaken = tokio::time::timeout(BEGIN_MAX, acceptor.accept_either(Box::new(stream))) => shaken,
-        () = slot.must_leave() => return None,
+        () = slot.wait_for_eviction() => return None,
     };
     Some((shaken.ok()?.ok()?, slot))
 }
@@ -334,7 +334,8 @@ impl Limited {
     async fn accept(&mut self) -> (Stream, Slot) {
         loop {
             let accepted = tokio::select! {
-                // Existing connections first: otherwise active ones would wait behind silent ones.
+                // Poll existing connections first, because active ones would otherwise wait behind
+                // silent ones.
                 biased;
                 Some(begun) = self.beginning.next(), if !self.beginning.is_empty() => {
                     match begun {
@@ -347,11 +348,11 @@ impl Limited {
             match accepted {
                 Ok((stream, from)) => {
                     // An address with too many connections does not cause others to be closed.
-                    if !self.silent.is_open_to(from.ip()) {
+                    if !self.silent.admit_or_evict_for_address(from.ip()) {
                         continue;
                     }
-                    self.silent.make_slot().await;
-                    let Ok(slot) = self.silent.enter(from.ip()) else { continue };
+                    self.silent.wait_for_free_slot().await;
+                    let Ok(slot) = self.silent.acquire_slot(from.ip()) else { continue };
                     let acceptor = self.acceptor.clone();
                     let speaking = Arc::clone(&self.speaking);
                     self.beginning

@@ -35,11 +35,11 @@ macro_rules! label {
 }
 
 label! {
-    /// The other end of a connection.
+    /// The kind of caller at the other end of a connection.
     Plane {
         /// Clients, and nodes that forward their requests.
         Client = "client",
-        /// Nodes, for Raft and greetings.
+        /// Other nodes, which connect for Raft and to exchange hellos.
         Peer = "peer",
     }
 }
@@ -49,19 +49,19 @@ label! {
     TurnedAway {
         /// The connection limit was reached.
         Limit = "limit",
-        /// It was closed in favour of newer ones before its greeting.
+        /// The connection was closed before its handshake, to make room for newer ones.
         Evicted = "evicted",
-        /// It sent no greeting in time.
+        /// The client did not send its handshake in time.
         Silent = "silent",
-        /// It is not a dsync client.
+        /// The caller is not a dsync client.
         Foreign = "foreign",
-        /// Its greeting was not valid.
+        /// The client's handshake message was invalid.
         Greeting = "greeting",
-        /// It had no valid certificate or token.
+        /// The client had no valid certificate or token.
         Stranger = "stranger",
-        /// It was idle for too long, or did not read its answers.
+        /// The client was idle for too long, or did not read its replies.
         Stalled = "stalled",
-        /// It sent an invalid frame.
+        /// The client sent an invalid frame.
         Frame = "frame",
     }
 }
@@ -71,7 +71,7 @@ label! {
     HeldBack {
         /// The connection had too many requests in flight.
         InFlight = "in_flight",
-        /// It is long, and others were arriving.
+        /// The request is large, and other large requests were being received at the same time.
         Arriving = "arriving",
     }
 }
@@ -99,11 +99,11 @@ label! {
 label! {
     /// The source of a cache read.
     CacheRead {
-        /// The replica or a cache line of the node.
+        /// The value came from this node's replica or one of its cache lines.
         Line = "line",
-        /// The home of the key.
+        /// The value came from the key's home node.
         Home = "home",
-        /// The backing store.
+        /// The value came from the backing store.
         Memory = "memory",
         /// A copy that may be stale, as allowed by the reader.
         Stale = "stale",
@@ -145,19 +145,19 @@ label! {
     RaftState {
         /// The cluster is not formed yet.
         Forming = "forming",
-        /// It receives the log but does not vote.
+        /// The node receives the log but does not vote.
         Learner = "learner",
-        /// Follows a leader.
+        /// The node follows a leader.
         Follower = "follower",
-        /// It takes part in an election.
+        /// The node is a candidate in an election.
         Candidate = "candidate",
-        /// Leads.
+        /// The node is the leader.
         Leader = "leader",
-        /// It considers itself the leader, but has no quorum: nothing can be changed.
+        /// The node considers itself the leader, but has no quorum and so cannot commit changes.
         NoQuorum = "no_quorum",
         /// Raft has stopped.
         Stopped = "stopped",
-        /// It has no Raft group.
+        /// The node has no Raft group.
         None = "none",
     }
 }
@@ -175,31 +175,31 @@ label! {
         Transfer = "transfer",
         /// An earlier election had no winner.
         NoWinner = "no_winner",
-        /// Another reason.
+        /// The election started for any other reason.
         Other = "other",
     }
 }
 
 label! {
-    /// Events of jobs.
+    /// An event in the life of a job.
     JobEvent {
-        /// Added to a queue.
+        /// The job was added to a queue.
         Pushed = "pushed",
-        /// Pushed again with the same id.
+        /// The job was pushed again with the same id.
         Duplicate = "duplicate",
-        /// Refused because the queue was full.
+        /// The job was refused because the queue was full.
         Refused = "refused",
-        /// Delivered to a consumer.
+        /// The job was delivered to a consumer.
         Delivered = "delivered",
-        /// Acknowledged, also by a pop with automatic acknowledgement.
+        /// The job was acknowledged, either explicitly or by an auto-acknowledging pop.
         Acked = "acked",
-        /// Failed or released, and will be delivered again.
+        /// The job failed or was released, and will be delivered again.
         Returned = "returned",
-        /// The lease expired.
+        /// The job's lease expired.
         Expired = "expired",
-        /// Moved to the dead letters.
+        /// The job was moved to the dead letters.
         Dead = "dead",
-        /// Moved to the dead letters because the time to live was over.
+        /// The job was moved to the dead letters because its time to live had expired.
         Outlived = "outlived",
         /// The consumer reported a result after it had lost the lease.
         Stale = "stale",
@@ -207,13 +207,13 @@ label! {
 }
 
 label! {
-    /// What became of a time of a schedule.
+    /// The outcome of one scheduled run.
     ScheduleEvent {
-        /// It got its job.
+        /// The run's job was pushed.
         Fired = "fired",
-        /// It is too long ago, and gets none.
+        /// The run was due too long ago, so no job is pushed for it.
         Missed = "missed",
-        /// Its job was refused, and is tried again.
+        /// The run's job was refused, and the push will be retried.
         Failed = "failed",
         /// The run was skipped because the previous job was unfinished.
         Skipped = "skipped",
@@ -221,13 +221,13 @@ label! {
 }
 
 label! {
-    /// Sessions, grants and waits that expired.
+    /// The kind of lock service object that has expired.
     Expired {
-        /// A session without a keep-alive.
+        /// A session expired because it received no keep-alive.
         Session = "session",
-        /// A grant at its maximum hold time.
+        /// A grant reached its maximum hold time.
         Grant = "grant",
-        /// A request at its maximum wait.
+        /// A waiting lock request reached its maximum wait time.
         Wait = "wait",
     }
 }

@@ -21,7 +21,7 @@ use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
 use super::escape::escape;
-use super::event_text::{EventText, shortened};
+use super::event_text::{EventText, truncate_with_ellipsis};
 use super::wall_ms;
 
 /// Maximum number of lines per node, which fit in one reply.
@@ -56,7 +56,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Rings {
     last: u64,
-    /// Lines logged outside of all nodes, with which the buffer of each node starts.
+    /// The lines that were logged outside of any node's span. Each node's buffer starts with a copy
+    /// of them.
     outside: Ring,
     nodes: VecMap<String, Ring>,
 }
@@ -83,7 +84,7 @@ pub struct LogFilter {
     pub after: u64,
     /// Minimum level.
     pub level: LogLevel,
-    /// Only events.
+    /// Whether to return only the lines that are events.
     pub events_only: bool,
     /// Maximum number of lines.
     pub limit: u32,
@@ -171,17 +172,17 @@ impl Ring {
 impl LineBuffer {
     fn push(&mut self, line: &Arc<LogLine>, most: usize) {
         self.lines.push_back(Arc::clone(line));
-        self.bytes += size(line);
+        self.bytes += max_encoded_size(line);
         while self.lines.len() > most || self.bytes > BYTES {
             let Some(old) = self.lines.pop_front() else { return };
-            self.bytes -= size(&old);
+            self.bytes -= max_encoded_size(&old);
             self.gone = old.seq;
         }
     }
 }
 
 /// Returns an upper bound for the encoded size of a line in a reply.
-fn size(line: &LogLine) -> usize {
+fn max_encoded_size(line: &LogLine) -> usize {
     let fields = line.fields.iter().map(|(name, value)| name.len() + value.len() + OVERHEAD);
     line.target.len() + line.message.len() + OVERHEAD + fields.sum::<usize>()
 }
@@ -217,8 +218,8 @@ where
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
-        let tidy = |text: String| shortened(escape(&text, LogFormat::Text), LONGEST);
-        let words = EventText::of(event);
+        let tidy = |text: String| truncate_with_ellipsis(escape(&text, LogFormat::Text), LONGEST);
+        let words = EventText::from_event(event);
         let mut spans = context.event_scope(event).into_iter().flatten();
         let of = spans.find_map(|span| span.extensions().get::<SpanNode>().cloned());
         let (node, role) = of.map(|SpanNode(node, role)| (node, role)).unzip();
@@ -227,7 +228,7 @@ where
         let line = LogLine {
             seq: 0,
             at_ms: wall_ms(),
-            level: level(*event.metadata().level()),
+            level: convert_level(*event.metadata().level()),
             target: event.metadata().target().to_owned(),
             message: tidy(words.message),
             fields: fields.map(|(name, value)| (name.to_owned(), tidy(value))).collect(),
@@ -236,7 +237,7 @@ where
     }
 }
 
-fn level(level: Level) -> LogLevel {
+fn convert_level(level: Level) -> LogLevel {
     match level {
         Level::ERROR => LogLevel::Error,
         Level::WARN => LogLevel::Warn,

@@ -57,13 +57,13 @@ impl LogQueue {
         state.bytes += line.len();
         state.lines.push_back(line.into());
         state.is_busy = true;
-        self.shrink(&mut state, CAPACITY);
+        self.drop_oldest_lines(&mut state, CAPACITY);
         drop(state);
         self.pushed.notify_one();
     }
 
     /// Drops the oldest lines until `bytes` are left. The newest line stays, however long it is.
-    fn shrink(&self, state: &mut State, bytes: usize) {
+    fn drop_oldest_lines(&self, state: &mut State, bytes: usize) {
         while state.bytes > bytes && state.lines.len() > 1 {
             state.bytes -= state.lines.pop_front().map_or(0, |line| line.len());
             state.unreported += 1;
@@ -121,7 +121,7 @@ impl LogQueue {
     pub(super) fn flush_before_exit(&self) {
         let mut state = self.state.lock();
         self.drained.wait_while_for(&mut state, |state| state.is_busy, EXIT_TIMEOUT);
-        self.shrink(&mut state, LAST_LINES);
+        self.drop_oldest_lines(&mut state, LAST_LINES);
         self.drained.wait_while_for(&mut state, |state| state.is_busy, EXIT_TIMEOUT);
     }
 }
@@ -180,7 +180,7 @@ mod tests {
     }
 
     /// Pushes `LINES` numbered lines to a queue whose output nobody reads yet.
-    fn overflow() -> (Arc<LogQueue>, PipeReader) {
+    fn create_overflowed_queue() -> (Arc<LogQueue>, PipeReader) {
         let (reader, writer) = io::pipe().unwrap();
         let queue = start(writer);
         for number in 0..LINES {
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_drops_its_oldest_lines_and_reports_them() {
-        let (queue, reader) = overflow();
+        let (queue, reader) = create_overflowed_queue();
         assert!(queue.state.lock().bytes <= CAPACITY);
         let dropped = read_all(reader);
         assert!(dropped > 0);
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn flushes_give_up_on_a_stalled_output_and_keep_the_last_lines() {
-        let (queue, reader) = overflow();
+        let (queue, reader) = create_overflowed_queue();
         queue.flush_after_panic();
         assert!(queue.state.lock().is_stalled);
         queue.flush_before_exit();

@@ -248,7 +248,7 @@ mod tests {
         });
         assert_eq!(text.lines().count(), 1, "{text}");
         assert!(!text.trim_end().chars().any(char::is_control), "{text:?}");
-        let kept = recent.list();
+        let kept = recent.warnings();
         assert_eq!(kept.len(), 1);
         assert!(kept[0].contains("WARN refused x\\n2026"), "{kept:?}");
         assert!(!kept[0].chars().any(char::is_control), "{kept:?}");
@@ -286,7 +286,7 @@ mod tests {
             tracing::info!("fine");
         });
         assert_eq!(text, "");
-        assert_eq!(recent.list().len(), 1);
+        assert_eq!(recent.warnings().len(), 1);
         let (text, _) = capture_logs(&[("LOG_LEVEL", "warn,dsd=debug")], || {
             tracing::debug!("ours");
             tracing::info!(target: "openraft", "theirs");
@@ -337,8 +337,8 @@ mod tests {
         };
         let (text, recent) = capture_logs(&[("LOG_LEVEL", "debug")], burst);
         assert_eq!(text.lines().count(), 1, "{text}");
-        assert!(recent.list()[0].contains("raft has stopped"));
-        assert_eq!(recent.list().len(), 1, "a burst drives out no warning of ours");
+        assert!(recent.warnings()[0].contains("raft has stopped"));
+        assert_eq!(recent.warnings().len(), 1, "a burst drives out no warning of ours");
         let (text, _) = capture_logs(&[("LOG_LEVEL", "info,openraft=error")], burst);
         assert_eq!(text.lines().count(), 61, "{text}");
     }
@@ -346,16 +346,16 @@ mod tests {
     #[test]
     fn each_node_of_a_process_has_its_own_warnings() {
         let recent = Recent::default();
-        let [a, b] = ["a", "b"].map(|node| recent.of_node(node));
-        let config = crate::app::dev::lock_node(0, &[], std::path::Path::new(""));
+        let [a, b] = ["a", "b"].map(|node| recent.register_node(node));
+        let config = crate::app::dev::lock_node_config(0, &[], std::path::Path::new(""));
         let subscriber = subscriber(&config, recent, io::sink, LevelFilter::WARN).unwrap();
         tracing::subscriber::with_default(subscriber, || {
             tracing::error_span!("node", id = %"a").in_scope(|| tracing::warn!("slow disk"));
             tracing::warn!(node = "a", "slow engine");
             tracing::warn!("few files");
         });
-        assert_eq!((a.list().len(), b.list().len()), (3, 1));
-        assert!(b.list()[0].ends_with("few files"));
+        assert_eq!((a.warnings().len(), b.warnings().len()), (3, 1));
+        assert!(b.warnings()[0].ends_with("few files"));
     }
 
     #[tokio::test]
@@ -386,7 +386,7 @@ mod tests {
                 tracing::warn!(number, long = "é".repeat(10_000), "warning");
             }
         });
-        let kept = recent.list();
+        let kept = recent.warnings();
         assert_eq!(kept.len(), 50);
         assert!(kept[0].contains("number=10 ") && kept[49].contains("number=59 "));
         assert!(kept.iter().all(|line| line.chars().count() == 513));

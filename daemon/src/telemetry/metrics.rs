@@ -327,86 +327,86 @@ impl Metrics {
             drop(self.jobs.get_or_create(&ByJobEvent { event: *event }));
         }
         for event in ScheduleEvent::ALL {
-            self.schedule_times(*event, 0);
+            self.record_scheduled_runs(*event, 0);
         }
         for what in Expired::ALL {
             drop(self.expirations.get_or_create(&ByExpired { what: *what }));
         }
-        self.raft_state(RaftState::Forming);
+        self.set_raft_state(RaftState::Forming);
     }
 
     /// Sets the number of open connections.
-    pub fn open_connections(&self, plane: Plane, open: u64) {
+    pub fn set_open_connections(&self, plane: Plane, open: u64) {
         self.connections.get_or_create(&ByPlane { plane }).set(open);
     }
 
     /// Sets the total number of rejected connections.
-    pub fn turned_away(&self, why: TurnedAway, total: u64) {
+    pub fn set_rejected_connections(&self, why: TurnedAway, total: u64) {
         let counter = self.turned_away.get_or_create(&ByWhy { why });
         counter.inc_by(total.saturating_sub(counter.get()));
     }
 
     /// Sets the total number of delayed requests.
-    pub fn held_back(&self, why: HeldBack, total: u64) {
+    pub fn set_delayed_requests(&self, why: HeldBack, total: u64) {
         let counter = self.held_back.get_or_create(&ByHeldBack { why });
         counter.inc_by(total.saturating_sub(counter.get()));
     }
 
     /// Counts an answered request with its duration.
-    pub fn request(&self, kind: RequestKind, outcome: Outcome, took: Duration) {
+    pub fn record_request(&self, kind: RequestKind, outcome: Outcome, took: Duration) {
         let kind = Kind(kind);
         self.requests.get_or_create(&ByOutcome { kind, outcome }).inc();
         self.latency.get_or_create(&ByKind { kind }).observe(took.as_secs_f64());
     }
 
     /// Counts requests that take less time than measuring it would.
-    pub fn untimed_requests(&self, kind: RequestKind, outcome: Outcome, count: u64) {
+    pub fn record_untimed_requests(&self, kind: RequestKind, outcome: Outcome, count: u64) {
         let labels = ByOutcome { kind: Kind(kind), outcome };
         self.requests.get_or_create(&labels).inc_by(count);
     }
 
     /// Counts one flush of the log with its duration.
-    pub fn fsync(&self, took: Duration) {
+    pub fn record_fsync(&self, took: Duration) {
         self.fsync.observe(took.as_secs_f64());
     }
 
     /// Sets the current state of the node.
-    pub fn raft_state(&self, now: RaftState) {
+    pub fn set_raft_state(&self, now: RaftState) {
         for state in RaftState::ALL {
             self.raft_state.get_or_create(&ByState { state: *state }).set(u64::from(*state == now));
         }
     }
 
     /// Counts an election started by this node.
-    pub fn election(&self, reason: ElectionReason) {
+    pub fn record_election(&self, reason: ElectionReason) {
         self.elections.get_or_create(&ByReason { reason }).inc();
     }
 
     /// Counts scheduled runs by their outcome.
-    pub fn schedule_times(&self, event: ScheduleEvent, count: usize) {
+    pub fn record_scheduled_runs(&self, event: ScheduleEvent, count: usize) {
         let count = u64::try_from(count).unwrap_or(u64::MAX);
         self.schedule_times.get_or_create(&ByScheduleEvent { event }).inc_by(count);
     }
 
     /// Counts expirations.
-    pub fn expired(&self, what: Expired, count: u64) {
+    pub fn record_expirations(&self, what: Expired, count: u64) {
         self.expirations.get_or_create(&ByExpired { what }).inc_by(count);
     }
 
     /// Counts the effects of a lock entry, only on the node that proposed it, because all nodes
     /// apply it.
-    pub fn decided(&self, applied: &Applied) {
+    pub fn record_lock_entry_effects(&self, applied: &Applied) {
         self.work.observe_lock_timings(applied);
         let waits = applied.settled.iter().filter(|(_, outcome)| *outcome == Decided::Timeout);
-        self.expired(Expired::Wait, u64::try_from(waits.count()).unwrap_or(u64::MAX));
+        self.record_expirations(Expired::Wait, u64::try_from(waits.count()).unwrap_or(u64::MAX));
         for event in &applied.events {
             match &event.kind {
                 EventKind::Granted { .. } => {
                     self.grants.inc();
                 }
-                EventKind::SessionExpired { .. } => self.expired(Expired::Session, 1),
+                EventKind::SessionExpired { .. } => self.record_expirations(Expired::Session, 1),
                 EventKind::Released { why, .. } if why == MAX_HOLD => {
-                    self.expired(Expired::Grant, 1);
+                    self.record_expirations(Expired::Grant, 1);
                 }
                 EventKind::Released { .. } | EventKind::Revoke { .. } | EventKind::Deadlock(_) => {}
             }
@@ -420,7 +420,7 @@ impl Metrics {
     }
 
     /// Counts the job events that a store reported.
-    pub fn happened(&self, events: &JobEventCounts) {
+    pub fn record_store_job_events(&self, events: &JobEventCounts) {
         for (event, count) in [
             (JobEvent::Acked, events.acked),
             (JobEvent::Expired, events.expired),

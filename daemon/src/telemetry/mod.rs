@@ -75,7 +75,7 @@ impl Telemetry {
     /// Returns the reason why a role is not ready, or `None` if all roles are ready.
     fn not_ready_reason(&self) -> Option<String> {
         if self.roles.is_empty() {
-            return self.readiness.reason();
+            return self.readiness.not_ready_reason();
         }
         self.roles
             .iter()
@@ -84,7 +84,7 @@ impl Telemetry {
 
     /// Returns the reason why a role rejects some requests although it is ready, if any.
     fn degraded_reason(&self) -> Option<&'static str> {
-        Role::ALL.into_iter().find_map(|role| self.for_role(role).readiness.but())
+        Role::ALL.into_iter().find_map(|role| self.for_role(role).readiness.degraded_reason())
     }
 
     /// Asks the roles to recompute the metrics that are collected only on demand.

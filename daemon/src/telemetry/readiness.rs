@@ -1,4 +1,4 @@
-//! Whether the node serves requests, and why not.
+//! Tracks whether the node is ready to serve requests, and the reason if it is not.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,13 +33,13 @@ impl Readiness {
     }
 
     /// Marks the node as ready, although it refuses some requests for the given reason.
-    pub fn set_ready_but(&self, why: &'static str) {
+    pub fn set_degraded(&self, why: &'static str) {
         *self.but.lock() = Some(why);
         self.set(None);
     }
 
     /// Returns why a ready node refuses some requests, if it does.
-    pub fn but(&self) -> Option<&'static str> {
+    pub fn degraded_reason(&self) -> Option<&'static str> {
         *self.but.lock()
     }
 
@@ -60,7 +60,7 @@ impl Readiness {
     }
 
     /// Returns why the node does not serve requests, or `None` if it does.
-    pub fn reason(&self) -> Option<String> {
+    pub fn not_ready_reason(&self) -> Option<String> {
         self.reason.borrow().clone()
     }
 
@@ -86,16 +86,19 @@ mod tests {
     fn subscriber_is_notified_only_when_readiness_changes() {
         let readiness = Readiness::new("starting");
         let mut seen = readiness.subscribe();
-        assert_eq!(readiness.reason().as_deref(), Some("starting"));
+        assert_eq!(readiness.not_ready_reason().as_deref(), Some("starting"));
         readiness.set_not_ready("starting");
         assert!(!seen.has_changed().unwrap());
-        readiness.set_ready_but("full");
-        assert_eq!((readiness.reason(), readiness.but()), (None, Some("full")));
+        readiness.set_degraded("full");
+        assert_eq!(
+            (readiness.not_ready_reason(), readiness.degraded_reason()),
+            (None, Some("full"))
+        );
         readiness.set_ready();
-        assert_eq!(readiness.but(), None);
+        assert_eq!(readiness.degraded_reason(), None);
         assert!(seen.has_changed().unwrap());
         assert_eq!(seen.borrow_and_update().as_deref(), None);
         readiness.set_not_ready("no leader");
-        assert_eq!(readiness.reason().as_deref(), Some("no leader"));
+        assert_eq!(readiness.not_ready_reason().as_deref(), Some("no leader"));
     }
 }

@@ -18,7 +18,7 @@ use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
 use super::escape::escape;
-use super::event_text::{EventText, shortened};
+use super::event_text::{EventText, truncate_with_ellipsis};
 use super::lines::{Lines, event_node_id};
 
 /// Maximum number of warnings.
@@ -59,14 +59,14 @@ impl Recent {
     /// Registers one of several nodes in this process, and returns a buffer for its future
     /// warnings. The buffer also receives warnings that belong to no particular node.
     #[must_use]
-    pub fn of_node(&self, node: &str) -> Self {
+    pub fn register_node(&self, node: &str) -> Self {
         let own = Self { lines: self.lines.clone(), ..Self::default() };
         self.nodes.lock().insert(node.to_owned(), own.clone());
         own
     }
 
     /// Returns the warnings, oldest first, one line each.
-    pub fn list(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         self.warnings.lock().iter().cloned().collect()
     }
 
@@ -76,18 +76,18 @@ impl Recent {
     }
 
     /// Records a warning about the configuration, which stays valid for as long as the node runs.
-    pub fn add_mistake(&self, what: Explanation) {
+    pub fn add_config_warning(&self, what: Explanation) {
         self.mistakes.lock().push(what);
     }
 
     /// Returns the recorded warnings about the configuration.
-    pub fn mistakes(&self) -> Vec<Explanation> {
+    pub fn config_warnings(&self) -> Vec<Explanation> {
         self.mistakes.lock().clone()
     }
 
     /// Returns the most frequent warning that is still being repeated, if any, and for how long it
     /// has been repeated.
-    pub fn repeated(&self) -> Option<(String, Duration)> {
+    pub fn most_repeated_warning(&self) -> Option<(String, Duration)> {
         let all = self.series.lock();
         let lasts = |one: &&Series| {
             one.count >= REPEATED.0
@@ -98,7 +98,7 @@ impl Recent {
         Some((most.text.clone(), most.first.elapsed()))
     }
 
-    fn count(&self, message: &str, text: String) {
+    fn record_warning_occurrence(&self, message: &str, text: String) {
         let now = Instant::now();
         let mut all = self.series.lock();
         all.retain(|one| now - one.last < PAUSE);
@@ -129,7 +129,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recent {
         }
         line.push(' ');
         line.push_str(event.metadata().level().as_str());
-        let words = EventText::of(event);
+        let words = EventText::from_event(event);
         line.push(' ');
         let head = line.len();
         line.push_str(&words.message);
@@ -137,7 +137,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recent {
             // Writing to a String cannot fail.
             write!(line, " {name}={value}").unwrap_or_default();
         }
-        let safe = |text: &str| shortened(escape(text, LogFormat::Text), LONGEST);
+        let safe = |text: &str| truncate_with_ellipsis(escape(text, LogFormat::Text), LONGEST);
         // The task that monitors the Raft engine has no span, and logs the node id as a field
         // instead.
         let named =
@@ -147,7 +147,10 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recent {
         let concerned =
             nodes.iter().filter(|(name, _)| node.as_ref().is_none_or(|node| node == *name));
         for one in concerned.map(|(_, one)| one).chain([self]) {
-            one.count(&words.message, safe(line.get(head..).unwrap_or_default()));
+            one.record_warning_occurrence(
+                &words.message,
+                safe(line.get(head..).unwrap_or_default()),
+            );
             one.push(safe(&line));
         }
     }
@@ -161,12 +164,12 @@ mod tests {
     async fn repeated_warning_is_reported_only_while_it_recurs() {
         let recent = Recent::default();
         for second in 0..=15 {
-            assert_eq!(recent.repeated(), None, "after {second} s");
+            assert_eq!(recent.most_repeated_warning(), None, "after {second} s");
             tokio::time::advance(Duration::from_secs(1)).await;
-            recent.count("refused", format!("refused {second}"));
+            recent.record_warning_occurrence("refused", format!("refused {second}"));
         }
-        assert_eq!(recent.repeated(), Some(("refused 15".to_owned(), REPEATED.1)));
+        assert_eq!(recent.most_repeated_warning(), Some(("refused 15".to_owned(), REPEATED.1)));
         tokio::time::advance(PAUSE).await;
-        assert_eq!(recent.repeated(), None);
+        assert_eq!(recent.most_repeated_warning(), None);
     }
 }

@@ -208,7 +208,8 @@ pub struct DirectoryEntry {
     pub role: Role,
     /// The address that the node advertises.
     pub address: String,
-    /// Increases with every start of the process; the higher one is newer.
+    /// A number that increases each time the node starts, so the entry with the higher number is
+    /// newer.
     pub incarnation: u64,
     /// Version of the program.
     pub version: String,

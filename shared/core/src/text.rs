@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 /// Converts the content of a file to UTF-8 without a byte order mark. For example, `>` in
 /// PowerShell writes UTF-16 with such a mark.
-pub fn utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
+pub fn convert_to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => Cow::Owned(from_utf16(rest, u16::from_le_bytes)),
         [0xfe, 0xff, rest @ ..] => Cow::Owned(from_utf16(rest, u16::from_be_bytes)),
@@ -18,7 +18,7 @@ pub fn utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
 /// # Errors
 /// Fails if the text is not valid UTF-8. The message does not quote the content.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = String::from_utf8(utf8(bytes).into_owned());
+    let text = String::from_utf8(convert_to_utf8(bytes).into_owned());
     text.map_err(|_| "is not valid UTF-8".to_owned())
 }
 
@@ -38,11 +38,11 @@ pub fn is_deceptive(c: char) -> bool {
 /// Shortens `text` to at most `most` bytes by replacing its middle with an ellipsis. Some languages
 /// name the cause at the beginning of a traceback, and others at the end.
 pub fn abridged(text: &str, most: usize) -> String {
-    abridged_after(text, 0, most)
+    abridged_keeping_prefix(text, 0, most)
 }
 
 /// Like [`abridged`], but keeps at least the first `kept` bytes, which must leave room for the mark.
-pub(crate) fn abridged_after(text: &str, kept: usize, most: usize) -> String {
+pub(crate) fn abridged_keeping_prefix(text: &str, kept: usize, most: usize) -> String {
     const MARK: &str = " … ";
     if text.len() <= most {
         return text.to_owned();
@@ -81,7 +81,7 @@ pub fn duration(ms: u64) -> String {
 }
 
 /// Formats a count with a singular or plural noun: "1 job", "2 jobs".
-pub fn counted(count: u64, noun: &str) -> String {
+pub fn count_with_noun(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

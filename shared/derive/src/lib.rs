@@ -10,7 +10,7 @@ use syn::{DeriveInput, Error, parse_macro_input};
 #[proc_macro_derive(Parameters, attributes(param))]
 pub fn parameters(input: TokenStream) -> TokenStream {
     let input = parse_macro_input!(input as DeriveInput);
-    parameters::implement(&input).unwrap_or_else(Error::into_compile_error).into()
+    parameters::expand_parameters_impl(&input).unwrap_or_else(Error::into_compile_error).into()
 }
 
 /// Implements `dsync_core::compat::record::Record`, `Serialize` and `Deserialize` for a struct with named
@@ -18,5 +18,5 @@ pub fn parameters(input: TokenStream) -> TokenStream {
 #[proc_macro_derive(Record, attributes(record))]
 pub fn record(input: TokenStream) -> TokenStream {
     let input = parse_macro_input!(input as DeriveInput);
-    record::implement(&input).unwrap_or_else(Error::into_compile_error).into()
+    record::expand_record_impl(&input).unwrap_or_else(Error::into_compile_error).into()
 }

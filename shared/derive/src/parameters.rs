@@ -5,7 +5,7 @@ use quote::quote;
 use syn::punctuated::Punctuated;
 use syn::{Attribute, Data, DeriveInput, Error, Expr, Field, Lit, Meta, Result, Token};
 
-pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
+pub(crate) fn expand_parameters_impl(input: &DeriveInput) -> Result<TokenStream> {
     let Data::Struct(data) = &input.data else {
         return Err(Error::new_spanned(input, "`Parameters` can only be derived for structs"));
     };

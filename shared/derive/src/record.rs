@@ -20,7 +20,7 @@ struct Field<'a> {
     is_nested: bool,
 }
 
-pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
+pub(crate) fn expand_record_impl(input: &DeriveInput) -> Result<TokenStream> {
     let name = &input.ident;
     let kind = parse_kind(input)?;
     let fields = parse_fields(input, kind)?;

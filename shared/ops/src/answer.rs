@@ -17,7 +17,7 @@ pub type Schemas = Vec<(&'static str, Schema)>;
 
 /// The answer of a verb. The doc comments of its fields are their descriptions in `openapi.json`.
 pub trait Answer: Serialize + JsonSchema + Send {
-    /// The `kind` of the document.
+    /// The value of the `kind` field in this answer's JSON document.
     const KIND: &'static str;
 
     /// For a list, which has the field `items`: the `kind` of each item, as `-o jsonl` prints it.

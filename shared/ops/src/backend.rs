@@ -106,7 +106,7 @@ pub trait Backend: Send + Sync {
     fn renew_time(&self);
 }
 
-/// Options of one request.
+/// Options for one request that a verb sends through the backend.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
     /// The request id. Requests of one run must have different ids if they could otherwise be
@@ -118,7 +118,7 @@ pub struct Call {
 
 impl Call {
     /// Creates the options for a request that uses the backend's request id and does not wait.
-    pub fn of(backend: &dyn Backend) -> Self {
+    pub fn for_backend(backend: &dyn Backend) -> Self {
         Self::with_id(backend.request_id())
     }
 

@@ -27,5 +27,5 @@ pub enum BatchItem {
 
 /// Attaches the per-item results to the error of a batch in which every item failed.
 pub(crate) fn with_items(error: Error, items: &[impl Serialize]) -> Error {
-    error.with("failed", items.len().into()).with("items", json!(items))
+    error.with_field("failed", items.len().into()).with_field("items", json!(items))
 }

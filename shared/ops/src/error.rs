@@ -26,7 +26,7 @@ pub struct Details {
     pub http_hint: Option<&'static str>,
     /// Additional fields for the HTTP error document.
     pub fields: Map<String, Value>,
-    /// The id under which the request can be repeated.
+    /// The request id with which the caller can safely retry the request.
     pub request_id: Option<u128>,
     /// Whether only some of the requested changes were made.
     pub is_partial: bool,
@@ -157,17 +157,17 @@ impl Error {
 
     /// Creates the error for a reply that does not match its request, which suggests that the node
     /// runs a different version.
-    pub fn unexpected(served_by: &str) -> Self {
+    pub fn unexpected_reply(served_by: &str) -> Self {
         Self::new(Code::Incompatible, format!("{served_by} sent an unexpected reply"))
             .hint("`dsctl cluster status` shows the versions of all nodes")
     }
 
     /// Creates the error for a request that failed validation before it was sent. An exceeded limit
     /// gets the reason `TooLarge`.
-    pub fn unsent(fault: Fault) -> Self {
+    pub fn from_validation_fault(fault: Fault) -> Self {
         let is_large = fault.code == Code::LimitReached;
         let error = Self::from(fault);
-        if is_large { error.because(Reason::TooLarge) } else { error }
+        if is_large { error.with_reason(Reason::TooLarge) } else { error }
     }
 
     /// Creates an error from `cause`, using the text of the cause as the message.
@@ -177,7 +177,7 @@ impl Error {
 
     /// Sets the [`Reason`] for the failure.
     #[must_use]
-    pub fn because(mut self, reason: Reason) -> Self {
+    pub fn with_reason(mut self, reason: Reason) -> Self {
         self.reason = Some(reason);
         self
     }
@@ -198,7 +198,7 @@ impl Error {
 
     /// Adds a field to the HTTP error document.
     #[must_use]
-    pub fn with(mut self, name: &str, value: Value) -> Self {
+    pub fn with_field(mut self, name: &str, value: Value) -> Self {
         self.fields.insert(name.to_owned(), value);
         self
     }
@@ -212,16 +212,16 @@ impl Error {
 
     /// Records that the verb had an effect although it failed.
     #[must_use]
-    pub fn done(mut self) -> Self {
+    pub fn with_effect_done(mut self) -> Self {
         if self.fault.effect == Effect::None {
             self.fault.effect = Effect::Done;
         }
         self
     }
 
-    /// Adds the request id.
+    /// Records the request id with which the caller can retry the request.
     #[must_use]
-    pub fn of_request(mut self, id: u128) -> Self {
+    pub fn with_request_id(mut self, id: u128) -> Self {
         self.request_id = Some(id);
         self
     }

@@ -11,7 +11,7 @@ use dsync_core::text::is_deceptive;
 const LAST_MS: u64 = 253_402_300_799_999;
 
 /// Formats a duration with a space before the unit, for use in sentences: `4.6 s`.
-pub fn spaced(duration_ms: u64) -> String {
+pub fn spaced_duration(duration_ms: u64) -> String {
     let short = ms(duration_ms);
     let unit = short.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(short.len());
     let (number, unit) = short.split_at(unit);
@@ -20,7 +20,7 @@ pub fn spaced(duration_ms: u64) -> String {
 }
 
 /// Formats microseconds as `85us` or `1.25ms`. Longer durations are formatted like [`ms`].
-pub fn us(us: u64) -> String {
+pub fn format_micros(us: u64) -> String {
     match us {
         0..1_000 => format!("{us}us"),
         1_000..100_000 => format!("{}.{:02}ms", us / 1_000, us % 1_000 / 10),
@@ -78,7 +78,7 @@ pub fn since_1970() -> Duration {
 }
 
 /// Formats Unix milliseconds as a UTC timestamp: `2026-01-31T17:05:09.250Z`.
-pub fn utc(at_ms: u64) -> String {
+pub fn format_utc(at_ms: u64) -> String {
     let at = Duration::from_millis(at_ms.min(LAST_MS));
     humantime::format_rfc3339_millis(UNIX_EPOCH + at).to_string()
 }
@@ -116,11 +116,11 @@ mod tests {
         ] {
             assert_eq!(ms(given), shown);
         }
-        assert_eq!(utc(1_769_879_109_250), "2026-01-31T17:05:09.250Z");
-        assert_eq!(utc(u64::MAX), "9999-12-31T23:59:59.999Z");
-        assert_eq!(us(85), "85us");
-        assert_eq!(us(1_250), "1.25ms");
-        assert_eq!(us(2_500_000), "2.5s");
+        assert_eq!(format_utc(1_769_879_109_250), "2026-01-31T17:05:09.250Z");
+        assert_eq!(format_utc(u64::MAX), "9999-12-31T23:59:59.999Z");
+        assert_eq!(format_micros(85), "85us");
+        assert_eq!(format_micros(1_250), "1.25ms");
+        assert_eq!(format_micros(2_500_000), "2.5s");
         let afternoon = Duration::from_secs(20 * 86_400 + 69_404);
         assert_eq!(time_of_day(afternoon), "19:16:44");
     }

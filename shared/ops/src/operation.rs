@@ -17,9 +17,9 @@ pub trait Operation: Parameters + Send + 'static {
 /// An HTTP method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
-    /// For verbs that only read.
+    /// The method for verbs that only read.
     Get,
-    /// For verbs that no other method fits.
+    /// The method for verbs that no other method fits.
     Post,
     /// Sets the resource that the path names.
     Put,

@@ -29,24 +29,24 @@ pub struct View {
     pub sections: Vec<Section>,
     /// Sections to show on a terminal instead of `sections`, whose layout scripts rely on.
     pub terminal_sections: Option<Vec<Section>>,
-    /// What `-o name` prints.
+    /// The names that `-o name` prints.
     pub names: Vec<String>,
 }
 
 /// A section of the human-readable output.
 #[derive(Debug, Clone)]
 pub enum Section {
-    /// Rows with headings.
+    /// A table with column headings.
     Table(Table),
-    /// One line per field.
+    /// A list of labeled values, printed one per line.
     Fields(Vec<(&'static str, Cell)>),
     /// One line without a heading, in a stream of lines.
     Line(Vec<Cell>),
-    /// A line of text, which `plain` leaves out.
+    /// A line of explanatory text, which `-o plain` omits.
     Note(String),
 }
 
-/// Rows with headings.
+/// A table of human-readable output, with column headings.
 #[derive(Debug, Clone, Default)]
 pub struct Table {
     /// Names of the columns.
@@ -98,11 +98,11 @@ pub enum Cell {
 /// Whether a state is good or bad, which determines its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Severity {
-    /// Green.
+    /// A healthy state, shown in green.
     Good,
-    /// No colour.
+    /// A neutral state, shown without colour.
     Plain,
-    /// Red.
+    /// An unhealthy state, shown in red.
     Bad,
 }
 
@@ -113,7 +113,7 @@ impl Cell {
     }
 
     /// Creates a cell from an optional value, or an unknown cell if the value is `None`.
-    pub fn or_none<T>(value: Option<T>, cell: impl FnOnce(T) -> Self) -> Self {
+    pub fn from_option<T>(value: Option<T>, cell: impl FnOnce(T) -> Self) -> Self {
         value.map_or(Self::None, cell)
     }
 
@@ -130,7 +130,7 @@ impl Cell {
     /// Creates a cell for a payload or a value that is given either as text or in base64.
     pub fn text_or_base64(text: Option<&str>, base64: Option<&str>) -> Self {
         let encoded = base64.map(|base64| format!("base64:{base64}"));
-        Self::or_none(text.map(str::to_owned).or(encoded), Self::Text)
+        Self::from_option(text.map(str::to_owned).or(encoded), Self::Text)
     }
 
     /// Creates a cell from a JSON field. The suffix of the field name, such as `_ms`, determines
@@ -148,7 +148,7 @@ impl Cell {
                 Some(ms) if name.ends_with("_ms") => Self::Ms(ms),
                 Some(us) if name.ends_with("_us") => Self::Us(us),
                 Some(count) => Self::Number(count),
-                None => Self::or_none(number.as_f64(), |number| Self::Decimal(number, 1)),
+                None => Self::from_option(number.as_f64(), |number| Self::Decimal(number, 1)),
             },
             Value::String(text) => match text.parse() {
                 Ok(number) if LONG_FIELD_SUFFIXES.iter().any(|long| name.ends_with(long)) => {
@@ -157,14 +157,14 @@ impl Cell {
                 _ => Self::text(text),
             },
             Value::Array(all) if all.is_empty() => Self::None,
-            Value::Array(all) => Self::text(listed(all.iter().filter_map(Value::as_str))),
+            Value::Array(all) => Self::text(join_with_commas(all.iter().filter_map(Value::as_str))),
         }
     }
 }
 
 /// Joins texts with commas. A text that contains a comma or a quote is quoted as in JSON, so that
 /// it cannot be mistaken for two items.
-pub fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+pub fn join_with_commas<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let one = |text: &str| {
         if text.contains([',', '"']) { Value::from(text).to_string() } else { text.to_owned() }
     };
@@ -181,7 +181,10 @@ impl Table {
     ///
     /// As with `kubectl -o custom-columns`, each column is a heading and the path of a field:
     /// `NODE:node,LEADER:leader.node`. A column without a path must be filled with [`Table::fill`].
-    pub fn of<'a>(documents: impl IntoIterator<Item = &'a Value>, columns: &'static str) -> Self {
+    pub fn from_documents<'a>(
+        documents: impl IntoIterator<Item = &'a Value>,
+        columns: &'static str,
+    ) -> Self {
         let columns = columns.split(',').map(|one| one.split_once(':').unwrap_or((one, "")));
         let cell = |document: &Value, path: &str| {
             let value = path.split('.').try_fold(document, |value, name| value.get(name));
@@ -216,14 +219,14 @@ impl Table {
 
     /// Adds the columns of a table that has the same rows.
     #[must_use]
-    pub fn beside(mut self, more: Self) -> Self {
+    pub fn with_columns_from(mut self, more: Self) -> Self {
         self.columns.extend(more.columns);
         self.rows.iter_mut().zip(more.rows).for_each(|(row, cells)| row.extend(cells));
         self
     }
 
     /// Adds a row.
-    pub fn row(&mut self, cells: impl IntoIterator<Item = Cell>) {
+    pub fn push_row(&mut self, cells: impl IntoIterator<Item = Cell>) {
         self.rows.push(cells.into_iter().collect());
     }
 }
@@ -251,14 +254,14 @@ impl View {
 
     /// Adds fields to the document.
     #[must_use]
-    pub fn and(self, fields: Value) -> Self {
-        Self { document: self.document.and(fields), ..self }
+    pub fn with_document_fields(self, fields: Value) -> Self {
+        Self { document: self.document.with_fields(fields), ..self }
     }
 
-    /// Adds a table of the document, or of the items of a list: see [`Table::of`].
+    /// Adds a table of the document, or of the items of a list: see [`Table::from_documents`].
     #[must_use]
-    pub fn columns(self, columns: &'static str) -> Self {
-        let table = Table::of(self.document.records(), columns);
+    pub fn with_column_table(self, columns: &'static str) -> Self {
+        let table = Table::from_documents(self.document.records(), columns);
         self.table(table)
     }
 
@@ -276,14 +279,14 @@ impl View {
 
     /// Adds the first row of a table vertically, with one line per column.
     #[must_use]
-    pub fn upright(self, table: Table) -> Self {
+    pub fn with_vertical_table(self, table: Table) -> Self {
         let cells = table.rows.into_iter().next().unwrap_or_default();
         self.fields(table.columns.into_iter().zip(cells).collect())
     }
 
     /// Selects the field of the document, or of each list item, that `-o name` prints.
     #[must_use]
-    pub fn named(mut self, field: &str) -> Self {
+    pub fn with_name_field(mut self, field: &str) -> Self {
         let records = self.document.records().iter();
         let names = records.filter_map(|one| Some(one.get(field)?.as_str()?.to_owned()));
         self.names = names.collect();
@@ -311,7 +314,7 @@ impl View {
         self
     }
 
-    /// Adds a note.
+    /// Appends a line of explanatory text, which `-o plain` omits.
     #[must_use]
     pub fn note(mut self, text: impl Into<String>) -> Self {
         let note = Section::Note(text.into());

@@ -44,16 +44,16 @@ pub use target::request_target;
 #[doc(hidden)]
 pub use tokens::{TokenChange, TokenNews, TokenReport};
 
-/// Requests of clients.
+/// The RPC service that every node offers to clients.
 #[tarpc::service]
 pub trait Node {
-    /// Locks. Any node accepts the request, and forwards it if it cannot serve it.
+    /// Handles a lock request. Any node accepts it, and forwards it if it cannot serve it.
     async fn lock(head: RequestHeader, request: LockRequest) -> NodeAnswer<LockReply>;
-    /// Nodes, Raft and membership.
+    /// Handles an admin request about nodes, Raft or membership.
     async fn admin(head: RequestHeader, request: AdminRequest) -> NodeAnswer<AdminReply>;
-    /// Job queues. Any node accepts the request, and forwards it if it cannot serve it.
+    /// Handles a queue request. Any node accepts it, and forwards it if it cannot serve it.
     async fn queue(head: RequestHeader, request: QueueRequest) -> NodeAnswer<QueueReply>;
-    /// The coherent cache. Any node accepts the request; nodes of other roles forward it.
+    /// Handles a cache request. Any node accepts it, and nodes of other roles forward it.
     async fn cache(head: RequestHeader, request: CacheRequest) -> NodeAnswer<CacheReply>;
 }
 
@@ -71,7 +71,7 @@ pub struct RequestHeader {
 /// The maximum number of times a request may be forwarded.
 pub const HOPS_MAX: u8 = 3;
 
-/// Requests about nodes.
+/// Requests of the admin service, which inspects and manages nodes, Raft and membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminRequest {
     /// Checks that the node answers.
@@ -84,19 +84,19 @@ pub enum AdminRequest {
     RaftStatus,
     /// Proposes an empty entry and measures its stages. Forwarded to the leader.
     RaftProbe,
-    /// Transfers leadership to this node.
+    /// Transfers Raft leadership to the node named in `to`.
     RaftTransfer {
-        /// NODE_ID.
+        /// The `NODE_ID` of the new leader.
         to: String,
     },
     /// Replaces a voter by an empty node with the same NODE_ID.
     RaftReplace {
-        /// NODE_ID.
+        /// The `NODE_ID` of the voter to replace.
         node: String,
     },
     /// Reads a chunk of a snapshot. The first call, with `offset` 0, takes the snapshot.
     SnapshotRead {
-        /// 0 for the first call, then the id in its reply.
+        /// The id of the transfer: 0 in the first call, and afterwards the id from the first reply.
         id: u64,
         /// Offset of the chunk.
         offset: u64,
@@ -104,7 +104,7 @@ pub enum AdminRequest {
     /// Writes a chunk of a snapshot to restore. The last one has `done` set, and replaces the
     /// state.
     SnapshotWrite {
-        /// Chosen by the client.
+        /// The id of the transfer, which the client chooses.
         id: u64,
         /// Offset of the chunk.
         offset: u64,
@@ -115,7 +115,7 @@ pub enum AdminRequest {
     },
     /// Connects from this node to `address`, and reports the result.
     DialCheck {
-        /// `host:port`.
+        /// The address to connect to, as `host:port`.
         address: String,
     },
     /// Returns the state of the node's machine, and of the Redis that it uses.
@@ -125,11 +125,11 @@ pub enum AdminRequest {
     },
     /// Returns the node's log.
     Logs {
-        /// Only lines with a higher number; 0: all stored lines.
+        /// Only lines with a higher sequence number are returned. Zero selects all stored lines.
         after: u64,
-        /// Minimum level.
+        /// The least severe log level to return.
         level: LogLevel,
-        /// Only lines that report an event.
+        /// Whether to return only the lines that report an event.
         events_only: bool,
         /// Maximum number of lines, oldest first (up to [`LOGS_MAX`]).
         limit: u32,
@@ -148,7 +148,7 @@ pub enum AdminRequest {
     ClientProbe {
         /// The role to test.
         role: Role,
-        /// Time limit (up to 5 s).
+        /// The timeout of the probe, at most 5 s.
         within_ms: u64,
     },
     /// Shows or changes the members of the node's Raft group. Forwarded to the leader. Since format 3.
@@ -180,7 +180,7 @@ pub enum AdminRequest {
     CheckRestore(RestoreCheck),
 }
 
-/// Replies about nodes.
+/// Replies of the admin service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminReply {
     /// Reply to `Ping`.
@@ -199,7 +199,7 @@ pub enum AdminReply {
     Snapshot {
         /// The id for the next call.
         id: u64,
-        /// Total size.
+        /// The total size of the snapshot in bytes.
         total: u64,
         /// The chunk at the requested offset.
         data: Vec<u8>,
@@ -236,7 +236,7 @@ pub struct Setting {
     pub key: String,
     /// The value, with secrets masked.
     pub value: String,
-    /// `flag`, `environment`, `file:line` or `default`.
+    /// Where the value was set: `flag`, `environment`, `file:line` or `default`.
     pub source: String,
 }
 
@@ -245,22 +245,22 @@ pub struct Setting {
 pub struct PeerView {
     /// The address that is configured or learned.
     pub address: String,
-    /// NODE_ID, if known.
+    /// The peer's `NODE_ID`, if it is known.
     pub node: Option<String>,
     /// Time since the last successful exchange of hellos with the peer.
     pub last_hello_ms_ago: Option<u64>,
-    /// The last error.
+    /// The last error from contacting the peer.
     pub last_error: Option<String>,
 }
 
 /// Information that a node reports about itself. Reading it needs no quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// NODE_ID.
+    /// The node's `NODE_ID`.
     pub node: String,
-    /// Role.
+    /// The role of the node.
     pub role: Role,
-    /// Advertised address.
+    /// The address that the node advertises.
     pub address: String,
     /// The address that the node listens on.
     pub listen: String,
@@ -273,14 +273,14 @@ pub struct NodeInfo {
     pub incarnation: u64,
     /// Time since the process started.
     pub uptime_ms: u64,
-    /// `forming`, `serving`, `no-leader`, `no-store`, or `joining` (a cache node that does not
-    /// serve keys yet).
+    /// The state of the node: `forming`, `serving`, `no-leader`, `no-store`, or `joining` (a cache
+    /// node that does not serve keys yet).
     pub state: String,
     /// Current problems, as text.
     pub problems: Vec<String>,
     /// Effective configuration.
     pub settings: Vec<Setting>,
-    /// Peers.
+    /// The node's view of each of its peers.
     pub peers: Vec<PeerView>,
     /// The last warnings in the log, oldest first, at most 50.
     pub warnings: Vec<String>,
@@ -316,7 +316,7 @@ impl NodeInfo {
 pub struct DialReport {
     /// The name of a [`dsync_core::doctor::DialClass`]; later versions may add others.
     pub class: String,
-    /// The details, as text.
+    /// A human-readable description of the result.
     pub detail: String,
     /// The identity of the other side, if it answered.
     pub node: Option<String>,
@@ -329,7 +329,7 @@ pub struct DialReport {
 pub struct Probe {
     /// Log index of the empty entry.
     pub index: u64,
-    /// Term.
+    /// The Raft term of the leader.
     pub term: u64,
     /// When the entry was flushed to the leader's disk.
     pub flushed_us: u64,
@@ -344,17 +344,17 @@ pub struct Probe {
 /// The Raft status of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftStatus {
-    /// NODE_ID.
+    /// The node's `NODE_ID`.
     pub node: String,
-    /// Advertised address.
+    /// The address that the node advertises.
     pub address: String,
-    /// Raft id.
+    /// The node's Raft id.
     pub id: RaftId,
-    /// Cluster.
+    /// The cluster that the node belongs to, if any.
     pub cluster: Option<ClusterId>,
-    /// `leader`, `follower`, `candidate`, `learner`, `forming`, `stopped`.
+    /// The node's Raft state: `leader`, `follower`, `candidate`, `learner`, `forming` or `stopped`.
     pub state: String,
-    /// Term.
+    /// The latest term that the node has seen.
     pub term: u64,
     /// The candidate that the node voted for, and whether that candidate won.
     pub vote: Option<(RaftId, bool)>,
@@ -372,11 +372,11 @@ pub struct RaftStatus {
     pub snapshot: u64,
     /// Last index that was removed from the node's log.
     pub purged: u64,
-    /// Voters (NODE_ID, address, id).
+    /// The members that vote, each with its `NODE_ID`, address and Raft id.
     pub voters: Vec<(String, String, RaftId)>,
-    /// Learners.
+    /// The members that only receive the log, each with its `NODE_ID`, address and Raft id.
     pub learners: Vec<(String, String, RaftId)>,
-    /// A membership change is in progress.
+    /// Whether a membership change is in progress.
     pub joint: bool,
     /// On the leader: time since the last acknowledgement by a quorum.
     pub quorum_ack_age_ms: Option<u64>,
@@ -406,13 +406,13 @@ pub struct RaftStatus {
 /// The replication state of a peer, as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
-    /// Raft id.
+    /// The peer's Raft id.
     pub id: RaftId,
-    /// NODE_ID.
+    /// The peer's `NODE_ID`.
     pub node: String,
     /// Last index that is known to be on the peer's disk.
     pub matched: Option<u64>,
-    /// Number of missing entries.
+    /// Number of log entries by which the peer is behind the leader.
     pub lag: u64,
     /// Time since the peer's last answer.
     pub heartbeat_age_ms: Option<u64>,

@@ -38,7 +38,7 @@ mod retry;
 mod route;
 
 pub use connect::{endpoint, endpoints};
-use retry::{AttemptError, CallInProgress, Verdict, no_endpoints};
+use retry::{AttemptError, CallInProgress, Verdict, no_endpoints_fault};
 use route::Routes;
 
 /// The timeout of a low-level call if neither its options nor the client set one.
@@ -60,7 +60,7 @@ enum GivesUp {
 /// Connection settings for [`Client::new`].
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
-    /// `host:port` of any nodes of any role.
+    /// The addresses of nodes to connect to, as `host:port`. The nodes may have any role.
     pub endpoints: Vec<String>,
     /// Timeout of one connection attempt, including the handshake.
     pub connect_timeout: Duration,
@@ -160,7 +160,7 @@ impl Client {
     /// Refuses nodes of this role that belong to another cluster.
     #[must_use]
     pub fn expect_cluster(self, role: Role, cluster: ClusterId) -> Self {
-        self.routes.pin(role, cluster);
+        self.routes.pin_cluster(role, cluster);
         self
     }
 
@@ -181,7 +181,8 @@ impl Client {
     /// Cancel safe.
     pub async fn agree(&self) -> Result<(), Fault> {
         // Use at most half of the time, and leave the rest for the request.
-        let agreed = self.routes.agree(self.routes.config.connect_timeout / 2).await;
+        let agreed =
+            self.routes.check_endpoints_share_cluster(self.routes.config.connect_timeout / 2).await;
         agreed.map_err(|error| {
             Fault::new(Code::WrongCluster, format!("the endpoints belong to two clusters: {error}"))
                 .hint("use nodes of one cluster only; perhaps an address was reassigned")
@@ -385,24 +386,26 @@ impl Client {
                 for error in errors {
                     trip.record_connect_error(error);
                 }
-                if trip.should_give_up() || !trip.pause().await {
-                    return Err(trip.give_up());
+                if trip.should_give_up() || !trip.wait_before_retry().await {
+                    return Err(trip.build_final_fault());
                 }
                 continue;
             }
-            let Some(link) = self.routes.pick(trip.affinity, trip.turn, &trip.excluded) else {
-                return Err(no_endpoints());
+            let Some(link) = self.routes.pick_link(trip.affinity, trip.turn, &trip.excluded) else {
+                return Err(no_endpoints_fault());
             };
             let failed = match trip.attempt(&link, &request).await {
-                Ok(answer) => match trip.classify::<R>(&link, answer) {
-                    Verdict::TryOtherEndpoint if trip.should_give_up() || !trip.pause().await => {
-                        return Err(trip.give_up());
+                Ok(answer) => match trip.classify_answer::<R>(&link, answer) {
+                    Verdict::TryOtherEndpoint
+                        if trip.should_give_up() || !trip.wait_before_retry().await =>
+                    {
+                        return Err(trip.build_final_fault());
                     }
                     Verdict::TryOtherEndpoint => continue,
                     Verdict::Final(answer) => return Ok(answer),
                     Verdict::Again(answer) => {
                         self.routes.mark_failed(&link);
-                        if !trip.pause().await {
+                        if !trip.wait_before_retry().await {
                             return Ok(trip.mark_uncertain(answer));
                         }
                         continue;
@@ -429,8 +432,8 @@ impl Client {
                     trip.record_missing_reply(&link, &error);
                 }
             }
-            if trip.should_give_up() || !trip.pause().await {
-                return Err(trip.give_up());
+            if trip.should_give_up() || !trip.wait_before_retry().await {
+                return Err(trip.build_final_fault());
             }
         }
     }

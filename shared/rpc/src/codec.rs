@@ -48,12 +48,13 @@ use crate::transport::time_slice::consume_coop_budget_for_bytes;
 pub const FRAME_MAX_CLIENT: usize = 1024 * 1024;
 /// Maximum frame size between nodes.
 pub const FRAME_MAX_PEER: usize = 16 * 1024 * 1024;
-/// Messages of at least this size are long: the receiver may first reserve memory for them.
+/// The size from which a message counts as long, so that the receiver may reserve memory before
+/// reading it.
 pub const LONG: usize = 64 * 1024;
 /// Maximum number of names and other strings in a request. Even a full batch of jobs with the
 /// shortest possible headers stays below this limit.
 pub(crate) const TEXTS_MAX: usize = 400_000;
-/// Maximum timeout of a request, whatever it asks for.
+/// Maximum timeout of a request in seconds. Longer timeouts are reduced to this value.
 pub const DEADLINE_MAX_S: u64 = 600;
 /// Minimum timeout in nanoseconds, so that a handler can still return an answer that is ready.
 pub const DEADLINE_MIN_NS: u32 = 10_000_000;
@@ -61,7 +62,7 @@ pub const DEADLINE_MIN_NS: u32 = 10_000_000;
 /// The result of decoding incoming bytes.
 #[derive(Debug)]
 pub enum Inbound<In, Out> {
-    /// A message.
+    /// A complete message was decoded.
     Message(In),
     /// A reply to send immediately, such as the error for a request that cannot be decoded.
     Answer(Out),
@@ -173,7 +174,7 @@ impl<Req: DeserializeOwned, Resp> Decoder for ServerCodec<Req, Resp> {
             return Ok(long.map(|length| Inbound::Long(HEADER + length - from.len())));
         };
         self.reported = false;
-        let decoded = verified_body(from, &frame).and_then(request);
+        let decoded = verified_body(from, &frame).and_then(decode_request);
         from.advance(HEADER + frame.length);
         decoded.map(Some)
     }
@@ -267,7 +268,7 @@ fn decode_response<Resp: DeserializeOwned + Reply>(
         fault.cause = if peer_format.has(Rule::ErrorCauses) {
             fields.cause.take()
         } else {
-            released_texts::cause_of(&fault.clone().into()).map(Box::new)
+            released_texts::infer_cause_from_text(&fault.clone().into()).map(Box::new)
         };
     }
     if let Some(place) = reply_fields_mut(&mut response) {
@@ -285,7 +286,7 @@ fn reply_fault_mut<Resp: Reply>(response: &mut Response<Resp>) -> Option<&mut Ca
 }
 
 /// Decodes a request and limits its deadline; for an unknown request, decodes at least its id.
-fn request<Req: DeserializeOwned, Resp>(
+fn decode_request<Req: DeserializeOwned, Resp>(
     bytes: &[u8],
 ) -> io::Result<Inbound<ClientMessage<Req>, Response<Resp>>> {
     let bytes = clamp_deadline(bytes);
@@ -371,7 +372,8 @@ struct Into<'a> {
 impl Flavor for Into<'_> {
     type Output = usize;
 
-    // Inlining would duplicate this code for every field of every message.
+    // This method is not inlined, because its code would be duplicated for every field of every
+    // message.
     #[inline(never)]
     fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
         self.size = self.size.saturating_add(data.len());

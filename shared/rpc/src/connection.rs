@@ -22,7 +22,7 @@ use crate::api::{
     NodeClient, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use crate::codec::{ClientCodec, FRAME_MAX_CLIENT, FRAME_MAX_PEER};
-use crate::dial::{ConnectError, Greeted, dial, whole_ms};
+use crate::dial::{ConnectError, Greeted, dial, format_rounded_ms};
 use crate::net::Net;
 use crate::peer::PeerClient;
 use crate::preamble::{ClientHello, Greeting, Plane};
@@ -46,21 +46,21 @@ pub const DEADLINE_STEP: Duration = Duration::from_millis(100);
 /// An error from a call on a [`Connection`] that the node did not answer or could not read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The connection was already closed: not executed.
+    /// The connection was already closed, so the request was not executed.
     #[error("the connection was closed before the request was sent")]
     NotSent,
-    /// The request does not fit into a frame: not executed, and retrying is useless.
+    /// The request does not fit into a frame. It was not executed, and a retry would fail too.
     #[error("{0}")]
     TooLarge(String),
-    /// The node does not know this kind of request: not executed, and retrying at this node is
-    /// useless.
+    /// The node does not know this kind of request. It was not executed, and a retry at this node
+    /// would fail too.
     #[error("{0}")]
     Unreadable(String),
     /// The connection broke: the request may have been executed.
     #[error("the connection broke before the reply came: {0}")]
     Lost(String),
     /// No reply in time: the request may have been executed.
-    #[error("no reply within {}", whole_ms(*.0))]
+    #[error("no reply within {}", format_rounded_ms(*.0))]
     TimedOut(Duration),
 }
 

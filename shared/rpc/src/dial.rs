@@ -31,11 +31,11 @@ pub const MIXED: &str = "nodes with NODE_TYPE=all cannot form a cluster with sin
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{address}: {detail}")]
 pub struct ConnectError {
-    /// The address.
+    /// The address of the node that could not be reached.
     pub address: String,
     /// The kind of failure.
     pub class: Class,
-    /// The details, as text.
+    /// A human-readable description of the failure.
     pub detail: String,
     /// NODE_ID of the dsd that answered, if any.
     pub node: Option<String>,
@@ -44,7 +44,7 @@ pub struct ConnectError {
 }
 
 impl ConnectError {
-    /// Converts the error to a report.
+    /// Converts the error to a `DialReport`.
     pub fn report(&self) -> DialReport {
         DialReport {
             class: self.class.as_str().to_owned(),
@@ -61,7 +61,7 @@ pub(crate) fn millis(time: Duration) -> u64 {
 }
 
 /// Formats a timeout for messages, rounded to whole milliseconds.
-pub(crate) fn whole_ms(time: Duration) -> String {
+pub(crate) fn format_rounded_ms(time: Duration) -> String {
     format!("{} ms", (time + Duration::from_micros(500)).as_millis())
 }
 
@@ -133,8 +133,9 @@ async fn try_dial(
     let line = line
         .encode_with_role(net.role())
         .map_err(|error| (Class::Parse, error.to_string(), None))?;
-    let late = || (Class::Timeout, format!("no answer within {}", whole_ms(limit)), None);
-    let slow = |_| dns_failure(address, format!("DNS gave no answer in {}", whole_ms(limit)));
+    let late = || (Class::Timeout, format!("no answer within {}", format_rounded_ms(limit)), None);
+    let slow =
+        |_| dns_failure(address, format!("DNS gave no answer in {}", format_rounded_ms(limit)));
     let found = timeout(limit, net.addresses(address)).await.map_err(slow)?;
     let found = found.map_err(|error| dial_failure(&error))?;
     let mut left = u32::try_from(found.len()).unwrap_or(u32::MAX);
@@ -198,7 +199,7 @@ async fn connect_and_handshake(
         read_line(&mut stream, &mut buffer).await
     };
     let silent = || {
-        let limit = whole_ms(limit);
+        let limit = format_rounded_ms(limit);
         format!(
             "a process listens there but did not answer within {limit}: it is not a dsd, or it \
              hangs"

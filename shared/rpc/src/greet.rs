@@ -9,12 +9,12 @@ use crate::net::Stream;
 use crate::preamble::LINE_MAX;
 use crate::protocol_sniff::may_be_ours;
 
-/// The result of reading a line.
+/// The result of reading a handshake line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Line {
     /// A dsync handshake line, including its terminator. Any following bytes stay in the buffer.
     Ours(BytesMut),
-    /// Another protocol; its bytes are in the buffer.
+    /// The other side speaks another protocol. The received bytes are in the buffer.
     Foreign,
     /// The other side closed the connection in the middle of its line; the received bytes are in
     /// the buffer.

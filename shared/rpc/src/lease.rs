@@ -16,7 +16,7 @@ use crate::dial::millis;
 pub(crate) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum wait of one long poll.
 const POLL_WAIT: Duration = Duration::from_secs(2);
-/// Pause after a failed poll.
+/// The delay before retrying a failed long poll.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Minimum timeout of a keep-alive, unless the timeout of a single attempt is shorter.
 const KEEP_ALIVE_TIMEOUT_MIN: Duration = Duration::from_millis(200);
@@ -27,11 +27,13 @@ const KEEP_ALIVE_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 /// [`has_ended`] identifies the errors that mean the session is over. After any other error, the
 /// caller can retry.
 pub async fn renew(client: &Client, session: SessionId, lease: Lease) -> Result<Duration, Fault> {
-    let left = lease.left(client.net().boot_time()).max(KEEP_ALIVE_TIMEOUT_MIN);
-    let timeout = left.min(client.write_timeout(lease.attempt()));
+    let left = lease.time_remaining(client.net().boot_time()).max(KEEP_ALIVE_TIMEOUT_MIN);
+    let timeout = left.min(client.write_timeout(lease.keep_alive_timeout()));
     let options = CallOptions { timeout, ..CallOptions::default() };
     let reply = client.lock(LockRequest::KeepAlive { session }, options).await?.result?;
-    let LockReply::KeptAlive { expires_in_ms } = reply else { return Err(unexpected(&reply)) };
+    let LockReply::KeptAlive { expires_in_ms } = reply else {
+        return Err(unexpected_reply_error(&reply));
+    };
     Ok(Duration::from_millis(expires_in_ms))
 }
 
@@ -66,6 +68,6 @@ pub async fn await_change(
     None
 }
 
-pub(crate) fn unexpected(reply: &LockReply) -> Fault {
+pub(crate) fn unexpected_reply_error(reply: &LockReply) -> Fault {
     Fault::new(Code::Internal, format!("unexpected reply: {reply:?}"))
 }

@@ -25,14 +25,14 @@ mod tcp;
 
 pub use tcp::{TcpNetwork, split_address};
 
-/// A connection of any kind of network.
+/// A bidirectional byte stream, on a real or a simulated network.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + Any {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + Any> Io for T {}
 
-/// A connection.
+/// A type-erased network connection.
 pub type Stream = Box<dyn Io>;
 
-/// A listener of any kind of network.
+/// Accepts incoming connections on a real or a simulated network.
 #[async_trait]
 pub trait Listener: Send + Sync {
     /// Accepts the next connection; returns it with the caller's address.
@@ -50,7 +50,7 @@ pub trait Listener: Send + Sync {
     fn local_addr(&self) -> io::Result<std::net::SocketAddr>;
 }
 
-/// A network and its clock.
+/// Provides connections, listeners and clocks, which may be real or simulated.
 #[async_trait]
 pub trait Network: Send + Sync + fmt::Debug {
     /// Connects to `host:port` within `timeout`.
@@ -113,14 +113,14 @@ pub trait Network: Send + Sync + fmt::Debug {
     }
 }
 
-/// A shared network.
+/// A reference-counted handle to a `Network`.
 pub type Net = Arc<dyn Network>;
 
-/// A host name that does not resolve.
+/// The error for a host name that does not resolve.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{host:?} does not resolve: {why}")]
 pub struct NameError {
-    /// The name.
+    /// The host name that was looked up.
     pub host: String,
     /// The error of the resolver.
     pub why: String,

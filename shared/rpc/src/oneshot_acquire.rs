@@ -76,7 +76,7 @@ pub async fn change<S: Service>(
 /// A request for one lock, or for several of which all or none are granted.
 #[derive(Debug, Clone)]
 pub struct AcquireRequest {
-    /// The locks.
+    /// The locks to acquire, with their modes.
     pub wants: Vec<LockSpec>,
     /// The owner, as shown to other clients.
     pub owner: Name,
@@ -84,9 +84,10 @@ pub struct AcquireRequest {
     pub meta: String,
     /// The lease that starts with the grant.
     pub ttl: Duration,
-    /// Lease while the request waits: if its client dies, it can block a free lock this long.
+    /// The lease while the request is queued. If the client dies, its request can block a free lock
+    /// for this long.
     pub waiting: Duration,
-    /// Maximum wait.
+    /// How long the request may wait for the locks.
     pub wait: Duration,
     /// What to do if the request would have to wait.
     pub policy: Policy,
@@ -163,7 +164,7 @@ impl AcquireRequest {
         let pending = if parks {
             // The ticket with which an HTTP client resumes its wait identifies only the session, so
             // any node must be able to find the request from the session id.
-            self.begin_in_session(service, id, opened).await
+            self.open_session_and_acquire(service, id, opened).await
         } else {
             self.begin(service, id, opened).await
         };
@@ -191,7 +192,7 @@ impl AcquireRequest {
         mut opened: impl FnMut(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
         if self.has_options() {
-            return self.begin_in_session(service, id, opened).await;
+            return self.open_session_and_acquire(service, id, opened).await;
         }
         let key = RequestKey::Detached(id);
         // Fall back to older commands for a cluster that has not finished its upgrade.
@@ -270,7 +271,7 @@ impl AcquireRequest {
     /// The request's key derives from its session, so any caller that knows the session can resume
     /// the wait. Until an upgrade is finished, the request waits with the full lease, because a
     /// resuming caller would not know which lease to start.
-    async fn begin_in_session<S: Service>(
+    async fn open_session_and_acquire<S: Service>(
         &self,
         service: &S,
         id: u128,
@@ -312,7 +313,8 @@ impl AcquireRequest {
                 Err(failure)
             }
             Err(failure) if failure.as_ref().code != Code::Incompatible => Err(failure),
-            // The first attempt may have come before the upgrade was finished.
+            // An earlier attempt may have been made before the upgrade was finished, so use the
+            // format 1 command.
             Err(_) | Ok((Outcome::Granted(_) | Outcome::Queued { .. }, _)) => {
                 self.acquire_with_format1_command(service, session, ttl_ms).await
             }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dsync_core::cache::op::Key;
 #[cfg(doc)]
 use dsync_core::compat::format::Rule;
-use dsync_core::compat::released_texts::doctor::exit_reason;
+use dsync_core::compat::released_texts::doctor::parse_exit_reason;
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
 use dsync_core::protocol::error::CausedFault;
@@ -58,13 +58,13 @@ impl PeerClient {
 /// The reason why a node is down, in the form that nodes of formats 2 and 3 report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShutdownReason {
-    /// NODE_ID.
+    /// The `NODE_ID` of the node that is down.
     pub node: Name,
     /// The node's role.
     pub role: Role,
     /// The node's address, for peers that started later and never connected to it.
     pub address: String,
-    /// The reason.
+    /// A human-readable reason why the node is down.
     pub why: String,
 }
 
@@ -80,11 +80,11 @@ impl TryFrom<&ExitReport> for ShutdownReason {
 
 impl From<ShutdownReason> for ExitReport {
     fn from(ShutdownReason { node, role, address, why }: ShutdownReason) -> Self {
-        Self { node: node.to_string(), role, address, ms_ago: 0, reason: exit_reason(&why) }
+        Self { node: node.to_string(), role, address, ms_ago: 0, reason: parse_exit_reason(&why) }
     }
 }
 
-/// The receiver of a call. Other nodes refuse it.
+/// Identifies the intended receiver of a Raft call. Any other node refuses the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
     /// The sender's cluster.
@@ -95,12 +95,12 @@ pub struct Destination {
     pub from: RaftId,
 }
 
-/// How far a node's log reaches.
+/// Describes how far a node's Raft log extends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRange {
     /// The term of the node's vote.
     pub term: u64,
-    /// Index of an entry.
+    /// The index of the log entry up to which the range extends.
     pub index: u64,
 }
 
@@ -109,14 +109,14 @@ pub struct LogRange {
 pub struct LogId {
     /// The term of the leader that proposed the entry.
     pub term: u64,
-    /// Index.
+    /// The index of the entry in the log.
     pub index: u64,
 }
 
-/// A vote.
+/// A node's Raft vote: a term, and the candidate that it supports in that term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
-    /// Term.
+    /// The term in which the vote was cast.
     pub term: u64,
     /// The candidate.
     pub node: Option<RaftId>,
@@ -124,12 +124,12 @@ pub struct Vote {
     pub committed: bool,
 }
 
-/// A member in the log.
+/// A cluster member, as recorded in the membership entries of the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// NODE_ID.
+    /// The member's `NODE_ID`.
     pub node: String,
-    /// `host:port`.
+    /// The member's address, as `host:port`.
     pub address: String,
 }
 
@@ -138,7 +138,7 @@ pub struct Member {
 pub struct Membership {
     /// One set of voters, or two during a membership change.
     pub configs: Vec<BTreeSet<RaftId>>,
-    /// Every member.
+    /// All voters and learners, by Raft id.
     pub nodes: BTreeMap<RaftId, Member>,
 }
 
@@ -158,7 +158,7 @@ pub enum Payload {
     Blank,
     /// An encoded command of the state machine, with its cluster time.
     Normal {
-        /// Cluster time.
+        /// The cluster time of the command, in milliseconds.
         t_ms: u64,
         /// Proposal number at the proposing node, which it uses to recognise its own entries.
         nonce: u64,
@@ -169,14 +169,14 @@ pub enum Payload {
     Membership(Membership),
 }
 
-/// Raft's calls.
+/// A Raft request from one node to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RaftCall {
     /// Appends entries. Without entries it is a heartbeat.
     Append {
         /// The leader's vote.
         vote: Vote,
-        /// The previous entry.
+        /// The id of the entry that precedes `entries` in the leader's log.
         prev: Option<LogId>,
         /// The last committed entry.
         commit: Option<LogId>,
@@ -191,7 +191,7 @@ pub enum RaftCall {
         vote: Vote,
         /// The candidate's last entry.
         last: Option<LogId>,
-        /// This is a pre-vote.
+        /// Whether this is a pre-vote request.
         pre: bool,
         /// The leader started this election to transfer its leadership, so its own lease does not
         /// prevent it.
@@ -201,7 +201,7 @@ pub enum RaftCall {
     Snapshot {
         /// The leader's vote.
         vote: Vote,
-        /// Identifies the transfer.
+        /// Identifies the snapshot transfer that this chunk belongs to.
         id: u64,
         /// The last entry in the snapshot.
         last: Option<LogId>,
@@ -270,7 +270,7 @@ pub struct Acquaintance {
     pub is_removed: bool,
 }
 
-/// Raft's replies.
+/// The reply to a `RaftCall`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RaftReply {
     /// All entries are on disk.

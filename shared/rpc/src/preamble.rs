@@ -20,9 +20,9 @@ use std::fmt::{self, Write as _};
 use dsync_core::compat::format::Format;
 use dsync_core::node::{ClusterId, Role};
 
-/// Maximum length of a line in bytes, including CRLF.
+/// The maximum length of a handshake line in bytes, including CRLF.
 pub const LINE_MAX: usize = 512;
-/// The start of every line, up to the version.
+/// The prefix of every handshake line, which is followed by the version.
 pub const MAGIC: &str = "DSYNC/";
 /// The version of the handshake that this program uses.
 pub const LINE_VERSION: u16 = 1;
@@ -82,7 +82,7 @@ pub struct ClientHello {
 /// The reply of a node that accepts a handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Greeting {
-    /// NODE_ID.
+    /// The `NODE_ID` of the node that accepted the connection.
     pub id: String,
     /// Role of the node.
     pub role: Role,
@@ -111,13 +111,13 @@ impl Refusal {
     }
 }
 
-/// Why a line could not be read.
+/// The error for a handshake line that cannot be parsed or encoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The line does not begin with `DSYNC/`.
     #[error("the greeting does not begin with {MAGIC}")]
     Foreign,
-    /// The line has another version.
+    /// The line uses a different version of the handshake than this program.
     #[error("the peer uses version {0} of the greeting, this program uses {LINE_VERSION}")]
     Version(u16),
     /// The line is invalid.

@@ -15,7 +15,7 @@ pub enum Protocol {
     Tls,
     /// SSH.
     Ssh,
-    /// None of these.
+    /// A protocol that was not recognized.
     Other,
 }
 

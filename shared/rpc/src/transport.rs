@@ -60,7 +60,7 @@ const WHOLE: Duration = Duration::from_secs(20);
 pub struct StallTimeouts {
     /// Maximum time in which the peer accepts less than 64 KiB of waiting data.
     pub write_stall: Duration,
-    /// Maximum time without a message; `None`: no limit.
+    /// The maximum time without a message, or `None` for no limit.
     pub idle: Option<Duration>,
 }
 
@@ -75,7 +75,7 @@ impl Default for StallTimeouts {
 pub struct PollCount(Arc<AtomicU64>);
 
 impl PollCount {
-    /// Runs `future`, which contains the connection, and counts its turns.
+    /// Runs `future`, which contains the connection, and counts how often it is polled.
     pub async fn drive<F: Future>(self, future: F) -> F::Output {
         let mut future = std::pin::pin!(future);
         std::future::poll_fn(move |cx| {
@@ -160,7 +160,7 @@ impl<C, Out> Transport<C, Out> {
         self
     }
 
-    /// Makes long messages wait until there is space for them.
+    /// Makes long messages wait until they can reserve memory in `inbound_budget`.
     #[must_use]
     pub fn sharing(mut self, inbound_budget: Arc<InboundBudget>) -> Self {
         self.share = Some(Share::of(inbound_budget));
@@ -184,7 +184,7 @@ where
         if let Some(gate) = &this.gate {
             // The previous request has taken its memory reservation by now, or never will, so
             // release any that is left.
-            gate.arrived(None);
+            gate.store_reservation(None);
         }
         loop {
             if this.answer.is_some() {
@@ -203,7 +203,7 @@ where
                     return Poll::Pending;
                 }
             }
-            match this.share.as_mut().map(|share| share.poll_room(cx)) {
+            match this.share.as_mut().map(|share| share.poll_reservation(cx)) {
                 // The time limit also applies while a message waits. Otherwise many clients with
                 // unfinished messages would be admitted a few at a time, and block all others.
                 Some(Poll::Pending) => return this.poll_overdue(cx).map(|error| Some(Err(error))),
@@ -223,7 +223,7 @@ where
                 }
                 Poll::Ready(Some(Ok(Inbound::Long(bytes)))) => {
                     if let Some(share) = &mut this.share {
-                        share.begin(bytes);
+                        share.request_reservation(bytes);
                     }
                 }
                 Poll::Ready(None) if !this.ended => {
@@ -270,7 +270,7 @@ impl<C, Out> Transport<C, Out> {
         let room = self.share.as_mut().and_then(Share::end);
         let long = room.is_some();
         if let Some(gate) = &self.gate {
-            gate.arrived(room);
+            gate.store_reservation(room);
         }
         if long && self.framed.read_buffer().is_empty() {
             *self.framed.read_buffer_mut() = BytesMut::with_capacity(INITIAL_BUFFER_SIZE);
@@ -281,7 +281,7 @@ impl<C, Out> Transport<C, Out> {
         if self.flush == Flush::Clean {
             self.flush = Flush::Due;
         }
-        // The idle time starts again after an answer.
+        // Writing a message restarts the idle timeout.
         if let Some(idle) = &mut self.idle {
             idle.last = Instant::now();
         }
@@ -353,7 +353,8 @@ where
     }
 }
 
-/// Time since the last message, and since the start of the next one.
+/// Tracks the idle timeout of a connection, and the timeout for completing a partly received
+/// message.
 #[derive(Debug)]
 struct Idle {
     limit: Duration,
@@ -457,7 +458,8 @@ impl AsyncWrite for WriteTimeoutStream {
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
         if let Poll::Ready(Ok(count)) = &written {
-            // Single bytes are not enough progress.
+            // Require a minimum amount of progress, so that a peer that accepts single bytes still
+            // times out.
             self.accepted = self.accepted.saturating_add(*count);
             if self.accepted < ACCEPTED_MIN {
                 return written;

@@ -13,7 +13,7 @@ use futures::future::{Fuse, try_join_all};
 
 use crate::api::{LockReply, LockRequest};
 use crate::dial::millis;
-use crate::lease::{CLOCK_CHECK_INTERVAL, has_ended, unexpected};
+use crate::lease::{CLOCK_CHECK_INTERVAL, has_ended, unexpected_reply_error};
 use crate::oneshot_acquire::new_key;
 
 /// Provides the clock and the access to the lock service for a caller that waits for a lock.
@@ -105,14 +105,16 @@ async fn perform_call<W: Waiter>(waiter: &W, call: Call) -> Result<Reply, W::Fai
     if let LockReply::Lookup(found) = reply {
         return Ok(Reply::Lookup(found));
     }
-    let LockReply::Outcome(outcome) = reply else { return Err(unexpected(&reply).into()) };
+    let LockReply::Outcome(outcome) = reply else {
+        return Err(unexpected_reply_error(&reply).into());
+    };
     Ok(Reply::Outcome(outcome))
 }
 
 async fn is_held<W: Waiter>(waiter: &W, grant: Grant) -> Result<bool, W::Failure> {
     let request = LockRequest::Validate { lock: grant.lock, token: grant.token };
     let reply = waiter.send(request, None).await?;
-    let LockReply::Valid(holder) = reply else { return Err(unexpected(&reply).into()) };
+    let LockReply::Valid(holder) = reply else { return Err(unexpected_reply_error(&reply).into()) };
     Ok(holder.is_some())
 }
 
@@ -126,7 +128,7 @@ async fn keep_alive<W: Waiter>(
         Ok(LockReply::KeptAlive { expires_in_ms }) => {
             Ok(Some(Duration::from_millis(expires_in_ms)))
         }
-        Ok(reply) => Err(unexpected(&reply).into()),
+        Ok(reply) => Err(unexpected_reply_error(&reply).into()),
         Err(failure) if has_ended(failure.as_ref()) => Ok(None),
         Err(failure) => Err(failure),
     }

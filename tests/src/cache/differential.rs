@@ -6,14 +6,14 @@ use dsync_core::cache::command::{
 };
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::Key;
-use dsync_core::cache::redis::{COMMANDS, Gathered, READS, decode, encode, gathered_replies};
+use dsync_core::cache::redis::{COMMANDS, Gathered, READS, decode, encode, split_batch_reply};
 use dsync_core::cache::view::HeartbeatReply;
 use dsync_core::raft::LogPosition;
 use redis::{Connection, Value};
 
 use super::random::Now;
 use crate::process::Redis;
-use crate::queue::scripts::{evalsha, reply};
+use crate::queue::scripts::{convert_redis_value, evalsha};
 
 /// The cache's state machine and its Redis scripts, side by side.
 pub struct Differential {
@@ -36,11 +36,11 @@ impl std::fmt::Debug for Differential {
 impl Differential {
     /// Creates both stores, empty.
     pub fn new(server: &Redis) -> Self {
-        Self::with(server, &COMMANDS)
+        Self::with_write_script(server, &COMMANDS)
     }
 
     /// Like `new`, but loads `commands` as the Lua script for writes.
-    pub fn with(server: &Redis, commands: &str) -> Self {
+    pub fn with_write_script(server: &Redis, commands: &str) -> Self {
         let mut connection = server.connection();
         let mut load = |source: &str| -> String {
             let loaded = redis::cmd("SCRIPT").arg("LOAD").arg(source).query(&mut connection);
@@ -50,12 +50,12 @@ impl Differential {
         let reads = load(READS);
         let machine = BackingMachine::new();
         let mut both = Self { machine, now_ms: 1_000, connection, commands, reads, index: 0 };
-        both.begin();
+        both.reset_stores();
         both
     }
 
     /// Empties both stores.
-    pub fn begin(&mut self) {
+    pub fn reset_stores(&mut self) {
         redis::cmd("FLUSHDB").exec(&mut self.connection).expect("Redis is there");
         self.machine = BackingMachine::new();
     }
@@ -66,7 +66,7 @@ impl Differential {
         set.arg("dsync:{dsync-cache}:format").arg(dsync_core::compat::format::Format::LATEST.0);
         set.exec(&mut self.connection).expect("Redis is there");
         let clock = Command::SetClock(dsd::telemetry::wall_ms() - self.now_ms);
-        self.machine(&StoreRequest::Do(clock));
+        self.send_to_machine(&StoreRequest::Do(clock));
     }
 
     /// Returns the connection, for sending plain Redis commands.
@@ -76,12 +76,12 @@ impl Differential {
 
     /// Returns the state machine's current epochs.
     pub fn now(&self) -> Now {
-        Now { epoch: self.machine.view().epoch, serving: self.machine.serving() }
+        Now { epoch: self.machine.view().epoch, serving: self.machine.serving_epoch() }
     }
 
     /// Returns the version of a key in the state machine.
     pub fn version(&self, key: &Key) -> u64 {
-        let found = self.machine.look(self.now_ms, &Query::Get(key.clone()));
+        let found = self.machine.execute_query(self.now_ms, &Query::Get(key.clone()));
         if let QueryResult::Item { item, .. } = found { item.version } else { 0 }
     }
 
@@ -93,7 +93,11 @@ impl Differential {
         let sha =
             if matches!(request, StoreRequest::Look(_)) { &self.reads } else { &self.commands };
         let value: Result<Value, _> = evalsha(sha, &encode(request, 0)).query(&mut self.connection);
-        decode(request, "r", reply(value.map_err(|error| format!("{request:?}: {error}"))?))
+        decode(
+            request,
+            "r",
+            convert_redis_value(value.map_err(|error| format!("{request:?}: {error}"))?),
+        )
     }
 
     /// Sends several writes, or several reads, to both stores and returns the replies. The scripts
@@ -101,7 +105,10 @@ impl Differential {
     ///
     /// # Errors
     /// If the replies differ.
-    pub fn ask_together(&mut self, requests: &[StoreRequest]) -> Result<Vec<StoreReply>, String> {
+    pub fn send_batch_to_both(
+        &mut self,
+        requests: &[StoreRequest],
+    ) -> Result<Vec<StoreReply>, String> {
         let mut call = Gathered::default();
         for request in requests {
             call.push(encode(request, 0));
@@ -109,16 +116,16 @@ impl Differential {
         let is_read = matches!(requests.first(), Some(StoreRequest::Look(_)));
         let sha = if is_read { &self.reads } else { &self.commands };
         let value: Result<Value, _> = evalsha(sha, &call.into_call()).query(&mut self.connection);
-        let replies = reply(value.map_err(|error| format!("{requests:?}: {error}"))?);
+        let replies = convert_redis_value(value.map_err(|error| format!("{requests:?}: {error}"))?);
         let compared = |(request, theirs): (_, Option<_>)| {
             let theirs = decode(request, "r", theirs.ok_or("a request was not executed")?)?;
-            self.compare(request, &theirs)
+            self.compare_with_machine(request, &theirs)
         };
-        requests.iter().zip(gathered_replies(replies, requests.len())).map(compared).collect()
+        requests.iter().zip(split_batch_reply(replies, requests.len())).map(compared).collect()
     }
 
     /// Sends a request to the state machine only, and returns its reply.
-    pub fn machine(&mut self, request: &StoreRequest) -> StoreReply {
+    pub fn send_to_machine(&mut self, request: &StoreRequest) -> StoreReply {
         match request {
             StoreRequest::Do(command) => {
                 self.index += 1;
@@ -127,11 +134,13 @@ impl Differential {
                 let done = self.machine.apply(at, &batch).pop();
                 StoreReply::Done(done.expect("one answer per command"))
             }
-            StoreRequest::Look(query) => StoreReply::Found(self.machine.look(self.now_ms, query)),
+            StoreRequest::Look(query) => {
+                StoreReply::Found(self.machine.execute_query(self.now_ms, query))
+            }
             StoreRequest::Report(_) => panic!("only a Raft leader answers reports"),
             StoreRequest::Live(_) => StoreReply::Seen(HeartbeatReply {
                 view: self.machine.view().clone(),
-                serving: self.machine.serving(),
+                serving: self.machine.serving_epoch(),
                 run: "r".to_owned(),
                 beats: Vec::new(),
                 news: {
@@ -150,17 +159,17 @@ impl Differential {
     ///
     /// # Errors
     /// If the replies differ.
-    pub fn ask(&mut self, request: &StoreRequest) -> Result<StoreReply, String> {
+    pub fn send_to_both(&mut self, request: &StoreRequest) -> Result<StoreReply, String> {
         let theirs = self.redis(request)?;
-        self.compare(request, &theirs)
+        self.compare_with_machine(request, &theirs)
     }
 
-    fn compare(
+    fn compare_with_machine(
         &mut self,
         request: &StoreRequest,
         theirs: &StoreReply,
     ) -> Result<StoreReply, String> {
-        let ours = self.machine(request);
+        let ours = self.send_to_machine(request);
         if normalize_reply(ours.clone()) == normalize_reply(theirs.clone()) {
             return Ok(ours);
         }
@@ -186,7 +195,8 @@ fn normalize_reply(mut result: StoreReply) -> (StoreReply, Option<Vec<u8>>) {
         }
         StoreReply::Found(QueryResult::Size(size)) => (size.bytes, size.limit) = (0, 0),
         StoreReply::Found(QueryResult::Usage(usage)) => {
-            // Each store counts its own memory: only whether there is any must be the same.
+            // The stores account for memory differently, so compare only whether any memory is in
+            // use.
             (usage.size.bytes, usage.size.limit) = (0, 0);
             usage.counted_bytes = usage.counted_bytes.min(1);
             usage.pinned_bytes = usage.pinned_bytes.min(1);

@@ -1,4 +1,5 @@
-//! The part of the load that hangs up, invalidates keys, and sends changes that a node merges.
+//! A cache test client that disconnects early, invalidates keys, and sends bursts of writes that a
+//! node merges.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub(super) struct Impatient<'a> {
 
 impl Impatient<'_> {
     /// Performs a random action on key number `which`. `serial` makes its values unique.
-    pub(super) async fn act(&self, rng: &mut StdRng, which: u32, serial: u64) {
+    pub(super) async fn perform_random_action(&self, rng: &mut StdRng, which: u32, serial: u64) {
         let user = self.user;
         let key = &self.mix.name(which);
         let value = format!("{}:{serial}", self.name);
@@ -49,8 +50,8 @@ impl Impatient<'_> {
                 .await;
             }
             5 => self.invalidate(key, patience * 8).await,
-            // A flush would use the same removal. A prefix spares the counters, whose sums are
-            // checked.
+            // Invalidate by prefix, which removes keys in the same way as a flush but spares the
+            // counters, whose sums are checked.
             6 => self.invalidate("key-", patience * 8).await,
             _ => {
                 let write = |number| {
@@ -70,7 +71,7 @@ impl Impatient<'_> {
     async fn record(&self, key: &str, request: impl Future<Output: IntoIterator<Item = Observed>>) {
         let begun = self.journal.now();
         for seen in request.await {
-            self.journal.note(self.name, key, begun, seen);
+            self.journal.record(self.name, key, begun, seen);
         }
     }
 
@@ -87,7 +88,7 @@ impl Impatient<'_> {
             .map(|which| self.mix.name(which))
             .filter(|key| key.starts_with(prefix))
         {
-            self.journal.note(self.name, &key, begun, seen.clone());
+            self.journal.record(self.name, &key, begun, seen.clone());
         }
     }
 }

@@ -95,7 +95,7 @@ impl Observed {
     }
 
     /// Returns the value that the request found.
-    fn found(&self) -> Option<&str> {
+    fn found_value(&self) -> Option<&str> {
         match self {
             Self::Read(_, value)
             | Self::Found(Content::Value(value))
@@ -105,7 +105,7 @@ impl Observed {
     }
 
     /// Returns the value that the request certainly wrote.
-    fn written(&self) -> Option<&str> {
+    fn written_value(&self) -> Option<&str> {
         match self {
             Self::Wrote(value, _) | Self::Stored(value, _) => Some(value),
             _ => None,
@@ -205,7 +205,7 @@ impl Journal {
     }
 
     /// Records an observation of `key` by a request that began at `begun` and has just ended.
-    pub fn note(&self, client: &str, key: &str, begun: Duration, seen: Observed) {
+    pub fn record(&self, client: &str, key: &str, begun: Duration, seen: Observed) {
         let entry = Entry { begun, ended: self.now(), client: client.to_owned(), seen };
         self.keys.lock().entry(key.to_owned()).or_default().push(entry);
     }
@@ -274,7 +274,8 @@ fn violations(key: &str, entries: &[Entry]) -> Vec<String> {
     };
     found.extend(check_version_order(key, entries));
     if entries.iter().any(|entry| entry.seen.lacks_version()) {
-        let check = if is_counter { unversioned::counter } else { unversioned::register };
+        let check =
+            if is_counter { unversioned::check_counter } else { unversioned::check_register };
         found.extend(check(entries).into_iter().map(|what| format!("{key}: {what}")));
     }
     found
@@ -287,7 +288,7 @@ fn check_values(key: &str, entries: &[Entry]) -> Vec<String> {
         .iter()
         .filter_map(|entry| match &entry.seen {
             Observed::Perhaps(value) | Observed::Refused(value) => Some((value.as_str(), entry)),
-            other => Some((other.written()?, entry)),
+            other => Some((other.written_value()?, entry)),
         })
         .collect();
     let mut values: BTreeMap<u64, &str> = BTreeMap::new();
@@ -302,7 +303,7 @@ fn check_values(key: &str, entries: &[Entry]) -> Vec<String> {
                 found.push(format!("{key}: {value} was written twice: {entry}"));
             }
         }
-        let Some(value) = entry.seen.found() else { continue };
+        let Some(value) = entry.seen.found_value() else { continue };
         match written.get(value) {
             None => found.push(format!("{key}: nobody wrote {value}: {entry}")),
             Some(write) if matches!(write.seen, Observed::Refused(_)) => {

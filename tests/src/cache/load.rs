@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::impatient::Impatient;
 use super::journal::{Journal, Observed};
-use super::test_client::{CacheTestClient, set, set_for, set_if, set_with, text};
+use super::test_client::{CacheTestClient, set, set_if, set_with, set_with_ttl, text};
 
 /// The parameters of the random cache workload.
 #[derive(Debug, Clone, Copy)]
@@ -26,7 +26,7 @@ pub struct Mix {
     pub pause_ms: u64,
     /// Percentage of requests that are reads, at most 95.
     pub reads: u32,
-    /// Whether clients also delete keys.
+    /// Whether ordinary writes include deletes. Impatient clients delete keys regardless.
     pub deletes: bool,
     /// The longest TTL that a value gets, or 0 if no value gets one.
     pub ttl_ms: u64,
@@ -69,7 +69,7 @@ pub async fn work(
     let mut serial = 0_u64;
     let mut is_pinned = vec![!mix.evicts; usize::try_from(mix.counters).expect("few")];
     for which in (0..mix.keys).filter(|_| mix.evicts) {
-        work.journal.note(&client, &mix.name(which), Duration::ZERO, Observed::PerhapsDeleted);
+        work.journal.record(&client, &mix.name(which), Duration::ZERO, Observed::PerhapsDeleted);
     }
     while !work.stop.load(Ordering::Relaxed) {
         let at = rng.random_range(0..connections.len());
@@ -84,7 +84,7 @@ pub async fn work(
         } else if mix.impatient && rng.random_ratio(1, 3) {
             serial += 1;
             let client = Impatient { user, name: &client, journal: &work.journal, mix };
-            client.act(&mut rng, which, serial).await;
+            client.perform_random_action(&mut rng, which, serial).await;
             Vec::new()
         } else if counter {
             let at = usize::try_from(which - mix.keys).expect("few");
@@ -99,14 +99,14 @@ pub async fn work(
             if share < 4 && mix.ttl_ms > 0 {
                 let ttl_ms = rng.random_range(1..=mix.ttl_ms);
                 let ends = Observed::Ends(value.clone(), Duration::from_millis(ttl_ms));
-                work.journal.note(&client, &name, begun, ends);
-                write_and_observe(user, &name, value.clone(), set_for(&value, ttl_ms)).await
+                work.journal.record(&client, &name, begun, ends);
+                write_and_observe(user, &name, value.clone(), set_with_ttl(&value, ttl_ms)).await
             } else {
                 random_write(user, &name, value, (share, mix.deletes)).await
             }
         };
         for seen in seen {
-            work.journal.note(&client, &name, begun, seen);
+            work.journal.record(&client, &name, begun, seen);
         }
         let pause = rng.random_range(0..mix.pause_ms);
         sleep(Duration::from_millis(pause)).await;
@@ -128,7 +128,7 @@ pub async fn read_at_one_node(
         let name = mix.name(rng.random_range(0..mix.keys + mix.counters));
         let begun = work.journal.now();
         if let Some(seen) = read(&user, &name, &work).await {
-            work.journal.note(&client, &name, begun, seen);
+            work.journal.record(&client, &name, begun, seen);
         }
         let pause = rng.random_range(0..mix.pause_ms);
         sleep(Duration::from_millis(pause)).await;
@@ -140,11 +140,11 @@ async fn read(user: &CacheTestClient, name: &str, work: &Work) -> Option<Observe
     if matches!(got.from, Source::Shared | Source::Exclusive | Source::Modified) {
         work.local.fetch_add(1, Ordering::Relaxed);
     }
-    Some(seen(&got))
+    Some(read_observation(&got))
 }
 
 /// Converts the result of a read into a journal observation.
-pub fn seen(got: &GetResult) -> Observed {
+pub fn read_observation(got: &GetResult) -> Observed {
     match &got.value {
         Some(value) => Observed::Read(got.version, text(value)),
         None => Observed::Absent(got.version),
@@ -182,7 +182,7 @@ pub(super) async fn write_and_observe(
     // As the manual says, a write that times out may remove the old value if it would have replaced
     // any value.
     let may_evict = matches!(action.edit().condition, Condition::Always | Condition::Present);
-    match user.act(name, action).await {
+    match user.apply_action(name, action).await {
         Ok(Changed { outcome: Outcome::Set, version }) => vec![Observed::Wrote(value, version)],
         Ok(Changed { outcome: Outcome::Unmet(now), version }) => {
             let had = now.map_or(Observed::Absent(version), Observed::Had);
@@ -196,7 +196,7 @@ pub(super) async fn write_and_observe(
 }
 
 pub(super) async fn delete(user: &CacheTestClient, name: &str) -> Option<Observed> {
-    match user.act(name, Action::Delete { condition: Condition::Always }).await {
+    match user.apply_action(name, Action::Delete { condition: Condition::Always }).await {
         Ok(Changed { outcome: Outcome::Deleted(true), version }) => {
             Some(Observed::Deleted(version))
         }
@@ -208,12 +208,12 @@ pub(super) async fn delete(user: &CacheTestClient, name: &str) -> Option<Observe
 
 /// Makes sure that a counter exists as a lock.
 async fn pin_counter(user: &CacheTestClient, name: &str) -> bool {
-    let done = user.act(name, set_with("0", Condition::Absent, Some(3_600_000))).await;
+    let done = user.apply_action(name, set_with("0", Condition::Absent, Some(3_600_000))).await;
     done.is_ok_and(|done| matches!(done.outcome, Outcome::Set | Outcome::Unmet(_)))
 }
 
 pub(super) async fn increment(user: &CacheTestClient, name: &str) -> Option<Observed> {
-    match user.act(name, Action::Increment { by: 1 }).await {
+    match user.apply_action(name, Action::Increment { by: 1 }).await {
         Ok(Changed { outcome: Outcome::Number(sum), version }) => {
             Some(Observed::Counted(sum, version))
         }

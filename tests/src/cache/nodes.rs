@@ -7,7 +7,7 @@ use crate::process::cluster::client_of;
 use crate::process::local::wait_until_ready;
 use crate::process::{Cluster, Plan, Redis, RedisPlan};
 
-/// Nodes and their Redis, if that is their store.
+/// A cluster of cache nodes, with its Redis server if Redis is the backing store.
 #[derive(Debug)]
 pub struct Nodes {
     /// The nodes.
@@ -36,7 +36,7 @@ impl Nodes {
         let mut cluster = Cluster::prepare(plan);
         cluster.spawn_all().await;
         let nodes = Self { cluster, redis };
-        nodes.all_serve(3).await;
+        nodes.wait_until_serving(3).await;
         nodes
     }
 
@@ -58,7 +58,7 @@ impl Nodes {
     }
 
     /// Waits until `count` nodes serve in the same view.
-    pub async fn all_serve(&self, count: usize) {
+    pub async fn wait_until_serving(&self, count: usize) {
         wait_until_ready("the cache nodes to serve", async || {
             let mut epochs = Vec::new();
             for at in 0..self.cluster.nodes.len() {
@@ -72,13 +72,13 @@ impl Nodes {
             }
             epochs.dedup();
             let serving = epochs.len() == 1;
-            let all = self.serving().await == count;
+            let all = self.count_serving_nodes().await == count;
             (serving && all).then_some(())
         })
         .await;
     }
 
-    async fn serving(&self) -> usize {
+    async fn count_serving_nodes(&self) -> usize {
         let mut count = 0;
         for at in 0..self.cluster.nodes.len() {
             count += usize::from(self.at(at).view().await.is_ok_and(|view| view.serving));
@@ -87,7 +87,7 @@ impl Nodes {
     }
 
     /// Waits until every node on Raft may read its replica for more than `left_ms`.
-    pub async fn all_have_leases(&self, left_ms: u64) {
+    pub async fn wait_for_read_leases(&self, left_ms: u64) {
         let have_leases = async || {
             let lines = self.at(0).inspect("any").await.ok()?.lines;
             let has_lease = |(_, line): &(_, Result<dsync::api::LineView, _>)| {
@@ -111,13 +111,14 @@ impl Nodes {
     }
 
     /// Returns a test client that may use any node.
-    pub fn any(&self) -> CacheTestClient {
+    pub fn test_client_for_any_node(&self) -> CacheTestClient {
         CacheTestClient::new(self.cluster.client("hand"))
     }
 
     /// Returns the index of the key's home node.
     pub async fn home_of(&self, name: &str) -> usize {
-        let home = self.any().inspect(name).await.expect("it is inspected").home;
+        let home =
+            self.test_client_for_any_node().inspect(name).await.expect("it is inspected").home;
         let home = home.expect("there is a view");
         let place = self.cluster.nodes.iter().position(|node| node.name == home);
         place.expect("a home is a node")

@@ -10,7 +10,7 @@ use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::item::{Expiry, Session};
 use dsync_core::cache::merge::{Merged, can_merge, is_set_if_absent};
-use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Value, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Value, normalize_tags};
 use dsync_core::cache::removal::Scope;
 use dsync_core::cache::view::{Member, View, partition_of};
 use rand::rngs::StdRng;
@@ -95,16 +95,16 @@ impl Random {
     }
 
     /// Returns a random request. `version` looks up the current version of a key.
-    pub fn ask(&mut self, now: Now, version: impl Fn(&Key) -> u64) -> StoreRequest {
+    pub fn next_request(&mut self, now: Now, version: impl Fn(&Key) -> u64) -> StoreRequest {
         match self.below(100) {
-            0..=11 => StoreRequest::Look(self.query()),
-            12..=14 => StoreRequest::Live(self.heartbeat()),
+            0..=11 => StoreRequest::Look(self.random_query()),
+            12..=14 => StoreRequest::Live(self.random_heartbeat()),
             _ => StoreRequest::Do(self.command(now, version)),
         }
     }
 
     /// Records the reply to a request, so that later requests can use the ticket of a claimed load.
-    pub fn hear(&mut self, asked: &StoreRequest, reply: &StoreReply) {
+    pub fn record_reply(&mut self, asked: &StoreRequest, reply: &StoreReply) {
         if let StoreRequest::Do(Command::Claim { key, .. }) = asked
             && let StoreReply::Done(CommandResult::Claimed(ticket)) = reply
         {
@@ -130,26 +130,26 @@ impl Random {
                     [key, self.key()].map(|key| (key.clone(), version(&key) + self.below(2)));
                 let mut keys = keys.to_vec();
                 keys.dedup_by(|a, b| a.0 == b.0);
-                Command::Evict { by: self.writer(now.serving), keys }
+                Command::Evict { by: self.random_writer(now.serving), keys }
             }
             6..=9 => Command::Claim { key, id: u128::from(self.below(3)), lease_ms },
             10 => Command::RenewLoad { key: loading, ticket, lease_ms: lease_ms * self.below(2) },
-            11 => Command::Invalidating(self.selector()),
+            11 => Command::Invalidating(self.random_selector()),
             12 => Command::ClearFence(key),
             13..=16 => {
                 let stale_ms = lease_ms * self.below(2);
-                let kind = EditKind::Fill { value: self.value(), ticket, stale_ms };
-                self.edit(loading, kind, now)
+                let kind = EditKind::Fill { value: self.random_value(), ticket, stale_ms };
+                self.random_edit_command(loading, kind, now)
             }
             _ => {
                 let kind = match self.below(5) {
-                    0 => EditKind::Set(self.value()),
-                    1 => EditKind::Store(self.value()),
+                    0 => EditKind::Set(self.random_value()),
+                    1 => EditKind::Store(self.random_value()),
                     2 => EditKind::Delete,
                     3 => EditKind::Increment(self.pick(&INCREMENTS)),
                     _ => EditKind::Touch,
                 };
-                self.edit(key, kind, now)
+                self.random_edit_command(key, kind, now)
             }
         };
         self.sent.push(command.clone());
@@ -166,8 +166,10 @@ impl Random {
         let key = self.key();
         StoreRequest::Do(match self.below(8) {
             0 => {
-                let scope =
-                    Scope::new(vec![self.selector()], self.chance(30).then(|| "a".to_owned()));
+                let scope = Scope::new(
+                    vec![self.random_selector()],
+                    self.chance(30).then(|| "a".to_owned()),
+                );
                 Command::BeginRemoval {
                     id: u64::MAX - self.below(2),
                     by: name(self.pick(&NODES)),
@@ -178,7 +180,7 @@ impl Random {
             3 => {
                 let edit =
                     Edit { expiry: Expiry::At(wall_ms + 7_200_000), ..Edit::new(EditKind::Touch) };
-                let by = self.writer(now.serving);
+                let by = self.random_writer(now.serving);
                 let id = self.id();
                 Command::Write {
                     key,
@@ -190,12 +192,12 @@ impl Random {
             _ => {
                 let up_to = version(&key).saturating_sub(self.below(3));
                 let kind = EditKind::Remove { up_to, if_evictable: self.chance(50) };
-                self.edit(key, kind, now)
+                self.random_edit_command(key, kind, now)
             }
         })
     }
 
-    fn edit(&mut self, key: Key, kind: EditKind, now: Now) -> Command {
+    fn random_edit_command(&mut self, key: Key, kind: EditKind, now: Now) -> Command {
         let hours = 3_600_000 * (1 + self.below(3));
         let expiries =
             [Expiry::Kept, Expiry::Never, Expiry::After(hours), Expiry::AfterIfNone(hours)];
@@ -203,7 +205,7 @@ impl Random {
         let condition = self.pick(&[always, always, always, Condition::Absent, Condition::Present]);
         let fence = self.chance(40).then(|| self.pick(&[9, 10, u64::MAX - 1, u64::MAX]));
         let action = Edit { kind, condition, expiry: self.pick(&expiries), fence }.into();
-        let by = self.writer(now.serving);
+        let by = self.random_writer(now.serving);
         let id = self.id();
         let earlier =
             if can_merge(&action) && !is_set_if_absent(&action) { self.pick(&[0, 3]) } else { 0 };
@@ -215,7 +217,7 @@ impl Random {
         }
     }
 
-    fn selector(&mut self) -> Selector {
+    fn random_selector(&mut self) -> Selector {
         match self.below(5) {
             0 | 1 => Selector::Tag(name(self.pick(&TAGS))),
             _ => Selector::Prefix(self.pick(&["", "a", "a:", "ü", "z"]).to_owned()),
@@ -240,7 +242,7 @@ impl Random {
             0 => {
                 let epoch = self.epoch_near(now.epoch);
                 let next = now.epoch + self.below(3);
-                Command::Replace { epoch, view: self.view(next) }
+                Command::Replace { epoch, view: self.random_view(next) }
             }
             1 | 2 => {
                 Command::TakeOver { epoch: self.epoch_near(now.epoch), skip: self.version_skip() }
@@ -248,15 +250,15 @@ impl Random {
             3 => Command::Fence {
                 partition: partition_of(&self.key()),
                 node: name(self.pick(&NODES)),
-                session: self.session(now.serving),
+                session: self.random_session(now.serving),
                 skip: self.version_skip(),
             },
             _ => {
                 let key = self.key();
-                let by = self.writer(now.serving);
+                let by = self.random_writer(now.serving);
                 let id = self.id();
                 let version = version(&key);
-                Command::Write { key, by, id, write: self.write(version) }
+                Command::Write { key, by, id, write: self.random_write_payload(version) }
             }
         };
         self.sent.push(command.clone());
@@ -272,18 +274,18 @@ impl Random {
         self.ids
     }
 
-    fn session(&mut self, serving: u64) -> Session {
+    fn random_session(&mut self, serving: u64) -> Session {
         Session { epoch: self.epoch_near(serving), generation: 1 + self.below(4) }
     }
 
-    fn writer(&mut self, serving: u64) -> Writer {
+    fn random_writer(&mut self, serving: u64) -> Writer {
         if self.chance(50) {
             return Writer::Home(self.epoch_near(serving));
         }
-        Writer::Holder(name(self.pick(&NODES)), self.session(serving))
+        Writer::Holder(name(self.pick(&NODES)), self.random_session(serving))
     }
 
-    fn write(&mut self, version: u64) -> WritePayload {
+    fn random_write_payload(&mut self, version: u64) -> WritePayload {
         let condition = match self.below(10) {
             0 => Condition::Absent,
             1 => Condition::Present,
@@ -293,17 +295,20 @@ impl Random {
         };
         let ttl_ms = self.chance(30).then(|| 3_600_000 * (1 + self.below(3)));
         let action = match self.below(20) {
-            0..=8 => Action::Set { value: self.value(), condition, ttl_ms },
+            0..=8 => Action::Set { value: self.random_value(), condition, ttl_ms },
             9..=13 => Action::Delete { condition },
             14..=18 => Action::Increment { by: self.pick(&INCREMENTS) },
             _ => {
-                return WritePayload::Put { value: self.value(), version: version + self.below(4) };
+                return WritePayload::Put {
+                    value: self.random_value(),
+                    version: version + self.below(4),
+                };
             }
         };
         WritePayload::Apply(Op { request: self.ids, action })
     }
 
-    fn value(&mut self) -> Value {
+    fn random_value(&mut self) -> Value {
         let bytes = match self.below(10) {
             0 => vec![0, 255, 10, 13, 0],
             1 => vec![b'1'; 200],
@@ -311,10 +316,10 @@ impl Random {
         };
         let count = self.below(3);
         let tags = (0..count).map(|_| name(self.pick(&TAGS))).collect();
-        Value { bytes: Bytes::from(bytes), tags: tags_of(tags) }
+        Value { bytes: Bytes::from(bytes), tags: normalize_tags(tags) }
     }
 
-    fn member(&mut self) -> Member {
+    fn random_member(&mut self) -> Member {
         Member {
             node: name(self.pick(&NODES)),
             incarnation: u64::MAX - self.below(3),
@@ -324,18 +329,22 @@ impl Random {
         }
     }
 
-    fn view(&mut self, epoch: u64) -> View {
-        let members = (0..self.below(3)).map(|_| self.member()).collect();
-        let silent = (0..self.below(2)).map(|_| self.member()).collect();
+    fn random_view(&mut self, epoch: u64) -> View {
+        let members = (0..self.below(3)).map(|_| self.random_member()).collect();
+        let silent = (0..self.below(2)).map(|_| self.random_member()).collect();
         View { epoch, run: "r".to_owned(), members, silent, back: self.chance(50) }
     }
 
-    fn heartbeat(&mut self) -> HeartbeatRequest {
-        HeartbeatRequest { member: self.member(), count: self.below(100), leaves: self.chance(20) }
+    fn random_heartbeat(&mut self) -> HeartbeatRequest {
+        HeartbeatRequest {
+            member: self.random_member(),
+            count: self.below(100),
+            leaves: self.chance(20),
+        }
     }
 
-    fn query(&mut self) -> Query {
-        let of = self.selector();
+    fn random_query(&mut self) -> Query {
+        let of = self.random_selector();
         match self.below(5) {
             0 => Query::Size,
             1 => Query::Get(self.key()),

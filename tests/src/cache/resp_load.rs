@@ -101,7 +101,7 @@ pub async fn work(
         let [which, second, third] = [(); 3].map(|()| rng.random_range(0..mix.keys + mix.counters));
         let name = mix.name(which);
         let begun = work.journal.now();
-        let note = |name: &str, seen| work.journal.note(&client, name, begun, seen);
+        let note = |name: &str, seen| work.journal.record(&client, name, begun, seen);
         if rng.random_range(0..100) < mix.reads {
             let several = [name, mix.name(second), mix.name(third)];
             let names = several.get(..rng.random_range(1..=3)).expect("there are three");

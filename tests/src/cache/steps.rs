@@ -1,4 +1,4 @@
-//! Samples of the steps that Redis commands put into the log.
+//! Sample values of each `Step` that Redis commands write to the log.
 
 use dsync_core::cache::op::Key;
 use dsync_core::resp::request::{Context, LoadedScripts, Request, parse};
@@ -63,7 +63,7 @@ pub fn samples() -> Vec<Step> {
         let line = line.replace("LONG", &long);
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let context = Context { db: 0, now_us: 0, scripts: &OnlyKnownScripts };
-        let request = parse(table::called(&words).ok()?, words.get(1..)?, &context);
+        let request = parse(table::resolve_command(&words).ok()?, words.get(1..)?, &context);
         if let Request::Keys(mut command) = request { command.steps.pop() } else { None }
     };
     COMMANDS.into_iter().map(|line| step(line).expect("a command on a key").1).collect()

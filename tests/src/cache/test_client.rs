@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{CacheReply, CacheRequest, Changed, GetResult, Inspected, KeyRequest, ViewReport};
 use dsync::{CallOptions, Client, Fault};
 use dsync_core::cache::command::Selector;
-use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, normalize_tags};
 
 /// The default timeout of a request.
 const LIMIT: Duration = Duration::from_secs(8);
@@ -33,13 +33,13 @@ pub fn set_if(text: &str, condition: Condition) -> Action {
 }
 
 /// Returns an action that sets a key to `text` with a TTL.
-pub fn set_for(text: &str, ttl_ms: u64) -> Action {
+pub fn set_with_ttl(text: &str, ttl_ms: u64) -> Action {
     set_with(text, Condition::Always, Some(ttl_ms))
 }
 
 /// Returns an action that sets a key to `text` if `condition` holds, with an optional TTL.
 pub fn set_with(text: &str, condition: Condition, ttl_ms: Option<u64>) -> Action {
-    let value = Value { bytes: Bytes::from(text.as_bytes()), tags: tags_of(Vec::new()) };
+    let value = Value { bytes: Bytes::from(text.as_bytes()), tags: normalize_tags(Vec::new()) };
     Action::Set { value, condition, ttl_ms }
 }
 
@@ -56,7 +56,7 @@ impl CacheTestClient {
 
     /// Sets the timeout of each request.
     #[must_use]
-    pub fn within(self, limit: Duration) -> Self {
+    pub fn with_timeout(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }
 
@@ -97,7 +97,7 @@ impl CacheTestClient {
     ///
     /// # Errors
     /// See [`Self::ask`].
-    pub async fn act(&self, name: &str, action: Action) -> Result<Changed, Fault> {
+    pub async fn apply_action(&self, name: &str, action: Action) -> Result<Changed, Fault> {
         let request = KeyRequest::Do { changes: vec![(key(name), action)] }.into();
         match self.ask(request).await? {
             CacheReply::Done(mut done) => done.remove(0),
@@ -110,7 +110,7 @@ impl CacheTestClient {
     /// # Errors
     /// See [`Self::ask`].
     pub async fn set(&self, name: &str, text: &str) -> Result<u64, Fault> {
-        let changed = self.act(name, set(text)).await?;
+        let changed = self.apply_action(name, set(text)).await?;
         assert_eq!(changed.outcome, Outcome::Set);
         Ok(changed.version)
     }

@@ -39,7 +39,7 @@ impl Target {
         Cost {
             length: input.len(),
             memory: Meter.peak_usage().saturating_sub(memory),
-            // A transaction may have 32 MiB of commands, and as much of replies.
+            // A Redis transaction may hold 32 MiB of commands and another 32 MiB of replies.
             granted: if self.name == "redis_commands" { 80 * MIB } else { 8 * MIB },
             time: processor_time().saturating_sub(time),
         }

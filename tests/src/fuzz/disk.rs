@@ -12,13 +12,13 @@ use tokio::runtime::{Builder, Runtime};
 
 const DIR: &str = "/data/log";
 
-/// Fuzzes the segments of the Raft log, which `segments` builds from the input. A log that opens
+/// Fuzzes the segments of the Raft log, which `build_segment_files` builds from the input. A log that opens
 /// must have the same contents when it is reopened.
 pub fn log_segments(bytes: &[u8]) {
     let fs = SimFs::new();
-    for (sequence, segment) in (1..).zip(segments(bytes)) {
+    for (sequence, segment) in (1..).zip(build_segment_files(bytes)) {
         let name = format!("{DIR}/log-{sequence:016x}.seg");
-        fs.put(Path::new(&name), &segment);
+        fs.overwrite_file(Path::new(&name), &segment);
     }
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime");
@@ -49,7 +49,7 @@ fn open_and_close_log(fs: &SimFs, runtime: &Runtime) -> Result<LogStatus, LogErr
 /// Opcode 0 starts the next file, 1 to 6 append a record of that kind with a valid checksum, and
 /// any other opcode appends the raw payload. Adding 8 to a record's kind marks everything before it
 /// as synced.
-fn segments(mut steps: &[u8]) -> Vec<Vec<u8>> {
+fn build_segment_files(mut steps: &[u8]) -> Vec<Vec<u8>> {
     let mut files = vec![b"DSYNCLOG".to_vec()];
     while let [what, length, rest @ ..] = steps {
         let (bytes, after) = rest.split_at(rest.len().min(usize::from(*length)));
@@ -88,7 +88,7 @@ pub fn snapshots(bytes: &[u8]) {
     };
     let read = |name: &str, file: &[u8]| {
         let fs = SimFs::new();
-        fs.put(Path::new(DIR).join(name).as_path(), file);
+        fs.overwrite_file(Path::new(DIR).join(name).as_path(), file);
         let store = SnapshotStore::open(Arc::new(fs), Path::new(DIR)).expect("it opens");
         let current = store.current();
         (store, current)

@@ -37,11 +37,11 @@ impl Machines {
     }
 }
 
-fn answer<T>(result: Result<T, CausedFault>) -> NodeAnswer<T> {
+fn node_answer<T>(result: Result<T, CausedFault>) -> NodeAnswer<T> {
     NodeAnswer::new("node".to_owned(), String::new(), result)
 }
 
-fn refusal<T>() -> Result<T, CausedFault> {
+fn unsupported_request_error<T>() -> Result<T, CausedFault> {
     Err(CausedFault::new(Code::NotFound, "not in this test"))
 }
 
@@ -52,15 +52,17 @@ fn next_position(index: &mut u64) -> LogPosition {
 
 impl NodeHandler for Machines {
     async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> NodeAnswer<LockReply> {
-        let LockRequest::Do(request) = request else { return answer(refusal()) };
+        let LockRequest::Do(request) = request else {
+            return node_answer(unsupported_request_error());
+        };
         let (locks, _, index) = &mut *self.0.lock();
         let batch = lock::Batch { requests: vec![request], ..lock::Batch::default() };
         let outcome = locks.apply(next_position(index), &batch).outcomes.pop();
-        answer(outcome.map(LockReply::Outcome).map_or_else(refusal, Ok))
+        node_answer(outcome.map(LockReply::Outcome).map_or_else(unsupported_request_error, Ok))
     }
 
     async fn admin(&self, _: Call, _: RequestHeader, _: AdminRequest) -> NodeAnswer<AdminReply> {
-        answer(refusal())
+        node_answer(unsupported_request_error())
     }
 
     async fn queue(
@@ -70,12 +72,12 @@ impl NodeHandler for Machines {
         request: QueueRequest,
     ) -> NodeAnswer<QueueReply> {
         let (_, queues, index) = &mut *self.0.lock();
-        answer(match request {
+        node_answer(match request {
             QueueRequest::Do { queue, command, .. } => {
                 queue::check(&command).map_err(Into::into).and_then(|()| {
                     let batch = queue::Batch { requests: vec![queue::Request { queue, command }] };
                     let outcome = queues.apply(next_position(index), &batch).outcomes.pop();
-                    outcome.map_or_else(refusal, |outcome| {
+                    outcome.map_or_else(unsupported_request_error, |outcome| {
                         Ok(QueueReply::Outcome { outcome, durability: Durability::Quorum })
                     })
                 })
@@ -88,7 +90,7 @@ impl NodeHandler for Machines {
             | QueueRequest::Schedule { .. }
             | QueueRequest::Clock
             | QueueRequest::Explain(_)
-            | QueueRequest::AckAndPop(_) => refusal(),
+            | QueueRequest::AckAndPop(_) => unsupported_request_error(),
         })
     }
 
@@ -98,8 +100,10 @@ impl NodeHandler for Machines {
         _: RequestHeader,
         request: CacheRequest,
     ) -> NodeAnswer<CacheReply> {
-        let CacheRequest::Key(request) = request.widened() else { return answer(refusal()) };
-        answer(if let KeyRequest::Get { keys, .. } = &request {
+        let CacheRequest::Key(request) = request.widened() else {
+            return node_answer(unsupported_request_error());
+        };
+        node_answer(if let KeyRequest::Get { keys, .. } = &request {
             let value = Some(Value { bytes: b"17"[..].into(), ..Value::default() });
             let got = GetResult { value, version: 1, from: Source::Shared, ttl_ms: Some(9) };
             Ok(CacheReply::Read(vec![got; keys.len()]))
@@ -109,7 +113,7 @@ impl NodeHandler for Machines {
                 changes.len()
             ]))
         } else {
-            refusal()
+            unsupported_request_error()
         })
     }
 }
@@ -138,7 +142,8 @@ pub(super) fn send_to_server(messages: impl Iterator<Item = Vec<u8>>, check: fn(
         let (connect, accept) = mpsc::channel(1);
         let listener = Box::new(Pipes(accept.into()));
         let peers = Service::new("node", "");
-        let server = TestServer::serving(listener, Limits::default(), peers, Machines::new());
+        let server =
+            TestServer::start_with_handler(listener, Limits::default(), peers, Machines::new());
         for message in messages {
             let (ours, theirs) = tokio::io::duplex(64 * 1024);
             connect.send(theirs).await.expect("the server runs");

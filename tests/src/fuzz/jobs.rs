@@ -4,9 +4,9 @@ use dsd::roles::queue::Times;
 use dsync_core::queue::JobId;
 use dsync_core::schedule::{Missed, Record, Schedule, Timing};
 use dsync_ops::human::printable_json;
-use dsync_ops::queue::{blank, read_job};
+use dsync_ops::queue::{blank_submission, read_job};
 
-use self::format::{Line, for_earlier_nodes, job_line};
+use self::format::{Line, downgrade_job_line, job_line};
 
 /// The export format of `dsctl`, included by path because `dsctl` is not a library. The file
 /// depends on nothing else in that crate.
@@ -18,16 +18,16 @@ mod format;
 /// again.
 pub fn exports(bytes: &[u8]) {
     for line in String::from_utf8_lossy(bytes).lines() {
-        for_earlier_nodes(line.as_bytes());
-        if Line::is_one(line) {
+        downgrade_job_line(line.as_bytes());
+        if Line::is_metadata_line(line) {
             if let Ok(Line::Schedule(schedule)) = serde_json::from_str(line)
-                && let Ok((name, new)) = schedule.read()
+                && let Ok((name, new)) = schedule.parse_schedule()
             {
                 drop(new.schedule.check(&name));
             }
-        } else if let Ok(job) = read_job(line, &blank(), 1) {
+        } else if let Ok(job) = read_job(line, &blank_submission(), 1) {
             let written = job_line(&job);
-            let again = read_job(&printable_json(&written), &blank(), 1);
+            let again = read_job(&printable_json(&written), &blank_submission(), 1);
             assert_eq!(
                 again.map(|job| job_line(&job)).map_err(dsync_ops::Error::into_fault),
                 Ok(written)
@@ -49,14 +49,16 @@ pub fn schedules(bytes: &[u8]) {
         std::array::from_fn(|_| lines.next().unwrap_or_default());
     let ms = |minutes: String| minutes.parse::<u64>().unwrap_or(0) % 20_000_000 * 60_000;
     let timing = Timing::Cron { expression, zone };
-    let schedule = Schedule { timing, missed: Missed::RunOnce, job: blank() };
+    let schedule = Schedule { timing, missed: Missed::RunOnce, job: blank_submission() };
     let name = JobId::parse("s").expect("a name");
-    let Ok(times) =
-        schedule.check(&name).map_err(Into::into).and_then(|()| Times::of(&schedule.timing))
+    let Ok(times) = schedule
+        .check(&name)
+        .map_err(Into::into)
+        .and_then(|()| Times::from_timing(&schedule.timing))
     else {
         return;
     };
-    let calendar = |ms| times.after(ms);
+    let calendar = |ms| times.next_time_after(ms);
     let from = YEAR_2020_MS + ms(from);
     let next_ms = calendar(from);
     let now = from + ms(behind);

@@ -91,7 +91,7 @@ impl Machine for BackingMachine {
     }
 
     fn snapshot_bytes(&self) -> Vec<u8> {
-        encoded(&self.frozen())
+        encoded(&self.take_snapshot())
     }
 
     fn restore(snapshot: Self::Snapshot) -> Result<Self, Fault> {

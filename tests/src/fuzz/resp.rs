@@ -2,7 +2,7 @@
 
 use dsync_core::cache::op::{VALUE_MAX, Value, check_stored};
 use dsync_core::resp::frame::{COMMAND_MAX, Decoder, Frame};
-use dsync_core::resp::plan::{Held, after_reading, without_reading};
+use dsync_core::resp::plan::{Held, plan_after_read, plan_without_read};
 use dsync_core::resp::reply::{Reply, Version};
 use dsync_core::resp::request::{Context, LoadedScripts, Request, parse};
 use dsync_core::resp::script::Script;
@@ -84,23 +84,24 @@ fn parse_and_plan_command(words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let last = words.last().copied().unwrap_or_default();
     for word in words.iter().take(8) {
-        let Ok(name) = keys::stored(db, word) else { continue };
-        let (its_db, listed) = keys::original(name.as_str()).expect("a scan can name it");
-        assert_eq!(keys::stored(its_db, &listed).as_ref(), Ok(&name));
+        let Ok(name) = keys::encode_cache_key(db, word) else { continue };
+        let (its_db, listed) = keys::decode_cache_key(name.as_str()).expect("a scan can name it");
+        assert_eq!(keys::encode_cache_key(its_db, &listed).as_ref(), Ok(&name));
         assert!(its_db == db && (listed == *word || word.len() > 500));
         let prefixes = keys::prefixes(db, &glob::literal_prefix(last));
         let is_listed = prefixes.iter().any(|prefix| name.as_str().starts_with(prefix));
         assert!(is_listed || !glob::matches(last, &listed), "a scan would miss {name}");
     }
     let context = Context { db, now_us: 1 << 50, scripts: &NoScripts };
-    let request = parse(table::called(&words)?, words.get(1..).unwrap_or_default(), &context);
+    let request =
+        parse(table::resolve_command(&words)?, words.get(1..).unwrap_or_default(), &context);
     if let Request::Keys(command) = &request {
         let steps: Vec<_> = command.steps.iter().map(|(_, step)| step.clone()).collect();
         let value = Value { bytes: last.into(), ..Value::default() };
         let held = Held { value: Some(value), ttl_ms: Some(5), ..Held::default() };
-        let plans = [held, Held::default()].map(|held| after_reading(&steps, held, 1 << 40));
+        let plans = [held, Held::default()].map(|held| plan_after_read(&steps, held, 1 << 40));
         for edit in
-            plans.into_iter().chain(without_reading(&steps, 1 << 40)).filter_map(|it| it.edit)
+            plans.into_iter().chain(plan_without_read(&steps, 1 << 40)).filter_map(|it| it.edit)
         {
             let is_valid = check_stored(&edit.into()).is_ok();
             assert!(is_valid || last.len() > VALUE_MAX, "{steps:?}");

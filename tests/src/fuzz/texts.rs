@@ -6,8 +6,8 @@ use dsync::secure::{ClusterSecret, Fingerprint, Token, member_in};
 use dsync_core::access::{Member, TokenList};
 use dsync_core::config::{Address, Inputs, Key, resolve};
 use dsync_core::doctor::{
-    Build, Compose, DockerObservation, DockerfileObservation, Service, Tool, check_docker, copies,
-    is_ignored, locked,
+    Build, Compose, DockerObservation, DockerfileObservation, Service, Tool, check_docker,
+    is_ignored, parse_copy_sources, parse_locked_packages,
 };
 use rustls_pki_types::CertificateDer;
 
@@ -52,7 +52,7 @@ pub fn credentials(bytes: &[u8]) {
     }
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(list) = TokenList::parse(text) {
-        assert_eq!(TokenList::parse(&list.print()), Ok(list));
+        assert_eq!(TokenList::parse(&list.serialize_text()), Ok(list));
     }
     if let Ok(token) = Token::parse(text) {
         assert_eq!(Token::parse(token.expose()), Ok(token));
@@ -75,7 +75,7 @@ pub fn credentials(bytes: &[u8]) {
 pub fn dockerfiles(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let (text, ignore) = text.split_once('\0').unwrap_or((&text, ""));
-    let sources = copies(text).into_iter().map(|copy| {
+    let sources = parse_copy_sources(text).into_iter().map(|copy| {
         let ignored = is_ignored(ignore, &copy.source);
         (copy.source, (true, ignored))
     });
@@ -84,7 +84,7 @@ pub fn dockerfiles(bytes: &[u8]) {
         text: Some(text.to_owned()),
         context: true,
         sources: sources.collect(),
-        locked: Some(locked(text)),
+        locked: Some(parse_locked_packages(text)),
     };
     let build = Build { context: ".".to_owned(), dockerfile: "Dockerfile".to_owned() };
     let service = Service { name: "a".to_owned(), build: Some(build), ..Service::default() };

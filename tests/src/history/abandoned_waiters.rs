@@ -28,7 +28,7 @@ fn grants_after_refusal(history: &History) -> Vec<Violation> {
 fn stale_waiters(history: &History) -> Vec<Violation> {
     let mut asked: BTreeMap<(&str, &str), Vec<&Op>> = BTreeMap::new();
     for op in &history.ops {
-        for (lock, _) in op.wants() {
+        for (lock, _) in op.requested_locks() {
             asked.entry((&op.owner, lock)).or_default().push(op);
         }
     }
@@ -39,7 +39,8 @@ fn stale_waiters(history: &History) -> Vec<Violation> {
         };
         for owner in waiting {
             let asked = asked.get(&(owner.as_str(), lock.as_str()));
-            let may_wait = |one: &&&Op| Some(one.called) <= op.returned && one.over() >= op.called;
+            let may_wait =
+                |one: &&&Op| Some(one.called) <= op.returned && one.ended_at() >= op.called;
             if asked.into_iter().flatten().find(may_wait).is_none() {
                 let text = format!("{owner} was seen waiting for {lock} at {} µs", op.called);
                 found.push(Violation::new("L6", text));
@@ -53,7 +54,9 @@ fn stale_waiters(history: &History) -> Vec<Violation> {
 mod tests {
     use dsync_core::lock::Mode;
 
-    use super::super::sample::{S, acquire, asked, grants, history, op, violated_invariants};
+    use super::super::sample::{
+        S, acquire, acquire_with_answer, granted_answer, history, op, violated_invariants,
+    };
     use super::*;
 
     #[test]
@@ -70,11 +73,11 @@ mod tests {
     fn a_grant_after_a_refusal_is_found() {
         for told in [Answer::Cancelled, Answer::Timeout, Answer::Deadlock(Vec::new())] {
             let mut h = history();
-            let mut refused = asked(2, 2 * S, 3 * S, told.clone());
+            let mut refused = acquire_with_answer(2, 2 * S, 3 * S, told.clone());
             refused.again = vec![told.clone()];
             h.ops = vec![acquire(1, S, S + 1, 1), refused];
             assert!(!violated_invariants(&h).contains(&"L6"), "{told:?}");
-            h.ops[1].again.push(grants(&[("a", Mode::Exclusive, 5)]));
+            h.ops[1].again.push(granted_answer(&[("a", Mode::Exclusive, 5)]));
             assert!(violated_invariants(&h).contains(&"L6"), "{told:?}");
         }
     }
@@ -82,7 +85,7 @@ mod tests {
     #[test]
     fn a_waiter_still_queued_after_its_timeout_is_found() {
         let mut h = history();
-        let refused = asked(2, 2 * S, 3 * S, Answer::Timeout);
+        let refused = acquire_with_answer(2, 2 * S, 3 * S, Answer::Timeout);
         let seen = super::super::ObservedHolder {
             owner: format!("c1/{S}"),
             mode: Mode::Exclusive,

@@ -36,10 +36,10 @@ struct View<'a> {
 impl<'a> View<'a> {
     fn of(history: &'a History) -> Self {
         let mut asks: BTreeMap<&str, Vec<&Op>> = BTreeMap::new();
-        for op in history.ops.iter().filter(|op| op.wants().next().is_some()) {
+        for op in history.ops.iter().filter(|op| op.requested_locks().next().is_some()) {
             asks.entry(&op.owner).or_default().push(op);
         }
-        Self { history, asks, chains: history.chains() }
+        Self { history, asks, chains: history.holds_by_grant() }
     }
 
     /// Checks that the reported cycle could have existed when `victim` was refused. The error says
@@ -51,7 +51,8 @@ impl<'a> View<'a> {
         let closed =
             edges.iter().zip(edges.iter().cycle().skip(1)).all(|(a, b)| a.holder == b.waiter);
         let begins = edges.first().is_some_and(|first| {
-            first.waiter == victim.owner && victim.wants().any(|(lock, _)| lock == first.lock)
+            first.waiter == victim.owner
+                && victim.requested_locks().any(|(lock, _)| lock == first.lock)
         });
         if edges.len() < 2 || !closed || !begins {
             return Err("that is no cycle with the victim in it".to_owned());
@@ -65,7 +66,8 @@ impl<'a> View<'a> {
             if waits.is_empty() {
                 return Err(format!("{} does not wait for {}", edge.waiter, edge.lock));
             }
-            let own = edge.holder == victim.owner && victim.wants().any(|(l, _)| l == edge.lock);
+            let own = edge.holder == victim.owner
+                && victim.requested_locks().any(|(l, _)| l == edge.lock);
             let ahead = own || !self.possible_waiters(&edge.holder, edge, victim).is_empty();
             if !ahead && !waits.iter().any(|op| self.may_hold(edge, op, victim)) {
                 return Err(format!("{} is not in the way at {}", edge.holder, edge.lock));
@@ -78,11 +80,11 @@ impl<'a> View<'a> {
     /// refused. Other victims never waited and are excluded, so a cycle has only one victim.
     fn possible_waiters(&self, owner: &str, edge: &Edge, victim: &Op) -> Vec<&'a Op> {
         let asks = self.asks.get(owner).into_iter().flatten();
-        let wants = asks.filter(|op| op.wants().any(|(lock, _)| lock == edge.lock));
+        let wants = asks.filter(|op| op.requested_locks().any(|(lock, _)| lock == edge.lock));
         let waits = wants.filter(|op| {
             !matches!(op.answer, Answer::Deadlock(_) | Answer::WouldBlock(_))
                 && Some(op.called) <= victim.returned
-                && op.over() >= victim.called
+                && op.ended_at() >= victim.called
         });
         waits.copied().collect()
     }
@@ -91,7 +93,7 @@ impl<'a> View<'a> {
     /// mode that conflicts with `waiter`.
     fn may_hold(&self, edge: &Edge, waiter: &Op, victim: &Op) -> bool {
         let clashes = |mode: Mode| {
-            let mut wants = waiter.wants().filter(|(lock, _)| *lock == edge.lock);
+            let mut wants = waiter.requested_locks().filter(|(lock, _)| *lock == edge.lock);
             wants.any(|(_, wanted)| (wanted, mode) != (Mode::Shared, Mode::Shared))
         };
         let told = self.chains.iter().any(|chain| {
@@ -106,8 +108,8 @@ impl<'a> View<'a> {
         told || self.asks.get(edge.holder.as_str()).into_iter().flatten().any(|op| {
             matches!(op.answer, Answer::Unknown | Answer::Cancelled)
                 && Some(op.called) <= victim.returned
-                && op.over() >= victim.called
-                && op.wants().any(|(lock, mode)| lock == edge.lock && clashes(mode))
+                && op.ended_at() >= victim.called
+                && op.requested_locks().any(|(lock, mode)| lock == edge.lock && clashes(mode))
         })
     }
 
@@ -131,7 +133,7 @@ impl<'a> View<'a> {
 
     fn edges_from(&self, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<Wait> {
         let mut found = Vec::new();
-        for (lock, mode) in node.op.wants() {
+        for (lock, mode) in node.op.requested_locks() {
             let clash = |h: &&Hold| {
                 h.lock == lock && h.owner != node.op.owner && modes_conflict(h.mode, mode)
             };
@@ -151,7 +153,7 @@ impl<'a> View<'a> {
                 }
             }
             let ahead = nodes.iter().enumerate().filter(|(_, next)| {
-                let mut wants = next.op.wants();
+                let mut wants = next.op.requested_locks();
                 next.from < node.op.called
                     && next.op.owner != node.op.owner
                     && !node.op.is_conversion()
@@ -224,7 +226,9 @@ struct Wait {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::{S, grants, history, op, violated_invariants, wants};
+    use super::super::sample::{
+        S, acquire_action, granted_answer, history, op, violated_invariants,
+    };
     use super::*;
 
     const E: Mode = Mode::Exclusive;
@@ -234,12 +238,18 @@ mod tests {
     fn two_client_deadlock() -> History {
         let mut h = history();
         let taken = |client, lock, token| {
-            let mut op = op(client, S, S + 1, wants(&[(lock, E)]), grants(&[(lock, E, token)]));
+            let mut op = op(
+                client,
+                S,
+                S + 1,
+                acquire_action(&[(lock, E)]),
+                granted_answer(&[(lock, E, token)]),
+            );
             op.owner = format!("c{client}");
             op
         };
         let more = |client, at, until, lock, answer| {
-            let mut op = op(client, at, until, wants(&[(lock, E)]), answer);
+            let mut op = op(client, at, until, acquire_action(&[(lock, E)]), answer);
             op.owner = format!("c{client}");
             op
         };
@@ -281,11 +291,11 @@ mod tests {
         h.ops[3].queued = Some(3 * S + 5);
         h.ops[3].returned = Some(9 * S);
         // Client 1 waits for c behind client 3, which also waits for a.
-        h.ops[3].action = wants(&[("c", E)]);
+        h.ops[3].action = acquire_action(&[("c", E)]);
         let mut third = h.ops[2].clone();
         (third.client, third.session, third.owner) = (3, 3, "c3".to_owned());
         (third.called, third.queued) = (2 * S + 8, Some(2 * S + 9));
-        third.action = wants(&[("a", E), ("c", E)]);
+        third.action = acquire_action(&[("a", E), ("c", E)]);
         h.ops.push(third);
         assert_eq!(violated_invariants(&h), ["L9"]);
     }

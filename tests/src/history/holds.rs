@@ -80,7 +80,7 @@ impl Chain<'_> {
         }
     }
 
-    fn convert(&mut self, op: &Op, to: Mode) {
+    fn record_conversion(&mut self, op: &Op, to: Mode) {
         let Some(last) = self.holds.last().cloned() else { return };
         match (&op.answer, op.returned) {
             (Answer::NotHolder, _) => {
@@ -105,7 +105,7 @@ impl Chain<'_> {
         }
     }
 
-    fn release(&mut self, op: &Op) {
+    fn record_release(&mut self, op: &Op) {
         match op.answer {
             Answer::Released { remaining } if remaining > 0 => return,
             Answer::Released { .. } => {
@@ -123,11 +123,11 @@ impl Chain<'_> {
 impl History {
     /// Returns every interval in which a client could be sure to hold a lock.
     pub fn holds(&self) -> Vec<Hold> {
-        self.chains().into_iter().flatten().collect()
+        self.holds_by_grant().into_iter().flatten().collect()
     }
 
     /// Returns the holds grouped by grant, with one hold for each mode that the grant had.
-    pub fn chains(&self) -> Vec<Vec<Hold>> {
+    pub fn holds_by_grant(&self) -> Vec<Vec<Hold>> {
         let leases: BTreeMap<u64, &Lease> = self.leases.iter().map(|l| (l.session, l)).collect();
         let mut ops: Vec<&Op> = self.ops.iter().collect();
         ops.sort_by_key(|op| op.called);
@@ -150,14 +150,14 @@ impl History {
                         by_token.insert((lock.clone(), grant.token), at);
                     }
                     if let Some(chain) = chains.get_mut(at).filter(|chain| !chain.over) {
-                        chain.convert(op, *to);
+                        chain.record_conversion(op, *to);
                     }
                 }
                 Action::Release { lock, token, .. } => {
                     let at = by_token.get(&(lock.clone(), *token));
                     let chain = at.and_then(|at| chains.get_mut(*at)).filter(|chain| !chain.over);
                     if let Some(chain) = chain {
-                        chain.release(op);
+                        chain.record_release(op);
                     }
                 }
                 Action::Get { .. } => {}
@@ -188,7 +188,7 @@ impl Lease {
 #[cfg(test)]
 mod tests {
     use super::super::sample::{
-        S, acquire, convert, granted, history, release, violated_invariants,
+        S, acquire, acquire_in_mode, convert, history, release, violated_invariants,
     };
     use super::*;
 
@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn shared_holders_may_overlap_but_not_with_an_exclusive_one() {
         let mut h = history();
-        let shared = |client, at, token| granted(client, at, at + 1, token, Mode::Shared);
+        let shared = |client, at, token| acquire_in_mode(client, at, at + 1, token, Mode::Shared);
         h.ops = vec![shared(1, S, 1), shared(2, 2 * S, 2)];
         assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops.push(acquire(3, 3 * S, 3 * S + 1, 3));
@@ -217,7 +217,7 @@ mod tests {
     fn one_permit_too_many_is_found() {
         let mut h = history();
         let some = |client, at, token, take| {
-            granted(client, at, at + 1, token, Mode::Permits { take, of: 3 })
+            acquire_in_mode(client, at, at + 1, token, Mode::Permits { take, of: 3 })
         };
         h.ops = vec![some(1, S, 1, 1), some(2, 2 * S, 2, 1), some(3, 3 * S, 3, 1)];
         assert_eq!(violated_invariants(&h), [""; 0]);
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn a_downgrade_counts_when_sent_and_an_upgrade_when_granted() {
         let mut h = history();
-        let shared = granted(2, 5 * S, 5 * S + 1, 2, Mode::Shared);
+        let shared = acquire_in_mode(2, 5 * S, 5 * S + 1, 2, Mode::Shared);
         h.ops = vec![
             acquire(1, S, S + 1, 1),
             convert(1, 3 * S, 6 * S, (1, 1), Mode::Shared),
@@ -240,7 +240,8 @@ mod tests {
             op.owner = format!("c{}", op.client);
         }
         assert_eq!(violated_invariants(&h), [""; 0]);
-        let times: Vec<_> = h.chains()[0].iter().map(|h| (h.from, h.token, h.mode)).collect();
+        let times: Vec<_> =
+            h.holds_by_grant()[0].iter().map(|h| (h.from, h.token, h.mode)).collect();
         let e = Mode::Exclusive;
         let s = Mode::Shared;
         assert_eq!(times, [(S + 1, 1, e), (3 * S, 1, s), (8 * S + 1, 3, e)]);

@@ -39,7 +39,7 @@ fn operations(history: &History) -> BTreeMap<&str, Vec<Operation<Step>>> {
     for op in &history.ops {
         all.add(op);
     }
-    for chain in history.chains() {
+    for chain in history.holds_by_grant() {
         all.add_implicit_release(&chain);
     }
     all.by_lock
@@ -78,7 +78,7 @@ impl<'a> Operations<'a> {
                     seen.extend(holders.iter().map(|h| (lock.as_str(), h.owner.as_str())));
                 }
                 (_, Answer::WouldBlock(holders)) => {
-                    let locks = op.wants().map(|(lock, _)| lock);
+                    let locks = op.requested_locks().map(|(lock, _)| lock);
                     seen.extend(locks.flat_map(|l| holders.iter().map(move |h| (l, h.as_str()))));
                 }
                 _ => {}
@@ -88,11 +88,11 @@ impl<'a> Operations<'a> {
     }
 
     /// Returns the number of an owner label. A label that no request used matches no real owner.
-    fn owner(&self, label: &str) -> Owner {
+    fn owner_number(&self, label: &str) -> Owner {
         self.owners.get(label).copied().unwrap_or(Owner::MAX)
     }
 
-    fn put(&mut self, lock: &'a str, (called, returned): (Us, Option<Us>), step: Step) {
+    fn push_step(&mut self, lock: &'a str, (called, returned): (Us, Option<Us>), step: Step) {
         let time = |us: Us| i64::try_from(us).unwrap_or(NEVER);
         let returned = returned.map_or(NEVER, time);
         let operation = Operation { called: time(called), returned, step };
@@ -106,9 +106,10 @@ impl<'a> Operations<'a> {
             Action::Release { lock, token, all } => self.add_release(op, (lock, *token), *all),
             Action::Get { lock } => {
                 if let Answer::Holders(seen, _) = &op.answer {
-                    let holders = seen.iter().map(|h| (self.owner(&h.owner), (h.mode, h.count)));
+                    let holders =
+                        seen.iter().map(|h| (self.owner_number(&h.owner), (h.mode, h.count)));
                     let step = Step::Holders(holders.collect());
-                    self.put(lock, (op.called, op.returned), step);
+                    self.push_step(lock, (op.called, op.returned), step);
                 }
             }
         }
@@ -116,13 +117,13 @@ impl<'a> Operations<'a> {
 
     /// Adds an acquire, treating each lock of a group separately. L5 checks that groups are atomic.
     fn add_acquire(&mut self, op: &'a Op) {
-        let owner = self.owner(&op.owner);
+        let owner = self.owner_number(&op.owner);
         let whole = (op.called, op.returned);
         match &op.answer {
             Answer::Granted(grants) => {
                 for Granted { lock, mode, count, .. } in grants {
                     let step = Step::Granted { owner, mode: *mode, count: *count };
-                    self.put(lock, whole, step);
+                    self.push_step(lock, whole, step);
                 }
             }
             Answer::WouldBlock(holders) if !op.is_group() && !holders.is_empty() => {
@@ -133,35 +134,35 @@ impl<'a> Operations<'a> {
                 // lease ends it.
                 let lease = self.history.leases.iter().find(|l| l.session == op.session);
                 let sure = lease.map_or(op.called, |lease| lease.sure_until(op.called));
-                for (lock, mode) in op.wants() {
+                for (lock, mode) in op.requested_locks() {
                     let step = Step::MaybeGranted { owner, mode };
-                    self.put(lock, (op.called, None), step);
+                    self.push_step(lock, (op.called, None), step);
                     let end = (op.called.max(sure), None);
-                    self.put(lock, end, Step::MaybeReleased { owner });
+                    self.push_step(lock, end, Step::MaybeReleased { owner });
                 }
             }
             Answer::Cancelled => {
                 // The lock may have been granted and released again before the cancellation
                 // returned. That matters only if a read saw the grant, because leaving it out never
                 // makes the history harder to explain.
-                for (lock, mode) in op.wants() {
+                for (lock, mode) in op.requested_locks() {
                     if !self.seen.contains(&(lock, op.owner.as_str())) {
                         continue;
                     }
-                    self.put(lock, whole, Step::MaybeGranted { owner, mode });
-                    self.put(lock, whole, Step::MaybeReleased { owner });
+                    self.push_step(lock, whole, Step::MaybeGranted { owner, mode });
+                    self.push_step(lock, whole, Step::MaybeReleased { owner });
                     let after = op.returned.map(|at| at + 1);
                     let gone = (after.unwrap_or(op.called), after);
-                    self.put(lock, gone, Step::NotHolder { owner });
+                    self.push_step(lock, gone, Step::NotHolder { owner });
                 }
             }
             // The session ended while the request waited, so the lock may have been granted just
             // before.
             Answer::NotGranted => {
-                for (lock, mode) in op.wants() {
+                for (lock, mode) in op.requested_locks() {
                     if self.seen.contains(&(lock, op.owner.as_str())) {
-                        self.put(lock, (op.called, None), Step::MaybeGranted { owner, mode });
-                        self.put(lock, (op.called, None), Step::MaybeReleased { owner });
+                        self.push_step(lock, (op.called, None), Step::MaybeGranted { owner, mode });
+                        self.push_step(lock, (op.called, None), Step::MaybeReleased { owner });
                     }
                 }
             }
@@ -170,44 +171,46 @@ impl<'a> Operations<'a> {
     }
 
     fn add_blocked(&mut self, op: &'a Op, holders: &[String]) {
-        let by = holders.iter().map(|holder| self.owner(holder)).collect();
-        let step = Step::Blocked { owner: self.owner(&op.owner), by };
-        for (lock, _) in op.wants() {
-            self.put(lock, (op.called, op.returned), step.clone());
+        let by = holders.iter().map(|holder| self.owner_number(holder)).collect();
+        let step = Step::Blocked { owner: self.owner_number(&op.owner), by };
+        for (lock, _) in op.requested_locks() {
+            self.push_step(lock, (op.called, op.returned), step.clone());
         }
     }
 
     fn add_convert(&mut self, op: &'a Op, (lock, token): (&'a str, u64), to: Mode) {
-        let owner = self.owner(self.of_token.get(&(lock, token)).unwrap_or(&op.owner.as_str()));
+        let owner =
+            self.owner_number(self.of_token.get(&(lock, token)).unwrap_or(&op.owner.as_str()));
         let whole = (op.called, op.returned);
         match &op.answer {
-            Answer::Granted(_) => self.put(lock, whole, Step::Converted { owner, to }),
-            Answer::NotHolder => self.put(lock, whole, Step::NotHolder { owner }),
+            Answer::Granted(_) => self.push_step(lock, whole, Step::Converted { owner, to }),
+            Answer::NotHolder => self.push_step(lock, whole, Step::NotHolder { owner }),
             Answer::WouldBlock(holders) if !holders.is_empty() => self.add_blocked(op, holders),
             // The session may have ended while the request waited, just after the conversion took
             // effect.
             Answer::Unknown | Answer::NotGranted => {
                 let step = Step::MaybeConverted { owner, to };
-                self.put(lock, (op.called, None), step);
+                self.push_step(lock, (op.called, None), step);
             }
             _ => {}
         }
     }
 
     fn add_release(&mut self, op: &'a Op, (lock, token): (&'a str, u64), all: bool) {
-        let owner = self.owner(self.of_token.get(&(lock, token)).unwrap_or(&op.owner.as_str()));
+        let owner =
+            self.owner_number(self.of_token.get(&(lock, token)).unwrap_or(&op.owner.as_str()));
         let whole = (op.called, op.returned);
         let open = (op.called, None);
         match &op.answer {
             Answer::Released { remaining } => {
                 let step = Step::Released { owner, remaining: *remaining, all };
-                self.put(lock, whole, step);
+                self.push_step(lock, whole, step);
             }
-            Answer::NotHolder => self.put(lock, whole, Step::NotHolder { owner }),
+            Answer::NotHolder => self.push_step(lock, whole, Step::NotHolder { owner }),
             Answer::Unknown if all => {
-                self.put(lock, open, Step::MaybeReleased { owner });
+                self.push_step(lock, open, Step::MaybeReleased { owner });
             }
-            Answer::Unknown => self.put(lock, open, Step::MaybeReleasedLevel { owner }),
+            Answer::Unknown => self.push_step(lock, open, Step::MaybeReleasedLevel { owner }),
             _ => {}
         }
     }
@@ -219,9 +222,9 @@ impl<'a> Operations<'a> {
         let given_up = |hold: &Hold| self.released.contains(&(hold.lock.as_str(), hold.token));
         let Some((lock, _)) = self.by_lock.get_key_value(last.lock.as_str()) else { return };
         if !chain.iter().any(given_up) {
-            let step = Step::MaybeReleased { owner: self.owner(&last.owner) };
+            let step = Step::MaybeReleased { owner: self.owner_number(&last.owner) };
             let lock = *lock;
-            self.put(lock, (last.until.max(last.from), None), step);
+            self.push_step(lock, (last.until.max(last.from), None), step);
         }
     }
 }
@@ -230,7 +233,8 @@ impl<'a> Operations<'a> {
 mod tests {
     use super::super::ObservedHolder;
     use super::super::sample::{
-        S, acquire, asked, convert, granted, history, op, release, violated_invariants, wants,
+        S, acquire, acquire_action, acquire_in_mode, acquire_with_answer, convert, history, op,
+        release, violated_invariants,
     };
     use super::*;
 
@@ -266,7 +270,7 @@ mod tests {
         let mut h = history();
         let name = "c1/1000000";
         h.ops = vec![
-            granted(1, S, S + 1, 1, Mode::Shared),
+            acquire_in_mode(1, S, S + 1, 1, Mode::Shared),
             read_holders(2 * S, &[(name, Mode::Shared, 1)]),
         ];
         let mut up = convert(1, 3 * S, 3 * S + 1, (1, 2), E);
@@ -283,7 +287,7 @@ mod tests {
     fn a_refusal_of_a_free_lock_is_found() {
         let mut h = history();
         let by = |who: &str| Answer::WouldBlock(vec![who.to_owned()]);
-        let refused = |at, who| asked(2, at, at + 1, by(who));
+        let refused = |at, who| acquire_with_answer(2, at, at + 1, by(who));
         h.ops = vec![
             acquire(1, S, S + 1, 1),
             refused(2 * S, "c1/1000000"),
@@ -300,12 +304,13 @@ mod tests {
     #[test]
     fn a_lost_answer_explains_either_outcome_but_not_both() {
         let mut h = history();
-        let lost = asked(2, S, 0, Answer::Unknown);
+        let lost = acquire_with_answer(2, S, 0, Answer::Unknown);
         let owner = lost.owner.clone();
         h.ops = vec![lost, get(2 * S, &[]), get(3 * S, &[&owner]), acquire(1, 40 * S, 50 * S, 9)];
-        // Granted after the first read; then it must be gone before another is granted.
+        // The unanswered acquire was granted after the first read, so its grant must end before the
+        // lock is granted again.
         assert_eq!(violated_invariants(&h), ["L10"]);
-        // Once its lease may be over, it may be gone.
+        // Once the holder's lease may have expired, the lock may be granted again.
         h.leases[1].renewals.truncate(20);
         h.leases[1].last_sent = 19 * S;
         assert_eq!(violated_invariants(&h), [""; 0]);
@@ -319,7 +324,7 @@ mod tests {
     #[test]
     fn a_grant_that_survives_its_cancellation_is_found() {
         let mut h = history();
-        let gone = asked(2, S, 3 * S, Answer::Cancelled);
+        let gone = acquire_with_answer(2, S, 3 * S, Answer::Cancelled);
         let owner = gone.owner.clone();
         let first = acquire(1, S / 2, S / 2 + 1, 1);
         let free = release(1, S + 5, S + 6, 1);
@@ -333,13 +338,13 @@ mod tests {
     #[test]
     fn a_waiter_whose_session_ends_may_have_been_granted() {
         let mut h = history();
-        let first = granted(1, S, S + 1, 1, Mode::Shared);
+        let first = acquire_in_mode(1, S, S + 1, 1, Mode::Shared);
         let name = first.owner.clone();
         let mut up = convert(1, 2 * S, 5 * S, (1, 2), E);
         (up.owner, up.answer) = (name.clone(), Answer::NotGranted);
         h.ops = vec![first, up, read_holders(3 * S, &[(&name, E, 1)])];
         assert_eq!(violated_invariants(&h), [""; 0]);
-        let late = asked(2, S, 5 * S, Answer::NotGranted);
+        let late = acquire_with_answer(2, S, 5 * S, Answer::NotGranted);
         let owner = late.owner.clone();
         let before = [acquire(1, S / 2, S / 2 + 1, 1), release(1, S / 2 + 5, S / 2 + 6, 1)];
         h.ops = before.to_vec();
@@ -352,8 +357,8 @@ mod tests {
     #[test]
     fn a_group_grant_that_includes_a_held_lock_is_found() {
         let mut h = history();
-        let both = wants(&[("a", E), ("b", E)]);
-        let got = super::super::sample::grants(&[("a", E, 2), ("b", E, 3)]);
+        let both = acquire_action(&[("a", E), ("b", E)]);
+        let got = super::super::sample::granted_answer(&[("a", E, 2), ("b", E, 3)]);
         h.ops = vec![op(2, 2 * S, 2 * S + 1, both, got)];
         assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops.push(acquire(1, S, S + 1, 1));

@@ -37,9 +37,9 @@ pub type Us = u64;
 /// A session's lease, as its client tracks it.
 #[derive(Debug, Clone, Default)]
 pub struct Lease {
-    /// The session.
+    /// The id of the session.
     pub session: u64,
-    /// The client.
+    /// The number of the client that owns the session.
     pub client: u32,
     /// The TTL of the lease.
     pub ttl: Us,
@@ -73,9 +73,9 @@ pub struct Write {
 /// Everything that the clients observed in one run.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// Requests.
+    /// The requests of all clients, with their answers.
     pub ops: Vec<Op>,
-    /// Sessions.
+    /// The lease of every session.
     pub leases: Vec<Lease>,
     /// Writes to guarded resources.
     pub writes: Vec<Write>,
@@ -86,24 +86,25 @@ pub struct History {
     /// The holders and waiters that remained after all clients were gone and all leases had
     /// expired. `None` if this was not checked.
     pub remains: Option<Vec<String>>,
-    /// Longest delay between a lost lease and the next grant that the cluster is configured for.
+    /// The cluster's configured maximum lock-delay, which is the time between a lost lease and the
+    /// next grant.
     pub lock_delay: Us,
 }
 
 /// An interval in which a client can be sure to hold a lock in one mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hold {
-    /// The client.
+    /// The number of the client that holds the lock.
     pub client: u32,
-    /// Its session.
+    /// The id of the holder's session.
     pub session: u64,
-    /// Owner label.
+    /// The holder's owner label.
     pub owner: String,
     /// The lock.
     pub lock: String,
     /// The mode in which the lock is held.
     pub mode: Mode,
-    /// The token.
+    /// The fencing token of the grant.
     pub token: u64,
     /// When the request that produced this hold was sent.
     pub called: Us,

@@ -40,7 +40,7 @@ pub(super) enum Step {
     Holders(Holders),
 }
 
-fn admits(state: &Holders, mode: Mode) -> bool {
+fn can_grant(state: &Holders, mode: Mode) -> bool {
     let Mode::Permits { take, of } = mode else {
         return state.values().all(|(held, _)| !modes_conflict(*held, mode));
     };
@@ -63,7 +63,7 @@ fn after_grant(state: &Holders, owner: Owner, mode: Mode, count: Option<u32>) ->
             *depth += 1;
             *depth
         }
-        None if admits(state, mode) => {
+        None if can_grant(state, mode) => {
             next.insert(owner, (mode, 1));
             1
         }

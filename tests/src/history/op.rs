@@ -52,7 +52,7 @@ pub struct Granted {
     pub lock: String,
     /// The granted mode.
     pub mode: Mode,
-    /// The token.
+    /// The fencing token of the grant.
     pub token: u64,
     /// The owner's re-entry depth.
     pub count: u32,
@@ -61,7 +61,7 @@ pub struct Granted {
 /// A holder as a reader saw it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObservedHolder {
-    /// Owner label.
+    /// The holder's owner label.
     pub owner: String,
     /// The mode in which the owner holds the lock.
     pub mode: Mode,
@@ -110,28 +110,28 @@ pub enum Answer {
     Unknown,
 }
 
-/// One request of one client, its repetitions included.
+/// One request of one client, including its retries.
 #[derive(Debug, Clone)]
 pub struct Op {
-    /// The client.
+    /// The number of the client that sent the request.
     pub client: u32,
-    /// Its session.
+    /// The id of the session that the request belongs to.
     pub session: u64,
     /// The request id, which retries reuse.
     pub request: u64,
     /// The owner label. A client uses a new one in each round, so that it identifies the holder.
     pub owner: String,
-    /// When it was first sent.
+    /// When the request was first sent.
     pub called: Us,
     /// When the client first learnt that it waits in the queue.
     pub queued: Option<Us>,
-    /// When the client first asked to withdraw it.
+    /// When the client first asked to withdraw the request.
     pub withdrawn: Option<Us>,
     /// When the answer arrived, or `None` if it never did.
     pub returned: Option<Us>,
-    /// What was asked.
+    /// The operation that the client requested.
     pub action: Action,
-    /// What was answered.
+    /// The first answer that the client received.
     pub answer: Answer,
     /// The answers to repetitions that were sent after the first answer.
     pub again: Vec<Answer>,
@@ -144,7 +144,7 @@ impl Op {
     }
 
     /// Returns the grants that have a new token, which excludes re-entries and downgrades.
-    pub fn fresh(&self) -> impl Iterator<Item = &Granted> {
+    pub fn grants_with_new_token(&self) -> impl Iterator<Item = &Granted> {
         self.granted().iter().filter(|grant| match &self.action {
             Action::Acquire(_) => grant.count == 1,
             // An upgrade gets a new token, while a downgrade keeps the old one.
@@ -154,7 +154,7 @@ impl Op {
     }
 
     /// Returns the requested locks with their modes.
-    pub fn wants(&self) -> impl Iterator<Item = (&str, Mode)> {
+    pub fn requested_locks(&self) -> impl Iterator<Item = (&str, Mode)> {
         let (group, one) = match &self.action {
             Action::Acquire(wants) => (wants.as_slice(), None),
             Action::Convert { lock, to, .. } => (&[][..], Some((lock.as_str(), *to))),
@@ -182,7 +182,7 @@ impl Op {
     }
 
     /// Returns when the request ended, or `Us::MAX` if its outcome is unknown.
-    pub fn over(&self) -> Us {
+    pub fn ended_at(&self) -> Us {
         let known = self.returned.filter(|_| self.answer != Answer::Unknown);
         known.unwrap_or(Us::MAX)
     }

@@ -7,7 +7,7 @@ use super::{Granted, History, Op, Violation, modes_conflict};
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut by_lock: BTreeMap<&str, Vec<(&Op, &Granted)>> = BTreeMap::new();
     for op in &history.ops {
-        for grant in op.fresh() {
+        for grant in op.grants_with_new_token() {
             by_lock.entry(&grant.lock).or_default().push((op, grant));
         }
     }
@@ -48,11 +48,14 @@ fn overtakers<'a>(
 /// Reports groups that were not granted atomically, because another request got a token between
 /// theirs.
 fn non_atomic_groups(history: &History) -> Vec<Violation> {
-    let tokens: BTreeSet<u64> =
-        history.ops.iter().flat_map(|op| op.fresh().map(|grant| grant.token)).collect();
+    let tokens: BTreeSet<u64> = history
+        .ops
+        .iter()
+        .flat_map(|op| op.grants_with_new_token().map(|grant| grant.token))
+        .collect();
     let mut found = Vec::new();
     for op in history.ops.iter().filter(|op| op.is_group()) {
-        let own: BTreeSet<u64> = op.fresh().map(|grant| grant.token).collect();
+        let own: BTreeSet<u64> = op.grants_with_new_token().map(|grant| grant.token).collect();
         let (Some(first), Some(last)) = (own.first(), own.last()) else { continue };
         if let Some(other) = tokens.range(first..=last).find(|token| !own.contains(token)) {
             let text = format!("{op} got the tokens {own:?}, and another got {other} between them");
@@ -67,7 +70,8 @@ mod tests {
     use dsync_core::lock::Mode;
 
     use super::super::sample::{
-        S, acquire, granted, grants, history, op, release, violated_invariants, wants,
+        S, acquire, acquire_action, acquire_in_mode, granted_answer, history, op, release,
+        violated_invariants,
     };
 
     #[test]
@@ -91,9 +95,9 @@ mod tests {
         let mut first = acquire(2, S + 5, 4 * S, 3);
         first.queued = Some(S + 10);
         h.ops = vec![
-            granted(1, S, S + 1, 1, Mode::Shared),
+            acquire_in_mode(1, S, S + 1, 1, Mode::Shared),
             first,
-            granted(3, S + 20, S + 25, 2, Mode::Shared),
+            acquire_in_mode(3, S + 20, S + 25, 2, Mode::Shared),
             release(1, 2 * S, 2 * S + 1, 1),
             release(3, 3 * S, 3 * S + 1, 2),
         ];
@@ -105,19 +109,25 @@ mod tests {
         let e = Mode::Exclusive;
         let s = Mode::Shared;
         let group = |first, second, mode| {
-            let got = grants(&[("a", mode, first), ("b", mode, second)]);
-            let mut op = op(2, S + 5, 4 * S, wants(&[("a", mode), ("b", mode)]), got);
+            let got = granted_answer(&[("a", mode, first), ("b", mode, second)]);
+            let mut op = op(2, S + 5, 4 * S, acquire_action(&[("a", mode), ("b", mode)]), got);
             op.queued = Some(S + 10);
             op
         };
         let mut h = history();
         let one = |client, at, token, lock, mode| {
-            op(client, at, at + 1, wants(&[(lock, mode)]), grants(&[(lock, mode, token)]))
+            op(
+                client,
+                at,
+                at + 1,
+                acquire_action(&[(lock, mode)]),
+                granted_answer(&[(lock, mode, token)]),
+            )
         };
         let mut free = release(1, 3 * S, 3 * S + 1, 1);
         free.action = super::super::Action::Release { lock: "b".to_owned(), token: 1, all: true };
         h.ops = vec![one(1, S, 1, "b", e), free, group(3, 4, s)];
-        // The group waits for b only: a sharer of a need not wait.
+        // The group waits only for lock b, so a shared request for lock a need not wait behind it.
         h.ops.push(one(3, S + 20, 2, "a", s));
         assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[3] = one(3, S + 20, 2, "a", e);

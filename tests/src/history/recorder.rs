@@ -30,13 +30,13 @@ pub struct Pending(usize);
 /// A request that a client is about to send.
 #[derive(Debug)]
 pub struct Invocation<'a> {
-    /// The client.
+    /// The number of the client that sends the request.
     pub client: u32,
-    /// Its session.
+    /// The id of the session that the request belongs to.
     pub session: u64,
     /// The request id.
     pub request: u64,
-    /// Owner label.
+    /// The owner label of the request.
     pub owner: &'a str,
     /// The requested action.
     pub action: Action,
@@ -60,7 +60,7 @@ impl Recorder {
     }
 
     /// Records that a request is about to be sent.
-    pub fn called(&self, asked: Invocation<'_>) -> Pending {
+    pub fn record_call(&self, asked: Invocation<'_>) -> Pending {
         let called = self.now();
         let ops = &mut self.inner.lock().history.ops;
         ops.push(Op {
@@ -88,7 +88,7 @@ impl Recorder {
     }
 
     /// Records that the client is about to cancel its request.
-    pub fn withdrawing(&self, pending: Pending) {
+    pub fn record_withdrawal(&self, pending: Pending) {
         let now = self.now();
         if let Some(op) = self.inner.lock().history.ops.get_mut(pending.0) {
             op.withdrawn.get_or_insert(now);
@@ -103,12 +103,12 @@ impl Recorder {
     }
 
     /// Records what remained after all clients were gone and all leases had expired.
-    pub fn remains(&self, left: Vec<String>) {
+    pub fn record_leftovers(&self, left: Vec<String>) {
         self.inner.lock().history.remains = Some(left);
     }
 
     /// Records the answer to a request, or [`Answer::Unknown`] if the client gave up.
-    pub fn returned(&self, pending: Pending, answer: Answer) {
+    pub fn record_answer(&self, pending: Pending, answer: Answer) {
         let now = self.now();
         if let Some(op) = self.inner.lock().history.ops.get_mut(pending.0) {
             op.returned = Some(now);
@@ -117,7 +117,7 @@ impl Recorder {
     }
 
     /// Records that a session was opened by a request sent at `sent`.
-    pub fn opened(&self, client: u32, session: u64, ttl_ms: u64, sent: Us) {
+    pub fn record_session_opened(&self, client: u32, session: u64, ttl_ms: u64, sent: Us) {
         let lease = Lease {
             session,
             client,
@@ -148,34 +148,34 @@ impl Recorder {
     }
 
     /// Records that a fault was active from `begin` until now.
-    pub fn outage(&self, begin: Us) {
+    pub fn record_outage(&self, begin: Us) {
         let now = self.now();
         self.inner.lock().history.outages.push((begin, now));
     }
 
     /// Records that a fault or the recovery from it lasted from `begin` to `end`.
-    pub fn outage_until(&self, begin: Us, end: Us) {
+    pub fn record_outage_until(&self, begin: Us, end: Us) {
         self.inner.lock().history.outages.push((begin, end));
     }
 
     /// Declares that this fault must happen. The check fails unless [`Self::fired`] is called for
     /// it.
-    pub fn wants(&self, fault: &str) {
-        self.fired_times(fault, 0);
+    pub fn require_fault(&self, fault: &str) {
+        self.record_fault_count(fault, 0);
     }
 
     /// Records that a fault happened.
     pub fn fired(&self, fault: &str) {
-        self.fired_times(fault, 1);
+        self.record_fault_count(fault, 1);
     }
 
     /// Records that a fault happened `times` times.
-    pub fn fired_times(&self, fault: &str, times: u64) {
+    pub fn record_fault_count(&self, fault: &str, times: u64) {
         *self.inner.lock().history.faults.entry(fault.to_owned()).or_insert(0) += times;
     }
 
     /// Sets the longest delay between a lost lease and the next grant.
-    pub fn lock_delay_ms(&self, delay_ms: u64) {
+    pub fn set_lock_delay_ms(&self, delay_ms: u64) {
         self.inner.lock().history.lock_delay = delay_ms * 1_000;
     }
 

@@ -40,12 +40,12 @@ pub(super) fn op(client: u32, called: Us, returned: Us, action: Action, answer: 
 }
 
 /// Returns the action that acquires these locks.
-pub(super) fn wants(wants: &[(&str, Mode)]) -> Action {
+pub(super) fn acquire_action(wants: &[(&str, Mode)]) -> Action {
     let want = |(lock, mode): &(&str, Mode)| LockSpec { lock: (*lock).to_owned(), mode: *mode };
     Action::Acquire(wants.iter().map(want).collect())
 }
 
-pub(super) fn grants(grants: &[(&str, Mode, u64)]) -> Answer {
+pub(super) fn granted_answer(grants: &[(&str, Mode, u64)]) -> Answer {
     let grant = |(lock, mode, token): &(&str, Mode, u64)| Granted {
         lock: (*lock).to_owned(),
         mode: *mode,
@@ -57,16 +57,22 @@ pub(super) fn grants(grants: &[(&str, Mode, u64)]) -> Answer {
 
 /// Returns a successful exclusive acquire of lock `a`.
 pub(super) fn acquire(client: u32, called: Us, returned: Us, token: u64) -> Op {
-    granted(client, called, returned, token, Mode::Exclusive)
+    acquire_in_mode(client, called, returned, token, Mode::Exclusive)
 }
 
-pub(super) fn granted(client: u32, called: Us, returned: Us, token: u64, mode: Mode) -> Op {
-    op(client, called, returned, wants(&[("a", mode)]), grants(&[("a", mode, token)]))
+pub(super) fn acquire_in_mode(client: u32, called: Us, returned: Us, token: u64, mode: Mode) -> Op {
+    op(
+        client,
+        called,
+        returned,
+        acquire_action(&[("a", mode)]),
+        granted_answer(&[("a", mode, token)]),
+    )
 }
 
 /// Returns an exclusive acquire of lock `a` with the given answer.
-pub(super) fn asked(client: u32, called: Us, returned: Us, answer: Answer) -> Op {
-    op(client, called, returned, wants(&[("a", Mode::Exclusive)]), answer)
+pub(super) fn acquire_with_answer(client: u32, called: Us, returned: Us, answer: Answer) -> Op {
+    op(client, called, returned, acquire_action(&[("a", Mode::Exclusive)]), answer)
 }
 
 pub(super) fn release(client: u32, called: Us, returned: Us, token: u64) -> Op {
@@ -83,7 +89,7 @@ pub(super) fn convert(
     to: Mode,
 ) -> Op {
     let action = Action::Convert { lock: "a".to_owned(), token, to };
-    op(client, called, returned, action, grants(&[("a", to, new)]))
+    op(client, called, returned, action, granted_answer(&[("a", to, new)]))
 }
 
 /// Returns the names of the invariants that the history violates.

@@ -54,7 +54,7 @@ impl Ring {
         Self { next, before }
     }
 
-    fn take(&mut self, at: usize) {
+    fn unlink(&mut self, at: usize) {
         let next = self.next[at];
         let before = self.before[at];
         self.next[before] = next;
@@ -62,7 +62,7 @@ impl Ring {
     }
 
     /// Reinserts the event that was removed most recently.
-    fn put_back(&mut self, at: usize) {
+    fn relink(&mut self, at: usize) {
         self.next[self.before[at]] = at;
         self.before[self.next[at]] = at;
     }
@@ -101,8 +101,8 @@ pub(super) fn search<M: Model>(operations: &[Operation<M::Step>], most: u64) -> 
             let (_, _, op): (_, _, usize) = events[call - 1];
             state = before;
             ordered[op / 64] &= !(1 << (op % 64));
-            ring.put_back(returns[op]);
-            ring.put_back(call);
+            ring.relink(returns[op]);
+            ring.relink(call);
             at = ring.next[call];
             continue;
         }
@@ -110,8 +110,8 @@ pub(super) fn search<M: Model>(operations: &[Operation<M::Step>], most: u64) -> 
             ordered[word] |= bit;
             if tried.insert((ordered.clone(), after.clone())) {
                 taken.push((at, std::mem::replace(&mut state, after)));
-                ring.take(at);
-                ring.take(returns[op]);
+                ring.unlink(at);
+                ring.unlink(returns[op]);
                 at = ring.next[0];
                 continue;
             }

@@ -37,7 +37,10 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 
 /// Reports re-entries and downgrades that did not keep their token.
 fn changed_tokens(op: &Op, by_token: &BTreeMap<u64, (&Op, &str)>) -> Vec<Violation> {
-    let old = op.granted().iter().filter(|grant| !op.fresh().any(|fresh| fresh == *grant));
+    let old = op
+        .granted()
+        .iter()
+        .filter(|grant| !op.grants_with_new_token().any(|fresh| fresh == *grant));
     let kept = |grant: &&Granted| match &op.action {
         Action::Convert { token, .. } => grant.token == *token,
         _ => by_token.get(&grant.token).is_some_and(|(first, _)| first.request != op.request),
@@ -64,7 +67,7 @@ fn check_tokens_increase(ops: &[Op]) -> Vec<Violation> {
         ops.iter().flat_map(|op| op.granted().iter().map(move |g| (op, g.token))).collect();
     by_return.sort_by_key(|(op, _)| op.returned);
     let mut by_call: Vec<(&Op, u64)> =
-        ops.iter().flat_map(|op| op.fresh().map(move |g| (op, g.token))).collect();
+        ops.iter().flat_map(|op| op.grants_with_new_token().map(move |g| (op, g.token))).collect();
     by_call.sort_by_key(|(op, _)| op.called);
     let mut found = Vec::new();
     let mut known: Option<(u64, &Op)> = None;
@@ -109,7 +112,7 @@ mod tests {
 
     use super::super::Answer;
     use super::super::sample::{
-        S, acquire, convert, granted, grants, history, release, violated_invariants,
+        S, acquire, acquire_in_mode, convert, granted_answer, history, release, violated_invariants,
     };
     use super::*;
 
@@ -140,16 +143,16 @@ mod tests {
     #[test]
     fn an_upgrade_under_an_old_token_and_a_downgrade_under_a_new_one_are_found() {
         let mut h = history();
-        let shared = granted(1, S, S + 1, 7, Mode::Shared);
+        let shared = acquire_in_mode(1, S, S + 1, 7, Mode::Shared);
         let mut up = convert(1, 2 * S, 2 * S + 1, (7, 8), Mode::Exclusive);
         up.owner.clone_from(&shared.owner);
         let mut down = convert(1, 3 * S, 3 * S + 1, (8, 8), Mode::Shared);
         down.owner.clone_from(&shared.owner);
         h.ops = vec![shared, up, down];
         assert_eq!(violated_invariants(&h), [""; 0]);
-        h.ops[2].answer = grants(&[("a", Mode::Shared, 9)]);
+        h.ops[2].answer = granted_answer(&[("a", Mode::Shared, 9)]);
         assert_eq!(violated_invariants(&h), ["L1"]);
-        h.ops[1].answer = grants(&[("a", Mode::Exclusive, 7)]);
+        h.ops[1].answer = granted_answer(&[("a", Mode::Exclusive, 7)]);
         h.ops.pop();
         assert_eq!(violated_invariants(&h), ["L1"]);
     }
@@ -173,7 +176,7 @@ mod tests {
         first.again = vec![first.answer.clone()];
         h.ops = vec![first];
         assert_eq!(violated_invariants(&h), [""; 0]);
-        h.ops[0].again.push(grants(&[("a", Mode::Exclusive, 8)]));
+        h.ops[0].again.push(granted_answer(&[("a", Mode::Exclusive, 8)]));
         assert_eq!(violated_invariants(&h), ["L8"]);
     }
 

@@ -13,7 +13,7 @@ use super::{Action, Answer, History, Op};
 pub struct Violation {
     /// The name of the invariant: `L1` to `L10`, or `vacuous`.
     pub invariant: &'static str,
-    /// What happened.
+    /// A description of the violation.
     pub text: String,
 }
 
@@ -33,7 +33,7 @@ impl fmt::Display for Violation {
 /// A summary of the operations in a history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Requests.
+    /// The total number of requests.
     pub operations: usize,
     /// Requests that were granted.
     pub grants: usize,
@@ -59,7 +59,7 @@ impl Report {
         let count = |is: fn(&Op) -> bool| history.ops.iter().filter(|op| is(op)).count();
         Self {
             operations: history.ops.len(),
-            grants: count(|op| op.fresh().next().is_some() && !op.is_conversion()),
+            grants: count(|op| op.grants_with_new_token().next().is_some() && !op.is_conversion()),
             unknown: count(|op| op.answer == Answer::Unknown),
             writes: history.writes.len(),
             kinds,

@@ -11,7 +11,7 @@ const PATIENCE: Us = 2_000_000;
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut by_lock: BTreeMap<&str, Vec<Tenure<'_>>> = BTreeMap::new();
-    let chains = history.chains();
+    let chains = history.holds_by_grant();
     for chain in &chains {
         for hold in chain {
             by_lock.entry(&hold.lock).or_default().push(Tenure::of(history, hold, chain));
@@ -24,7 +24,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     }
     let quitters: Vec<(&Op, Us)> =
         history.ops.iter().filter_map(|op| Some((op, history.left_queue_at(op)?))).collect();
-    let waited = history.ops.iter().filter(|op| op.fresh().next().is_some());
+    let waited = history.ops.iter().filter(|op| op.grants_with_new_token().next().is_some());
     let late = waited.filter_map(|op| late_grant(history, op, &by_lock, &quitters));
     late.chain(unanswered_requests(history)).collect()
 }
@@ -69,7 +69,7 @@ fn late_grant(
     let mut begin = op.called;
     let mut ttl = history.ttl_of(op.session);
     let mut after = "nobody";
-    for grant in op.fresh() {
+    for grant in op.grants_with_new_token() {
         let shared = grant.mode == Mode::Shared;
         let earlier = by_lock.get(grant.lock.as_str())?.iter().rev();
         // All holders before the last exclusive one were gone by the time that it was granted.
@@ -84,7 +84,7 @@ fn late_grant(
         }
     }
     for (quitter, gone) in quitters {
-        if *gone > begin && quitter.called < at && *gone < at && held_up_by(op, quitter) {
+        if *gone > begin && quitter.called < at && *gone < at && may_be_blocked_by(op, quitter) {
             (begin, after) = (*gone, &quitter.owner);
         }
     }
@@ -99,12 +99,12 @@ fn late_grant(
 
 /// Returns whether `op` may have been blocked by the waiting request `quitter`, and not only by the
 /// same holder.
-fn held_up_by(op: &Op, quitter: &Op) -> bool {
+fn may_be_blocked_by(op: &Op, quitter: &Op) -> bool {
     let exclusive = Mode::Exclusive;
     let group = quitter.is_group();
     op.owner != quitter.owner
-        && op.fresh().any(|grant| {
-            quitter.wants().any(|(lock, _)| {
+        && op.grants_with_new_token().any(|grant| {
+            quitter.requested_locks().any(|(lock, _)| {
                 lock == grant.lock
                     && (group || grant.mode != exclusive || quitter.answer == Answer::Unknown)
             })
@@ -165,7 +165,8 @@ impl History {
 mod tests {
     use super::super::Action;
     use super::super::sample::{
-        S, acquire, asked, granted, grants, history, op, release, violated_invariants, wants,
+        S, acquire, acquire_action, acquire_in_mode, acquire_with_answer, granted_answer, history,
+        op, release, violated_invariants,
     };
     use super::*;
 
@@ -185,7 +186,7 @@ mod tests {
     #[test]
     fn a_waiter_that_is_never_answered_is_found() {
         let mut h = history();
-        let mut lost = asked(2, S + 5, 0, Answer::NotGranted);
+        let mut lost = acquire_with_answer(2, S + 5, 0, Answer::NotGranted);
         lost.returned = None;
         h.ops = vec![acquire(1, S, S + 1, 1), lost];
         assert_eq!(violated_invariants(&h), ["L4"]);
@@ -197,20 +198,20 @@ mod tests {
     fn late_shared_and_group_grants_are_found() {
         let mut h = history();
         let taken = |client, at, lock, token| {
-            let wants = wants(&[(lock, Mode::Exclusive)]);
-            op(client, at, at + 1, wants, grants(&[(lock, Mode::Exclusive, token)]))
+            let wants = acquire_action(&[(lock, Mode::Exclusive)]);
+            op(client, at, at + 1, wants, granted_answer(&[(lock, Mode::Exclusive, token)]))
         };
-        let late = granted(2, S + 5, 15 * S, 3, Mode::Shared);
+        let late = acquire_in_mode(2, S + 5, 15 * S, 3, Mode::Shared);
         let mut free = release(1, 2 * S, 2 * S + 1, 1);
         free.session = 1;
         h.ops = vec![taken(1, S, "a", 1), free.clone(), late];
         assert_eq!(violated_invariants(&h), ["L4"]);
         let both = [("a", Mode::Exclusive), ("b", Mode::Exclusive)];
-        let got = grants(&[("a", Mode::Exclusive, 3), ("b", Mode::Exclusive, 4)]);
+        let got = granted_answer(&[("a", Mode::Exclusive, 3), ("b", Mode::Exclusive, 4)]);
         let mut other = release(3, 5 * S, 5 * S + 1, 2);
         other.action = Action::Release { lock: "b".to_owned(), token: 2, all: true };
         h.ops = vec![taken(1, S, "a", 1), free, taken(3, S, "b", 2), other];
-        h.ops.push(op(2, S + 5, 16 * S, wants(&both), got));
+        h.ops.push(op(2, S + 5, 16 * S, acquire_action(&both), got));
         // The wait is measured from when the group's second lock became free.
         assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[4].returned = Some(18 * S);

@@ -57,7 +57,7 @@ pub struct Findings {
     pub pushed: usize,
     /// Jobs acknowledged by a consumer.
     pub acked: usize,
-    /// Deliveries.
+    /// The total number of deliveries.
     pub deliveries: usize,
     /// Jobs that were delivered more than once.
     pub again: usize,
@@ -71,7 +71,7 @@ impl Journal {
     }
 
     /// Records that a job is about to be pushed.
-    pub fn pushing(&self, id: &str, payload: &[u8], max_attempts: u32, delay: Duration) {
+    pub fn record_push_start(&self, id: &str, payload: &[u8], max_attempts: u32, delay: Duration) {
         let job = Job {
             payload: payload.to_vec(),
             max_attempts,
@@ -84,7 +84,7 @@ impl Journal {
     }
 
     /// Records that the push of a job was acknowledged.
-    pub fn pushed(&self, id: &str) {
+    pub fn record_push_confirmed(&self, id: &str) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             job.pushed = true;
         }
@@ -92,7 +92,7 @@ impl Journal {
 
     /// Records a delivery. `lease_from` is the time at which the pop was sent and the lease that it
     /// requested.
-    pub fn delivered(
+    pub fn record_delivery(
         &self,
         id: &str,
         token: u64,
@@ -133,7 +133,7 @@ impl Journal {
     }
 
     /// Records that a command that ends this lease is about to be sent.
-    pub fn settling(&self, id: &str, token: u64) {
+    pub fn record_settlement_start(&self, id: &str, token: u64) {
         let now = Instant::now();
         if let Some(job) = self.jobs.lock().get_mut(id) {
             for one in job.delivered.iter_mut().filter(|one| one.token == token) {
@@ -143,7 +143,7 @@ impl Journal {
     }
 
     /// Records that the lease was extended to at least `until`.
-    pub fn extended(&self, id: &str, token: u64, until: Instant) {
+    pub fn record_extension(&self, id: &str, token: u64, until: Instant) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             for one in job.delivered.iter_mut().filter(|one| one.token == token) {
                 one.leased_until = one.leased_until.max(until - TICK);
@@ -153,7 +153,7 @@ impl Journal {
 
     /// Records the answer to an acknowledgement sent at `sent`. `done` is false if the receipt was
     /// stale.
-    pub fn acked(&self, id: &str, token: u64, sent: Instant, done: bool) {
+    pub fn record_ack(&self, id: &str, token: u64, sent: Instant, done: bool) {
         let mut jobs = self.jobs.lock();
         let Some(job) = jobs.get_mut(id) else { return };
         if !done {
@@ -172,14 +172,14 @@ impl Journal {
     }
 
     /// Records that the outcome of an acknowledgement is unknown.
-    pub fn maybe_acked(&self, id: &str) {
+    pub fn record_unconfirmed_ack(&self, id: &str) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             job.maybe_acked = true;
         }
     }
 
     /// Records that a nack or reject turned the job into a dead letter.
-    pub fn died(&self, id: &str) {
+    pub fn record_dead_letter(&self, id: &str) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             job.died += 1;
         }
@@ -193,7 +193,7 @@ impl Journal {
 
     /// Checks the whole run, once the queue holds only the dead letters in `dead`. `faults` says
     /// whether anything was killed or partitioned during the run.
-    pub fn judge(&self, dead: &BTreeSet<String>, faults: bool) -> Findings {
+    pub fn check_guarantees(&self, dead: &BTreeSet<String>, faults: bool) -> Findings {
         let jobs = self.jobs.lock();
         let mut broken = self.broken.lock().clone();
         let mut findings = Findings::default();

@@ -93,7 +93,7 @@ impl QueueTestClient {
     }
 
     /// Sends a command that must be refused, and returns the error.
-    pub async fn refused(&self, command: Command) -> Fault {
+    pub async fn expect_refusal(&self, command: Command) -> Fault {
         match self.try_execute(command, Duration::ZERO, None).await {
             Err(fault) => fault,
             Ok(done) => panic!("{}: not refused: {done:?}", self.queue),
@@ -123,7 +123,7 @@ impl QueueTestClient {
     }
 
     /// Executes a pop command.
-    pub async fn popped(&self, pop: Command, wait: Duration) -> Popped {
+    pub async fn execute_pop(&self, pop: Command, wait: Duration) -> Popped {
         match self.execute(pop, wait).await {
             Outcome::Popped(popped) => popped,
             other => panic!("a pop was answered {other:?}"),
@@ -133,11 +133,11 @@ impl QueueTestClient {
     /// Leases up to `max` jobs under a new request id, waiting up to `wait` for the first.
     pub async fn pop(&self, max: u32, lease: Duration, wait: Duration) -> Vec<Delivery> {
         let pop = Self::pop_command(rand::random(), max, lease, false);
-        self.popped(pop, wait).await.jobs
+        self.execute_pop(pop, wait).await.jobs
     }
 
     /// Leases one job, and panics if none is available within `wait`.
-    pub async fn take(&self, lease: Duration, wait: Duration) -> Delivery {
+    pub async fn pop_one(&self, lease: Duration, wait: Duration) -> Delivery {
         let mut jobs = self.pop(1, lease, wait).await;
         let job = jobs.pop();
         job.unwrap_or_else(|| panic!("{}: no job within {wait:?}", self.queue))
@@ -188,12 +188,12 @@ impl QueueTestClient {
     }
 
     /// Sets the limits.
-    pub async fn limit(&self, limits: Limits) {
+    pub async fn set_limits(&self, limits: Limits) {
         self.set(Command::Limit { limits }).await;
     }
 
     /// Executes a command that purges, redrives or gives back jobs, and returns their number.
-    pub async fn moved(&self, command: Command) -> u64 {
+    pub async fn execute_move(&self, command: Command) -> u64 {
         match self.execute(command, Duration::ZERO).await {
             Outcome::Moved(count) => count,
             other => panic!("a move was answered {other:?}"),
@@ -201,7 +201,7 @@ impl QueueTestClient {
     }
 
     /// Executes a query.
-    pub async fn see(&self, query: Query) -> QueryResult {
+    pub async fn query(&self, query: Query) -> QueryResult {
         let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
         let answer = self.client.queue(QueueRequest::Read(query), options).await;
         let answer = answer.unwrap_or_else(|fault| panic!("{}: {fault:?}", self.queue));
@@ -213,7 +213,7 @@ impl QueueTestClient {
 
     /// Returns the queue's statistics, or `None` if it does not exist.
     pub async fn try_stats(&self) -> Option<Stats> {
-        match self.see(Query::Stats { queue: self.queue.clone() }).await {
+        match self.query(Query::Stats { queue: self.queue.clone() }).await {
             QueryResult::Stats(stats) => stats,
             other => panic!("stats were answered {other:?}"),
         }
@@ -232,7 +232,7 @@ impl QueueTestClient {
 
     /// Returns one page of the jobs in `state`, and whether more follow.
     pub async fn peek(&self, state: State, skip: u32, limit: u32) -> (Vec<JobView>, bool) {
-        match self.see(Query::Peek { queue: self.queue.clone(), state, skip, limit }).await {
+        match self.query(Query::Peek { queue: self.queue.clone(), state, skip, limit }).await {
             QueryResult::Jobs { items, more } => (items, more),
             other => panic!("a peek was answered {other:?}"),
         }
@@ -246,15 +246,15 @@ impl QueueTestClient {
     /// Returns a job, or `None` if it does not exist.
     pub async fn show(&self, id: &str) -> Option<JobView> {
         let id = JobId::parse(id).expect("an id");
-        match self.see(Query::Job { queue: self.queue.clone(), id }).await {
+        match self.query(Query::Job { queue: self.queue.clone(), id }).await {
             QueryResult::Job(job) => job,
             other => panic!("a look was answered {other:?}"),
         }
     }
 
     /// Asserts that the queue's counters agree with its jobs.
-    pub async fn audit(&self) {
-        match self.see(Query::Audit { queue: self.queue.clone() }).await {
+    pub async fn assert_audit_passes(&self) {
+        match self.query(Query::Audit { queue: self.queue.clone() }).await {
             QueryResult::Audit(found) => assert!(found.is_empty(), "{}: {found:#?}", self.queue),
             other => panic!("an audit was answered {other:?}"),
         }

@@ -99,9 +99,9 @@ impl Load {
 
 impl Load {
     /// [Finishes](Self::finish) within two minutes, and panics if a guarantee was violated.
-    pub async fn judge(self, client: &Client, queue: &Name, faults: bool) -> Findings {
+    pub async fn finish_and_check(self, client: &Client, queue: &Name, faults: bool) -> Findings {
         let journal = self.finish(client, queue, Duration::from_secs(120)).await;
-        let found = journal.judge(&dead_ids(client, queue).await, faults);
+        let found = journal.check_guarantees(&dead_ids(client, queue).await, faults);
         assert!(found.broken.is_empty(), "{:#?}", found.broken);
         assert!(found.pushed > 0 && found.acked > 0, "{found:?}");
         found
@@ -162,7 +162,7 @@ impl Worker {
     async fn push(&mut self, jobs: Vec<NewJob>) {
         for job in &jobs {
             let delay = Duration::from_millis(job.delay_ms);
-            self.journal.pushing(job.id.as_str(), &job.payload, job.max_attempts, delay);
+            self.journal.record_push_start(job.id.as_str(), &job.payload, job.max_attempts, delay);
         }
         loop {
             match self.call(Command::Push { jobs: jobs.clone() }, Duration::ZERO).await {
@@ -170,7 +170,7 @@ impl Worker {
                     assert_eq!(pushed.len(), jobs.len());
                     for (job, pushed) in jobs.iter().zip(pushed) {
                         assert!(!matches!(pushed, Pushed::Refused(_)), "{pushed:?}");
-                        self.journal.pushed(job.id.as_str());
+                        self.journal.record_push_confirmed(job.id.as_str());
                     }
                     return;
                 }
@@ -206,7 +206,13 @@ impl Worker {
                         let from = if job.lease_ms < lease_ms { Instant::now() } else { sent };
                         let id = receipt.id.as_str();
                         let of = (from.min(sent), lease);
-                        self.journal.delivered(id, receipt.token, job.attempt, &job.payload, of);
+                        self.journal.record_delivery(
+                            id,
+                            receipt.token,
+                            job.attempt,
+                            &job.payload,
+                            of,
+                        );
                     }
                     for job in popped.jobs {
                         self.work(job).await;
@@ -223,10 +229,10 @@ impl Worker {
         let receipts = vec![job.receipt.clone()];
         match chance {
             0 => {} // Forgotten: the lease ends.
-            1..=5 => self.fail(&job, false).await,
-            6 => self.fail(&job, true).await,
+            1..=5 => self.nack_or_reject(&job, false).await,
+            6 => self.nack_or_reject(&job, true).await,
             7..=9 => {
-                self.journal.settling(job.receipt.id.as_str(), job.receipt.token);
+                self.journal.record_settlement_start(job.receipt.id.as_str(), job.receipt.token);
                 // The result does not matter, because the lease expires anyway.
                 drop(self.call(Command::Release { receipts }, Duration::ZERO).await);
             }
@@ -237,7 +243,7 @@ impl Worker {
                 if done == Ok(Outcome::Settled(vec![Settled::Done])) {
                     let id = job.receipt.id.as_str();
                     let token = job.receipt.token;
-                    self.journal.extended(id, token, sent + Duration::from_secs(3));
+                    self.journal.record_extension(id, token, sent + Duration::from_secs(3));
                 }
                 self.ack(&job.receipt).await;
             }
@@ -245,9 +251,9 @@ impl Worker {
         }
     }
 
-    async fn fail(&self, job: &Delivery, for_good: bool) {
+    async fn nack_or_reject(&self, job: &Delivery, for_good: bool) {
         let id = job.receipt.id.as_str();
-        self.journal.settling(id, job.receipt.token);
+        self.journal.record_settlement_start(id, job.receipt.token);
         let receipts = vec![job.receipt.clone()];
         let error = "the test wants it so".to_owned();
         let command = if for_good {
@@ -258,7 +264,7 @@ impl Worker {
         if let Ok(Outcome::Settled(settled)) = self.call(command, Duration::ZERO).await
             && settled == [Settled::Dead]
         {
-            self.journal.died(id);
+            self.journal.record_dead_letter(id);
         }
     }
 
@@ -266,18 +272,18 @@ impl Worker {
     async fn ack(&self, receipt: &Receipt) {
         let id = receipt.id.as_str();
         let token = receipt.token;
-        self.journal.settling(id, token);
+        self.journal.record_settlement_start(id, token);
         let mut sent = Instant::now();
         for _ in 0..20 {
             let ack = Command::Ack { receipts: vec![receipt.clone()] };
             match self.call(ack, Duration::ZERO).await {
                 Ok(Outcome::Settled(settled)) => {
-                    return self.journal.acked(id, token, sent, settled == [Settled::Done]);
+                    return self.journal.record_ack(id, token, sent, settled == [Settled::Done]);
                 }
                 Ok(other) => panic!("an ack was answered {other:?}"),
                 Err(_) => {
                     // The acknowledgement may have taken effect, or may still do so.
-                    self.journal.maybe_acked(id);
+                    self.journal.record_unconfirmed_ack(id);
                     sleep(Duration::from_millis(50)).await;
                     sent = Instant::now();
                 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::{Mix, left, watch, work};
+use super::{Mix, wait_for_no_leftovers, watch, work};
 use crate::history::{Recorder, Report, SharedHistory, Us};
 use crate::process::Cluster;
 
@@ -31,9 +31,9 @@ impl Load {
     /// Starts the clients. Each of `faults` must happen before the run ends.
     pub fn start(cluster: &Cluster, seed: u64, mix: Mix, faults: &[&str]) -> Self {
         let recorder = Recorder::on_real_time();
-        recorder.lock_delay_ms(1_000);
+        recorder.set_lock_delay_ms(1_000);
         for fault in faults {
-            recorder.wants(fault);
+            recorder.require_fault(fault);
         }
         let stop = Arc::new(AtomicBool::new(false));
         let workers = (0..CLIENTS)
@@ -58,15 +58,15 @@ impl Load {
     }
 
     /// Returns the current time, to mark the start of a fault.
-    pub fn begin(&self) -> Us {
+    pub fn now(&self) -> Us {
         self.recorder.now()
     }
 
     /// Waits for a leader, and then records the fault as an outage from `begin` until now.
-    pub async fn recovered(&self, cluster: &Cluster, fault: &str, begin: Us) {
+    pub async fn record_recovery(&self, cluster: &Cluster, fault: &str, begin: Us) {
         cluster.wait_for_leader().await;
         self.recorder.fired(fault);
-        self.recorder.outage(begin);
+        self.recorder.record_outage(begin);
     }
 
     /// Stops the workers, waits for the nodes to converge, and checks the history.
@@ -80,7 +80,8 @@ impl Load {
         }
         self.watcher.await.unwrap_or_else(|e| panic!("{e}"));
         let patience = Duration::from_millis(Mix::default().ttl_ms) + ALL_OVER;
-        self.recorder.remains(left(&cluster.client("asker"), patience).await);
+        self.recorder
+            .record_leftovers(wait_for_no_leftovers(&cluster.client("asker"), patience).await);
         cluster.wait_for_convergence().await;
         let report = self.recorder.history().assert();
         println!("{report}");

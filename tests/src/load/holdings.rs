@@ -58,8 +58,9 @@ pub fn acquire(lock: &str, owner: &str, wait_ms: u64) -> Command {
     }
 }
 
-/// Takes `count` locks `prefix-0…`, each by an owner of its own, all in one session.
-pub async fn hold(client: &Client, session: SessionId, prefix: &str, count: u64) {
+/// Acquires `count` locks, named `prefix-0` and so on, in one session. Each lock has a different
+/// owner.
+pub async fn acquire_many_locks(client: &Client, session: SessionId, prefix: &str, count: u64) {
     let calls = (0..count).map(|i| async move {
         let lock = format!("{prefix}-{i}");
         let command = acquire(&lock, &format!("holder-{i}"), 0);

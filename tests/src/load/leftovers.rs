@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 /// Polls for up to `patience` until no holder, waiter or session remains. Returns descriptions of
 /// those that still do.
-pub async fn left(client: &Client, patience: Duration) -> Vec<String> {
+pub async fn wait_for_no_leftovers(client: &Client, patience: Duration) -> Vec<String> {
     let deadline = Instant::now() + patience;
     loop {
         let found = list_leftovers(client).await;

@@ -47,7 +47,7 @@ impl Ledger {
     /// # Panics
     /// If a conflicting holder exists, or the token of an exclusive hold is not larger than all
     /// earlier ones.
-    fn enter(&self, session: &Session, guard: &LockGuard) {
+    fn record_acquire(&self, session: &Session, guard: &LockGuard) {
         if !guard.is_valid() {
             return;
         }
@@ -70,7 +70,7 @@ impl Ledger {
     }
 
     /// Records that a holder is about to release its lock.
-    fn leave(&self, guard: &LockGuard) {
+    fn record_release(&self, guard: &LockGuard) {
         if let Some(entry) = self.locks.lock().get_mut(guard.name().as_str()) {
             entry.inside.remove(&guard.token().0);
         }
@@ -156,9 +156,9 @@ async fn hold_and_release(
     guard: LockGuard,
     random: &mut SmallRng,
 ) -> bool {
-    ledger.enter(session, &guard);
+    ledger.record_acquire(session, &guard);
     sleep(Duration::from_millis(random.random_range(0..8))).await;
-    ledger.leave(&guard);
+    ledger.record_release(&guard);
     match random.random_range(0..3) {
         0 => drop(guard),
         // A release whose future is dropped continues in the background.

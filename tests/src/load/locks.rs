@@ -113,7 +113,7 @@ impl Session {
             None => (Answer::Unknown, Err(SessionEnded)),
             Some(other) => panic!("a release was answered by {other:?}"),
         };
-        self.recorder.returned(pending, answer);
+        self.recorder.record_answer(pending, answer);
         result
     }
 
@@ -136,7 +136,7 @@ impl Session {
             None => Answer::Unknown,
             Some(other) => panic!("a look at a lock was answered by {other:?}"),
         };
-        self.recorder.returned(pending, answer);
+        self.recorder.record_answer(pending, answer);
     }
 
     /// Writes to the resource that the lock guards, and returns whether the token was accepted.
@@ -147,7 +147,7 @@ impl Session {
     fn record_call(&self, seq: u64, owner: &str, action: Action) -> Pending {
         let client = self.number;
         let session = self.id.0;
-        self.recorder.called(Invocation { client, session, request: seq, owner, action })
+        self.recorder.record_call(Invocation { client, session, request: seq, owner, action })
     }
 
     /// Sends a command that may have to wait, waits for its outcome, and records the answer.
@@ -162,7 +162,7 @@ impl Session {
         let pending = self.record_call(seq, owner, action);
         let request = self.request(seq, seq, command);
         let Some(outcome) = self.wait_for_outcome(pending, seq, &request, way).await else {
-            self.recorder.returned(pending, Answer::Unknown);
+            self.recorder.record_answer(pending, Answer::Unknown);
             return Err(SessionEnded);
         };
         let over = matches!(outcome, Outcome::SessionExpired);
@@ -173,7 +173,7 @@ impl Session {
         let granted =
             if let Answer::Granted(grants) = &answer { Some(grants.clone()) } else { None };
         let lost = over || answer == Answer::NotHolder;
-        self.recorder.returned(pending, answer);
+        self.recorder.record_answer(pending, answer);
         if lost {
             return Err(SessionEnded);
         }
@@ -229,7 +229,7 @@ impl Session {
 
     /// Cancels the request `target`, and returns its outcome.
     async fn cancel(&self, pending: Pending, target: u64) -> Option<Outcome> {
-        self.recorder.withdrawing(pending);
+        self.recorder.record_withdrawal(pending);
         let command = Command::Cancel { target: self.key(target) };
         let request = self.request(self.next_seq(), target, command);
         match self.send_with_retries(&request, GIVE_UP).await? {

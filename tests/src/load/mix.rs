@@ -76,16 +76,16 @@ impl Mix {
     pub(super) fn pick_locks(self, random: &mut SmallRng) -> Vec<(String, Mode)> {
         let count = if random.random_bool(self.group) { random.random_range(2..=3) } else { 1 };
         let all: Vec<u32> = (0..self.locks).collect();
-        all.sample(random, count).map(|lock| (lock_name(*lock), self.mode(random))).collect()
+        all.sample(random, count).map(|lock| (lock_name(*lock), self.pick_mode(random))).collect()
     }
 
     /// Picks a random lock and mode. Returns `None` if that lock is already held.
-    pub(super) fn unheld_lock(
+    pub(super) fn pick_unheld_lock(
         self,
         random: &mut SmallRng,
         held: impl Fn(&str) -> bool,
     ) -> Option<(String, Mode)> {
-        let want = (lock_name(random.random_range(0..self.locks)), self.mode(random));
+        let want = (lock_name(random.random_range(0..self.locks)), self.pick_mode(random));
         (!held(&want.0)).then_some(want)
     }
 
@@ -94,7 +94,7 @@ impl Mix {
         lock_name(random.random_range(0..self.locks))
     }
 
-    fn mode(self, random: &mut SmallRng) -> Mode {
+    fn pick_mode(self, random: &mut SmallRng) -> Mode {
         let drawn = random.random_range(0.0..1.0);
         if drawn < self.shared {
             Mode::Shared
@@ -105,7 +105,7 @@ impl Mix {
         }
     }
 
-    pub(super) fn wait_mode(self, random: &mut SmallRng) -> WaitMode {
+    pub(super) fn pick_wait_mode(self, random: &mut SmallRng) -> WaitMode {
         let drawn = random.random_range(0.0..1.0);
         let wait_ms = if drawn < self.impatient {
             0

@@ -11,7 +11,7 @@ mod watch;
 mod worker;
 
 pub use clients::Load;
-pub use leftovers::left;
+pub use leftovers::wait_for_no_leftovers;
 pub use locks::{SessionEnded, WaitMode};
 pub use mix::Mix;
 pub use session::Session;

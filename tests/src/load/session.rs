@@ -58,7 +58,7 @@ impl Session {
         let LockReply::Outcome(Outcome::SessionOpened { session, ttl_ms }) = reply else {
             panic!("opening a session was answered by {reply:?}");
         };
-        recorder.opened(number, session.0, ttl_ms, sent);
+        recorder.record_session_opened(number, session.0, ttl_ms, sent);
         let keep = keep_alive(client.clone(), Arc::clone(&recorder), session, ttl_ms);
         let keeping = tokio::spawn(keep);
         let seq = AtomicU64::new(0);
@@ -72,7 +72,7 @@ impl Session {
     }
 
     /// Returns whether the client has learned that the session expired.
-    pub fn is_over(&self) -> bool {
+    pub fn has_expired(&self) -> bool {
         self.keeping.is_finished()
     }
 
@@ -89,7 +89,7 @@ impl Session {
     }
 
     /// Abandons the session without closing it, as a killed process does.
-    pub fn die(self) {
+    pub fn abandon(self) {
         self.recorder.lease(self.id.0, |lease, now| {
             lease.ended.get_or_insert(now);
         });

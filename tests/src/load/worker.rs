@@ -1,4 +1,4 @@
-//! A client that takes and gives back locks until it is told to stop.
+//! A test client that acquires and releases locks until it is told to stop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,11 +36,11 @@ pub async fn work(
         );
         let Some(session) = opened.await else { continue };
         let mut useful = true;
-        while useful && !session.is_over() && !stop.load(Ordering::Relaxed) {
+        while useful && !session.has_expired() && !stop.load(Ordering::Relaxed) {
             useful = run_round(&session, &mut random, mix).await.is_ok();
             sleep(Duration::from_millis(random.random_range(0..=mix.pause_ms))).await;
         }
-        if useful && !session.is_over() { session.close().await } else { session.die() }
+        if useful && !session.has_expired() { session.close().await } else { session.abandon() }
     }
 }
 
@@ -52,16 +52,16 @@ async fn run_round(session: &Session, random: &mut SmallRng, mix: Mix) -> Result
     }
     let owner = session.new_owner();
     let wants = mix.pick_locks(random);
-    let way = mix.wait_mode(random);
+    let way = mix.pick_wait_mode(random);
     let Some(mut held) = session.acquire(&owner, &wants, way).await? else { return Ok(()) };
     use_locks(session, random, mix, &held).await;
     if random.random_bool(mix.reenter) {
-        enter_again(session, &owner, random, mix, &mut held).await?;
+        reenter_random_lock(session, &owner, random, mix, &mut held).await?;
     }
     if random.random_bool(mix.nested)
-        && let Some(want) = mix.unheld_lock(random, |lock| held.iter().any(|h| h.lock == lock))
+        && let Some(want) = mix.pick_unheld_lock(random, |lock| held.iter().any(|h| h.lock == lock))
     {
-        let more = session.acquire(&owner, &[want], mix.wait_mode(random)).await?;
+        let more = session.acquire(&owner, &[want], mix.pick_wait_mode(random)).await?;
         held.extend(more.into_iter().flatten());
     }
     if random.random_bool(mix.convert) {
@@ -91,7 +91,7 @@ async fn use_locks(session: &Session, random: &mut SmallRng, mix: Mix, held: &[G
     sleep(Duration::from_millis(random.random_range(0..=mix.hold_ms) / 2)).await;
 }
 
-async fn enter_again(
+async fn reenter_random_lock(
     session: &Session,
     owner: &str,
     random: &mut SmallRng,
@@ -101,7 +101,7 @@ async fn enter_again(
     let at = random.random_range(0..held.len());
     let Some(grant) = held.get_mut(at) else { return Ok(()) };
     let want = (grant.lock.clone(), grant.mode);
-    let again = session.acquire(owner, &[want], mix.wait_mode(random)).await?;
+    let again = session.acquire(owner, &[want], mix.pick_wait_mode(random)).await?;
     if let Some(again) = again.and_then(|grants| grants.into_iter().next()) {
         *grant = again;
     }
@@ -124,7 +124,7 @@ async fn convert(
         Mode::Shared => Mode::Exclusive,
         Mode::Permits { .. } => return Ok(()),
     };
-    if let Some(converted) = session.convert(owner, grant, to, mix.wait_mode(random)).await? {
+    if let Some(converted) = session.convert(owner, grant, to, mix.pick_wait_mode(random)).await? {
         *grant = converted;
     }
     Ok(())

@@ -57,6 +57,6 @@ impl Access {
 }
 
 /// Returns the credentials that this process currently uses.
-pub fn used() -> Option<Access> {
+pub fn current_access() -> Option<Access> {
     USED.lock().clone()
 }

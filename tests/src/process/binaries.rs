@@ -1,4 +1,4 @@
-//! Finds the programs under test beside the test itself, and refuses stale ones.
+//! Finds the binaries under test in the test's target folder, and rejects outdated ones.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ pub fn dsctl() -> PathBuf {
 }
 
 /// Returns a PATH with the programs under test ahead of the system's.
-pub fn path() -> OsString {
+pub fn search_path() -> OsString {
     let folder = dsd().parent().expect("a program is in a folder").to_owned();
     assert_eq!(dsctl().parent(), Some(folder.as_path()));
     let system = std::env::var_os("PATH").unwrap_or_default();
@@ -25,7 +25,7 @@ pub fn path() -> OsString {
 }
 
 /// Runs an installer in `tests/scripts`, and returns the folder of programs that it prints.
-pub fn installed_by(script: &str, name: &str) -> PathBuf {
+pub fn run_installer(script: &str, name: &str) -> PathBuf {
     let script = format!("tests/scripts/{script}");
     let output = Command::new(crate::source::root().join(&script)).arg(name).output();
     let output = output.expect("the installer can be run");
@@ -47,11 +47,11 @@ fn program(name: &str) -> PathBuf {
     assert!(path.exists(), "{} does not exist: {fix}", path.display());
     // The dependency file that Cargo writes beside a program names every source it was built from.
     if let Ok(list) = std::fs::read_to_string(path.with_extension("d")) {
-        let built = modified(&path);
+        let built = modification_time(&path);
         // Ignore git's files, which only supply the commit id and may change while tests run.
         let sources = list.split_whitespace().skip(1).filter(|file| !file.contains("/.git/"));
         for source in sources.map(Path::new) {
-            let newer = built < modified(source);
+            let newer = built < modification_time(source);
             let source = source.display();
             assert!(!newer, "{} is older than {source}: {fix}", path.display());
         }
@@ -68,6 +68,6 @@ fn profile_folder() -> PathBuf {
     folder.to_owned()
 }
 
-fn modified(path: &Path) -> Option<SystemTime> {
+fn modification_time(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).and_then(|m| m.modified()).ok()
 }

@@ -18,7 +18,7 @@ pub fn environment(file: &Path) -> Vec<(String, String)> {
 }
 
 /// Returns environment variables that freeze all clocks of a process at the start of `year`.
-pub fn frozen(year: u32) -> [(&'static str, String); 3] {
+pub fn frozen_clock_environment(year: u32) -> [(&'static str, String); 3] {
     [
         ("LD_PRELOAD", library().display().to_string()),
         ("FAKETIME", format!("{year}-01-01 00:00:00")),
@@ -27,7 +27,7 @@ pub fn frozen(year: u32) -> [(&'static str, String); 3] {
 }
 
 /// Returns the Unix time, in seconds, that a process with this environment sees.
-pub fn told(environment: &[(String, String)]) -> i64 {
+pub fn observed_unix_time(environment: &[(String, String)]) -> i64 {
     let output = Command::new("date")
         .arg("+%s")
         .envs(environment.iter().map(|(k, v)| (k, v)))

@@ -37,7 +37,8 @@ pub struct Plan {
 /// A cluster's nodes, files and ports. Dropping it kills the nodes.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The nodes, `node-lock-1` (or of its role) first.
+    /// The nodes in order of their numbers, starting with `node-lock-1` or its equivalent for
+    /// another role.
     pub nodes: Vec<Node>,
     /// Controls the network faults between the nodes, if they are proxied.
     pub faults: Faults,
@@ -47,7 +48,7 @@ pub struct Cluster {
     folder: Option<TempDir>,
 }
 
-/// A leader whom a quorum acknowledges.
+/// A Raft leader that a quorum has acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
     /// The leader's index in [`Cluster::nodes`].
@@ -125,8 +126,8 @@ impl Cluster {
     pub async fn start_alone(plan: Plan) -> Self {
         let mut cluster = Self::prepare(plan);
         let first = cluster.node(0).advertise.clone();
-        cluster.nodes.iter().for_each(|node| node.list_peers(&[&first]));
-        cluster.node(0).list_peers(&[]);
+        cluster.nodes.iter().for_each(|node| node.set_peer_addresses(&[&first]));
+        cluster.node(0).set_peer_addresses(&[]);
         cluster.start_proxies().await;
         cluster.node(0).spawn();
         cluster.wait_for_leader().await;

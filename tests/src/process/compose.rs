@@ -111,7 +111,7 @@ impl Compose {
             .env("COMPOSE_FILE", &self.file)
             .env("COMPOSE", program())
             .env(HEALTH.0, HEALTH.1)
-            .env("PATH", binaries::path())
+            .env("PATH", binaries::search_path())
             .env("HOME", home)
             .env_remove("XDG_CONFIG_HOME")
             .stdin(Stdio::null());
@@ -151,7 +151,7 @@ impl Compose {
     ///
     /// # Panics
     /// If the cluster exports nothing that can be read.
-    pub fn enter(&self) {
+    pub fn use_cluster_credentials(&self) {
         let exported = self.exec("node_lock_1", &["dsctl", "context", "export"]);
         let context: Value = serde_json::from_str(&exported).expect("an exported context");
         let access = context.get("access").expect("a closed cluster");

@@ -62,7 +62,7 @@ impl Dev {
     }
 
     /// Returns everything that the process has logged.
-    pub fn logged(&self) -> String {
+    pub fn log_contents(&self) -> String {
         self.log.lock().clone()
     }
 }
@@ -73,7 +73,7 @@ impl Drop for Dev {
         drop(self.child.kill());
         drop(self.child.wait());
         if !std::thread::panicking() {
-            panics::assert_none("dsd dev", &self.logged());
+            panics::assert_none("dsd dev", &self.log_contents());
         }
     }
 }

@@ -8,7 +8,7 @@ use super::dsctl::{self, Run};
 const SPEED: [&str; 5] =
     ["DS-RAFT-008", "DS-WRITE-002", "DS-WRITE-003", "DS-WRITE-005", "DS-WRITE-006"];
 
-/// A report, and how the command ended.
+/// The report and exit status of one `dsctl doctor` run.
 #[derive(Debug)]
 pub struct Diagnosis {
     /// The raw output and exit code.
@@ -29,7 +29,7 @@ impl From<Run> for Diagnosis {
 
 impl Diagnosis {
     /// Waits for a finding whose summary has that text, and returns its summary and its fix.
-    pub async fn finding(cluster: &super::Cluster, text: &str) -> (String, String) {
+    pub async fn wait_for_finding(cluster: &super::Cluster, text: &str) -> (String, String) {
         let found = async || {
             let report = Self::of(&cluster.endpoints()).await.document;
             report.get("checks")?.as_array()?.iter().find_map(|check| {
@@ -42,18 +42,18 @@ impl Diagnosis {
 
     /// Runs `dsctl doctor cluster health` against these endpoints.
     pub async fn of(endpoints: &str) -> Self {
-        Self::with(endpoints, &["doctor", "cluster", "health"]).await
+        Self::run_command(endpoints, &["doctor", "cluster", "health"]).await
     }
 
     /// Runs the given `dsctl` command, and parses its report.
-    pub async fn with(endpoints: &str, arguments: &[&str]) -> Self {
+    pub async fn run_command(endpoints: &str, arguments: &[&str]) -> Self {
         let mut arguments = arguments.to_vec();
         arguments.extend(["-o", "json"]);
         Self::from(dsctl::run(endpoints, &arguments).await)
     }
 
     /// Returns the id and node of the root cause.
-    pub fn root(&self) -> (String, String) {
+    pub fn root_cause(&self) -> (String, String) {
         (text(&self.document, "/root_cause/id"), text(&self.document, "/root_cause/node"))
     }
 
@@ -73,7 +73,7 @@ impl Diagnosis {
     #[track_caller]
     pub fn expect(&self, verdict: &str, id: &str, node: &str) -> &Self {
         let root = (id.to_owned(), node.to_owned());
-        assert_eq!((self.verdict.as_str(), self.root()), (verdict, root), "{}", self.run);
+        assert_eq!((self.verdict.as_str(), self.root_cause()), (verdict, root), "{}", self.run);
         let code = i32::from(verdict == "failed");
         assert_eq!(self.run.code, code, "{}", self.run);
         let fix = text(&self.document, "/root_cause/fix");

@@ -74,7 +74,7 @@ pub fn command(endpoints: &str, arguments: &[&str]) -> Command {
         .env("TMPDIR", "/var/tmp")
         .env("DSCTL_OWNER", "tester@bench")
         .stdin(Stdio::null());
-    if let Some(access) = access::used() {
+    if let Some(access) = access::current_access() {
         command.envs(access.variables());
     }
     if !endpoints.is_empty() {

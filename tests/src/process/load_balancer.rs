@@ -11,7 +11,7 @@ use super::local::wait_until_ready;
 use super::ports::Ports;
 use crate::source::root;
 
-/// Which load balancer, and for which protocol.
+/// The load balancer program to run, and the protocol that it proxies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Balancer {
     /// nginx, for HTTP.
@@ -44,7 +44,7 @@ impl BalancerPlan {
         Self { kind, host: "127.0.0.1", cuts: false, bare: false, edits: &[] }
     }
 
-    fn program(&self) -> (&'static str, &'static str) {
+    fn program_and_config_names(&self) -> (&'static str, &'static str) {
         match self.kind {
             Balancer::Nginx => ("nginx", "nginx.conf"),
             Balancer::Haproxy | Balancer::HaproxyTcp => ("haproxy", "haproxy.cfg"),
@@ -52,7 +52,7 @@ impl BalancerPlan {
     }
 
     fn configuration(&self, address: &str, nodes: &[String]) -> String {
-        let file = root().join("docker/proxies").join(self.program().1);
+        let file = root().join("docker/proxies").join(self.program_and_config_names().1);
         let mut text = Text(fs::read_to_string(file).expect("the configuration can be read"));
         assert_eq!(nodes.len(), 3, "the configurations name three nodes");
         for (number, node) in (1..).zip(nodes) {
@@ -121,7 +121,7 @@ impl Text {
 /// A running load balancer. Dropping it kills the process.
 #[derive(Debug)]
 pub struct LoadBalancer {
-    /// Where it listens, `host:port`.
+    /// The address on which the load balancer listens, as `host:port`.
     pub address: String,
     child: Child,
     folder: TempDir,
@@ -132,7 +132,7 @@ impl LoadBalancer {
     /// Starts the load balancer in front of three nodes, which should be ready, and waits until it
     /// listens.
     pub async fn start(plan: BalancerPlan, nodes: &[String]) -> Self {
-        let (name, file) = plan.program();
+        let (name, file) = plan.program_and_config_names();
         let folder = TempDir::with_prefix("dsync-proxy-").expect("a temporary folder can be made");
         let mut ports = Ports::claim();
         let address = format!("{}:{}", plan.host, ports.take());
@@ -162,7 +162,7 @@ impl LoadBalancer {
         let mut this = Self { address, child, folder, _ports: ports };
         wait_until_ready("the load balancer to listen", async || {
             let ended = this.child.try_wait().expect("a child can be waited for");
-            assert!(ended.is_none(), "{name} does not start:\n{}", this.logged());
+            assert!(ended.is_none(), "{name} does not start:\n{}", this.log_contents());
             TcpStream::connect(&this.address).await.ok()
         })
         .await;
@@ -178,13 +178,14 @@ impl LoadBalancer {
         for backend in ["dsync", "polls"] {
             for number in 1..=3 {
                 let line = format!("Health check for server {backend}/dsync-{number} ");
-                wait_until_ready(&line, async || self.logged().contains(&line).then_some(())).await;
+                wait_until_ready(&line, async || self.log_contents().contains(&line).then_some(()))
+                    .await;
             }
         }
     }
 
     /// Returns everything that the load balancer has logged.
-    pub fn logged(&self) -> String {
+    pub fn log_contents(&self) -> String {
         let log = fs::read(self.folder.path().join("log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
@@ -197,7 +198,7 @@ impl Drop for LoadBalancer {
         drop(self.child.kill());
         drop(self.child.wait());
         if std::thread::panicking() {
-            let log = self.logged();
+            let log = self.log_contents();
             let end: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(20)).collect();
             eprintln!("-- the end of the load balancer's log\n{}", end.join("\n"));
         }

@@ -62,7 +62,7 @@ impl Local {
         }
         local.leader().await;
         // Two nodes can elect a leader before the third has joined.
-        local.converge().await;
+        local.wait_for_convergence().await;
         local
     }
 
@@ -96,16 +96,16 @@ impl Local {
     /// Tells the others why a node has ended, as `dsd` does.
     async fn send_shutdown_notice(&self, at: usize, why: &Explanation) {
         let net: Net = Arc::new(TcpNetwork);
-        ShutdownNotice::of(self.config(at), &net)
+        ShutdownNotice::for_node(self.config(at), &net)
             .expect("its name is valid")
-            .tell(why.clone())
+            .send_exit_reason(why.clone())
             .await;
     }
 
     /// Waits until a node fails by itself, and returns its error message.
-    pub async fn ended(&mut self, at: usize) -> String {
+    pub async fn wait_for_failure(&mut self, at: usize) -> String {
         let node = self.nodes.get_mut(at).and_then(Option::take).expect("it runs");
-        let ended = tokio::time::timeout(ELECTION_PATIENCE, node.failed()).await;
+        let ended = tokio::time::timeout(ELECTION_PATIENCE, node.wait_for_failure()).await;
         let why = ended.expect("it ends by itself");
         self.send_shutdown_notice(at, &why).await;
         // Close the node's listeners, as the exit of its process would.
@@ -178,7 +178,7 @@ impl Local {
 
     /// Waits until all nodes have applied the same entries, and asserts that their states are
     /// equal.
-    pub async fn converge(&self) -> Vec<RaftStatus> {
+    pub async fn wait_for_convergence(&self) -> Vec<RaftStatus> {
         wait_until("one state on all nodes", async || {
             let mut views = Vec::new();
             for at in 0..3 {
@@ -190,7 +190,7 @@ impl Local {
     }
 
     /// Transfers leadership to the node at index `at`.
-    pub async fn lead(&self, at: usize) {
+    pub async fn transfer_leadership_to(&self, at: usize) {
         let to = self.config(at).node_id.clone();
         wait_until_ready("the leadership to arrive", async || {
             let options = CallOptions { timeout: Duration::from_secs(5), ..CallOptions::default() };

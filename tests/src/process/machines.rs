@@ -26,19 +26,19 @@ pub fn prepare(size: usize, founders: usize, lines: &str) -> Cluster {
 /// Starts `size` nodes, founds their cluster, and waits until all serve.
 pub async fn start(size: usize, lines: &str) -> Cluster {
     let mut cluster = prepare(size, size, lines);
-    found(&mut cluster).await;
+    start_and_initialize(&mut cluster).await;
     cluster
 }
 
 /// Starts prepared nodes, founds their cluster, and waits until all serve.
-pub async fn found(cluster: &mut Cluster) {
+pub async fn start_and_initialize(cluster: &mut Cluster) {
     cluster.spawn_all().await;
     cluster.dsctl(&["cluster", "init", "--timeout", "30s"]).await.expect(0);
-    all_serve(cluster).await;
+    wait_until_all_roles_serve(cluster).await;
 }
 
 /// Waits until every node that the cluster knows serves all its roles.
-pub async fn all_serve(cluster: &Cluster) {
+pub async fn wait_until_all_roles_serve(cluster: &Cluster) {
     cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "60s"]).await.expect(0);
 }
 

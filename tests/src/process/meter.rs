@@ -26,13 +26,14 @@ end
 local redis = { call = counted(real.call), pcall = counted(real.pcall), error_reply = real.error_reply }
 ";
 
-/// With `DSYNC_SLOWLOG` set, nothing is counted, and the time of the longest call is printed instead.
+/// Returns whether `DSYNC_SLOWLOG` is set, in which case the duration of the longest script call is
+/// printed instead of counting commands and bytes.
 fn is_timed() -> bool {
     std::env::var_os("DSYNC_SLOWLOG").is_some()
 }
 
 /// Wraps a script so that it records the most commands and bytes used by any call.
-pub fn metered(script: &str) -> String {
+pub fn instrument_script(script: &str) -> String {
     if is_timed() {
         return script.to_owned();
     }

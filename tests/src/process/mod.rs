@@ -41,7 +41,7 @@ pub use redis::{Redis, RedisPlan};
 
 /// Returns the real network, with the credentials of the last [`Access::enter`] if there was one.
 pub fn net() -> dsync::net::Net {
-    match access::used() {
+    match access::current_access() {
         Some(access) => access.net(),
         None => std::sync::Arc::new(dsync::net::TcpNetwork),
     }

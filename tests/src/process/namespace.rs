@@ -74,7 +74,7 @@ impl Namespace {
 
     /// Adds a machine for clients, which reaches this one at [`Remote::NEAR`]. It reaches
     /// [`Remote::FAR`], another address of this machine, only if it is `routed`.
-    pub async fn remote(&self, routed: bool) -> Remote {
+    pub async fn add_remote_machine(&self, routed: bool) -> Remote {
         // The `cat` process keeps the second namespace alive, and exits when the test ends.
         let mut keeper = Command::new("unshare");
         keeper.args(["--net", "cat"]).stdin(Stdio::piped()).stdout(Stdio::null());
@@ -114,7 +114,7 @@ impl Namespace {
 
     /// Starts the only name server of the namespace. Names with fewer dots than `ndots` are first
     /// tried in a search domain that has a wildcard.
-    pub fn name_server(&self, ndots: u8) -> NameServer {
+    pub fn start_name_server(&self, ndots: u8) -> NameServer {
         let resolver = format!("nameserver 127.0.0.1\nsearch {SEARCH}\noptions ndots:{ndots}\n");
         for (name, text) in [("resolv.conf", &*resolver), ("nsswitch.conf", "hosts: files dns\n")] {
             let file = self.folder.path().join(name);
@@ -125,12 +125,12 @@ impl Namespace {
     }
 }
 
-/// A second network namespace, whose programs come from an address that is not the nodes' own.
+/// A second network namespace, whose programs connect from a different address than the nodes' own.
 #[derive(Debug)]
 pub struct Remote(Child);
 
 impl Remote {
-    /// The test's address on the link between the two.
+    /// The test's own address on the link to the remote namespace.
     pub const NEAR: &str = "10.99.0.1";
     /// An address that is reached through `NEAR`, like that of a node behind a load balancer.
     pub const FAR: &str = "10.98.0.1";
@@ -233,7 +233,7 @@ impl NameServer {
     }
 
     /// Sets how the server answers queries.
-    pub fn answers(&self, how: Answers) {
+    pub fn set_answer_mode(&self, how: Answers) {
         self.0.lock().answers = how;
     }
 }

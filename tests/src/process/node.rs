@@ -27,7 +27,7 @@ pub struct Node {
     pub advertise: String,
     /// The address of the metrics and health endpoints, as `host:port`.
     pub metrics: String,
-    /// Its `.env` file.
+    /// The path of the node's `.env` file.
     pub env_file: PathBuf,
     /// The node's `DATA_DIR`.
     pub data_dir: PathBuf,
@@ -158,7 +158,7 @@ impl Node {
     }
 
     /// Returns how often the node was started.
-    pub fn starts(&self) -> u32 {
+    pub fn start_count(&self) -> u32 {
         self.starts
     }
 
@@ -174,7 +174,7 @@ impl Node {
 
     /// Kills the process with SIGKILL, and waits until it has exited.
     pub fn kill(&mut self) {
-        // Records a crash that happened before.
+        // Poll first, to record a crash that happened before this kill.
         self.poll_exit();
         self.wait_for_log_writer();
         if let Some(mut child) = self.child.take() {
@@ -263,20 +263,20 @@ impl Node {
     }
 
     /// Waits until the node has logged `text`.
-    pub async fn until_logged(&self, text: &str) {
+    pub async fn wait_until_logged(&self, text: &str) {
         let what = format!("{} to log {text:?}", self.name);
         super::local::wait_until(&what, async || self.logged().contains(text).then_some(())).await;
     }
 
     /// Replaces text in the node's `.env` file, which takes effect at the next start.
-    pub fn edit(&self, from: &str, to: &str) {
+    pub fn edit_env_file(&self, from: &str, to: &str) {
         let lines = fs::read_to_string(&self.env_file).expect("the test's folder is readable");
         assert!(lines.contains(from), "{} has no {from}: {lines}", self.env_file.display());
         fs::write(&self.env_file, lines.replace(from, to)).expect("the test's folder is writable");
     }
 
     /// Sets `PEER_ADDRESSES` in the node's `.env` file.
-    pub fn list_peers(&self, peers: &[&str]) {
+    pub fn set_peer_addresses(&self, peers: &[&str]) {
         self.replace_peers(&format!("PEER_ADDRESSES={}", peers.join(",")));
     }
 
@@ -287,16 +287,19 @@ impl Node {
             .lines()
             .find(|line| line.starts_with("PEER_ADDRESSES="))
             .expect("a line for them");
-        self.edit(&format!("{old}\n"), &format!("{line}\n"));
+        self.edit_env_file(&format!("{old}\n"), &format!("{line}\n"));
     }
 
     /// Moves a node that does not run and is not proxied to another port.
     pub fn move_to(&mut self, port: u16) {
         assert!(!self.is_running(), "{} runs: stop it before moving it", self.name);
         let there = format!("127.0.0.1:{port}");
-        self.edit(&format!("NODE_ADVERTISE={}", self.listen), &format!("NODE_ADVERTISE={there}"));
+        self.edit_env_file(
+            &format!("NODE_ADVERTISE={}", self.listen),
+            &format!("NODE_ADVERTISE={there}"),
+        );
         let old = self.listen.rsplit(':').next().unwrap_or_default().to_owned();
-        self.edit(&format!("NODE_PORT={old}\n"), &format!("NODE_PORT={port}\n"));
+        self.edit_env_file(&format!("NODE_PORT={old}\n"), &format!("NODE_PORT={port}\n"));
         self.listen.clone_from(&there);
         self.advertise = there;
     }

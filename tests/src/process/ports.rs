@@ -1,4 +1,4 @@
-//! Ports that no other test, and no outgoing connection, takes while a test holds them.
+//! Reserves ports that no other test or outgoing connection can take while a test holds them.
 
 use std::net::TcpListener;
 use std::os::linux::net::SocketAddrExt as _;
@@ -19,7 +19,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Returns `None` if the name is taken.
+    /// Claims `name`, or returns `None` if it is already claimed.
     pub fn try_new(name: &str) -> Option<Self> {
         let address = SocketAddr::from_abstract_name(format!("dsync-test-{name}"));
         let socket = UnixDatagram::bind_addr(&address.expect("the name is short")).ok()?;
@@ -27,7 +27,7 @@ impl Claim {
     }
 }
 
-/// [`BLOCK`] ports, held until dropped.
+/// A block of `BLOCK` ports, which stays reserved until this value is dropped.
 #[derive(Debug)]
 pub struct Ports {
     first: u16,

@@ -35,7 +35,7 @@ pub fn all() -> Vec<Process> {
 }
 
 /// Returns the process `first`, followed by all its descendants.
-pub fn of(first: u32) -> Vec<Process> {
+pub fn with_descendants(first: u32) -> Vec<Process> {
     let all = all();
     let mut family: Vec<Process> = all.iter().filter(|one| one.pid == first).cloned().collect();
     let mut at = 0;
@@ -48,7 +48,7 @@ pub fn of(first: u32) -> Vec<Process> {
 
 /// Returns the live processes, including stopped ones, whose environment contains the entry
 /// `variable`.
-pub fn with(variable: &str) -> Vec<Process> {
+pub fn with_environment_entry(variable: &str) -> Vec<Process> {
     let has = |one: &Process| {
         let environment = fs::read(format!("/proc/{}/environ", one.pid)).unwrap_or_default();
         environment.split(|byte| *byte == 0).any(|line| line == variable.as_bytes())

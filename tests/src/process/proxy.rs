@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// What happens to bytes from one node to another.
+/// The faults that are injected into the traffic from one node to another.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Rule {
     /// Holds back all data until the rule is lifted, as TCP retransmission would.
@@ -62,7 +62,7 @@ struct Shared {
     fired: Fired,
 }
 
-/// The rules of a cluster's network; cheap to clone.
+/// The fault injection rules of a cluster's network. Clones share the same rules.
 #[derive(Debug, Clone)]
 pub struct Faults(Arc<Shared>);
 
@@ -76,7 +76,7 @@ impl Faults {
         }))
     }
 
-    /// Sets what happens to bytes from `from` to `to`.
+    /// Sets the faults that are injected into the traffic from `from` to `to`.
     pub fn set(&self, from: &str, to: &str, rule: Rule) {
         self.0.rules.lock().insert((from.to_owned(), to.to_owned()), rule);
     }

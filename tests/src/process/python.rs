@@ -4,6 +4,6 @@ use std::path::PathBuf;
 
 /// Returns the interpreter of the named environment of `tests/scripts/servers`, and installs it on
 /// first use.
-pub fn with(libraries: &str) -> PathBuf {
-    super::binaries::installed_by("servers", libraries).join("python")
+pub fn interpreter_with(libraries: &str) -> PathBuf {
+    super::binaries::run_installer("servers", libraries).join("python")
 }

@@ -21,7 +21,7 @@ pub fn program(name: &str) -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found =
         std::env::split_paths(&path).map(|folder| folder.join(name)).find(|it| it.is_file());
-    found.unwrap_or_else(|| binaries::installed_by("unpack", "redis").join(name))
+    found.unwrap_or_else(|| binaries::run_installer("unpack", "redis").join(name))
 }
 
 /// Options for starting a Redis server.
@@ -90,14 +90,15 @@ impl Redis {
     }
 
     fn spawn(&mut self) {
-        let log = OpenOptions::new().create(true).append(true).open(self.log());
+        let log = OpenOptions::new().create(true).append(true).open(self.log_path());
         let log = log.expect("the log file can be opened");
         let port = self.port.to_string();
         let server = program("redis-server");
         let mut command = Command::new(&server);
         if !self.plan.strace.is_empty() {
             command = Command::new("strace");
-            // The server stays our own child, and strace ends with it.
+            // With `--daemonize`, the server stays a direct child of this process, and strace exits
+            // with it.
             command.arg("--daemonize").args(&self.plan.strace).arg(server);
         }
         command
@@ -175,12 +176,12 @@ impl Redis {
     }
 
     /// Suspends the server with SIGSTOP. Connections stay open, but nothing is answered.
-    pub fn stop(&self) {
+    pub fn suspend(&self) {
         self.signal(Signal::STOP);
     }
 
     /// Resumes the server with SIGCONT.
-    pub fn cont(&self) {
+    pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
@@ -189,13 +190,13 @@ impl Redis {
         send(pid, signal);
     }
 
-    fn log(&self) -> PathBuf {
+    fn log_path(&self) -> PathBuf {
         self.folder.path().join("redis.log")
     }
 
     /// Returns the last lines of the server's log.
     pub fn tail(&self, lines: usize) -> String {
-        let all = std::fs::read_to_string(self.log()).unwrap_or_default();
+        let all = std::fs::read_to_string(self.log_path()).unwrap_or_default();
         let skip = all.lines().count().saturating_sub(lines);
         all.lines().skip(skip).collect::<Vec<_>>().join("\n")
     }

@@ -24,7 +24,7 @@ pub struct Watched {
     sentinels: Vec<Sentinel>,
 }
 
-/// A sentinel.
+/// A running Redis Sentinel process.
 #[derive(Debug)]
 pub struct Sentinel {
     port: u16,
@@ -73,8 +73,8 @@ impl Sentinel {
     }
 
     /// Returns the `.env` lines that point a node at this sentinel.
-    pub fn lines(&self) -> String {
-        lines_of(&[self])
+    pub fn env_lines(&self) -> String {
+        sentinel_env_lines(&[self])
     }
 
     /// Returns how many replicas and other sentinels this sentinel knows.
@@ -90,7 +90,7 @@ impl Sentinel {
 }
 
 /// Returns the `.env` lines that point a node at these sentinels, in this order.
-pub fn lines_of(sentinels: &[&Sentinel]) -> String {
+pub fn sentinel_env_lines(sentinels: &[&Sentinel]) -> String {
     let addresses: Vec<String> =
         sentinels.iter().map(|one| format!("127.0.0.1:{}", one.port)).collect();
     format!("REDIS_SENTINELS={}\nREDIS_SENTINEL_MASTER={MASTER}\n", addresses.join(","))
@@ -101,7 +101,7 @@ fn connect(port: u16) -> Option<redis::Connection> {
     client.get_connection_with_timeout(Duration::from_secs(1)).ok()
 }
 
-fn ask(port: u16, command: &str, words: &[&str]) -> redis::RedisResult<redis::Value> {
+fn send_command(port: u16, command: &str, words: &[&str]) -> redis::RedisResult<redis::Value> {
     let mut connection = connect(port).ok_or(std::io::Error::other("it does not answer"))?;
     redis::cmd(command).arg(words).query(&mut connection)
 }
@@ -130,13 +130,13 @@ impl Watched {
             sentinels.iter().all(|one| one.known_peers() == Some((2, 2)))
         })
         .await;
-        wait_until("the replicas to follow", || replicas(port) == 2).await;
+        wait_until("the replicas to follow", || connected_replica_count(port) == 2).await;
         Self { servers, sentinels }
     }
 
     /// Returns the `.env` lines that point a node at all sentinels.
-    pub fn lines(&self) -> String {
-        lines_of(&self.sentinels.iter().collect::<Vec<_>>())
+    pub fn env_lines(&self) -> String {
+        sentinel_env_lines(&self.sentinels.iter().collect::<Vec<_>>())
     }
 
     /// Returns the index of the running server that is the master.
@@ -147,13 +147,13 @@ impl Watched {
 
     /// Returns the `.env` lines that point a node at only the first sentinel.
     pub fn lines_with_one_sentinel(&self) -> String {
-        lines_of(&self.sentinels.iter().take(1).collect::<Vec<_>>())
+        sentinel_env_lines(&self.sentinels.iter().take(1).collect::<Vec<_>>())
     }
 
     /// Applies an ACL rule to the default user of the sentinel at this index.
-    pub fn restrict(&self, sentinel: usize, rule: &str) {
+    pub fn set_sentinel_acl(&self, sentinel: usize, rule: &str) {
         let port = self.sentinels.get(sentinel).expect("a sentinel of that place").port;
-        ask(port, "ACL", &["SETUSER", "default", rule]).expect("Redis 7 or later");
+        send_command(port, "ACL", &["SETUSER", "default", rule]).expect("Redis 7 or later");
     }
 
     /// Triggers a manual failover through the sentinel at this index, and waits until all servers
@@ -164,11 +164,12 @@ impl Watched {
             // By default, sentinels need ten seconds to demote the old master, and ten more to
             // notice that.
             let words = ["DEBUG", "info-period", "500", "publish-period", "400"];
-            ask(one.port, "SENTINEL", &words).expect("Redis 7 or later");
+            send_command(one.port, "SENTINEL", &words).expect("Redis 7 or later");
         }
         let port = self.sentinels.get(sentinel).expect("a sentinel of that place").port;
         let words = [&["FAILOVER", MASTER], options].concat();
-        wait_until("the sentinel to begin", || ask(port, "SENTINEL", &words).is_ok()).await;
+        wait_until("the sentinel to begin", || send_command(port, "SENTINEL", &words).is_ok())
+            .await;
         wait_until("all to follow a new master", || {
             let master = self.master().filter(|new| Some(*new) != old);
             master
@@ -209,7 +210,7 @@ fn replicas_confirm_write(port: u16, key: &str, count: usize) -> bool {
 }
 
 /// Returns the number of replicas that are connected to the server at `port`.
-pub fn replicas(port: u16) -> usize {
+pub fn connected_replica_count(port: u16) -> usize {
     info(port, "replication").matches("state=online").count()
 }
 
@@ -266,13 +267,14 @@ impl Shards {
             said.is_ok_and(|text| text.contains("cluster_state:ok") && text.contains(&known))
         };
         wait_until("the cluster to serve", || self.servers.iter().all(serves)).await;
-        let following = || self.servers.iter().map(|one| replicas(one.port())).sum::<usize>();
+        let following =
+            || self.servers.iter().map(|one| connected_replica_count(one.port())).sum::<usize>();
         wait_until("the replicas to follow", || following() == self.servers.len() - 3).await;
     }
 
     /// Returns the index of the running master that owns the key's slot.
     pub fn master_of(&self, key: &str) -> Option<usize> {
-        self.servers.iter().position(|one| ask(one.port(), "EXISTS", &[key]).is_ok())
+        self.servers.iter().position(|one| send_command(one.port(), "EXISTS", &[key]).is_ok())
     }
 
     /// Triggers a manual failover of the key's slot to a replica, and waits until the old master
@@ -287,7 +289,7 @@ impl Shards {
         wait_until("the replica to take over", || {
             // Repeat the command in case the other servers did not vote for the replica in time.
             if polls.is_multiple_of(60) {
-                drop(ask(replica, "CLUSTER", &["FAILOVER"]));
+                drop(send_command(replica, "CLUSTER", &["FAILOVER"]));
             }
             polls += 1;
             info(replica, "replication").contains("role:master")
@@ -303,7 +305,7 @@ impl Shards {
         let from = self.master_of(key).expect("one of them has the slot");
         let port = |at: usize| self.servers.get(at % 3).map_or(0, Redis::port);
         let text = |port, words: &[&str]| -> String {
-            let answer = ask(port, "CLUSTER", words).expect("it answers");
+            let answer = send_command(port, "CLUSTER", words).expect("it answers");
             redis::from_redis_value(answer).expect("a text or a number")
         };
         let (from, to) = (port(from), port(from + 1));
@@ -347,7 +349,7 @@ impl Shards {
     }
 
     /// Returns the `.env` line that points a node at this cluster.
-    pub fn lines(&self) -> String {
+    pub fn env_lines(&self) -> String {
         let addresses: Vec<String> =
             self.servers.iter().map(|one| format!("127.0.0.1:{}", one.port())).collect();
         format!("REDIS_CLUSTER={}\n", addresses.join(","))

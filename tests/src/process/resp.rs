@@ -1,4 +1,4 @@
-//! A Redis client that shows the bytes of the replies.
+//! A minimal Redis client for tests, which returns replies as raw protocol text.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 /// How long a reply may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// One connection.
+/// A RESP connection to one node.
 #[expect(missing_debug_implementations, reason = "a stream has nothing to show")]
 pub struct Resp(BufReader<Stream>);
 
@@ -74,11 +74,12 @@ impl Resp {
     /// Reads the next reply, with its lines joined by spaces and binary data escaped. Returns an
     /// empty string if the connection has closed.
     pub async fn reply(&mut self) -> String {
-        let lines = tokio::time::timeout(PATIENCE, self.lines()).await.expect("a reply in time");
+        let lines =
+            tokio::time::timeout(PATIENCE, self.read_reply_lines()).await.expect("a reply in time");
         lines.unwrap_or_default().join(" ")
     }
 
-    async fn lines(&mut self) -> Option<Vec<String>> {
+    async fn read_reply_lines(&mut self) -> Option<Vec<String>> {
         let mut lines = Vec::new();
         let mut left = 1;
         while left > 0 {

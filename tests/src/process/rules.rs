@@ -48,7 +48,7 @@ fn is_counter(series: &str) -> bool {
 
 impl Watch {
     /// Scrapes the metrics of these nodes, as Prometheus does.
-    pub async fn look(&mut self, nodes: &[&Node]) {
+    pub async fn scrape(&mut self, nodes: &[&Node]) {
         let mut pages = BTreeMap::new();
         for node in nodes {
             let up = TcpStream::connect(&node.metrics).await.is_ok();
@@ -66,7 +66,7 @@ impl Watch {
 
     /// Builds the input series for `promtool`: the first scrape for two minutes, followed by half
     /// an hour that continues the trend of the last two scrapes.
-    fn series(&self, asked: &str) -> String {
+    fn input_series(&self, asked: &str) -> String {
         let [first, .., before, last] = self.looks.as_slice() else {
             panic!("three looks are needed")
         };
@@ -111,10 +111,10 @@ impl Watch {
 
     /// Evaluates a query `minutes` after the first sample, and returns the result as `promtool`
     /// prints it.
-    pub fn ask(&self, question: &str, minutes: u32) -> String {
+    pub fn evaluate_query(&self, question: &str, minutes: u32) -> String {
         let rules = root().join("docker/observability/alerts.yml");
         let all = std::fs::read_to_string(&rules).expect("the rules are there");
-        let series = self.series(&format!("{all}{question}"));
+        let series = self.input_series(&format!("{all}{question}"));
         // Expect a sample that never occurs, so that `promtool` prints the actual result. Rules are
         // evaluated only every 15 s, because none waits for less and each evaluation costs time.
         let test = format!(
@@ -143,15 +143,15 @@ impl Watch {
     pub fn alerts(&self) -> BTreeSet<String> {
         const RAISED: &str =
             "group by (alertname) (count_over_time(ALERTS{alertstate=\"firing\"}[32m]))";
-        let said = self.ask(RAISED, 32);
+        let said = self.evaluate_query(RAISED, 32);
         let names = said.split("alertname=\"").skip(1).filter_map(|rest| rest.split('"').next());
         names.map(str::to_owned).collect()
     }
 
     /// Returns the value of a dashboard query two minutes after the change. If there are several
     /// results, `label` selects one.
-    pub fn figure(&self, question: &str, label: &str) -> f64 {
-        let said = self.ask(question, 4);
+    pub fn dashboard_value(&self, question: &str, label: &str) -> f64 {
+        let said = self.evaluate_query(question, 4);
         let of = said.split(", {").find(|part| part.contains(label));
         let value = of.and_then(|part| part.split_whitespace().last()?.parse().ok());
         value.unwrap_or_else(|| panic!("{question} gives {said}, without {label:?}"))

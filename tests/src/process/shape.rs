@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// Kinds of values that the interface promises.
+/// The JSON value types that the output is documented to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Is {
     /// A string.
@@ -38,7 +38,7 @@ pub fn field<'a>(document: &'a Value, path: &str, kind: Is) -> &'a Value {
 }
 
 /// Asserts that the document is of this kind and has all these fields.
-pub fn document(document: &Value, kind: &str, fields: &[(&str, Is)]) {
+pub fn assert_document(document: &Value, kind: &str, fields: &[(&str, Is)]) {
     assert_eq!(field(document, "/apiVersion", Is::Text), "dsync/v1", "{document:#}");
     if !kind.is_empty() {
         assert_eq!(field(document, "/kind", Is::Text), kind, "{document:#}");
@@ -50,8 +50,8 @@ pub fn document(document: &Value, kind: &str, fields: &[(&str, Is)]) {
 }
 
 /// Asserts that the document is an error with this exit code.
-pub fn error(document: &Value, exit: i32) {
-    self::document(
+pub fn assert_error_document(document: &Value, exit: i32) {
+    assert_document(
         document,
         "Error",
         &[
@@ -74,10 +74,10 @@ mod tests {
     #[test]
     fn a_missing_or_mistyped_field_is_found() {
         let good = serde_json::json!({"apiVersion": "dsync/v1", "kind": "X", "token": "12"});
-        document(&good, "X", &[("/token", Is::Id)]);
+        assert_document(&good, "X", &[("/token", Is::Id)]);
         for (path, is) in [("/token", Is::Number), ("/tokens", Is::Id), ("/kind", Is::Id)] {
             assert!(std::panic::catch_unwind(|| field(&good, path, is).clone()).is_err());
         }
-        assert!(std::panic::catch_unwind(|| error(&good, 1)).is_err());
+        assert!(std::panic::catch_unwind(|| assert_error_document(&good, 1)).is_err());
     }
 }

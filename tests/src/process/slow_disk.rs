@@ -6,7 +6,8 @@ use std::process::Command;
 
 use super::Node;
 
-/// Reads the delay again while it waits, so that a test can end a hang.
+/// The C source of the preloaded library. It rereads the delay while it waits, so that a test can
+/// end a hang.
 const SOURCE: &str = r#"
 #include <stdio.h>
 #include <stdlib.h>
@@ -51,7 +52,8 @@ int statx(int dir, const char *path, int flags, unsigned mask, void *result) {
 pub struct SlowDisk(PathBuf);
 
 impl SlowDisk {
-    /// Takes effect at the node's next start. The disk is fast until [`delay`](Self::delay) is called.
+    /// Preloads the library into the node, starting with its next start. The disk stays fast until
+    /// [`delay`](Self::delay) is called.
     pub fn attach(node: &mut Node) -> Self {
         let [source, library, delay] =
             ["c", "so", "delay"].map(|it| node.env_file.with_extension(it));

@@ -66,7 +66,12 @@ impl Steps {
     ///
     /// # Panics
     /// If a client's request fails.
-    pub async fn take(&self, endpoints: &[String], home: &Path, mut run: impl AsyncFnMut(String)) {
+    pub async fn run_all(
+        &self,
+        endpoints: &[String],
+        home: &Path,
+        mut run: impl AsyncFnMut(String),
+    ) {
         let mut load = Load::start(endpoints);
         for (at, commands) in self.steps.iter().enumerate() {
             run(format!("{}{commands}", self.site)).await;

@@ -70,15 +70,18 @@ impl Web {
     /// # Errors
     /// If the node is not listening.
     pub async fn try_open(address: &str) -> io::Result<Self> {
-        Ok(Self::over(Box::new(TcpStream::connect(address).await?), address))
+        Ok(Self::from_stream(Box::new(TcpStream::connect(address).await?), address))
     }
 
     /// Connects with TLS, to a cluster whose [`Access`](super::Access) was entered.
     pub async fn open_tls(address: &str) -> Self {
-        Self::over(super::net().connect(address, PATIENCE).await.expect("a handshake"), address)
+        Self::from_stream(
+            super::net().connect(address, PATIENCE).await.expect("a handshake"),
+            address,
+        )
     }
 
-    fn over(stream: Stream, address: &str) -> Self {
+    fn from_stream(stream: Stream, address: &str) -> Self {
         Self { stream, read: Vec::new(), address: address.to_owned() }
     }
 
@@ -94,7 +97,7 @@ impl Web {
     }
 
     /// Sends a request.
-    pub async fn ask(&mut self, line: &str, headers: &[(&str, &str)], body: &[u8]) {
+    pub async fn send_request(&mut self, line: &str, headers: &[(&str, &str)], body: &[u8]) {
         let mut head = format!("{line} HTTP/1.1\r\nHost: {}\r\n", self.address);
         for (name, value) in headers {
             write!(head, "{name}: {value}\r\n").expect("text can grow");
@@ -107,7 +110,7 @@ impl Web {
     }
 
     /// Reads the next response. Returns `None` if the node closes the connection.
-    pub async fn answer(&mut self) -> Option<Answer> {
+    pub async fn read_response(&mut self) -> Option<Answer> {
         let end = loop {
             if let Some(end) = self.read.windows(4).position(|four| four == b"\r\n\r\n") {
                 break end + 4;
@@ -142,7 +145,7 @@ impl Web {
     }
 
     /// Reads a streaming response up to and including `word`, and returns that text.
-    pub async fn until(&mut self, word: &str) -> String {
+    pub async fn read_until(&mut self, word: &str) -> String {
         loop {
             let text = String::from_utf8_lossy(&self.read).into_owned();
             if let Some(at) = text.find(word) {
@@ -170,6 +173,6 @@ pub async fn ask(address: &str, line: &str, body: &[u8]) -> Answer {
 /// Sends one request with extra headers on a new connection.
 pub async fn ask_with(address: &str, line: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
     let mut web = Web::open(address).await;
-    web.ask(line, headers, body).await;
-    web.answer().await.expect("an answer")
+    web.send_request(line, headers, body).await;
+    web.read_response().await.expect("an answer")
 }

@@ -136,7 +136,7 @@ impl<'a> Differential<'a> {
             &usize::try_from(done.ready).unwrap_or(0),
         )?;
         ensure_equal("woken", &applied.woken.contains(&self.queue), &done.woken)?;
-        ensure_equal("alarm", &self.machine.next_alarm(), &done.alarm_ms)?;
+        ensure_equal("alarm", &self.machine.next_schedule_due_ms(), &done.alarm_ms)?;
         ensure_equal("time", &self.now, &done.now_ms)
     }
 
@@ -191,19 +191,19 @@ impl<'a> Differential<'a> {
     ///
     /// # Errors
     /// If the stores disagree.
-    pub fn ask(&mut self, queries: &[Query]) -> Result<(), String> {
+    pub fn compare_queries(&mut self, queries: &[Query]) -> Result<(), String> {
         let seen = self.scripts.ask(queries, Some(self.now))?;
         for (query, redis) in queries.iter().zip(&seen) {
             let mut machine = self.machine.query(self.now, query);
             if let QueryResult::Lookup(JobLookup::Present(job)) = &mut machine {
-                self.with_token_of_redis(job);
+                self.replace_token_with_redis_token(job);
             }
             if let QueryResult::Facts(Some(facts)) = &mut machine {
                 facts
                     .leased
                     .iter_mut()
                     .chain(&mut facts.in_group)
-                    .for_each(|job| self.with_token_of_redis(job));
+                    .for_each(|job| self.replace_token_with_redis_token(job));
             }
             if let (QueryResult::Facts(Some(exact)), QueryResult::Facts(Some(estimate))) =
                 (&mut machine, redis)
@@ -218,7 +218,7 @@ impl<'a> Differential<'a> {
         Ok(())
     }
 
-    fn with_token_of_redis(&self, job: &mut JobDetails) {
+    fn replace_token_with_redis_token(&self, job: &mut JobDetails) {
         job.token = job.token.and_then(|token| self.tokens.get(&token).copied());
     }
 
@@ -244,13 +244,13 @@ impl<'a> Differential<'a> {
         }
         let [mut machine, redis] = both;
         for job in &mut machine {
-            self.with_token_of_redis(job);
+            self.replace_token_with_redis_token(job);
         }
         ensure_equal(&format!("a scan of {state:?}"), &machine, &redis)
     }
 
     /// Returns the queries for everything that is known about a job id.
-    pub fn lookups(&self, id: JobId) -> [Query; 4] {
+    pub fn lookup_queries(&self, id: JobId) -> [Query; 4] {
         let queue = || self.queue.clone();
         [
             Query::lookup_awaited_job(queue(), id.clone(), 1),
@@ -261,12 +261,12 @@ impl<'a> Differential<'a> {
     }
 
     /// Returns a query for the schedules that match `filter`.
-    pub fn schedules(&self, filter: ScheduleFilter) -> Query {
+    pub fn schedules_query(&self, filter: ScheduleFilter) -> Query {
         Query::Schedules { queue: self.queue.clone(), filter }
     }
 
     /// Returns the queries for the queue's statistics, details and audit.
-    pub fn counts(&self) -> Vec<Query> {
+    pub fn statistics_queries(&self) -> Vec<Query> {
         let queue = || self.queue.clone();
         let mut all = vec![
             Query::Stats { queue: queue() },
@@ -280,12 +280,12 @@ impl<'a> Differential<'a> {
     }
 
     /// Returns a query for one page of jobs.
-    pub fn page(&self, state: State, skip: u32, limit: u32) -> Query {
+    pub fn page_query(&self, state: State, skip: u32, limit: u32) -> Query {
         Query::Peek { queue: self.queue.clone(), state, skip, limit }
     }
 
     /// Returns a query for one job.
-    pub fn job(&self, id: JobId) -> Query {
+    pub fn job_query(&self, id: JobId) -> Query {
         Query::Job { queue: self.queue.clone(), id }
     }
 
@@ -294,10 +294,10 @@ impl<'a> Differential<'a> {
     /// # Errors
     /// If the stores disagree.
     pub fn compare_all(&mut self) -> Result<(), String> {
-        let mut queries = self.counts();
-        queries.extend(STATES.map(|state| self.page(state, 0, 100)));
-        queries.push(self.schedules(ScheduleFilter::After(None)));
-        self.ask(&queries)?;
+        let mut queries = self.statistics_queries();
+        queries.extend(STATES.map(|state| self.page_query(state, 0, 100)));
+        queries.push(self.schedules_query(ScheduleFilter::After(None)));
+        self.compare_queries(&queries)?;
         STATES.into_iter().try_for_each(|state| self.compare_scans(state))
     }
 }

@@ -1,4 +1,5 @@
-//! The queue's two stores side by side: the machine, and its scripts in a real Redis.
+//! Test support for comparing the queue's two stores: the state machine, and the Lua scripts in a
+//! real Redis.
 
 pub mod differential;
 pub mod promises;

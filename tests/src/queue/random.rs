@@ -36,13 +36,13 @@ impl Random {
     }
 
     /// Returns a random element of `of`.
-    pub fn one<T: Copy>(&mut self, of: &[T]) -> T {
+    pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         let at = self.rng.random_range(0..of.len());
         *of.get(at).expect("below the length")
     }
 
     /// Returns a random pause in milliseconds, which is often zero.
-    pub fn pause(&mut self) -> u64 {
+    pub fn random_pause_ms(&mut self) -> u64 {
         match self.below(20) {
             0..=7 => 0,
             8..=14 => self.below(300),
@@ -53,7 +53,7 @@ impl Random {
 
     /// Returns the commands of one call: often just one, and sometimes several of the same kind.
     pub fn commands(&mut self) -> Vec<Command> {
-        let count = self.one(&[1, 1, 1, 2, 3, 6]);
+        let count = self.pick(&[1, 1, 1, 2, 3, 6]);
         if !self.chance(30) {
             return (0..count).map(|_| self.command()).collect();
         }
@@ -69,35 +69,37 @@ impl Random {
     fn command_of_kind(&mut self, kind: u64) -> Command {
         match kind {
             0..=27 => {
-                let count = self.one(&[0, 1, 1, 1, 2, 4, 8]);
-                Command::Push { jobs: (0..count).map(|_| self.job()).collect() }
+                let count = self.pick(&[0, 1, 1, 1, 2, 4, 8]);
+                Command::Push { jobs: (0..count).map(|_| self.random_job()).collect() }
             }
-            28..=52 => self.pop(),
+            28..=52 => self.random_pop(),
             53..=64 => Command::Ack { receipts: self.some_receipts() },
             65..=72 => Command::Nack {
                 receipts: self.some_receipts(),
-                delay_ms: self.one(&[None, None, Some(0), Some(1), Some(700)]),
-                error: self.error(),
+                delay_ms: self.pick(&[None, None, Some(0), Some(1), Some(700)]),
+                error: self.random_error_text(),
             },
-            73..=75 => Command::Reject { receipts: self.some_receipts(), error: self.error() },
+            73..=75 => {
+                Command::Reject { receipts: self.some_receipts(), error: self.random_error_text() }
+            }
             76..=79 => Command::Release { receipts: self.some_receipts() },
             80..=84 => Command::Extend {
                 receipts: self.some_receipts(),
-                lease_ms: self.one(&[100, 500, 5_000]),
+                lease_ms: self.pick(&[100, 500, 5_000]),
             },
             85 => Command::Pause { reason: "a test, é".to_owned() },
             86..=88 => Command::Resume,
             89 => Command::Purge,
             90..=93 => {
                 let ids = self.some_ids();
-                Command::Redrive { ids, max: self.one(&[1, 2, 5, 1_000]) }
+                Command::Redrive { ids, max: self.pick(&[1, 2, 5, 1_000]) }
             }
             94..=95 => {
                 let ids = self.some_ids();
-                Command::PurgeDead { ids, max: self.one(&[1, 2, 1_000]) }
+                Command::PurgeDead { ids, max: self.pick(&[1, 2, 1_000]) }
             }
             96 => Command::Limit { limits: self.limits() },
-            97..=98 => Command::GiveBack { request: self.some_request(70) },
+            97..=98 => Command::GiveBack { request: self.random_request_id(70) },
             _ => self.invalid_command(),
         }
     }
@@ -113,68 +115,68 @@ impl Random {
     }
 
     fn some_ids(&mut self) -> Vec<JobId> {
-        let count = self.one(&[0, 0, 1, 3]);
+        let count = self.pick(&[0, 0, 1, 3]);
         (0..count).map(|_| self.id()).collect()
     }
 
-    pub(super) fn job(&mut self) -> NewJob {
+    pub(super) fn random_job(&mut self) -> NewJob {
         self.serial += 1;
-        let length = self.one(&[0, 1, 20, 100]);
-        let headers = self.one(&[0, 0, 1, 2]);
+        let length = self.pick(&[0, 1, 20, 100]);
+        let headers = self.pick(&[0, 0, 1, 2]);
         NewJob {
             id: self.id(),
             payload: (0..length).map(|_| self.rng.random()).collect(),
-            priority: self.one(&[0, 0, 0, 1, 5, 9]),
-            delay_ms: self.one(&[0, 0, 0, 0, 1, 500, 2_000]),
+            priority: self.pick(&[0, 0, 0, 1, 5, 9]),
+            delay_ms: self.pick(&[0, 0, 0, 0, 1, 500, 2_000]),
             max_attempts: self.rng.random_range(0..4),
             backoff: Backoff {
-                base_ms: self.one(&[0, 7, 200, 1_000]),
-                max_ms: self.one(&[0, 1_000, 60_000]),
+                base_ms: self.pick(&[0, 7, 200, 1_000]),
+                max_ms: self.pick(&[0, 1_000, 60_000]),
             },
-            ttl_ms: self.one(&[0, 0, 0, 0, 1, 300, 3_000]),
+            ttl_ms: self.pick(&[0, 0, 0, 0, 1, 300, 3_000]),
             headers: (0..headers).map(|n| (format!("h{n}"), self.serial.to_string())).collect(),
         }
     }
 
-    fn pop(&mut self) -> Command {
-        self.request = self.some_request(20);
+    fn random_pop(&mut self) -> Command {
+        self.request = self.random_request_id(20);
         Command::Pop {
             request: self.request,
-            max: self.one(&[1, 1, 2, 3, 10]),
-            lease_ms: self.one(&[100, 100, 800, 5_000]),
+            max: self.pick(&[1, 1, 2, 3, 10]),
+            lease_ms: self.pick(&[100, 100, 800, 5_000]),
             ack: self.chance(10),
-            consumer: Name::parse("consumer", self.one(&["w", "worker 2", "ü"])).expect("a name"),
+            consumer: Name::parse("consumer", self.pick(&["w", "worker 2", "ü"])).expect("a name"),
         }
     }
 
     /// Returns the request id of the last pop with a probability of `percent` percent, and
     /// otherwise a random id.
-    fn some_request(&mut self, percent: u32) -> u128 {
+    fn random_request_id(&mut self, percent: u32) -> u128 {
         if self.chance(percent) { self.request } else { u128::from(self.below(40)) }
     }
 
     /// Returns random receipts, which may be stale, duplicated or made up.
     fn some_receipts(&mut self) -> Vec<Receipt> {
-        let count = self.one(&[0, 1, 1, 1, 2, 5]);
-        (0..count).map(|_| self.receipt()).collect()
+        let count = self.pick(&[0, 1, 1, 1, 2, 5]);
+        (0..count).map(|_| self.random_receipt()).collect()
     }
 
-    pub(super) fn receipt(&mut self) -> Receipt {
+    pub(super) fn random_receipt(&mut self) -> Receipt {
         let back = self.rng.random_range(0..12);
         let known = self.receipts.iter().rev().nth(back).cloned();
         let Some(mut receipt) = known else {
             return Receipt { id: self.id(), token: 0 };
         };
         match self.below(20) {
-            0 => receipt.token = self.one(&[0, u64::MAX]),
+            0 => receipt.token = self.pick(&[0, u64::MAX]),
             1 => receipt.id = self.id(),
             _ => {}
         }
         receipt
     }
 
-    pub(super) fn error(&mut self) -> String {
-        let length = self.one(&[0, 3, 3, 600]);
+    pub(super) fn random_error_text(&mut self) -> String {
+        let length = self.pick(&[0, 3, 3, 600]);
         // The longest error exceeds the stored length, and the limit falls inside a multi-byte
         // character.
         format!("e{}", "ä".repeat(length))
@@ -185,18 +187,18 @@ impl Random {
             return Limits::default();
         }
         Limits {
-            max_jobs: self.one(&[0, 0, 2, 5, u64::MAX]),
-            overflow: self.one(&[Overflow::Reject, Overflow::DropOldest]),
-            max_in_flight: self.one(&[0, 0, 1, 3]),
-            rate_per_s: self.one(&[0, 0, 1, 5, 1_000_000]),
-            burst: self.one(&[0, 1, 3]),
-            dedup_ms: self.one(&[0, 1, 500, 5_000, 120_000]),
+            max_jobs: self.pick(&[0, 0, 2, 5, u64::MAX]),
+            overflow: self.pick(&[Overflow::Reject, Overflow::DropOldest]),
+            max_in_flight: self.pick(&[0, 0, 1, 3]),
+            rate_per_s: self.pick(&[0, 0, 1, 5, 1_000_000]),
+            burst: self.pick(&[0, 1, 3]),
+            dedup_ms: self.pick(&[0, 1, 500, 5_000, 120_000]),
         }
     }
 
     fn invalid_command(&mut self) -> Command {
         if self.chance(50) {
-            return Command::Push { jobs: vec![NewJob { priority: 10, ..self.job() }] };
+            return Command::Push { jobs: vec![NewJob { priority: 10, ..self.random_job() }] };
         }
         Command::Redrive { ids: Vec::new(), max: 0 }
     }

@@ -23,7 +23,7 @@ impl Random {
             if let Command::Push { jobs } = command
                 && self.chance(75)
             {
-                let jobs = jobs.iter().map(|_| self.submission(now)).collect();
+                let jobs = jobs.iter().map(|_| self.random_submission(now)).collect();
                 *command = Command::Submit { jobs };
             } else if let Command::Pop { lease_ms, .. } = command
                 && self.chance(30)
@@ -44,9 +44,10 @@ impl Random {
             .filter(|_| self.chance(30))
             .for_each(Command::mark_push_from_running_job);
         if self.chance(5) {
-            // The stores choose different jobs, so errors are trimmed all at once.
+            // Trim all errors at once, because the two stores would choose different jobs for a
+            // partial trim.
             let trims = [Trim::Results { count: 1_000, keep: 0 }, Trim::Errors { count: 1_000 }];
-            commands.push(Command::Trim(self.one(&trims)));
+            commands.push(Command::Trim(self.pick(&trims)));
         }
         commands
     }
@@ -67,12 +68,12 @@ impl Random {
     fn convert_to_format4(&mut self, command: Command) -> Command {
         match command {
             Command::Submit { jobs } => {
-                let generation = if jobs.len() == 1 { self.one(&[1, u64::MAX]) } else { 0 };
+                let generation = if jobs.len() == 1 { self.pick(&[1, u64::MAX]) } else { 0 };
                 let standings =
                     [None, Some(Standing::Outside), Some(Standing::Joined), Some(Standing::Begun)];
                 let item = |submission| {
-                    let redrive_ttl_ms = self.one(&[0, 700]);
-                    let standing = self.one(&standings);
+                    let redrive_ttl_ms = self.pick(&[0, 700]);
+                    let standing = self.pick(&standings);
                     PushItem { submission, generation, redrive_ttl_ms, standing }
                 };
                 Command::push_items(jobs.into_iter().map(item).collect())
@@ -105,12 +106,12 @@ impl Random {
         let all = self.settings();
         SettingsChange {
             creates: self.chance(20),
-            max_jobs: self.maybe(25, |me| me.one(&[0, 5])),
-            overflow: self.maybe(25, |me| me.one(&[Overflow::Reject, Overflow::DropOldest])),
-            max_in_flight: self.maybe(25, |me| me.one(&[0, 3])),
-            rate: self.maybe(25, |me| (me.one(&[0, 20, 50]), all.rate)),
-            burst: self.maybe(25, |me| me.one(&[0, 2, 3])),
-            dedup_ms: self.maybe(25, |me| me.one(&[500, 120_000])),
+            max_jobs: self.maybe(25, |me| me.pick(&[0, 5])),
+            overflow: self.maybe(25, |me| me.pick(&[Overflow::Reject, Overflow::DropOldest])),
+            max_in_flight: self.maybe(25, |me| me.pick(&[0, 3])),
+            rate: self.maybe(25, |me| (me.pick(&[0, 20, 50]), all.rate)),
+            burst: self.maybe(25, |me| me.pick(&[0, 2, 3])),
+            dedup_ms: self.maybe(25, |me| me.pick(&[500, 120_000])),
             lease_ms: self.maybe(25, |_| all.lease_ms),
             max_attempts: self.maybe(25, |_| all.max_attempts),
             backoff: self.maybe(25, |_| all.backoff),
@@ -129,21 +130,22 @@ impl Random {
     fn format3_command(&mut self, now: u64) -> Command {
         match self.below(100) {
             0..=17 => {
-                let result = JobResult(self.one(&["", "42", "é"]).into());
-                Command::Complete { receipt: self.receipt(), result }
+                let result = JobResult(self.pick(&["", "42", "é"]).into());
+                Command::Complete { receipt: self.random_receipt(), result }
             }
-            18..=29 => {
-                Command::Progress { receipt: self.receipt(), text: self.one(&["", "3/4"]).into() }
-            }
+            18..=29 => Command::Progress {
+                receipt: self.random_receipt(),
+                text: self.pick(&["", "3/4"]).into(),
+            },
             30..=71 => {
                 let last = self.receipts.last().map(|receipt| receipt.id.clone());
                 let id = last.filter(|_| self.chance(40)).unwrap_or_else(|| self.id());
-                Command::ChangeJob { id, change: self.change(now) }
+                Command::ChangeJob { id, change: self.random_job_change(now) }
             }
             72..=82 => Command::Configure { settings: self.settings() },
             83..=86 => Command::ClearFence { name: self.fence_name() },
             87 => Command::Delete,
-            _ => Command::SwapSchedule(Box::new(self.swap(now))),
+            _ => Command::SwapSchedule(Box::new(self.random_schedule_swap(now))),
         }
     }
 
@@ -152,16 +154,16 @@ impl Random {
         self.chance(percent).then(|| make(self))
     }
 
-    fn instant(&mut self, now: u64) -> u64 {
-        now - 1_000 + self.one(&[0, 1_000, 1_001, 1_500, 3_000])
+    fn random_time_near(&mut self, now: u64) -> u64 {
+        now - 1_000 + self.pick(&[0, 1_000, 1_001, 1_500, 3_000])
     }
 
     fn fence_name(&mut self) -> Option<Name> {
-        self.one(&[None, Some("lock é")]).map(name)
+        self.pick(&[None, Some("lock é")]).map(name)
     }
 
-    fn submission(&mut self, now: u64) -> Submission {
-        let mut job = self.job();
+    fn random_submission(&mut self, now: u64) -> Submission {
+        let mut job = self.random_job();
         let (default_attempts, default_backoff) = (self.chance(50), self.chance(50));
         let plain = JobOptions { default_attempts, default_backoff, ..JobOptions::default() };
         if self.chance(20) {
@@ -171,73 +173,74 @@ impl Random {
         job.ttl_ms = self.maybe(5, |_| YEAR_MS).unwrap_or(job.ttl_ms);
         let fence = |me: &mut Self| Fence {
             name: me.fence_name(),
-            token: me.one(&[1, 2, 1 << 40, u64::MAX - 1, u64::MAX]),
+            token: me.pick(&[1, 2, 1 << 40, u64::MAX - 1, u64::MAX]),
         };
         let modes = [IfExists::Keep, IfExists::Refuse, IfExists::Replace, IfExists::Again];
         let options = JobOptions {
-            if_exists: self.one(&modes),
-            at_ms: self.maybe(15, |me| me.instant(now)),
-            group: self.maybe(70, |me| name(me.one(&["a", "a", "a", "ab", "größe"]))),
-            timeout_ms: self.one(&[0, 0, 1, 150, 2_000]),
-            retention_ms: self.one(&[None, None, Some(0), Some(400), Some(60_000)]),
+            if_exists: self.pick(&modes),
+            at_ms: self.maybe(15, |me| me.random_time_near(now)),
+            group: self.maybe(70, |me| name(me.pick(&["a", "a", "a", "ab", "größe"]))),
+            timeout_ms: self.pick(&[0, 0, 1, 150, 2_000]),
+            retention_ms: self.pick(&[None, None, Some(0), Some(400), Some(60_000)]),
             fence: self.maybe(10, fence),
-            history: self.maybe(10, |me| Box::new(me.history())),
+            history: self.maybe(10, |me| Box::new(me.random_job_history())),
             ..plain
         };
         Submission { job, options }
     }
 
-    fn history(&mut self) -> History {
+    fn random_job_history(&mut self) -> History {
         History {
             consumer: self.maybe(60, |_| name("earlier")),
-            attempts: self.one(&[0, 1, 2]),
-            errors: vec!["é".to_owned(); self.one(&[0, 1, 5])],
-            cause: self.maybe(30, |me| me.one(&["", "rejected"]).to_owned()),
+            attempts: self.pick(&[0, 1, 2]),
+            errors: vec!["é".to_owned(); self.pick(&[0, 1, 5])],
+            cause: self.maybe(30, |me| me.pick(&["", "rejected"]).to_owned()),
         }
     }
 
-    fn change(&mut self, now: u64) -> JobChange {
+    fn random_job_change(&mut self, now: u64) -> JobChange {
         match self.below(5) {
             0 | 1 => JobChange::Cancel,
             2 | 3 => JobChange::Reschedule {
-                delay_ms: self.one(&[0, 0, 1, 600]),
-                at_ms: self.maybe(25, |me| me.instant(now)),
+                delay_ms: self.pick(&[0, 0, 1, 600]),
+                at_ms: self.maybe(25, |me| me.random_time_near(now)),
             },
             _ => JobChange::ForceRelease {
-                reason: self.error(),
-                token: self.maybe(30, |me| me.receipt().token),
+                reason: self.random_error_text(),
+                token: self.maybe(30, |me| me.random_receipt().token),
             },
         }
     }
 
     fn settings(&mut self) -> Settings {
         Settings {
-            lease_ms: self.one(&[None, Some(100), Some(900)]),
-            max_attempts: self.one(&[None, Some(0), Some(2)]),
-            backoff: self.maybe(50, |me| Backoff { base_ms: me.one(&[0, 300]), max_ms: 900 }),
-            retention_ms: self.one(&[None, None, Some(0), Some(2_000)]),
-            max_per_group: self.one(&[0, 1, 1, 1, 2]),
-            rate: self.maybe(15, |me| Rate { jobs: me.one(&[1, 3]), per_ms: me.one(&[7, 2_500]) }),
+            lease_ms: self.pick(&[None, Some(100), Some(900)]),
+            max_attempts: self.pick(&[None, Some(0), Some(2)]),
+            backoff: self.maybe(50, |me| Backoff { base_ms: me.pick(&[0, 300]), max_ms: 900 }),
+            retention_ms: self.pick(&[None, None, Some(0), Some(2_000)]),
+            max_per_group: self.pick(&[0, 1, 1, 1, 2]),
+            rate: self
+                .maybe(15, |me| Rate { jobs: me.pick(&[1, 3]), per_ms: me.pick(&[7, 2_500]) }),
             sqs: SqsSettings { delay_s: 1, wait_s: 2, ttl_s: 3, message_bytes: 4 },
         }
     }
 
     /// Returns a random schedule name.
     pub fn schedule(&mut self) -> JobId {
-        JobId::parse(self.one(&["nightly", "größe"])).expect("a name")
+        JobId::parse(self.pick(&["nightly", "größe"])).expect("a name")
     }
 
-    fn swap(&mut self, now: u64) -> ScheduleSwap {
+    fn random_schedule_swap(&mut self, now: u64) -> ScheduleSwap {
         let stored = |me: &mut Self| StoredSchedule {
-            stamp: me.one(&[1, u64::MAX]),
-            next_ms: me.maybe(80, |me| me.instant(now)),
-            definition: me.one(&["", "every day"]).into(),
+            stamp: me.pick(&[1, u64::MAX]),
+            next_ms: me.maybe(80, |me| me.random_time_near(now)),
+            definition: me.pick(&["", "every day"]).into(),
         };
         ScheduleSwap {
             name: self.schedule(),
-            expected: self.one(&[None, Some(1), Some(u64::MAX)]),
+            expected: self.pick(&[None, Some(1), Some(u64::MAX)]),
             new: self.maybe(85, stored),
-            job: self.maybe(60, |me| me.submission(now)),
+            job: self.maybe(60, |me| me.random_submission(now)),
         }
     }
 }

@@ -3,7 +3,7 @@
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{
-    COMMANDS, Call, Calls, READS, Reply, ScriptResult, decode_query, encode_query, go_on,
+    COMMANDS, Call, Calls, READS, Reply, ScriptResult, decode_query, encode_query, follow_up_call,
 };
 use dsync_core::queue::{Command, Query, QueryResult};
 use dsync_core::redis::fence::{self, FENCE};
@@ -30,11 +30,11 @@ impl Scripts {
     /// Loads the scripts without their work limits, so that one call completes a command as the
     /// state machine does. Real nodes call again for the rest.
     pub fn load(server: &Redis) -> Self {
-        Self::load_these(server, &unbounded(&COMMANDS), READS)
+        Self::load_from_sources(server, &without_work_limits(&COMMANDS), READS)
     }
 
     /// Loads the given scripts for commands and reads.
-    pub fn load_these(server: &Redis, commands: &str, reads: &str) -> Self {
+    pub fn load_from_sources(server: &Redis, commands: &str, reads: &str) -> Self {
         let mut connection = server.connection();
         let mut load = |source: &str| -> String {
             let loaded = redis::cmd("SCRIPT").arg("LOAD").arg(source).query(&mut connection);
@@ -73,7 +73,7 @@ impl Scripts {
     fn call(&mut self, script: &str, call: &Call) -> Result<Reply, String> {
         self.calls += 1;
         let value = evalsha(script, call).query(&mut self.connection);
-        value.map(reply).map_err(|error| format!("{call:?}: {error}"))
+        value.map(convert_redis_value).map_err(|error| format!("{call:?}: {error}"))
     }
 
     /// Executes queries in one round trip, plus further calls for results that need several.
@@ -89,16 +89,16 @@ impl Scripts {
         }
         let values: Vec<Value> =
             pipe.query(&mut self.connection).map_err(|error| format!("{queries:?}: {error}"))?;
-        let mut firsts = values.into_iter().map(reply);
+        let mut firsts = values.into_iter().map(convert_redis_value);
         let mut answers = Vec::new();
         for (query, calls) in queries.iter().zip(calls) {
             let mut replies = Vec::new();
             for (call, first) in calls.iter().zip(firsts.by_ref()) {
-                let mut next = go_on(call, &first);
+                let mut next = follow_up_call(call, &first);
                 replies.push(first);
                 while let Some(call) = next {
                     let reply = self.call(&self.reads.clone(), &call)?;
-                    next = go_on(&call, &reply);
+                    next = follow_up_call(&call, &reply);
                     replies.push(reply);
                 }
             }
@@ -109,7 +109,7 @@ impl Scripts {
 }
 
 /// Returns the command script with its limits on the work per call lifted.
-pub fn unbounded(script: &str) -> String {
+pub fn without_work_limits(script: &str) -> String {
     let bounds = [
         ("MOVED_JOBS = 125\n", "MOVED_JOBS = 1000\n"),
         ("WORK_MAX = 524288\n", "WORK_MAX = 2^50\n"),
@@ -140,14 +140,14 @@ pub fn evalsha(sha: &str, call: &Call) -> redis::Cmd {
 }
 
 /// Converts a value of the redis crate into a script reply.
-pub fn reply(value: Value) -> Reply {
+pub fn convert_redis_value(value: Value) -> Reply {
     match value {
         Value::Nil => Reply::Nil,
         Value::Int(number) => Reply::Int(number),
         Value::BulkString(bytes) => Reply::Bytes(bytes),
         Value::SimpleString(text) => Reply::Bytes(text.into_bytes()),
         Value::Okay => Reply::Bytes(b"OK".to_vec()),
-        Value::Array(list) => Reply::List(list.into_iter().map(reply).collect()),
+        Value::Array(list) => Reply::List(list.into_iter().map(convert_redis_value).collect()),
         other => panic!("no script answers {other:?}"),
     }
 }

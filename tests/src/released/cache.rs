@@ -50,7 +50,7 @@ impl Source for Values {
     }
 
     fn batch(&mut self, machine: &BackingMachine) -> Batch {
-        let now = Now { epoch: machine.view().epoch, serving: machine.serving() };
+        let now = Now { epoch: machine.view().epoch, serving: machine.serving_epoch() };
         let mut commands = Vec::new();
         while self.random.chance(60) {
             let version = |key: &Key| version(machine, key);
@@ -61,7 +61,7 @@ impl Source for Values {
             } else if self.format >= THIRD && self.random.chance(50) {
                 self.random.format3_request(now, version)
             } else {
-                self.random.ask(now, version)
+                self.random.next_request(now, version)
             };
             if let StoreRequest::Do(command) = request {
                 commands.push(command);
@@ -79,7 +79,8 @@ impl Source for Values {
         for (command, done) in batch.commands.iter().zip(done) {
             self.covered.count_variant(command);
             self.covered.count_variant(done);
-            self.random.hear(&StoreRequest::Do(command.clone()), &StoreReply::Done(done.clone()));
+            self.random
+                .record_reply(&StoreRequest::Do(command.clone()), &StoreReply::Done(done.clone()));
             if let CommandResult::Written { outcome: Some(outcome), .. } = done {
                 self.covered.count_variant(outcome);
             }
@@ -87,7 +88,7 @@ impl Source for Values {
                 self.covered.count_variant(by);
                 self.covered.count_variant(write);
                 if let WritePayload::Apply(Op { action, .. }) = write {
-                    self.action(action);
+                    self.count_action_variants(action);
                 }
             }
         }
@@ -113,7 +114,7 @@ impl Source for Values {
 }
 
 impl Values {
-    fn action(&mut self, action: &Action) {
+    fn count_action_variants(&mut self, action: &Action) {
         self.covered.count_variant(action);
         if let Action::Set { condition, .. } | Action::Delete { condition } = action {
             self.covered.count_variant(condition);
@@ -122,6 +123,6 @@ impl Values {
 }
 
 fn version(machine: &BackingMachine, key: &Key) -> u64 {
-    let found = machine.look(machine.now_ms(), &Query::Get(key.clone()));
+    let found = machine.execute_query(machine.now_ms(), &Query::Get(key.clone()));
     if let QueryResult::Item { item, .. } = found { item.version } else { 0 }
 }

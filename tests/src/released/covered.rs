@@ -58,11 +58,11 @@ pub struct Covered(BTreeMap<&'static str, u64>);
 impl Covered {
     /// Counts an occurrence of a variant.
     pub fn count_variant(&mut self, one: &impl Variants) {
-        self.note(one.variant());
+        self.count_behavior(one.variant());
     }
 
     /// Counts an occurrence of a behavior that has no variant of its own.
-    pub fn note(&mut self, what: &'static str) {
+    pub fn count_behavior(&mut self, what: &'static str) {
         *self.0.entry(what).or_default() += 1;
     }
 

@@ -72,18 +72,18 @@ impl Opened {
     }
 
     /// Runs `dsctl`, and returns its JSON output.
-    pub async fn ask(&self, arguments: &[&str]) -> Value {
+    pub async fn dsctl_json(&self, arguments: &[&str]) -> Value {
         self.cluster.dsctl(&[arguments, &["-o", "json"]].concat()).await.ok()
     }
 
     /// Returns the path of a backup that the release made.
-    pub fn backup(&self, name: &str) -> PathBuf {
+    pub fn backup_path(&self, name: &str) -> PathBuf {
         self.cluster.folder().join(name)
     }
 
-    /// Returns whether the named job or key has expired, according to the facts. This happens only
-    /// in Redis, because the time of a Raft log stops while its nodes are down.
-    pub fn is_over(&self, name: &str) -> bool {
+    /// Returns whether the named job or key has expired by now, going by the times in `facts.json`.
+    /// Expiry happens only in Redis, because the time of a Raft log stops while its nodes are down.
+    pub fn has_expired(&self, name: &str) -> bool {
         let left_at = self.facts.get("left_at_ms");
         let lives = self.facts.get("ends_after_ms").and_then(|all| all.get(name));
         let number = |value: Option<&Value>| value.and_then(Value::as_u64);

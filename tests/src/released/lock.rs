@@ -53,7 +53,8 @@ const SETTINGS: Settings = Settings {
     min_ttl_ms: 1_200,
 };
 
-/// Rules that a log must have used, although no command or outcome is named after them.
+/// The names of behaviors that a log must cover, although no command or outcome variant corresponds
+/// to them.
 const ENTERED: &str = "a command enters the lock of one around it";
 const PASSED_ON: &str = "a lock outlasts the session that took it";
 const BROUGHT: &str = "a grant from the backup of another cluster is used";
@@ -79,7 +80,7 @@ pub struct Locks {
     covered: Covered,
 }
 
-/// A grant.
+/// A lock grant that the simulated clients have received.
 #[derive(Debug, Clone)]
 struct HeldGrant {
     session: SessionId,
@@ -120,7 +121,7 @@ impl Source for Locks {
         keep_alives.extend(self.takers.iter().map(|one| one.session));
         keep_alives.retain(|_| self.rng.random_range(0..100) < 15);
         let count = self.pick(&[0, 1, 1, 1, 2, 3]);
-        let mut requests: Vec<_> = (0..count).map(|_| self.request()).collect();
+        let mut requests: Vec<_> = (0..count).map(|_| self.random_request()).collect();
         for request in &mut requests {
             if self.format >= FOURTH && self.chance(50) {
                 request.command = request.command.clone().into_current();
@@ -146,7 +147,7 @@ impl Source for Locks {
                 (&request.command, outcome)
                 && self.foreign.iter().any(|held| held.token == *token && held.lock == *lock)
             {
-                self.covered.note(BROUGHT);
+                self.covered.count_behavior(BROUGHT);
             }
         }
         let asked = batch.requests.iter().map(|request| request.key).zip(&applied.outcomes);
@@ -165,7 +166,7 @@ impl Source for Locks {
                     .iter()
                     .any(|h| h.session == *session && self.entered.contains(&h.token))
             {
-                self.covered.note(PASSED_ON);
+                self.covered.count_behavior(PASSED_ON);
             }
         }
         let surplus = self.sent.len().saturating_sub(SENT);
@@ -225,10 +226,10 @@ impl Locks {
             (
                 RequestKey::Session { session, .. },
                 Outcome::SessionExpired | Outcome::SessionClosed,
-            ) => self.forget(session),
+            ) => self.forget_session(session),
             (_, Outcome::Taken { grants, .. }) => {
                 for grant in grants.iter().filter(|grant| grant.count > 1) {
-                    self.covered.note(ENTERED);
+                    self.covered.count_behavior(ENTERED);
                     self.entered.insert(grant.token);
                 }
             }
@@ -247,17 +248,17 @@ impl Locks {
             EventKind::Released { token, .. } => {
                 self.gone.extend(self.held.extract_if(.., |held| held.token == *token));
             }
-            EventKind::SessionExpired { session, .. } => self.forget(*session),
+            EventKind::SessionExpired { session, .. } => self.forget_session(*session),
             EventKind::Revoke { .. } | EventKind::Deadlock(_) => {}
         }
     }
 
-    fn forget(&mut self, session: SessionId) {
+    fn forget_session(&mut self, session: SessionId) {
         self.sessions.retain(|one| *one != session);
         self.takers.retain(|one| one.session != session);
     }
 
-    fn request(&mut self) -> Request {
+    fn random_request(&mut self) -> Request {
         if self.chance(6)
             && let Some(again) = self.pick_recent(&self.sent.clone())
         {
@@ -274,7 +275,7 @@ impl Locks {
         let is_new = self.format >= THIRD && self.chance(50);
         let (key, command) =
             if is_new { self.convert_to_format_3(key, command) } else { (key, command) };
-        // Now and then a client says that it awaits nothing but its last requests.
+        // Occasionally report that only the most recent requests are still outstanding.
         let awaits = matches!(key, RequestKey::Session { .. }) && self.chance(15);
         let first_outstanding = if awaits { seq.saturating_sub(12) } else { 0 };
         let request = Request { key, first_outstanding, command };
@@ -336,10 +337,10 @@ impl Locks {
                 let awaited = (self.serial.saturating_sub(20)..self.serial).collect::<Vec<_>>();
                 Command::Acknowledge { awaited: self.pick_recent(&awaited).into_iter().collect() }
             }
-            0..=54 => self.acquire(session),
+            0..=54 => self.random_acquire(session),
             55..=56 => {
                 let token = None;
-                let owner = Some(self.owner());
+                let owner = Some(self.random_owner());
                 Command::Release { lock: self.lock(), token, owner, all: false }
             }
             57..=59 => self.cancel(session),
@@ -356,7 +357,7 @@ impl Locks {
         let of = if self.chance(12) { others } else { own };
         match self.pick_recent(&of) {
             Some(held) => self.command_on_grant(held, kind),
-            None => self.acquire(session),
+            None => self.random_acquire(session),
         }
     }
 
@@ -388,22 +389,22 @@ impl Locks {
         }
     }
 
-    fn acquire(&mut self, session: SessionId) -> Command {
+    fn random_acquire(&mut self, session: SessionId) -> Command {
         let own = self.held.iter().filter(|held| held.session == session);
         let own: Vec<Name> = own.map(|held| held.owner.clone()).collect();
         // Sometimes an existing holder asks for more, which causes re-entries and deadlocks.
         let owner = if self.chance(30) { self.pick_recent(&own) } else { None };
         Command::Acquire {
-            wants: self.wants(),
-            owner: owner.unwrap_or_else(|| self.owner()),
+            wants: self.random_lock_specs(),
+            owner: owner.unwrap_or_else(|| self.random_owner()),
             wait_ms: self.pick(&[0, 200, 1_000, 1_000, 5_000]),
-            policy: self.policy(),
+            policy: self.random_policy(),
             age: self.pick(&[0, 0, 1, 2, 3]),
             max_hold_ms: self.pick(&[0, 0, 0, 0, 0, 100, 1_500]),
         }
     }
 
-    fn policy(&mut self) -> Policy {
+    fn random_policy(&mut self) -> Policy {
         self.pick(&[
             Policy::Detect,
             Policy::Detect,
@@ -413,11 +414,11 @@ impl Locks {
         ])
     }
 
-    fn wants(&mut self) -> Vec<LockSpec> {
+    fn random_lock_specs(&mut self) -> Vec<LockSpec> {
         let count = self.pick(&[1, 1, 1, 2, 3]);
         let mut wants: Vec<LockSpec> = Vec::new();
         for _ in 0..count {
-            let want = self.want();
+            let want = self.random_lock_spec();
             if wants.iter().all(|other| other.lock != want.lock) {
                 wants.push(want);
             }
@@ -425,7 +426,7 @@ impl Locks {
         wants
     }
 
-    fn want(&mut self) -> LockSpec {
+    fn random_lock_spec(&mut self) -> LockSpec {
         let lock = self.lock();
         let mode = if lock.as_str() == "pool" {
             let most = if self.chance(5) { 4 } else { 3 };
@@ -447,7 +448,7 @@ impl Locks {
     }
 
     fn invalid_acquire(&mut self, session: SessionId) -> Command {
-        let Command::Acquire { wants, owner, policy, .. } = self.acquire(session) else {
+        let Command::Acquire { wants, owner, policy, .. } = self.random_acquire(session) else {
             return Command::CloseSession;
         };
         let want = |n| LockSpec { lock: name(&format!("l{n}")), mode: Mode::Shared };
@@ -463,7 +464,7 @@ impl Locks {
         name(self.pick(&LOCKS))
     }
 
-    fn owner(&mut self) -> Name {
+    fn random_owner(&mut self) -> Name {
         name(self.pick(&["r", "s", "t", "u", "v", "w", "x", "y"]))
     }
 }

@@ -65,7 +65,7 @@ impl Machine for LockMachine {
     }
 
     fn begin(&mut self, origin: Origin) {
-        self.begin(origin);
+        self.initialize_from_origin(origin);
     }
 
     fn apply(&mut self, at: LogPosition, batch: &lock::Batch) -> lock::Applied {
@@ -110,7 +110,7 @@ impl Machine for QueueMachine {
     }
 
     fn begin(&mut self, origin: Origin) {
-        self.begin(origin);
+        self.raise_token_to_origin(origin);
     }
 
     fn apply(&mut self, at: LogPosition, batch: &queue::Batch) -> queue::Applied {
@@ -162,7 +162,7 @@ impl Machine for BackingMachine {
     }
 
     fn begin(&mut self, origin: Origin) {
-        self.begin(origin);
+        self.apply_origin(origin);
     }
 
     fn apply(&mut self, at: LogPosition, batch: &CacheBatch) -> Vec<CommandResult> {
@@ -178,7 +178,7 @@ impl Machine for BackingMachine {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        encoded(&self.frozen())
+        encoded(&self.take_snapshot())
     }
 
     fn restore(snapshot: &[u8]) -> Result<Self, Fault> {

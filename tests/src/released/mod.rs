@@ -18,5 +18,5 @@ pub mod script;
 
 pub use machine::Machine;
 pub use record::{Source, record};
-pub use recording::{Recording, recorded, releases};
+pub use recording::{Recording, folders_with_logs, releases};
 pub use replay::replay;

@@ -1,4 +1,4 @@
-//! Producers and consumers of a few queues.
+//! Generates the commands that the producers and consumers of a few queues send.
 
 mod history;
 
@@ -67,7 +67,7 @@ impl Source for Jobs {
         for Users { queue, random, taken } in &mut self.queues {
             let request = |command| Request { queue: queue.clone(), command };
             if !taken.is_empty() && random.chance(70) {
-                requests.push(request(settle(random.below(6), std::mem::take(taken))));
+                requests.push(request(settlement_command(random.below(6), std::mem::take(taken))));
             }
             if random.chance(60) {
                 continue;
@@ -113,7 +113,7 @@ impl Source for Jobs {
             self.covered.count_variant(&request.command);
             self.covered.count_variant(outcome);
             match outcome {
-                Outcome::Pushed(jobs) => jobs.iter().for_each(|job| self.pushed(job)),
+                Outcome::Pushed(jobs) => jobs.iter().for_each(|job| self.count_push_variants(job)),
                 Outcome::Settled(all) => all.iter().for_each(|one| self.covered.count_variant(one)),
                 Outcome::Popped(popped) => {
                     let users = self.queues.iter_mut().find(|one| one.queue == request.queue);
@@ -144,7 +144,7 @@ impl Source for Jobs {
     }
 }
 
-fn settle(kind: u64, receipts: Vec<Receipt>) -> Command {
+fn settlement_command(kind: u64, receipts: Vec<Receipt>) -> Command {
     let error = "boom".to_owned();
     match kind {
         0 => Command::Reject { receipts, error },
@@ -157,7 +157,7 @@ fn settle(kind: u64, receipts: Vec<Receipt>) -> Command {
 }
 
 impl Jobs {
-    fn pushed(&mut self, job: &Pushed) {
+    fn count_push_variants(&mut self, job: &Pushed) {
         self.covered.count_variant(job);
         if let Pushed::Duplicate { state } = job {
             self.covered.count_variant(state);

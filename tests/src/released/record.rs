@@ -14,7 +14,7 @@ use super::recording::{Entry, Input, PART, Part, Recording};
 use super::replay::{Outcome, with_format};
 use super::script::Script;
 
-/// Entries between a backup and the next one.
+/// The number of log entries between two backups.
 const BACKUP_EVERY: usize = 900;
 /// Number of entries between taking a backup and restoring it, so that much has changed in between.
 const BACKUP_AGE: usize = 150;
@@ -32,7 +32,7 @@ const LEADER_CLOCKS_MS: [u64; 2] = [4_000_000_000_000, 4_100_000_000_000];
 /// A generator of commands for a state machine, which simulates clients that react to their
 /// answers.
 pub trait Source {
-    /// The machine.
+    /// The state machine that receives the commands.
     type Machine: Machine;
 
     /// Creates the clients from a seed, for a cluster with the given format.
@@ -64,11 +64,11 @@ pub fn record<S: Source>(
     parts: usize,
 ) -> Result<Recording, Vec<&'static str>> {
     let mut cluster = Cluster::<S>::new(seed, format);
-    let mut parts: Vec<Part> = (0..parts).map(|_| cluster.part()).collect();
+    let mut parts: Vec<Part> = (0..parts).map(|_| cluster.record_random_part()).collect();
     if format >= FIFTH {
         parts.push(cluster.scripted_part()?);
         // This lets a replay continue from a snapshot of the scripted state.
-        parts.push(cluster.part());
+        parts.push(cluster.record_random_part());
     }
     let missing = cluster.source.missing();
     if missing.is_empty() { Ok(Recording { format: format.0, parts }) } else { Err(missing) }
@@ -102,9 +102,9 @@ impl<S: Source> Cluster<S> {
         }
     }
 
-    fn part(&mut self) -> Part {
-        let entries = (0..PART).map(|_| self.entry()).collect();
-        let (state, answers) = self.outcome.hashes(&self.machine);
+    fn record_random_part(&mut self) -> Part {
+        let entries = (0..PART).map(|_| self.record_random_entry()).collect();
+        let (state, answers) = self.outcome.take_hashes(&self.machine);
         Part { entries, state, answers }
     }
 
@@ -121,7 +121,7 @@ impl<S: Source> Cluster<S> {
         script.finish()
     }
 
-    fn entry(&mut self) -> Entry {
+    fn record_random_entry(&mut self) -> Entry {
         self.advance_position();
         self.entries += 1;
         if self.chance(1) {
@@ -130,14 +130,16 @@ impl<S: Source> Cluster<S> {
         let asked = match (self.entries % BACKUP_EVERY, self.entries % OTHER_EVERY) {
             (0, _) => {
                 self.backup = self.machine.snapshot();
-                self.commands()
+                self.apply_next_batch()
             }
             (BACKUP_AGE, _) if !self.backup.is_empty() => {
                 let state = std::mem::take(&mut self.backup);
                 self.restore_backup(state)
             }
-            (_, step @ (OTHER_FIRST | OTHER_LATER | OTHER_AGAIN)) => self.restore_other(step),
-            _ => self.commands(),
+            (_, step @ (OTHER_FIRST | OTHER_LATER | OTHER_AGAIN)) => {
+                self.restore_foreign_backup(step)
+            }
+            _ => self.apply_next_batch(),
         };
         let LogPosition { index, term, t_ms } = self.at;
         Entry { index, term, t_ms, asked }
@@ -171,10 +173,10 @@ impl<S: Source> Cluster<S> {
         }
     }
 
-    fn commands(&mut self) -> Input {
+    fn apply_next_batch(&mut self) -> Input {
         let batch = self.source.batch(&self.machine);
         let applied = self.machine.apply(self.at, &batch);
-        self.outcome.answered(&S::Machine::answers(&applied));
+        self.outcome.hash_answers(&S::Machine::answers(&applied));
         self.source.hear(&batch, &applied);
         Input::Batch(postcard::to_stdvec(&batch).expect("a batch can be encoded"))
     }
@@ -204,12 +206,12 @@ impl<S: Source> Cluster<S> {
     fn state_after(&mut self, entries: usize) -> Vec<u8> {
         for _ in 0..entries {
             self.advance_position();
-            self.commands();
+            self.apply_next_batch();
         }
         self.machine.snapshot()
     }
 
-    fn restore_other(&mut self, step: usize) -> Input {
+    fn restore_foreign_backup(&mut self, step: usize) -> Input {
         let known = self.other.take().filter(|_| step != OTHER_FIRST);
         let mut other = known.unwrap_or_else(|| Box::new(self.unrelated_cluster()));
         let state = if step == OTHER_LATER { other.state_after(4) } else { other.backup.clone() };

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::source;
 
-/// Log entries between two comparisons.
+/// The number of log entries in a part. A replay compares its results after each part.
 pub const PART: usize = 100;
 
-/// The log of a machine, from its first entry on.
+/// The recorded log of a state machine, starting with its first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recording {
     /// The format whose rules the cluster followed.
@@ -41,11 +41,11 @@ pub struct Part {
 /// A log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its log index.
+    /// The entry's index in the log.
     pub index: u64,
     /// The term of the leader that proposed it.
     pub term: u64,
-    /// Cluster time.
+    /// The entry's cluster time, in milliseconds.
     pub t_ms: u64,
     /// The content of the entry.
     pub asked: Input,
@@ -107,12 +107,12 @@ pub fn folder() -> PathBuf {
 
 /// Returns the folders of all releases, which contain data files as well as logs.
 pub fn releases() -> Vec<PathBuf> {
-    recorded().into_iter().filter(|folder| folder.join("facts.json").exists()).collect()
+    folders_with_logs().into_iter().filter(|folder| folder.join("facts.json").exists()).collect()
 }
 
 /// Returns all folders with logs, which belong to releases or to finalized formats. There is at
 /// least one.
-pub fn recorded() -> Vec<PathBuf> {
+pub fn folders_with_logs() -> Vec<PathBuf> {
     let entries = fs::read_dir(folder()).expect("tests/data/released is there");
     let paths = entries.map(|entry| entry.expect("a folder can be listed").path());
     let mut releases: Vec<PathBuf> = paths.filter(|path| path.is_dir()).collect();

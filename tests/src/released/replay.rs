@@ -14,9 +14,9 @@ use super::recording::{Entry, Input, Part, Recording};
 pub struct Difference {
     /// The name of the state machine.
     pub machine: &'static str,
-    /// The first and the last log entry of the part in which it shows.
+    /// The indexes of the first and last log entry of the part that differs.
     pub entries: (u64, u64),
-    /// What is different.
+    /// A description of the difference.
     pub what: String,
 }
 
@@ -40,12 +40,12 @@ pub(super) struct Outcome {
 
 impl Outcome {
     /// Adds the answers of one entry to the hash.
-    pub(super) fn answered(&mut self, answers: &[u8]) {
+    pub(super) fn hash_answers(&mut self, answers: &[u8]) {
         self.answers.update(answers);
     }
 
     /// Returns the hash of the state, and the hash of the answers since the last call.
-    pub(super) fn hashes<M: Machine>(&mut self, machine: &M) -> (u64, u64) {
+    pub(super) fn take_hashes<M: Machine>(&mut self, machine: &M) -> (u64, u64) {
         let answers = std::mem::take(&mut self.answers).digest();
         (xxh3_64(&machine.snapshot()), answers)
     }
@@ -69,14 +69,14 @@ pub fn replay<M: Machine>(log: &Recording, restored: bool) -> Result<(), Differe
     for part in &log.parts {
         let differs = |what: &str| Difference {
             machine: M::NAME,
-            entries: range(part),
+            entries: index_range(part),
             what: what.to_owned(),
         };
         for entry in &part.entries {
             apply(&mut machine, entry, log.format, &mut outcome)
                 .map_err(|why| differs(&format!("entry {}: {why}", entry.index)))?;
         }
-        let (state, answers) = outcome.hashes(&machine);
+        let (state, answers) = outcome.take_hashes(&machine);
         if answers != part.answers {
             return Err(differs("the answers are not those that the release gave"));
         }
@@ -101,7 +101,7 @@ fn apply<M: Machine>(
     match &entry.asked {
         Input::Batch(bytes) => {
             let batch = postcard::from_bytes(bytes).map_err(|e| format!("cannot be read: {e}"))?;
-            outcome.answered(&M::answers(&machine.apply(entry.at(), &batch)));
+            outcome.hash_answers(&M::answers(&machine.apply(entry.at(), &batch)));
         }
         Input::Backup { floor, state } => {
             let restored = machine.restore_backup(*floor, state);
@@ -113,7 +113,7 @@ fn apply<M: Machine>(
     Ok(())
 }
 
-fn range(part: &Part) -> (u64, u64) {
+fn index_range(part: &Part) -> (u64, u64) {
     let index = |entry: Option<&Entry>| entry.map_or(0, |entry| entry.index);
     (index(part.entries.first()), index(part.entries.last()))
 }

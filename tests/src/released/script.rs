@@ -59,8 +59,8 @@ impl<'a, M: Machine> Script<'a, M> {
             return Err(self.missing);
         }
         let mut outcome = Outcome::default();
-        outcome.answered(&self.answers);
-        let (state, answers) = outcome.hashes(self.machine());
+        outcome.hash_answers(&self.answers);
+        let (state, answers) = outcome.take_hashes(self.machine());
         Ok(Part { entries: self.entries, state, answers })
     }
 

@@ -14,7 +14,7 @@ use dsync::Client;
 use dsync::api::{CacheReply, CacheRequest, ViewReport};
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::config::CacheConfig;
-use dsync_core::limits::tunable_limit::draw;
+use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_core::node::Role;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
@@ -30,7 +30,7 @@ use super::hosts::{CLIENTS, Hosts, NodeSettings, node_name, simulation, spawn_cl
 use super::invariants::ask_and_compare;
 use super::members::{CHANGES_UNTIL_MS, Founding, MEMBERS, add_outsiders, members_schedule};
 use crate::cache::journal::{Journal, Summary};
-use crate::cache::load::{Mix, Work, read_at_one_node, seen, work};
+use crate::cache::load::{Mix, Work, read_at_one_node, read_observation, work};
 use crate::cache::test_client::{CacheTestClient, set, text};
 
 /// The request timeout of read-only clients. A node that has the key locally answers sooner.
@@ -40,7 +40,7 @@ const RECOVERY: Duration = Duration::from_secs(20);
 /// The minimum time for which clients keep working after the last fault. An election takes time,
 /// however short leases are.
 const PEACE_MS: u64 = 3_000;
-/// Bytes of a store with room for about five keys.
+/// A store capacity, in bytes, that holds about five keys.
 const FEW_KEYS: u64 = 2_200;
 /// The interval at which the nodes' views are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -67,7 +67,7 @@ pub struct CacheSetup {
     pub keeps_directory: bool,
     /// The kind of faults to inject.
     pub faults: Faults,
-    /// Faults happen up to this time, and work goes on a little longer.
+    /// The time until which faults are injected. The clients keep working a little longer.
     pub until_ms: u64,
     /// The clients' workload.
     pub mix: Mix,
@@ -115,7 +115,7 @@ impl Faults {
 }
 
 impl CacheSetup {
-    fn plan(&self) -> Vec<(u64, Fault)> {
+    fn fault_schedule(&self) -> Vec<(u64, Fault)> {
         let seed = self.seed;
         let until = self.until_ms;
         let lease = self.lease_ms;
@@ -243,7 +243,7 @@ struct Views {
 }
 
 impl Views {
-    fn note(&mut self, view: &ViewReport) {
+    fn record_view(&mut self, view: &ViewReport) {
         let members = view.members.iter().map(|one| (one.node.clone(), one.incarnation)).collect();
         let first = self.members.entry(view.epoch).or_insert_with(|| Vec::clone(&members));
         if *first != members {
@@ -267,7 +267,7 @@ struct End {
 /// If a node fails, or the simulation times out.
 pub fn run_cache(setup: CacheSetup) -> CacheRun {
     seed_this_thread(setup.seed);
-    let _drawn = draw(setup.seed);
+    let _drawn = override_limits_from_seed(setup.seed);
     let now = Arc::new(AtomicU64::new(0));
     let clock = Arc::clone(&now);
     let journal = Journal::new(move || {
@@ -305,13 +305,13 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     let views = watch_views(&mut sim, &hosts, &shared);
     let changes = add_outsiders(&mut sim, &hosts, setup.seed);
     let mut figures = CacheRunStats { seeds: 1, ..CacheRunStats::default() };
-    let mut plan = setup.plan().into_iter().peekable();
+    let mut plan = setup.fault_schedule().into_iter().peekable();
     loop {
         let at = u64::try_from(sim.elapsed().as_millis()).unwrap_or(u64::MAX);
         now.store(at * 1_000, Ordering::Relaxed);
         while let Some((_, fault)) = plan.next_if(|(due, _)| *due <= at) {
             for fault in fault.resolve_with_leader(leader(&leaders, &mut sim), setup.nodes) {
-                hosts.inflict(&mut sim, fault);
+                hosts.apply_fault(&mut sim, fault);
                 count_faults(&mut figures, fault.name());
             }
         }
@@ -348,7 +348,7 @@ fn read_only_clients(
     (0..nodes).zip(setup.clients..).map(move |(at, number)| {
         let user = CacheTestClient::new(hosts.client_at(&format!("client-{number}"), at));
         let mix = Mix { pause_ms: setup.look_ms, ..setup.mix };
-        let user = user.within(READ_ONLY_TIMEOUT);
+        let user = user.with_timeout(READ_ONLY_TIMEOUT);
         read_at_one_node(number, setup.seed, mix, user, Arc::clone(shared)).boxed_local()
     })
 }
@@ -363,7 +363,7 @@ fn count_faults(figures: &mut CacheRunStats, faults: impl IntoIterator<Item = &'
 fn test_clients(hosts: &Hosts, name: &str, patience: Duration) -> Vec<CacheTestClient> {
     let each = (0..hosts.nodes()).map(|at| hosts.client_at(name, at));
     let all = each.chain([hosts.gateway_client(name)]);
-    all.map(|client| CacheTestClient::new(client).within(patience)).collect()
+    all.map(|client| CacheTestClient::new(client).with_timeout(patience)).collect()
 }
 
 /// Polls the views of all nodes until the workload stops.
@@ -371,13 +371,13 @@ fn watch_views(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>) ->
     let views = Arc::new(Mutex::new(Views::default()));
     let watchers = (0..hosts.nodes()).map(|at| {
         let user = CacheTestClient::new(hosts.client_at(&format!("watcher-{at}"), at));
-        let user = user.within(Duration::from_millis(500));
+        let user = user.with_timeout(Duration::from_millis(500));
         let views = Arc::clone(&views);
         let shared = Arc::clone(shared);
         let watching = async move {
             while !shared.stop.load(Ordering::Relaxed) {
                 if let Ok(view) = user.view().await {
-                    views.lock().note(&view);
+                    views.lock().record_view(&view);
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -447,7 +447,7 @@ async fn check_backup_restore(hands: &[CacheTestClient], any: &Client) -> Vec<St
     let before = evicted().await;
     let is_evicting = async || before.is_some() && evicted().await > before;
     for value in ["old", "new"] {
-        match user.act("saved", set(value)).await {
+        match user.apply_action("saved", set(value)).await {
             Ok(changed) => seen.push(changed.version),
             Err(fault) => return vec![format!("nothing can be set in peace: {fault}")],
         }
@@ -472,7 +472,7 @@ async fn check_backup_restore(hands: &[CacheTestClient], any: &Client) -> Vec<St
         }
     }
     // Clients saw the version that was written after the backup, so it must not be issued again.
-    match user.act("saved", set("newer")).await {
+    match user.apply_action("saved", set("newer")).await {
         Ok(changed) => seen.push(changed.version),
         Err(fault) => found.push(format!("a restored key cannot be set: {fault}")),
     }
@@ -512,7 +512,7 @@ async fn read_all(hands: &[CacheTestClient], journal: &Journal) -> Vec<String> {
         for (at, user) in hands.iter().chain(hands).enumerate() {
             let begun = journal.now();
             match user.get_with_version(&key, None).await {
-                Ok(got) => journal.note("asker", &key, begun, seen(&got)),
+                Ok(got) => journal.record("asker", &key, begun, read_observation(&got)),
                 Err(fault) => found.push(format!("{key} cannot be read at {at}: {fault}")),
             }
         }

@@ -10,7 +10,7 @@ use dsd::app::bootstrap::RunningNode;
 use dsd::raft::runtime::seed_this_thread;
 use dsync::api::RaftStatus;
 use dsync_core::config::CacheConfig;
-use dsync_core::limits::tunable_limit::draw;
+use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_core::node::Role;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
@@ -21,7 +21,7 @@ use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation, spawn_clients};
 use super::invariants::{CheckCounts, Invariants, Watched, ask_and_compare};
 use super::members::{CHANGES_UNTIL_MS, Founding, MEMBERS, add_outsiders, members_schedule};
 use crate::history::{History, Recorder, SharedHistory, Us};
-use crate::load::{Mix, left, work};
+use crate::load::{Mix, wait_for_no_leftovers, work};
 
 /// The time allowed for electing a leader after a fault has ended.
 const RECOVERY: Us = 5_000_000;
@@ -41,7 +41,7 @@ pub struct Setup {
     pub nodes: usize,
     /// Number of clients.
     pub clients: u32,
-    /// Faults happen up to this time.
+    /// The time until which faults are injected.
     pub faults_until_ms: u64,
     /// The clients keep working without faults up to this time, by which the cluster must have
     /// recovered.
@@ -77,7 +77,7 @@ impl Setup {
         }
     }
 
-    fn plan(&self) -> Vec<(u64, Fault)> {
+    fn fault_schedule(&self) -> Vec<(u64, Fault)> {
         if self.members.is_some() {
             return members_schedule(self.seed);
         }
@@ -89,7 +89,7 @@ impl Setup {
 /// The result of a lock simulation.
 #[derive(Debug)]
 pub struct Run {
-    /// What the clients saw.
+    /// The history that the clients observed.
     pub history: History,
     /// The trace of events, in order.
     pub trace: Vec<String>,
@@ -120,7 +120,7 @@ struct World {
 /// When an invariant is broken; the text names the seed.
 pub fn run(setup: Setup) -> Run {
     seed_this_thread(setup.seed);
-    let _drawn = draw(setup.seed);
+    let _drawn = override_limits_from_seed(setup.seed);
     let now = Arc::new(AtomicU64::new(0));
     let recorder = recorder(&now, setup.mix);
     let mut sim = simulation(setup.seed, setup.until_ms + 200_000);
@@ -156,14 +156,14 @@ pub fn run(setup: Setup) -> Run {
         Ok(())
     });
     let changes = add_outsiders(&mut sim, &world.hosts, seed);
-    let mut plan = setup.plan().into_iter().peekable();
+    let mut plan = setup.fault_schedule().into_iter().peekable();
     let mut outage = None;
     let mut invariants = Invariants::new(setup.seed, setup.nodes);
     loop {
         let at = u64::try_from(sim.elapsed().as_millis()).unwrap_or(u64::MAX);
         now.store(at * 1_000, Ordering::Relaxed);
         while let Some((_, fault)) = plan.next_if(|(due, _)| *due <= at) {
-            world.inflict(&mut sim, fault, &recorder, &mut outage);
+            world.inject_fault(&mut sim, fault, &recorder, &mut outage);
         }
         if at >= setup.until_ms {
             stop.store(true, Ordering::Relaxed);
@@ -171,7 +171,7 @@ pub fn run(setup: Setup) -> Run {
         for at in world.hosts.reap_exited_nodes(&mut sim) {
             // The node restarts on an empty disk, so its log indexes may go back.
             invariants.node(at, None);
-            world.forget(at);
+            world.forget_node(at);
         }
         let done = sim.step().unwrap_or_else(|e| panic!("seed {}: {e}", setup.seed));
         invariants.check_nodes(&world.nodes.borrow());
@@ -180,11 +180,11 @@ pub fn run(setup: Setup) -> Run {
         }
     }
     changes.accepted().into_iter().for_each(|name| recorder.fired(name));
-    let nodes = world.ask_all(&mut sim, &recorder);
+    let nodes = world.collect_raft_statuses(&mut sim, &recorder);
     let history = recorder.history();
     let simulated = sim.elapsed();
     let trace = world.hosts.trace().lines();
-    let looks = invariants.looks();
+    let looks = invariants.check_counts();
     let restores = restores.load(Ordering::Relaxed);
     Run { history, trace, nodes, simulated, looks, restores }
 }
@@ -197,7 +197,7 @@ pub(super) fn recorder(now: &Arc<AtomicU64>, mix: Mix) -> SharedHistory {
         let last = Duration::from_micros(now.load(Ordering::Relaxed));
         turmoil::sim_elapsed().unwrap_or(last)
     });
-    recorder.lock_delay_ms(1_000 + mix.ttl_ms / 10);
+    recorder.set_lock_delay_ms(1_000 + mix.ttl_ms / 10);
     recorder
 }
 
@@ -206,18 +206,18 @@ impl World {
         let nodes = Rc::clone(&self.nodes);
         self.hosts.add_node(sim, at, move |node: &RunningNode| {
             if let Some(place) = nodes.borrow_mut().get_mut(at) {
-                *place = Some(Watched::of(node));
+                *place = Some(Watched::from_node(node));
             }
         });
     }
 
-    fn forget(&self, at: usize) {
+    fn forget_node(&self, at: usize) {
         if let Some(place) = self.nodes.borrow_mut().get_mut(at) {
             *place = None;
         }
     }
 
-    fn inflict(
+    fn inject_fault(
         &self,
         sim: &mut turmoil::Sim<'_>,
         fault: Fault,
@@ -231,9 +231,9 @@ impl World {
         | Fault::Wipe(at)
         | Fault::Full(at, _) = fault
         {
-            self.forget(at);
+            self.forget_node(at);
         }
-        self.hosts.inflict(sim, fault);
+        self.hosts.apply_fault(sim, fault);
         let now = recorder.now();
         if let Some(name) = fault.name() {
             recorder.fired(name);
@@ -242,7 +242,7 @@ impl World {
             // The majority must keep serving, whatever happens to the node with the bad links.
             let begins = fault.name().is_some();
             if fault == Fault::Heal || (begins && outage.is_none()) {
-                recorder.outage_until(now, now + BAD_LINK_RECOVERY);
+                recorder.record_outage_until(now, now + BAD_LINK_RECOVERY);
                 *outage = begins.then_some(now);
             }
             return;
@@ -254,14 +254,18 @@ impl World {
             None => {
                 // The outage lasts from the first fault until a while after the last one has ended.
                 if let Some(begin) = outage.take() {
-                    recorder.outage_until(begin, now + RECOVERY);
+                    recorder.record_outage_until(begin, now + RECOVERY);
                 }
             }
         }
     }
 
     /// Asks every node for its Raft status, after all clients have ended.
-    fn ask_all(&self, sim: &mut turmoil::Sim<'_>, recorder: &SharedHistory) -> Vec<RaftStatus> {
+    fn collect_raft_statuses(
+        &self,
+        sim: &mut turmoil::Sim<'_>,
+        recorder: &SharedHistory,
+    ) -> Vec<RaftStatus> {
         let answers = Arc::new(Mutex::new(Vec::new()));
         let client = self.hosts.client("asker");
         let nodes = self.setup.nodes;
@@ -271,7 +275,7 @@ impl World {
         let seed = self.setup.seed;
         let patience = Duration::from_millis(self.setup.mix.ttl_ms) + ALL_OVER;
         sim.client("asker", async move {
-            recorder.remains(left(&client, patience).await);
+            recorder.record_leftovers(wait_for_no_leftovers(&client, patience).await);
             let said = ask_and_compare(&client, nodes, &trace, seed).await;
             *into.lock() = said;
             Ok(())

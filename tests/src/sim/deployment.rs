@@ -24,9 +24,9 @@ use super::faults::Fault;
 use super::hosts::{Hosts, NodeSettings, simulation};
 
 const NODES: usize = 3;
-/// The slowest sync with which every role must serve.
+/// The highest disk sync latency at which every role must still serve requests.
 const SLOW_MS: u64 = 1_000;
-/// Longer than any run.
+/// The sync latency that simulates a hung disk, which is longer than any run.
 const HUNG_MS: u64 = 3_600_000;
 /// The limit of each log. It is small, so that a run exceeds it many times over.
 const LOG_BYTES: usize = 8 << 20;
@@ -35,7 +35,7 @@ const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// Time for an election and a new cache view, at one second for each sync.
 const RECOVERY: Duration = Duration::from_secs(20);
 
-/// What goes wrong in a run.
+/// The fault scenario of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub enum Scenario {
     /// Some disks become slow, and then a leader's machine dies.
@@ -90,7 +90,7 @@ struct Deployment {
 impl Deployment {
     fn new(seed: u64) -> Self {
         let settings = NodeSettings { role: None, cache: CacheConfig::default() };
-        let options = EngineOptions { log_bytes: LOG_BYTES, ..EngineOptions::of_node() };
+        let options = EngineOptions { log_bytes: LOG_BYTES, ..EngineOptions::for_production() };
         let hosts = Hosts::new(seed, NODES, settings, None).with_engine(options);
         let mut this = Self { sim: simulation(seed, 300_000), hosts, engines: Rc::default() };
         for at in 0..NODES {
@@ -109,8 +109,8 @@ impl Deployment {
         engines.iter().find(|(_, roles)| roles.get(index).is_some_and(leads)).map(|(at, _)| *at)
     }
 
-    fn inflict(&mut self, fault: Fault) {
-        self.hosts.inflict(&mut self.sim, fault);
+    fn inject_fault(&mut self, fault: Fault) {
+        self.hosts.apply_fault(&mut self.sim, fault);
         if let Fault::Kill(at) = fault {
             self.engines.borrow_mut().remove(&at);
         }
@@ -147,9 +147,9 @@ pub fn run_deployment(scenario: Scenario, seed: u64) {
     seed_this_thread(seed);
     let mut cluster = Deployment::new(seed);
     if scenario == Scenario::SlowStart {
-        scenario.faults(seed, 0).into_iter().for_each(|fault| cluster.inflict(fault));
+        scenario.faults(seed, 0).into_iter().for_each(|fault| cluster.inject_fault(fault));
     }
-    clients::found(&mut cluster.sim, &cluster.hosts);
+    clients::initialize_cluster(&mut cluster.sim, &cluster.hosts);
     cluster.run_for(Duration::MAX);
 
     let workload = Workload::start(&mut cluster.sim, &cluster.hosts, seed);
@@ -158,7 +158,7 @@ pub fn run_deployment(scenario: Scenario, seed: u64) {
     let faults = scenario.faults(seed, cluster.leader(role).expect("the role has served"));
     for fault in &faults {
         cluster.run_for(Duration::from_secs(2));
-        cluster.inflict(*fault);
+        cluster.inject_fault(*fault);
     }
     if has_bulk_writes {
         clients::write_in_bulk(&mut cluster.sim, &cluster.hosts, 8 * LOG_BYTES);

@@ -52,5 +52,5 @@ fn remove(disk: &SimFs, file: &Path) {
 fn truncate_randomly(disk: &SimFs, file: &Path, random: &mut SmallRng) {
     let bytes = read_all(disk, file).expect("the file is there");
     let length = random.random_range(0..bytes.len().max(1));
-    disk.put(file, bytes.get(..length).unwrap_or_default());
+    disk.overwrite_file(file, bytes.get(..length).unwrap_or_default());
 }

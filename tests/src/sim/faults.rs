@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 /// later.
 const STOPS_WITHIN_MS: u64 = 8_000;
 
-/// What is wrong with the name servers.
+/// A simulated failure of the name servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Names {
     /// Lookups take this many milliseconds.
@@ -45,9 +45,9 @@ pub enum Fault {
     Hang(usize, u64),
     /// The node starts again, with free space on its disk.
     Start(usize),
-    /// Nothing passes between two nodes.
+    /// Two nodes are partitioned from each other in both directions.
     Cut(usize, usize),
-    /// Nothing passes from the first to the second.
+    /// Messages from the first node to the second are dropped.
     CutOneWay(usize, usize),
     /// A node is cut off from all others, clients included.
     Isolate(usize),
@@ -72,7 +72,7 @@ pub enum Fault {
     /// New connections to the node are refused (true) or never answered (false). Existing ones
     /// still work.
     Closed(usize, bool),
-    /// Look-ups of the nodes are slow, or fail.
+    /// DNS lookups of the nodes are slow or fail.
     Names(Names),
     /// The leader of the backing store is killed.
     KillLeader,

@@ -88,7 +88,7 @@ impl Files {
     }
 
     pub(super) fn config(&self, at: usize) -> NodeConfig {
-        let usual = self.with_peers(at);
+        let usual = self.config_with_peers(at);
         if usual.has_all_roles {
             let join = (0..self.founders).map(|at| self.address(at)).collect();
             return NodeConfig { join, peers: Vec::new(), ..usual };
@@ -113,7 +113,7 @@ impl Files {
         }
     }
 
-    fn with_peers(&self, at: usize) -> NodeConfig {
+    fn config_with_peers(&self, at: usize) -> NodeConfig {
         let machines = self.machines.lock().clone();
         let machine = machines.get(at).copied().unwrap_or_default();
         let is_listed = |other: usize| other != at && (machine.lists_all || other < self.founders);

@@ -26,7 +26,7 @@ use super::members::{Founding, GATEWAY, STRAY};
 use super::net::{Clock, Conditions, SimNetwork};
 use super::trace::Trace;
 
-/// Bytes of a segment of the log.
+/// The size of one Raft log segment, in bytes.
 static SEGMENT: TunableLimit =
     TunableLimit::new("simulation: segment of a log", 16 << 10, 16 << 20);
 /// The length of a simulation step. It equals the duration of a sync, and is below the longest
@@ -54,7 +54,7 @@ pub(super) fn node_name(at: usize) -> String {
     format!("node-{at}")
 }
 
-/// The host of the clients.
+/// The name of the simulated host on which the clients run.
 pub(super) const CLIENTS: &str = "clients";
 
 /// Runs all these clients on one host. Each host costs time at every step, and no fault
@@ -90,7 +90,7 @@ struct Life {
     over: Option<NodeExit>,
 }
 
-/// How a node ended by itself.
+/// The reason why a node's process exited without being crashed by the simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NodeExit {
     /// The node was asked to stop, or ran out of disk space.
@@ -99,7 +99,7 @@ enum NodeExit {
     Refused,
 }
 
-/// The hosts of a run.
+/// The simulated hosts of one simulation run.
 #[derive(Debug)]
 pub(super) struct Hosts {
     seed: u64,
@@ -169,7 +169,8 @@ impl Hosts {
     ) {
         let files = Arc::clone(&self.files);
         let number = u64::try_from(at).unwrap_or(0);
-        let clock = if self.clocks_differ { Clock::of(number) } else { Clock::default() };
+        let clock =
+            if self.clocks_differ { Clock::skewed_for_host(number) } else { Clock::default() };
         let net = SimNetwork::new(&node_name(at), self.trace.clone(), self.conditions.clone());
         let net = net.with_clock(clock);
         let host = Host {
@@ -186,7 +187,8 @@ impl Hosts {
             },
             limits: Limits::default(),
             engine: self.engine,
-            // Outsiders found their own clusters, whose ids must differ above the lowest byte: that is the format.
+            // The gateway and the stray node found their own clusters. Their cluster ids must
+            // differ above the lowest byte, because that byte holds the format.
             seed: self
                 .seed
                 .wrapping_mul(31)
@@ -223,8 +225,8 @@ impl Hosts {
                 };
                 runs(&node);
                 let failed = tokio::select! {
-                    why = node.failed() => Some(why),
-                    () = node.removed() => {
+                    why = node.wait_for_failure() => Some(why),
+                    () = node.wait_until_removed() => {
                         node.stop().await;
                         life.lock().over = Some(NodeExit::Refused);
                         return std::future::pending().await;
@@ -248,7 +250,10 @@ impl Hosts {
 
     /// Returns a client on `host` that knows all nodes.
     pub(super) fn client(&self, host: &str) -> Client {
-        self.client_of(host, (0..self.nodes).flat_map(|at| self.files.addresses(at)).collect())
+        self.client_with_endpoints(
+            host,
+            (0..self.nodes).flat_map(|at| self.files.addresses(at)).collect(),
+        )
     }
 
     /// Like `client`, but in runs with membership changes its requests go through a node of another
@@ -256,16 +261,16 @@ impl Hosts {
     pub(super) fn gateway_client(&self, host: &str) -> Client {
         self.files.founding.map_or_else(
             || self.client(host),
-            |_| self.client_of(host, self.files.addresses(GATEWAY)),
+            |_| self.client_with_endpoints(host, self.files.addresses(GATEWAY)),
         )
     }
 
     /// Returns a client on `host` that connects only to the node at index `at`.
     pub(super) fn client_at(&self, host: &str, at: usize) -> Client {
-        self.client_of(host, self.files.addresses(at)).fail_fast()
+        self.client_with_endpoints(host, self.files.addresses(at)).fail_fast()
     }
 
-    fn client_of(&self, host: &str, endpoints: Vec<String>) -> Client {
+    fn client_with_endpoints(&self, host: &str, endpoints: Vec<String>) -> Client {
         let connect_timeout = Duration::from_secs(1);
         let config = ClientConfig { endpoints, connect_timeout, name: host.to_owned() };
         let net = SimNetwork::new(host, self.trace.clone(), self.conditions.clone());
@@ -273,7 +278,7 @@ impl Hosts {
     }
 
     /// Injects a fault, or ends one.
-    pub(super) fn inflict(&self, sim: &mut turmoil::Sim<'_>, fault: Fault) {
+    pub(super) fn apply_fault(&self, sim: &mut turmoil::Sim<'_>, fault: Fault) {
         self.trace.add(&format!("{fault:?}"));
         match fault {
             Fault::Kill(at) => self.crash(sim, at, Crash::Process),
@@ -293,7 +298,7 @@ impl Hosts {
             }
             Fault::Hang(at, by) => {
                 if let Some(disk) = self.disks.get(at) {
-                    disk.hang(Duration::from_millis(by));
+                    disk.set_sync_delay(Duration::from_millis(by));
                 }
             }
             Fault::Cut(a, b) => sim.partition(node_name(a), node_name(b)),
@@ -321,7 +326,7 @@ impl Hosts {
             }
             Fault::HoldBetween(a, b) => sim.hold(node_name(a), node_name(b)),
             Fault::ReleaseBetween(a, b) => sim.release(node_name(a), node_name(b)),
-            Fault::Slow(at, ms) => self.slow(sim, at, Duration::from_millis(ms)),
+            Fault::Slow(at, ms) => self.set_link_latency(sim, at, Duration::from_millis(ms)),
             Fault::Pause(at) => {
                 for other in self.others(at) {
                     sim.hold(node_name(at), other);
@@ -344,7 +349,7 @@ impl Hosts {
     fn heal(&self, sim: &turmoil::Sim<'_>) {
         self.conditions.heal();
         for at in 0..self.nodes {
-            self.slow(sim, at, TRIP);
+            self.set_link_latency(sim, at, TRIP);
             for other in self.others(at) {
                 // Deliver the messages that were held back.
                 sim.release(node_name(at), other);
@@ -358,7 +363,7 @@ impl Hosts {
         self.files.renew(at);
     }
 
-    fn slow(&self, sim: &turmoil::Sim<'_>, at: usize, trip: Duration) {
+    fn set_link_latency(&self, sim: &turmoil::Sim<'_>, at: usize, trip: Duration) {
         for other in self.other_nodes(at) {
             sim.set_link_max_message_latency(node_name(at), other, trip);
         }
@@ -416,7 +421,7 @@ impl Hosts {
         life.may_end = true;
         life.again = matches!(fault, Fault::Restart(_));
         match fault {
-            Fault::Full(_, bytes) => disk.full_after(Some(bytes)),
+            Fault::Full(_, bytes) => disk.limit_free_space(Some(bytes)),
             _ => life.stop.cancel(),
         }
     }
@@ -424,7 +429,7 @@ impl Hosts {
     /// Starts a node that is down, or restarts one that was expected to exit and has not.
     fn start(&self, sim: &mut turmoil::Sim<'_>, at: usize) {
         let (Some(life), Some(disk)) = (self.lives.get(at), self.disks.get(at)) else { return };
-        disk.full_after(None);
+        disk.limit_free_space(None);
         let ends = std::mem::take(&mut life.lock().may_end);
         if ends {
             // If the node exited in this very step, clear that, or its new process would be crashed

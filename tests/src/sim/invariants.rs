@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use super::hosts::ask_all;
 use super::trace::Trace;
 
-/// Steps between two comparisons of whole states, which have to be encoded for it.
+/// The number of simulation steps between comparisons of the nodes' whole states. Each comparison
+/// has to encode the states.
 const HASH_EVERY: u64 = 25;
 /// How many times the nodes are polled at the end until they reach the same index, and the pause
 /// between polls.
@@ -59,7 +60,7 @@ fn have_converged(states: &[(u64, u64)], seed: u64) -> bool {
     compared
 }
 
-/// A node that runs, as seen from outside of the simulation.
+/// Handles for observing a running node from outside the simulation.
 #[derive(Debug)]
 pub(super) struct Watched {
     leadership: watch::Receiver<Leadership>,
@@ -67,7 +68,7 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    pub(super) fn of(node: &RunningNode) -> Self {
+    pub(super) fn from_node(node: &RunningNode) -> Self {
         let engine = node.service().parts().role.lock().expect("a lock node").engine().clone();
         Self { leadership: node.leadership(), engine }
     }
@@ -76,7 +77,7 @@ impl Watched {
         let view = self.leadership.borrow();
         NodeObservation {
             leads: view.mine.then_some(view.term),
-            reached: self.engine.reached(),
+            reached: self.engine.log_progress(),
             token: self.engine.peek(|state| state.last_token().0),
         }
     }
@@ -85,11 +86,11 @@ impl Watched {
 /// The state of a node after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NodeObservation {
-    /// The term in which it believes to lead.
+    /// The term in which the node believes that it is the leader, if any.
     pub leads: Option<u64>,
     /// The node's progress through the log.
     pub reached: Progress,
-    /// The largest token in its state.
+    /// The largest fencing token in the node's state.
     pub token: u64,
 }
 
@@ -98,9 +99,9 @@ pub struct NodeObservation {
 pub struct CheckCounts {
     /// Simulation steps that were checked.
     pub steps: u64,
-    /// Log positions that more than one node was seen at.
+    /// The number of log positions at which more than one node was observed.
     pub positions: u64,
-    /// Whole states of two nodes that were compared.
+    /// The number of comparisons between the state hashes of two nodes.
     pub states: u64,
 }
 
@@ -112,13 +113,13 @@ pub struct CheckCounts {
 pub struct Invariants {
     seed: u64,
     looks: CheckCounts,
-    /// Who led in each term.
+    /// Maps each term to the index of the node that was its leader.
     leaders: BTreeMap<u64, usize>,
     /// The latest observation of each node since it last started.
     last: Vec<NodeObservation>,
-    /// Log index to the entry's term and the largest token after it.
+    /// Maps a log index to the entry's term and the largest token after applying the entry.
     positions: BTreeMap<u64, (u64, u64)>,
-    /// Log index to the hash of the state after it.
+    /// Maps a log index to the hash of the state after applying that entry.
     states: BTreeMap<u64, u64>,
 }
 
@@ -131,7 +132,7 @@ impl Invariants {
     }
 
     /// Returns the counts of the checks so far.
-    pub fn looks(&self) -> CheckCounts {
+    pub fn check_counts(&self) -> CheckCounts {
         self.looks
     }
 
@@ -142,13 +143,14 @@ impl Invariants {
         }
         if self.looks.steps.is_multiple_of(HASH_EVERY) {
             for node in nodes.iter().flatten() {
-                let index = node.engine.reached().applied;
-                let same = nodes.iter().flatten().filter(|n| n.engine.reached().applied == index);
+                let index = node.engine.log_progress().applied;
+                let same =
+                    nodes.iter().flatten().filter(|n| n.engine.log_progress().applied == index);
                 // Hash the state only if another node is or was at the same index, because there is
                 // nothing to compare otherwise.
                 if same.count() > 1 || self.states.contains_key(&index) {
                     let (index, hash) = node.engine.state_hash();
-                    self.state(index, hash);
+                    self.check_state_hash(index, hash);
                 }
             }
         }
@@ -204,7 +206,7 @@ impl Invariants {
     }
 
     /// Checks that all nodes have the same state hash at a log index.
-    pub fn state(&mut self, index: u64, hash: u64) {
+    pub fn check_state_hash(&mut self, index: u64, hash: u64) {
         if let Some(known) = self.states.insert(index, hash) {
             assert!(known == hash, "seed {}: two states at index {index}", self.seed);
             self.looks.states += 1;
@@ -280,7 +282,7 @@ mod tests {
     #[should_panic(expected = "two states at index 4")]
     fn two_states_at_one_index_are_found() {
         let mut invariants = Invariants::new(1, 3);
-        invariants.state(4, 1);
-        invariants.state(4, 2);
+        invariants.check_state_hash(4, 1);
+        invariants.check_state_hash(4, 2);
     }
 }

@@ -30,11 +30,11 @@ pub(super) const GATEWAY: usize = MEMBERS;
 /// The index of a retired machine. It starts empty, founds its own cluster, and sends hellos to the
 /// gateway.
 pub(super) const STRAY: usize = GATEWAY + 1;
-/// Faults happen, and members change, up to this time.
+/// The simulated time at which faults and membership changes stop.
 pub(super) const CHANGES_UNTIL_MS: u64 = 30_000;
 /// The time allowed for `cluster init` before faults begin.
 const FOUNDING_MS: u64 = 3_500;
-/// After the last fault, all nodes are voters within this time.
+/// How long after the last fault all nodes may take to become voters.
 const SETTLED: Duration = Duration::from_secs(60);
 
 /// How a cluster whose members change is founded.
@@ -69,7 +69,7 @@ pub(super) fn members_schedule(seed: u64) -> Vec<(u64, Fault)> {
     usual.into_iter().flat_map(changed).collect()
 }
 
-/// What the operator has done.
+/// The progress of the simulated operator's membership changes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Changes {
     /// The names of the changes that were accepted.
@@ -101,7 +101,7 @@ pub(super) fn add_outsiders(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, seed: u64
         let operator = Operator { client, files, trace, changes: changes.clone() };
         sim.client("changer", async move {
             let until = Instant::now() + Duration::from_millis(CHANGES_UNTIL_MS);
-            operator.found().await;
+            operator.found_cluster().await;
             operator.work(seed, until).await;
             operator.changes.settled.cancel();
             Ok(())
@@ -121,7 +121,7 @@ struct Operator {
 }
 
 impl Operator {
-    async fn found(&self) {
+    async fn found_cluster(&self) {
         while self.files.founding == Some(Founding::Join) {
             sleep(Duration::from_millis(100)).await;
             let answer = self.client.admin(AdminRequest::Init, CallOptions::default()).await;
@@ -145,7 +145,7 @@ impl Operator {
         }
     }
 
-    fn outsiders(&self, list: &MemberList) -> Vec<String> {
+    fn non_members(&self, list: &MemberList) -> Vec<String> {
         let is_outside = |at: &usize| list.members.iter().all(|one| one.node != node_name(*at));
         // With `JOIN`, add nodes by address. All nodes in the list may have left, so that no member
         // has received the node's hello.
@@ -165,7 +165,7 @@ impl Operator {
         while Instant::now() < until {
             sleep(Duration::from_millis(random.random_range(50..2_000))).await;
             if let Ok(list) = self.ask(MemberRequest::Show).await {
-                self.change(&list, &mut random).await;
+                self.make_random_change(&list, &mut random).await;
             }
         }
         let mut refused = None;
@@ -176,7 +176,7 @@ impl Operator {
                 "seed {seed}: {refused:?}; the members stay {list:?}"
             );
             if let Ok(list) = list {
-                let outsiders = self.outsiders(&list);
+                let outsiders = self.non_members(&list);
                 let votes = list.members.iter().all(|one| one.state == MemberState::Voter);
                 if outsiders.is_empty() && votes && list.pending.is_none() {
                     return;
@@ -188,12 +188,12 @@ impl Operator {
         }
     }
 
-    async fn change(&self, list: &MemberList, random: &mut SmallRng) {
+    async fn make_random_change(&self, list: &MemberList, random: &mut SmallRng) {
         let is = |state| {
             list.members.iter().filter(move |one| one.state == state).map(|one| one.node.clone())
         };
         let (mut voters, mut outsiders): (Vec<_>, _) =
-            (is(MemberState::Voter).collect(), self.outsiders(list));
+            (is(MemberState::Voter).collect(), self.non_members(list));
         voters.shuffle(random);
         outsiders.shuffle(random);
         // A node that replaces its own earlier identity is listed twice.

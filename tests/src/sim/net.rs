@@ -93,7 +93,7 @@ impl Default for Clock {
 impl Clock {
     /// Returns a distinct clock for each number. The product must not rely on clocks that agree,
     /// only on rates that differ by less than 5 %.
-    pub(super) fn of(number: u64) -> Self {
+    pub(super) fn skewed_for_host(number: u64) -> Self {
         let rate = match number % 3 {
             0 => 980,
             1 => 1_020,
@@ -149,7 +149,7 @@ impl SimNetwork {
         Self { clock, ..self }
     }
 
-    fn traced(&self, inner: TcpStream, peer: &str) -> io::Result<Traced> {
+    fn trace_stream(&self, inner: TcpStream, peer: &str) -> io::Result<Traced> {
         let local = inner.local_addr()?;
         let remote = inner.peer_addr()?;
         let flows = &mut self.conditions.0.lock().flows;
@@ -181,7 +181,7 @@ impl Network for SimNetwork {
         let dialed = dialed.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let how = dialed.as_ref().map_or_else(|e| e.kind().to_string(), |_| "connected".to_owned());
         self.trace.add(&format!("{} dials {address}: {how}", self.host));
-        Ok(Box::new(self.traced(dialed?, address)?))
+        Ok(Box::new(self.trace_stream(dialed?, address)?))
     }
 
     async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
@@ -190,7 +190,8 @@ impl Network for SimNetwork {
             let found = resolver.find(host, |query| self.ask_name_server(host, query)).await;
             found.map_err(io::Error::other)?;
         }
-        // No host moves, and a trace is easier to read with names.
+        // Return the name unresolved, because simulated hosts keep their IP addresses and a trace
+        // is easier to read with names.
         Ok(vec![address.to_owned()])
     }
 
@@ -224,7 +225,7 @@ struct SimListener {
 impl Listener for SimListener {
     async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         let (inner, from) = self.inner.accept().await?;
-        let stream = self.net.traced(inner, &from.to_string())?;
+        let stream = self.net.trace_stream(inner, &from.to_string())?;
         Ok((Box::new(Traced { accepted: Some(self.net.clone()), ..stream }), from))
     }
 

@@ -8,7 +8,7 @@ use dsd::raft::runtime::seed_this_thread;
 use dsync::Client;
 use dsync::queue::{Job, Missed, Recurring, Schedules};
 use dsync_core::config::CacheConfig;
-use dsync_core::limits::tunable_limit::draw;
+use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::Delivery;
@@ -27,7 +27,7 @@ use crate::jobs::{Findings, Load, Mix, QueueTestClient};
 
 /// Number of nodes.
 const NODES: usize = 3;
-/// Faults happen up to this time.
+/// The simulated time at which fault injection stops.
 const FAULTS_UNTIL: Duration = Duration::from_secs(20);
 /// The simulated time after which a run fails.
 const LONGEST_MS: u64 = 300_000;
@@ -40,9 +40,9 @@ const MIX: Mix =
 pub struct QueueRun {
     /// The clients' counts and any violations.
     pub found: Findings,
-    /// Faults by kind.
+    /// The number of injected faults of each kind.
     pub faults: BTreeMap<String, u64>,
-    /// Simulated time.
+    /// The simulated duration of the run.
     pub simulated: Duration,
 }
 
@@ -53,7 +53,7 @@ pub struct QueueRun {
 /// When a promise is broken.
 pub fn run_queue(seed: u64, links: bool, members: Option<Founding>) -> QueueRun {
     seed_this_thread(seed);
-    let _drawn = draw(seed);
+    let _drawn = override_limits_from_seed(seed);
     let mut sim = simulation(seed, LONGEST_MS);
     let told = NodeSettings { role: Some(Role::Queue), cache: CacheConfig::default() };
     let nodes = members.map_or(NODES, |_| MEMBERS);
@@ -86,7 +86,7 @@ pub fn run_queue(seed: u64, links: bool, members: Option<Founding>) -> QueueRun 
     loop {
         let at = u64::try_from(sim.elapsed().as_millis()).unwrap_or(u64::MAX);
         while let Some((_, fault)) = plan.next_if(|(due, _)| *due <= at) {
-            hosts.inflict(&mut sim, fault);
+            hosts.apply_fault(&mut sim, fault);
             if let Some(name) = fault.name() {
                 *faults.entry(name.to_owned()).or_insert(0) += 1;
             }
@@ -116,12 +116,12 @@ async fn work(client: &Client, user: &Client, seed: u64, changes: &Changes) -> F
     );
     let (found, (), ()) = tokio::join!(
         biased;
-        load.judge(client, &queue, true),
+        load.finish_and_check(client, &queue, true),
         check_schedule(client, peace, seed, changes),
         Box::pin(check_groups(client, peace, seed)),
     );
     let user = QueueTestClient::new(client.clone(), "work");
-    user.audit().await;
+    user.assert_audit_passes().await;
     check_backup_restore(&user.at("saved")).await;
     found
 }
@@ -149,7 +149,8 @@ async fn check_schedule(client: &Client, peace: Instant, seed: u64, changes: &Ch
     schedules.pause("tick").await.expect("paused in peace");
     let user = QueueTestClient::new(client.clone(), "ticks");
     assert_eq!(user.stats().await.totals.duplicates, 0, "seed {seed}: a time was pushed twice");
-    // All times are on one day: `tick@2027-01-15T08:00:01Z`.
+    // Job ids look like `tick@2027-01-15T08:00:01Z`. All are on the same day, so the date can be
+    // ignored.
     let second = |job: &Delivery| {
         let (_, time) = job.receipt.id.as_str().split_once('T').expect("the id has the time");
         let parts = time.trim_end_matches('Z').split(':');
@@ -174,5 +175,5 @@ async fn check_backup_restore(user: &QueueTestClient) {
     user.create(jobs(20, 30)).await;
     assert!(restore(user.client(), &backup).await, "restored in peace");
     assert_eq!(user.counts().await, [20, 0, 0, 0]);
-    user.audit().await;
+    user.assert_audit_passes().await;
 }

@@ -25,11 +25,11 @@ const PAUSE: Duration = Duration::from_millis(400);
 struct Seen {
     /// The group and number of each job that must be delivered.
     due: BTreeSet<(String, u64)>,
-    /// By id, when a cancellation was confirmed.
+    /// Maps the id of each cancelled job to the time at which the cancellation was confirmed.
     cancelled: BTreeMap<String, Instant>,
     /// The deliveries that consumers work on.
     held: Vec<Delivered>,
-    /// By token, the group and number of each delivery.
+    /// Maps the token of each delivery to the job's group and number.
     delivered: BTreeMap<u64, (String, u64)>,
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn check_groups(client: &Client, peace: Instant, seed: u64) {
     }
     let delivered: BTreeSet<_> = delivered.into_values().collect();
     assert!(due.is_subset(&delivered), "seed {seed}: lost: {:?}", due.difference(&delivered));
-    QueueTestClient::new(client.clone(), QUEUE).audit().await;
+    QueueTestClient::new(client.clone(), QUEUE).assert_audit_passes().await;
 }
 
 fn job(id: &str, group: &str, number: u64) -> Job {

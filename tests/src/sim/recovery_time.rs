@@ -8,7 +8,7 @@ use dsd::raft::runtime::seed_this_thread;
 use dsync::api::LockRequest;
 use dsync::{CallOptions, Client};
 use dsync_core::config::CacheConfig;
-use dsync_core::limits::tunable_limit::draw;
+use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::node::Role;
 use futures::FutureExt as _;
@@ -23,7 +23,7 @@ pub const WAY_BACK_KINDS: u64 = 6;
 /// The simulated time after which a run fails.
 const LONGEST_MS: u64 = 30_000;
 
-fn faults(seed: u64, leader: usize) -> Vec<Fault> {
+fn faults_for_seed(seed: u64, leader: usize) -> Vec<Fault> {
     match seed % WAY_BACK_KINDS {
         0 => vec![Fault::Deaf(leader)],
         1 => vec![Fault::Closed(leader, true)],
@@ -41,7 +41,7 @@ fn faults(seed: u64, leader: usize) -> Vec<Fault> {
 /// If one of the other nodes never serves.
 pub fn measure_recovery_time(seed: u64) -> (Vec<Fault>, Duration) {
     seed_this_thread(seed);
-    let _drawn = draw(seed);
+    let _drawn = override_limits_from_seed(seed);
     let nodes = if (seed / WAY_BACK_KINDS).is_multiple_of(2) { 3 } else { 5 };
     let mut sim = simulation(seed, LONGEST_MS);
     let hosts = Hosts::new(
@@ -69,10 +69,10 @@ pub fn measure_recovery_time(seed: u64) -> (Vec<Fault>, Duration) {
     });
     sim.run().unwrap_or_else(|e| panic!("seed {seed}: no leader: {e}"));
     let leader = leader.get().expect("it was waited for");
-    let faults = faults(seed, leader);
+    let faults = faults_for_seed(seed, leader);
     let begun = sim.elapsed();
     for fault in &faults {
-        hosts.inflict(&mut sim, *fault);
+        hosts.apply_fault(&mut sim, *fault);
     }
     let others = (0..).zip(clients).enumerate().filter(|(at, _)| *at != leader);
     let writes = others.map(|(_, (key, client))| write(client, key).boxed_local());

@@ -224,7 +224,7 @@ impl Locks {
     }
 
     /// Returns the number of waiting requests.
-    pub fn waiting(&self) -> usize {
+    pub fn waiter_count(&self) -> usize {
         self.state.lock().waiting.len()
     }
 
@@ -234,7 +234,7 @@ impl Locks {
     }
 
     /// Returns the number of acknowledged keep-alives.
-    pub fn keep_alives(&self) -> u64 {
+    pub fn keep_alive_count(&self) -> u64 {
         self.state.lock().keep_alives
     }
 
@@ -244,7 +244,7 @@ impl Locks {
     }
 
     /// Returns the number of duplicate requests.
-    pub fn repeated(&self) -> u64 {
+    pub fn duplicate_count(&self) -> u64 {
         self.state.lock().repeated
     }
 
@@ -263,8 +263,8 @@ impl Locks {
         self.changed.notify_waiters();
     }
 
-    /// Waits until `done` holds.
-    pub async fn until(&self, done: impl Fn(&Self) -> bool) {
+    /// Polls the service until `done` returns true. Panics after 30 s.
+    pub async fn wait_until(&self, done: impl Fn(&Self) -> bool) {
         let check = async {
             while !done(self) {
                 tokio::time::sleep(Duration::from_millis(5)).await;

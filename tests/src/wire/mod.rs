@@ -14,4 +14,4 @@ pub use counting::Counting;
 pub use idle_connections::open_idle_connections;
 pub use locks::Locks;
 pub use raw::{Raw, frame, raise_open_file_limit, request_frame, spawn_canned_server};
-pub use service::{HandlerCounts, Service, TestServer, hail, name, net};
+pub use service::{HandlerCounts, Service, TestServer, name, net, test_client_hello};

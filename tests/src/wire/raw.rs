@@ -51,7 +51,7 @@ impl Raw {
     ///
     /// # Errors
     /// If the connection fails.
-    pub async fn silent(address: &str) -> io::Result<Self> {
+    pub async fn connect_without_handshake(address: &str) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         Ok(Self { socket: Box::new(socket), buffer: BytesMut::new() })
@@ -61,7 +61,7 @@ impl Raw {
     ///
     /// # Errors
     /// If the connection fails.
-    pub async fn by(net: &Net, address: &str) -> io::Result<Self> {
+    pub async fn connect_through(net: &Net, address: &str) -> io::Result<Self> {
         let socket = net.connect(address, Duration::from_secs(30)).await?;
         Ok(Self { socket, buffer: BytesMut::new() })
     }
@@ -72,17 +72,17 @@ impl Raw {
     /// If the socket returns an error.
     pub async fn greet(&mut self, hello: &ClientHello) -> io::Result<String> {
         self.send(hello.encode().expect("a short line").as_bytes()).await?;
-        self.line().await
+        self.read_line().await
     }
 
     /// Connects, and completes the handshake as a client.
     ///
     /// # Panics
     /// If the handshake fails.
-    pub async fn after_handshake(address: &str) -> Self {
-        let mut raw = Self::silent(address).await.expect("connect");
+    pub async fn connect_with_handshake(address: &str) -> Self {
+        let mut raw = Self::connect_without_handshake(address).await.expect("connect");
         raw.send(b"DSYNC/1 plane=client id=raw ver=0.1.0\r\n").await.expect("send");
-        let line = raw.line().await.expect("a greeting");
+        let line = raw.read_line().await.expect("a greeting");
         assert!(line.starts_with("DSYNC/1 OK "), "{line}");
         raw
     }
@@ -109,7 +109,7 @@ impl Raw {
     ///
     /// # Errors
     /// If the read fails.
-    pub async fn line(&mut self) -> io::Result<String> {
+    pub async fn read_line(&mut self) -> io::Result<String> {
         let mut line = Vec::new();
         while !line.ends_with(b"\n") {
             match self.socket.read_u8().await {
@@ -125,7 +125,7 @@ impl Raw {
     ///
     /// # Errors
     /// If the read fails. The error is `UnexpectedEof` if the node has closed the connection.
-    pub async fn reply(&mut self) -> io::Result<Response<NodeResponse>> {
+    pub async fn read_reply(&mut self) -> io::Result<Response<NodeResponse>> {
         let mut codec =
             ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX_CLIENT, Format::LATEST);
         loop {
@@ -142,7 +142,7 @@ impl Raw {
     ///
     /// # Panics
     /// If the connection is not closed within 30 s.
-    pub async fn until_closed(&mut self) -> Vec<u8> {
+    pub async fn read_until_closed(&mut self) -> Vec<u8> {
         let mut said = std::mem::take(&mut self.buffer).to_vec();
         let read = self.socket.read_to_end(&mut said);
         let read = tokio::time::timeout(Duration::from_secs(30), read).await;

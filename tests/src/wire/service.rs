@@ -27,9 +27,9 @@ use tokio_util::sync::CancellationToken;
 /// Counts of the request handlers, by how they ended.
 #[derive(Debug, Default)]
 pub struct HandlerCounts {
-    /// Handlers begun.
+    /// The number of request handlers that have started.
     pub begun: AtomicU64,
-    /// Handlers that ran to their end.
+    /// The number of request handlers that ran to completion.
     pub ended: AtomicU64,
     /// Handlers that were dropped before they finished.
     pub dropped: AtomicU64,
@@ -38,8 +38,8 @@ pub struct HandlerCounts {
 }
 
 impl HandlerCounts {
-    /// Waits until `done` holds.
-    pub async fn until(&self, done: impl Fn(&Self) -> bool) {
+    /// Waits until `done` returns true for these counts.
+    pub async fn wait_until(&self, done: impl Fn(&Self) -> bool) {
         let check = async {
             while !done(self) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -232,30 +232,30 @@ pub struct TestServer {
 impl TestServer {
     /// Starts a server on a free port.
     pub async fn start() -> Self {
-        Self::with(Limits::default()).await
+        Self::start_with_limits(Limits::default()).await
     }
 
     /// Starts a server with the given limits.
-    pub async fn with(limits: Limits) -> Self {
+    pub async fn start_with_limits(limits: Limits) -> Self {
         let listener = TcpNetwork.listen("127.0.0.1:0").await.expect("listen");
-        Self::on(listener, "node-1", limits)
+        Self::start_on_listener(listener, "node-1", limits)
     }
 
     /// Starts a server with the given node id.
-    pub async fn named(node: &str) -> Self {
+    pub async fn start_with_node_id(node: &str) -> Self {
         let listener = TcpNetwork.listen("127.0.0.1:0").await.expect("listen");
-        Self::on(listener, node, Limits::default())
+        Self::start_on_listener(listener, node, Limits::default())
     }
 
     /// Starts a server on the given listener.
-    pub fn on(listener: Box<dyn Listener>, node: &str, limits: Limits) -> Self {
+    pub fn start_on_listener(listener: Box<dyn Listener>, node: &str, limits: Limits) -> Self {
         let address = listener.local_addr().expect("address").to_string();
         let service = Service::new(node, &address);
-        Self::serving(listener, limits, service.clone(), service)
+        Self::start_with_handler(listener, limits, service.clone(), service)
     }
 
     /// Starts a server whose client requests go to `handler`.
-    pub fn serving<N: NodeHandler>(
+    pub fn start_with_handler<N: NodeHandler>(
         listener: Box<dyn Listener>,
         limits: Limits,
         service: Service,
@@ -308,7 +308,7 @@ impl Drop for TestServer {
 }
 
 /// Returns a client handshake for the given plane.
-pub fn hail(plane: Plane) -> ClientHello {
+pub fn test_client_hello(plane: Plane) -> ClientHello {
     ClientHello { plane, id: "test".to_owned(), version: "0.1.0".to_owned(), auth: None }
 }
 

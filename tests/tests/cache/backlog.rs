@@ -19,13 +19,13 @@ async fn the_cache_serves_again_after_a_burst_that_its_link_to_redis_cannot_carr
     let mut cluster = Cluster::prepare(Plan { role: Some(Role::Cache), lines, ..Plan::default() });
     cluster.spawn_all().await;
     let nodes = Nodes { cluster, redis: Some(redis) };
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
 
     let value = vec![b'x'; 40_000];
     let mut callers = Vec::new();
     for (number, node) in (0..600).zip(nodes.cluster.nodes.iter().cycle()) {
         let mut caller = Web::open(&node.listen).await;
-        caller.ask(&format!("PUT /v1/cache/key/large/{number}"), &[], &value).await;
+        caller.send_request(&format!("PUT /v1/cache/key/large/{number}"), &[], &value).await;
         callers.push(caller);
     }
     tokio::time::sleep(Duration::from_secs(5)).await;

@@ -25,7 +25,7 @@ async fn each_increment_has_its_own_sum_and_version(nodes: &Nodes) {
     let hands = [0, 1, 2].map(|at| nodes.at(at));
     let mut all = Vec::new();
     for spread in [3, 1] {
-        let add = |at: usize| hands[at % spread].act("n", Action::Increment { by: 1 });
+        let add = |at: usize| hands[at % spread].apply_action("n", Action::Increment { by: 1 });
         all.extend(join_all((0..120).map(add)).await.into_iter().map(Result::unwrap));
         assert_eq!(hands[0].get("n").await.unwrap(), Some(all.len().to_string()));
     }
@@ -35,7 +35,7 @@ async fn each_increment_has_its_own_sum_and_version(nodes: &Nodes) {
     assert_eq!(sums, (1..=240).map(Outcome::Number).collect::<Vec<_>>());
 
     hands[0].set("n", &(i64::MAX - 10).to_string()).await.unwrap();
-    let add = |_| hands[1].act("n", Action::Increment { by: 1 });
+    let add = |_| hands[1].apply_action("n", Action::Increment { by: 1 });
     let all = join_all((0..30).map(add)).await.into_iter().map(Result::unwrap);
     assert_eq!(all.filter(|changed| changed.outcome == Outcome::Overflow).count(), 20);
 }
@@ -61,7 +61,7 @@ async fn check_per_key_outcomes_with_large_values(nodes: &Nodes) {
     for name in names.iter().step_by(2) {
         writer.set(name, &large(name)).await.unwrap();
     }
-    let add = names.iter().map(|name| writer.act(name, set_if("new", Condition::Absent)));
+    let add = names.iter().map(|name| writer.apply_action(name, set_if("new", Condition::Absent)));
     let added = join_all(add).await;
     let read = join_all(names.iter().map(|name| reader.get(name))).await;
     for (at, (added, read)) in added.into_iter().zip(read).enumerate() {
@@ -93,9 +93,10 @@ async fn with_write_back_concurrent_increments_stay_at_their_node() {
     let nodes = Nodes::start(false, false, "WRITE_POLICY=back\nCACHE_MAX_DIRTY_MS=1000\n").await;
     let hand = nodes.at(0);
     hand.set("n", "100000").await.unwrap();
-    // A round may meet the periodic write to the store.
+    // Retry, because the periodic write to the store may flush the key during a round of
+    // increments.
     let stays_dirty = async || {
-        join_all((0..40).map(|_| hand.act("n", Action::Increment { by: 1 }))).await;
+        join_all((0..40).map(|_| hand.apply_action("n", Action::Increment { by: 1 }))).await;
         (hand.get_with_version("n", None).await.unwrap().from == Source::Modified).then_some(())
     };
     nodes.cluster.wait_until("increments that the store has not seen", stays_dirty).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::api::{CacheReply, CacheRequest, CacheStats, Source};
 use dsync::cache::Key;
 use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::test_client::{CacheTestClient, key, set, set_for};
+use dsync_tests::cache::test_client::{CacheTestClient, key, set, set_with_ttl};
 
 /// Maximum number of keys that a node may cache.
 const ROOM: usize = 100;
@@ -40,7 +40,8 @@ async fn expired_copies_are_evicted_in_favor_of_live_ones() {
     let reader = nodes.at(1);
     let old = numbered_keys("old", ROOM);
     let new = numbered_keys("new", ROOM);
-    let mut changes: Vec<_> = old.iter().map(|key| (key.clone(), set_for("x", 2_000))).collect();
+    let mut changes: Vec<_> =
+        old.iter().map(|key| (key.clone(), set_with_ttl("x", 2_000))).collect();
     changes.extend(new.iter().map(|key| (key.clone(), set("y"))));
     writer.ask(CacheRequest::Do { changes }).await.unwrap();
     for _ in 0..5 {

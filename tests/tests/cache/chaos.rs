@@ -34,7 +34,7 @@ fn clients_for_all_nodes(nodes: &Nodes, name: &str) -> Vec<CacheTestClient> {
         .map(|node| CacheTestClient::new(client_of(vec![node.listen.clone()], name).fail_fast()))
         .collect();
     hands.push(CacheTestClient::new(nodes.cluster.client(name)));
-    hands.into_iter().map(|client| client.within(CLIENT_TIMEOUT)).collect()
+    hands.into_iter().map(|client| client.with_timeout(CLIENT_TIMEOUT)).collect()
 }
 
 async fn inject_random_faults(nodes: &mut Nodes, seed: u64, until: Instant) -> [u32; 3] {
@@ -122,7 +122,7 @@ async fn check_linearizability(on_redis: bool, evicts: bool, seed: u64) {
         tokio::spawn(resp_load::work(number, seed, mix, hands, Arc::clone(&shared)))
     }));
     let done = inject_random_faults(&mut nodes, seed, Instant::now() + lasts).await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     sleep(Duration::from_secs(1)).await;
     shared.stop.store(true, Ordering::Relaxed);
     for worker in workers {
@@ -141,7 +141,7 @@ async fn check_linearizability(on_redis: bool, evicts: bool, seed: u64) {
     assert!(done.iter().all(|count| *count > 0), "each kind of fault came: {done:?}");
     let kept = nodes.client(1).get_many(&locks).await.expect("they are read");
     assert!(kept.iter().all(|lock| lock.value.is_some()), "a lock was evicted");
-    let evicted = nodes.any().usage().await.expect("it has a usage").evicted;
+    let evicted = nodes.test_client_for_any_node().usage().await.expect("it has a usage").evicted;
     assert_eq!(evicted > 30, evicts, "{evicted} keys were evicted");
     for node in &nodes.cluster.nodes {
         node.assert_no_panic();

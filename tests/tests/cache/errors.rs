@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, Changed, KEYS_MAX};
 use dsync_core::cache::op::{
-    Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_STORED_MAX_MS, VALUE_MAX, Value, tags_of,
+    Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_STORED_MAX_MS, VALUE_MAX, Value,
+    normalize_tags,
 };
 use dsync_core::node::Role;
 use dsync_core::protocol::name::{NAME_MAX, Name};
@@ -23,9 +24,9 @@ use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 
-fn set_with(bytes: usize, tags: usize, ttl_ms: Option<u64>) -> Action {
+fn set_action_of_size(bytes: usize, tags: usize, ttl_ms: Option<u64>) -> Action {
     let tags = (0..tags).map(|n| key(&format!("tag-{n}"))).collect();
-    let value = Value { bytes: Bytes::from(vec![b'x'; bytes]), tags: tags_of(tags) };
+    let value = Value { bytes: Bytes::from(vec![b'x'; bytes]), tags: normalize_tags(tags) };
     Action::Set { value, condition: Condition::Always, ttl_ms }
 }
 
@@ -38,15 +39,15 @@ async fn check_invalid_requests_have_no_effect(on_redis: bool) {
     let client = nodes.at(0);
     client.set("k", "one").await.unwrap();
     for (action, code) in [
-        (set_with(VALUE_MAX + 1, 0, None), Code::LimitReached),
-        (set_with(1, TAGS_MAX + 1, None), Code::InvalidArgument),
-        (set_with(1, 0, Some(0)), Code::InvalidArgument),
-        (set_with(1, 0, Some(TTL_STORED_MAX_MS + 1)), Code::InvalidArgument),
+        (set_action_of_size(VALUE_MAX + 1, 0, None), Code::LimitReached),
+        (set_action_of_size(1, TAGS_MAX + 1, None), Code::InvalidArgument),
+        (set_action_of_size(1, 0, Some(0)), Code::InvalidArgument),
+        (set_action_of_size(1, 0, Some(TTL_STORED_MAX_MS + 1)), Code::InvalidArgument),
     ] {
-        assert_rejected_without_effect(&client.act("k", action).await.unwrap_err(), code);
+        assert_rejected_without_effect(&client.apply_action("k", action).await.unwrap_err(), code);
     }
     // One invalid change fails the whole request, before any change is applied.
-    let changes = vec![(key("k"), set("two")), (key("l"), set_with(1, 0, Some(0)))];
+    let changes = vec![(key("k"), set("two")), (key("l"), set_action_of_size(1, 0, Some(0)))];
     assert_rejected_without_effect(
         &client.ask(CacheRequest::Do { changes }).await.unwrap_err(),
         Code::InvalidArgument,
@@ -76,8 +77,8 @@ async fn check_invalid_requests_have_no_effect(on_redis: bool) {
 }
 
 async fn check_requests_at_the_limits_succeed(client: &CacheTestClient) {
-    let largest = set_with(VALUE_MAX, TAGS_MAX, Some(TTL_STORED_MAX_MS));
-    assert_eq!(client.act("large", largest).await.unwrap().outcome, Outcome::Set);
+    let largest = set_action_of_size(VALUE_MAX, TAGS_MAX, Some(TTL_STORED_MAX_MS));
+    assert_eq!(client.apply_action("large", largest).await.unwrap().outcome, Outcome::Set);
     let got = client.get_with_version("large", None).await.unwrap().value.unwrap();
     assert_eq!((got.bytes.as_slice().len(), got.tags.len()), (VALUE_MAX, TAGS_MAX));
     let longest = "k".repeat(NAME_MAX);
@@ -94,13 +95,16 @@ async fn check_invalid_increments_fail(client: &CacheTestClient) {
     let add = |by| Action::Increment { by };
     for text in ["", "x", "1.5", "+1", "007", " 1", "9223372036854775808"] {
         client.set("n", text).await.unwrap();
-        let Changed { outcome, .. } = client.act("n", add(1)).await.unwrap();
+        let Changed { outcome, .. } = client.apply_action("n", add(1)).await.unwrap();
         assert_eq!(outcome, Outcome::NotANumber, "{text:?}");
         assert_eq!(client.get("n").await.unwrap().as_deref(), Some(text), "it is as it was");
     }
     client.set("n", &i64::MIN.to_string()).await.unwrap();
-    assert_eq!(client.act("n", add(-1)).await.unwrap().outcome, Outcome::Overflow);
-    assert_eq!(client.act("n", add(1)).await.unwrap().outcome, Outcome::Number(i64::MIN + 1));
+    assert_eq!(client.apply_action("n", add(-1)).await.unwrap().outcome, Outcome::Overflow);
+    assert_eq!(
+        client.apply_action("n", add(1)).await.unwrap().outcome,
+        Outcome::Number(i64::MIN + 1)
+    );
 }
 
 #[tokio::test]
@@ -153,7 +157,10 @@ async fn a_node_with_a_duplicate_id_reports_it_and_does_not_join() {
         .await;
     let ready = http_get(&node.metrics, "/readyz").await;
     assert!(ready.contains("503"), "it takes no part: {ready}");
-    let fault = client_at(&second, 0).within(Duration::from_secs(3)).act("k", set("theirs")).await;
+    let fault = client_at(&second, 0)
+        .with_timeout(Duration::from_secs(3))
+        .apply_action("k", set("theirs"))
+        .await;
     // The request may be forwarded to the members. The duplicate node itself changes nothing.
     if let Err(fault) = fault {
         assert_eq!(fault.code, Code::Unavailable, "{fault:?}");
@@ -187,9 +194,9 @@ async fn a_node_that_uses_another_store_does_not_join() {
         .nodes
         .first()
         .expect("it has one")
-        .edit("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={other}"));
+        .edit_env_file("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={other}"));
     second.spawn_all().await;
-    let client = client_at(&second, 0).within(Duration::from_secs(1));
+    let client = client_at(&second, 0).with_timeout(Duration::from_secs(1));
     let said = second
         .wait_until("the node of another store to say so", async || {
             let fault = client.get("k").await.err()?;

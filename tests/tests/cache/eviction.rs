@@ -154,7 +154,7 @@ async fn check_refuse_policy(nodes: &mut Nodes) {
         nodes.cluster.node(node).kill();
     }
     nodes.cluster.spawn_all().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     assert_eq!(cache.usage().await.unwrap().policy, Policy::Refuse, "the cluster stores it");
     cache.set_policy(Policy::Evict).await.unwrap();
     cache.set("more", large()).await.unwrap();
@@ -190,7 +190,8 @@ async fn counters_and_locks_survive_ordinary_caching(on_redis: bool) {
     cache.usage().await.unwrap();
     for round in 0..4 {
         for key in &counters {
-            let add = async |_| nodes.at(0).act(key, Action::Increment { by: 1 }).await.unwrap();
+            let add =
+                async |_| nodes.at(0).apply_action(key, Action::Increment { by: 1 }).await.unwrap();
             join_all((0..10).map(add)).await;
         }
         let pages = numbered_keys(&format!("page{round}"), 200);

@@ -10,7 +10,7 @@ use dsync_core::compat::format::Format;
 use dsync_core::redis::formats::layout;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::set_if;
-use dsync_tests::process::redis_sets::{replica_of, replicas};
+use dsync_tests::process::redis_sets::{connected_replica_count, replica_of};
 use dsync_tests::process::{Redis, RedisPlan};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -57,7 +57,7 @@ async fn a_node_with_another_database_serves_nothing() {
     let mut nodes = Nodes::start(true, false, "").await;
     let node = nodes.cluster.node(0);
     node.kill();
-    node.edit("REDIS_HOST=", "REDIS_DB=3\nREDIS_HOST=");
+    node.edit_env_file("REDIS_HOST=", "REDIS_DB=3\nREDIS_HOST=");
     node.spawn();
     check_first_node_serves_nothing_stale(&nodes).await;
     assert!(!nodes.cluster.nodes[0].logged().contains("has lost all its data"));
@@ -70,16 +70,19 @@ async fn a_node_whose_address_leads_to_an_empty_server_serves_nothing() {
     let empty = Redis::start(RedisPlan::default()).await;
     let target = Arc::new(AtomicU16::new(real));
     let name = start_switchable_proxy(Arc::clone(&target)).await;
-    nodes.cluster.node(0).edit(&format!("REDIS_PORT={real}"), &format!("REDIS_PORT={name}"));
+    nodes
+        .cluster
+        .node(0)
+        .edit_env_file(&format!("REDIS_PORT={real}"), &format!("REDIS_PORT={name}"));
     for port in [real, empty.port()] {
-        nodes.all_serve(3).await;
+        nodes.wait_until_serving(3).await;
         target.store(port, Ordering::Relaxed);
         nodes.cluster.node(0).kill();
         nodes.cluster.node(0).spawn();
     }
     check_first_node_serves_nothing_stale(&nodes).await;
     target.store(real, Ordering::Relaxed);
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     assert_eq!(
         nodes.at(0).get("k").await.unwrap().as_deref(),
         Some("two"),
@@ -112,7 +115,8 @@ async fn versions_are_not_reused_after_a_running_server_is_rolled_back() {
 
     nodes.cluster.nodes.iter().for_each(|node| node.signal(rustix::process::Signal::STOP));
     query(redis, &format!("REPLICAOF 127.0.0.1 {}", copy.port()));
-    let follows = async || (replicas(copy.port()) == 1 && is_in_step(redis)).then_some(());
+    let follows =
+        async || (connected_replica_count(copy.port()) == 1 && is_in_step(redis)).then_some(());
     nodes.cluster.wait_until("the server to have the copy", follows).await;
     query(redis, "REPLICAOF NO ONE");
     nodes.cluster.nodes.iter().for_each(|node| node.signal(rustix::process::Signal::CONT));
@@ -120,7 +124,7 @@ async fn versions_are_not_reused_after_a_running_server_is_rolled_back() {
     let set = async || nodes.at(0).set("k", "third").await.ok();
     let next = nodes.cluster.wait_until("a write", set).await;
     assert!(next > lost, "{next} after {lost}");
-    let stale = nodes.at(1).act("k", set_if("x", Condition::Version(lost))).await.unwrap();
+    let stale = nodes.at(1).apply_action("k", set_if("x", Condition::Version(lost))).await.unwrap();
     assert_eq!(stale.outcome, Outcome::Unmet(Some(next)));
 }
 

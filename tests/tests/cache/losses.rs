@@ -69,7 +69,7 @@ async fn check_dirty_keys_are_listed_as_lost(on_redis: bool) {
     let owner = nodes.cluster.nodes.first().unwrap().name.clone();
     let dirty = make_keys_dirty_at(&nodes, 0).await;
     nodes.cluster.node(0).kill();
-    nodes.all_serve(2).await;
+    nodes.wait_until_serving(2).await;
     let others = [lost_keys_by_name(&nodes, 1).await, lost_keys_by_name(&nodes, 2).await];
     for one in &dirty {
         let lists: Vec<&LostKey> = others.iter().filter_map(|list| list.get(&one.name)).collect();
@@ -86,7 +86,7 @@ async fn check_dirty_keys_are_listed_as_lost(on_redis: bool) {
         assert_lost_versions_are_not_reused(&nodes, one).await;
     }
     nodes.cluster.spawn_all().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     for one in late {
         assert_lost_versions_are_not_reused(&nodes, one).await;
     }
@@ -99,14 +99,14 @@ async fn check_dirty_keys_are_listed_as_lost(on_redis: bool) {
     // The list survives a restart, and a graceful stop adds nothing to it.
     nodes.cluster.node(0).kill();
     nodes.cluster.spawn_all().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     assert_eq!(lost_keys_by_name(&nodes, 0).await, own);
     nodes.at(1).set("k/0", "written when it stops").await.unwrap();
     let before = (list_lost_keys(&nodes, 0).await, list_lost_keys(&nodes, 2).await);
     let stopped = nodes.cluster.node(1);
     stopped.signal(Signal::TERM);
     assert_eq!(stopped.exit_code(Duration::from_secs(8)).await, 0);
-    nodes.all_serve(2).await;
+    nodes.wait_until_serving(2).await;
     assert_eq!(
         (list_lost_keys(&nodes, 0).await, list_lost_keys(&nodes, 2).await),
         before,
@@ -121,13 +121,15 @@ async fn assert_lost_versions_are_not_reused(nodes: &Nodes, one: &Dirty) {
     let got = hand.get_with_version(&one.name, None).await.unwrap();
     assert_eq!(got.version, one.kept, "{one:?}");
     for lost in [one.first, one.last] {
-        let unmet = hand.act(&one.name, set_if("x", Condition::Version(lost))).await.unwrap();
+        let unmet =
+            hand.apply_action(&one.name, set_if("x", Condition::Version(lost))).await.unwrap();
         assert_eq!(unmet.outcome, Outcome::Unmet(Some(one.kept)), "{one:?}");
     }
     for at in [1, 2] {
         let next = nodes.at(at).set(&one.name, "next").await.unwrap();
         assert!(next > one.last, "{next} was given out before: {one:?}");
-        let unmet = hand.act(&one.name, set_if("x", Condition::Version(one.last))).await.unwrap();
+        let unmet =
+            hand.apply_action(&one.name, set_if("x", Condition::Version(one.last))).await.unwrap();
         assert_eq!(unmet.outcome, Outcome::Unmet(Some(next)), "{one:?}");
     }
 }
@@ -157,7 +159,7 @@ async fn check_version_skips_after_a_crash(on_redis: bool) {
         }
     };
     futures::future::join_all(dirty.iter().map(set)).await;
-    nodes.all_serve(2).await;
+    nodes.wait_until_serving(2).await;
     let skips = (hand.set("new", "x").await.unwrap() - before) / SKIP;
     // Expect one skip for each of the two homes and one for the next view. A busy machine may
     // change the view again.
@@ -188,9 +190,9 @@ async fn a_killed_write_through_node_loses_nothing() {
     }
     let versions = nodes.at(1).get_with_version("k/0", None).await.unwrap().version;
     nodes.cluster.node(0).kill();
-    nodes.all_serve(2).await;
+    nodes.wait_until_serving(2).await;
     nodes.cluster.spawn_all().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     for at in 0..3 {
         assert_eq!(list_lost_keys(&nodes, at).await, Vec::new());
     }
@@ -217,7 +219,7 @@ async fn lost_keys_are_listed_even_after_an_intervening_view_change() {
     let leaver = nodes.cluster.node(1);
     leaver.signal(Signal::TERM);
     assert_eq!(leaver.exit_code(Duration::from_secs(8)).await, 0);
-    nodes.all_serve(1).await;
+    nodes.wait_until_serving(1).await;
     let listed = lost_keys_by_name(&nodes, 2).await;
     let missing: Vec<&Dirty> =
         dirty.iter().filter(|one| one.home == 2 && !listed.contains_key(&one.name)).collect();
@@ -247,13 +249,13 @@ async fn nothing_is_lost_by_planned_stops(on_redis: bool) {
         let node = nodes.cluster.node(stops);
         node.signal(Signal::TERM);
         assert_eq!(node.exit_code(Duration::from_secs(20)).await, 0);
-        nodes.all_serve(2).await;
+        nodes.wait_until_serving(2).await;
         for number in (0..many).step_by(29) {
             let name = format!("many/{number}");
             assert_eq!(nodes.at(2).get(&name).await.unwrap().as_deref(), Some(text), "{name}");
         }
         nodes.cluster.spawn_all().await;
-        nodes.all_serve(3).await;
+        nodes.wait_until_serving(3).await;
     }
     for at in 0..3 {
         assert_eq!(list_lost_keys(&nodes, at).await, Vec::new());
@@ -276,13 +278,13 @@ async fn planned_stops_lose_nothing_on_redis() {
 async fn a_planned_stop_waits_for_a_backing_store_that_stalls() {
     let mut nodes = Nodes::start(true, false, &format!("{BACK}CACHE_LEASE_MS=6000\n")).await;
     let dirty = make_keys_dirty_at(&nodes, 0).await;
-    nodes.redis.as_ref().unwrap().stop();
+    nodes.redis.as_ref().unwrap().suspend();
     nodes.cluster.node(0).signal(Signal::TERM);
     tokio::time::sleep(Duration::from_millis(1_500)).await;
-    nodes.redis.as_ref().unwrap().cont();
+    nodes.redis.as_ref().unwrap().resume();
     assert_eq!(nodes.cluster.node(0).exit_code(Duration::from_secs(20)).await, 0);
     nodes.cluster.spawn_all().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     for at in 0..3 {
         assert_eq!(list_lost_keys(&nodes, at).await, Vec::new());
     }
@@ -305,6 +307,6 @@ async fn versions_are_not_reused_after_the_store_loses_all_data() {
         nodes.cluster.kill_all();
         nodes.redis.as_mut().unwrap().restart().await;
         nodes.cluster.spawn_all().await;
-        nodes.all_serve(3).await;
+        nodes.wait_until_serving(3).await;
     }
 }

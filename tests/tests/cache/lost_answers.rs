@@ -11,7 +11,7 @@ use dsync_core::cache::op::{Action, Condition, Outcome};
 use dsync_core::cache::resend::RESEND_WINDOW_MS;
 use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::test_client::{set_for, set_with};
+use dsync_tests::cache::test_client::{set_with, set_with_ttl};
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use futures::future::join_all;
@@ -89,16 +89,16 @@ async fn start_with(lines: &str, loss: Loss) -> Nodes {
     let mut cluster = Cluster::prepare(Plan { role: Some(Role::Cache), lines, ..Plan::default() });
     cluster.spawn_all().await;
     let nodes = Nodes { cluster, redis: Some(redis) };
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     nodes
 }
 
 #[tokio::test]
 async fn a_write_that_expires_before_its_retry_is_reported_as_unknown() {
     let nodes = start("", Arc::default()).await;
-    let client = nodes.any();
+    let client = nodes.test_client_for_any_node();
     client.set("k", "old").await.unwrap();
-    let changed = client.act("k", set_with(VALUE, Condition::Present, Some(1))).await;
+    let changed = client.apply_action("k", set_with(VALUE, Condition::Present, Some(1))).await;
     assert_eq!(changed.map_err(|fault| fault.effect).map(|it| it.outcome), Err(Effect::Unknown));
     assert_eq!(client.get("k").await.unwrap(), None, "it has replaced the old value");
 }
@@ -112,7 +112,7 @@ async fn a_write_that_is_resent_after_its_key_expired_is_seen_only_once() {
     // Nodes do not read a new Redis directly until their view has changed once.
     nodes.cluster.node(2).signal(Signal::TERM);
     assert_eq!(nodes.cluster.node(2).exit_code(Duration::from_secs(20)).await, 0);
-    nodes.all_serve(2).await;
+    nodes.wait_until_serving(2).await;
     let home = nodes.home_of("k").await;
     let writer = nodes.at(home);
     let reader = nodes.at(1 - home);
@@ -121,7 +121,7 @@ async fn a_write_that_is_resent_after_its_key_expired_is_seen_only_once() {
         wait_until("the first copy", async || was_lost.load(Ordering::SeqCst).then_some(())).await;
         reader.get_with_version("k", None).await.unwrap()
     };
-    let (written, read) = tokio::join!(writer.act("k", set_for(VALUE, 900)), read);
+    let (written, read) = tokio::join!(writer.apply_action("k", set_with_ttl(VALUE, 900)), read);
     let written = written.unwrap();
     assert!(read.value.is_none() || read.version == written.version, "{read:?} and {written:?}");
 }
@@ -133,7 +133,7 @@ async fn value_after_long_loss(policy: &str) -> Option<String> {
     let loss = Loss::Requests { first: Arc::clone(&first), period };
     let nodes = start_with(&format!("WRITE_POLICY={policy}\nCACHE_LEASE_MS=10000\n"), loss).await;
     let client = nodes.at(nodes.home_of("k").await);
-    let fault = client.act("k", set_for(VALUE, 19_000)).await.unwrap_err();
+    let fault = client.apply_action("k", set_with_ttl(VALUE, 19_000)).await.unwrap_err();
     assert_eq!(fault.effect, Effect::Unknown);
     tokio::time::sleep_until(*first.get().unwrap() + period).await;
     // The home does not answer reads of the key until it has finished or abandoned the write.
@@ -167,7 +167,7 @@ async fn lost_replies_do_not_lose_other_writes_of_a_write_back_node() {
         let mut sum = FIRST;
         while !is_over.load(Ordering::Relaxed) {
             sum += 1;
-            let changed = client.act(key, Action::Increment { by: 1 }).await.unwrap();
+            let changed = client.apply_action(key, Action::Increment { by: 1 }).await.unwrap();
             assert_eq!(changed.outcome, Outcome::Number(sum), "{key}");
             tokio::time::sleep(Duration::from_millis(rand::random_range(25..50))).await;
         }

@@ -14,7 +14,7 @@ use dsync::api::{CacheReply, CacheRequest, Source};
 use dsync::cache::Key;
 use dsync_core::Code;
 use dsync_core::cache::command::Selector;
-use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, normalize_tags};
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{key, set_if, text};
 use dsync_tests::timeouts::assert_within;
@@ -64,23 +64,23 @@ async fn check_writes_are_visible_at_all_nodes(on_redis: bool) {
 async fn check_conditions_increments_and_ttls(nodes: &Nodes) {
     let [a, b] = [nodes.at(0), nodes.at(1)];
     let two = a.get_with_version("k", None).await.unwrap().version;
-    let unmet = a.act("k", set_if("x", Condition::Absent)).await.unwrap();
+    let unmet = a.apply_action("k", set_if("x", Condition::Absent)).await.unwrap();
     assert_eq!(unmet.outcome, Outcome::Unmet(Some(two)));
-    let met = b.act("k", set_if("three", Condition::Version(two))).await.unwrap();
+    let met = b.apply_action("k", set_if("three", Condition::Version(two))).await.unwrap();
     assert_eq!(met.outcome, Outcome::Set);
-    let unmet = a.act("k", set_if("x", Condition::Version(two))).await.unwrap();
+    let unmet = a.apply_action("k", set_if("x", Condition::Version(two))).await.unwrap();
     assert_eq!(unmet.outcome, Outcome::Unmet(Some(met.version)));
     let add = |by| Action::Increment { by };
-    assert_eq!(a.act("n", add(5)).await.unwrap().outcome, Outcome::Number(5));
-    assert_eq!(b.act("n", add(-7)).await.unwrap().outcome, Outcome::Number(-2));
-    assert_eq!(b.act("k", add(1)).await.unwrap().outcome, Outcome::NotANumber);
+    assert_eq!(a.apply_action("n", add(5)).await.unwrap().outcome, Outcome::Number(5));
+    assert_eq!(b.apply_action("n", add(-7)).await.unwrap().outcome, Outcome::Number(-2));
+    assert_eq!(b.apply_action("k", add(1)).await.unwrap().outcome, Outcome::NotANumber);
     let delete = || Action::Delete { condition: Condition::Always };
-    assert_eq!(b.act("k", delete()).await.unwrap().outcome, Outcome::Deleted(true));
-    assert_eq!(a.act("k", delete()).await.unwrap().outcome, Outcome::Deleted(false));
+    assert_eq!(b.apply_action("k", delete()).await.unwrap().outcome, Outcome::Deleted(true));
+    assert_eq!(a.apply_action("k", delete()).await.unwrap().outcome, Outcome::Deleted(false));
     assert_eq!(a.get("k").await.unwrap(), None);
-    let value = Value { bytes: Bytes::from(&b"short"[..]), tags: tags_of(Vec::new()) };
+    let value = Value { bytes: Bytes::from(&b"short"[..]), tags: normalize_tags(Vec::new()) };
     let brief = Action::Set { value, condition: Condition::Always, ttl_ms: Some(3_000) };
-    a.act("t", brief).await.unwrap();
+    a.apply_action("t", brief).await.unwrap();
     let got = b.get_with_version("t", None).await.unwrap();
     assert!(got.value.is_some() && got.ttl_ms.is_some_and(|left| left <= 3_000), "{got:?}");
     sleep(Duration::from_millis(3_500)).await;
@@ -94,7 +94,7 @@ async fn check_batches_and_invalidation(nodes: &Nodes) {
     let tagged = |text: &str| {
         let value = Value {
             bytes: Bytes::from(text.as_bytes()),
-            tags: tags_of(vec![key("red"), key("new")]),
+            tags: normalize_tags(vec![key("red"), key("new")]),
         };
         Action::Set { value, condition: Condition::Always, ttl_ms: None }
     };
@@ -124,8 +124,10 @@ async fn check_repeated_key_in_one_batch(nodes: &Nodes) {
     let [a, b] = [nodes.at(0), nodes.at(1)];
     let names = ["o/z", "o/a", "o/z", "o/m", "o/a", "o/z"];
     let set = |(name, number): (&&str, u32)| {
-        let value =
-            Value { bytes: Bytes::from(number.to_string().as_bytes()), tags: tags_of(vec![]) };
+        let value = Value {
+            bytes: Bytes::from(number.to_string().as_bytes()),
+            tags: normalize_tags(vec![]),
+        };
         (key(name), Action::Set { value, condition: Condition::Always, ttl_ms: None })
     };
     let changes = names.iter().zip(0..).map(set).collect();
@@ -145,7 +147,7 @@ async fn check_repeated_key_in_one_batch(nodes: &Nodes) {
 /// A key that loses its tag while the tag is invalidated keeps its value.
 async fn check_tag_removed_during_invalidation(nodes: &Nodes) {
     let [a, b] = [nodes.at(0), nodes.at(1)];
-    let tags = tags_of(vec![key("t")]);
+    let tags = normalize_tags(vec![key("t")]);
     for round in 0..20 {
         let names: Vec<_> = (0..100).map(|n| key(&format!("t/{n:02}"))).collect();
         let tagged = |name: &Key| {
@@ -159,7 +161,7 @@ async fn check_tag_removed_during_invalidation(nodes: &Nodes) {
         assert!(done.iter().all(Result::is_ok), "{done:?}");
         let (deleted, set) = tokio::join!(b.invalidate(Selector::Tag(key("t"))), async {
             sleep(Duration::from_millis(round % 10)).await;
-            a.act("t/99", unconditional_set("new")).await
+            a.apply_action("t/99", unconditional_set("new")).await
         });
         assert!(deleted.unwrap() >= 99 && set.unwrap().outcome == Outcome::Set);
         assert_eq!(b.get("t/99").await.unwrap().as_deref(), Some("new"), "round {round}");
@@ -202,13 +204,13 @@ async fn check_unresponsive_reader_delay(on_redis: bool) {
     let read = nodes.at(sharer).get("k").await.unwrap();
     assert_eq!(read.as_deref(), Some("two"), "what it had is over");
     assert_within(took, LEASE.mul_f64(1.1) + Duration::from_secs(1));
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     assert_eq!(nodes.at(sharer).get("k").await.unwrap().as_deref(), Some("two"));
     nodes.cluster.node(sharer).kill();
     nodes.at(writer).set("k", "three").await.unwrap();
-    nodes.all_serve(2).await;
+    nodes.wait_until_serving(2).await;
     nodes.cluster.spawn_all().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     assert_eq!(nodes.at(sharer).get("k").await.unwrap().as_deref(), Some("three"));
 }
 
@@ -231,14 +233,14 @@ async fn check_home_node_is_replaced(on_redis: bool) {
     nodes.at(home).set("k", "one").await.unwrap();
     nodes.cluster.node(home).kill();
     let begun = Instant::now();
-    let read = nodes.at(other).within(Duration::from_secs(9)).get("k").await.unwrap();
+    let read = nodes.at(other).with_timeout(Duration::from_secs(9)).get("k").await.unwrap();
     println!("a read after the home was killed: {:?}", begun.elapsed());
     assert_eq!(read.as_deref(), Some("one"));
-    nodes.at(other).within(Duration::from_secs(9)).set("k", "two").await.unwrap();
+    nodes.at(other).with_timeout(Duration::from_secs(9)).set("k", "two").await.unwrap();
     println!("a write after the home was killed: {:?}", begun.elapsed());
-    nodes.all_serve(2).await;
+    nodes.wait_until_serving(2).await;
     nodes.cluster.spawn_all().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     let home = nodes.home_of("k").await;
     let other = (home + 1) % 3;
     assert_eq!(nodes.at(other).get("k").await.unwrap().as_deref(), Some("two"));
@@ -274,7 +276,7 @@ async fn redis_outage_fails_requests_unless_stale_reads_are_allowed() {
     nodes.redis.as_mut().unwrap().kill9();
     sleep(LEASE + Duration::from_millis(500)).await;
     let short = |client: &dsync_tests::cache::CacheTestClient| {
-        client.clone().within(Duration::from_secs(2))
+        client.clone().with_timeout(Duration::from_secs(2))
     };
     let fault = short(&b).get("k").await.unwrap_err();
     assert_eq!(fault.code, Code::Unavailable, "{fault:?}");
@@ -287,7 +289,7 @@ async fn redis_outage_fails_requests_unless_stale_reads_are_allowed() {
     assert_eq!(fault.code, Code::Unavailable, "{fault:?}");
     let before = a.view().await.unwrap().epoch;
     nodes.redis.as_mut().unwrap().restart().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     assert!(a.view().await.unwrap().epoch > before, "another run of Redis is another epoch");
     assert_eq!(b.get("k").await.unwrap().as_deref(), Some("one"));
     a.set("k", "two").await.unwrap();
@@ -308,7 +310,7 @@ async fn versions_are_not_reused_after_redis_is_flushed() {
     nodes.cluster.kill_all();
     nodes.redis.as_mut().unwrap().restart_in(TempDir::new().unwrap()).await;
     nodes.cluster.spawn_all().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     let third = nodes.at(0).set("k", "three").await.unwrap();
     assert!(third > second, "{second} and then {third}");
 }

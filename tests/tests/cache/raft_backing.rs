@@ -5,14 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsd::app::dev::lock_node;
+use dsd::app::dev::lock_node_config;
 use dsd::app::run::real_host;
 use dsd::cluster::directory::{Nodes, OwnHello};
 use dsd::cluster::forward::Forwarder;
 use dsd::raft::storage::identity::Identity;
 use dsd::raft::storage::log::{LogOptions, LogStore};
 use dsd::raft::storage::snapshot::SnapshotStore;
-use dsd::raft::{Core, Engine, EngineOptions, RaftGroup, Transport, follow};
+use dsd::raft::{Core, Engine, EngineOptions, RaftGroup, Transport, spawn_leadership_monitor};
 use dsd::roles::cache::{BackingState, BackingStore, KeyBudget, Peers, RaftBacking, noop};
 use dsd::roles::leader::LeaderClient;
 use dsd::roles::proposer::COMMAND_MAX;
@@ -46,7 +46,7 @@ struct Node {
 
 async fn start(dir: &Path) -> Node {
     let host = real_host(1, &LimitsConfig::default());
-    let config = lock_node(0, &[9], dir);
+    let config = lock_node_config(0, &[9], dir);
     let id = config.node_id.as_str();
     let identity =
         Identity::open(Arc::clone(&host.fs), dir, id, Role::Cache, 5, host.started_ms).unwrap();
@@ -88,11 +88,11 @@ async fn start(dir: &Path) -> Node {
         EngineOptions { command_max: COMMAND_MAX, snapshot_every: 50, ..EngineOptions::default() };
     let on = (Timers::default(), options);
     let engine = Engine::open(BackingState::new(), log, snapshots, transport, on).await.unwrap();
-    let leadership = follow(Core::clone(&engine));
+    let leadership = spawn_leadership_monitor(Core::clone(&engine));
     let group =
         RaftGroup::new(&engine, &identity, leadership.clone(), Role::Cache, 5, &noop(LIMIT));
     while group.voters().is_empty() {
-        group.step(&hello, &[]).await;
+        group.process_discovery_round(&hello, &[]).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let cluster = engine.transport().watch_cluster();
@@ -132,7 +132,7 @@ fn set(key: &str, id: u128, bytes: usize, ttl_ms: Option<u64>) -> StoreRequest {
     write(key, id, Action::Set { value, condition: Condition::Always, ttl_ms })
 }
 
-async fn size(backing: &BackingStore) -> (u64, u64, u64) {
+async fn query_store_size(backing: &BackingStore) -> (u64, u64, u64) {
     match ask(backing, StoreRequest::Look(Query::Size)).await {
         Ok(StoreReply::Found(QueryResult::Size(size))) => (size.keys, size.bytes, size.limit),
         other => panic!("{other:?}"),
@@ -180,19 +180,19 @@ async fn written_values_survive_a_restart() {
         ask(&backing, set("large", 1 << 80, VALUE_MAX, None)).await,
         Ok(StoreReply::Done(CommandResult::Written { .. }))
     ));
-    let before = size(&backing).await;
+    let before = query_store_size(&backing).await;
     assert_eq!((before.0, before.2), (401, LIMIT));
     node.group.shutdown().await;
     drop((backing, node));
 
     let node = start(folder.path()).await;
-    assert_eq!(size(&node.backing).await, before);
+    assert_eq!(query_store_size(&node.backing).await, before);
     let again = ask(&node.backing, set("large", 1 << 80, VALUE_MAX, None)).await.unwrap();
     let StoreReply::Done(CommandResult::Written { outcome, item, .. }) = again else {
         panic!("{again:?}")
     };
     assert_eq!((outcome, item.version), (Some(Outcome::Set), 2_001));
-    assert_eq!(node.engine.peek(|state| state.machine().serving()), 1);
+    assert_eq!(node.engine.peek(|state| state.machine().serving_epoch()), 1);
     assert_eq!(node.backing.serve(heartbeat_request(2), Instant::now() + Duration::from_secs(2)).await.map(
         |reply| matches!(reply, StoreReply::Seen(heartbeat_reply) if heartbeat_reply.beats.first().is_some_and(|b| b.count == 2))
     ), Ok(true));
@@ -212,10 +212,10 @@ async fn expired_keys_are_removed_without_further_writes() {
         // The last key must still exist when the size is read, even after a stall.
         ask(backing, set(&format!("k{n}"), u128::from(n) + 1, 10, Some(3_000))).await.unwrap();
     }
-    assert!(size(backing).await.1 > 0);
+    assert!(query_store_size(backing).await.1 > 0);
     let deadline = Instant::now() + Duration::from_millis(10_700);
-    while size(backing).await.1 > 0 {
-        assert!(Instant::now() < deadline, "{:?}", size(backing).await);
+    while query_store_size(backing).await.1 > 0 {
+        assert!(Instant::now() < deadline, "{:?}", query_store_size(backing).await);
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // Twenty values of the maximum size do not fit into the store.

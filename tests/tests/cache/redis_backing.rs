@@ -41,7 +41,7 @@ fn config(port: u16) -> Config {
     }
 }
 
-async fn backing(server: &Redis) -> (BackingStore, CancellationToken) {
+async fn open_backing_store(server: &Redis) -> (BackingStore, CancellationToken) {
     let stop = CancellationToken::new();
     let link = RedisLink::open(config(server.port()), 7, None, stop.clone()).await.unwrap();
     (BackingStore::Redis(RedisBacking::new(link).unwrap()), stop)
@@ -121,8 +121,8 @@ fn assert_unavailable(reply: Result<StoreReply, CausedFault>, why: &str) {
 #[tokio::test]
 async fn a_restarted_server_is_not_used_until_a_new_view_is_formed() {
     let mut server = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let (backing, _stop) = backing(&server).await;
-    assert_eq!(backing.store(), Store::Redis);
+    let (backing, _stop) = open_backing_store(&server).await;
+    assert_eq!(backing.store_kind(), Store::Redis);
     assert_unavailable(ask(&backing, get()).await, "has not connected to");
     let first = send_heartbeat(&backing, 1).await.unwrap();
     assert_eq!((first.view.epoch, first.serving, first.run.len()), (0, 0, 40));
@@ -170,7 +170,8 @@ async fn a_restarted_server_is_not_used_until_a_new_view_is_formed() {
 #[tokio::test]
 async fn a_view_from_another_node_takes_effect_at_the_next_heartbeat() {
     let server = Redis::start(RedisPlan::default()).await;
-    let ((one, _stop), (two, _stop_too)) = (backing(&server).await, backing(&server).await);
+    let ((one, _stop), (two, _stop_too)) =
+        (open_backing_store(&server).await, open_backing_store(&server).await);
     let run = send_heartbeat(&one, 1).await.unwrap().run;
     send_heartbeat(&two, 1).await.unwrap();
     install_view(&one, 0, &run).await;
@@ -185,18 +186,18 @@ async fn a_view_from_another_node_takes_effect_at_the_next_heartbeat() {
 #[tokio::test]
 async fn a_write_retried_after_a_timeout_is_applied_once() {
     let server = Redis::start(RedisPlan::default()).await;
-    let (backing, _stop) = backing(&server).await;
+    let (backing, _stop) = open_backing_store(&server).await;
     let run = send_heartbeat(&backing, 1).await.unwrap().run;
     install_view(&backing, 0, &run).await;
     let add = || {
         let write = WritePayload::Apply(Op { request: 9, action: Action::Increment { by: 5 } });
         StoreRequest::Do(Command::Write { key: name("n"), by: Writer::Home(1), id: 9, write })
     };
-    server.stop();
+    server.suspend();
     let asked = add();
     let late = backing.ask(&asked, Instant::now() + Duration::from_millis(300)).await;
     assert_eq!(late.unwrap_err().effect, Effect::Unknown);
-    server.cont();
+    server.resume();
     let reply = poll_until("an answer", || async {
         send_heartbeat(&backing, 2).await.ok()?;
         ask(&backing, add()).await.ok()
@@ -211,7 +212,7 @@ async fn a_write_retried_after_a_timeout_is_applied_once() {
 #[tokio::test]
 async fn a_killed_server_is_reported_as_unavailable() {
     let mut server = Redis::start(RedisPlan::default()).await;
-    let (backing, _stop) = backing(&server).await;
+    let (backing, _stop) = open_backing_store(&server).await;
     let run = send_heartbeat(&backing, 1).await.unwrap().run;
     install_view(&backing, 0, &run).await;
     server.kill9();
@@ -226,7 +227,7 @@ async fn a_killed_server_is_reported_as_unavailable() {
 #[tokio::test]
 async fn listing_finds_a_live_key_behind_many_expired_keys() {
     let server = Redis::start(RedisPlan::default()).await;
-    let (backing, _stop) = backing(&server).await;
+    let (backing, _stop) = open_backing_store(&server).await;
     let run = send_heartbeat(&backing, 1).await.unwrap().run;
     install_view(&backing, 0, &run).await;
     let count = 10_000_u128;

@@ -9,7 +9,7 @@ use dsync_core::cache::command::{
     Command, CommandResult, HeartbeatRequest, Query, QueryResult, Selector, StoreReply,
     StoreRequest, WritePayload, Writer,
 };
-use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, Value, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, Value, normalize_tags};
 use dsync_core::cache::redis::COMMANDS;
 use dsync_core::cache::view::{Member, View};
 use dsync_tests::cache::{Differential, Random};
@@ -28,7 +28,7 @@ fn run_history(
     both: &mut Differential,
     result: &mut OutcomeCounts,
 ) -> Result<(), String> {
-    both.begin();
+    both.reset_stores();
     // Every other history also uses the commands that formats 3 and 4 add.
     let is_later = seed % 2 == 1;
     if is_later {
@@ -42,8 +42,8 @@ fn run_history(
             continue;
         }
         let view = View { epoch: epoch + 1, ..View::default() };
-        both.ask(&StoreRequest::Do(Command::Replace { epoch, view }))?;
-        both.ask(&StoreRequest::Do(Command::TakeOver { epoch: epoch + 1, skip: 0 }))?;
+        both.send_to_both(&StoreRequest::Do(Command::Replace { epoch, view }))?;
+        both.send_to_both(&StoreRequest::Do(Command::TakeOver { epoch: epoch + 1, skip: 0 }))?;
     }
     for asked in 0..ASKED {
         let req = if is_later && random.chance(12) {
@@ -51,15 +51,15 @@ fn run_history(
         } else if is_later && random.chance(60) {
             random.format3_request(both.now(), |key| both.version(key))
         } else {
-            random.ask(both.now(), |key| both.version(key))
+            random.next_request(both.now(), |key| both.version(key))
         };
         reply.push(format!("{req:?}"));
-        let answer = both.ask(&req).map_err(|why| {
+        let answer = both.send_to_both(&req).map_err(|why| {
             let from = reply.len().saturating_sub(12);
             let last = reply.get(from..).unwrap_or_default().join("\n");
             format!("seed {seed}, question {asked}:\n{last}\n{why}")
         })?;
-        random.hear(&req, &answer);
+        random.record_reply(&req, &answer);
         count_outcome(&req, &answer, result);
         if asked % 40 == 19 {
             compare_batched_requests(both, &mut random, is_later)
@@ -67,8 +67,8 @@ fn run_history(
         }
         if asked % 20 == 19 {
             let all = Query::Keys { of: Selector::Prefix(String::new()), after: None, limit: 100 };
-            both.ask(&StoreRequest::Look(all))?;
-            both.ask(&StoreRequest::Look(Query::Get(random.key())))?;
+            both.send_to_both(&StoreRequest::Look(all))?;
+            both.send_to_both(&StoreRequest::Look(Query::Get(random.key())))?;
         }
     }
     if is_later { check_usage_returns_to_zero(both) } else { Ok(()) }
@@ -85,15 +85,15 @@ fn compare_batched_requests(
         if is_later && at % 2 == 1 {
             random.format3_request(both.now(), version)
         } else {
-            random.ask(both.now(), version)
+            random.next_request(both.now(), version)
         }
     };
     let is_write = |it: &StoreRequest| matches!(it, StoreRequest::Do(Command::Write { .. }));
     let writes: Vec<_> = (0..).map(draw).filter(is_write).take(16).collect();
-    both.ask_together(&writes)?;
-    both.ask_together(&[(); 4].map(|()| StoreRequest::Look(Query::Get(random.key()))))?;
+    both.send_batch_to_both(&writes)?;
+    both.send_batch_to_both(&[(); 4].map(|()| StoreRequest::Look(Query::Get(random.key()))))?;
     if is_later {
-        both.ask(&StoreRequest::Look(Query::Sample(vec![(0, 9)])))?;
+        both.send_to_both(&StoreRequest::Look(Query::Sample(vec![(0, 9)])))?;
     }
     Ok(())
 }
@@ -103,15 +103,20 @@ fn check_usage_returns_to_zero(both: &mut Differential) -> Result<(), String> {
     let mut random = Random::new(0);
     let serving = both.now().serving;
     for id in [u64::MAX - 1, u64::MAX] {
-        both.ask(&StoreRequest::Do(Command::EndRemoval(id)))?;
+        both.send_to_both(&StoreRequest::Do(Command::EndRemoval(id)))?;
     }
     for id in (0..100).filter(|_| serving > 0) {
         let key = random.key();
         let action = Action::Delete { condition: Condition::Always };
         let by = Writer::Home(serving);
         let write = WritePayload::Apply(Op { request: id, action });
-        both.ask(&StoreRequest::Do(Command::Write { key: key.clone(), by, id: !id, write }))?;
-        both.ask(&StoreRequest::Do(Command::ClearFence(key)))?;
+        both.send_to_both(&StoreRequest::Do(Command::Write {
+            key: key.clone(),
+            by,
+            id: !id,
+            write,
+        }))?;
+        both.send_to_both(&StoreRequest::Do(Command::ClearFence(key)))?;
     }
     let reply = both.redis(&StoreRequest::Look(Query::Usage))?;
     let is_empty = matches!(reply, StoreReply::Found(QueryResult::Usage(usage))
@@ -260,7 +265,7 @@ async fn injected_script_bugs_are_detected() {
     let server = Redis::start(RedisPlan::default()).await;
     for (fault, line, instead) in FAULTS {
         assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
-        let mut both = Differential::with(&server, &COMMANDS.replace(line, instead));
+        let mut both = Differential::with_write_script(&server, &COMMANDS.replace(line, instead));
         let caught = (0..seeds())
             .find(|seed| run_history(*seed, &mut both, &mut OutcomeCounts::new()).is_err());
         println!("{fault}: seen by seed {caught:?}");
@@ -274,12 +279,12 @@ fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
 
 fn start_serving(both: &mut Differential) {
     let view = View { epoch: 1, ..View::default() };
-    both.ask(&StoreRequest::Do(Command::Replace { epoch: 0, view })).unwrap();
-    both.ask(&StoreRequest::Do(Command::TakeOver { epoch: 1, skip: 0 })).unwrap();
+    both.send_to_both(&StoreRequest::Do(Command::Replace { epoch: 0, view })).unwrap();
+    both.send_to_both(&StoreRequest::Do(Command::TakeOver { epoch: 1, skip: 0 })).unwrap();
 }
 
 fn set(key: &str, id: u128, bytes: Vec<u8>, ttl_ms: Option<u64>) -> StoreRequest {
-    let tags = tags_of(vec![name("t")]);
+    let tags = normalize_tags(vec![name("t")]);
     let value = Value { bytes: Bytes::from(bytes), tags };
     let action = Action::Set { value, condition: Condition::Always, ttl_ms };
     write(key, id, action)
@@ -308,22 +313,23 @@ async fn expired_keys_are_removed_from_all_indexes() {
     start_serving(&mut both);
     for n in 0..40_u8 {
         let ttl = if n % 4 == 0 { None } else { Some(100 + u64::from(n)) };
-        both.ask(&set(&format!("k{n:02}"), u128::from(n) + 1, vec![n], ttl)).unwrap();
+        both.send_to_both(&set(&format!("k{n:02}"), u128::from(n) + 1, vec![n], ttl)).unwrap();
     }
     both.now_ms += 1_000;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let lists = [Selector::Prefix(String::new()), Selector::Tag(name("t"))];
     for of in lists {
         let all = StoreRequest::Look(Query::Keys { of, after: None, limit: 100 });
-        let StoreReply::Found(QueryResult::Keys { keys, more }) = both.ask(&all).unwrap() else {
+        let StoreReply::Found(QueryResult::Keys { keys, more }) = both.send_to_both(&all).unwrap()
+        else {
             panic!()
         };
         assert_eq!((keys.len(), more), (10, false));
     }
-    both.ask(&StoreRequest::Look(Query::Size)).unwrap();
+    both.send_to_both(&StoreRequest::Look(Query::Size)).unwrap();
     // An expired key counts as new, so the request ID of its last write is forgotten.
     let StoreReply::Done(CommandResult::Written { outcome, .. }) =
-        both.ask(&write("k01", 2, Action::Increment { by: 3 })).unwrap()
+        both.send_to_both(&write("k01", 2, Action::Increment { by: 3 })).unwrap()
     else {
         panic!()
     };
@@ -371,7 +377,7 @@ async fn a_full_redis_rejects_values_but_accepts_deletes_and_view_changes() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = Differential::new(&server);
     start_serving(&mut both);
-    both.ask(&set("there", 1, vec![1; 100_000], None)).unwrap();
+    both.send_to_both(&set("there", 1, vec![1; 100_000], None)).unwrap();
     let mut full = redis::cmd("CONFIG");
     full.arg("SET").arg("maxmemory").arg("500kb").exec(both.connection()).unwrap();
     let reply = both.redis(&set("more", 2, vec![1; 10], None)).unwrap();

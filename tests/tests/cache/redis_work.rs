@@ -7,12 +7,12 @@ use std::time::Duration;
 use dsync_core::cache::command::{
     Command, HeartbeatRequest, Query, Selector, StoreRequest, WritePayload, Writer,
 };
-use dsync_core::cache::op::{Action, Bytes, Condition, Op, TAGS_MAX, Value, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Condition, Op, TAGS_MAX, Value, normalize_tags};
 use dsync_core::cache::redis::COMMANDS;
 use dsync_core::cache::view::{Member, View};
 use dsync_core::compat::format::Format;
 use dsync_tests::cache::Differential;
-use dsync_tests::process::meter::{check, metered};
+use dsync_tests::process::meter::{check, instrument_script};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::scripts::fence_all;
 
@@ -21,16 +21,16 @@ fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
 }
 
 fn start_serving(server: &Redis, commands: &str) -> Differential {
-    let mut both = Differential::with(server, commands);
+    let mut both = Differential::with_write_script(server, commands);
     let view = View { epoch: 1, ..View::default() };
-    both.ask(&StoreRequest::Do(Command::Replace { epoch: 0, view })).unwrap();
-    both.ask(&StoreRequest::Do(Command::TakeOver { epoch: 1, skip: 0 })).unwrap();
+    both.send_to_both(&StoreRequest::Do(Command::Replace { epoch: 0, view })).unwrap();
+    both.send_to_both(&StoreRequest::Do(Command::TakeOver { epoch: 1, skip: 0 })).unwrap();
     both
 }
 
 /// Returns a request that sets a key with a TTL of an hour and `tags` unique tags.
 fn set(id: u128, tags: usize) -> StoreRequest {
-    let tags = tags_of((0..tags).map(|tag| name(&format!("{id}-{tag}"))).collect());
+    let tags = normalize_tags((0..tags).map(|tag| name(&format!("{id}-{tag}"))).collect());
     let value = Value { bytes: Bytes::from(vec![1]), tags };
     let action = Action::Set { value, condition: Condition::Always, ttl_ms: Some(3_600_000) };
     let write = WritePayload::Apply(Op { request: id, action });
@@ -48,7 +48,7 @@ fn heartbeat_request() -> StoreRequest {
 async fn heartbeat_sweeps_are_bounded_by_work_rather_than_key_count() {
     for tags in [TAGS_MAX, 0] {
         let server = Redis::start(RedisPlan::default()).await;
-        let mut both = start_serving(&server, &metered(&COMMANDS));
+        let mut both = start_serving(&server, &instrument_script(&COMMANDS));
         // Make all keys expire at once.
         let mut over = redis::pipe();
         for id in 1..=2_400 {
@@ -79,11 +79,11 @@ async fn values_survive_a_format_upgrade_and_newer_formats_are_rejected() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = start_serving(&server, &COMMANDS);
     let get = StoreRequest::Look(Query::Get(name("1")));
-    both.ask(&set(1, 1)).unwrap();
+    both.send_to_both(&set(1, 1)).unwrap();
     fence_all(both.connection(), Format::LATEST);
     let all = [get, set(2, 1), heartbeat_request()];
     for req in &all {
-        both.ask(req).unwrap();
+        both.send_to_both(req).unwrap();
     }
     fence_all(both.connection(), Format(Format::LATEST.0 + 1));
     for req in &all {
@@ -106,9 +106,9 @@ async fn an_increment_whose_id_cannot_be_stored_is_undone() {
             .exec(&mut server.connection())
             .unwrap();
     };
-    both.ask(&add(1)).unwrap();
+    both.send_to_both(&add(1)).unwrap();
     allow("-hset");
     assert!(both.redis(&add(2)).is_err());
     allow("+hset");
-    both.ask(&add(2)).unwrap();
+    both.send_to_both(&add(2)).unwrap();
 }

@@ -40,7 +40,7 @@ async fn check_writes_during_graceful_restarts(on_redis: bool) {
             nodes.cluster.node(node).signal(Signal::TERM);
             assert_eq!(nodes.cluster.node(node).exit_code(Duration::from_secs(20)).await, 0);
             nodes.cluster.spawn_all().await;
-            nodes.all_serve(3).await;
+            nodes.wait_until_serving(3).await;
         }
         is_over.store(true, Ordering::Relaxed);
     };

@@ -57,9 +57,9 @@ pub(crate) struct Options {
 
 /// Runs `scenario` with all selected clients, and panics with a list of those that broke the rule.
 pub(crate) async fn play(scenario: &Scenario, network: &Namespace) {
-    let remote = network.remote(scenario.way == Way::Addresses).await;
+    let remote = network.add_remote_machine(scenario.way == Way::Addresses).await;
     let world = Mutex::new((World::start(scenario).await, 0));
-    let clients = Client::selected(scenario);
+    let clients = Client::selected_for(scenario);
     let stage = &Stage { world, asked: RefCell::new(vec![0; clients.len()]), remote };
     let cells = clients.into_iter().enumerate().map(|(place, client)| async move {
         let cell = Cell::new(scenario, stage, place, client).await;
@@ -115,7 +115,7 @@ impl<'a> Cell<'a> {
         command.args(["-n", "5"]).arg(program);
         command.arg(first_argument).args(step).current_dir(&self.folder).env_clear();
         command
-            .env("PATH", binaries::path())
+            .env("PATH", binaries::search_path())
             .env("LANG", "C.UTF-8")
             .env("HOME", self.folder.path());
         command.env("PYTHONPATH", python.unwrap_or_else(|| root().join("shared/python/src")));
@@ -149,7 +149,7 @@ impl<'a> Cell<'a> {
     }
 
     /// Returns the stderr lines of this cell's drivers that contain any of `words`.
-    pub(crate) fn logged(&self, words: &[&str]) -> Vec<String> {
+    pub(crate) fn stderr_lines_containing(&self, words: &[&str]) -> Vec<String> {
         let matches = |line: &&String| words.iter().any(|word| line.contains(word));
         self.transcript
             .lock()

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 use dsync_core::node::Role;
-use dsync_tests::process::binaries::installed_by;
+use dsync_tests::process::binaries::run_installer;
 use dsync_tests::source::root;
 
 use crate::scenario::Scenario;
@@ -104,19 +104,19 @@ impl Client {
         (self == Self::Redis) == (scenario.role == Role::Cache)
     }
 
-    pub(crate) fn plays(self, scenario: &Scenario) -> bool {
+    pub(crate) fn runs_scenario(self, scenario: &Scenario) -> bool {
         self.is_targeted_by(scenario) && self.exemption(scenario).is_none()
     }
 
     /// Returns the clients that run `scenario`, as filtered by `DSYNC_CONTRACT_CLIENTS`.
-    pub(crate) fn selected(scenario: &Scenario) -> Vec<Self> {
+    pub(crate) fn selected_for(scenario: &Scenario) -> Vec<Self> {
         let named = |name: &str| {
             let client = Self::ALL.into_iter().find(|client| client.name() == name);
             client.unwrap_or_else(|| panic!("DSYNC_CONTRACT_CLIENTS: there is no client {name}"))
         };
         let wanted = std::env::var("DSYNC_CONTRACT_CLIENTS")
             .map_or_else(|_| Self::ALL.to_vec(), |names| names.split(',').map(named).collect());
-        wanted.into_iter().filter(|client| client.plays(scenario)).collect()
+        wanted.into_iter().filter(|client| client.runs_scenario(scenario)).collect()
     }
 
     /// Returns the reason why `rule` does not apply to this client, if there is one.
@@ -153,9 +153,9 @@ impl Client {
 }
 
 static GO_DRIVER: LazyLock<PathBuf> =
-    LazyLock::new(|| installed_by("go-driver", "driver").join("driver"));
+    LazyLock::new(|| run_installer("go-driver", "driver").join("driver"));
 
-static NODE: LazyLock<PathBuf> = LazyLock::new(|| installed_by("servers", "node20").join("node"));
+static NODE: LazyLock<PathBuf> = LazyLock::new(|| run_installer("servers", "node20").join("node"));
 
 /// A Python interpreter with redis-py. It is installed on first use, which needs the host's
 /// network.

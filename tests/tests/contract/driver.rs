@@ -86,12 +86,12 @@ impl Driver {
     }
 
     /// Removes and returns the events that have arrived but were not read yet.
-    pub(crate) fn unread(&self) -> Vec<String> {
+    pub(crate) fn take_unread_events(&self) -> Vec<String> {
         self.events.lock().drain(..).collect()
     }
 
     pub(crate) fn expect_silence(&self) {
-        let events = self.unread();
+        let events = self.take_unread_events();
         assert!(events.is_empty(), "{}: nothing should have come, but {events:?}", self.label);
     }
 
@@ -124,7 +124,7 @@ impl Driver {
     }
 
     fn processes(&self) -> Vec<Process> {
-        process_tree::with(&self.mark)
+        process_tree::with_environment_entry(&self.mark)
     }
 }
 

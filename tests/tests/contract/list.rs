@@ -30,56 +30,72 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 
 fn request_scenarios() -> Vec<Scenario> {
     let mut all = vec![
-        rule!(1, Lock, requests::the_answer_of_a_grant_is_lost).proxied().sample(),
-        rule!(1, Lock, requests::the_answer_of_a_grant_is_lost).proxied().by(Haproxy),
+        rule!(1, Lock, requests::the_answer_of_a_grant_is_lost).proxied().include_in_sample(),
+        rule!(1, Lock, requests::the_answer_of_a_grant_is_lost).proxied().connected_via(Haproxy),
         rule!(1, Lock, requests::the_answer_of_a_release_is_lost).proxied(),
-        rule!(1, Lock, waits::a_waiter_keeps_its_place).with(Leader, Killed),
-        rule!(1, Lock, waits::a_waiter_keeps_its_place).with(Follower, Killed).by(Nginx),
+        rule!(1, Lock, waits::a_waiter_keeps_its_place).with_fault(Leader, Killed),
+        rule!(1, Lock, waits::a_waiter_keeps_its_place)
+            .with_fault(Follower, Killed)
+            .connected_via(Nginx),
         rule!(1, Lock, requests::an_identity_is_reused_for_a_lock).needs(Feature::OwnIdentity),
-        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().sample(),
-        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().by(Haproxy),
-        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().by(Nginx),
+        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().include_in_sample(),
+        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().connected_via(Haproxy),
+        rule!(2, Queue, requests::a_push_is_in_doubt).proxied().connected_via(Nginx),
         rule!(2, Lock, requests::a_grant_is_in_doubt).proxied(),
         rule!(3, Lock, waits::a_long_wait_ends_without_the_lock),
-        rule!(3, Lock, waits::a_long_wait_ends_without_the_lock).by(CuttingNginx),
-        rule!(4, Queue, requests::all_nodes_refuse).sample(),
+        rule!(3, Lock, waits::a_long_wait_ends_without_the_lock).connected_via(CuttingNginx),
+        rule!(4, Queue, requests::all_nodes_refuse).include_in_sample(),
         rule!(4, Lock, requests::all_nodes_refuse),
         rule!(4, Queue, requests::the_caller_sets_the_time_limit),
         rule!(4, Lock, requests::the_caller_sets_the_time_limit),
         rule!(4, Lock, waits::a_wait_counts_beside_the_time_limit),
-        rule!(6, Lock, requests::an_error_is_a_value).needs(Feature::Errors).sample(),
+        rule!(6, Lock, requests::an_error_is_a_value).needs(Feature::Errors).include_in_sample(),
     ];
     let on_both_stores = [
         rule!(1, Queue, requests::the_answer_of_a_push_is_lost).proxied(),
         rule!(1, Queue, jobs::the_answer_of_a_pop_is_lost).proxied(),
         rule!(1, Queue, requests::an_identity_is_reused_for_a_job).needs(Feature::OwnIdentity),
-        rule!(3, Queue, requests::a_queue_is_full).sample(),
+        rule!(3, Queue, requests::a_queue_is_full).include_in_sample(),
     ];
-    all.extend(on_both_stores.into_iter().flat_map(and_on_redis));
+    all.extend(on_both_stores.into_iter().flat_map(for_both_stores));
     for way in [Addresses, Haproxy, Nginx] {
-        all.push(rule!(6, Lock, requests::a_lock_has_an_odd_name).by(way));
-        all.push(rule!(6, Queue, jobs::a_job_has_odd_texts).by(way).sample_if(way == Nginx));
+        all.push(rule!(6, Lock, requests::a_lock_has_an_odd_name).connected_via(way));
+        all.push(
+            rule!(6, Queue, jobs::a_job_has_odd_texts)
+                .connected_via(way)
+                .include_in_sample_if(way == Nginx),
+        );
     }
     all
 }
 
 fn failover_scenarios() -> Vec<Scenario> {
     let mut all = vec![
-        rule!(5, Lock, failover::waits_outlast_cuts).by(CuttingHaproxy),
-        rule!(5, Lock, failover::waits_outlast_cuts).by(CuttingNginx),
-        rule!(5, Queue, failover::workers_outlast_cuts).by(CuttingHaproxy),
-        rule!(5, Queue, failover::workers_outlast_cuts).by(CuttingNginx),
+        rule!(5, Lock, failover::waits_outlast_cuts).connected_via(CuttingHaproxy),
+        rule!(5, Lock, failover::waits_outlast_cuts).connected_via(CuttingNginx),
+        rule!(5, Queue, failover::workers_outlast_cuts).connected_via(CuttingHaproxy),
+        rule!(5, Queue, failover::workers_outlast_cuts).connected_via(CuttingNginx),
     ];
     for fault in [Stopped, Killed, Frozen, CutOff] {
-        all.push(rule!(5, Lock, failover::locks_go_on).with(Follower, fault).at(Late));
+        all.push(rule!(5, Lock, failover::locks_go_on).with_fault(Follower, fault).at(Late));
         for victim in [Leader, Follower] {
             for way in [Addresses, Haproxy, BareHaproxy, CuttingNginx] {
-                let locks = rule!(5, Lock, failover::locks_go_on).with(victim, fault).by(way);
-                all.push(locks.sample_if((victim, fault, way) == (Leader, Frozen, Haproxy)));
+                let locks = rule!(5, Lock, failover::locks_go_on)
+                    .with_fault(victim, fault)
+                    .connected_via(way);
+                all.push(
+                    locks.include_in_sample_if((victim, fault, way) == (Leader, Frozen, Haproxy)),
+                );
             }
             for way in [Addresses, BareHaproxy, CuttingNginx] {
-                let jobs = rule!(5, Queue, failover::jobs_go_on).with(victim, fault).by(way);
-                all.push(jobs.sample_if((victim, fault, way) == (Leader, Killed, CuttingNginx)));
+                let jobs = rule!(5, Queue, failover::jobs_go_on)
+                    .with_fault(victim, fault)
+                    .connected_via(way);
+                all.push(
+                    jobs.include_in_sample_if(
+                        (victim, fault, way) == (Leader, Killed, CuttingNginx),
+                    ),
+                );
             }
         }
     }
@@ -90,23 +106,25 @@ fn lock_scenarios() -> Vec<Scenario> {
     vec![
         rule!(7, Lock, waits::a_waiter_is_killed),
         rule!(7, Lock, waits::a_waiter_is_killed).at(AfterTicket),
-        rule!(7, Lock, waits::a_waiter_is_killed).by(BareHaproxy).sample(),
-        rule!(7, Lock, waits::a_waiter_is_killed).by(BareHaproxy).at(AfterTicket),
-        rule!(7, Lock, waits::a_waiter_is_killed).by(Nginx),
+        rule!(7, Lock, waits::a_waiter_is_killed).connected_via(BareHaproxy).include_in_sample(),
+        rule!(7, Lock, waits::a_waiter_is_killed).connected_via(BareHaproxy).at(AfterTicket),
+        rule!(7, Lock, waits::a_waiter_is_killed).connected_via(Nginx),
         rule!(7, Lock, waits::a_waiter_is_paused),
         rule!(7, Lock, waits::the_asked_lease_begins_with_the_grant).at(Late),
-        rule!(7, Lock, waits::a_wait_is_longer_than_the_lease).sample(),
+        rule!(7, Lock, waits::a_wait_is_longer_than_the_lease).include_in_sample(),
         rule!(8, Lock, grants::a_wait_is_cancelled),
-        rule!(8, Lock, grants::a_wait_is_cancelled).by(BareHaproxy),
-        rule!(8, Lock, grants::a_wait_is_cancelled_at_its_grant).proxied().sample(),
+        rule!(8, Lock, grants::a_wait_is_cancelled).connected_via(BareHaproxy),
+        rule!(8, Lock, grants::a_wait_is_cancelled_at_its_grant).proxied().include_in_sample(),
         rule!(8, Lock, grants::a_request_is_cancelled_at_its_grant).proxied(),
         rule!(8, Lock, grants::a_holder_is_interrupted),
         rule!(8, Lock, grants::a_release_comes_late),
-        rule!(8, Lock, grants::a_child_of_the_holder_ends).needs(Feature::Children).sample(),
+        rule!(8, Lock, grants::a_child_of_the_holder_ends)
+            .needs(Feature::Children)
+            .include_in_sample(),
         rule!(8, Lock, grants::a_grant_is_dropped).needs(Feature::Handles),
         rule!(8, Lock, grants::two_threads_share_a_handle).needs(Feature::HandlesAfterLoss),
-        rule!(9, Lock, grants::a_holder_is_cut_off).proxied().sample(),
-        rule!(9, Lock, grants::a_holder_is_cut_off).proxied().by(Haproxy),
+        rule!(9, Lock, grants::a_holder_is_cut_off).proxied().include_in_sample(),
+        rule!(9, Lock, grants::a_holder_is_cut_off).proxied().connected_via(Haproxy),
         rule!(9, Lock, grants::a_holder_is_paused).proxied(),
         rule!(9, Lock, grants::a_lock_is_taken_away),
         rule!(9, Lock, grants::another_cluster_takes_the_addresses),
@@ -115,61 +133,63 @@ fn lock_scenarios() -> Vec<Scenario> {
 
 fn job_scenarios() -> Vec<Scenario> {
     let mut all = vec![
-        rule!(10, Queue, jobs::a_handler_is_asynchronous).needs(Feature::Futures).sample(),
+        rule!(10, Queue, jobs::a_handler_is_asynchronous)
+            .needs(Feature::Futures)
+            .include_in_sample(),
         rule!(10, Queue, jobs::a_child_of_the_handler_ends).needs(Feature::Children),
         rule!(10, Queue, jobs::a_worker_is_killed),
         rule!(10, Queue, jobs::a_worker_is_paused),
         rule!(12, Queue, jobs::a_busy_worker_is_signalled),
         rule!(12, Queue, jobs::an_idle_worker_is_signalled),
-        rule!(12, Queue, jobs::an_idle_worker_is_signalled).by(BareHaproxy),
+        rule!(12, Queue, jobs::an_idle_worker_is_signalled).connected_via(BareHaproxy),
         rule!(12, Queue, jobs::the_grace_period_ends).needs(Feature::Grace),
         rule!(13, Queue, jobs::nothing_can_be_taken),
     ];
     let on_both_stores = [
-        rule!(10, Queue, jobs::handlers_end_badly).sample(),
-        rule!(11, Queue, jobs::a_job_ends_in_an_outage).sample(),
+        rule!(10, Queue, jobs::handlers_end_badly).include_in_sample(),
+        rule!(11, Queue, jobs::a_job_ends_in_an_outage).include_in_sample(),
         rule!(11, Queue, jobs::the_answer_of_an_ack_is_lost).proxied(),
-        rule!(12, Queue, jobs::a_worker_is_signalled_twice).sample(),
-        rule!(13, Queue, jobs::a_rate_limit_holds_jobs_back).sample(),
+        rule!(12, Queue, jobs::a_worker_is_signalled_twice).include_in_sample(),
+        rule!(13, Queue, jobs::a_rate_limit_holds_jobs_back).include_in_sample(),
         rule!(13, Queue, jobs::another_consumer_holds_jobs_back),
     ];
-    all.extend(on_both_stores.into_iter().flat_map(and_on_redis));
+    all.extend(on_both_stores.into_iter().flat_map(for_both_stores));
     all
 }
 
 fn redis_protocol_scenarios() -> Vec<Scenario> {
     let mut all = vec![
-        rule!(2, Cache, redis::changes_are_in_doubt).with(Leader, Deaf),
-        rule!(4, Cache, redis::all_nodes_refuse).sample(),
+        rule!(2, Cache, redis::changes_are_in_doubt).with_fault(Leader, Deaf),
+        rule!(4, Cache, redis::all_nodes_refuse).include_in_sample(),
         rule!(4, Cache, redis::the_caller_sets_the_time_limit),
-        rule!(5, Cache, redis::a_lock_outlasts_cuts).by(CuttingHaproxy),
-        rule!(6, Cache, redis::keys_have_odd_names).by(Haproxy),
-        rule!(9, Cache, redis::a_lock_is_taken_away).sample(),
+        rule!(5, Cache, redis::a_lock_outlasts_cuts).connected_via(CuttingHaproxy),
+        rule!(6, Cache, redis::keys_have_odd_names).connected_via(Haproxy),
+        rule!(9, Cache, redis::a_lock_is_taken_away).include_in_sample(),
         rule!(9, Cache, redis::a_holder_is_paused),
-        rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with(Follower, CutOff),
-        rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with(Leader, CutOff),
+        rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with_fault(Follower, CutOff),
+        rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with_fault(Leader, CutOff),
     ];
     let on_both_stores = [
-        rule!(2, Cache, redis::changes_are_in_doubt).with(Follower, Deaf).sample(),
-        rule!(3, Cache, redis::the_cache_is_full).sample(),
-        rule!(6, Cache, redis::keys_have_odd_names).sample(),
-        rule!(8, Cache, redis::a_release_comes_late).sample(),
+        rule!(2, Cache, redis::changes_are_in_doubt).with_fault(Follower, Deaf).include_in_sample(),
+        rule!(3, Cache, redis::the_cache_is_full).include_in_sample(),
+        rule!(6, Cache, redis::keys_have_odd_names).include_in_sample(),
+        rule!(8, Cache, redis::a_release_comes_late).include_in_sample(),
     ];
-    all.extend(on_both_stores.into_iter().flat_map(and_on_redis));
+    all.extend(on_both_stores.into_iter().flat_map(for_both_stores));
     for fault in [Stopped, Killed, Frozen, CutOff] {
-        let fails = |victim| rule!(5, Cache, redis::a_node_fails).with(victim, fault);
+        let fails = |victim| rule!(5, Cache, redis::a_node_fails).with_fault(victim, fault);
         // A node that still reaches Redis stays the home of its keys.
         all.extend((fault != CutOff).then(|| fails(Follower).on_redis()));
         for victim in [Leader, Follower] {
             for way in [Addresses, Haproxy] {
                 let in_sample = (victim, fault, way) == (Leader, Killed, Addresses);
-                all.push(fails(victim).by(way).sample_if(in_sample));
+                all.push(fails(victim).connected_via(way).include_in_sample_if(in_sample));
             }
         }
     }
     all
 }
 
-fn and_on_redis(scenario: Scenario) -> [Scenario; 2] {
-    [scenario.clone().on_redis().sample_if(false), scenario]
+fn for_both_stores(scenario: Scenario) -> [Scenario; 2] {
+    [scenario.clone().on_redis().include_in_sample_if(false), scenario]
 }

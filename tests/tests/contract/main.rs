@@ -56,7 +56,7 @@ fn main() {
     };
     let all = std::env::var("DSYNC_CONTRACT").is_ok_and(|which| which == "all");
     let scenarios = list::scenarios().into_iter().filter(|scenario| all || scenario.in_sample);
-    let scenarios = scenarios.filter(|scenario| !Client::selected(scenario).is_empty());
+    let scenarios = scenarios.filter(|scenario| !Client::selected_for(scenario).is_empty());
     let tests = scenarios.map(|scenario| (scenario.title(), Some(scenario)));
     let tests = tests.chain([(TABLE.to_owned(), None)]);
     for (name, scenario) in tests.filter(|(name, _)| is_chosen(name)) {
@@ -65,12 +65,12 @@ fn main() {
             continue;
         }
         println!("running 1 test: {name}");
-        scenario.map_or_else(table::check, |scenario| run(&scenario));
+        scenario.map_or_else(table::check_readme_table, |scenario| run(&scenario));
     }
 }
 
 fn run(scenario: &Scenario) {
-    Client::selected(scenario).into_iter().for_each(Client::install);
+    Client::selected_for(scenario).into_iter().for_each(Client::install);
     if let Some(network) = Namespace::enter(&scenario.title()) {
         runtime().block_on(cell::play(scenario, &network));
     }

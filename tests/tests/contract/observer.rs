@@ -36,8 +36,8 @@ impl Observer {
             let at = self.current.get();
             let attempt = async {
                 let mut web = Web::try_open(&self.nodes[at % self.nodes.len()]).await.ok()?;
-                web.ask(&line, &headers, body.as_bytes()).await;
-                web.answer().await
+                web.send_request(&line, &headers, body.as_bytes()).await;
+                web.read_response().await
             };
             match timeout(Duration::from_secs(3), attempt).await {
                 Ok(Some(answer)) if answer.status < 500 => return answer,
@@ -54,16 +54,16 @@ impl Observer {
     }
 
     /// Acquires `lock` as soon as it is free, and returns the token.
-    pub(crate) async fn take(&self, lock: &str) -> String {
-        self.take_as("observer", lock).await
+    pub(crate) async fn acquire(&self, lock: &str) -> String {
+        self.acquire_as("observer", lock).await
     }
 
-    pub(crate) async fn take_as(&self, owner: &str, lock: &str) -> String {
+    pub(crate) async fn acquire_as(&self, owner: &str, lock: &str) -> String {
         let query = format!("ttl=10m&owner={owner}");
         let ask = async || self.ask("POST lock/acquire", lock, &query, "").await.json();
         let grant =
             poll_until(&format!("{lock} to be free"), ask, |said| said["token"].is_string()).await;
-        text(&grant["token"])
+        string_or_empty(&grant["token"])
     }
 
     pub(crate) async fn release(&self, lock: &str, token: &str) {
@@ -81,20 +81,27 @@ impl Observer {
 
     /// Returns the holder's token, or an empty string if the lock is free.
     pub(crate) async fn token(&self, lock: &str) -> String {
-        text(&self.lock(lock).await["holders"][0]["token"])
+        string_or_empty(&self.lock(lock).await["holders"][0]["token"])
     }
 
     /// Waits until `owner` holds `lock`, and returns the token.
-    pub(crate) async fn held_by(&self, owner: &str, lock: &str) -> String {
+    pub(crate) async fn wait_until_held_by(&self, owner: &str, lock: &str) -> String {
         let holder = async || self.lock(lock).await["holders"][0].clone();
         let what = format!("{owner} to hold {lock}");
-        text(&poll_until(&what, holder, |holder| holder["owner"] == owner).await["token"])
+        string_or_empty(
+            &poll_until(&what, holder, |holder| holder["owner"] == owner).await["token"],
+        )
     }
 
     /// Returns the owners that wait for `lock`, in queue order.
     pub(crate) async fn waiters(&self, lock: &str) -> Vec<String> {
         let lock = self.lock(lock).await;
-        lock["waiters"].as_array().into_iter().flatten().map(|one| text(&one["owner"])).collect()
+        lock["waiters"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|one| string_or_empty(&one["owner"]))
+            .collect()
     }
 
     pub(crate) async fn await_waiters(&self, lock: &str, owners: &[&str]) {
@@ -158,7 +165,7 @@ impl Observer {
     }
 
     /// Returns the first job of `queue` that is in `state`.
-    pub(crate) async fn job(&self, queue: &str, state: &str) -> Value {
+    pub(crate) async fn first_job_in_state(&self, queue: &str, state: &str) -> Value {
         let jobs = self.ask("GET queue/peek", queue, &format!("state={state}"), "").await;
         jobs.expect(200)["items"][0].clone()
     }
@@ -181,7 +188,7 @@ pub(crate) async fn poll_until<T: Debug>(
     }
 }
 
-pub(crate) fn text(value: &Value) -> String {
+pub(crate) fn string_or_empty(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 

@@ -50,9 +50,9 @@ pub(crate) enum Victim {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moment {
     Early,
-    /// Near the end of the longest poll, and after every default time limit.
+    /// The fault is injected near the end of the longest poll, after every default timeout.
     Late,
-    /// After the first poll, however long it is.
+    /// The fault is injected after the client's first poll has ended, however long that takes.
     AfterTicket,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Scenario {
     pub(crate) way: Way,
     pub(crate) fault: Option<(Victim, Fault)>,
     pub(crate) moment: Moment,
-    /// Every node is behind a fault proxy.
+    /// Whether every node is behind a proxy that can inject network faults.
     pub(crate) proxied: bool,
     pub(crate) needs: Option<Feature>,
     pub(crate) in_sample: bool,
@@ -102,11 +102,11 @@ impl Scenario {
         }
     }
 
-    pub(crate) const fn by(self, way: Way) -> Self {
+    pub(crate) const fn connected_via(self, way: Way) -> Self {
         Self { way, ..self }
     }
 
-    pub(crate) const fn with(self, victim: Victim, fault: Fault) -> Self {
+    pub(crate) const fn with_fault(self, victim: Victim, fault: Fault) -> Self {
         let proxied = self.proxied || matches!(fault, Fault::CutOff | Fault::Deaf);
         Self { fault: Some((victim, fault)), proxied, ..self }
     }
@@ -127,11 +127,11 @@ impl Scenario {
         Self { needs: Some(feature), ..self }
     }
 
-    pub(crate) const fn sample(self) -> Self {
-        self.sample_if(true)
+    pub(crate) const fn include_in_sample(self) -> Self {
+        self.include_in_sample_if(true)
     }
 
-    pub(crate) const fn sample_if(self, in_sample: bool) -> Self {
+    pub(crate) const fn include_in_sample_if(self, in_sample: bool) -> Self {
         Self { in_sample, ..self }
     }
 

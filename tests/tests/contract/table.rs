@@ -14,7 +14,7 @@ const PAGE: &str = "tests/tests/contract/README.md";
 const HEADING: &str = "| rule | ";
 const RULES: u8 = 13;
 
-pub(crate) fn check() {
+pub(crate) fn check_readme_table() {
     let all = scenarios();
     let titles: BTreeSet<String> = all.iter().map(Scenario::title).collect();
     assert_eq!(titles.len(), all.len(), "two scenarios have one name");
@@ -22,14 +22,14 @@ pub(crate) fn check() {
     let page = fs::read_to_string(root().join(PAGE)).unwrap();
     let (before, rest) = page.split_at(page.find(HEADING).unwrap());
     let (_, after) = rest.split_once("\n\n").unwrap();
-    let made = format!("{before}{}\n\n{after}", table(&all));
+    let made = format!("{before}{}\n\n{after}", format_table(&all));
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         return fs::write(root().join(PAGE), made).unwrap();
     }
-    assert!(made == page, "{PAGE} is out of date; UPDATE_GOLDEN=1 writes:\n{}", table(&all));
+    assert!(made == page, "{PAGE} is out of date; UPDATE_GOLDEN=1 writes:\n{}", format_table(&all));
 }
 
-fn table(all: &[Scenario]) -> String {
+fn format_table(all: &[Scenario]) -> String {
     let names = Client::ALL.map(Client::name).join(" | ");
     let mut lines = vec![
         format!("{HEADING}{names} | scenarios that cannot apply |"),
@@ -37,15 +37,15 @@ fn table(all: &[Scenario]) -> String {
     ];
     for rule in 1..=RULES {
         let of_rule: Vec<&Scenario> = all.iter().filter(|one| one.rule == rule).collect();
-        let cells = Client::ALL.map(|client| cell(&of_rule, client, rule)).join(" | ");
-        lines.push(format!("| {rule} | {cells} | {} |", exemptions(&of_rule, rule)));
+        let cells = Client::ALL.map(|client| format_table_cell(&of_rule, client, rule)).join(" | ");
+        lines.push(format!("| {rule} | {cells} | {} |", format_exemptions(&of_rule, rule)));
     }
     lines.join("\n")
 }
 
-fn cell(of_rule: &[&Scenario], client: Client, rule: u8) -> String {
+fn format_table_cell(of_rule: &[&Scenario], client: Client, rule: u8) -> String {
     assert!(!of_rule.is_empty(), "rule {rule} has no scenario");
-    let played: Vec<_> = of_rule.iter().filter(|one| client.plays(one)).collect();
+    let played: Vec<_> = of_rule.iter().filter(|one| client.runs_scenario(one)).collect();
     let is_exempt = client.exemption_from(rule).is_some();
     assert_eq!(
         played.is_empty(),
@@ -61,7 +61,7 @@ fn cell(of_rule: &[&Scenario], client: Client, rule: u8) -> String {
     format!("✓ {}", played.len())
 }
 
-fn exemptions(of_rule: &[&Scenario], rule: u8) -> String {
+fn format_exemptions(of_rule: &[&Scenario], rule: u8) -> String {
     let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for client in Client::ALL {
         let own: BTreeSet<&str> = of_rule.iter().filter_map(|one| client.exemption(one)).collect();

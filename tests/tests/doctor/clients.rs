@@ -42,7 +42,7 @@ async fn repeatedly_rejected_requests_are_reported_without_secrets() {
         ("\x16\x03\x01\x00\x05hello", "TLS from", "no secret"),
     ] {
         send(&cluster, request, 20).await;
-        let (summary, _) = Diagnosis::finding(&cluster, asked).await;
+        let (summary, _) = Diagnosis::wait_for_finding(&cluster, asked).await;
         assert!(summary.contains(why), "{summary}");
     }
     assert!(!Diagnosis::of(&cluster.endpoints()).await.run.stdout.contains("hunter2"));
@@ -59,12 +59,12 @@ async fn use_of_a_disabled_protocol_and_renewals_of_a_lost_lock_are_reported() {
         Cluster::start_plan(Plan { size: 1, lines: "RESP=false\n".to_owned(), ..Plan::default() })
             .await;
     send(&cluster, "*1\r\n$4\r\nPING\r\n", 20).await;
-    assert!(Diagnosis::finding(&cluster, "RESP=false").await.1.contains("RESP=true"));
+    assert!(Diagnosis::wait_for_finding(&cluster, "RESP=false").await.1.contains("RESP=true"));
     for _ in 0..20 {
         assert_ne!(
             cluster.dsctl(&["lock", "renew", "l", "--token", "7", "--ttl", "10s"]).await.code,
             0
         );
     }
-    Diagnosis::finding(&cluster, "does not hold the lock any more").await;
+    Diagnosis::wait_for_finding(&cluster, "does not hold the lock any more").await;
 }

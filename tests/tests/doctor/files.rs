@@ -151,7 +151,7 @@ async fn node_files_with_odd_encodings_or_mistakes_are_diagnosed() {
     let config = |files: Vec<String>| async move {
         let mut arguments = vec!["doctor", "config"];
         arguments.extend(files.iter().map(String::as_str));
-        Diagnosis::with("", &arguments).await
+        Diagnosis::run_command("", &arguments).await
     };
     let all: Vec<String> = (1..=3).map(|n| shipped(n).display().to_string()).collect();
     config(all).await.expect_healthy();

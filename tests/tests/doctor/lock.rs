@@ -65,12 +65,14 @@ async fn a_healthy_cluster_raises_no_false_alarm_in_twenty_runs() {
     let one = cluster.nodes.first().expect("three nodes").listen.clone();
     Diagnosis::of(&one).await.expect_healthy();
     for part in ["network", "raft", "redis", "write"] {
-        Diagnosis::with(&one, &["doctor", "cluster", part]).await.expect_healthy();
+        Diagnosis::run_command(&one, &["doctor", "cluster", part]).await.expect_healthy();
     }
-    Diagnosis::with(&one, &["doctor", "cluster", "health", "--no-write"]).await.expect_healthy();
+    Diagnosis::run_command(&one, &["doctor", "cluster", "health", "--no-write"])
+        .await
+        .expect_healthy();
     // A very short client timeout must not make the nodes look hung.
     let impatient = ["--timeout", "1ms", "doctor", "cluster", "health"];
-    Diagnosis::with(&one, &impatient).await.expect_healthy();
+    Diagnosis::run_command(&one, &impatient).await.expect_healthy();
 }
 
 #[tokio::test]
@@ -91,7 +93,7 @@ async fn stopped_nodes_are_reported_by_name() {
     sleep(Duration::from_secs(2)).await;
     let report = Diagnosis::of(&one).await;
     let both = [down, name(&cluster, second)];
-    let (id, node) = report.root();
+    let (id, node) = report.root_cause();
     assert!(id == "DS-NET-002" && both.contains(&node), "{}", report.run);
     let ids: Vec<String> = report.findings().into_iter().map(|(id, ..)| id).collect();
     for wanted in ["DS-RAFT-001", "DS-RAFT-002", "DS-WRITE-001"] {
@@ -99,7 +101,7 @@ async fn stopped_nodes_are_reported_by_name() {
     }
     // With `--wait`, the doctor waits until the cluster is healthy again.
     let waiting = ["doctor", "cluster", "health", "--wait", "40s"];
-    let wait = Diagnosis::with(&one, &waiting);
+    let wait = Diagnosis::run_command(&one, &waiting);
     let mend = async {
         sleep(Duration::from_secs(1)).await;
         cluster.spawn_all().await;
@@ -114,7 +116,7 @@ async fn node_names_do_not_affect_the_diagnosis() {
     let mut cluster = Cluster::prepare(Plan::default());
     for (node, number) in cluster.nodes.iter_mut().zip(1..) {
         let name = format!("sentinel-{number}");
-        node.edit(&format!("NODE_ID={}", node.name), &format!("NODE_ID={name}"));
+        node.edit_env_file(&format!("NODE_ID={}", node.name), &format!("NODE_ID={name}"));
         node.name = name;
     }
     cluster.spawn_all().await;
@@ -136,9 +138,9 @@ async fn node_names_do_not_affect_the_diagnosis() {
 async fn node_names_do_not_affect_readiness() {
     let mut cluster = Cluster::prepare(Plan::default());
     let first = cluster.node(0);
-    first.edit(&format!("NODE_ID={}", first.name), "NODE_ID=a-stopping");
+    first.edit_env_file(&format!("NODE_ID={}", first.name), "NODE_ID=a-stopping");
     "a-stopping".clone_into(&mut first.name);
-    // As a queue node, it keeps the cluster from forming.
+    // Give the first node the queue role, so that the lock cluster cannot form.
     first.role = Role::Queue;
     first.environment.push(("STORE".to_owned(), "raft".to_owned()));
     cluster.node(0).spawn();
@@ -192,7 +194,7 @@ async fn dead_nodes_of_another_role_are_diagnosed() {
     let heard = queues.nodes[0].listen.clone();
     let never = address(cluster.spare_port());
     let others = format!("CLUSTER_ADDRESSES={heard},{never}\nPEER_ADDRESSES=");
-    cluster.nodes.iter().for_each(|node| node.edit("PEER_ADDRESSES=", &others));
+    cluster.nodes.iter().for_each(|node| node.edit_env_file("PEER_ADDRESSES=", &others));
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
     cluster.dsctl(&["cluster", "wait", "--for", "nodes=6", "--timeout", "20s"]).await.expect(0);
@@ -213,7 +215,7 @@ async fn a_wrong_port_in_a_peer_list_is_diagnosed_with_its_fix() {
     let right = cluster.nodes[1].listen.clone();
     let wrong = address(cluster.spare_port());
     cluster.node(2).kill();
-    cluster.node(2).edit(&right, &wrong);
+    cluster.node(2).edit_env_file(&right, &wrong);
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
     let report = Diagnosis::of(&cluster.endpoints()).await;
@@ -274,7 +276,7 @@ async fn a_node_that_lists_itself_as_a_peer_is_diagnosed() {
     let name = cluster.nodes[1].name.clone();
     let faults = cluster.faults.clone();
     let _way = Proxy::start(&name, &alias, &node, faults).await.expect("the port is free");
-    cluster.node(1).edit("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={alias},"));
+    cluster.node(1).edit_env_file("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={alias},"));
     cluster.spawn_all().await;
     cluster
         .wait_until("the node to answer", async || {
@@ -287,7 +289,7 @@ async fn a_node_that_lists_itself_as_a_peer_is_diagnosed() {
 #[tokio::test]
 async fn two_nodes_with_the_same_id_are_diagnosed() {
     let mut cluster = Cluster::prepare(Plan::default());
-    cluster.node(2).edit("NODE_ID=node-lock-3", "NODE_ID=node-lock-2");
+    cluster.node(2).edit_env_file("NODE_ID=node-lock-3", "NODE_ID=node-lock-2");
     cluster.spawn_all().await;
     for at in 0..3 {
         let listen = cluster.nodes[at].listen.clone();
@@ -310,7 +312,7 @@ async fn nodes_that_formed_separate_clusters_are_diagnosed() {
     for node in &cluster.nodes {
         let file = std::fs::read_to_string(&node.env_file).expect("it was written");
         let peers = file.lines().find(|line| line.starts_with("PEER_ADDRESSES="));
-        node.edit(peers.expect("each node has peers"), "PEER_ADDRESSES=");
+        node.edit_env_file(peers.expect("each node has peers"), "PEER_ADDRESSES=");
     }
     cluster.spawn_all().await;
     let endpoints = cluster.endpoints();
@@ -334,7 +336,7 @@ async fn a_queue_node_listed_as_a_lock_peer_is_diagnosed() {
     let queue = Cluster::start_plan(plan).await;
     let stranger = queue.nodes[0].listen.clone();
     cluster.node(0).kill();
-    cluster.node(0).edit("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={stranger},"));
+    cluster.node(0).edit_env_file("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={stranger},"));
     cluster.spawn_all().await;
     // The other two nodes can have a leader before the restarted one listens.
     let answers = async || cluster.raft().await.swap_remove(0).map(drop);
@@ -402,9 +404,10 @@ async fn inconsistent_peer_lists_cause_a_warning_and_matching_exit_codes() {
     let first = cluster.nodes[0].listen.clone();
     let second = cluster.nodes[1].listen.clone();
     cluster.node(2).kill();
-    cluster
-        .node(2)
-        .edit(&format!("PEER_ADDRESSES={first},{second}"), &format!("PEER_ADDRESSES={first}"));
+    cluster.node(2).edit_env_file(
+        &format!("PEER_ADDRESSES={first},{second}"),
+        &format!("PEER_ADDRESSES={first}"),
+    );
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
     let report = Diagnosis::of(&cluster.endpoints()).await;
@@ -422,7 +425,7 @@ async fn inconsistent_peer_lists_cause_a_warning_and_matching_exit_codes() {
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
     let strict = ["doctor", "cluster", "health", "--fail-on", "warning"];
-    assert_eq!(Diagnosis::with(&cluster.endpoints(), &strict).await.run.code, 2);
+    assert_eq!(Diagnosis::run_command(&cluster.endpoints(), &strict).await.run.code, 2);
 }
 
 /// Checks the output formats for monitoring systems, and the documentation of each finding.

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 struct Started(Child);
 
 impl Started {
-    fn of(node: &Node, folder: &Path) -> Self {
+    fn spawn_in_folder(node: &Node, folder: &Path) -> Self {
         let log = std::fs::File::create(&node.log).unwrap();
         let mut command = Command::new(binaries::dsd());
         command.args(["--node-type", "lock", "--data-dir", &node.name, "--env-file"]);
@@ -36,7 +36,8 @@ async fn nodes_started_in_another_directory_report_their_new_data_dir() {
     let dir =
         |folder: &Path, node: &Node| format!("DATA_DIR {}", folder.join(&node.name).display());
     let is_new = |folder: &Path, node: &Node| format!("{} is new", dir(folder, node));
-    let running: Vec<_> = cluster.nodes.iter().map(|node| Started::of(node, &first)).collect();
+    let running: Vec<_> =
+        cluster.nodes.iter().map(|node| Started::spawn_in_folder(node, &first)).collect();
     cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "30s"]).await.expect(0);
     let forms =
         |node: &Node| node.logged().contains(&format!("new and empty, in {}", dir(&first, node)));
@@ -45,7 +46,8 @@ async fn nodes_started_in_another_directory_report_their_new_data_dir() {
     drop(running);
 
     let places = cluster.nodes.iter().zip([&first, &second, &second]);
-    let _running: Vec<_> = places.map(|(node, folder)| Started::of(node, folder)).collect();
+    let _running: Vec<_> =
+        places.map(|(node, folder)| Started::spawn_in_folder(node, folder)).collect();
     let (kept, moved) = cluster.nodes.split_first().unwrap();
     let is_told = async || {
         let said = cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await.stdout;
@@ -71,7 +73,7 @@ async fn cluster_wait_notices_a_dead_voter_even_if_another_role_answers_first() 
         assert!(said.expect(0).stdout.contains("4 of 4"), "{said}");
     }
     locks.node(1).kill();
-    // Which endpoint is asked for the directory is left to chance.
+    // Repeat, because the endpoint that is asked for the node directory is chosen at random.
     for endpoints in [&all, &few].repeat(4) {
         wait(endpoints.clone(), "500ms").await.expect(75);
     }

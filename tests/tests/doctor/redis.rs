@@ -52,7 +52,7 @@ async fn unsafe_redis_settings_and_full_memory_are_diagnosed() {
     start(&mut cluster).await;
     let endpoints = cluster.endpoints();
     let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
-    Diagnosis::with(&endpoints, &healthy).await.expect_healthy();
+    Diagnosis::run_command(&endpoints, &healthy).await.expect_healthy();
     set_redis_config(&redis, "appendonly", "no").await;
     Diagnosis::of(&endpoints).await.expect("degraded", "DS-REDIS-010", "node-queue-1");
     set_redis_config(&redis, "appendonly", "yes").await;
@@ -64,9 +64,9 @@ async fn unsafe_redis_settings_and_full_memory_are_diagnosed() {
     let quiet = ["doctor", "cluster", "redis", "--no-write"];
     wait_for_fresh_observations().await;
     // This becomes a failure as soon as Redis rejects the nodes' own heartbeats.
-    assert_eq!(Diagnosis::with(&endpoints, &quiet).await.root().0, "DS-REDIS-008");
+    assert_eq!(Diagnosis::run_command(&endpoints, &quiet).await.root_cause().0, "DS-REDIS-008");
     set_redis_config(&redis, "maxmemory", "0").await;
-    Diagnosis::with(&endpoints, &healthy).await.expect_healthy();
+    Diagnosis::run_command(&endpoints, &healthy).await.expect_healthy();
 }
 
 #[tokio::test]
@@ -74,14 +74,16 @@ async fn a_frozen_or_killed_redis_is_diagnosed() {
     let mut redis = Redis::start(durable_redis_plan()).await;
     let mut cluster = prepare_nodes(redis.port());
     start(&mut cluster).await;
-    redis.stop();
+    redis.suspend();
     let report = Diagnosis::of(&cluster.endpoints()).await;
-    redis.cont();
+    redis.resume();
     report.expect("failed", "DS-REDIS-001", "node-queue-1");
     redis.kill9();
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-001", "node-queue-1");
     assert_eq!(
-        Diagnosis::with(&cluster.endpoints(), &["doctor", "cluster", "network"]).await.verdict,
+        Diagnosis::run_command(&cluster.endpoints(), &["doctor", "cluster", "network"])
+            .await
+            .verdict,
         "healthy",
         "the network is well"
     );
@@ -98,7 +100,7 @@ async fn a_redis_with_a_password_that_nodes_lack_is_diagnosed() {
     let with = format!("REDIS_PORT={}\nREDIS_PASSWORD=wrong\n", redis.port());
     cluster.kill_all();
     for node in &cluster.nodes {
-        node.edit(&format!("REDIS_PORT={}\n", redis.port()), &with);
+        node.edit_env_file(&format!("REDIS_PORT={}\n", redis.port()), &with);
     }
     start(&mut cluster).await;
     let report = Diagnosis::of(&cluster.endpoints()).await;
@@ -121,7 +123,7 @@ async fn nodes_on_different_redis_servers_are_diagnosed() {
         (Redis::start(durable_redis_plan()).await, Redis::start(durable_redis_plan()).await);
     let mut cluster = prepare_nodes(one.port());
     let port = |redis: &Redis| format!("REDIS_PORT={}\n", redis.port());
-    cluster.nodes[1].edit(&port(&one), &port(&other));
+    cluster.nodes[1].edit_env_file(&port(&one), &port(&other));
     start(&mut cluster).await;
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-013", "node-queue-2");
 }
@@ -131,17 +133,17 @@ async fn nodes_on_different_redis_servers_are_diagnosed() {
 #[tokio::test]
 async fn a_healthy_redis_cluster_has_no_findings() {
     let shards = Shards::start().await;
-    let servers = shards.lines().trim().replace("REDIS_CLUSTER=", "");
+    let servers = shards.env_lines().trim().replace("REDIS_CLUSTER=", "");
     let mut servers: Vec<&str> = servers.split(',').collect();
     let mut cluster = prepare_nodes(0);
     for node in &cluster.nodes {
         servers.rotate_left(1);
         let line = format!("REDIS_CLUSTER={}\n", servers.join(","));
-        node.edit("REDIS_HOST=127.0.0.1\nREDIS_PORT=0\n", &line);
+        node.edit_env_file("REDIS_HOST=127.0.0.1\nREDIS_PORT=0\n", &line);
     }
     start(&mut cluster).await;
     let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
-    Diagnosis::with(&cluster.endpoints(), &healthy).await.expect_healthy();
+    Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
 }
 
 #[tokio::test]
@@ -188,7 +190,7 @@ async fn redis_in_protected_mode_is_diagnosed() {
     let redis = Redis::start(RedisPlan { args, ..durable_redis_plan() }).await;
     let mut cluster = prepare_nodes(redis.port());
     let there = format!("REDIS_HOST={}\n", own_address());
-    cluster.nodes.iter().for_each(|node| node.edit("REDIS_HOST=127.0.0.1\n", &there));
+    cluster.nodes.iter().for_each(|node| node.edit_env_file("REDIS_HOST=127.0.0.1\n", &there));
     start(&mut cluster).await;
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-006", "node-queue-1");
 }
@@ -201,7 +203,7 @@ async fn a_queue_with_inconsistent_data_is_diagnosed() {
     start(&mut cluster).await;
     let endpoints = cluster.endpoints();
     let healthy = ["doctor", "cluster", "redis", "--wait", "20s"];
-    Diagnosis::with(&endpoints, &healthy).await.expect_healthy();
+    Diagnosis::run_command(&endpoints, &healthy).await.expect_healthy();
     cluster.dsctl(&["queue", "push", "mails", "hello"]).await.expect(0);
     let report = Diagnosis::of(&endpoints).await;
     report.expect_healthy();
@@ -219,7 +221,7 @@ async fn a_queue_with_inconsistent_data_is_diagnosed() {
     for arguments in
         [&["doctor", "cluster", "health"][..], &["doctor", "cluster", "redis", "--no-write"]]
     {
-        Diagnosis::with(&endpoints, arguments).await.expect("degraded", "DS-QUEUE-001", "");
+        Diagnosis::run_command(&endpoints, arguments).await.expect("degraded", "DS-QUEUE-001", "");
     }
 }
 
@@ -227,13 +229,14 @@ async fn a_queue_with_inconsistent_data_is_diagnosed() {
 /// this `id`.
 async fn wait_for_only_finding(cluster: &Cluster, id: &str, summary: &str) {
     let found = async || {
-        let report = Diagnosis::with(&cluster.endpoints(), &["doctor", "cluster", "redis"]).await;
+        let report =
+            Diagnosis::run_command(&cluster.endpoints(), &["doctor", "cluster", "redis"]).await;
         let root = report.document["root_cause"]["summary"].as_str();
         let root = root.is_some_and(|root| root.contains(summary));
         (root && report.findings().len() == 1).then_some(report)
     };
     let report = cluster.wait_until(summary, found).await;
-    assert_eq!((report.verdict.as_str(), report.root().0.as_str()), ("failed", id));
+    assert_eq!((report.verdict.as_str(), report.root_cause().0.as_str()), ("failed", id));
 }
 
 #[tokio::test]
@@ -242,13 +245,13 @@ async fn redis_data_loss_is_diagnosed() {
     let mut cluster = prepare_nodes(redis.port());
     start(&mut cluster).await;
     let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
-    Diagnosis::with(&cluster.endpoints(), &healthy).await.expect_healthy();
+    Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
     redis::cmd("FLUSHALL").exec(&mut redis.connection()).expect("it is emptied");
     let summary = format!("Redis at 127.0.0.1:{} has lost all its data", redis.port());
     wait_for_only_finding(&cluster, "DS-REDIS-016", &summary).await;
     redis.kill9();
     redis.restart().await;
-    Diagnosis::with(&cluster.endpoints(), &healthy).await.expect_healthy();
+    Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
 }
 
 /// The server that the node's settings name stays healthy. Another master fails.
@@ -261,11 +264,11 @@ async fn an_unresponsive_redis_cluster_master_is_diagnosed() {
     let mut cluster = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
     start(&mut cluster).await;
     let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
-    Diagnosis::with(&cluster.endpoints(), &healthy).await.expect_healthy();
+    Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
     let master = &mut shards.servers[at];
     let summary =
         format!("the master 127.0.0.1:{} of the Redis Cluster does not answer", master.port());
-    master.stop();
+    master.suspend();
     wait_for_only_finding(&cluster, "DS-REDIS-001", &summary).await;
     let upgrade = cluster.dsctl(&["cluster", "upgrade"]).await;
     assert!(upgrade.code == 69 && upgrade.stderr.contains(&summary), "{upgrade}");
@@ -278,9 +281,11 @@ async fn an_unresponsive_redis_cluster_master_is_diagnosed() {
 async fn a_sentinel_port_configured_as_redis_is_diagnosed() {
     let redis = Redis::start(durable_redis_plan()).await;
     let sentinel = Sentinel::start_with(redis.port(), "");
-    let lines = sentinel.lines();
+    let lines = sentinel.env_lines();
     let port = lines.split([':', '\n']).find_map(|part| part.parse().ok()).expect("its port");
     let mut cluster = prepare_nodes(port);
     start(&mut cluster).await;
-    assert!(Diagnosis::finding(&cluster, "is a Sentinel").await.1.contains("REDIS_SENTINELS"));
+    assert!(
+        Diagnosis::wait_for_finding(&cluster, "is a Sentinel").await.1.contains("REDIS_SENTINELS")
+    );
 }

@@ -22,14 +22,14 @@ impl Queues {
         let redis = if on_redis { Some(Redis::start(plan).await) } else { None };
         let at = |redis: &Redis| format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
         let lines = redis.as_ref().map_or_else(|| "STORE=raft\n".to_owned(), at);
-        Self::of(
+        Self::start_cluster(
             Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() }),
             redis,
         )
         .await
     }
 
-    async fn of(mut cluster: Cluster, redis: Option<Redis>) -> Self {
+    async fn start_cluster(mut cluster: Cluster, redis: Option<Redis>) -> Self {
         cluster.spawn_all().await;
         let latest = async || {
             (cluster.dsctl(&["queue", "limit", "idle", "--warn-after", "1s"]).await.code == 0)
@@ -61,7 +61,7 @@ impl Queues {
         }
     }
 
-    async fn reasons(&self, show: &str) -> Vec<String> {
+    async fn obstacle_reasons(&self, show: &str) -> Vec<String> {
         let all = self.run(show).await["obstacles"].as_array().unwrap().clone();
         all.iter().map(|one| one["reason"].as_str().unwrap().to_owned()).collect()
     }
@@ -74,14 +74,16 @@ impl Queues {
     /// Checks that the doctor, `show` and the metrics all have the warning, and that the suggested
     /// command containing `verb` clears it.
     async fn check_warning_and_fix(&self, queue: &str, (reason, text): (&str, &str), verb: &str) {
-        let (summary, fix) = Diagnosis::finding(&self.cluster, text).await;
+        let (summary, fix) = Diagnosis::wait_for_finding(&self.cluster, text).await;
         assert!(summary.starts_with(&format!("queue {queue}: ")), "{summary}");
         let shown = self.cluster.dsctl(&["queue", "show", queue, "-o", "table"]).await;
         assert!(shown.stdout.contains(text) && shown.stdout.contains(&fix), "{shown}");
         let series = format!("dsync_queue_warning{{queue={queue:?},reason={reason:?}}} 1");
         assert_eq!(self.metrics().await.matches(&series).count(), 1, "{series}");
         run_suggested_fix(&self.cluster, &fix, verb).await;
-        assert!(!self.reasons(&format!("show {queue}")).await.iter().any(|one| one == reason));
+        assert!(
+            !self.obstacle_reasons(&format!("show {queue}")).await.iter().any(|one| one == reason)
+        );
     }
 }
 
@@ -106,10 +108,10 @@ async fn check_blocked_queues(on_redis: bool) {
 
     let _typo =
         Background::start(&queues.cluster.endpoints(), &["queue", "work", "typo", "--", "true"]);
-    Diagnosis::finding(&queues.cluster, "queues that never had a job: typo").await;
+    Diagnosis::wait_for_finding(&queues.cluster, "queues that never had a job: typo").await;
     queues.run(&format!("limit {odd} --warn-after 0")).await;
     Diagnosis::of(&queues.cluster.endpoints()).await.expect_healthy();
-    assert_eq!(queues.reasons(&format!("show {odd}")).await, ["no_consumer"]);
+    assert_eq!(queues.obstacle_reasons(&format!("show {odd}")).await, ["no_consumer"]);
 
     check_queues_blocked_by_limits(&queues).await;
 }
@@ -128,7 +130,7 @@ async fn check_queues_blocked_by_limits(queues: &Queues) {
 
     queues.fill("fifo", "--max-per-group 1").await;
     queues.run("pop fifo --lease 24h").await;
-    assert_eq!(queues.reasons("job show fifo c").await, ["group"]);
+    assert_eq!(queues.obstacle_reasons("job show fifo c").await, ["group"]);
     assert!(
         queues.metrics().await.contains("dsync_queue_depth{queue=\"fifo\",state=\"waiting\"} 2")
     );
@@ -161,7 +163,8 @@ async fn check_rejected_and_failing_jobs(on_redis: bool) {
     let queues = Queues::start(on_redis).await;
     queues.fill("full", "--max-jobs 3").await;
     queues.run("cron add full tick x --every 1s").await;
-    let (overdue, _) = Diagnosis::finding(&queues.cluster, "schedule tick is overdue").await;
+    let (overdue, _) =
+        Diagnosis::wait_for_finding(&queues.cluster, "schedule tick is overdue").await;
     assert!(overdue.contains("the queue is full"), "{overdue}");
     queues.run("cron pause full tick").await;
     for _ in 0..3 {
@@ -188,7 +191,7 @@ async fn check_dead_jobs_and_short_leases(queues: &Queues) {
     for _ in 0..3 {
         queues.run("pop long --max 3 --lease 1s --wait 20s").await;
     }
-    Diagnosis::finding(&queues.cluster, "whose lease of 1s ran out").await;
+    Diagnosis::wait_for_finding(&queues.cluster, "whose lease of 1s ran out").await;
 }
 
 #[tokio::test]
@@ -209,7 +212,7 @@ async fn a_schedule_that_ran_while_the_clocks_were_ahead_is_diagnosed() {
     let file = cluster.folder().join("clock");
     std::fs::write(&file, "+86400").unwrap();
     cluster.node(0).environment = clock::environment(&file);
-    let queues = Queues::of(cluster, None).await;
+    let queues = Queues::start_cluster(cluster, None).await;
     queues.run("cron add q tick x --every 2s").await;
     queues.run("pop q --wait 20s --ack").await;
     std::fs::write(&file, "+0").unwrap();

@@ -2,7 +2,7 @@
 
 use dsync_tests::source::sources;
 
-use crate::leaves;
+use crate::expand_use_tree;
 
 /// Pairs of a path prefix and a module. Files under the prefix must not use that module of their
 /// crate, or anything in it.
@@ -28,7 +28,7 @@ fn no_import_creates_a_dependency_cycle() {
     for (folder, item) in FORBIDDEN {
         let files: Vec<_> = sources.iter().filter(|file| file.path.starts_with(folder)).collect();
         assert!(!files.is_empty(), "{folder} has no files");
-        let users = files.into_iter().filter(|file| uses(&file.product, item));
+        let users = files.into_iter().filter(|file| uses_item(&file.product, item));
         found.extend(users.map(|file| format!("{} uses crate::{item}", file.path)));
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
@@ -38,7 +38,7 @@ fn no_import_creates_a_dependency_cycle() {
 #[test]
 fn the_store_module_uses_only_file_operations_from_raft() {
     for file in sources().iter().filter(|file| file.path.starts_with("daemon/src/store/")) {
-        for path in paths(&file.product).iter().filter(|path| is_within(path, "raft")) {
+        for path in crate_paths_in(&file.product).iter().filter(|path| is_within(path, "raft")) {
             assert!(is_within(path, "raft::storage::fs"), "{} uses crate::{path}", file.path);
         }
     }
@@ -46,14 +46,14 @@ fn the_store_module_uses_only_file_operations_from_raft() {
 
 #[test]
 fn imports_are_found_in_every_form() {
-    assert!(uses("use crate::store;", "store"));
-    assert!(uses("use crate::{task, store::{redis::Link}};", "store"));
-    assert!(uses("fn open(link: &crate::store::Link) {}", "store"));
-    assert!(!uses("use crate::store_calls::Call;", "store"));
+    assert!(uses_item("use crate::store;", "store"));
+    assert!(uses_item("use crate::{task, store::{redis::Link}};", "store"));
+    assert!(uses_item("fn open(link: &crate::store::Link) {}", "store"));
+    assert!(!uses_item("use crate::store_calls::Call;", "store"));
 }
 
-fn uses(code: &str, item: &str) -> bool {
-    paths(code).iter().any(|path| is_within(path, item))
+fn uses_item(code: &str, item: &str) -> bool {
+    crate_paths_in(code).iter().any(|path| is_within(path, item))
 }
 
 fn is_within(path: &str, item: &str) -> bool {
@@ -61,14 +61,14 @@ fn is_within(path: &str, item: &str) -> bool {
 }
 
 /// Returns every path that follows `crate::` in `code`.
-fn paths(code: &str) -> Vec<String> {
+fn crate_paths_in(code: &str) -> Vec<String> {
     let mut paths = Vec::new();
     for (at, prefix) in code.match_indices("crate::") {
         let is_import = code[..at].ends_with("use ");
         let rest = &code[at + prefix.len()..];
         let is_in_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
         let end = rest.find(|c| if is_import { c == ';' } else { !is_in_path(c) });
-        leaves(&rest[..end.unwrap_or(rest.len())], &mut paths);
+        expand_use_tree(&rest[..end.unwrap_or(rest.len())], &mut paths);
     }
     paths
 }

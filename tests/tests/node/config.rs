@@ -311,7 +311,7 @@ fn the_shipped_files_describe_three_clusters() {
     assert_eq!(unique(|node| node.node_id.clone()), 9);
     assert_eq!(unique(|node| node.port.to_string()), 9);
     assert_eq!(unique(|node| node.data_dir.clone()), 9);
-    assert_eq!(unique(|node| node.members().join(",")), 3, "members differ within a role");
+    assert_eq!(unique(|node| node.member_addresses().join(",")), 3, "members differ within a role");
     let at = |address: &String| nodes.iter().find(|node| &node.advertise == address).unwrap();
     for node in &nodes {
         assert_eq!(node.peers.len(), 2, "{}", node.node_id);

@@ -17,7 +17,7 @@ use openraft::storage::RaftLogStorage;
 /// Starts a single-node cluster on the simulated disk `fs`.
 async fn start(fs: &SimFs) -> Result<RunningNode, CannotStart> {
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let config = dsd::app::dev::lock_node(0, &[port], Path::new("/data"));
+    let config = dsd::app::dev::lock_node_config(0, &[port], Path::new("/data"));
     let host = Host {
         security: None,
         net: Arc::new(TcpNetwork),
@@ -32,7 +32,7 @@ async fn start(fs: &SimFs) -> Result<RunningNode, CannotStart> {
 }
 
 async fn shutdown_reason(node: &RunningNode) -> String {
-    tokio::time::timeout(Duration::from_secs(30), node.failed()).await.unwrap().message
+    tokio::time::timeout(Duration::from_secs(30), node.wait_for_failure()).await.unwrap().message
 }
 
 #[tokio::test]
@@ -40,19 +40,19 @@ async fn a_node_whose_disk_fills_up_stops_with_the_raft_log_error() {
     let fs = SimFs::new();
     let node = start(&fs).await.unwrap();
     // The log preallocates a mebibyte with its first record, which no longer fits.
-    fs.full_after(Some(1_000));
+    fs.limit_free_space(Some(1_000));
     let why = shutdown_reason(&node).await;
     assert!(why.starts_with("the Raft log has stopped: cannot write /data/"), "{why}");
     assert!(why.ends_with("; fix: free space on that disk, then start the node again"), "{why}");
     drop(node);
 
     fs.crash(Crash::Process);
-    fs.full_after(Some(0));
+    fs.limit_free_space(Some(0));
     let refused = start(&fs).await.unwrap_err();
     assert_eq!(refused.exit, dsd::app::exit::INTERNAL, "{refused}");
     assert!(refused.what.message.contains("free space on that disk"), "{refused}");
 
-    fs.full_after(None);
+    fs.limit_free_space(None);
     start(&fs).await.unwrap().stop().await;
 }
 
@@ -75,7 +75,7 @@ async fn a_node_whose_disk_fails_a_sync_stops_with_the_raft_log_error() {
 #[tokio::test]
 async fn a_data_dir_with_foreign_files_is_a_configuration_error() {
     let fs = SimFs::new();
-    fs.put(Path::new("/data/node-lock-1/dump.rdb"), b"x");
+    fs.overwrite_file(Path::new("/data/node-lock-1/dump.rdb"), b"x");
     let refused = start(&fs).await.unwrap_err();
     assert_eq!(refused.exit, dsd::app::exit::CONFIG, "{refused}");
 }

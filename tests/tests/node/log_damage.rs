@@ -138,7 +138,7 @@ async fn a_log_that_is_in_use_cannot_be_opened_again() {
 async fn fill_disk_and_recover(dir: &Path) {
     let log = dir.join("log");
     let mut store = LogStore::open(Arc::new(RealFs), &log, options()).unwrap();
-    let failed = store.watch().failed();
+    let failed = store.watch().watch_failure();
     let mut acknowledged = 0;
     let error = loop {
         match append(&mut store, acknowledged).await {

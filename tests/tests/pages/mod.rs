@@ -35,7 +35,7 @@ fn prose(text: &str) -> Vec<&str> {
 }
 
 /// Returns each span in backquotes, with the text that follows it up to the next span.
-fn quoted(line: &str) -> Vec<(&str, &str)> {
+fn backquoted_spans(line: &str) -> Vec<(&str, &str)> {
     let parts: Vec<&str> = line.split('`').skip(1).collect();
     parts.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
 }
@@ -64,7 +64,7 @@ fn named_files_and_functions_exist() {
     for page in all_pages() {
         let text = read(&page);
         for line in prose(&text) {
-            let words = quoted(line);
+            let words = backquoted_spans(line);
             for (at, (path, behind)) in words.iter().enumerate() {
                 if !is_source_path(path) {
                     continue;
@@ -98,8 +98,8 @@ fn paths_in_the_tables_of_architecture_md_exist() {
         }
         let Some(folder) = folder.as_ref().filter(|_| line.starts_with("| `")) else { continue };
         let first = line.split('|').nth(1).unwrap();
-        let rows: Vec<&str> = quoted(first).into_iter().map(|(path, _)| path).collect();
-        for (path, _) in quoted(line) {
+        let rows: Vec<&str> = backquoted_spans(first).into_iter().map(|(path, _)| path).collect();
+        for (path, _) in backquoted_spans(line) {
             let is_path = path.contains('/') || Path::new(path).extension().is_some();
             if !is_path && !rows.contains(&path) {
                 continue;
@@ -193,6 +193,6 @@ fn relative_links_and_anchors_resolve() {
 fn markdown_helpers_extract_anchors_and_quoted_spans() {
     let text = "# A `b`, c\n```sh\n# no heading\n```\nsee `a/b.rs` (`run`) and `c`\n";
     assert_eq!(anchors(text), BTreeSet::from(["a-b-c".to_owned()]));
-    let words = quoted(prose(text)[1]);
+    let words = backquoted_spans(prose(text)[1]);
     assert_eq!(words, [("a/b.rs", " ("), ("run", ") and "), ("c", "")]);
 }

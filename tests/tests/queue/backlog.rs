@@ -42,15 +42,15 @@ async fn a_leader_drops_abandoned_pushes_but_applies_abandoned_acks() {
     let started = Instant::now();
     for _ in 0..JOBS {
         let mut caller = Web::open(address).await;
-        caller.ask("POST /v1/queue/push/films", &[], &payload).await;
-        callers.push(async move { caller.answer().await.unwrap() });
+        caller.send_request("POST /v1/queue/push/films", &[], &payload).await;
+        callers.push(async move { caller.read_response().await.unwrap() });
     }
     // If sending takes longer, the log keeps up and there is no backlog to drop.
     assert_within(started.elapsed(), Duration::from_secs(2));
     // The node reads connections in any order, so the first caller may be the last to be served.
     callers.next().await.unwrap().expect(201);
     let mut worker = Web::open(address).await;
-    worker.ask("POST /v1/queue/ack/films", &[], ack.as_bytes()).await;
+    worker.send_request("POST /v1/queue/ack/films", &[], ack.as_bytes()).await;
     for _ in 0..8 {
         callers.next().await.unwrap().expect(201);
     }

@@ -41,7 +41,7 @@ fn first_delivered_ids(
 #[tokio::test]
 async fn redis_delivers_no_expired_job() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut scripts = Scripts::load_these(&server, &COMMANDS, READS);
+    let mut scripts = Scripts::load_from_sources(&server, &COMMANDS, READS);
     for (count, bytes) in [(5_000, 1), (100, 100_000)] {
         let queue = Name::parse("queue", &format!("of-{count}")).unwrap();
         let run =

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dsync_core::compat::format::Format;
-use dsync_core::limits::tunable_limit::draw;
+use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::promises::memory::check_recovery;
 use dsync_tests::queue::promises::{Broken, InMachine, InRedis, Promise, history};
@@ -14,7 +14,7 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
 }
 
 fn run_on_state_machine(seed: u64, format: Format) -> Result<u64, Broken> {
-    let _small_pages = draw(seed);
+    let _small_pages = override_limits_from_seed(seed);
     history(seed, &mut InMachine::new(format))
 }
 

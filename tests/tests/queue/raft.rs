@@ -24,7 +24,7 @@ async fn start() -> Cluster {
 }
 
 async fn verify_load(cluster: &Cluster, load: Load, faults: bool) {
-    println!("{:?}", load.judge(&cluster.client("judge"), &queue(), faults).await);
+    println!("{:?}", load.finish_and_check(&cluster.client("judge"), &queue(), faults).await);
 }
 
 /// Mainly checks Q8: without faults, no job is delivered twice.
@@ -104,7 +104,7 @@ async fn auto_acked_jobs_are_delivered_exactly_once_when_leaders_die() {
             loop {
                 let pop =
                     QueueTestClient::pop_command(rand::random(), 1, Duration::from_secs(30), true);
-                let popped = client.popped(pop, Duration::ZERO).await;
+                let popped = client.execute_pop(pop, Duration::ZERO).await;
                 let Some(one) = popped.jobs.first() else { return seen };
                 seen.push(one.receipt.id.to_string());
                 count.fetch_add(1, Relaxed);

@@ -52,7 +52,7 @@ async fn all_nodes_have_the_same_state_after_load() {
     cluster.node(follower).kill();
     sleep(Duration::from_millis(800)).await;
     cluster.spawn_all().await;
-    let found = load.judge(&cluster.client("judge"), &queue, true).await;
+    let found = load.finish_and_check(&cluster.client("judge"), &queue, true).await;
     let hash = wait_for_same_state(&cluster).await;
     println!("{} jobs, state {hash:016x}", found.pushed);
     assert_ne!(hash, before);
@@ -60,7 +60,7 @@ async fn all_nodes_have_the_same_state_after_load() {
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     wait_for_same_state(&cluster).await;
-    QueueTestClient::new(cluster.client("audit"), "orders").audit().await;
+    QueueTestClient::new(cluster.client("audit"), "orders").assert_audit_passes().await;
 }
 
 /// Starts in-process nodes, because `dsd` has no setting for a snapshot every 40 entries.
@@ -74,7 +74,7 @@ async fn append_many_entries(local: &Local) {
     let client = QueueTestClient::new(local.client(), "history");
     for number in 0..EVERY {
         client.create([job(&format!("h-{}-{number}", rand::random::<u32>()), "h")]).await;
-        let taken = client.take(LONG, NONE).await;
+        let taken = client.pop_one(LONG, NONE).await;
         assert_eq!(client.ack(vec![taken.receipt]).await, [Settled::Done]);
     }
 }
@@ -83,10 +83,10 @@ async fn append_many_entries(local: &Local) {
 async fn create_jobs_in_every_state(client: &QueueTestClient) -> (Receipt, Receipt) {
     let large: Vec<u8> = (0..=u8::MAX).cycle().take(PAYLOAD_MAX).collect();
     client.create([job("done", ""), job("leased", "l"), job("bad", "b")]).await;
-    let done = client.take(LONG, NONE).await.receipt;
+    let done = client.pop_one(LONG, NONE).await.receipt;
     assert_eq!(client.ack(vec![done.clone()]).await, [Settled::Done]);
-    let leased = client.take(LONG, NONE).await.receipt;
-    let bad = client.take(LONG, NONE).await.receipt;
+    let leased = client.pop_one(LONG, NONE).await.receipt;
+    let bad = client.pop_one(LONG, NONE).await.receipt;
     let reject = Command::Reject { receipts: vec![bad], error: "never".to_owned() };
     assert_eq!(client.settle(reject).await, [Settled::Dead]);
     client.create([NewJob { delay_ms: 3_600_000, ..job("later", "z") }]).await;
@@ -110,7 +110,7 @@ async fn observable_state(client: &QueueTestClient) -> (Vec<JobView>, Totals) {
 
 /// Checks that a leader that was restored from a snapshot has the full state and keeps serving.
 async fn assert_serves_restored_state(client: &QueueTestClient, leased: &Receipt, done: &Receipt) {
-    client.audit().await;
+    client.assert_audit_passes().await;
     let taken = client.pop(1, LONG, NONE).await;
     assert_eq!(ids(&taken), ["r2"], "the highest priority");
     assert!(taken[0].payload.len() == PAYLOAD_MAX && taken[0].payload[255] == 255);
@@ -142,9 +142,9 @@ async fn a_node_restored_from_a_snapshot_has_every_job() {
     })
     .await;
     local.run(behind).await;
-    let views = local.converge().await;
+    let views = local.wait_for_convergence().await;
     assert!(views[behind].snapshot > last && views[behind].purged > last, "{:?}", views[behind]);
-    local.lead(behind).await;
+    local.transfer_leadership_to(behind).await;
     assert_eq!(observable_state(&client).await, before);
     assert_serves_restored_state(&client, &leased, &done).await;
 
@@ -161,8 +161,8 @@ async fn a_node_restored_from_a_snapshot_has_every_job() {
         (clean && view.voters.iter().all(|(_, _, id)| *id != old)).then_some(())
     })
     .await;
-    local.converge().await;
-    local.lead(wiped).await;
+    local.wait_for_convergence().await;
+    local.transfer_leadership_to(wiped).await;
     assert_eq!(observable_state(&client).await, before);
     assert_serves_restored_state(&client, &leased, &done).await;
 
@@ -174,7 +174,7 @@ async fn a_node_restored_from_a_snapshot_has_every_job() {
         local.run(at).await;
     }
     local.leader().await;
-    local.converge().await;
+    local.wait_for_convergence().await;
     assert_serves_restored_state(&client, &leased, &done).await;
 }
 
@@ -191,17 +191,17 @@ async fn restoring_a_backup_returns_queues_to_the_saved_state() {
     client.create([job("new", "")]).await;
     assert_eq!(client.ack(vec![leased.clone()]).await, [Settled::Done]);
     let later = client.pop(3, LONG, NONE).await;
-    assert_eq!(client.moved(Command::PurgeDead { ids: Vec::new(), max: 9 }).await, 1);
+    assert_eq!(client.execute_move(Command::PurgeDead { ids: Vec::new(), max: 9 }).await, 1);
     client.at("other").create([job("x", "")]).await;
     cluster.dsctl(&["raft", "snapshot", "restore", file, "--yes"]).await.expect(0);
     assert_eq!(observable_state(&client).await, kept);
     assert_eq!(client.at("other").try_stats().await, None, "it came later");
     let settled = client.ack(receipts(&later)).await;
     assert!(!settled.is_empty() && settled.iter().all(|one| *one == Settled::Stale), "{settled:?}");
-    let taken = client.take(LONG, NONE).await;
+    let taken = client.pop_one(LONG, NONE).await;
     let largest = later.iter().map(|job| job.receipt.token).max().unwrap();
     assert!(taken.receipt.token > largest, "no token comes twice");
     assert_eq!(client.ack(vec![leased]).await, [Settled::Done], "it was leased in the backup");
-    client.audit().await;
+    client.assert_audit_passes().await;
     wait_for_same_state(&cluster).await;
 }

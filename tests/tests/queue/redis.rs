@@ -16,7 +16,7 @@ use dsync_tests::jobs::{Load, Mix, QueueTestClient, command, wait_for_pops, wait
 use dsync_tests::process::redis::{Redis, RedisPlan};
 use dsync_tests::process::{Cluster, Plan};
 use dsync_tests::timeouts::assert_within;
-use dsync_tests::wire::{hail, net};
+use dsync_tests::wire::{net, test_client_hello};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -42,10 +42,10 @@ fn prepare(redis: &Redis, size: usize, more: &str) -> Cluster {
 }
 
 async fn verify_load(cluster: &Cluster, load: Load, faults: bool) {
-    println!("{:?}", load.judge(&cluster.client("judge"), &queue(), faults).await);
+    println!("{:?}", load.finish_and_check(&cluster.client("judge"), &queue(), faults).await);
 }
 
-fn mix(jobs: u64, rough: bool, pause_ms: u64) -> Mix {
+fn workload_mix(jobs: u64, rough: bool, pause_ms: u64) -> Mix {
     let pause = Duration::from_millis(pause_ms);
     Mix { producers: 4, consumers: 6, jobs, rough, pause }
 }
@@ -72,7 +72,7 @@ async fn push(cluster: &Cluster, number: u32, within: Duration) -> Result<Outcom
 async fn without_faults_every_job_is_delivered_once() {
     let redis = Redis::start(durable_redis_plan()).await;
     let cluster = start(&redis, 3).await;
-    let load = Load::start(|name| cluster.client(name), &queue(), 1, mix(4_000, false, 0));
+    let load = Load::start(|name| cluster.client(name), &queue(), 1, workload_mix(4_000, false, 0));
     verify_load(&cluster, load, false).await;
 }
 
@@ -81,7 +81,7 @@ async fn without_faults_every_job_is_delivered_once() {
 async fn nodes_and_redis_die_in_turn_without_losing_jobs() {
     let mut redis = Redis::start(durable_redis_plan()).await;
     let mut cluster = start(&redis, 3).await;
-    let load = Load::start(|name| cluster.client(name), &queue(), 2, mix(20_000, true, 4));
+    let load = Load::start(|name| cluster.client(name), &queue(), 2, workload_mix(20_000, true, 4));
     let mut round = 0;
     while !load.all_pushed() || round < 8 {
         sleep(Duration::from_millis(1_500)).await;
@@ -90,14 +90,14 @@ async fn nodes_and_redis_die_in_turn_without_losing_jobs() {
             0 => cluster.node(at).kill(),
             1 => redis.kill9(),
             2 => cluster.node(at).signal(Signal::STOP),
-            _ => redis.stop(),
+            _ => redis.suspend(),
         }
         sleep(Duration::from_millis(1_500)).await;
         match round % 4 {
             0 => cluster.spawn_all().await,
             1 => redis.restart().await,
             2 => cluster.node(at).signal(Signal::CONT),
-            _ => redis.cont(),
+            _ => redis.resume(),
         }
         round += 1;
     }
@@ -112,13 +112,13 @@ async fn pushes_fail_while_redis_is_frozen_and_succeed_after_it_resumes() {
     let redis = Redis::start(durable_redis_plan()).await;
     let cluster = start(&redis, 3).await;
     assert!(is_created(&push(&cluster, 1, Duration::from_secs(5)).await));
-    redis.stop();
+    redis.suspend();
     let begun = Instant::now();
     let fault = push(&cluster, 2, Duration::from_secs(4)).await.unwrap_err();
     assert!(fault.message.contains("Redis at 127.0.0.1"), "{fault:?}");
     assert_within(begun.elapsed(), Duration::from_millis(4_500));
     sleep(Duration::from_secs(20).saturating_sub(begun.elapsed())).await;
-    redis.cont();
+    redis.resume();
     let begun = Instant::now();
     assert!(push(&cluster, 3, Duration::from_secs(5)).await.is_ok());
     assert_within(begun.elapsed(), Duration::from_secs(3));
@@ -145,7 +145,7 @@ async fn delayed_jobs_become_ready_in_idle_queues() {
     sleep(Duration::from_secs(13)).await;
     // Listing does not sweep any queue, so it shows only what earlier sweeps found.
     let list = Query::Queues { prefix: String::new(), after: None, limit: 10 };
-    let QueryResult::Queues { items, .. } = user.see(list).await else { panic!("no list") };
+    let QueryResult::Queues { items, .. } = user.query(list).await else { panic!("no list") };
     let ready: Vec<(&str, u64)> = items.iter().map(|q| (q.queue.as_str(), q.ready)).collect();
     assert_eq!(ready, [("also", 1), ("restarted", 1), ("slow", 1)]);
 }
@@ -248,7 +248,7 @@ async fn three_nodes_become_six_and_three_again_without_losing_jobs() {
         cluster.node(at).kill();
     }
     wait_for_ring(&cluster, 3).await;
-    let load = Load::start(|name| cluster.client(name), &queue(), 5, mix(8_000, false, 4));
+    let load = Load::start(|name| cluster.client(name), &queue(), 5, workload_mix(8_000, false, 4));
     sleep(Duration::from_secs(1)).await;
     cluster.spawn_all().await;
     wait_for_ring(&cluster, 6).await;
@@ -284,7 +284,7 @@ async fn a_stopping_node_ends_waiting_pops_with_an_error() {
 
 /// Sends a blocking pop to the node at `address` only, on a dedicated connection.
 async fn blocking_pop_at(address: String) -> Result<QueueReply, Fault> {
-    let hail = hail(Plane::Client);
+    let hail = test_client_hello(Plane::Client);
     let limit = Duration::from_secs(30);
     let node = NodeConnection::open(&net(), &address, &hail, limit).await.unwrap();
     let command = Command::Pop {

@@ -41,7 +41,7 @@ fn push_and_pop_large_jobs(queue: &Name, scripts: &mut Scripts) -> Vec<Receipt> 
 #[tokio::test]
 async fn a_script_moves_and_reads_about_half_a_megabyte() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut scripts = Scripts::load_these(&server, &COMMANDS, READS);
+    let mut scripts = Scripts::load_from_sources(&server, &COMMANDS, READS);
     let queue = Name::parse("queue", "large").unwrap();
     let mut left = push_and_pop_large_jobs(&queue, &mut scripts);
     while !left.is_empty() {

@@ -9,7 +9,7 @@ use dsync::api::Durability;
 use dsync_core::Code;
 use dsync_core::queue::Command;
 use dsync_tests::jobs::test_client::job;
-use dsync_tests::process::redis_sets::{replica_of, replicas};
+use dsync_tests::process::redis_sets::{connected_replica_count, replica_of};
 use dsync_tests::process::{Cluster, Redis, RedisPlan};
 use futures::future::join_all;
 use tempfile::TempDir;
@@ -47,7 +47,7 @@ fn now() -> f64 {
 
 impl Call {
     /// Parses a line of strace output, such as `1.5 fdatasync(7</tmp/a.incr.aof>) = 0 <0.25>`.
-    fn read(line: &str) -> Option<Self> {
+    fn parse(line: &str) -> Option<Self> {
         let (began, text) = line.split_once(' ')?;
         let began: f64 = began.parse().ok()?;
         let took: f64 = text.rsplit_once('<')?.1.strip_suffix('>')?.parse().ok()?;
@@ -119,7 +119,7 @@ impl Traced {
         let mut calls = Vec::new();
         for thread in std::fs::read_dir(self.traces.path()).unwrap() {
             let trace = std::fs::read_to_string(thread.unwrap().path()).unwrap();
-            calls.extend(trace.lines().filter_map(Call::read));
+            calls.extend(trace.lines().filter_map(Call::parse));
         }
         calls.sort_by(|a, b| a.began.total_cmp(&b.began));
         let syncs = || calls.iter().filter(|call| call.text.starts_with("fdatasync"));
@@ -262,7 +262,8 @@ async fn confirmed_jobs_are_on_the_replica_and_queues_share_the_wait() {
     };
     let is_ready = async || {
         let reached = push("first".to_owned()).await;
-        (replicas(redis.port()) == 1 && reached == Ok(Durability::Replica)).then_some(())
+        (connected_replica_count(redis.port()) == 1 && reached == Ok(Durability::Replica))
+            .then_some(())
     };
     cluster.wait_until("the replica to be in step", is_ready).await;
     let has = |server: &Redis, queue: &str| {
@@ -270,14 +271,14 @@ async fn confirmed_jobs_are_on_the_replica_and_queues_share_the_wait() {
         let keys = keys.arg(format!("*{queue}*")).query::<Vec<String>>(&mut server.connection());
         !keys.unwrap().is_empty()
     };
-    replica.stop();
+    replica.suspend();
     assert_eq!(push("frozen".to_owned()).await, Ok(Durability::Memory));
     let before = count_command_calls(&redis, "wait");
     let queues: Vec<String> = (0..32).map(|number| format!("the-{number}-queue")).collect();
     let thaw = async {
         let are_stored = async || queues.iter().all(|queue| has(&redis, queue)).then_some(());
         cluster.wait_until("all pushes to wait for the replica", are_stored).await;
-        replica.cont();
+        replica.resume();
     };
     let (reached, ()) = tokio::join!(join_all(queues.iter().cloned().map(push)), thaw);
     let is_confirmed = |(queue, reached)| (reached == Ok(Durability::Replica)).then_some(queue);

@@ -89,7 +89,7 @@ async fn jobs_can_be_consumed_while_redis_is_out_of_memory() {
     assert_eq!(client.counts().await, [1, 0, 0, 1]);
     assert!(!cluster.nodes[0].logged().contains("cannot write heartbeats"));
     run_redis_command(&redis, &["CLIENT", "KILL", "TYPE", "normal"]);
-    let job = client.take(Duration::from_secs(5), Duration::from_secs(5)).await;
+    let job = client.pop_one(Duration::from_secs(5), Duration::from_secs(5)).await;
     assert_eq!(client.ack(vec![job.receipt]).await, [Settled::Done]);
     // A node that starts now can serve as well.
     cluster.node(0).kill();
@@ -99,8 +99,8 @@ async fn jobs_can_be_consumed_while_redis_is_out_of_memory() {
     wait_for_accepted_push(&cluster, &client).await;
 }
 
-/// Otherwise, restarted nodes and running nodes would disagree about the identity of a flushed
-/// Redis.
+/// If a flushed Redis got a new store ID, restarted nodes and running nodes would disagree about
+/// its identity.
 #[tokio::test]
 async fn a_flushed_server_keeps_its_store_id() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;

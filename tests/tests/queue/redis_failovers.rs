@@ -78,7 +78,7 @@ async fn push_and_pop_until_done(hand: &QueueTestClient, done: &AtomicBool) {
 
 /// Sets new cache keys until `done`, and then checks that every acknowledged key exists.
 async fn set_keys_until_done(nodes: &Nodes, done: &AtomicBool) {
-    let hand = nodes.any();
+    let hand = nodes.test_client_for_any_node();
     let mut set = Vec::new();
     for key in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
         if hand.set(&key.to_string(), "v").await.is_ok() {
@@ -86,7 +86,7 @@ async fn set_keys_until_done(nodes: &Nodes, done: &AtomicBool) {
         }
         sleep(PAUSE * 2).await;
     }
-    nodes.all_serve(1).await;
+    nodes.wait_until_serving(1).await;
     println!("{} keys set", set.len());
     assert!(!set.is_empty());
     for key in &set {
@@ -102,13 +102,14 @@ async fn planned_failovers_by_sentinel_lose_nothing() {
     let version = Program::new(server).arg("--version").output().unwrap().stdout;
     let watched = Watched::start().await;
     let cluster = start(2, watched.lines_with_one_sentinel()).await;
-    let plan = Plan { role: Some(Role::Cache), size: 1, lines: watched.lines(), ..Plan::default() };
+    let plan =
+        Plan { role: Some(Role::Cache), size: 1, lines: watched.env_lines(), ..Plan::default() };
     let mut cache = Nodes { cluster: Cluster::prepare(plan), redis: None };
     cache.cluster.spawn_all().await;
     let done = AtomicBool::new(false);
     let operate = async {
         for round in 0..failovers() {
-            cache.all_serve(1).await;
+            cache.wait_until_serving(1).await;
             watched.fail_over((round + 1) % 3, &[]).await;
         }
         if version.starts_with(b"Valkey") {
@@ -135,9 +136,9 @@ async fn planned_failovers_by_sentinel_lose_nothing() {
 #[tokio::test]
 async fn failover_by_sentinels_with_restricted_acls_loses_nothing() {
     let watched = Watched::start().await;
-    watched.restrict(0, "-sentinel|master");
-    watched.restrict(1, "resetchannels");
-    let cluster = start(1, watched.lines()).await;
+    watched.set_sentinel_acl(0, "-sentinel|master");
+    watched.set_sentinel_acl(1, "resetchannels");
+    let cluster = start(1, watched.env_lines()).await;
     let told = async || {
         let status = cluster.dsctl(&["cluster", "status", "-o", "json"]).await.json().to_string();
         status.contains("cannot follow the Sentinel at").then_some(())
@@ -155,7 +156,7 @@ async fn failover_by_sentinels_with_restricted_acls_loses_nothing() {
 #[tokio::test]
 async fn planned_failovers_in_a_cluster_lose_nothing() {
     let shards = Shards::start_with(1, &["--cluster-node-timeout", "2000"]).await;
-    let cluster = start(2, shards.lines()).await;
+    let cluster = start(2, shards.env_lines()).await;
     let hand = queue_client(&cluster, "q");
     let done = AtomicBool::new(false);
     let operate = async {
@@ -205,21 +206,21 @@ async fn a_cluster_is_found_when_its_only_seed_is_dead() {
 #[tokio::test]
 async fn a_frozen_master_blocks_only_its_own_queues() {
     let shards = Shards::start_with(0, &["--cluster-node-timeout", "60000"]).await;
-    let cluster = start(2, shards.lines()).await;
+    let cluster = start(2, shards.env_lines()).await;
     let keys = ["dsync:store", "dsync:layout", "dsync:members"];
     let masters: BTreeSet<usize> = keys.iter().filter_map(|key| shards.master_of(key)).collect();
     for frozen in masters {
         let its = find_queue(&cluster, |key| shards.master_of(key) == Some(frozen));
         let other = find_queue(&cluster, |key| shards.master_of(key) != Some(frozen));
         let name = format!("the master 127.0.0.1:{}", shards.servers[frozen].port());
-        shards.servers[frozen].stop();
+        shards.servers[frozen].suspend();
         let told = || cluster.nodes.iter().all(|node| node.logged().contains(&name));
         // Every request must succeed, until the nodes have given the master up and a while longer.
         let mut rounds_after = 0;
         for round in 0..600 {
             other.create([job(&format!("{frozen}-{round}"), "")]).await;
             assert_eq!(
-                other.ack(vec![other.take(LONG, NONE).await.receipt]).await,
+                other.ack(vec![other.pop_one(LONG, NONE).await.receipt]).await,
                 [Settled::Done]
             );
             rounds_after += u32::from(told());
@@ -231,9 +232,9 @@ async fn a_frozen_master_blocks_only_its_own_queues() {
         assert_eq!(rounds_after, 10, "the nodes name {name}");
         let status = cluster.dsctl(&["cluster", "status", "-o", "json"]).await.json().to_string();
         assert!(status.contains(&name), "{status}");
-        shards.servers[frozen].cont();
+        shards.servers[frozen].resume();
         its.create([job(&frozen.to_string(), "")]).await;
-        its.take(LONG, NONE).await;
+        its.pop_one(LONG, NONE).await;
     }
     assert!(cluster.nodes.iter().all(|node| !node.logged().contains("broke")));
 }
@@ -241,14 +242,14 @@ async fn a_frozen_master_blocks_only_its_own_queues() {
 #[tokio::test]
 async fn pushes_to_a_slot_stuck_in_migration_fail_without_effect() {
     let shards = Shards::start().await;
-    let cluster = start(1, shards.lines()).await;
+    let cluster = start(1, shards.env_lines()).await;
     let user = queue_client(&cluster, "q");
     user.create([job("a", "")]).await;
     shards.begin_slot_migration(&slot_key(&user));
     let pushed = cluster.dsctl(&["queue", "push", "q", "x", "--timeout", "4s", "-o", "json"]).await;
     let said = format!("{pushed:?}");
     assert!(pushed.code != 0 && said.contains("TRYAGAIN"), "{said}");
-    let fault = user.refused(Command::Push { jobs: vec![job("b", "")] }).await;
+    let fault = user.expect_refusal(Command::Push { jobs: vec![job("b", "")] }).await;
     assert_eq!(fault.effect, Effect::None, "{fault:?}");
     assert!(!cluster.nodes[0].logged().contains("broke"));
     let report = cluster.dsctl(&["doctor", "cluster", "redis", "-o", "json"]).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::redis::{MEMBERS, encode_beat};
+use dsync_core::queue::redis::{MEMBERS, encode_heartbeat};
 use dsync_core::queue::{Command, Query};
 use dsync_core::redis::fence::FENCED;
 use dsync_core::redis::formats::{LAYOUT, layout};
@@ -69,7 +69,7 @@ async fn finish_upgrade_and_check_jobs(servers: &[Redis], lines: String) -> Clus
         client.ack(held).await;
         assert_eq!(ids(&client.pop(9, LEASE, Duration::ZERO).await), ["ready"]);
         assert_eq!(client.stats().await.totals.acked, 1);
-        client.audit().await;
+        client.assert_audit_passes().await;
     }
     let listed = cluster.dsctl(&["queue", "list", "-o", "json"]).await.ok();
     assert_eq!(listed["items"].as_array().unwrap().len(), 9, "{listed:#}");
@@ -92,7 +92,7 @@ async fn the_end_of_an_upgrade_locks_out_old_scripts_and_keeps_all_jobs() {
 #[tokio::test]
 async fn an_upgrade_in_a_redis_cluster_locks_out_old_scripts_and_keeps_all_jobs() {
     let shards = Shards::start().await;
-    finish_upgrade_and_check_jobs(&shards.servers, shards.lines()).await;
+    finish_upgrade_and_check_jobs(&shards.servers, shards.env_lines()).await;
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn scripts_refuse_to_touch_a_store_with_a_newer_format() {
     let before = changes();
     let sha: String =
         redis::cmd("SCRIPT").arg("LOAD").arg(MEMBERS).query(scripts.connection()).unwrap();
-    let beat = evalsha(&sha, &encode_beat(&queue, 1, "a:1", false)).exec(scripts.connection());
+    let beat = evalsha(&sha, &encode_heartbeat(&queue, 1, "a:1", false)).exec(scripts.connection());
     for refusal in [
         beat.unwrap_err().to_string(),
         scripts.run(&queue, &[Command::Purge], None).unwrap_err(),

@@ -1,7 +1,7 @@
 //! Tests common Redis deployments: sentinels with a password, and hosted services that hide
 //! commands.
 
-use dsync_tests::process::redis_sets::{Sentinel, lines_of};
+use dsync_tests::process::redis_sets::{Sentinel, sentinel_env_lines};
 use dsync_tests::process::{Redis, RedisPlan};
 
 use super::redis_topologies::{prepare, redis_settings, start};
@@ -19,7 +19,8 @@ async fn an_acl_user_connects_through_sentinels_with_or_without_requirepass() {
     let redis = Redis::start(plan_with_args(&user)).await;
     for guard in ["", "requirepass s3cret"] {
         let sentinel = Sentinel::start_with(redis.port(), guard);
-        let lines = format!("{}REDIS_USERNAME=dsync\nREDIS_PASSWORD=s3cret\n", sentinel.lines());
+        let lines =
+            format!("{}REDIS_USERNAME=dsync\nREDIS_PASSWORD=s3cret\n", sentinel.env_lines());
         start(1, lines).await.dsctl(&["queue", "push", "q", "hello"]).await.expect(0);
     }
 }
@@ -31,7 +32,7 @@ async fn a_sentinel_that_names_a_dead_master_is_ignored() {
         (Redis::start(plan_with_args(&[])).await, Redis::start(plan_with_args(&[])).await);
     let sentinels = [&old, &new].map(|redis| Sentinel::start_with(redis.port(), ""));
     old.kill9();
-    let lines = lines_of(&sentinels.each_ref());
+    let lines = sentinel_env_lines(&sentinels.each_ref());
     start(1, lines).await.dsctl(&["queue", "push", "q", "hello"]).await.expect(0);
 }
 

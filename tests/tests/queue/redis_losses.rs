@@ -112,7 +112,7 @@ async fn all_nodes_detect_data_loss_on_each_server_of_a_redis_cluster() {
     let mut gone = Redis::start(RedisPlan::default()).await;
     gone.kill9();
     let seeds = format!("REDIS_CLUSTER=127.0.0.1:{},", gone.port());
-    let lines = shards.lines().replace("REDIS_CLUSTER=", &seeds);
+    let lines = shards.env_lines().replace("REDIS_CLUSTER=", &seeds);
     let cluster = start(2, format!("{lines}REDIS_USERNAME=dsync\nREDIS_PASSWORD=SECRET\n")).await;
 
     let hears = |server: &Redis| {
@@ -169,5 +169,5 @@ async fn jobs_can_be_popped_from_a_full_redis_restored_to_an_earlier_format() {
     restore.atomic().cmd("SET").arg("dsync:layout").arg("2/256");
     restore.cmd("CONFIG").arg(&["SET", "maxmemory", "1"]);
     restore.cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut redis.connection()).unwrap();
-    assert_eq!(user.take(LONG, NONE).await.receipt.id.as_str(), "a");
+    assert_eq!(user.pop_one(LONG, NONE).await.receipt.id.as_str(), "a");
 }

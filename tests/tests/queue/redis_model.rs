@@ -63,7 +63,7 @@ fn run_history(
     both.set_format(setup.format);
     let mut told: Vec<String> = Vec::new();
     for call in 0..CALLS {
-        both.now += random.pause();
+        both.now += random.random_pause_ms();
         let mut commands = match (random.chance(5), setup.options) {
             (true, _) => Vec::new(),
             (false, true) if setup.format > Format(3) => random.latest_commands(both.now),
@@ -75,7 +75,7 @@ fn run_history(
         let deletes = commands.iter().position(|command| *command == Command::Delete);
         commands.truncate(deletes.map_or(usize::MAX, |at| at + 1));
         if setup.smallest {
-            commands = commands.into_iter().take(1).map(smallest).collect();
+            commands = commands.into_iter().take(1).map(restrict_to_smallest_steps).collect();
         }
         let named = |mut command: Command| {
             if !random.chance(40) {
@@ -119,20 +119,20 @@ fn compare_call(
     if call % 10 == 9 {
         return both.compare_all();
     }
-    let mut queries = both.counts();
+    let mut queries = both.statistics_queries();
     let state = STATES.get(usize::try_from(random.below(5)).unwrap()).copied().unwrap();
     let skip = u32::try_from(random.below(4)).unwrap();
-    queries.push(both.page(state, skip, 1 + u32::try_from(random.below(5)).unwrap()));
+    queries.push(both.page_query(state, skip, 1 + u32::try_from(random.below(5)).unwrap()));
     let id = random.id();
-    queries.push(both.job(id.clone()));
-    queries.extend(both.lookups(id));
+    queries.push(both.job_query(id.clone()));
+    queries.extend(both.lookup_queries(id));
     let filter = match call % 3 {
         0 => ScheduleFilter::Named(random.schedule()),
         1 => ScheduleFilter::After(Some(random.schedule())),
         _ => ScheduleFilter::DueBy(both.now),
     };
-    queries.push(both.schedules(filter));
-    both.ask(&queries)
+    queries.push(both.schedules_query(filter));
+    both.compare_queries(&queries)
 }
 
 /// Adds the kinds of result in `outcome` to the counts in `seen`.
@@ -306,7 +306,7 @@ async fn random_commands_with_options_match_the_state_machine() {
 }
 
 /// Restricts `command` so that it can run in the smallest possible steps.
-fn smallest(mut command: Command) -> Command {
+fn restrict_to_smallest_steps(mut command: Command) -> Command {
     if let Command::Pop { max, .. } = &mut command {
         *max = 1;
     }
@@ -329,7 +329,8 @@ async fn however_few_entries_a_call_scans_the_replies_match_the_state_machine() 
     let looks = "LOOKS = 2000\n";
     assert!(COMMANDS.contains(stale) && READS.contains(looks));
     let commands = COMMANDS.replace(stale, "STALE_MAX = 1\n");
-    let mut scripts = Scripts::load_these(&server, &commands, &READS.replace(looks, "LOOKS = 2\n"));
+    let mut scripts =
+        Scripts::load_from_sources(&server, &commands, &READS.replace(looks, "LOOKS = 2\n"));
     let mut seen = OutcomeCounts::new();
     // The commands are generated as in the tests above. Only the size of the steps differs.
     for seed in 0..seeds().div_ceil(4) {
@@ -387,7 +388,8 @@ async fn injected_script_bugs_are_detected() {
     let server = Redis::start(RedisPlan::default()).await;
     for (fault, line, instead) in FAULTS {
         assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
-        let mut scripts = Scripts::load_these(&server, &COMMANDS.replace(line, instead), READS);
+        let mut scripts =
+            Scripts::load_from_sources(&server, &COMMANDS.replace(line, instead), READS);
         redis::cmd("FLUSHDB").exec(scripts.connection()).unwrap();
         let caught = (0..seeds()).find(|seed| {
             run_history(default_setup(*seed), &mut scripts, &mut OutcomeCounts::new()).is_err()

@@ -21,10 +21,10 @@ async fn scaled_replicas_find_each_other() {
     let mut cluster = prepare(3, redis_settings(&redis));
     for at in 0..3 {
         let node = cluster.node(at);
-        node.edit(&format!("NODE_ID={}\n", node.name), "NODE_ID=auto\n");
+        node.edit_env_file(&format!("NODE_ID={}\n", node.name), "NODE_ID=auto\n");
         let lines = std::fs::read_to_string(&node.env_file).unwrap();
         let peers = lines.lines().find(|line| line.starts_with("PEER_ADDRESSES=")).unwrap();
-        node.edit(peers, "PEER_ADDRESSES=");
+        node.edit_env_file(peers, "PEER_ADDRESSES=");
     }
     cluster.spawn_all().await;
     wait_for_ring(&cluster, 3).await;
@@ -43,7 +43,7 @@ async fn scaled_replicas_find_each_other() {
     wait_for_ring(&cluster, 2).await;
     for queue in &queues {
         assert_eq!(
-            queue_client_at(&cluster, 1, queue).take(LONG, SOON).await.receipt.id.as_str(),
+            queue_client_at(&cluster, 1, queue).pop_one(LONG, SOON).await.receipt.id.as_str(),
             "a"
         );
         queue_client_at(&cluster, 2, queue).create([job("b", "")]).await;
@@ -56,7 +56,7 @@ async fn scaled_replicas_find_each_other() {
     assert_eq!(names, live);
     for queue in &queues {
         assert_eq!(
-            queue_client_at(&cluster, 0, queue).take(LONG, SOON).await.receipt.id.as_str(),
+            queue_client_at(&cluster, 0, queue).pop_one(LONG, SOON).await.receipt.id.as_str(),
             "b"
         );
     }
@@ -73,7 +73,7 @@ async fn lock_and_queue_nodes_forward_requests_to_each_other() {
     for (cluster, others) in [(&queues, &of_locks), (&locks, &of_queues)] {
         for node in &cluster.nodes {
             let line = format!("CLUSTER_ADDRESSES={others}\nPEER_ADDRESSES=");
-            node.edit("PEER_ADDRESSES=", &line);
+            node.edit_env_file("PEER_ADDRESSES=", &line);
         }
     }
     queues.spawn_all().await;
@@ -92,7 +92,7 @@ async fn lock_and_queue_nodes_forward_requests_to_each_other() {
     for at in 0..3 {
         let user = queue_client_at(&locks, at, "q");
         let waiter = user.clone();
-        let waiting = tokio::spawn(async move { waiter.take(LONG, SOON).await });
+        let waiting = tokio::spawn(async move { waiter.pop_one(LONG, SOON).await });
         sleep(Duration::from_millis(300)).await;
         queue_client_at(&locks, (at + 1) % 3, "q").create([job(&at.to_string(), "x")]).await;
         let taken = waiting.await.unwrap();
@@ -116,7 +116,7 @@ async fn a_thousand_waiting_consumers_cost_few_connections() {
         for _ in 0..50 {
             let hand = hand.clone();
             waiting.push(tokio::spawn(async move {
-                let job = hand.take(LONG, Duration::from_secs(20)).await;
+                let job = hand.pop_one(LONG, Duration::from_secs(20)).await;
                 hand.ack(vec![job.receipt]).await
             }));
         }
@@ -143,9 +143,9 @@ async fn nodes_keep_serving_after_redis_loses_all_data() {
     let cluster = start(3, redis_settings(&redis)).await;
     let user = queue_client(&cluster, "q");
     user.create([job("a", ""), job("b", "")]).await;
-    let old = user.take(LONG, NONE).await.receipt;
+    let old = user.pop_one(LONG, NONE).await.receipt;
     let waiter = queue_client_at(&cluster, 1, "other");
-    let waiting = tokio::spawn(async move { waiter.take(LONG, Duration::from_secs(20)).await });
+    let waiting = tokio::spawn(async move { waiter.pop_one(LONG, Duration::from_secs(20)).await });
     sleep(Duration::from_millis(500)).await;
     redis.restart().await;
     user.create([job("a", "")]).await;
@@ -162,5 +162,5 @@ async fn nodes_keep_serving_after_redis_loses_all_data() {
     cluster.spawn_all().await;
     wait_for_ring(&cluster, 3).await;
     assert_eq!(user.counts().await, [0, 0, 1, 0]);
-    user.audit().await;
+    user.assert_audit_passes().await;
 }

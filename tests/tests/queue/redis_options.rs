@@ -48,7 +48,7 @@ impl Bench {
         let server = Redis::start(RedisPlan::default()).await;
         // Keep records of only a hundred finished jobs, instead of a hundred thousand.
         let commands = COMMANDS.replace(&format!("ENDS_MAX = {ENDS_MAX}\n"), "ENDS_MAX = 100\n");
-        let mut scripts = Scripts::load_these(&server, &commands, READS);
+        let mut scripts = Scripts::load_from_sources(&server, &commands, READS);
         fence_all(scripts.connection(), Format::LATEST);
         Self { _server: server, scripts, queue: name("q"), now: BEGIN_MS, pops: 0 }
     }
@@ -112,7 +112,7 @@ impl Bench {
         let mut ids = Vec::new();
         while let Some(query) = census.query() {
             let QueryResult::Census(page) = self.ask(query) else { panic!("no census") };
-            census.read(page).unwrap();
+            census.add_page(page).unwrap();
         }
         let keys = census.keys();
         while ids.len() < keys.len() {
@@ -142,7 +142,7 @@ fn numbered_ids(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
-fn in_group() -> JobOptions {
+fn options_with_group() -> JobOptions {
     JobOptions { group: Some(name("g")), ..JobOptions::default() }
 }
 
@@ -150,7 +150,7 @@ fn in_group() -> JobOptions {
 async fn adding_and_removing_a_group_limit_keeps_the_backlog_in_order() {
     let mut bench = Bench::new().await;
     let ids = numbered_ids(1_500);
-    assert_eq!(bench.push(&ids, &in_group()), vec![Pushed::Created; ids.len()]);
+    assert_eq!(bench.push(&ids, &options_with_group()), vec![Pushed::Created; ids.len()]);
     bench.limit_groups(1);
     let first = bench.pop(1_000);
     assert_eq!(first.iter().map(|job| job.receipt.id.as_str()).collect::<Vec<_>>(), ["0"]);
@@ -231,7 +231,7 @@ async fn a_request_id_that_is_used_again_finds_no_earlier_result() {
 #[tokio::test]
 async fn a_new_group_limit_does_not_delay_the_first_job_of_the_group() {
     let mut bench = Bench::new().await;
-    bench.push(&numbered_ids(5_000), &in_group());
+    bench.push(&numbered_ids(5_000), &options_with_group());
     bench.limit_groups(1);
     let calls = bench.scripts.calls;
     assert_eq!(bench.pop(1).len(), 1);

@@ -15,7 +15,7 @@ use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
-use dsync_tests::queue::scripts::{evalsha, reply};
+use dsync_tests::queue::scripts::{convert_redis_value, evalsha};
 
 /// A queue in a real Redis, with a clock that the test controls.
 struct Bench {
@@ -28,7 +28,7 @@ struct Bench {
 impl Bench {
     async fn start() -> Self {
         let server = Redis::start(RedisPlan::default()).await;
-        let scripts = Scripts::load_these(&server, &COMMANDS, READS);
+        let scripts = Scripts::load_from_sources(&server, &COMMANDS, READS);
         let queue = Name::parse("queue", "rest").unwrap();
         Self { scripts, queue, now: 1_700_000_000_000, _server: server }
     }
@@ -43,7 +43,7 @@ impl Bench {
     }
 
     /// Pops all ready jobs, and returns their receipts.
-    fn take(&mut self) -> Vec<Receipt> {
+    fn pop_all(&mut self) -> Vec<Receipt> {
         let mut all = Vec::new();
         loop {
             let pop = QueueTestClient::pop_command(
@@ -63,7 +63,7 @@ impl Bench {
 
     /// Pops and rejects all ready jobs, and returns their IDs.
     fn reject_all(&mut self) -> Vec<JobId> {
-        let taken = self.take();
+        let taken = self.pop_all();
         for receipt in &taken {
             self.run(&[Command::Reject { receipts: vec![receipt.clone()], error: String::new() }]);
         }
@@ -81,7 +81,9 @@ impl Bench {
         let mut calls = Calls::new(Format::LATEST, &queue, std::slice::from_ref(command));
         loop {
             let call = evalsha(&sha, &calls.call(Some(self.now)));
-            let done = calls.read(reply(call.query(self.scripts.connection()).unwrap())).unwrap();
+            let done = calls
+                .read(convert_redis_value(call.query(self.scripts.connection()).unwrap()))
+                .unwrap();
             result.extend(self.reject_all());
             if !done.again {
                 return (done.outcomes, result);
@@ -151,7 +153,7 @@ async fn an_ack_of_large_jobs_is_split_across_script_calls() {
     for n in 0..60 {
         bench.push([job(&n.to_string(), vec![b'x'; 500_000])]);
     }
-    let mut first = bench.take();
+    let mut first = bench.pop_all();
     let second = first.split_off(40);
     first.insert(25, Receipt { id: JobId::parse("nobody").unwrap(), token: 1 });
     let mut expected = vec![Settled::Done; 40];
@@ -174,7 +176,7 @@ async fn a_full_server_still_recognizes_retries_and_duplicates() {
     let duplicate = Outcome::Pushed(vec![Pushed::Duplicate { state: State::Ready }]);
     let outcomes = bench.run(&[push("b", 2), push("a", 1), push("a", 3)]);
     assert_eq!(outcomes, [refused, created, duplicate]);
-    assert_eq!(bench.take().len(), 1);
+    assert_eq!(bench.pop_all().len(), 1);
 }
 
 #[tokio::test]

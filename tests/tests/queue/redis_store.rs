@@ -46,13 +46,13 @@ fn pop(request: u128, max: u32, lease_ms: u64) -> Command {
     Command::Pop { request, max, lease_ms, ack: false, consumer: name("w") }
 }
 
-fn popped(outcomes: &[Outcome]) -> &Popped {
+fn expect_popped(outcomes: &[Outcome]) -> &Popped {
     let Some(Outcome::Popped(popped)) = outcomes.first() else { panic!("{outcomes:?}") };
     popped
 }
 
 fn receipts(outcomes: &[Outcome]) -> Vec<Receipt> {
-    popped(outcomes).jobs.iter().map(|job| job.receipt.clone()).collect()
+    expect_popped(outcomes).jobs.iter().map(|job| job.receipt.clone()).collect()
 }
 
 /// Runs `command` in Redis and in the state machine, and then compares all observable state.
@@ -79,15 +79,15 @@ async fn payloads_come_back_byte_for_byte() {
     let second = run_and_compare(&mut twins, pop(2, 10, 5_000));
     let found: Vec<&[u8]> = [&first, &second]
         .into_iter()
-        .flat_map(|outcomes| &popped(outcomes).jobs)
+        .flat_map(|outcomes| &expect_popped(outcomes).jobs)
         .map(|job| job.payload.as_slice())
         .collect();
-    assert_eq!((popped(&first).jobs.len(), popped(&second).jobs.len()), (5, 1));
+    assert_eq!((expect_popped(&first).jobs.len(), expect_popped(&second).jobs.len()), (5, 1));
     assert!(found.iter().zip(&payloads).all(|(one, other)| *one == other.as_slice()));
     // The payloads also survive being rejected and redriven.
     run_and_compare(&mut twins, Command::Reject { receipts: receipts(&first), error: "é".into() });
     run_and_compare(&mut twins, Command::Redrive { ids: Vec::new(), max: 10 });
-    assert_eq!(popped(&run_and_compare(&mut twins, pop(3, 10, 5_000))).jobs.len(), 5);
+    assert_eq!(expect_popped(&run_and_compare(&mut twins, pop(3, 10, 5_000))).jobs.len(), 5);
 }
 
 /// Batches of the maximum size have more arguments than a script can pass to one Redis command.
@@ -153,8 +153,8 @@ async fn stale_list_entries_of_expired_jobs_are_skipped() {
         }
     }
     for skip in [0, 1, 250, 499, 5_000] {
-        let page = twins.page(dsync_core::queue::State::Ready, skip, 20);
-        twins.ask(&[page]).unwrap();
+        let page = twins.page_query(dsync_core::queue::State::Ready, skip, 20);
+        twins.compare_queries(&[page]).unwrap();
     }
     let limits = Limits { max_jobs: 1, overflow: Overflow::DropOldest, ..Limits::default() };
     run_and_compare(&mut twins, Command::Limit { limits });

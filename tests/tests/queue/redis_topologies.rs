@@ -14,7 +14,7 @@ use dsync_core::queue::{Command, Outcome, Pushed, Settled, State};
 use dsync_tests::jobs::test_client::{ids, job};
 use dsync_tests::jobs::{Load, Mix, QueueTestClient, ring, wait_for_ring};
 use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::redis_sets::{Shards, Watched, replica_of, replicas};
+use dsync_tests::process::redis_sets::{Shards, Watched, connected_replica_count, replica_of};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use dsync_tests::timeouts::assert_within;
 use futures::future::join_all;
@@ -57,7 +57,7 @@ async fn push_with_durability(
     hand.try_execute(Command::Push { jobs: vec![job(id, "")] }, NONE, Some(wanted)).await
 }
 
-fn created() -> Outcome {
+fn created_outcome() -> Outcome {
     Outcome::Pushed(vec![Pushed::Created])
 }
 
@@ -95,7 +95,7 @@ async fn produce(hand: QueueTestClient, number: usize, told: Arc<Confirmations>)
 #[tokio::test]
 async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
     let mut watched = Watched::start().await;
-    let cluster = start(3, watched.lines()).await;
+    let cluster = start(3, watched.env_lines()).await;
     let told = Arc::<Confirmations>::default();
     let producers: Vec<_> = (0..4)
         .map(|number| {
@@ -117,7 +117,7 @@ async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
         cluster
             .wait_until("the old master to follow", async || {
                 let master = watched.servers.get(watched.master()?)?;
-                (replicas(master.port()) == 2).then_some(())
+                (connected_replica_count(master.port()) == 2).then_some(())
             })
             .await;
     }
@@ -139,14 +139,14 @@ async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
     }
     let lost: Vec<&String> = safe.difference(&found).collect();
     assert!(safe.len() > 100 && lost.is_empty(), "lost of {}: {lost:?}", safe.len());
-    hand.audit().await;
+    hand.assert_audit_passes().await;
 }
 
 /// Spreads queues over many slots, and then kills and restarts one of the three masters.
 #[tokio::test]
 async fn jobs_survive_the_restart_of_a_redis_cluster_master() {
     let mut shards = Shards::start().await;
-    let cluster = start(3, shards.lines()).await;
+    let cluster = start(3, shards.env_lines()).await;
     let names: Vec<String> = (0..12).map(|number| format!("q-{number}")).collect();
     let mut slots = BTreeSet::new();
     for name in &names {
@@ -157,7 +157,7 @@ async fn jobs_survive_the_restart_of_a_redis_cluster_master() {
     assert!(slots.len() > 6, "{slots:?}");
     let held = join_all(names.iter().map(|name| {
         let hand = queue_client_at(&cluster, 1, name);
-        async move { hand.take(LONG, NONE).await }
+        async move { hand.pop_one(LONG, NONE).await }
     }))
     .await;
     shards.servers[1].kill9();
@@ -171,12 +171,12 @@ async fn jobs_survive_the_restart_of_a_redis_cluster_master() {
         assert_eq!(hand.ack(vec![held.receipt]).await, [Settled::Done], "{name}");
         let taken = hand.pop(9, LONG, NONE).await;
         assert_eq!(ids(&taken), ["b"], "{name}");
-        hand.audit().await;
+        hand.assert_audit_passes().await;
     }
     assert_within(begun.elapsed(), Duration::from_secs(15));
     // A push at one node wakes a consumer that waits at another, whichever shard has the queue.
     let waiter = queue_client_at(&cluster, 0, "q-0");
-    let waiting = tokio::spawn(async move { waiter.take(LONG, SOON).await });
+    let waiting = tokio::spawn(async move { waiter.pop_one(LONG, SOON).await });
     sleep(Duration::from_millis(500)).await;
     queue_client_at(&cluster, 2, "q-0").create([job("c", "")]).await;
     assert_eq!(waiting.await.unwrap().receipt.id.as_str(), "c");
@@ -191,7 +191,7 @@ async fn jobs_survive_the_restart_of_a_redis_cluster_master() {
 #[tokio::test]
 async fn no_job_is_lost_when_redis_cluster_slots_move_under_load() {
     let shards = Shards::start().await;
-    let cluster = start(2, shards.lines()).await;
+    let cluster = start(2, shards.env_lines()).await;
     let user = queue_client(&cluster, "moves");
     let mix = Mix {
         producers: 3,
@@ -206,8 +206,8 @@ async fn no_job_is_lost_when_redis_cluster_slots_move_under_load() {
         sleep(Duration::from_millis(400)).await;
         shards.move_slot(&key).await;
     }
-    println!("{:?}", load.judge(&cluster.client("judge"), user.queue(), true).await);
-    user.audit().await;
+    println!("{:?}", load.finish_and_check(&cluster.client("judge"), user.queue(), true).await);
+    user.assert_audit_passes().await;
 }
 
 #[tokio::test]
@@ -216,9 +216,9 @@ async fn a_push_reports_its_durability_or_is_rejected_if_unattainable() {
     let cluster = start(1, redis_settings(&always)).await;
     let user = queue_client(&cluster, "q");
     let done = push_with_durability(&user, "a", Durability::Fsync).await;
-    assert_eq!(done, Ok((created(), Durability::Fsync)));
+    assert_eq!(done, Ok((created_outcome(), Durability::Fsync)));
     let plain = user.try_execute(Command::Push { jobs: vec![job("b", "")] }, NONE, None).await;
-    assert_eq!(plain, Ok((created(), Durability::Fsync)), "as safe as the server makes it");
+    assert_eq!(plain, Ok((created_outcome(), Durability::Fsync)), "as safe as the server makes it");
     let fault = push_with_durability(&user, "c", Durability::Replica).await.unwrap_err();
     assert_eq!(fault.code, Code::InvalidArgument);
     assert!(fault.message.contains("durability replica: this Redis has no replica"), "{fault:?}");
@@ -275,12 +275,12 @@ async fn a_frozen_replica_delays_only_pushes_that_wait_for_it() {
     let user = queue_client(&cluster, "plain");
     cluster
         .wait_until("the replica to be in step", async || {
-            (replicas(redis.port()) == 1).then_some(())
+            (connected_replica_count(redis.port()) == 1).then_some(())
         })
         .await;
     let done = push_with_durability(&user, "a", Durability::Replica).await;
-    assert_eq!(done, Ok((created(), Durability::Replica)));
-    replica.stop();
+    assert_eq!(done, Ok((created_outcome(), Durability::Replica)));
+    replica.suspend();
     let safely = (0..8).map(|number| {
         let user = queue_client(&cluster, &format!("safe-{number}"));
         tokio::spawn(async move { push_with_durability(&user, "a", Durability::Replica).await })
@@ -289,7 +289,7 @@ async fn a_frozen_replica_delays_only_pushes_that_wait_for_it() {
     for number in 0..40 {
         let begun = Instant::now();
         user.create([job(&number.to_string(), "")]).await;
-        let taken = user.take(LONG, NONE).await;
+        let taken = user.pop_one(LONG, NONE).await;
         assert_eq!(user.ack(vec![taken.receipt]).await, [Settled::Done]);
         assert_within(begun.elapsed(), Duration::from_secs(3));
         sleep(Duration::from_millis(200)).await;
@@ -302,7 +302,7 @@ async fn a_frozen_replica_delays_only_pushes_that_wait_for_it() {
     }
     let log = cluster.nodes.first().unwrap().logged();
     assert!(!log.contains("broke"), "the node's connection goes on:\n{log}");
-    replica.cont();
+    replica.resume();
 }
 
 /// One of two nodes points at another Redis. Both report the mismatch, and no job goes to the wrong
@@ -313,7 +313,7 @@ async fn nodes_on_different_redis_servers_report_it_and_reject_jobs() {
         (Redis::start(RedisPlan::default()).await, Redis::start(RedisPlan::default()).await);
     let mut cluster = prepare(2, redis_settings(&here));
     let port = |redis: &Redis| format!("REDIS_PORT={}\n", redis.port());
-    cluster.node(1).edit(&port(&here), &port(&there));
+    cluster.node(1).edit_env_file(&port(&here), &port(&there));
     cluster.spawn_all().await;
     wait_for_ring(&cluster, 1).await;
     for (node, other) in [(0, 1), (1, 0)] {

@@ -14,10 +14,10 @@ use dsync_core::queue::{
 };
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job, receipts};
-use dsync_tests::process::meter::{check, metered};
+use dsync_tests::process::meter::{check, instrument_script};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
-use dsync_tests::queue::scripts::{evalsha, fence_all, reply};
+use dsync_tests::queue::scripts::{convert_redis_value, evalsha, fence_all};
 
 const LEASE_MS: u64 = 10_000;
 /// Number of large jobs in a test. Together they are several times the size that one call may move.
@@ -41,13 +41,17 @@ fn jobs(numbers: Range<usize>, bytes: usize, ttl_ms: u64) -> Vec<NewJob> {
 impl Bench {
     async fn start() -> Self {
         let server = Redis::start(RedisPlan::default()).await;
-        let scripts = Scripts::load_these(&server, &metered(&COMMANDS), &metered(READS));
+        let scripts = Scripts::load_from_sources(
+            &server,
+            &instrument_script(&COMMANDS),
+            &instrument_script(READS),
+        );
         let queue = Name::parse("queue", "work").unwrap();
         let mut bench =
             Self { scripts, queue, now: 1_700_000_000_000, requests: 0, _server: server };
         fence_all(bench.scripts.connection(), Format::LATEST);
         bench.run(&[]);
-        bench.check("nothing");
+        bench.check_audit_and_work("nothing");
         bench
     }
 
@@ -75,7 +79,7 @@ impl Bench {
     }
 
     /// Pops all ready jobs.
-    fn take(&mut self) -> Vec<Delivery> {
+    fn pop_all(&mut self) -> Vec<Delivery> {
         let mut all = Vec::new();
         loop {
             let pop = self.pop_command(1_000, false);
@@ -130,7 +134,7 @@ impl Bench {
         (stats.ready, stats.dead)
     }
 
-    fn check(&mut self, what: &str) {
+    fn check_audit_and_work(&mut self, what: &str) {
         assert_eq!(
             self.run_query(Query::Audit { queue: self.queue.clone() }),
             QueryResult::Audit(Vec::new()),
@@ -161,7 +165,7 @@ async fn a_push_drops_the_oldest_jobs_in_bounded_chunks() {
     for (count, bytes) in [(LARGE, PAYLOAD_MAX), (1_000, 1)] {
         let mut bench = Bench::start().await;
         bench.push(&jobs(0..count, bytes, 0));
-        bench.check("a push");
+        bench.check_audit_and_work("a push");
         bench.drop_oldest_above(count);
         let new = jobs(0..count, 2, 0);
         let push = bench.with_request_id(Command::Push { jobs: new.clone() });
@@ -171,15 +175,18 @@ async fn a_push_drops_the_oldest_jobs_in_bounded_chunks() {
             let count = count.try_into().unwrap();
             assert_eq!(bench.counts(), (count, count));
         }
-        bench.check("a push that drops");
-        assert_eq!(ids(&bench.take()), new.iter().map(|job| job.id.as_str()).collect::<Vec<_>>());
+        bench.check_audit_and_work("a push that drops");
+        assert_eq!(
+            ids(&bench.pop_all()),
+            new.iter().map(|job| job.id.as_str()).collect::<Vec<_>>()
+        );
         // Now a push drops its own earlier jobs, and the old dead letters expire.
         bench.run(&[Command::Purge]);
         bench.drop_oldest_above(1);
         bench.advance(DEAD_MS);
         bench.push(&jobs(0..1_000, 3, 0));
         assert_eq!(bench.counts(), (1, 999));
-        bench.check("a push that drops its own jobs, and dead letters");
+        bench.check_audit_and_work("a push that drops its own jobs, and dead letters");
     }
 }
 
@@ -197,7 +204,7 @@ async fn an_interrupted_push_is_completed_by_its_retry() {
     let mut calls = Calls::new(Format::LATEST, &bench.queue, &push);
     for _ in 0..2 {
         let value = evalsha(&sha, &calls.call(Some(bench.now))).query(connection).unwrap();
-        assert!(calls.read(reply(value)).unwrap().again && calls.has_begun());
+        assert!(calls.read(convert_redis_value(value)).unwrap().again && calls.has_begun());
     }
     assert_eq!(bench.run(&push), [Outcome::Pushed(vec![Pushed::Created; 1_000])]);
     assert_eq!(bench.counts(), (1_000, 1_000));
@@ -214,9 +221,9 @@ async fn script_work_is_bounded_with_large_jobs_behind_small_ones() {
         jobs(0..LARGE, PAYLOAD_MAX, 0).into_iter().map(|job| NewJob { payload: Vec::new(), ..job });
     let again: Vec<NewJob> = again.collect();
     bench.push(&again);
-    bench.check("duplicates");
-    let taken = receipts(&bench.take());
-    bench.check("pops");
+    bench.check_audit_and_work("duplicates");
+    let taken = receipts(&bench.pop_all());
+    bench.check_audit_and_work("pops");
     for _repetition in 0..2 {
         bench.settle(&taken[..500], reject);
     }
@@ -227,19 +234,19 @@ async fn script_work_is_bounded_with_large_jobs_behind_small_ones() {
         skip: 300,
         limit: 100,
     });
-    bench.check("rejects, and dead duplicates");
+    bench.check_audit_and_work("rejects, and dead duplicates");
     bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
-    bench.check("a redrive");
-    bench.take();
+    bench.check_audit_and_work("a redrive");
+    bench.pop_all();
     bench.advance(60_000);
     assert_eq!(bench.counts(), (1, 5_024));
-    bench.check("leases that end after the life");
+    bench.check_audit_and_work("leases that end after the life");
     bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
     bench.advance(60_000);
     assert_eq!(bench.counts(), (1, 5_024));
-    bench.check("lives that end");
+    bench.check_audit_and_work("lives that end");
     bench.move_all(&Command::PurgeDead { ids: Vec::new(), max: 1_000 });
-    bench.check("a purge of dead letters");
+    bench.check_audit_and_work("a purge of dead letters");
 }
 
 #[tokio::test]
@@ -253,7 +260,7 @@ async fn many_pops_of_large_jobs_do_bounded_work_per_script_call() {
             |one: &&Outcome| matches!(one, Outcome::Popped(popped) if popped.jobs.len() == 2);
         assert_eq!((first.len(), first.iter().filter(gave).count()), (200, LARGE));
         assert!(bench.run(&pops) == first);
-        bench.check("pops of large jobs, and their repetitions");
+        bench.check_audit_and_work("pops of large jobs, and their repetitions");
     }
 }
 
@@ -262,35 +269,35 @@ async fn many_jobs_with_long_errors_cause_bounded_work_per_script_call() {
     let mut bench = Bench::start().await;
     let all = jobs(0..1_000, 700, 600_000);
     bench.push(&all);
-    bench.check("the largest push");
+    bench.check_audit_and_work("the largest push");
     let pop = [bench.pop_command(1_000, false)];
     assert!(bench.run(&pop) == bench.run(&pop));
-    bench.check("the largest pop, and its repetition");
+    bench.check_audit_and_work("the largest pop, and its repetition");
     bench.advance(LEASE_MS);
-    bench.check("leases that end");
+    bench.check_audit_and_work("leases that end");
     let pop = bench.pop_command(1_000, false);
     let Command::Pop { request, .. } = pop else { panic!() };
     bench.run(&[pop]);
     bench.move_all(&Command::GiveBack { request });
-    bench.check("jobs that are given back");
-    let mut taken = bench.take();
+    bench.check_audit_and_work("jobs that are given back");
+    let mut taken = bench.pop_all();
     assert_eq!(ids(&taken), all.iter().map(|job| job.id.as_str()).collect::<Vec<_>>());
     for _ in 0..5 {
         bench.settle(&receipts(&taken), nack);
         bench.advance(5);
-        taken = bench.take();
+        taken = bench.pop_all();
     }
-    bench.check("nacks with long errors");
+    bench.check_audit_and_work("nacks with long errors");
     bench.advance(LEASE_MS);
-    let taken = receipts(&bench.take());
-    bench.check("leases that end, with long errors");
+    let taken = receipts(&bench.pop_all());
+    bench.check_audit_and_work("leases that end, with long errors");
     let ack = [Command::Ack { receipts: taken }];
     assert_eq!(bench.run(&ack), bench.run(&ack));
-    bench.check("the largest ack");
+    bench.check_audit_and_work("the largest ack");
     bench.push(&jobs(0..1_000, 701, 0));
     let pop = [bench.pop_command(1_000, true)];
     assert!(bench.run(&pop) == bench.run(&pop));
-    bench.check("the largest pop with ack");
+    bench.check_audit_and_work("the largest pop with ack");
 }
 
 #[tokio::test]
@@ -305,12 +312,12 @@ async fn listing_queues_and_counting_large_jobs_does_bounded_work() {
     assert!(
         matches!(bench.run_query(all()), QueryResult::Queues { items, .. } if items.len() == 256)
     );
-    bench.check("a list of queues");
+    bench.check_audit_and_work("a list of queues");
     for (priority, job) in (1..).zip(jobs(0..7, PAYLOAD_MAX, 0)) {
         bench.push(&[NewJob { priority, ..job }]);
     }
     bench.counts();
-    bench.check("the counts of a queue with large jobs");
+    bench.check_audit_and_work("the counts of a queue with large jobs");
 }
 
 /// Stored pop replies contain the payloads, so they must not be kept for long.

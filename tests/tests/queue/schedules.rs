@@ -131,7 +131,7 @@ fn assert_one_for_each_second(times: &[u64]) {
 async fn each_tick_creates_one_job_across_a_failover_without_dedup(mut nodes: Nodes) {
     let owner = nodes.owner().await;
     let mut times = Vec::new();
-    nodes.user.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
+    nodes.user.set_limits(Limits { dedup_ms: 0, ..Limits::default() }).await;
     nodes.schedules.add("tick", Recurring::every(SECOND, Job::new("p"))).await.unwrap();
     nodes.work(2, &mut times).await;
     nodes.cluster.node(owner).kill();
@@ -187,7 +187,7 @@ async fn runs_missed_in_a_full_outage_follow_the_missed_policy(mut nodes: Nodes)
 }
 
 async fn a_full_queue_delays_a_schedule_and_the_problem_is_reported(nodes: Nodes) {
-    nodes.user.limit(Limits { max_jobs: 1, ..Limits::default() }).await;
+    nodes.user.set_limits(Limits { max_jobs: 1, ..Limits::default() }).await;
     nodes.user.create([job("other", "")]).await;
     nodes.schedules.add("tick", Recurring::every(SECOND, Job::new("p"))).await.unwrap();
     let stuck =
@@ -218,11 +218,11 @@ async fn a_schedule_is_paused_run_resumed_and_deleted(nodes: Nodes) {
     let schedules = &nodes.schedules;
     let user = &nodes.user;
     let tick = || Recurring::every(SECOND, Job::new("p").priority(3));
-    user.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
+    user.set_limits(Limits { dedup_ms: 0, ..Limits::default() }).await;
     assert_eq!(schedules.add("tick", tick()).await, Ok(ScheduleStatus::Created));
     schedules.pause("tick").await.unwrap();
     assert_eq!(schedules.add("tick", tick()).await, Ok(ScheduleStatus::Unchanged));
-    user.moved(Command::Purge).await;
+    user.execute_move(Command::Purge).await;
     run_twice_under_one_id(&nodes).await;
     assert_eq!(user.pop(1, LEASE, 2 * SECOND).await, [], "it is paused, and has run once");
     let resumed = now_s();
@@ -237,7 +237,10 @@ async fn delete_twice(Nodes { schedules, user, .. }: &Nodes) {
         [Ok(true), Ok(false)]
     );
     assert_eq!(schedules.list().await, Ok(Vec::new()));
-    assert_eq!(user.refused(Command::SetClock { offset_ms: 1 }).await.code, Code::InvalidArgument);
+    assert_eq!(
+        user.expect_refusal(Command::SetClock { offset_ms: 1 }).await.code,
+        Code::InvalidArgument
+    );
 }
 
 async fn many_schedules_are_listed_and_all_fire(nodes: Nodes) {
@@ -252,7 +255,7 @@ async fn many_schedules_are_listed_and_all_fire(nodes: Nodes) {
 }
 
 async fn a_job_that_falls_due_in_a_full_outage_is_delivered_afterwards(mut nodes: Nodes) {
-    // Without Redis only the nodes have clocks, and these can skip the wait.
+    // On Raft only the nodes' clocks matter, so the test can shift them instead of waiting.
     let (ahead, skipped) = if nodes.redis.is_some() { (2, 0) } else { (HOUR_S, 3_600) };
     let producer = Producer::new(nodes.user.client(), "q").unwrap();
     for (id, seconds) in [("later", 2 * HOUR_S), ("due", ahead)] {
@@ -362,5 +365,5 @@ async fn a_new_redis_takes_jobs_although_a_node_has_never_started() {
     let producer = Producer::new(user.client(), "q").unwrap();
     let job = Job::new("p");
     cluster.wait_until("the push", async || producer.push(&job).await.ok()).await;
-    assert_eq!(user.take(Duration::ZERO, Duration::ZERO).await.payload, b"p");
+    assert_eq!(user.pop_one(Duration::ZERO, Duration::ZERO).await.payload, b"p");
 }

@@ -5,7 +5,7 @@
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobOptions, Outcome, Query, QueryResult, Settings, Submission};
-use dsync_core::work::{Activity, Obstacle, explain};
+use dsync_core::work::{Activity, Obstacle, explain_queue};
 use dsync_tests::jobs::test_client::job;
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::promises::{InMachine, InRedis, Store};
@@ -38,7 +38,7 @@ fn check_group_blocked_by_retry_is_reported(store: &mut dyn Store) {
     else {
         panic!("the queue does not exist")
     };
-    let findings = explain(&facts, &Activity::default(), Vec::new()).findings;
+    let findings = explain_queue(&facts, &Activity::default(), Vec::new()).findings;
     let mut warnings = findings.iter().filter(|finding| finding.is_warning);
     assert!(
         warnings.any(

@@ -26,7 +26,7 @@ impl TestQueue<'_> {
         self.0.run(&self.1, Some(command), self.2).0.unwrap()
     }
 
-    fn limit(&mut self, max_per_group: u32) {
+    fn set_group_limit(&mut self, max_per_group: u32) {
         self.run(Command::Configure {
             settings: Settings { max_per_group, ..Settings::default() },
         });
@@ -60,15 +60,15 @@ impl TestQueue<'_> {
     fn fill(&mut self, random: &mut Random) {
         for step in 0..30 {
             match random.below(8) {
-                0 => self.limit(random.one(&[1, 1, 2, 3])),
+                0 => self.set_group_limit(random.pick(&[1, 1, 2, 3])),
                 1 => {
                     let receipts = self.pop();
-                    let delay_ms = Some(random.one(&[0, 300]));
+                    let delay_ms = Some(random.pick(&[0, 300]));
                     self.run(Command::Nack { receipts, delay_ms, error: String::new() });
                 }
                 _ => {
-                    let priority = random.one(&[0, 5]);
-                    let delay_ms = random.one(&[0, 0, 3]);
+                    let priority = random.pick(&[0, 5]);
+                    let delay_ms = random.pick(&[0, 0, 3]);
                     self.push(NewJob { priority, delay_ms, ..job(&step.to_string(), "") }, "g");
                 }
             }
@@ -93,10 +93,10 @@ fn all_jobs_run_and_the_oldest_are_dropped(store: &mut dyn Store) {
     }
     for (queue, jobs) in [("long", 400), ("full", 5)] {
         let mut hand = TestQueue(store, name(queue), begin);
-        hand.limit(1);
+        hand.set_group_limit(1);
         (0..jobs).for_each(|at| hand.push(job(&at.to_string(), ""), "g"));
     }
-    TestQueue(store, name("long"), begin + 500).limit(2);
+    TestQueue(store, name("long"), begin + 500).set_group_limit(2);
     store.raise();
     for queue in queues.map(|(_, queue)| queue).chain([name("long")]) {
         TestQueue(store, queue, begin + 1_000).drain();

@@ -14,7 +14,7 @@ use crate::cluster::{Deployment, LONG, NONE, SOON};
 use crate::library::{Library, consumer, job, short_lease_options};
 
 pub(crate) async fn waiting_jobs_can_be_cancelled_and_rescheduled(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let jobs = [job("ready", ""), job("delayed", "").delay(LONG), job("moved", "")];
     it.producer.push_many(&jobs).await.unwrap();
     for (id, state) in [("ready", State::Ready), ("delayed", State::Delayed)] {
@@ -32,19 +32,19 @@ async fn check_rescheduling(it: &Library) {
     it.queue.reschedule_at("moved", SystemTime::now() + LONG * 10).await.unwrap();
     assert!(Duration::from_millis(it.details("moved").await.view.time_ms) > LONG * 9);
     it.queue.run_now("moved").await.unwrap();
-    let running = it.take("moved").await;
+    let running = it.pop_expecting("moved").await;
     let late = it.queue.reschedule("moved", LONG).await;
     assert!(matches!(late, Err(QueueError::WrongState { state: State::Leased, .. })), "{late:?}");
     running.ack().await.unwrap();
 }
 
 pub(crate) async fn a_forced_release_revokes_the_lease_and_redelivers_the_job(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.push(job("a", "").max_attempts(1)).await;
-    let first = it.take("a").await;
+    let first = it.pop_expecting("a").await;
     assert_eq!(it.details("a").await.token, Some(first.receipt().token));
     it.queue.force_release("a", "its host is gone").await.unwrap();
-    let second = it.take("a").await;
+    let second = it.pop_expecting("a").await;
     assert_eq!(second.attempt(), 1);
     assert_eq!(second.last_error(), Some("released by force: its host is gone"));
     assert!(matches!(first.progress("late").await, Err(QueueError::Stale { .. })));
@@ -53,17 +53,17 @@ pub(crate) async fn a_forced_release_revokes_the_lease_and_redelivers_the_job(pl
 }
 
 pub(crate) async fn progress_and_results_reach_the_producer(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let working = async {
-        let job = it.take("sum").await;
+        let job = it.pop_expecting("sum").await;
         job.progress("half").await.unwrap();
         assert_eq!(it.details("sum").await.progress.as_deref(), Some("half"));
         assert_eq!(it.queue.wait("sum", Duration::from_millis(50)).await, Ok(None));
         job.set_result(vec![0xff; RESULT_MAX]).unwrap();
         job.set_result(vec![0; RESULT_MAX + 1]).unwrap_err();
         job.ack().await.unwrap();
-        it.take("plain").await.ack().await.unwrap();
-        it.take("bad").await.reject("no such user").await.unwrap();
+        it.pop_expecting("plain").await.ack().await.unwrap();
+        it.pop_expecting("bad").await.reject("no such user").await.unwrap();
     };
     let asking = async {
         let ask = async |id| it.producer.push_and_wait(job(id, ""), SOON).await.unwrap().unwrap();
@@ -78,7 +78,7 @@ pub(crate) async fn progress_and_results_reach_the_producer(place: &Deployment) 
     assert!(matches!(&plain, JobLookup::Ended(end) if end.kept_ms.is_some()), "{plain:?}");
 
     it.push(job("brief", "").retention(Duration::from_millis(200))).await;
-    let brief = it.take("brief").await;
+    let brief = it.pop_expecting("brief").await;
     brief.set_result("42").unwrap();
     brief.ack().await.unwrap();
     let forgotten = async || {
@@ -89,7 +89,7 @@ pub(crate) async fn progress_and_results_reach_the_producer(place: &Deployment) 
 }
 
 pub(crate) async fn a_cancellation_and_a_time_limit_stop_the_handler(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let limit = Duration::from_millis(300);
     let jobs = [job("endless", ""), job("slow", "").time_limit(limit).max_attempts(2)];
     it.producer.push_many(&jobs).await.unwrap();
@@ -115,9 +115,9 @@ pub(crate) async fn a_cancellation_and_a_time_limit_stop_the_handler(place: &Dep
 }
 
 pub(crate) async fn push_and_wait_never_reports_another_job_with_the_same_id(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.push(job("x", "old")).await;
-    let old = it.take("x").await;
+    let old = it.pop_expecting("x").await;
     let push = ["queue", "push", place.queue, "new", "--id", "x", "--if-exists", "replace"];
     let push = [&push[..], &["--wait", "60s"]].concat();
     let cancel = async {
@@ -133,7 +133,7 @@ pub(crate) async fn push_and_wait_never_reports_another_job_with_the_same_id(pla
     // Another job reuses the id before the waiter has fetched its result.
     let first = job("y", "first");
     let work = async {
-        let running = it.take("y").await;
+        let running = it.pop_expecting("y").await;
         running.set_result("own").unwrap();
         running.ack().await.unwrap();
         it.push(job("y", "second").if_exists(IfExists::Again)).await;
@@ -143,25 +143,25 @@ pub(crate) async fn push_and_wait_never_reports_another_job_with_the_same_id(pla
 }
 
 pub(crate) async fn waiting_for_a_job_whose_result_has_expired_exits_66(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.producer.push_many(&[job("with", "").retention(NONE), job("without", "")]).await.unwrap();
-    let with = it.take("with").await;
+    let with = it.pop_expecting("with").await;
     with.set_result("5").unwrap();
     with.ack().await.unwrap();
-    it.take("without").await.ack().await.unwrap();
+    it.pop_expecting("without").await.ack().await.unwrap();
     for (id, code) in [("with", 66), ("without", 0)] {
         place.cluster.dsctl(&["queue", "job", "wait", place.queue, id]).await.expect(code);
     }
 }
 
 pub(crate) async fn a_replacement_takes_over_when_the_running_job_fails(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     for (mode, next) in [(IfExists::Replace, "good"), (IfExists::Again, "bad")] {
         it.push(job("x", "bad").if_exists(IfExists::Replace)).await;
-        let bad = it.take("x").await;
+        let bad = it.pop_expecting("x").await;
         it.push(job("x", "good").if_exists(mode)).await;
         bad.nack(None, "no").await.unwrap();
-        let again = it.take("x").await;
+        let again = it.pop_expecting("x").await;
         assert_eq!(again.payload(), next.as_bytes());
         again.ack().await.unwrap();
     }
@@ -170,12 +170,12 @@ pub(crate) async fn a_replacement_takes_over_when_the_running_job_fails(place: &
 pub(crate) async fn a_release_with_a_delay_postpones_the_job_without_using_an_attempt(
     place: &Deployment,
 ) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.push(job("x", "").max_attempts(1)).await;
-    it.take("x").await.release_after(LONG).await.unwrap();
+    it.pop_expecting("x").await.release_after(LONG).await.unwrap();
     assert!(it.has_none_ready().await);
     it.queue.run_now("x").await.unwrap();
-    let receipt = place.at(0).take(LONG, SOON).await.receipt.to_string();
+    let receipt = place.at(0).pop_one(LONG, SOON).await.receipt.to_string();
     let release = ["queue", "release", place.queue, &receipt, "--delay", "1h"];
     place.cluster.dsctl(&release).await.expect(0);
     let view = it.details("x").await.view;
@@ -183,25 +183,25 @@ pub(crate) async fn a_release_with_a_delay_postpones_the_job_without_using_an_at
 }
 
 pub(crate) async fn the_reason_for_a_release_reaches_the_next_consumer(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.push(job("x", "").max_attempts(1)).await;
-    let receipt = place.at(0).take(LONG, SOON).await.receipt;
+    let receipt = place.at(0).pop_one(LONG, SOON).await.receipt;
     let release = format!("POST /v1/queue/release/{}?receipt={receipt}&reason=busy", place.queue);
     // A repeated release gets the same answer as the first, and records no second error.
     for node in &place.cluster.nodes {
         ask(&node.listen, &release, b"").await.expect(200);
     }
-    let again = place.at(1).take(LONG, SOON).await;
+    let again = place.at(1).pop_one(LONG, SOON).await;
     assert_eq!((again.attempt, again.last_error.as_deref()), (1, Some("released: busy")));
     assert_eq!(it.details("x").await.view.errors.len(), 1);
 }
 
 pub(crate) async fn an_http_pop_can_carry_the_results_of_earlier_jobs(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let mut receipts = Vec::new();
     for id in ["plain", "with"] {
         it.push(job(id, "")).await;
-        receipts.push(place.at(0).take(LONG, SOON).await.receipt.to_string());
+        receipts.push(place.at(0).pop_one(LONG, SOON).await.receipt.to_string());
     }
     it.push(job("next", "")).await;
     let node = &place.cluster.nodes[1].listen;

@@ -60,6 +60,6 @@ impl Deployment {
 
     /// Audits the queue's invariants, which must hold after every scenario.
     pub(crate) async fn audit_queue(&self) {
-        QueueTestClient::new(self.cluster.client("audit"), self.queue).audit().await;
+        QueueTestClient::new(self.cluster.client("audit"), self.queue).assert_audit_passes().await;
     }
 }

@@ -17,11 +17,11 @@ use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 pub(crate) async fn a_paused_queue_delivers_nothing_until_it_is_resumed(place: &Deployment) {
     let [one, two, three] = place.clients();
     one.create([job("a", "")]).await;
-    let held = one.take(LONG, NONE).await;
+    let held = one.pop_one(LONG, NONE).await;
     one.set(Command::Pause { reason: "deploying".to_owned() }).await;
     assert_eq!(two.stats().await.paused.as_deref(), Some("deploying"));
     one.create([job("b", "")]).await;
-    let popped = two.popped(QueueTestClient::pop_command(1, 9, LONG, false), NONE).await;
+    let popped = two.execute_pop(QueueTestClient::pop_command(1, 9, LONG, false), NONE).await;
     assert_eq!((popped.jobs.len(), popped.paused.as_deref()), (0, Some("deploying")));
     assert_eq!(three.ack(vec![held.receipt]).await, [Settled::Done], "what was taken goes on");
     let begun = Instant::now();
@@ -48,11 +48,11 @@ pub(crate) async fn a_paused_queue_delivers_nothing_until_it_is_resumed(place: &
 pub(crate) async fn a_purge_removes_all_jobs_except_dead_letters(place: &Deployment) {
     let [one, two, three] = place.clients();
     one.create(["dead", "leased", "ready"].map(|id| job(id, ""))).await;
-    let dead = one.take(LONG, NONE).await.receipt;
+    let dead = one.pop_one(LONG, NONE).await.receipt;
     let reject = Command::Reject { receipts: vec![dead], error: String::new() };
     assert_eq!(one.settle(reject).await, [Settled::Dead]);
-    let leased = one.take(LONG, NONE).await;
-    assert_eq!(two.moved(Command::Purge).await, 2);
+    let leased = one.pop_one(LONG, NONE).await;
+    assert_eq!(two.execute_move(Command::Purge).await, 2);
     assert_eq!(three.counts().await, [0, 0, 0, 1], "all but the dead letters");
     assert_eq!(three.ack(vec![leased.receipt]).await, [Settled::Stale]);
     let again = three.push([job("leased", ""), job("ready", ""), job("dead", "")]).await;
@@ -64,23 +64,23 @@ pub(crate) async fn a_purge_removes_all_jobs_except_dead_letters(place: &Deploym
 /// Creates a dead, a done, a leased and a ready job. Returns the receipt of the leased one.
 async fn create_jobs_in_four_states(hand: &QueueTestClient) -> Receipt {
     hand.create(["dead", "done", "leased", "ready"].map(|id| job(id, ""))).await;
-    let dead = hand.take(LONG, NONE).await.receipt;
+    let dead = hand.pop_one(LONG, NONE).await.receipt;
     let reject = Command::Reject { receipts: vec![dead], error: String::new() };
     assert_eq!(hand.settle(reject).await, [Settled::Dead]);
-    let done = hand.take(LONG, NONE).await.receipt;
+    let done = hand.pop_one(LONG, NONE).await.receipt;
     assert_eq!(hand.ack(vec![done]).await, [Settled::Done]);
-    hand.take(LONG, NONE).await.receipt
+    hand.pop_one(LONG, NONE).await.receipt
 }
 
 /// Deleting a queue permanently removes everything that is stored about it.
 pub(crate) async fn deleting_a_queue_removes_its_jobs_limits_and_statistics(place: &Deployment) {
     let [one, two, three] = place.clients();
     let leased = create_jobs_in_four_states(&one).await;
-    one.limit(Limits { max_jobs: 7, ..Limits::default() }).await;
+    one.set_limits(Limits { max_jobs: 7, ..Limits::default() }).await;
     one.set(Command::Pause { reason: "for ever".to_owned() }).await;
-    assert_eq!(two.moved(Command::Delete).await, 3);
+    assert_eq!(two.execute_move(Command::Delete).await, 3);
     assert!(three.try_stats().await.is_none(), "it is not there");
-    assert_eq!(two.moved(Command::Delete).await, 0, "nor a second time");
+    assert_eq!(two.execute_move(Command::Delete).await, 0, "nor a second time");
     assert_eq!(three.ack(vec![leased]).await, [Settled::Stale]);
     // A queue that is recreated under the same name starts from scratch.
     three.create(["dead", "done", "leased", "ready"].map(|id| job(id, ""))).await;
@@ -110,7 +110,7 @@ pub(crate) async fn queues_stay_available_when_a_node_is_killed(place: &Deployme
             assert_eq!(ids(&taken), ["a", "b"], "{}", one.queue());
             let last = taken.pop().map(|job| job.receipt).expect("two");
             assert_eq!(one.ack(vec![last]).await, [Settled::Done]);
-            one.audit().await;
+            one.assert_audit_passes().await;
         }
     };
     join_all(names.iter().map(|name| use_it(name))).await;
@@ -123,10 +123,10 @@ pub(crate) async fn queues_stay_available_when_a_node_is_killed(place: &Deployme
 pub(crate) async fn limits_are_stored_and_invalid_limits_change_nothing(place: &Deployment) {
     let [one, two, _] = place.clients();
     let limits = Limits { max_jobs: 9, max_in_flight: 8, dedup_ms: 7, ..Limits::default() };
-    one.limit(limits.clone()).await;
+    one.set_limits(limits.clone()).await;
     assert_eq!(two.stats().await.limits, limits);
     let bad = Limits { rate_per_s: 1_000_001, ..Limits::default() };
-    let fault = two.refused(Command::Limit { limits: bad }).await;
+    let fault = two.expect_refusal(Command::Limit { limits: bad }).await;
     assert!(fault.message.contains("1000001"), "{fault:?}");
     assert_eq!(one.stats().await.limits, limits);
     assert!(JobId::parse("").is_err());

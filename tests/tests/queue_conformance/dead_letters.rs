@@ -34,7 +34,7 @@ async fn dsctl(place: &Deployment, verb: &str, arguments: &[&str]) -> Run {
 }
 
 pub(crate) async fn the_library_manages_dead_letters_and_pauses(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     assert_eq!(it.queue.stats().await, Ok(None));
     add_dead_letters(&it, 0..130, "mail", "no address").await;
     assert_eq!(it.queue.dead_letters(110).await.unwrap().len(), 110);
@@ -50,7 +50,7 @@ pub(crate) async fn the_library_manages_dead_letters_and_pauses(place: &Deployme
 }
 
 pub(crate) async fn dead_letters_are_filtered_by_kind_and_error(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     // The later letters are beyond the 1 000 that one scan examines.
     add_dead_letters(&it, 0..1_010, "mail", "Timeout: order").await;
     add_dead_letters(&it, 2_000..2_003, "mail", "KeyError: order").await;
@@ -78,12 +78,12 @@ pub(crate) async fn dead_letters_are_filtered_by_kind_and_error(place: &Deployme
 }
 
 pub(crate) async fn dsctl_accepts_the_result_id_of_a_django_task(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let result_id = |job: &str| format!("{job}:{}", it.queue.name());
     let task = r#"{"task":"shop.mail"}"#;
     let jobs = [job("a/1", task), job("b", task), job(&result_id("b"), ""), job("no-task", "")];
     it.producer.push_many(&jobs).await.unwrap();
-    it.take("a/1").await.reject("failed").await.unwrap();
+    it.pop_expecting("a/1").await.reject("failed").await.unwrap();
     let id = result_id("a%2F1");
     for verb in ["job show", "dlq show"] {
         assert_eq!(dsctl(place, verb, &[&id]).await.ok()["id"], "a/1");
@@ -97,11 +97,11 @@ pub(crate) async fn dsctl_accepts_the_result_id_of_a_django_task(place: &Deploym
 }
 
 pub(crate) async fn a_celery_task_with_large_arguments_is_found_by_its_name(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let message =
         format!(r#"{{"body": "{}", "headers": {{"task": "shop.mail"}}}}"#, "A".repeat(9_000));
     it.producer.push(job("large", &BASE64_STANDARD.encode(message))).await.unwrap();
-    it.take("large").await.reject("failed").await.unwrap();
+    it.pop_expecting("large").await.reject("failed").await.unwrap();
     assert_eq!(dsctl(place, "dlq redrive", &["--kind", "shop.pay"]).await.ok()["jobs"], 0);
     assert_eq!(dsctl(place, "dlq redrive", &["--kind", "shop.mail"]).await.ok()["jobs"], 1);
 }

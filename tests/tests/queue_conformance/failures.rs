@@ -24,7 +24,7 @@ pub(crate) async fn a_nacked_job_is_redelivered_after_its_delay_or_backoff(place
         (None, backoff_ms(backoff, &id, 2)),
         (None, backoff_ms(backoff, &id, 3)),
     ];
-    let mut taken = one.take(LONG, NONE).await;
+    let mut taken = one.pop_one(LONG, NONE).await;
     for ((delay, pause), attempt) in pauses.into_iter().zip(1..) {
         assert_eq!(taken.attempt, attempt);
         let error = format!("error {attempt}");
@@ -36,7 +36,7 @@ pub(crate) async fn a_nacked_job_is_redelivered_after_its_delay_or_backoff(place
             Settled::Stale,
             "no lease to extend"
         );
-        taken = three.take(LONG, SOON).await;
+        taken = three.pop_one(LONG, SOON).await;
         let pause = Duration::from_millis(pause);
         assert!(begun.elapsed() + Duration::from_millis(1) >= pause, "{:?}", begun.elapsed());
         assert_eq!(taken.last_error, Some(error));
@@ -51,7 +51,7 @@ pub(crate) async fn a_nacked_job_is_redelivered_after_its_delay_or_backoff(place
 async fn create_dead_letters(client: &QueueTestClient) {
     for name in ["a", "b", "c", "d"] {
         client.create([NewJob { max_attempts: 1, ..job(name, name) }]).await;
-        let taken = client.take(LONG, NONE).await;
+        let taken = client.pop_one(LONG, NONE).await;
         assert_eq!(client.nack(&taken.receipt, None, name).await, Settled::Dead);
     }
     client.create([job("live", "")]).await;
@@ -69,11 +69,11 @@ pub(crate) async fn metrics_count_expired_leases_and_dead_letters_once(place: &D
     let once = |name: &str| NewJob { max_attempts: 1, ..job(name, "") };
     let dying = NewJob { ttl_ms: 300, ..job("ttl", "") };
     client.create([once("lease")]).await;
-    client.take(Duration::from_millis(200), NONE).await;
+    client.pop_one(Duration::from_millis(200), NONE).await;
     client.create([dying, job("done", "")]).await;
     sleep(Duration::from_secs(1)).await;
     let pop = QueueTestClient::pop_command(1, 1, LONG, true);
-    assert_eq!(client.popped(pop, NONE).await.jobs.len(), 1);
+    assert_eq!(client.execute_pop(pop, NONE).await.jobs.len(), 1);
     let mut sums = [0; 4];
     for node in &place.cluster.nodes {
         let page = http_get(&node.metrics, "/metrics").await;
@@ -90,9 +90,9 @@ pub(crate) async fn metrics_count_expired_leases_and_dead_letters_once(place: &D
 pub(crate) async fn dead_after_the_last_attempt_fails(place: &Deployment) {
     let [one, two, three] = place.clients();
     one.create([NewJob { max_attempts: 2, ..job("nacked", "n") }]).await;
-    let first = one.take(LONG, NONE).await;
+    let first = one.pop_one(LONG, NONE).await;
     assert_eq!(one.nack(&first.receipt, None, "one").await, Settled::Done);
-    let last = two.take(LONG, SOON).await;
+    let last = two.pop_one(LONG, SOON).await;
     assert_eq!((last.attempt, last.max_attempts), (2, 2));
     assert_eq!(two.nack(&last.receipt, None, "two").await, Settled::Dead);
     assert_eq!(three.nack(&last.receipt, None, "two").await, Settled::Dead, "as before");
@@ -109,8 +109,8 @@ pub(crate) async fn a_job_becomes_a_dead_letter_when_its_last_lease_expires(plac
     let [one, two, _] = place.clients();
     let lease = Duration::from_millis(300);
     one.create([NewJob { max_attempts: 2, ..job("forgotten", "") }]).await;
-    one.take(lease, NONE).await;
-    one.take(lease, SOON).await;
+    one.pop_one(lease, NONE).await;
+    one.pop_one(lease, SOON).await;
     let dead = place
         .cluster
         .wait_until("the dead letter", async || {
@@ -131,7 +131,7 @@ async fn reject(client: &QueueTestClient, receipt: Receipt) -> Vec<Settled> {
 pub(crate) async fn a_rejected_job_becomes_a_dead_letter_immediately(place: &Deployment) {
     let [one, two, three] = place.clients();
     one.create([job("bad", "")]).await;
-    let bad = one.take(LONG, NONE).await.receipt;
+    let bad = one.pop_one(LONG, NONE).await.receipt;
     assert_eq!(
         two.nack(&Receipt { token: bad.token + 1, ..bad.clone() }, None, "").await,
         Settled::Stale
@@ -148,7 +148,7 @@ pub(crate) async fn a_job_past_its_ttl_becomes_a_dead_letter_unless_it_is_leased
     let [one, two, three] = place.clients();
     let ttl = |id| NewJob { ttl_ms: 2_000, ..job(id, "") };
     one.create([ttl("held")]).await;
-    let held = one.take(LONG, NONE).await.receipt;
+    let held = one.pop_one(LONG, NONE).await.receipt;
     one.create([ttl("ready"), NewJob { delay_ms: 60_000, ..ttl("delayed") }]).await;
     sleep(Duration::from_millis(2_500)).await;
     assert!(two.pop(9, LONG, NONE).await.is_empty(), "what is over is not delivered");
@@ -168,9 +168,13 @@ pub(crate) async fn redriven_dead_letters_go_to_the_tail_with_their_attempts_res
     let [one, two, three] = place.clients();
     create_dead_letters(&one).await;
     let redrive = Command::Redrive { ids: job_ids(&["c", "c", "nobody", "live"]), max: 10 };
-    assert_eq!(two.moved(redrive).await, 1);
+    assert_eq!(two.execute_move(redrive).await, 1);
     assert_eq!(three.ids(State::Ready).await, ["live", "c"], "at the tail");
-    assert_eq!(three.moved(Command::Redrive { ids: Vec::new(), max: 1 }).await, 1, "the oldest");
+    assert_eq!(
+        three.execute_move(Command::Redrive { ids: Vec::new(), max: 1 }).await,
+        1,
+        "the oldest"
+    );
     let taken = two.pop(9, LONG, NONE).await;
     assert_eq!(ids(&taken), ["live", "c", "a"]);
     assert!(taken.iter().all(|job| job.attempt == 1 && job.last_error.is_none()), "{taken:?}");
@@ -183,11 +187,11 @@ pub(crate) async fn dead_letters_are_purged_by_id_or_oldest_first(place: &Deploy
     let [one, two, three] = place.clients();
     create_dead_letters(&one).await;
     let purge = Command::PurgeDead { ids: job_ids(&["d", "live"]), max: 10 };
-    assert_eq!(two.moved(purge).await, 1, "what is not dead is not touched");
+    assert_eq!(two.execute_move(purge).await, 1, "what is not dead is not touched");
     assert_eq!(one.ids(State::Dead).await, ["a", "b", "c"]);
     assert_eq!(one.push([job("d", "")]).await, [Pushed::Created], "its id is free");
-    assert_eq!(three.moved(Command::PurgeDead { ids: Vec::new(), max: 1 }).await, 1);
+    assert_eq!(three.execute_move(Command::PurgeDead { ids: Vec::new(), max: 1 }).await, 1);
     assert_eq!(one.ids(State::Dead).await, ["b", "c"], "the oldest went");
-    assert_eq!(three.moved(Command::PurgeDead { ids: Vec::new(), max: 10 }).await, 2);
+    assert_eq!(three.execute_move(Command::PurgeDead { ids: Vec::new(), max: 10 }).await, 2);
     assert_eq!(one.stats().await.totals.purged, 4);
 }

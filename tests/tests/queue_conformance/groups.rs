@@ -13,8 +13,8 @@ use tokio::sync::Barrier;
 use crate::cluster::{Deployment, LONG, NONE};
 use crate::library::{Library, consumer, job};
 
-async fn with_group_limit(place: &Deployment, max_per_group: u32) -> Library {
-    let it = Library::of(place);
+async fn library_with_group_limit(place: &Deployment, max_per_group: u32) -> Library {
+    let it = Library::for_deployment(place);
     it.queue.configure(Settings { max_per_group, ..Settings::default() }).await.unwrap();
     it
 }
@@ -24,7 +24,7 @@ fn group_job(group: &str, id: &str) -> Job {
 }
 
 pub(crate) async fn a_group_limit_of_one_delivers_jobs_serially_in_push_order(place: &Deployment) {
-    let it = with_group_limit(place, 1).await;
+    let it = library_with_group_limit(place, 1).await;
     let jobs = [
         group_job("g", "a"),
         group_job("g", "b"),
@@ -33,20 +33,20 @@ pub(crate) async fn a_group_limit_of_one_delivers_jobs_serially_in_push_order(pl
         group_job("g", "e"),
     ];
     it.producer.push_many(&jobs).await.unwrap();
-    let first = it.take("a").await;
+    let first = it.pop_expecting("a").await;
     assert_eq!(first.group(), Some("g"));
     assert!(it.has_none_ready().await && it.details("b").await.waits_for_group);
     first.nack(Some(LONG), "later").await.unwrap();
     assert!(it.has_none_ready().await, "a job that waits for its retry holds the group");
     it.queue.run_now("a").await.unwrap();
-    it.take("a").await.reject("never").await.unwrap();
-    it.take("b").await.ack().await.unwrap();
+    it.pop_expecting("a").await.reject("never").await.unwrap();
+    it.pop_expecting("b").await.ack().await.unwrap();
     cancelled_jobs_free_the_group(&it).await;
     assert_eq!(place.at(0).counts().await, [0, 0, 0, 1]);
 }
 
 async fn cancelled_jobs_free_the_group(it: &Library) {
-    let cancelled = it.take("c").await;
+    let cancelled = it.pop_expecting("c").await;
     for id in ["c", "d"] {
         it.queue.cancel(id).await.unwrap();
     }
@@ -54,11 +54,11 @@ async fn cancelled_jobs_free_the_group(it: &Library) {
     assert_eq!(cancelled.stop_reason(), Some(StopReason::Cancelled));
     assert!(it.has_none_ready().await, "its consumer may still be at work");
     cancelled.release().await.unwrap();
-    it.take("e").await.ack().await.unwrap();
+    it.pop_expecting("e").await.ack().await.unwrap();
 }
 
 pub(crate) async fn a_group_limit_of_three_holds_across_many_consumers(place: &Deployment) {
-    let it = with_group_limit(place, 3).await;
+    let it = library_with_group_limit(place, 3).await;
     let jobs: Vec<_> = (0..48).map(|n| group_job(["x", "y"][n % 2], &n.to_string())).collect();
     it.producer.push_many(&jobs).await.unwrap();
     let running = Arc::new(Mutex::new(BTreeMap::<String, (u32, u32)>::new()));
@@ -95,7 +95,7 @@ pub(crate) async fn a_group_limit_of_three_holds_across_many_consumers(place: &D
 }
 
 pub(crate) async fn a_large_group_does_not_hold_up_a_small_one(place: &Deployment) {
-    let it = with_group_limit(place, 1).await;
+    let it = library_with_group_limit(place, 1).await;
     let mut jobs: Vec<_> = (0..5_000).map(|n| group_job("large", &n.to_string())).collect();
     jobs.extend([group_job("small", "small"), job("none", "")]);
     it.producer.push_many(&jobs).await.unwrap();
@@ -108,7 +108,7 @@ pub(crate) async fn a_group_limit_also_applies_to_jobs_that_failed_before_it_was
     place: &Deployment,
 ) {
     // Set the limit after every job has failed once, while the last one still waits for its retry.
-    let it = with_group_limit(place, 0).await;
+    let it = library_with_group_limit(place, 0).await;
     let ids = ["1", "2", "3", "4", "5"];
     it.producer.push_many(&ids.map(|id| group_job("g", id))).await.unwrap();
     for job in it.consumer.next_batch(5, NONE).await.unwrap().into_iter().rev() {
@@ -116,10 +116,10 @@ pub(crate) async fn a_group_limit_also_applies_to_jobs_that_failed_before_it_was
         job.nack(Some(delay), "no").await.unwrap();
     }
     it.queue.update(|settings| settings.max_per_group = 1).await.unwrap();
-    it.take("1").await.ack().await.unwrap();
+    it.pop_expecting("1").await.ack().await.unwrap();
 
     it.queue.reschedule("2", LONG).await.unwrap();
-    let running = it.take("3").await;
+    let running = it.pop_expecting("3").await;
     assert!(it.has_none_ready().await);
     for (id, why) in [("2", "time"), ("4", "group")] {
         let show = ["queue", "job", "show", place.queue, id, "-o", "json"];
@@ -134,25 +134,25 @@ async fn a_purged_lease_still_blocks_its_group(
     it: &Library,
     running: JobGuard,
 ) {
-    place.at(0).moved(Command::Purge).await;
+    place.at(0).execute_move(Command::Purge).await;
     it.push(group_job("g", "after")).await;
     assert!(it.has_none_ready().await, "the consumer of the purged job is still at work");
     running.ack().await.unwrap_err();
-    it.take("after").await.ack().await.unwrap();
+    it.pop_expecting("after").await.ack().await.unwrap();
 }
 
 pub(crate) async fn a_full_queue_drops_from_the_group_that_has_waited_longest(place: &Deployment) {
-    let it = with_group_limit(place, 1).await;
+    let it = library_with_group_limit(place, 1).await;
     place
         .at(0)
-        .limit(Limits { max_jobs: 10, overflow: Overflow::DropOldest, ..Limits::default() })
+        .set_limits(Limits { max_jobs: 10, overflow: Overflow::DropOldest, ..Limits::default() })
         .await;
     let big: Vec<_> = (0..9).map(|n| group_job("big", &n.to_string())).collect();
     it.producer.push_many(&big).await.unwrap();
-    let _running = it.take("0").await;
+    let _running = it.pop_expecting("0").await;
     for (group, id) in [("small", "s"), ("big", "9"), ("small", "t")] {
         it.push(group_job(group, id)).await;
     }
     assert_eq!(place.at(0).ids(State::Dead).await, ["1", "2"]);
-    it.take("s").await.ack().await.unwrap();
+    it.pop_expecting("s").await.ack().await.unwrap();
 }

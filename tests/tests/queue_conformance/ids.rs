@@ -20,7 +20,7 @@ pub(crate) async fn one_id_is_one_job_even_if_pushed_repeatedly(place: &Deployme
     let created = at_once.concat().iter().filter(|one| **one == Pushed::Created).count();
     assert_eq!(created, 1, "{at_once:?}");
     assert_eq!(clients[1].push([job("a", "other")]).await, [duplicate(State::Ready)]);
-    let taken = clients[2].take(LONG, NONE).await;
+    let taken = clients[2].pop_one(LONG, NONE).await;
     assert_eq!((taken.payload.as_slice(), taken.attempt), (&b"first"[..], 1));
     assert_eq!(clients[0].push([job("a", "first")]).await, [duplicate(State::Leased)]);
     assert!(clients[1].pop(1, LONG, NONE).await.is_empty(), "there is one job");
@@ -34,9 +34,9 @@ pub(crate) async fn one_id_is_one_job_even_if_pushed_repeatedly(place: &Deployme
 
 pub(crate) async fn a_job_id_can_be_reused_after_the_dedup_window(place: &Deployment) {
     let [one, two, _] = place.clients();
-    one.limit(Limits { dedup_ms: 400, ..Limits::default() }).await;
+    one.set_limits(Limits { dedup_ms: 400, ..Limits::default() }).await;
     one.create([job("a", "")]).await;
-    let taken = one.take(LONG, NONE).await;
+    let taken = one.pop_one(LONG, NONE).await;
     assert_eq!(one.ack(vec![taken.receipt]).await, [Settled::Done]);
     tokio::time::sleep(Duration::from_millis(700)).await;
     assert_eq!(two.push([job("a", "")]).await, [Pushed::Created]);
@@ -52,7 +52,7 @@ pub(crate) async fn jobs_with_equal_payloads_are_settled_independently(place: &D
     assert_eq!(three.ack(vec![receipts[1].clone()]).await, [Settled::Done]);
     assert_eq!(one.ids(State::Leased).await, ["a", "c"], "b was acknowledged, and nothing else");
     assert_eq!(two.nack(&receipts[0], Some(0), "again").await, Settled::Done);
-    let again = three.take(LONG, NONE).await;
+    let again = three.pop_one(LONG, NONE).await;
     assert_eq!((again.receipt.id.as_str(), again.attempt), ("a", 2));
     let all = vec![receipts[0].clone(), receipts[2].clone(), again.receipt];
     let settled = one.ack(all).await;
@@ -75,18 +75,19 @@ pub(crate) async fn all_bytes_round_trip_and_oversized_or_invalid_jobs_are_refus
         one.create([new]).await;
     }
     for payload in &payloads {
-        let taken = two.take(LONG, NONE).await;
+        let taken = two.pop_one(LONG, NONE).await;
         assert!(taken.payload == *payload, "{} bytes", taken.payload.len());
         assert_eq!(taken.headers, [("name".to_owned(), "wert: ü".to_owned())]);
         assert_eq!(two.ack(vec![taken.receipt]).await, [Settled::Done]);
     }
     let push = |jobs| Command::Push { jobs };
-    let fault = three.refused(push(vec![job("fine", ""), job("huge", [0; PAYLOAD_MAX + 1])])).await;
+    let fault =
+        three.expect_refusal(push(vec![job("fine", ""), job("huge", [0; PAYLOAD_MAX + 1])])).await;
     assert_eq!(fault.code, Code::LimitReached, "{fault:?}");
     assert!(fault.message.contains("job huge") && fault.message.contains("524289"), "{fault:?}");
     assert_eq!(three.show("fine").await, None, "all or nothing");
     let ten = NewJob { priority: 10, ..job("ten", "") };
-    let fault = three.refused(push(vec![ten])).await;
+    let fault = three.expect_refusal(push(vec![ten])).await;
     assert_eq!(fault.code, Code::InvalidArgument, "{fault:?}");
     assert!(fault.message.contains("job ten: invalid priority 10"), "{fault:?}");
     assert!(JobId::parse("with space").is_err());

@@ -30,7 +30,7 @@ pub(crate) fn short_lease_options() -> ConsumerOptions {
 }
 
 impl Library {
-    pub(crate) fn of(place: &Deployment) -> Self {
+    pub(crate) fn for_deployment(place: &Deployment) -> Self {
         Self {
             producer: Producer::new(place.at(0).client(), place.queue).unwrap(),
             queue: Queue::new(place.at(1).client(), place.queue).unwrap(),
@@ -43,7 +43,7 @@ impl Library {
     }
 
     /// Pops the next job and asserts that it has this id.
-    pub(crate) async fn take(&self, id: &str) -> JobGuard {
+    pub(crate) async fn pop_expecting(&self, id: &str) -> JobGuard {
         let job = self.consumer.next(SOON).await.unwrap().expect(id);
         assert_eq!(job.id().as_str(), id);
         job

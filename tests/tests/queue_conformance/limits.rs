@@ -11,10 +11,10 @@ use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
 pub(crate) async fn a_full_queue_refuses_new_jobs(place: &Deployment) {
     let [one, two, three] = place.clients();
-    one.limit(Limits { max_jobs: 3, ..Limits::default() }).await;
+    one.set_limits(Limits { max_jobs: 3, ..Limits::default() }).await;
     let delayed = NewJob { delay_ms: 60_000, ..job("delayed", "") };
     two.create([NewJob { priority: 5, ..job("leased", "") }, delayed]).await;
-    let leased = two.take(LONG, NONE).await.receipt;
+    let leased = two.pop_one(LONG, NONE).await.receipt;
     let pushed = three.push([job("a", ""), job("b", ""), job("a", "")]).await;
     assert!(matches!(&pushed[1], Pushed::Refused(why) if why.contains("3 jobs")), "{pushed:?}");
     assert_eq!(pushed[0], Pushed::Created);
@@ -31,7 +31,8 @@ pub(crate) async fn a_full_queue_with_drop_oldest_dead_letters_the_oldest_ready_
     let [one, two, three] = place.clients();
     let high = |id| NewJob { priority: 9, ..job(id, "") };
     one.create([NewJob { delay_ms: 60_000, ..job("delayed", "") }, high("b"), job("a", "")]).await;
-    one.limit(Limits { max_jobs: 3, overflow: Overflow::DropOldest, ..Limits::default() }).await;
+    one.set_limits(Limits { max_jobs: 3, overflow: Overflow::DropOldest, ..Limits::default() })
+        .await;
     one.create([high("c")]).await;
     let dropped = three.show("a").await.unwrap();
     assert_eq!(dropped.state, State::Dead, "the oldest of the lowest priority");
@@ -47,7 +48,7 @@ pub(crate) async fn a_full_queue_with_drop_oldest_dead_letters_the_oldest_ready_
 
 pub(crate) async fn rate_and_in_flight_limits_throttle_delivery(place: &Deployment) {
     let [one, two, three] = place.clients();
-    one.limit(Limits { rate_per_s: 5, burst: 2, ..Limits::default() }).await;
+    one.set_limits(Limits { rate_per_s: 5, burst: 2, ..Limits::default() }).await;
     one.create((0..7).map(|number| job(&number.to_string(), ""))).await;
     // Wait for the rate limiter's token bucket to fill.
     sleep(Duration::from_millis(500)).await;
@@ -63,11 +64,11 @@ pub(crate) async fn rate_and_in_flight_limits_throttle_delivery(place: &Deployme
     assert!(took >= Duration::from_millis(950), "{took:?}");
     assert_within(took, Duration::from_secs(1) + SLACK);
 
-    one.limit(Limits { max_in_flight: 9, ..Limits::default() }).await;
+    one.set_limits(Limits { max_in_flight: 9, ..Limits::default() }).await;
     one.create((0..4).map(|number| job(&format!("more-{number}"), ""))).await;
     let jobs = two.pop(4, LONG, NONE).await;
     assert_eq!(jobs.len(), 2, "seven are in flight already");
-    let waiter = tokio::spawn(async move { three.take(LONG, SOON).await });
+    let waiter = tokio::spawn(async move { three.pop_one(LONG, SOON).await });
     sleep(Duration::from_millis(300)).await;
     assert!(!waiter.is_finished());
     let acked = Instant::now();
@@ -81,10 +82,10 @@ pub(crate) async fn waiting_consumers_are_served_as_fast_as_the_rate_limit_allow
     place: &Deployment,
 ) {
     let [one, two, three] = place.clients();
-    one.limit(Limits { rate_per_s: 10, burst: 1, ..Limits::default() }).await;
+    one.set_limits(Limits { rate_per_s: 10, burst: 1, ..Limits::default() }).await;
     let wait = |client: &QueueTestClient| {
         let client = client.clone();
-        tokio::spawn(async move { client.take(LONG, SOON).await })
+        tokio::spawn(async move { client.pop_one(LONG, SOON).await })
     };
     let waiters: Vec<_> = (0..5).flat_map(|_| [wait(&two), wait(&three)]).collect();
     sleep(Duration::from_millis(700)).await;

@@ -10,7 +10,7 @@ use crate::cluster::{Deployment, LONG, NONE};
 use crate::library::{Library, job};
 
 pub(crate) async fn if_exists_decides_what_a_push_with_an_existing_id_does(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
     assert_eq!(push(IfExists::Refuse, "first").await, Status::Created);
     assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Ready));
@@ -25,13 +25,13 @@ pub(crate) async fn if_exists_decides_what_a_push_with_an_existing_id_does(place
 
 async fn check_push_while_job_is_leased(it: &Library) {
     let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
-    let running = it.take("a").await;
+    let running = it.pop_expecting("a").await;
     assert_eq!(running.payload(), b"second");
     assert_eq!(push(IfExists::Replace, "lost").await, Status::Follows);
     assert_eq!(push(IfExists::Again, "third").await, Status::Follows);
     assert!(it.has_none_ready().await, "never beside the one that runs");
     running.ack().await.unwrap();
-    let follower = it.take("a").await;
+    let follower = it.pop_expecting("a").await;
     assert_eq!((follower.payload(), follower.attempt()), (&b"third"[..], 1));
     follower.reject("no").await.unwrap();
 }
@@ -40,25 +40,25 @@ async fn check_push_after_job_has_ended(it: &Library) {
     let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
     assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Dead));
     assert_eq!(push(IfExists::Again, "fourth").await, Status::Replaced);
-    it.take("a").await.ack().await.unwrap();
+    it.pop_expecting("a").await.ack().await.unwrap();
     assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Done));
     assert_eq!(push(IfExists::Replace, "fifth").await, Status::Created);
 }
 
 pub(crate) async fn replacing_a_delayed_job_restarts_its_delay(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let debounced = |payload, delay| job("a", payload).delay(delay).if_exists(IfExists::Replace);
     it.push(debounced("first", LONG)).await;
     assert_eq!(it.push(debounced("second", LONG * 10)).await, Status::Replaced);
     assert!(Duration::from_millis(it.details("a").await.view.time_ms) > LONG * 9);
     it.push(debounced("last", Duration::from_millis(100))).await;
-    assert_eq!(it.take("a").await.payload(), b"last");
+    assert_eq!(it.pop_expecting("a").await.payload(), b"last");
     assert_eq!(place.at(0).counts().await, [0, 0, 1, 0]);
 }
 
 pub(crate) async fn jobs_can_be_delayed_by_a_year_or_until_an_absolute_time(place: &Deployment) {
     const YEAR: Duration = Duration::from_secs(365 * 86_400);
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.push(job("delay", "").delay(YEAR)).await;
     it.push(job("instant", "").at(SystemTime::now() + YEAR)).await;
     for id in ["delay", "instant"] {
@@ -70,13 +70,13 @@ pub(crate) async fn jobs_can_be_delayed_by_a_year_or_until_an_absolute_time(plac
         it.push(job(id, "").at(soon)).await;
     }
     for id in ["c", "a", "b"] {
-        it.take(id).await.ack().await.unwrap();
+        it.pop_expecting(id).await.ack().await.unwrap();
     }
     assert!(it.has_none_ready().await);
 }
 
 pub(crate) async fn queue_settings_supply_the_options_that_a_job_omits(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.queue.create().await.unwrap();
     assert_eq!(place.at(0).counts().await, [0; 4], "it exists while it is empty");
     let backoff = Backoff { base_ms: 7_000, max_ms: 9_000 };
@@ -95,11 +95,11 @@ pub(crate) async fn queue_settings_supply_the_options_that_a_job_omits(place: &D
     let own = it.details("own").await;
     assert_eq!((plain.view.max_attempts, plain.backoff), (2, backoff));
     assert_eq!((own.view.max_attempts, own.backoff.base_ms), (5, 0));
-    assert_eq!(it.take("plain").await.lease(), Duration::from_secs(90));
+    assert_eq!(it.pop_expecting("plain").await.lease(), Duration::from_secs(90));
 }
 
 pub(crate) async fn a_push_with_a_stale_fencing_token_is_refused(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     for id in ["a", "b"] {
         assert_eq!(it.push(job(id, "").fence(Token(7))).await, Status::Created);
     }
@@ -113,26 +113,26 @@ pub(crate) async fn a_push_with_a_stale_fencing_token_is_refused(place: &Deploym
 }
 
 pub(crate) async fn a_rate_limit_below_one_job_per_second_is_enforced(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let rate = |per_ms| Settings { rate: Some(Rate { jobs: 1, per_ms }), ..Settings::default() };
     it.queue.configure(rate(3_600_000)).await.unwrap();
     it.producer.push_many(&["a", "b", "c"].map(|id| job(id, ""))).await.unwrap();
-    it.take("a").await.ack().await.unwrap();
+    it.pop_expecting("a").await.ack().await.unwrap();
     let more = it.consumer.next(Duration::from_millis(1_500)).await.unwrap();
     assert!(more.is_none(), "one an hour is not rounded up to one a second");
     it.queue.configure(rate(1_200)).await.unwrap();
     for id in ["b", "c"] {
-        it.take(id).await.ack().await.unwrap();
+        it.pop_expecting(id).await.ack().await.unwrap();
     }
 }
 
 pub(crate) async fn a_repeated_ack_succeeds_even_without_a_dedup_window(place: &Deployment) {
     let [one, two, _] = place.clients();
-    one.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
-    Library::of(place).push(job("a", "")).await;
-    let receipt = one.take(LONG, NONE).await.receipt;
+    one.set_limits(Limits { dedup_ms: 0, ..Limits::default() }).await;
+    Library::for_deployment(place).push(job("a", "")).await;
+    let receipt = one.pop_one(LONG, NONE).await.receipt;
     for hand in [&one, &two] {
         assert_eq!(hand.ack(vec![receipt.clone()]).await, [Settled::Done]);
     }
-    assert_eq!(Library::of(place).push(job("a", "")).await, Status::Created);
+    assert_eq!(Library::for_deployment(place).push(job("a", "")).await, Status::Created);
 }

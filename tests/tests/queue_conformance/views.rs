@@ -33,7 +33,7 @@ pub(crate) async fn peek_and_show_return_the_stored_jobs(place: &Deployment) {
 pub(crate) async fn queue_statistics_reflect_pops_and_acks(place: &Deployment) {
     let [one, two, three] = place.clients();
     one.create([job("long", [7; 5_000]), job("short", "12345")]).await;
-    let taken = one.take(LONG, NONE).await;
+    let taken = one.pop_one(LONG, NONE).await;
     let leased = two.show("long").await.unwrap();
     assert_eq!((leased.state, leased.attempts), (State::Leased, 1));
     assert_eq!(leased.consumer.as_ref().map(Name::as_str), Some("tester"));
@@ -54,7 +54,9 @@ pub(crate) async fn queues_are_listed_by_name(place: &Deployment) {
     }
     let after = Some(Name::parse("queue", "list/a").unwrap());
     let query = Query::Queues { prefix: "list/".to_owned(), after, limit: 1 };
-    let QueryResult::Queues { items, more } = three.see(query).await else { panic!("not queues") };
+    let QueryResult::Queues { items, more } = three.query(query).await else {
+        panic!("not queues")
+    };
     assert_eq!((items.len(), more), (1, true));
     assert_eq!((items[0].queue.as_str(), items[0].ready), ("list/b", 1));
 }
@@ -67,9 +69,9 @@ pub(crate) async fn an_unknown_queue_is_empty(place: &Deployment) {
     assert_eq!(three.settle_in_all_ways(&receipt).await, [Settled::Stale; 5]);
     assert_eq!(one.show("nobody").await, None);
     assert_eq!(two.peek(State::Ready, 0, 10).await, (Vec::new(), false));
-    assert_eq!(three.moved(Command::Purge).await, 0);
-    assert_eq!(one.moved(Command::GiveBack { request: 1 }).await, 0);
+    assert_eq!(three.execute_move(Command::Purge).await, 0);
+    assert_eq!(one.execute_move(Command::GiveBack { request: 1 }).await, 0);
     let all = Query::Queues { prefix: String::new(), after: None, limit: 10 };
-    let QueryResult::Queues { items, .. } = two.see(all).await else { panic!("not queues") };
+    let QueryResult::Queues { items, .. } = two.query(all).await else { panic!("not queues") };
     assert!(items.is_empty(), "a queue comes into being with its first job: {items:?}");
 }

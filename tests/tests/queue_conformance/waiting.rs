@@ -21,7 +21,7 @@ fn spawn_waiting_consumer(
 ) -> tokio::task::JoinHandle<(String, u32, Instant)> {
     let client = client.clone();
     tokio::spawn(async move {
-        let job = client.take(LONG, SOON).await;
+        let job = client.pop_one(LONG, SOON).await;
         let at = Instant::now();
         assert_eq!(client.ack(vec![job.receipt.clone()]).await, [Settled::Done]);
         (job.receipt.id.to_string(), job.attempt, at)
@@ -107,7 +107,7 @@ pub(crate) async fn a_consumer_that_disconnects_while_waiting_keeps_no_job(place
         let id = format!("job-{round}");
         clients[(at + 1) % 3].create([job(&id, "")]).await;
         let pushed = Instant::now();
-        let taken = clients[(at + 2) % 3].take(LONG, SOON).await;
+        let taken = clients[(at + 2) % 3].pop_one(LONG, SOON).await;
         assert_eq!((taken.receipt.id.as_str(), taken.attempt), (id.as_str(), 1));
         assert_within(pushed.elapsed(), SLACK);
         assert_eq!(clients[0].ack(vec![taken.receipt]).await, [Settled::Done]);

@@ -12,7 +12,7 @@ use crate::cluster::{Deployment, LONG, SOON};
 use crate::library::{Library, consumer, job};
 
 pub(crate) async fn concurrent_pushes_each_get_their_own_result(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let push_all = async |jobs: &[Job]| {
         let answers = join_all(jobs.iter().map(|job| it.producer.push(job))).await;
         let status = |answer: Result<dsync::queue::Pushed, _>| match answer {
@@ -34,7 +34,7 @@ pub(crate) async fn concurrent_pushes_each_get_their_own_result(place: &Deployme
 }
 
 pub(crate) async fn concurrent_acks_each_get_their_own_result(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.producer.push_many(&[job("a", ""), job("b", ""), job("c", "")]).await.unwrap();
     let jobs = it.consumer.next_batch(3, SOON).await.unwrap();
     let taken_away = jobs[1].receipt().clone();
@@ -47,16 +47,17 @@ pub(crate) async fn concurrent_acks_each_get_their_own_result(place: &Deployment
 pub(crate) async fn an_ack_sent_with_a_pop_succeeds_even_if_the_pop_fails_or_waits(
     place: &Deployment,
 ) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.producer.push_many(&["a", "b", "c"].map(|id| job(id, ""))).await.unwrap();
-    let (acked, next) = tokio::join!(biased; it.take("a").await.ack(), it.consumer.next(SOON));
+    let (acked, next) =
+        tokio::join!(biased; it.pop_expecting("a").await.ack(), it.consumer.next(SOON));
     assert_eq!(acked, Ok(()));
     // The pop is refused.
     let (acked, refused) =
         tokio::join!(biased; next.unwrap().unwrap().ack(), it.consumer.next_batch(1_001, SOON));
     assert_eq!((acked, refused.is_err()), (Ok(()), true));
     // The pop waits.
-    let last = it.take("c").await;
+    let last = it.pop_expecting("c").await;
     tokio::select! {
         biased;
         acked = last.ack() => acked.unwrap(),
@@ -66,7 +67,7 @@ pub(crate) async fn an_ack_sent_with_a_pop_succeeds_even_if_the_pop_fails_or_wai
 }
 
 pub(crate) async fn each_job_of_a_batch_is_renewed_until_its_guard_is_dropped(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let ids = ["acked", "dropped-at-once", "dropped-later", "kept"];
     it.producer.push_many(&ids.map(|id| job(id, ""))).await.unwrap();
     // The lease must survive a renewal that is two seconds late.
@@ -87,7 +88,7 @@ pub(crate) async fn each_job_of_a_batch_is_renewed_until_its_guard_is_dropped(pl
 }
 
 pub(crate) async fn prefetched_jobs_are_returned_to_the_queue_in_order(place: &Deployment) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     let jobs: Vec<_> = (0..60).map(|n| job(&n.to_string(), "")).collect();
     it.producer.push_many(&jobs).await.unwrap();
     let worker = consumer(place, 1, ConsumerOptions::new("eager")).prefetch(8);
@@ -126,7 +127,7 @@ pub(crate) async fn prefetched_jobs_are_returned_to_the_queue_in_order(place: &D
 pub(crate) async fn a_handler_that_returns_after_seeing_a_stop_is_not_acknowledged(
     place: &Deployment,
 ) {
-    let it = Library::of(place);
+    let it = Library::for_deployment(place);
     it.producer.push_many(&[job("gives-up", ""), job("finishes", "")]).await.unwrap();
     let queue = it.queue.clone();
     let drained = it.consumer.drain(move |job| {

@@ -103,7 +103,7 @@ async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
     second.expect(&[("SET k new", "+OK")]).await;
     nodes.cluster.nodes[0].signal(Signal::CONT);
     assert_eq!(first.reply().await, "");
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(nodes.at(0).get("k").await.unwrap().as_deref(), Some("new"));
 

@@ -33,7 +33,8 @@ fn interpreter_command(interpreter: &Path, program: &str) -> Command {
 }
 
 fn python(libraries: &str, program: &str) -> Command {
-    let mut command = interpreter_command(&dsync_tests::process::python::with(libraries), program);
+    let mut command =
+        interpreter_command(&dsync_tests::process::python::interpreter_with(libraries), program);
     command.env("PYTHONDONTWRITEBYTECODE", "1");
     command
 }
@@ -210,7 +211,7 @@ async fn run_django_while_killing_each_node(on_redis: bool) {
         nodes.cluster.node(at).kill();
         project.assert_progress(&format!("after the kill of node {}", at + 1));
         nodes.cluster.node(at).spawn();
-        nodes.all_serve(3).await;
+        nodes.wait_until_serving(3).await;
         project.assert_progress(&format!("after the return of node {}", at + 1));
     }
 }

@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::connect;
 
-/// Command templates. Each lowercase letter is a placeholder for a random argument: see [`word`].
+/// Command templates. Each lowercase letter is a placeholder that `random_argument` replaces.
 const COMMANDS: &str = "GET k|GET k|SET k v|SET k v|SET k v o|SET k v o o|SET k v o EX t|\
     SET k v PX m o|SET k v EXAT a|SET k v o EX t o|SETEX k t v|PSETEX k m v|SETNX k v|GETSET k v|\
     GETDEL k|GETEX k|GETEX k PERSIST|GETEX k EX 7000|GETEX k o|MGET k k k|MSET k v k v|MSETNX k v|\
@@ -21,7 +21,7 @@ const IF_OWNED: &str = "if redis.call('GET', KEYS[1]) == ARGV[1] then return red
 
 type Words = Vec<Vec<u8>>;
 
-fn word(rng: &mut StdRng, kind: &str) -> Vec<u8> {
+fn random_argument(rng: &mut StdRng, kind: &str) -> Vec<u8> {
     // Use multiples of 1 000 seconds, so that the test's own duration does not affect the replies.
     let seconds = rng.random_range(1..1_000_000_i64) * 1_000;
     let time = |positive: i64| [positive, positive, positive, 0, -5].map(|it| it.to_string());
@@ -46,10 +46,10 @@ fn random_command(rng: &mut StdRng) -> Words {
     if rng.random_ratio(1, 12) {
         let call = ["'del',KEYS[1]", "'EXPIRE', KEYS[1], ARGV[2]", "\"persist\", KEYS[1]"];
         let script = format!("{IF_OWNED}{}) else return 0 end -- x", call.choose(rng).unwrap());
-        return ["EVAL", &script, "1", "k", "v", "t"].map(|kind| word(rng, kind)).into();
+        return ["EVAL", &script, "1", "k", "v", "t"].map(|kind| random_argument(rng, kind)).into();
     }
     let all: Vec<&str> = COMMANDS.split('|').collect();
-    all.choose(rng).unwrap().split(' ').map(|kind| word(rng, kind)).collect()
+    all.choose(rng).unwrap().split(' ').map(|kind| random_argument(rng, kind)).collect()
 }
 
 /// Normalizes a reply for comparison: sorts keys, and rounds TTLs to the nearest thousand seconds.

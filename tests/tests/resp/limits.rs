@@ -39,7 +39,8 @@ async fn unevictable_keys_survive_an_oversized_write(nodes: &Nodes) {
         assert!(client.call(["SET", key, &long]).await.starts_with("-ERR value is"));
         assert_eq!(client.call(["GET", key]).await, "$1 1", "{key}");
     }
-    // Django's `get_or_set` writes such keys, so a pin does not keep an outdated value.
+    // An oversized write removes the old value even if the key is pinned like a lock, because
+    // Django's `get_or_set` writes ordinary values in the same way.
     assert!(client.call(["SET", "lock", &long]).await.starts_with("-ERR value is"));
     assert_eq!(client.ask("GET lock").await, "$-1");
 }

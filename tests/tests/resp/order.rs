@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::connect;
 
 const WRITERS: u64 = 6;
-/// The clients give up long before an election is over.
+/// The clients' timeout, which is much shorter than an election.
 const TIMEOUT: Duration = Duration::from_millis(300);
 
 /// What a writer has sent. Each of its writes appends its own number to a key.
@@ -135,7 +135,7 @@ async fn no_write_is_lost_repeated_reordered_or_half_applied_while_nodes_are_kil
             nodes.cluster.node(victim).kill();
             sleep(Duration::from_millis(random.random_range(0..1_500))).await;
             nodes.cluster.spawn_all().await;
-            nodes.all_serve(3).await;
+            nodes.wait_until_serving(3).await;
         }
         is_over.set(true);
     };
@@ -202,9 +202,9 @@ async fn write_back_can_be_turned_on_and_off_under_load() {
             let node = nodes.cluster.node(2);
             node.signal(Signal::TERM);
             assert_eq!(node.exit_code(Duration::from_secs(20)).await, 0);
-            node.edit(&format!("WRITE_POLICY={from}"), &format!("WRITE_POLICY={to}"));
+            node.edit_env_file(&format!("WRITE_POLICY={from}"), &format!("WRITE_POLICY={to}"));
             nodes.cluster.spawn_all().await;
-            nodes.all_serve(3).await;
+            nodes.wait_until_serving(3).await;
             let has_effect = async || {
                 nodes.at(2).set("own", "value").await.ok()?;
                 let got = nodes.at(2).get_with_version("own", None).await.ok()?;
@@ -225,7 +225,8 @@ async fn finishing_an_upgrade_switches_the_mode_under_load_without_an_error() {
     let nodes = Opened::start(&release, Role::Cache, false).await;
     let is_over = Cell::new(false);
     // Only nodes that read their replicas count the keys that they find.
-    let is_switched = async || nodes.ask(&["cache", "stats"]).await["items"][0]["found"].is_u64();
+    let is_switched =
+        async || nodes.dsctl_json(&["cache", "stats"]).await["items"][0]["found"].is_u64();
     let count = async |number: usize| {
         let node = &nodes.cluster.nodes[number % nodes.cluster.nodes.len()];
         let mut client = Resp::open(&node.listen).await;
@@ -248,6 +249,6 @@ async fn finishing_an_upgrade_switches_the_mode_under_load_without_an_error() {
         sleep(Duration::from_millis(500)).await;
         is_over.set(true);
     };
-    nodes.ask(&["cache", "set", "counter0", "0"]).await;
+    nodes.dsctl_json(&["cache", "set", "counter0", "0"]).await;
     tokio::join!(join_all((0..6).map(&count)), finish);
 }

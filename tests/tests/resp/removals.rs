@@ -94,7 +94,7 @@ async fn check_abandoned_deletes(on_redis: bool) {
         };
         tokio::join!(delete_in_all_ways(&nodes, &keys, &homes), ends);
         nodes.cluster.spawn_all().await;
-        nodes.all_serve(3).await;
+        nodes.wait_until_serving(3).await;
         let wanted = format!("*60{}", " $-1 $-1 $-1 $-1 $-1 $3 new".repeat(10));
         wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
     }
@@ -277,7 +277,7 @@ async fn an_abandoned_delete_removes_an_earlier_write_that_was_still_in_flight_o
     let keys = fill_keys(&nodes, "k", 12).await;
     connect(&nodes, 0).await.ask(&format!("MGET {}", keys.join(" "))).await;
     let redis = nodes.redis.as_ref().unwrap();
-    redis.stop();
+    redis.suspend();
     let set_then_delete = async |key| {
         for command in [format!("SET {key} late"), format!("DEL {key}")] {
             drop(timeout(SECOND * 7 / 20, send_and_forget(&nodes, &[command])).await);
@@ -285,7 +285,7 @@ async fn an_abandoned_delete_removes_an_earlier_write_that_was_still_in_flight_o
     };
     join_all(keys.iter().map(set_then_delete)).await;
     tokio::time::sleep(SECOND * 7 / 20).await;
-    redis.cont();
+    redis.resume();
     wait_for_reply(&nodes, &format!("EXISTS {}", keys.join(" ")), ":0").await;
 }
 
@@ -343,7 +343,9 @@ async fn an_abandoned_pipeline_does_not_wait_for_reply_memory_on_redis() {
     for client in &mut slow {
         client.send(&frame(read.split(' '))).await;
     }
-    nodes.cluster.nodes[0].until_logged("the memory budget for client replies is exhausted").await;
+    nodes.cluster.nodes[0]
+        .wait_until_logged("the memory budget for client replies is exhausted")
+        .await;
     // If the transaction timed out waiting for memory, its remaining commands would not run.
     send_and_forget(&nodes, &["MULTI", read.as_str(), "DEL k0", "EXEC"].map(str::to_owned)).await;
     wait_for_reply(&nodes, "GET k0", "$-1").await;

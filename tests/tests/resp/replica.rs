@@ -17,7 +17,7 @@ async fn start_with_lease(lease_ms: u64) -> Nodes {
     let nodes = Nodes::start(false, false, &format!("CACHE_LEASE_MS={lease_ms}\n")).await;
     nodes.make_leader(0).await;
     assert_eq!(connect(&nodes, 0).await.ask("MSET written old untouched old").await, "+OK");
-    nodes.all_have_leases(lease_ms / 2).await;
+    nodes.wait_for_read_leases(lease_ms / 2).await;
     nodes
 }
 
@@ -48,7 +48,7 @@ async fn a_paused_node_never_answers_from_its_outdated_replica() {
     let mut nodes = start_with_lease(500).await;
     // Node 0 is paused as the leader, and the others as followers or as the next leader.
     for paused in [2, 0, 1] {
-        nodes.all_have_leases(0).await;
+        nodes.wait_for_read_leases(0).await;
         let mut reader = connect(&nodes, paused).await;
         assert!(reader.ask("GET written").await.starts_with('$'));
         nodes.cluster.node(paused).signal(Signal::STOP);

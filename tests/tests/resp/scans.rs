@@ -7,7 +7,7 @@ use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;
 use dsync_tests::process::{Node, machines};
 
-/// Enough for four pages with a small `COUNT`.
+/// The number of keys, which is enough for four `SCAN` pages with a small `COUNT`.
 const KEYS: usize = 3_100;
 
 /// Fetches each page from the next node, and checks that every key is returned once.

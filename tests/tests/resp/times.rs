@@ -21,7 +21,7 @@ async fn keys_expire_while_all_nodes_are_down(on_redis: bool) {
     nodes.cluster.kill_all();
     tokio::time::sleep(Duration::from_millis(soon.saturating_sub(wall_ms()))).await;
     nodes.cluster.spawn_all().await;
-    nodes.all_serve(3).await;
+    nodes.wait_until_serving(3).await;
     let mut client = connect(&nodes, 1).await;
     client.expect(&[("GET token", "$-1"), ("GET later", "$1 1"), ("GET later", "$1 1")]).await;
 

@@ -33,7 +33,7 @@ fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
     match kind {
         "three" => usual,
         "five" => CacheSetup { nodes: 5, clients: 5, until_ms: 26_000, ..usual },
-        // The leases are so short that network delay alone often makes them expire.
+        // The leases are so short that even a brief partition or delay makes them expire.
         "short" => CacheSetup { lease_ms: 300, until_ms: 12_000, ..usual },
         "moves" => {
             let lease_ms = 1_500;

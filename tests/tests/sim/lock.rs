@@ -200,7 +200,7 @@ fn requested_trace() -> Option<(String, u64)> {
 fn record_trace(seed: u64, folder: &Path, year: u32) -> Vec<String> {
     let file = folder.join(format!("{seed}-{year}"));
     let status = subprocess_command("lock::one_seed_gives_one_trace")
-        .envs(clock::frozen(year))
+        .envs(clock::frozen_clock_environment(year))
         .env("DSYNC_SIM_TRACE_TO", &file)
         .env("DSYNC_SIM_TRACE_OF", seed.to_string())
         .stdout(Stdio::null())

@@ -49,28 +49,30 @@ impl Clients {
         Self { roles: roles.collect(), backlog: group.has_all_roles().then(backlog) }
     }
 
-    fn locks(&self) -> Option<&load::Load> {
+    fn lock_load(&self) -> Option<&load::Load> {
         self.roles.iter().find_map(|role| {
             if let Library::Locks(load) = &role.library { Some(load) } else { None }
         })
     }
 
     pub(super) fn begin_fault(&self) -> Us {
-        self.locks().map_or(0, load::Load::begin)
+        self.lock_load().map_or(0, load::Load::now)
     }
 
     /// Waits for a lock leader and records the outage. The lock checker needs it, because an outage
     /// extends lock leases.
-    pub(super) async fn recovered(&self, group: &Group, fault: &str, begun: Us) {
-        if let Some(load) = self.locks() {
-            load.recovered(&group.cluster, fault, begun).await;
+    pub(super) async fn wait_for_recovery(&self, group: &Group, fault: &str, begun: Us) {
+        if let Some(load) = self.lock_load() {
+            load.record_recovery(&group.cluster, fault, begun).await;
         }
     }
 
     /// Checks the round's histories and removes its data from the cluster. Returns a summary.
-    pub(super) async fn judge(self, group: &Group) -> String {
-        let mut found =
-            futures::future::join_all(self.roles.into_iter().map(|role| role.judge(group))).await;
+    pub(super) async fn finish_and_check(self, group: &Group) -> String {
+        let mut found = futures::future::join_all(
+            self.roles.into_iter().map(|role| role.finish_and_check(group)),
+        )
+        .await;
         if let Some(backlog) = self.backlog {
             found.push(format!("full after {} large jobs", backlog.await.unwrap()));
         }
@@ -101,7 +103,7 @@ impl RoleClients {
         Self { library, visitors }
     }
 
-    async fn judge(self, group: &Group) -> String {
+    async fn finish_and_check(self, group: &Group) -> String {
         let visited = match self.visitors {
             Some(visitors) => visitors.await.unwrap().expect(0).stdout.clone(),
             None => String::new(),
@@ -109,7 +111,8 @@ impl RoleClients {
         let found = match self.library {
             Library::Locks(load) => format!("{} grants", load.finish(&group.cluster).await.grants),
             Library::Jobs(load, queue) => {
-                let found = load.judge(&group.cluster.client("judge"), &queue, true).await;
+                let found =
+                    load.finish_and_check(&group.cluster.client("judge"), &queue, true).await;
                 group.dsctl(&format!("queue delete {queue} --confirm {queue}")).await;
                 format!("{} jobs", found.pushed)
             }
@@ -153,7 +156,7 @@ fn start_cache_clients(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library 
     };
     let hand = |node: &Node| {
         CacheTestClient::new(client_of(vec![node.listen.clone()], "soak").fail_fast())
-            .within(REQUEST_TIMEOUT)
+            .with_timeout(REQUEST_TIMEOUT)
     };
     let by_library = (0..4).map(|number| {
         let hands = nodes.iter().map(hand).collect();
@@ -171,8 +174,8 @@ fn start_cache_clients(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library 
 /// Returns the command that runs the Python clients. It hides the tester's environment and home
 /// folder, which could refer to a real AWS account.
 fn python_clients_command(group: &Group, role: Role, lasts: Duration) -> Command {
-    let mut command = Command::new(python::with("sqs-clients"));
-    command.env_clear().env("PATH", binaries::path()).env("HOME", group.cluster.folder());
+    let mut command = Command::new(python::interpreter_with("sqs-clients"));
+    command.env_clear().env("PATH", binaries::search_path()).env("HOME", group.cluster.folder());
     command.env("PYTHONPATH", root().join("shared/python/src"));
     command.env("AWS_EC2_METADATA_DISABLED", "true");
     command.arg("-B").arg(root().join("tests/suites/soak/visitors.py")).arg(role.as_str());
@@ -197,7 +200,7 @@ impl Schedule {
     }
 
     /// Checks that the schedule has pushed exactly one job for each second.
-    pub(super) async fn judge(self, group: &Group) {
+    pub(super) async fn check_job_count(self, group: &Group) {
         let least = self.added[1].elapsed().as_secs();
         let enough = async || {
             let pushed = group.dsctl("queue stats ticks").await["totals"]["pushed"].as_u64()?;

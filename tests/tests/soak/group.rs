@@ -40,7 +40,7 @@ impl Group {
     pub(super) async fn with_all_roles(seed: u64) -> Self {
         let mut cluster = machines::prepare(4, 3, &format!("{SMALL_CACHE}\n{BUDGET}"));
         let spare = cluster.nodes.pop();
-        machines::found(&mut cluster).await;
+        machines::start_and_initialize(&mut cluster).await;
         cluster.nodes.extend(spare);
         Self::new(Role::ALL.to_vec(), cluster, None, seed)
     }
@@ -79,7 +79,7 @@ impl Group {
         if !self.has_all_roles() {
             let others = self.members().filter(|other| *other != at);
             let peers: Vec<_> = others.map(|other| &*self.cluster.nodes[other].advertise).collect();
-            self.cluster.nodes[at].list_peers(&peers);
+            self.cluster.nodes[at].set_peer_addresses(&peers);
         }
         self.cluster.node(at).spawn();
     }
@@ -119,7 +119,7 @@ impl Group {
             self.cluster.node(at).program = None;
             self.spawn(at);
             self.wait_until_all_serve().await;
-            clients.recovered(self, "upgrade", begun).await;
+            clients.wait_for_recovery(self, "upgrade", begun).await;
         }
         self.dsctl("cluster upgrade --finish").await;
         sleep(Duration::from_secs(5)).await;
@@ -133,7 +133,7 @@ impl Group {
             let fault = self.inject_random_fault().await;
             *self.faults.entry(fault).or_default() += 1;
             self.wait_until_all_serve().await;
-            clients.recovered(self, fault, begun).await;
+            clients.wait_for_recovery(self, fault, begun).await;
         }
     }
 
@@ -156,9 +156,9 @@ impl Group {
                 "pause"
             }
             (8, Some(redis)) => {
-                redis.stop();
+                redis.suspend();
                 sleep(lasts).await;
-                redis.cont();
+                redis.resume();
                 "pause of Redis"
             }
             (_, Some(redis)) => {

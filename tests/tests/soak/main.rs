@@ -35,7 +35,7 @@ async fn start_and_upgrade(role: Role, on_redis: bool) -> Group {
     let mut group = Group::with_role(role, on_redis, seed()).await;
     let clients = Clients::start(&group, seed(), None);
     group.upgrade(&clients).await;
-    println!("upgrade: {}", clients.judge(&group).await);
+    println!("upgrade: {}", clients.finish_and_check(&group).await);
     group
 }
 
@@ -47,12 +47,12 @@ async fn soak(start: impl Future<Output = Group>) {
     for round in (1..).take_while(|_| Instant::now() + ROUND < end) {
         let clients = Clients::start(&group, seed() + round, Some(ROUND));
         group.inject_faults(&clients, Instant::now() + ROUND).await;
-        let found = clients.judge(&group).await;
+        let found = clients.finish_and_check(&group).await;
         memory.push(group.memory_mib());
         println!("round {round}: {found}");
     }
     if let Some(schedule) = schedule {
-        schedule.judge(&group).await;
+        schedule.check_job_count(&group).await;
     }
     group.finish().await;
     println!("the node that was never restarted had {memory:?} MiB");

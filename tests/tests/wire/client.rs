@@ -17,7 +17,7 @@ use dsync::{CallOptions, Client, ClientConfig, NodeConnection};
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::node::{ClusterId, Role};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::wire::{TestServer, frame, hail, name, net, spawn_canned_server};
+use dsync_tests::wire::{TestServer, frame, name, net, spawn_canned_server, test_client_hello};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -226,7 +226,7 @@ async fn the_client_refuses_a_node_of_another_cluster() {
 #[tokio::test]
 async fn the_client_learns_to_contact_the_leader_directly() {
     let follower = TestServer::start().await;
-    let leader = TestServer::named("leader").await;
+    let leader = TestServer::start_with_node_id("leader").await;
     let answers_of = |server: &TestServer| server.service.seen.begun.load(SeqCst);
     *follower.service.who.lock() = ("leader".into(), leader.address.clone());
     let client = client(&[&follower.address]);
@@ -251,7 +251,7 @@ async fn the_client_learns_to_contact_the_leader_directly() {
 #[tokio::test]
 async fn a_leader_address_that_is_dead_or_has_another_node_is_not_used() {
     let follower = TestServer::start().await;
-    let other = TestServer::named("other").await;
+    let other = TestServer::start_with_node_id("other").await;
     let client = client(&[&follower.address]);
     for address in [unused_address().await, other.address.clone()] {
         *follower.service.who.lock() = ("leader".into(), address);
@@ -340,8 +340,9 @@ async fn a_reply_of_another_service_leaves_the_outcome_unknown() {
         socket
     };
     let calling = async {
-        let node =
-            NodeConnection::open(&net(), &address, &hail(Plane::Client), LONG).await.unwrap();
+        let node = NodeConnection::open(&net(), &address, &test_client_hello(Plane::Client), LONG)
+            .await
+            .unwrap();
         node.lock(RequestHeader::default(), open_session_request(1), LONG).await.unwrap_err()
     };
     let (_socket, error) = tokio::join!(serving, calling);
@@ -351,7 +352,8 @@ async fn a_reply_of_another_service_leaves_the_outcome_unknown() {
 
 #[tokio::test]
 async fn many_calls_share_few_connections_and_are_not_blocked_by_long_polls() {
-    let server = TestServer::with(Limits { in_flight_client: 128, ..Limits::default() }).await;
+    let server =
+        TestServer::start_with_limits(Limits { in_flight_client: 128, ..Limits::default() }).await;
     let client = client(&[&server.address]);
     let wait = || LockRequest::Await { key: RequestKey::Detached(1), wait_ms: 60_000 };
     let waits: Vec<_> = (0..500)
@@ -360,20 +362,20 @@ async fn many_calls_share_few_connections_and_are_not_blocked_by_long_polls() {
             tokio::spawn(async move { client.lock(wait(), with_timeout(LONG)).await })
         })
         .collect();
-    server.service.seen.until(|seen| seen.begun.load(SeqCst) == 500).await;
+    server.service.seen.wait_until(|seen| seen.begun.load(SeqCst) == 500).await;
     let calls = (0..500).map(|_| ping(&client));
     assert!(futures::future::join_all(calls).await.into_iter().all(|answer| answer.is_ok()));
     let open = server.counters.read().clients;
     assert!(open <= 12, "{open} connections");
     waits.iter().for_each(tokio::task::JoinHandle::abort);
-    server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 500).await;
+    server.service.seen.wait_until(|seen| seen.dropped.load(SeqCst) == 500).await;
 }
 
 #[tokio::test]
 async fn a_restarted_node_is_found_again() {
     let listener = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let server = TestServer::on(listener, "node-1", Limits::default());
+    let server = TestServer::start_on_listener(listener, "node-1", Limits::default());
     let client = client(&[&address]);
     assert!(ping(&client).await.is_ok());
     server.finish().await;
@@ -383,7 +385,7 @@ async fn a_restarted_node_is_found_again() {
         tokio::join!(async move { ping(&client).await }, async move {
             tokio::time::sleep(Duration::from_millis(50)).await;
             let listener = TcpNetwork.listen(&address).await.unwrap();
-            TestServer::on(listener, "node-1", Limits::default())
+            TestServer::start_on_listener(listener, "node-1", Limits::default())
         })
     };
     assert!(again.0.is_ok());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::NodeConnection;
 use dsync::api::{AdminReply, AdminRequest, RequestHeader};
 use dsync::preamble::Plane;
-use dsync_tests::wire::{Raw, TestServer, hail, net};
+use dsync_tests::wire::{Raw, TestServer, net, test_client_hello};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ async fn a_node_backs_off_and_recovers_when_out_of_file_descriptors() {
     // needs.
     let mut held = Vec::new();
     loop {
-        match Raw::silent(&server.address).await {
+        match Raw::connect_without_handshake(&server.address).await {
             Ok(raw) => held.push(raw),
             Err(error) => {
                 assert_eq!(error.raw_os_error(), Some(24), "{error}");
@@ -40,7 +40,9 @@ async fn a_node_backs_off_and_recovers_when_out_of_file_descriptors() {
     let more = u128::from(server.counters.read().accept_errors - errors);
     assert!(more <= at.elapsed().as_millis() / 50 + 1, "{more} tries: it spins");
     drop(held);
-    let client = NodeConnection::open(&net(), &server.address, &hail(Plane::Client), LONG).await;
+    let client =
+        NodeConnection::open(&net(), &server.address, &test_client_hello(Plane::Client), LONG)
+            .await;
     let reply =
         client.unwrap().admin(RequestHeader::default(), AdminRequest::Ping, LONG).await.unwrap();
     assert_eq!(reply.result, Ok(AdminReply::Pong));

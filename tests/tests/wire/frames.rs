@@ -14,13 +14,15 @@ use dsync::{CallError, NodeConnection, PeerConnection};
 use dsync_core::lock::RequestKey;
 use dsync_core::node::ClusterId;
 use dsync_core::{Code, Effect};
-use dsync_tests::wire::{Raw, TestServer, frame, hail, name, net, request_frame};
+use dsync_tests::wire::{Raw, TestServer, frame, name, net, request_frame, test_client_hello};
 
 /// A timeout that only a failing test reaches.
 const LONG: Duration = Duration::from_secs(60);
 
 async fn connect(server: &TestServer) -> NodeConnection {
-    NodeConnection::open(&net(), &server.address, &hail(Plane::Client), LONG).await.unwrap()
+    NodeConnection::open(&net(), &server.address, &test_client_hello(Plane::Client), LONG)
+        .await
+        .unwrap()
 }
 
 async fn assert_serves(server: &TestServer) {
@@ -55,7 +57,7 @@ async fn spawn_long_call(
     let call = tokio::spawn(async move {
         connection.lock(RequestHeader::default(), await_request(60_000), LONG).await
     });
-    server.service.seen.until(|seen| seen.begun.load(SeqCst) > begun).await;
+    server.service.seen.wait_until(|seen| seen.begun.load(SeqCst) > begun).await;
     call
 }
 
@@ -63,12 +65,12 @@ async fn spawn_long_call(
 #[tokio::test]
 async fn requests_with_extreme_deadlines_are_served() {
     let server = TestServer::start().await;
-    let mut raw = Raw::after_handshake(&server.address).await;
+    let mut raw = Raw::connect_with_handshake(&server.address).await;
     let message = postcard::to_stdvec(&ping()).unwrap();
     let deadlines = [(u64::MAX, 0), (u64::MAX, u32::MAX), (94_608_000, 0), (0, 0), (5, u32::MAX)];
     for (id, deadline) in (1..).zip(deadlines) {
         raw.send(&request_frame(id, deadline, &message)).await.unwrap();
-        let reply = raw.reply().await.unwrap();
+        let reply = raw.read_reply().await.unwrap();
         assert!(reply.request_id == id && is_pong(reply.message.unwrap()), "{deadline:?}");
     }
 }
@@ -77,15 +79,15 @@ async fn requests_with_extreme_deadlines_are_served() {
 #[tokio::test]
 async fn handlers_are_dropped_when_their_client_disconnects() {
     let server = TestServer::start().await;
-    let mut raw = Raw::after_handshake(&server.address).await;
+    let mut raw = Raw::connect_with_handshake(&server.address).await;
     let request =
         NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) };
     for id in 0..3 {
         raw.request(id, &request).await.unwrap();
     }
-    server.service.seen.until(|seen| seen.begun.load(SeqCst) == 3).await;
+    server.service.seen.wait_until(|seen| seen.begun.load(SeqCst) == 3).await;
     drop(raw);
-    server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 3).await;
+    server.service.seen.wait_until(|seen| seen.dropped.load(SeqCst) == 3).await;
     let counted = async {
         while server.counters.read().dropped < 3 || server.counters.read().clients > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -103,13 +105,13 @@ async fn a_cancelled_call_drops_its_handler() {
     let (first, second) =
         (spawn_long_call(&connection, &server).await, spawn_long_call(&connection, &server).await);
     first.abort();
-    server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 1).await;
+    server.service.seen.wait_until(|seen| seen.dropped.load(SeqCst) == 1).await;
     assert!(!second.is_finished() && !connection.is_closed());
     let late = connection
         .lock(RequestHeader::default(), await_request(60_000), Duration::from_millis(20))
         .await;
     assert_eq!(late.unwrap_err(), CallError::TimedOut(Duration::from_millis(20)));
-    server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 2).await;
+    server.service.seen.wait_until(|seen| seen.dropped.load(SeqCst) == 2).await;
     second.abort();
 }
 
@@ -182,7 +184,7 @@ async fn an_oversize_request_is_refused_before_it_is_sent() {
     assert!(!other.is_finished() && !connection.is_closed());
     other.abort();
     // Connections between nodes have a higher size limit, so the same request succeeds there.
-    let forward = hail(Plane::Forward);
+    let forward = test_client_hello(Plane::Forward);
     let node = NodeConnection::open(&net(), &server.address, &forward, LONG).await.unwrap();
     let head = RequestHeader { target: Some("x".repeat(2 << 20)), ..RequestHeader::default() };
     assert!(node.admin(head, AdminRequest::Ping, LONG).await.is_ok());
@@ -191,7 +193,7 @@ async fn an_oversize_request_is_refused_before_it_is_sent() {
 #[tokio::test]
 async fn an_unknown_method_or_variant_fails_only_that_request() {
     let server = TestServer::start().await;
-    let mut raw = Raw::after_handshake(&server.address).await;
+    let mut raw = Raw::connect_with_handshake(&server.address).await;
     raw.request(
         1,
         &NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) },
@@ -203,12 +205,12 @@ async fn an_unknown_method_or_variant_fails_only_that_request() {
     variant.push(1);
     for (id, message) in [(2, vec![9, 1, 2, 3]), (3, variant), (4, vec![])] {
         raw.send(&request_frame(id, (30, 0), &message)).await.unwrap();
-        let reply = raw.reply().await.unwrap();
+        let reply = raw.read_reply().await.unwrap();
         assert_eq!(reply.request_id, id);
         assert!(reply.message.unwrap_err().detail.contains("cannot read the request"));
     }
     raw.request(5, &ping()).await.unwrap();
-    assert!(is_pong(raw.reply().await.unwrap().message.unwrap()));
+    assert!(is_pong(raw.read_reply().await.unwrap().message.unwrap()));
     assert_eq!(server.service.seen.dropped.load(SeqCst), 0, "the waiting call goes on");
 }
 
@@ -232,7 +234,9 @@ async fn each_connection_plane_serves_only_its_own_requests() {
     let server = TestServer::start().await;
     let open = |plane| {
         let address = server.address.clone();
-        async move { PeerConnection::open(&net(), &address, &hail(plane), LONG).await.unwrap() }
+        async move {
+            PeerConnection::open(&net(), &address, &test_client_hello(plane), LONG).await.unwrap()
+        }
     };
     let to = Destination { cluster: ClusterId(7), to: 1, from: 2 };
     let vote = Vote { term: u64::MAX, node: None, committed: false };
@@ -249,7 +253,8 @@ async fn each_connection_plane_serves_only_its_own_requests() {
     assert_eq!(server.counters.read().peers, 2);
     // A request on the wrong plane fails individually.
     let address = &server.address;
-    let crossed = NodeConnection::open(&net(), address, &hail(Plane::Peer), LONG).await.unwrap();
+    let crossed =
+        NodeConnection::open(&net(), address, &test_client_hello(Plane::Peer), LONG).await.unwrap();
     let error = crossed.lock(RequestHeader::default(), get_request("a"), LONG).await.unwrap_err();
     assert!(matches!(error, CallError::Unreadable(_)), "{error}");
     // Handlers receive the caller's name and plane.
@@ -278,10 +283,10 @@ async fn a_frame_that_does_not_decode_ends_its_connection_only() {
         &random,
     ];
     for bytes in bad {
-        let mut raw = Raw::after_handshake(&server.address).await;
+        let mut raw = Raw::connect_with_handshake(&server.address).await;
         // The node may close before all is sent.
         let _sent = raw.send(bytes).await;
-        assert!(raw.until_closed().await.is_empty());
+        assert!(raw.read_until_closed().await.is_empty());
     }
     assert_eq!(server.counters.read().bad_frames, 7);
     assert!(!other.is_finished());
@@ -293,14 +298,14 @@ async fn a_frame_that_does_not_decode_ends_its_connection_only() {
 #[tokio::test]
 async fn huge_length_fields_are_rejected_without_allocating() {
     let server = TestServer::start().await;
-    let mut raw = Raw::after_handshake(&server.address).await;
+    let mut raw = Raw::connect_with_handshake(&server.address).await;
     for (id, claim) in (1..).zip([1_u64 << 32, 1 << 40, u64::MAX]) {
         // Encodes a `Lock` request with an empty header, then `List` with a prefix of the claimed
         // length.
         let mut message = vec![0, 0, 0, 0, 4];
         message.extend(postcard::to_stdvec(&claim).unwrap());
         raw.send(&request_frame(id, (30, 0), &message)).await.unwrap();
-        let reply = raw.reply().await.unwrap();
+        let reply = raw.read_reply().await.unwrap();
         assert!(reply.request_id == id && reply.message.is_err());
     }
 }

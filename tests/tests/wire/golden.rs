@@ -401,7 +401,7 @@ fn admin_replies() {
         AdminReply::Done("d".into()),
         AdminReply::Snapshot { id: 1, total: 2, data: vec![3] },
         AdminReply::Dial(dial),
-        AdminReply::Surroundings(Box::new(golden_logs::surroundings())),
+        AdminReply::Surroundings(Box::new(golden_logs::sample_node_environment())),
         AdminReply::Logs(golden_logs::page()),
         AdminReply::Formats(Box::new(golden_logs::upgrade())),
         AdminReply::SelfReport(golden_logs::self_report()),

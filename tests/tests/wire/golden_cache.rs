@@ -25,7 +25,7 @@ use dsync_core::{Code, Effect, Fault};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};
 
-use self::reports::{inspected, line, report, stats};
+use self::reports::{report, sample_inspection, sample_line_view, stats};
 
 mod ordered;
 mod reports;
@@ -245,8 +245,8 @@ fn replies() {
         CacheReply::Read(vec![get_result()]),
         CacheReply::Done(vec![Ok(changed), Err(fault())]),
         CacheReply::Invalidated(300),
-        CacheReply::Inspected(inspected()),
-        CacheReply::Line(line()),
+        CacheReply::Inspected(sample_inspection()),
+        CacheReply::Line(sample_line_view()),
         CacheReply::Keys { items: vec![key_view()], more: true },
         CacheReply::Stats(Box::new(stats())),
         CacheReply::Lost { items: vec![lost], more: true },

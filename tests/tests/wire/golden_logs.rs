@@ -83,8 +83,8 @@ fn log_levels() {
 
 pub(super) fn exit() -> ExitReport {
     let reason = Explanation::new("w")
-        .of(Condition::Stopped)
-        .advise(Fix { caveat: "c".into(), ..Fix::start("f") });
+        .with_condition(Condition::Stopped)
+        .with_fix_in_message(Fix { caveat: "c".into(), ..Fix::start("f") });
     ExitReport { node: "n".into(), role: Role::Cache, address: "a".into(), ms_ago: 2, reason }
 }
 
@@ -113,7 +113,9 @@ pub(super) fn node_report() -> NodeReport {
     NodeReport {
         load: dsync_core::doctor::NodeLoad::default(),
         supervisor: Some(dsync_core::doctor::Supervisor::Systemd { unit: "u".to_owned() }),
-        problems: conditions.map(|it| Problem::failure("c", Explanation::new("w").of(it))).into(),
+        problems: conditions
+            .map(|it| Problem::failure("c", Explanation::new("w").with_condition(it)))
+            .into(),
         local_problems: kinds.map(|it| Problem::warning("c", "w").fix(Fix::new(it, "f"))).into(),
         exits: vec![exit()],
         peers: look_ups.map(peer).into(),
@@ -138,7 +140,7 @@ pub(super) fn self_report() -> SelfReport {
     }
 }
 
-pub(super) fn surroundings() -> NodeEnvironment {
+pub(super) fn sample_node_environment() -> NodeEnvironment {
     NodeEnvironment {
         container: true,
         host_name: "h".into(),

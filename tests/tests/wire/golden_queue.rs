@@ -246,7 +246,7 @@ fn requests_and_replies() {
         QueueReply::Schedule(ScheduleReply::Page { items: Vec::new(), more: false }),
         QueueReply::Clock { wall_ms: 300 },
         QueueReply::AckedAndPopped(vec![Settled::Stale], Popped::default()),
-        QueueReply::Explained(queue_samples::explained()),
+        QueueReply::Explained(queue_samples::sample_explanation()),
     ];
     let head = RequestHeader { request_id: 300, hops: 1, target: None };
     let request = NodeRequest::Queue { head, request: requests[2].clone() };

@@ -31,7 +31,7 @@ fn changes() -> [ScheduleChange; 5] {
 }
 
 /// Returns one request of each kind.
-pub(super) fn requests_all() -> Vec<ScheduleRequest> {
+pub(super) fn all_schedule_requests() -> Vec<ScheduleRequest> {
     let changes = changes().map(|change| ScheduleRequest::Change { name: name(), change });
     changes.into_iter().chain([ScheduleRequest::List { after: Some(name()) }]).collect()
 }
@@ -66,7 +66,7 @@ fn requests_replies_and_records() {
     let timings = [schedule().timing, Timing::Every { interval_ms: 1_000 }];
     insta::assert_snapshot!(
         [
-            golden(&requests_all()[4..], variants!(ScheduleRequest: Change List)),
+            golden(&all_schedule_requests()[4..], variants!(ScheduleRequest: Change List)),
             golden(&changes(), variants!(ScheduleChange: Put Pause Resume Run Delete)),
             golden(&replies, variants!(ScheduleReply: Changed Page)),
             golden(

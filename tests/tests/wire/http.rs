@@ -68,10 +68,10 @@ async fn a_lock_is_released_if_its_grant_cannot_be_sent_to_the_client() {
     let address = listener.local_addr().unwrap().to_string();
     let locks = Locks::default();
     let service = Service::new("node-1", &address);
-    let _server = TestServer::serving(listener, Limits::default(), service, locks);
+    let _server = TestServer::start_with_handler(listener, Limits::default(), service, locks);
     let mut deaf = Web::open(&address).await;
-    deaf.ask("POST /v1/lock/acquire/a?ttl=1h", &[], b"").await;
-    assert!(deaf.answer().await.is_none(), "nothing can be written to it");
+    deaf.send_request("POST /v1/lock/acquire/a?ttl=1h", &[], b"").await;
+    assert!(deaf.read_response().await.is_none(), "nothing can be written to it");
     let free = async {
         while ask(&address, "POST /v1/lock/acquire/a?ttl=1h", b"").await.status != 200 {
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -18,7 +18,7 @@ const LONG: Duration = Duration::from_secs(60);
 async fn start_server(locks: &Locks, address: &str) -> TestServer {
     let listener = TcpNetwork.listen(address).await.unwrap();
     let service = Service::new("node-1", address);
-    TestServer::serving(listener, Limits::default(), service, locks.clone())
+    TestServer::start_with_handler(listener, Limits::default(), service, locks.clone())
 }
 
 async fn start() -> (Locks, TestServer, Client) {
@@ -56,11 +56,11 @@ async fn a_lock_is_acquired_and_released() {
     guard.release().await.unwrap();
     let guard = other.try_acquire("x", &exclusive()).await.unwrap().unwrap();
     drop(guard);
-    locks.until(|locks| locks.held().is_empty()).await;
+    locks.wait_until(|locks| locks.held().is_empty()).await;
     session.close().await.unwrap();
     assert!(locks.sessions() == 1 && other.is_valid());
     drop(other);
-    locks.until(|locks| locks.sessions() == 0).await;
+    locks.wait_until(|locks| locks.sessions() == 0).await;
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn waiting_shared_upgraded_and_multi_lock_acquires_are_granted() {
         let b = b.clone();
         tokio::spawn(async move { b.acquire("x", &exclusive()).await })
     };
-    locks.until(|locks| locks.waiting() == 1).await;
+    locks.wait_until(|locks| locks.waiter_count() == 1).await;
     let first = guard.token();
     guard.release().await.unwrap();
     let second = waiter.await.unwrap().unwrap();
@@ -83,7 +83,7 @@ async fn waiting_shared_upgraded_and_multi_lock_acquires_are_granted() {
     let two = b.acquire("x", &Acquire::shared()).await.unwrap();
     let token = one.token();
     let (upgraded, ()) = tokio::join!(one.convert(Mode::Exclusive, LONG), async {
-        locks.until(|locks| locks.waiting() == 1).await;
+        locks.wait_until(|locks| locks.waiter_count() == 1).await;
         two.release().await.unwrap();
     });
     upgraded.unwrap();
@@ -93,7 +93,7 @@ async fn waiting_shared_upgraded_and_multi_lock_acquires_are_granted() {
     let guards = a.acquire_many(&group, &exclusive()).await.unwrap();
     assert_eq!(guards.len(), 2);
     drop(guards);
-    locks.until(|locks| locks.held().is_empty()).await;
+    locks.wait_until(|locks| locks.held().is_empty()).await;
 }
 
 /// The upgrade is granted just before its future is dropped, so the lock is held under a new token.
@@ -109,14 +109,14 @@ async fn a_lock_is_released_even_if_its_upgrade_future_was_dropped() {
     let mut upgrading = Box::pin(one.convert(Mode::Exclusive, LONG));
     tokio::select! {
         decided = &mut upgrading => panic!("upgraded beside another: {decided:?}"),
-        () = locks.until(|locks| locks.waiting() == 1) => {}
+        () = locks.wait_until(|locks| locks.waiter_count() == 1) => {}
     }
     two.release().await.unwrap();
-    locks.until(|locks| locks.waiting() == 0).await;
+    locks.wait_until(|locks| locks.waiter_count() == 0).await;
     drop(upgrading);
     drop(one);
     again.release().await.unwrap();
-    locks.until(|locks| locks.held().is_empty()).await;
+    locks.wait_until(|locks| locks.held().is_empty()).await;
     assert!(a.is_valid());
 }
 
@@ -130,9 +130,9 @@ async fn dropping_a_waiting_future_withdraws_the_request() {
         let b = b.clone();
         tokio::spawn(async move { b.acquire("x", &exclusive()).await })
     };
-    locks.until(|locks| locks.waiting() == 1).await;
+    locks.wait_until(|locks| locks.waiter_count() == 1).await;
     waiter.abort();
-    locks.until(|locks| locks.waiting() == 0).await;
+    locks.wait_until(|locks| locks.waiter_count() == 0).await;
     assert!(guard.held_count(&locks) == 1 && b.is_valid());
 }
 
@@ -149,13 +149,13 @@ async fn a_lock_granted_to_a_dropped_future_is_released() {
     let mut waiting = Box::pin(b.acquire("x", &how));
     tokio::select! {
         decided = &mut waiting => panic!("granted to two: {decided:?}"),
-        () = locks.until(|locks| locks.waiting() == 1) => {}
+        () = locks.wait_until(|locks| locks.waiter_count() == 1) => {}
     }
     guard.release().await.unwrap();
-    locks.until(|locks| locks.held() == ["y", "x"]).await;
+    locks.wait_until(|locks| locks.held() == ["y", "x"]).await;
     drop(waiting);
     other.release().await.unwrap();
-    locks.until(|locks| locks.held().is_empty()).await;
+    locks.wait_until(|locks| locks.held().is_empty()).await;
     // Once the cancellation is answered, neither request's sequence number is outstanding any more.
     b.acquire("z", &exclusive()).await.unwrap().release().await.unwrap();
     let last = locks.log().pop().unwrap();
@@ -174,14 +174,14 @@ async fn a_dropped_acquire_is_cancelled_before_the_next_request_is_sent() {
     let how = exclusive();
     tokio::select! {
         decided = b.acquire("x", &how) => panic!("granted to two: {decided:?}"),
-        () = locks.until(|locks| locks.waiting() == 1) => {}
+        () = locks.wait_until(|locks| locks.waiter_count() == 1) => {}
     }
     b.acquire("y", &exclusive()).await.unwrap();
     let cancelled = |command: &Command| matches!(command, Command::Cancel { .. });
     let log = locks.log();
     let [.., withdrawal, next] = log.as_slice() else { panic!("{log:?}") };
     assert!(cancelled(&withdrawal.command) && !cancelled(&next.command), "{log:?}");
-    assert!(guard.is_valid() && locks.waiting() == 0);
+    assert!(guard.is_valid() && locks.waiter_count() == 0);
 }
 
 trait Holds {
@@ -203,13 +203,18 @@ async fn a_waiter_keeps_its_place_across_a_reconnect() {
     let b = open_session(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let waiter = tokio::spawn(async move { b.acquire("x", &exclusive()).await.map(|g| (g, b)) });
-    locks.until(|locks| locks.waiting() == 1).await;
+    locks.wait_until(|locks| locks.waiter_count() == 1).await;
     drop(server);
     let server = loop {
         match TcpNetwork.listen(&address).await {
             Ok(listener) => {
                 let service = Service::new("node-1", &address);
-                break TestServer::serving(listener, Limits::default(), service, locks.clone());
+                break TestServer::start_with_handler(
+                    listener,
+                    Limits::default(),
+                    service,
+                    locks.clone(),
+                );
             }
             Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
         }
@@ -232,7 +237,7 @@ async fn a_request_whose_reply_is_lost_is_retried_with_the_same_sequence_number(
     assert!(session.validate("x", guard.token()).await.unwrap().is_some());
     locks.lose_replies(1);
     guard.release().await.unwrap();
-    assert_eq!(locks.repeated(), 2);
+    assert_eq!(locks.duplicate_count(), 2);
     assert!(locks.held().is_empty());
 }
 
@@ -260,7 +265,7 @@ async fn keep_alives_keep_a_session_alive() {
     let options = SessionOptions::new("a").ttl(Duration::from_millis(1_500));
     let session = Session::open(&client, options).await.unwrap();
     let first = session.deadline();
-    locks.until(|locks| locks.keep_alives() >= 4).await;
+    locks.wait_until(|locks| locks.keep_alive_count() >= 4).await;
     assert!(session.is_valid() && session.deadline() > first);
 }
 
@@ -321,10 +326,10 @@ async fn an_acquire_granted_during_a_long_suspend_returns_session_lost() {
         let mut waiting = Box::pin(waiter.acquire(&lock, &how));
         tokio::select! {
             decided = &mut waiting => panic!("granted beside another: {decided:?}"),
-            () = locks.until(|locks| locks.waiting() == 1) => {}
+            () = locks.wait_until(|locks| locks.waiter_count() == 1) => {}
         }
         guard.release().await.unwrap();
-        locks.until(|locks| locks.waiting() == 0).await;
+        locks.wait_until(|locks| locks.waiter_count() == 0).await;
         // Let the reply reach the future, which is not being polled.
         tokio::time::sleep(Duration::from_millis(10)).await;
         clock.slept_ms.store(3_600_000, SeqCst);
@@ -360,7 +365,7 @@ async fn a_guard_dropped_in_a_plain_thread_gives_its_lock_back() {
     let session = open_session(&client, "a").await;
     let guard = session.acquire("x", &exclusive()).await.unwrap();
     std::thread::spawn(move || drop(guard)).join().unwrap();
-    locks.until(|locks| locks.held().is_empty()).await;
+    locks.wait_until(|locks| locks.held().is_empty()).await;
     assert!(session.is_valid());
 }
 
@@ -372,7 +377,7 @@ async fn a_session_is_closed_even_if_the_close_future_is_dropped() {
     let mut closing = Box::pin(session.close());
     assert!(futures::poll!(&mut closing).is_pending());
     drop(closing);
-    locks.until(|locks| locks.sessions() == 0 && locks.held().is_empty()).await;
+    locks.wait_until(|locks| locks.sessions() == 0 && locks.held().is_empty()).await;
 }
 
 #[tokio::test]

@@ -160,7 +160,7 @@ pub(super) fn results() -> [QueryResult; 9] {
     ]
 }
 
-pub(super) fn explained() -> Explained {
+pub(super) fn sample_explanation() -> Explained {
     let obstacle = Obstacle::ScheduleAhead { schedule: "s".into(), next_in_ms: 4 };
     Explained::Queue(Some(Box::new(QueueReport {
         memory: QueueMemory::default(),

@@ -7,7 +7,7 @@ use dsync_core::lock::{self, Acquire, LockMachine, LockSpec, Mode, NewSession, R
 use dsync_core::protocol::spec::Idempotency;
 use dsync_core::queue;
 use dsync_tests::released::recording::Input;
-use dsync_tests::released::{Recording, recorded};
+use dsync_tests::released::{Recording, folders_with_logs};
 use serde::de::DeserializeOwned;
 
 use super::golden_queue::name;
@@ -18,7 +18,7 @@ const EARLIER: Format = Format(3);
 
 /// Returns the batches from the recorded logs of releases whose format has no records.
 fn recorded_batches<B: DeserializeOwned>(machine: &str) -> Vec<B> {
-    let logs = recorded().into_iter().map(|release| Recording::read(&release, machine));
+    let logs = folders_with_logs().into_iter().map(|release| Recording::read(&release, machine));
     let logs = logs.filter(|log| Format(log.format) <= EARLIER);
     let entries = logs.flat_map(|log| log.parts).flat_map(|part| part.entries);
     let batch = |asked| {

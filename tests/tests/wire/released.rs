@@ -14,12 +14,12 @@ use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::queue::QueueMachine;
 use dsync_core::raft::LogPosition;
 use dsync_tests::released::recording::Input;
-use dsync_tests::released::{Machine, Recording, recorded, releases, replay};
+use dsync_tests::released::{Machine, Recording, folders_with_logs, releases, replay};
 
 /// Replays every recorded log of this machine, both straight through and with restores from
 /// snapshots along the way.
 fn assert_replays_match<M: Machine>() {
-    for release in recorded() {
+    for release in folders_with_logs() {
         let log = Recording::read(&release, M::NAME);
         for restored in [false, true] {
             if let Err(difference) = replay::<M>(&log, restored) {
@@ -95,7 +95,7 @@ impl Machine for ShorterLockDelay {
     }
 
     fn begin(&mut self, origin: Origin) {
-        self.0.begin(origin);
+        self.0.initialize_from_origin(origin);
     }
 
     fn apply(&mut self, at: LogPosition, batch: &Batch) -> Applied {

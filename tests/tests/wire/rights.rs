@@ -52,7 +52,7 @@ fn all_request_kinds() -> Vec<Kind> {
         kind(name, &QueueRequest::Do { queue, command, wait_ms: 1_000, durability: None })
     });
     let ring = kind("queue Ring".to_owned(), &QueueRequest::Ring { queue: None });
-    let schedules = golden_schedules::requests_all().into_iter().map(|request| {
+    let schedules = golden_schedules::all_schedule_requests().into_iter().map(|request| {
         let queue = Name::parse("queue", "q").unwrap_or_else(|e| panic!("{e}"));
         kind(request.spec().name.to_owned(), &QueueRequest::Schedule { queue, request })
     });

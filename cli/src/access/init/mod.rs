@@ -38,7 +38,7 @@ pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
         write_derived_file(&beside, &text, &password, before.as_deref(), &args.secret)?;
         let hashes = [Some(&secret), old].into_iter().flatten();
         let hashes: Vec<String> = hashes.map(ClusterSecret::redis_password_hash).collect();
-        if redis_users::write(file, &hashes, args.previous.is_some())? {
+        if redis_users::write_acl_file(file, &hashes, args.previous.is_some())? {
             ctx.out.note(&format!("{} changed: restart Redis to load it", file.display()));
         }
     }
@@ -50,15 +50,17 @@ pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
     }
     let secrets: Vec<ClusterSecret> =
         [Some(secret.clone()), previous].into_iter().flatten().collect();
-    let mut access = Access::of(&secrets);
+    let mut access = Access::from_secrets(&secrets);
     if let (Some(file), Some(cluster)) = (&args.authority, &args.cluster) {
-        access = access.map(|access| access.signed_by(file, cluster.clone())).transpose()?;
+        access = access
+            .map(|access| access.with_trusted_authorities(file, cluster.clone()))
+            .transpose()?;
     }
     let authority = access.as_ref().and_then(|access| access.authorities.first().copied());
     let authority = authority.unwrap_or_else(|| secret.authority());
     let context = if args.no_context { None } else { Some(save_context(args, access, ctx)?) };
     let file = std::path::absolute(&args.secret).unwrap_or_else(|_| args.secret.clone());
-    ctx.out.show(&view::init(&file, authority, context.as_deref()))?;
+    ctx.out.show(&view::init_view(&file, authority, context.as_deref()))?;
     Ok(Exit::Done)
 }
 
@@ -75,7 +77,7 @@ fn parse_secret(file: &Path, text: &str) -> Result<ClusterSecret> {
     ClusterSecret::parse(text).map_err(|why| {
         Failure::usage(format!("{} is not a cluster secret: {why}", file.display()))
             .hint("name another file with --secret, or remove this one if nothing uses it")
-            .exit(Exit::Config)
+            .with_exit_code(Exit::Config)
     })
 }
 
@@ -152,13 +154,13 @@ fn derived_from_other_secret_error(file: &Path) -> Failure {
             "pass the file that contains that secret with --previous, or remove this file and run \
              the command again",
         )
-        .exit(Exit::Config)
+        .with_exit_code(Exit::Config)
 }
 
 fn save_context(args: &Init, access: Option<Access>, ctx: &Ctx) -> Result<String> {
     let name = String::from(Name::parse("context", &args.name)?);
     let file = ctx.settings.context_file()?;
-    Contexts::change(file, |contexts| {
+    Contexts::update_file(file, |contexts| {
         let context = contexts.contexts.entry(name.clone()).or_insert_with(Context::default);
         if context.access.is_some() && context.access != access {
             ctx.out.note(&format!("context {name} used another secret and was updated"));

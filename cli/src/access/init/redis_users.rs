@@ -18,14 +18,14 @@ const LATER_COMMANDS: [&str; 3] = ["sync", "psync", "replconf"];
 
 /// Creates or updates the ACL file, and returns whether an existing file was changed. If `all` is
 /// set, `hashes` covers every valid secret, so other passwords are removed.
-pub(crate) fn write(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
-    create(file, &users(hashes), FileMode::Everyone)?;
+pub(crate) fn write_acl_file(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
+    create(file, &new_acl_file_text(hashes), FileMode::Everyone)?;
     let there = read(file)?.unwrap_or_default();
     if !hashes.iter().any(|hash| there.contains(hash)) {
         return Err(derived_from_other_secret_error(file));
     }
     let wanted = if all { with_passwords(&there, hashes) } else { there.clone() };
-    let wanted = with_later_rights(&wanted);
+    let wanted = grant_later_commands(&wanted);
     if wanted == there {
         return Ok(false);
     }
@@ -40,10 +40,10 @@ pub(crate) fn write(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
 /// replays its append-only file as that user, and would skip the commands that it may not run.
 /// `resetchannels` is needed because Redis 6.2 gives a new user all channels, and refuses to start
 /// if another pattern is added.
-fn users(hashes: &[String]) -> String {
+fn new_acl_file_text(hashes: &[String]) -> String {
     let passwords: Vec<String> = hashes.iter().map(|hash| format!("#{hash}")).collect();
     let passwords = passwords.join(" ");
-    with_later_rights(&format!(
+    grant_later_commands(&format!(
         "user default off ~* &* +@all\n\
          user {REDIS_USER} on {passwords} ~dsync:* resetchannels &dsync:* {FIRST_RIGHTS}\n"
     ))
@@ -55,7 +55,7 @@ fn is_dsync_user_line(line: &str) -> bool {
 
 /// Adds the commands that earlier versions did not grant to the dsync user. Preserves an operator's
 /// changes, such as custom rules or an explicitly forbidden command.
-fn with_later_rights(users: &str) -> String {
+fn grant_later_commands(users: &str) -> String {
     let line = |line: &str| {
         let is_named = |command: &str| {
             line.split_whitespace().any(|word| word.strip_prefix(['+', '-']) == Some(command))
@@ -106,16 +106,16 @@ mod tests {
     #[test]
     fn missing_acl_rights_are_added_unless_the_operator_changed_the_rules() {
         let first = format!("user dsync on #aa ~dsync:* {FIRST_RIGHTS}");
-        let all = with_later_rights(&format!("{first}\n"));
+        let all = grant_later_commands(&format!("{first}\n"));
         assert!(all.starts_with(&format!("{first} +sync +psync +replconf")), "{all}");
-        assert_eq!(with_later_rights(&all), all);
-        assert!(!with_later_rights(&format!("{first} -sync")).contains("+sync"));
+        assert_eq!(grant_later_commands(&all), all);
+        assert!(!grant_later_commands(&format!("{first} -sync")).contains("+sync"));
         for own in [
             "user dsync on #aa ~dsync:* +@read +@write".to_owned(),
             format!("{first} -@slow\n"),
             format!("user other on #aa ~* {FIRST_RIGHTS}\n"),
         ] {
-            assert_eq!(with_later_rights(&own), own);
+            assert_eq!(grant_later_commands(&own), own);
         }
     }
 
@@ -126,7 +126,7 @@ mod tests {
         let both = of(&["aa", "bb"]);
         let new = of(&["bb"]);
         let mine = "user backup on #cc ~* +@read\n";
-        let with = |hashes: &[String]| format!("{}{mine}", users(hashes));
+        let with = |hashes: &[String]| format!("{}{mine}", new_acl_file_text(hashes));
         let rights = "user dsync on #aa ~dsync:* resetchannels &dsync:* ";
         assert!(with(&old).contains(rights), "as Redis 6.2 wants it too");
         assert_eq!(with_passwords(&with(&old), &both), with(&both));

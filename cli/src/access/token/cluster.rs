@@ -7,7 +7,7 @@ use std::time::Duration;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, TokenChange};
 use dsync_core::Code;
 use dsync_core::access::{ClusterTokens, Creation, Entry, Right, TokenList, check_name};
-use dsync_ops::cluster::survey::processes;
+use dsync_ops::cluster::survey::fetch_process_infos;
 use dsync_ops::node::{NodeRef, NodeReply, NodeRoute};
 use dsync_ops::{Backend as _, Served};
 use futures::future::join_all;
@@ -15,10 +15,10 @@ use serde_json::json;
 
 use super::revoke_command;
 use super::revoked;
-use crate::ctx::{Ctx, unexpected};
+use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::error::{Failure, Result};
 use crate::settings::installed::Installed;
-use crate::survey::silent_endpoints;
+use crate::survey::find_unresponsive_endpoints;
 
 /// Timeout for a request to one node. The node needs two fsyncs to store a change, and may have to
 /// finish another write first.
@@ -124,20 +124,23 @@ async fn ask_node(
 /// Fails if the request succeeded on no node. The code is `Conflict` if the nodes have no cluster
 /// secret, and `Incompatible` if they run an earlier version.
 pub(crate) async fn merge_tokens_on_all_nodes(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
-    merge_token_text_on_all_nodes(if more.is_empty() { String::new() } else { more.print() }, ctx)
-        .await
+    merge_token_text_on_all_nodes(
+        if more.is_empty() { String::new() } else { more.serialize_text() },
+        ctx,
+    )
+    .await
 }
 
 async fn merge_token_text_on_all_nodes(list: String, ctx: &Ctx) -> Result<Answers> {
     ctx.renew_time();
-    let nodes = processes(ctx).await?;
+    let nodes = fetch_process_infos(ctx).await?;
     let mut all = Answers::default();
     let ask = async |NodeReply { known, answer }: &NodeReply<_>| -> Result<_> {
         answer.as_ref().map_err(Clone::clone)?;
         let request = AdminRequest::Tokens(TokenChange { list: list.clone() });
         let Served { reply, by } = ask_node(known, request, &nodes, ctx).await?;
-        let AdminReply::Tokens(report) = reply else { return Err(unexpected(&by)) };
-        let parse = |text| ClusterTokens::parse(text).map_err(|_| unexpected(&by));
+        let AdminReply::Tokens(report) = reply else { return Err(unexpected_reply_failure(&by)) };
+        let parse = |text| ClusterTokens::parse(text).map_err(|_| unexpected_reply_failure(&by));
         Ok((parse(&report.list)?, parse(&report.accepted)?))
     };
     for (one, answer) in nodes.iter().zip(join_all(nodes.iter().map(ask)).await) {
@@ -151,7 +154,7 @@ async fn merge_token_text_on_all_nodes(list: String, ctx: &Ctx) -> Result<Answer
     }
     if all.count > 0 {
         all.addresses = nodes.iter().map(|one| one.known.address.clone()).collect();
-        all.unreachable_endpoints = silent_endpoints(&nodes, ctx).await;
+        all.unreachable_endpoints = find_unresponsive_endpoints(&nodes, ctx).await;
         // Node files can name a role that is entirely down, and that the running nodes do not know.
         let answers = |role| nodes.iter().any(|one| one.known.role == role && one.answer.is_ok());
         let has_file =
@@ -212,11 +215,13 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     let own = ctx.settings.access.as_ref().map(|access| access.token.hash());
     let by =
         before.accepted.entries().find(|one| Some(one.hash) == own).map(|one| one.name.clone());
-    let creation =
-        (entry.revocation(), Creation { at_s: crate::output::human::since_1970().as_secs(), by });
+    let creation = (
+        entry.revocation_id(),
+        Creation { at_s: crate::output::human::since_1970().as_secs(), by },
+    );
     let settings = client_setup_hint(&entry, &before.addresses, ctx);
     let all = merge_tokens_on_all_nodes(
-        &ClusterTokens::of([entry], []).with_creation_records([creation]),
+        &ClusterTokens::from_parts([entry], []).with_creation_records([creation]),
         ctx,
     )
     .await?;
@@ -273,7 +278,7 @@ pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
             .hint(format!("to revoke that token too, {again}")));
         }
         // Nodes of an earlier version cannot store the revocation. They still count towards the
-        // majority, because `revoked::check` queries them below.
+        // majority, because `wait_until_token_refused` queries them below.
         Ok(all)
             if all.count + all.outdated_nodes().len()
                 <= all.failures.len() - all.outdated_nodes().len() =>
@@ -292,7 +297,7 @@ pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
                  file, {again}"
             ));
         }
-        // Warn about these endpoints here, because `revoked::check` does not count them.
+        // Warn about these endpoints here, because `wait_until_token_refused` does not count them.
         Ok(all) if !all.unreachable_endpoints.is_empty() => {
             let silent = all.unreachable_endpoints.join(", ");
             ctx.out.note(&format!(
@@ -301,7 +306,7 @@ pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
         }
         Ok(_) | Err(_) => {}
     }
-    revoked::check(token, ctx).await
+    revoked::wait_until_token_refused(token, ctx).await
 }
 
 /// Warns about tokens that were created, directly or indirectly, with the revoked token, because
@@ -358,13 +363,13 @@ pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
     if tokens.iter().any(|one| Some(one.hash) == own) {
         // This command revoked its own token, so the nodes may close the connections before they
         // reply. A denied ping confirms the revocation.
-        let check = Ctx::again(ctx).admin(AdminRequest::Ping, None).await;
+        let check = Ctx::fresh_copy(ctx).admin(AdminRequest::Ping, None).await;
         if check.is_err_and(|failure| failure.fault.code == Code::Denied) {
             before.check_revocation_propagates(name)?;
             let text = format!("{name} revoked: it was the token that this command used");
-            return ctx.out.done("TokenRevoked", json!({"name": name}), &text);
+            return ctx.out.report_success("TokenRevoked", json!({"name": name}), &text);
         }
     }
     sent?.check_revocation_propagates(name)?;
-    revoked::check(first, ctx).await
+    revoked::wait_until_token_refused(first, ctx).await
 }

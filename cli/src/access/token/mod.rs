@@ -11,10 +11,10 @@ use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::human;
-use crate::settings::access::secrets;
+use crate::settings::access::read_node_secrets;
 use crate::settings::files::{FileMode, lock_file, read, replace, resolve_symlinks};
 use crate::settings::installed::Installed;
-use crate::settings::process_vars;
+use crate::settings::read_env_var;
 
 use super::args::Token as Verb;
 use super::view;
@@ -27,16 +27,16 @@ mod revoked;
 pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
     match verb {
         Verb::Show { role } => {
-            let secrets = match (secrets(&process_vars)?, Installed::find()) {
+            let secrets = match (read_node_secrets(&read_env_var)?, Installed::find()) {
                 (named, Some(installed)) if named.is_empty() => {
-                    secrets(&|key| installed.setting(key))?
+                    read_node_secrets(&|key| installed.setting(key))?
                 }
                 (named, _) => named,
             };
             let secret = secrets.first().ok_or_else(|| {
                 Failure::new(Code::NotFound, "no cluster secret was found to make a token from")
                     .hint("run this on a node, or with CLUSTER_SECRET_FILE set")
-                    .exit(Exit::Config)
+                    .with_exit_code(Exit::Config)
             })?;
             let right = Right::from(role);
             ctx.out.show(&view::token(right.as_str(), right, &secret.token(right), None))?;
@@ -64,7 +64,7 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
                 Some(file) => (read_token_list(&file)?, ClusterTokens::default()),
                 None => cluster::list(ctx).await?,
             };
-            ctx.out.show(&view::tokens(&list, &stored, human::since_1970().as_secs()))?;
+            ctx.out.show(&view::token_list_view(&list, &stored, human::since_1970().as_secs()))?;
         }
         Verb::Revoke { name, file: Some(file) } => {
             cluster::revoke_file_token(&revoke_in_file(&name, &file)?, ctx).await?;
@@ -123,7 +123,8 @@ fn read_token_list(file: &Path) -> Result<TokenList> {
     let mut list = TokenList::default();
     for file in [file, &scoped_tokens_file(&resolve_symlinks(file))] {
         let text = read(file)?.unwrap_or_default();
-        let failed = |why| Failure::usage(format!("{}: {why}", file.display())).exit(Exit::Config);
+        let failed =
+            |why| Failure::usage(format!("{}: {why}", file.display())).with_exit_code(Exit::Config);
         list.add(&text).map_err(failed)?;
     }
     Ok(list)
@@ -132,18 +133,18 @@ fn read_token_list(file: &Path) -> Result<TokenList> {
 /// Writes a tokens file. The text is parsed first, so that an invalid list fails here instead of on
 /// the nodes.
 fn write_token_list(file: &Path, list: &TokenList) -> Result<()> {
-    TokenList::parse(&list.print()).map_err(Failure::usage)?;
+    TokenList::parse(&list.serialize_text()).map_err(Failure::usage)?;
     // Replace the target of a symbolic link, not the link, because nodes may read the file by
     // another path. The target is known to be a token list, or empty.
     let file = resolve_symlinks(file);
-    let (all, limited) = list.apart();
+    let (all, limited) = list.split_by_prefix_scope();
     // Hashes of random tokens reveal nothing, and the nodes may run as another user.
-    replace(&file, &all.print(), FileMode::Everyone)?;
+    replace(&file, &all.serialize_text(), FileMode::Everyone)?;
     let beside = scoped_tokens_file(&file);
     if limited.entries.is_empty() && !beside.exists() {
         return Ok(());
     }
-    replace(&beside, &limited.print(), FileMode::Everyone)
+    replace(&beside, &limited.serialize_text(), FileMode::Everyone)
 }
 
 #[cfg(test)]

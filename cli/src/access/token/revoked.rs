@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::NodeInfo;
 use dsync_core::Code;
 use dsync_core::access::{Entry, TOKENS_FAILURE, TOKENS_LISTED};
-use dsync_ops::cluster::survey::processes;
+use dsync_ops::cluster::survey::fetch_process_infos;
 use dsync_ops::node::NodeReply;
 use serde_json::json;
 
@@ -27,15 +27,15 @@ struct TokenStatus {
 }
 
 /// Polls the nodes until none accepts the token, or the command times out.
-pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
+pub(crate) async fn wait_until_token_refused(token: &Entry, ctx: &Ctx) -> Result<()> {
     let name = &token.name;
     // On slow disks, the revocation itself may have used the whole timeout.
     ctx.renew_time();
     let mut nodes = Vec::new();
     let state = loop {
-        merge_replies(&mut nodes, processes(ctx).await.unwrap_or_default());
-        let state = token_status(&nodes, &token.mark());
-        if state.accept.is_empty() || ctx.left() < POLL_INTERVAL {
+        merge_replies(&mut nodes, fetch_process_infos(ctx).await.unwrap_or_default());
+        let state = token_status(&nodes, &token.fingerprint());
+        if state.accept.is_empty() || ctx.time_left() < POLL_INTERVAL {
             break state;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -47,7 +47,7 @@ pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
     } else {
         format!("; no answer from {}", silent.join(", "))
     };
-    let tell = |text: String| ctx.out.done("TokenRevoked", json!({"name": name}), &text);
+    let tell = |text: String| ctx.out.report_success("TokenRevoked", json!({"name": name}), &text);
     if refuse + accept.len() == 0 {
         return tell(format!(
             "{name} revoked: nodes notice it within seconds; no node could be asked to confirm"
@@ -72,7 +72,7 @@ pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
 /// command's timeout may cut the last request short.
 fn merge_replies(nodes: &mut Vec<NodeReply<NodeInfo>>, replies: Vec<NodeReply<NodeInfo>>) {
     for reply in replies {
-        match nodes.iter_mut().find(|old| old.known.same(&reply.known)) {
+        match nodes.iter_mut().find(|old| old.known.is_same_node(&reply.known)) {
             Some(old) if reply.answer.is_ok() => *old = reply,
             Some(_) => {}
             None => nodes.push(reply),
@@ -122,8 +122,10 @@ mod tests {
             value: (*value).to_owned(),
             source: "test".to_owned(),
         };
-        let info = settings
-            .map(|all| NodeInfo { settings: all.iter().map(one).collect(), ..sample::info(1) });
+        let info = settings.map(|all| NodeInfo {
+            settings: all.iter().map(one).collect(),
+            ..sample::sample_node_info(1)
+        });
         NodeReply { known, answer: info.ok_or_else(|| Fault::unavailable("down")) }
     }
 

@@ -1,4 +1,5 @@
-//! Decides when the command of `lock run` is stopped. Pure. Times are readings of `CLOCK_BOOTTIME`.
+//! Decides when the command of `lock run` is stopped. This module performs no I/O. Times are
+//! readings of `CLOCK_BOOTTIME`.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use super::renewer::LeaseState;
 
 /// Default maximum time between TERM and KILL.
 const GRACE: Duration = Duration::from_secs(10);
-/// How long before an older request gets the lock the command must be dead.
+/// The safety margin between the command's deadline and the time at which an older request takes
+/// over the lock.
 const REVOKED_MARGIN: Duration = Duration::from_millis(300);
 
 /// When a command is stopped, unless its lease is renewed first.
@@ -21,14 +23,14 @@ pub(crate) struct Schedule {
 }
 
 /// Returns the time from TERM to KILL. The default is a third of the lease, up to [`GRACE`].
-pub(crate) fn grace(lease: Lease, requested: Option<Duration>) -> Duration {
+pub(crate) fn grace_period(lease: Lease, requested: Option<Duration>) -> Duration {
     requested.unwrap_or_else(|| GRACE.min(lease.ttl / 3))
 }
 
 /// Returns when the next renewal is due. Up to a third of the lease is reserved for stopping the
 /// command, so renewing only after the usual first third would leave too little time for a failover
 /// on slow disks.
-pub(crate) fn renew_at(lease: Lease) -> Duration {
+pub(crate) fn next_renewal_time(lease: Lease) -> Duration {
     lease.renew_at().min(lease.confirmed + (lease.ttl / 15).max(Duration::from_secs(1)))
 }
 
@@ -69,9 +71,9 @@ mod tests {
 
     #[test]
     fn only_the_default_grace_depends_on_the_lease() {
-        assert_eq!(grace(LEASE, None), ms(5_000));
-        assert_eq!(grace(LEASE, Some(ms(60_000))), ms(60_000));
-        assert_eq!(grace(Lease { ttl: ms(3_600_000), ..LEASE }, None), ms(10_000));
+        assert_eq!(grace_period(LEASE, None), ms(5_000));
+        assert_eq!(grace_period(LEASE, Some(ms(60_000))), ms(60_000));
+        assert_eq!(grace_period(Lease { ttl: ms(3_600_000), ..LEASE }, None), ms(10_000));
     }
 
     #[test]
@@ -105,7 +107,7 @@ mod tests {
         for ttl in [1_000, 1_500, 15_000, 86_400_000] {
             let lease = Lease { confirmed: ms(0), ttl: ms(ttl) };
             let term = schedule(&LeaseState { lease, ..HELD }, Duration::MAX).stop_at;
-            assert!(renew_at(lease) < term, "{ttl}");
+            assert!(next_renewal_time(lease) < term, "{ttl}");
         }
     }
 }

@@ -30,15 +30,16 @@ const MAX_HOLD_MARGIN: Duration = Duration::from_millis(250);
 /// The state of a lease, as the renewal task last saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaseState {
-    /// The lease.
+    /// The session's current lease.
     pub(crate) lease: Lease,
-    /// The reason, if the session is certainly lost.
+    /// Why the session was lost. It is set only once the loss is certain.
     pub(crate) lost: Option<String>,
     /// Set if an older request is about to take over one of the locks.
     pub(crate) revoked: Option<Revoked>,
     /// The error of the last renewal, if it failed.
     pub(crate) trouble: Option<String>,
-    /// When the command must be asked to stop, to have its grace period before the maximum hold time.
+    /// When the command must be asked to stop, so that its grace period ends before the maximum
+    /// hold time does.
     pub(crate) hold_stop_at: Option<Duration>,
     /// Whether `hold_stop_at` has been reached, after which renewals no longer help.
     pub(crate) is_at_max_hold: bool,
@@ -66,7 +67,7 @@ impl LeaseState {
 /// A lock that is being revoked in favour of an older request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Revoked {
-    /// The lock.
+    /// The name of the lock that is being revoked.
     pub(crate) lock: Name,
     /// The owner of the older request.
     pub(crate) by: Name,
@@ -119,13 +120,14 @@ impl LeaseRenewer {
         self.state.borrow().clone()
     }
 
-    /// Waits for a change.
+    /// Waits until the state of the lease changes.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub(crate) async fn changed(&mut self) {
         if self.state.changed().await.is_err() {
-            // The task has ended with a loss, which `state` returns. There are no more changes.
+            // The renewal task has ended because the lease was lost, which `state` reports. The
+            // state will not change again.
             std::future::pending::<()>().await;
         }
     }
@@ -156,9 +158,9 @@ impl RenewalTask {
     async fn renew(&self) -> String {
         loop {
             let lease = self.sender.borrow().lease;
-            let due = deadline::renew_at(lease).saturating_sub(self.net.boot_time());
+            let due = deadline::next_renewal_time(lease).saturating_sub(self.net.boot_time());
             tokio::time::sleep(due.min(POLL_INTERVAL)).await;
-            if self.net.boot_time() >= deadline::renew_at(lease)
+            if self.net.boot_time() >= deadline::next_renewal_time(lease)
                 && let Some(why) = self.keep_alive(lease).await
             {
                 return why;

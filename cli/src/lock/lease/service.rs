@@ -9,9 +9,9 @@ use dsync::oneshot_acquire::{AcquireRequest, Service};
 use dsync::wait::Waiter;
 use dsync_core::lock::Outcome;
 use dsync_core::lock::wait::Limits;
-use dsync_ops::lock::refusal::not_granted;
+use dsync_ops::lock::refusal::not_granted_error;
 
-use crate::ctx::{Ctx, unexpected};
+use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
 
@@ -30,16 +30,16 @@ impl Service for Ctx {
     }
 
     fn refusal(&self, outcome: &Outcome, what: &str) -> Failure {
-        refusal::of(outcome, what).of_request(self.request_id)
+        refusal::failure_for_outcome(outcome, what).with_request_id(self.request_id)
     }
 
     async fn not_granted(&self, outcome: &Outcome, request: &AcquireRequest) -> Failure {
-        let failure = not_granted(self, outcome, request).await.into();
-        refusal::for_owner(failure, outcome, &request.owner)
+        let failure = not_granted_error(self, outcome, request).await.into();
+        refusal::add_hint_if_owner_holds_lock(failure, outcome, &request.owner)
     }
 
     fn unexpected(&self, served_by: &str) -> Failure {
-        unexpected(served_by)
+        unexpected_reply_failure(served_by)
     }
 }
 
@@ -59,7 +59,7 @@ impl<'a> CommandWaiter<'a> {
     /// Returns wait limits that cover the command's remaining time. Within that time, an outage
     /// shorter than `lease` does not end the wait, because the session may survive it.
     pub(crate) fn limits(&self, lease: Duration) -> Limits {
-        let deadline = self.now() + self.ctx.left();
+        let deadline = self.now() + self.ctx.time_left();
         let patience = self.ctx.settings.timeout.max(lease).max(NO_ANSWER_TIMEOUT);
         Limits {
             until: deadline.saturating_sub(LAST_POLL_MARGIN),
@@ -82,9 +82,10 @@ impl Waiter for CommandWaiter<'_> {
         let (reply, by) = if let Some(within) = timeout {
             TimedService { ctx, within }.ask(request).await?
         } else if let LockRequest::Await { wait_ms, .. } = request {
-            let answer = ctx.lock_waiting(request, Duration::from_millis(wait_ms)).await;
+            let answer =
+                ctx.send_waiting_lock_request(request, Duration::from_millis(wait_ms)).await;
             let answer = answer.inspect_err(|failure| {
-                ctx.out.detail(&format!("still waiting: {}", failure.fault.message));
+                ctx.out.print_verbose(&format!("still waiting: {}", failure.fault.message));
             })?;
             (answer.result?, answer.served_by)
         } else {
@@ -112,10 +113,10 @@ impl Service for TimedService<'_> {
     }
 
     fn refusal(&self, outcome: &Outcome, what: &str) -> Failure {
-        refusal::of(outcome, what)
+        refusal::failure_for_outcome(outcome, what)
     }
 
     fn unexpected(&self, served_by: &str) -> Failure {
-        unexpected(served_by)
+        unexpected_reply_failure(served_by)
     }
 }

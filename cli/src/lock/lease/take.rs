@@ -12,7 +12,7 @@ use dsync_core::{Code, Effect};
 use futures::FutureExt as _;
 
 use dsync_ops::Reason;
-use dsync_ops::lock::refusal::id_reused;
+use dsync_ops::lock::refusal::reused_id_error;
 use dsync_ops::lock::request_id_reuse;
 use dsync_ops::lock::service::find;
 use dsync_ops::lock::{Holders, preempted_holders};
@@ -21,7 +21,7 @@ use crate::ctx::{Ctx, random_id};
 use crate::error::{Failure, Result};
 use crate::lock::refusal;
 use crate::output::progress;
-use crate::signals::{Signals, interrupted};
+use crate::signals::{Signals, interrupted_error};
 
 use super::service::{CommandWaiter, TimedService};
 
@@ -61,7 +61,7 @@ pub(crate) struct Acquired {
 }
 
 /// Acquires all locks or none. A signal withdraws the request and ends the command.
-pub(crate) async fn take(
+pub(crate) async fn acquire_locks(
     ctx: &Ctx,
     options: &AcquireOptions,
     signals: &mut Signals,
@@ -73,10 +73,10 @@ pub(crate) async fn take(
         && ctx.settings.request_id != Some(options.id);
     if is_skipped && let Some(pause) = remaining_lock_delay(ctx, &options.ask).await {
         tokio::select! {
-            signal = signals.next_ending() => return Err(interrupted(signal)),
+            signal = signals.next_ending() => return Err(interrupted_error(signal)),
             () = tokio::time::sleep(pause + LOCK_DELAY_MARGIN) => ctx.renew_time(),
         }
-        ctx.extend(options.ask.wait);
+        ctx.extend_deadline(options.ask.wait);
         return acquire_once(ctx, &AcquireOptions { id: random_id(), ..options.clone() }, signals)
             .await;
     }
@@ -109,14 +109,14 @@ async fn acquire_once(
     let result = tokio::select! {
         held = acquire(ctx, options, &waiter, &mut wait, &waiting) => held,
         signal = signals.next_ending() => {
-            let mut failure = interrupted(signal);
+            let mut failure = interrupted_error(signal);
             failure.fault.message.extend(waiting.take().map(|text| format!(" while {text}")));
             Err(failure)
         }
     };
     // Check for a signal that arrived at the same time as the grant.
     let result = match (result, signals.next_ending().now_or_never()) {
-        (Ok(_), Some(signal)) => Err(interrupted(signal)),
+        (Ok(_), Some(signal)) => Err(interrupted_error(signal)),
         (result, _) => result,
     };
     let Err(failure) = &result else { return result };
@@ -193,7 +193,7 @@ async fn acquire(
     waiter.served_by.replace(pending.served_by.clone());
     let has_waited = pending.grants.is_err();
     if let (true, Ok(grants)) = (repeated, &pending.grants) {
-        request_id_reuse::check(ctx, ask, grants).await?;
+        request_id_reuse::check_request_id_not_reused(ctx, ask, grants).await?;
     }
     for holder in preempted_holders(ctx, ask, &pending).await {
         ctx.out.note(&holder.describe());
@@ -216,30 +216,34 @@ async fn acquire(
     match end {
         End::Held { grants, lease } => {
             if repeated && has_waited {
-                request_id_reuse::check(ctx, ask, &grants).await?;
+                request_id_reuse::check_request_id_not_reused(ctx, ask, &grants).await?;
             }
-            let hold_ends = end_of_hold(ctx, ask, &grants).await;
+            let hold_ends = fetch_max_hold_deadline(ctx, ask, &grants).await;
             let session = pending.session;
             let served_by = waiter.served_by.take();
             Ok(Acquired { grants, session, lease, hold_ends, served_by })
         }
         End::Decided(outcome) => Err(ctx.not_granted(&outcome, ask).await),
-        End::Parked { .. } => Err(refusal::of(&Outcome::Timeout, &what)),
-        End::Forgotten => Err(refusal::of(&Outcome::SessionExpired, &what)),
+        End::Parked { .. } => Err(refusal::failure_for_outcome(&Outcome::Timeout, &what)),
+        End::Forgotten => Err(refusal::failure_for_outcome(&Outcome::SessionExpired, &what)),
         End::Lapsed | End::PartlyLost => Err(expired_grant_error(&what, repeated)),
-        End::KeyReused => Err(id_reused(&what).into()),
+        End::KeyReused => Err(reused_id_error(&what).into()),
     }
 }
 
 /// Returns when the maximum hold time ends, on the boot clock. Queries the cluster, because a grant
 /// may be older than its reply, and a re-entered grant has its own limit.
-async fn end_of_hold(ctx: &Ctx, ask: &AcquireRequest, grants: &[Grant]) -> Option<Duration> {
+async fn fetch_max_hold_deadline(
+    ctx: &Ctx,
+    ask: &AcquireRequest,
+    grants: &[Grant],
+) -> Option<Duration> {
     if !ask.self_renewing || ask.max_hold.is_none() && grants.iter().all(|grant| grant.count == 1) {
         return None;
     }
     let asked = ctx.net().boot_time();
     let locks: Vec<_> = grants.iter().map(|grant| grant.lock.clone()).collect();
-    let Holders(all) = Holders::read(ctx, &locks, u32::MAX).await;
+    let Holders(all) = Holders::fetch(ctx, &locks, u32::MAX).await;
     let own = all.iter().filter(|one| grants.iter().any(|grant| grant.token == one.holder.token));
     let left = own.filter_map(|one| one.hold_left_ms).map(Duration::from_millis);
     left.chain(ask.max_hold).min().map(|left| asked + left)

@@ -9,7 +9,7 @@ use dsync_core::queue::{
 };
 use dsync_core::schedule::{Missed, NewSchedule, Schedule, ScheduleView, Timing};
 use dsync_ops::documents::text_or_base64;
-use dsync_ops::queue::{blank, headers, read_job};
+use dsync_ops::queue::{blank_submission, headers_to_json, read_job};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -30,11 +30,11 @@ pub(crate) enum Line {
 
 impl Line {
     /// Returns whether `text` starts like a header, schedule or end line.
-    pub(crate) fn is_one(text: &str) -> bool {
+    pub(crate) fn is_metadata_line(text: &str) -> bool {
         [HEAD, "{\"schedule\":", "{\"end\":"].iter().any(|start| text.starts_with(start))
     }
 
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn json_line(&self) -> String {
         format!("{}\n", json!(self))
     }
 }
@@ -129,14 +129,14 @@ impl From<SettingFields> for Settings {
     }
 }
 
-/// The last line. Without it, the export was cut off.
+/// The last line of an export. If it is missing, the export is truncated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct End {
     pub(crate) jobs: u64,
     pub(crate) schedules: u64,
 }
 
-/// A schedule. Its times are in milliseconds since 1970.
+/// The line of an export that describes a schedule. Its times are in milliseconds since 1970.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ScheduleLine {
@@ -152,12 +152,12 @@ pub(crate) struct ScheduleLine {
 }
 
 impl ScheduleLine {
-    pub(crate) fn of(view: &ScheduleView) -> Self {
+    pub(crate) fn from_view(view: &ScheduleView) -> Self {
         let (expression, tz, every_ms) = match view.schedule.timing.clone() {
             Timing::Cron { expression, zone } => (Some(expression), Some(zone), None),
             Timing::Every { interval_ms } => (None, None, Some(interval_ms)),
         };
-        let mut job = fields(&view.schedule.job);
+        let mut job = submission_fields(&view.schedule.job);
         job.retain(|name, _| name != "id");
         Self {
             name: view.name.to_string(),
@@ -173,7 +173,7 @@ impl ScheduleLine {
     }
 
     /// Converts the line into a schedule and its name, or returns why it is invalid.
-    pub(crate) fn read(self) -> Result<(JobId, NewSchedule), String> {
+    pub(crate) fn parse_schedule(self) -> Result<(JobId, NewSchedule), String> {
         let name = JobId::parse(&self.name).map_err(|fault| fault.message)?;
         let timing = match (self.expression, self.tz, self.every_ms) {
             (Some(expression), Some(zone), None) => Timing::Cron { expression, zone },
@@ -182,7 +182,7 @@ impl ScheduleLine {
         };
         let missed = Missed::ALL.into_iter().find(|one| one.as_str() == self.missed);
         let missed = missed.ok_or("missed must be run-once, skip or all")?;
-        let job = read_job(&Value::Object(self.job).to_string(), &blank(), 0)
+        let job = read_job(&Value::Object(self.job).to_string(), &blank_submission(), 0)
             .map_err(|error| error.into_fault().message)?;
         let schedule = Schedule { timing, missed, job: job.submission };
         let Self { paused, next_ms, last_ms, .. } = self;
@@ -192,7 +192,7 @@ impl ScheduleLine {
 
 /// Serializes a job as one line of JSON.
 pub(crate) fn job_line(item: &PushItem) -> String {
-    let mut all = fields(&item.submission);
+    let mut all = submission_fields(&item.submission);
     if item.redrive_ttl_ms > 0 {
         all.insert("redrive_ttl_ms".to_owned(), item.redrive_ttl_ms.into());
     }
@@ -207,7 +207,7 @@ pub(crate) fn job_line(item: &PushItem) -> String {
     format!("{}\n", Value::Object(all))
 }
 
-fn fields(Submission { job, options }: &Submission) -> Map<String, Value> {
+fn submission_fields(Submission { job, options }: &Submission) -> Map<String, Value> {
     let payload = text_or_base64(&job.payload, false);
     let backoff = (!options.default_backoff).then_some(job.backoff);
     let unless_0 = |number: u64| (number > 0).then_some(number);
@@ -218,7 +218,7 @@ fn fields(Submission { job, options }: &Submission) -> Map<String, Value> {
         TIMEOUT_HEADER => options.timeout_ms > 0,
         _ => false,
     };
-    let mut headers = headers(&job.headers);
+    let mut headers = headers_to_json(&job.headers);
     headers.retain(|name, _| !is_added(name));
     let past = options.history.as_deref();
     let all = json!({
@@ -250,7 +250,7 @@ fn fields(Submission { job, options }: &Submission) -> Map<String, Value> {
 /// Strips the fields that nodes before format 3 do not support from a job's line, or returns `None`
 /// if it needs no change. Drops successor jobs, which they reject, and dead letters, which must not
 /// run.
-pub(crate) fn for_earlier_nodes(line: &[u8]) -> Option<String> {
+pub(crate) fn downgrade_job_line(line: &[u8]) -> Option<String> {
     const UNKNOWN: [&str; 6] =
         ["group", "time_limit_ms", "retention_ms", "consumer", "attempts", "errors"];
     let mut job: Map<String, Value> = serde_json::from_slice(line).ok()?;

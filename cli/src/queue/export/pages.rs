@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use dsync_core::queue::{JobId, JobView};
 
-/// Reads every job that stays in a state exactly once.
+/// Tracks the progress of paging through a queue, so that each job that stays in its state is read
+/// exactly once.
 #[derive(Debug, Default)]
 pub(super) struct Pages {
     seen: BTreeSet<JobId>,
@@ -23,16 +24,20 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// Starts with the first page of the next state. A job that moved there meanwhile is not read
-    /// again.
-    pub(super) fn begin(&mut self) {
+    /// Resets the position to the first page of the next job state. A job that was already read and
+    /// has since moved to that state is not read again.
+    pub(super) fn begin_next_state(&mut self) {
         (self.skip, self.overlap, self.over) = (0, 1, false);
         self.here.clear();
     }
 
     /// Returns the jobs of a page that were not read before, or `None` if jobs before this page may
     /// have been missed and an earlier page must be requested.
-    pub(super) fn read(&mut self, items: Vec<JobView>, more: bool) -> Option<Vec<JobView>> {
+    pub(super) fn take_unseen_jobs(
+        &mut self,
+        items: Vec<JobView>,
+        more: bool,
+    ) -> Option<Vec<JobView>> {
         let known = items.iter().take_while(|job| self.here.contains(&job.id)).count();
         if self.skip > 0 && known == 0 {
             self.overlap = self.overlap.saturating_mul(2);
@@ -41,7 +46,7 @@ impl Pages {
         }
         self.over = !more || items.is_empty();
         let length = u32::try_from(items.len()).unwrap_or(u32::MAX);
-        // At most half a page, so that every request makes progress.
+        // Limit the overlap to half a page, so that every request makes progress.
         self.overlap = self.overlap.clamp(1, (length / 2).max(1));
         self.skip = self.skip.saturating_add(length).saturating_sub(self.overlap);
         self.here.extend(items.iter().map(|job| job.id.clone()));
@@ -80,13 +85,13 @@ mod tests {
         let mut pages = Pages::default();
         let mut read = BTreeSet::new();
         let mut asked = 0;
-        pages.begin();
+        pages.begin_next_state();
         while !pages.over {
             asked += 1;
             let skip = usize::try_from(pages.skip).unwrap().min(queue.len());
             let page: Vec<JobView> = queue[skip..].iter().take(100).cloned().collect();
             let more = queue.len() > skip + page.len();
-            for job in pages.read(page, more).unwrap_or_default() {
+            for job in pages.take_unseen_jobs(page, more).unwrap_or_default() {
                 assert!(read.insert(job.id), "each once");
             }
             queue.drain(..taken.min(queue.len()));

@@ -6,7 +6,7 @@ use dsync_core::queue::{
     IfExists, JobDetails, JobId, Limits, PushItem, Query, QueryResult, State, Stats, Submission,
     Totals,
 };
-use dsync_ops::queue::service::{details, get, if_supported, query, report};
+use dsync_ops::queue::service::{fetch_details, fetch_report, get, none_if_unsupported, query};
 use dsync_ops::queue::{Peek, cron, is_truncated};
 
 use super::Sink;
@@ -48,15 +48,15 @@ impl<'a> Source<'a> {
     }
 
     /// Writes the whole export: the header, the jobs, the schedules and the end line.
-    pub(super) async fn copy(mut self, with_dead: bool) -> Result<Copied> {
+    pub(super) async fn write_export(mut self, with_dead: bool) -> Result<Copied> {
         let ctx = self.ctx;
         let queue = self.queue;
         ctx.renew_time();
         let before = get(ctx, queue).await?.found;
-        let details = if_supported(details(ctx, queue).await)?;
+        let details = none_if_unsupported(fetch_details(ctx, queue).await)?;
         self.copied.is_partial = details.is_none();
         let settings = details.flatten().and_then(|details| details.settings);
-        let report = report(ctx, queue, None).await?;
+        let report = fetch_report(ctx, queue, None).await?;
         let head = Head {
             version: VERSION,
             queue: queue.to_string(),
@@ -66,11 +66,11 @@ impl<'a> Source<'a> {
             warn_after_ms: report.as_ref().and_then(|it| it.warn_after_ms),
             deletes_dead_letters: report.is_some_and(|it| it.memory.deletes_dead_letters),
         };
-        self.sink.write(ctx, &Line::Export(head).text())?;
+        self.sink.write(ctx, &Line::Export(head).json_line())?;
         if self.copied.is_partial {
             self.peek_at_all(with_dead).await?;
         } else {
-            if let Some(keys) = if_supported(self.list_job_keys(with_dead).await)? {
+            if let Some(keys) = none_if_unsupported(self.list_job_keys(with_dead).await)? {
                 self.copied.is_complete = true;
                 let is_limited = settings.is_some_and(|settings| settings.max_per_group > 0);
                 self.export_jobs(&keys, with_dead, is_limited).await?;
@@ -82,7 +82,7 @@ impl<'a> Source<'a> {
         ctx.renew_time();
         self.copied.has_changed =
             activity_counters(&get(ctx, queue).await?.found) != activity_counters(&before);
-        self.sink.write(ctx, &Line::End(self.copied.counts).text())?;
+        self.sink.write(ctx, &Line::End(self.copied.counts).json_line())?;
         Ok(self.copied)
     }
 
@@ -92,7 +92,7 @@ impl<'a> Source<'a> {
         let mut census = Census::new(self.queue.clone(), with_dead);
         while let Some(next) = census.query() {
             self.ctx.renew_time();
-            census.read(query(self.ctx, next, read).await?.found)?;
+            census.add_page(query(self.ctx, next, read).await?.found)?;
         }
         Ok(census.keys())
     }
@@ -213,7 +213,8 @@ impl<'a> Source<'a> {
         self.ctx.renew_time();
         for schedule in cron::all(self.ctx, self.queue).await? {
             self.copied.counts.schedules += 1;
-            self.sink.write(self.ctx, &Line::Schedule(ScheduleLine::of(&schedule)).text())?;
+            self.sink
+                .write(self.ctx, &Line::Schedule(ScheduleLine::from_view(&schedule)).json_line())?;
         }
         Ok(())
     }
@@ -226,12 +227,13 @@ impl<'a> Source<'a> {
         let states = [State::Leased, State::Delayed, State::Ready];
         let mut pages = Pages::default();
         for state in states.into_iter().chain(with_dead.then_some(State::Dead)) {
-            pages.begin();
+            pages.begin_next_state();
             while !pages.over {
                 self.ctx.renew_time();
                 let (items, more) =
-                    Peek::page(self.ctx, self.queue, state, pages.skip, PEEK_PAGE_SIZE).await?;
-                for job in pages.read(items, more).unwrap_or_default() {
+                    Peek::fetch_page(self.ctx, self.queue, state, pages.skip, PEEK_PAGE_SIZE)
+                        .await?;
+                for job in pages.take_unseen_jobs(items, more).unwrap_or_default() {
                     if is_truncated(&job) {
                         self.copied.cut.push(job.id);
                     } else {

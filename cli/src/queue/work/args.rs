@@ -44,7 +44,7 @@ pub(crate) struct Work {
     #[arg(long, value_name = "DURATION", value_parser = parse::lease, allow_hyphen_values = true)]
     pub(crate) lease: Option<Duration>,
     /// Exit after this many jobs
-    #[arg(long, value_name = "N", value_parser = parse::some, allow_negative_numbers = true)]
+    #[arg(long, value_name = "N", value_parser = parse::positive_integer, allow_negative_numbers = true)]
     pub(crate) max_jobs: Option<u64>,
     /// Exit when no job is available
     #[arg(long)]
@@ -77,7 +77,7 @@ pub(crate) struct Work {
 
 impl Work {
     /// Returns the queues with their weights.
-    pub(super) fn weighted(&self) -> Result<Vec<(&str, u32)>> {
+    pub(super) fn queues_with_weights(&self) -> Result<Vec<(&str, u32)>> {
         let mut all: Vec<_> = self.queues.iter().map(|queue| (queue.as_str(), 1)).collect();
         for (name, given) in &self.weight {
             let Some((_, weight)) = all.iter_mut().find(|(queue, _)| queue == name) else {

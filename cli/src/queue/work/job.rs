@@ -1,4 +1,4 @@
-//! One job: runs its command, and settles the job.
+//! Runs the command for one job, and then reports the job's outcome to the queue.
 
 use std::cell::RefCell;
 use std::process::ExitStatus;
@@ -21,23 +21,23 @@ use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{self, human};
-use dsync_ops::queue::headers;
+use dsync_ops::queue::headers_to_json;
 
 use super::Stage;
 use super::tail::{Tail, error_text};
 
 /// Exit code of a command that asks for a retry.
 const TRY_AGAIN: u8 = 75;
-/// Leases up to this length need all their time for the renewal, so the command gets KILL without a
-/// preceding TERM.
+/// If a lease is at most this long, all of it is needed for the renewal, so the command gets KILL
+/// without a preceding TERM.
 const LEASE_WITHOUT_NOTICE: Duration = Duration::from_millis(200);
 /// Minimum time between two checks of a job's lease.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// How much later than its command the worker may receive the same signal.
 const SIGNAL_SKEW: Duration = Duration::from_millis(200);
-/// Time for settling a job after a second signal.
+/// Timeout for reporting a job's outcome to the queue after a second signal.
 const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for returning a job to the queue.
+/// Timeout for returning a job to the queue.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the pipes are still read after the command has ended. Its leftover processes may keep
 /// them open.
@@ -95,7 +95,7 @@ pub(super) async fn run_job(
     stage: watch::Receiver<Stage>,
 ) -> Ended {
     let how = SpawnOptions {
-        variables: &variables(&job),
+        variables: &child_environment(&job),
         group: true,
         // The machine may have been suspended since the job was taken.
         deadline: Some(job.deadline()),
@@ -137,7 +137,7 @@ pub(super) async fn run_job(
         Ok(End::Itself(status)) if status.success() => Verdict::Done,
         // The command inherits the worker's stdout. With that pipe closed, every other job would
         // fail in the same way.
-        Ok(End::Itself(_)) if !args.result && ctx.out.reader_gone() => {
+        Ok(End::Itself(_)) if !args.result && ctx.out.check_reader_gone() => {
             let failure = Failure::new(Code::Internal, "stdout was closed by its reader");
             return requeue_after_worker_failure(ctx, job, failure).await;
         }
@@ -262,7 +262,7 @@ fn report_outcome(
 }
 
 /// Returns the environment variables of the command.
-fn variables(job: &Delivered) -> Vec<(&'static str, String)> {
+fn child_environment(job: &Delivered) -> Vec<(&'static str, String)> {
     // Set these variables even if they are empty, so that the command does not inherit them. Strip
     // zero bytes, which a producer can put into a header and which would keep the command from
     // starting.
@@ -279,9 +279,9 @@ fn variables(job: &Delivered) -> Vec<(&'static str, String)> {
         ("DSYNC_MAX_ATTEMPTS", job.max_attempts().to_string()),
         ("DSYNC_PRIORITY", job.priority().to_string()),
         ("DSYNC_LEASE_MS", human::millis(job.lease()).to_string()),
-        ("DSYNC_HEADERS", serde_json::Value::from(headers(job.headers())).to_string()),
+        ("DSYNC_HEADERS", serde_json::Value::from(headers_to_json(job.headers())).to_string()),
     ];
-    // A job without a trace leaves the command in the trace of the worker, if that has one.
+    // If the job has no trace context, the command inherits the worker's trace context, if any.
     if let parent @ Some(_) = job.header(TRACEPARENT_HEADER) {
         variables.push(("TRACEPARENT", of_header(parent)));
         variables.push(("TRACESTATE", of_header(job.header(TRACESTATE_HEADER))));
@@ -293,7 +293,7 @@ fn variables(job: &Delivered) -> Vec<(&'static str, String)> {
 /// and timeout(1) signal both, and the job must then be requeued instead of failed.
 async fn ended_by_shutdown_signal(status: ExitStatus, stage: &mut watch::Receiver<Stage>) -> bool {
     let ending = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM].map(Signal::as_raw);
-    let signal = match child::exit_of(status) {
+    let signal = match child::exit_code_for_status(status) {
         Exit::Signal(number) => i32::from(number),
         // A shell reports a signal as 128 plus its number.
         Exit::Child(code) => i32::from(code) - 128,
@@ -337,7 +337,7 @@ async fn supervise_command(
         let reason = job.stop_reason();
         match reason {
             None => child.set_deadline(deadline),
-            Some(StopReason::LeaseLost) => child.lose_lease(),
+            Some(StopReason::LeaseLost) => child.mark_lease_lost(),
             // The lease is no longer extended, and the job must be settled before it ends.
             Some(_) => child.set_deadline(deadline.saturating_sub(notice)),
         }
@@ -404,7 +404,7 @@ async fn forward_stderr(mut stderr: ChildStderr, tail: &RefCell<Tail>) {
 }
 
 fn describe_exit_status(status: ExitStatus) -> String {
-    match child::exit_of(status) {
+    match child::exit_code_for_status(status) {
         Exit::Child(TRY_AGAIN) => format!("exit code {TRY_AGAIN} (try again later)"),
         Exit::Signal(number) => format!("ended by signal {number}"),
         other => format!("exit code {}", other.number()),

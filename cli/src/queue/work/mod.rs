@@ -21,19 +21,19 @@ use tokio::time::Instant;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::signals::{Signals, exit_of};
+use crate::signals::{Signals, exit_code_for_signal};
 use crate::{connect, hints};
 
 use self::args::Work;
 use crate::ctx::Ctx;
 use crate::verbs::Execute;
 use dsync_ops::policy::Unknown;
-use dsync_ops::queue::service::{details, find, if_supported};
+use dsync_ops::queue::service::{fetch_details, find, none_if_unsupported};
 use job::{Ended, run_job};
 
 /// Pause before the next pop from a queue whose limits hold back its jobs.
 const LIMITED_QUEUE_DELAY: Duration = Duration::from_millis(200);
-/// Time to return jobs that arrived after the worker stopped taking jobs.
+/// Timeout for requeuing the jobs that arrived after the worker stopped taking jobs.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed pop.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The stages of the worker's shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
-    /// Jobs are taken.
+    /// The worker is taking new jobs.
     Take,
     /// No more jobs are taken; running commands can finish.
     Finish,
@@ -82,9 +82,10 @@ struct Worker<'a> {
     stops_at: Option<Instant>,
     /// The failure that ends the worker, if any.
     failure: Option<Failure>,
-    /// The last pop found no job, and no command has ended since.
+    /// Whether the last pop found no job, and no command has ended since.
     dry: bool,
-    /// A command has ended since the last pop began, so its empty answer may be outdated.
+    /// Whether a command has ended since the last pop began. If so, an empty reply to that pop may
+    /// be outdated.
     has_ended: bool,
     /// Notified when a command ends, because a limit of the queue may then let another job through.
     ends: watch::Sender<()>,
@@ -105,13 +106,13 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     let options = ConsumerOptions::new(owner.as_str()).lease(args.lease.unwrap_or_default());
     // A worker that runs for a long time waits while the cluster restarts.
     let client = connect::retrying_client(ctx.net(), &ctx.settings.endpoints);
-    let consumer = Consumer::weighted(&client, &args.weighted()?, options)
+    let consumer = Consumer::weighted(&client, &args.queues_with_weights()?, options)
         .map_err(|error| Failure::usage(error.to_string()))?;
     let first = consumer.queue().clone();
     // Look up the queue first, so that a wrong endpoint is reported immediately.
     find(ctx, &first).await?;
-    if args.result && if_supported(details(ctx, &first).await)?.is_none() {
-        // Otherwise the commands' output would be neither stored nor shown.
+    if args.result && none_if_unsupported(fetch_details(ctx, &first).await)?.is_none() {
+        // Refuse --result here, because the commands' output would be neither stored nor shown.
         let why = "--result needs the latest format: finish the upgrade of the queue nodes first";
         return Err(Failure::new(Code::Incompatible, why).hint("see `dsctl cluster upgrade`"));
     }
@@ -132,10 +133,10 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         has_ended: false,
         ends: watch::Sender::new(()),
     };
-    let mut signals = Signals::ending_not_stopping()?;
+    let mut signals = Signals::listen_for_termination_without_suspend()?;
     tokio::select! {
         () = worker.work(&mut signals) => {}
-        never = outage::watch(client, &first, &ctx.out) => match never {},
+        never = outage::report_outages(client, &first, &ctx.out) => match never {},
     }
     let given_back =
         futures::future::join(worker.consumer.given_back(), worker.intake.given_back());
@@ -148,10 +149,11 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     }
     ctx.out.note(&worker.tally.summary());
     match (worker.failure, worker.signal) {
-        // Stdout belongs to the commands.
+        // Report the failure on stderr, because stdout is reserved for the commands' output.
         (Some(failure), _) => Err(failure.on_stderr()),
-        (None, Some(signal)) => Ok(exit_of(signal)),
-        // Stopped by a signal, and the running commands have had their time: a success.
+        (None, Some(signal)) => Ok(exit_code_for_signal(signal)),
+        // A stop by a signal counts as a success if the running commands were given their time to
+        // finish.
         (None, None) => Ok(Exit::Done),
     }
 }
@@ -236,7 +238,7 @@ impl Worker<'_> {
                 }
                 Ok(_) => continue,
                 // Only log the error. The next pop fails too if the problem persists.
-                Err(failure) => self.ctx.out.detail(&failure.fault.message),
+                Err(failure) => self.ctx.out.print_verbose(&failure.fault.message),
             }
             tokio::time::sleep(LIMITED_QUEUE_DELAY).await;
             self.dry = false;
@@ -283,7 +285,7 @@ impl Worker<'_> {
             Err(error) if error.is_retryable() => {
                 self.ctx.out.note_in_background(format!("cannot take jobs: {error}; retrying"));
             }
-            Err(error) => self.stop(queue_error_to_failure(error)),
+            Err(error) => self.stop_with_failure(queue_error_to_failure(error)),
         }
     }
 
@@ -325,13 +327,13 @@ impl Worker<'_> {
             Ended::Unsettled => tally.unsettled += 1,
             Ended::WorkerFailed(failure) => {
                 tally.given_back += 1;
-                self.stop(failure);
+                self.stop_with_failure(failure);
             }
         }
     }
 
     /// Stops taking jobs because of a failure. Only the first failure is reported.
-    fn stop(&mut self, failure: Failure) {
+    fn stop_with_failure(&mut self, failure: Failure) {
         self.failure.get_or_insert(failure);
         self.stage.send_if_modified(|stage| {
             let taking = *stage == Stage::Take;

@@ -20,7 +20,7 @@ const INTERVAL_WHILE_DOWN: Duration = Duration::from_secs(1);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Polls the statistics of a queue, and prints a note when an outage begins or ends.
-pub(super) async fn watch(client: Client, queue: &Name, out: &Output) -> Infallible {
+pub(super) async fn report_outages(client: Client, queue: &Name, out: &Output) -> Infallible {
     let client = client.fail_fast();
     let mut is_down = false;
     loop {

@@ -1,4 +1,4 @@
-//! Keeps the end of a command's stderr. Pure.
+//! Buffers the end of a command's stderr. This module performs no I/O.
 
 use std::collections::VecDeque;
 

@@ -14,11 +14,12 @@ use super::state::{Extent, State};
 
 /// The minimum screen height at which the footer and the line of leaders are shown.
 const FULL_LAYOUT_HEIGHT: usize = 10;
-/// Maximum number of notes above the rows, and of lines for each on a tall screen.
+/// The maximum number of notes shown above the table, and the maximum number of lines per note on a
+/// tall screen.
 const NOTES: usize = 3;
 const LINES_PER_NOTE: usize = 3;
 
-/// The keys and their descriptions.
+/// The keyboard shortcuts and their descriptions.
 const KEYS: [(&str, &str); 9] = [
     ("1 2 3 4", "cluster, locks, queues, cache"),
     ("Tab", "the next view"),
@@ -39,7 +40,7 @@ pub(super) fn draw_screen(
     color: bool,
 ) -> (Vec<Line<'static>>, Extent) {
     let (width, height) = size;
-    let ViewContent { mut table, notes } = top::tab(sample, state.tab);
+    let ViewContent { mut table, notes } = top::tab_content(sample, state.tab);
     let place = state.cursor();
     if let Some(column) = place.sort {
         grid::sort(&mut table, column);
@@ -62,7 +63,7 @@ pub(super) fn draw_screen(
             }),
         );
     } else {
-        lines.extend(grid::lines(&table, above, (width, room), color));
+        lines.extend(grid::render_table_lines(&table, above, (width, room), color));
     }
     lines.truncate(height - foot.min(height));
     if foot > 0 {
@@ -99,7 +100,7 @@ fn header_lines(sample: &Sample, state: &State, width: usize, height: usize) -> 
         (false, Some(at)) => format!("{} UTC", human::time_of_day(at)),
         (false, None) => String::new(),
     };
-    // Problems are more important than the time.
+    // If space is short, showing problems takes priority over showing the time.
     let room = width.saturating_sub(nodes.width());
     let time = if time.width() < room { format!("{time:>room$}") } else { String::new() };
     let mut lines =

@@ -1,4 +1,4 @@
-//! A table that is sorted, cut and aligned to fit the width of the screen. Pure.
+//! Sorts, truncates and aligns a table to fit the width of the screen. This module performs no I/O.
 
 use std::cmp::Ordering;
 
@@ -6,7 +6,7 @@ use ratatui::style::{Color, Style, Stylize as _};
 use ratatui::text::{Line, Span};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-use crate::output::render::{human_cell, right_columns};
+use crate::output::render::{human_cell, right_aligned_columns};
 use crate::output::view::Severity;
 use crate::output::{Cell, Table};
 
@@ -17,14 +17,14 @@ const SHRINK_LIMIT: usize = 12;
 const COLUMN_WIDTH_MIN: usize = 6;
 
 /// Renders the heading, and as many rows as fit, starting at row `above`.
-pub(super) fn lines(
+pub(super) fn render_table_lines(
     table: &Table,
     above: usize,
     size: (usize, usize),
     color: bool,
 ) -> Vec<Line<'static>> {
     let (width, height) = size;
-    let right = right_columns(table);
+    let right = right_aligned_columns(table);
     let texts: Vec<Vec<String>> =
         table.rows.iter().map(|row| row.iter().map(human_cell).collect()).collect();
     let columns: Vec<Column> = table
@@ -208,8 +208,8 @@ mod tests {
     fn numbers_sort_descending_and_text_sorts_ascending() {
         let mut table = Table::new(&["NAME", "N", "S"]);
         for (name, number, rate) in [("b", Some(1), 0.5), ("a", None, 2.0), ("c", Some(7), 1.0)] {
-            let number = Cell::or_none(number, Cell::Number);
-            table.row([Cell::text(name), number, Cell::Decimal(rate, 1)]);
+            let number = Cell::from_option(number, Cell::Number);
+            table.push_row([Cell::text(name), number, Cell::Decimal(rate, 1)]);
         }
         for (column, names) in [(0, "abc"), (1, "cba"), (2, "acb"), (9, "acb")] {
             sort(&mut table, column);

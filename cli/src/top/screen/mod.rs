@@ -8,5 +8,5 @@ mod terminal;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use state::{State, Step, step};
+pub(crate) use state::{State, Step, handle_key};
 pub(crate) use terminal::{Event, Screen, has_interactive_terminal};

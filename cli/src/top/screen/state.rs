@@ -1,4 +1,4 @@
-//! The state of the user interface, and how keys change it. Pure.
+//! The state of the user interface, and how key presses change it. This module performs no I/O.
 
 use std::collections::BTreeMap;
 
@@ -35,14 +35,14 @@ pub(crate) struct Extent {
     pub(crate) page: usize,
 }
 
-/// The effect of a key.
+/// What the live view does after a key press.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Continue with this state.
+    /// Keep the live view running, with this new state.
     Go(State),
     /// Suspend the program.
     Suspend,
-    /// Quit.
+    /// Quit the program.
     Quit,
 }
 
@@ -82,7 +82,7 @@ impl Extent {
 
 /// Applies a key press to the state.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a keyboard has more keys than are used here")]
-pub(crate) fn step(state: &State, key: KeyEvent, extent: Extent) -> Step {
+pub(crate) fn handle_key(state: &State, key: KeyEvent, extent: Extent) -> Step {
     let state = state.clone();
     if key.modifiers.contains(KeyModifiers::CONTROL) {
         return match key.code {
@@ -136,9 +136,11 @@ mod tests {
     }
 
     fn press_keys(state: &State, keys: &[KeyCode]) -> State {
-        keys.iter().fold(state.clone(), |state, key| match step(&state, press(*key), EXTENT) {
-            Step::Go(next) => next,
-            end @ (Step::Suspend | Step::Quit) => panic!("{key:?}: {end:?}"),
+        keys.iter().fold(state.clone(), |state, key| {
+            match handle_key(&state, press(*key), EXTENT) {
+                Step::Go(next) => next,
+                end @ (Step::Suspend | Step::Quit) => panic!("{key:?}: {end:?}"),
+            }
         })
     }
 
@@ -174,7 +176,9 @@ mod tests {
         // If rows have disappeared, the Up key scrolls from the position that is actually shown.
         let end = press_keys(&start, &[KeyCode::End]);
         let fewer = Extent { rows: 13, ..EXTENT };
-        let Step::Go(up) = step(&end, press(KeyCode::Up), fewer) else { panic!("it goes on") };
+        let Step::Go(up) = handle_key(&end, press(KeyCode::Up), fewer) else {
+            panic!("it goes on")
+        };
         assert_eq!(up.cursor().above, 2);
     }
 
@@ -197,11 +201,11 @@ mod tests {
         let help = press_keys(&start, &[KeyCode::Char('?')]);
         assert!(help.help);
         for state in [&start, &help] {
-            assert_eq!(step(state, press(KeyCode::Char('q')), EXTENT), Step::Quit);
-            assert_eq!(step(state, ctrl('c'), EXTENT), Step::Quit);
-            assert_eq!(step(state, ctrl('z'), EXTENT), Step::Suspend);
+            assert_eq!(handle_key(state, press(KeyCode::Char('q')), EXTENT), Step::Quit);
+            assert_eq!(handle_key(state, ctrl('c'), EXTENT), Step::Quit);
+            assert_eq!(handle_key(state, ctrl('z'), EXTENT), Step::Suspend);
         }
-        assert_eq!(step(&start, press(KeyCode::Esc), EXTENT), Step::Quit);
+        assert_eq!(handle_key(&start, press(KeyCode::Esc), EXTENT), Step::Quit);
         assert_eq!(press_keys(&help, &[KeyCode::Esc]), start);
     }
 

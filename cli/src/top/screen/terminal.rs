@@ -60,7 +60,7 @@ impl Screen {
         Ok(Self { terminal, keys: EventStream::new(), stops, color })
     }
 
-    /// Draws, and returns the size of the current view.
+    /// Draws the screen, and returns the size of the current view.
     pub(crate) fn draw(&mut self, sample: &Sample, state: &State) -> Result<Extent> {
         let mut extent = Extent::default();
         let draw = |frame: &mut ratatui::Frame<'_>| {
@@ -74,7 +74,7 @@ impl Screen {
     ///
     /// # Cancel safety
     /// Cancel safe: no event is lost.
-    pub(crate) async fn event(&mut self) -> Result<Event> {
+    pub(crate) async fn next_event(&mut self) -> Result<Event> {
         loop {
             let happened = tokio::select! {
                 happened = self.keys.next() => happened,
@@ -101,7 +101,7 @@ impl Screen {
         ratatui::try_restore().map_err(terminal_error)?;
         self.terminal.show_cursor().map_err(terminal_error)?;
         kill_process(getpid(), Number::STOP).map_err(terminal_error)?;
-        // The program was continued.
+        // The shell has resumed the program, so set up the terminal again.
         enable_raw_mode().map_err(terminal_error)?;
         execute!(stdout(), EnterAlternateScreen).map_err(terminal_error)?;
         self.terminal.clear().map_err(terminal_error)

@@ -22,7 +22,7 @@ fn draw(sample: &Sample, state: &State, (width, height): (u16, u16)) -> String {
     terminal.backend().to_string()
 }
 
-fn record(name: &str, sample: &Sample, state: &State) {
+fn assert_screen_snapshot(name: &str, sample: &Sample, state: &State) {
     for size in SIZES {
         let name = format!("{name}-{}x{}", size.0, size.1);
         insta::with_settings!({ prepend_module_to_snapshot => false, omit_expression => true }, {
@@ -34,17 +34,17 @@ fn record(name: &str, sample: &Sample, state: &State) {
 #[test]
 fn every_view_matches_its_snapshot_at_every_size() {
     for tab in Tab::ALL {
-        record(tab.as_str(), &sample::sample(), &State::new(tab));
+        assert_screen_snapshot(tab.as_str(), &sample::sample(), &State::new(tab));
     }
 }
 
 #[test]
 fn screens_without_data_explain_why() {
-    record("nobody", &sample::nobody(), &State::default());
-    record("not-yet", &Sample::default(), &State::default());
+    assert_screen_snapshot("nobody", &sample::unreachable_cluster_sample(), &State::default());
+    assert_screen_snapshot("not-yet", &Sample::default(), &State::default());
     let none = Cluster { nodes: Vec::new(), groups: Vec::new(), processes: Vec::new() };
     let empty = Sample { cluster: Some(sample::fetched(Ok(none))), ..Sample::default() };
-    record("no-nodes", &empty, &State::default());
+    assert_screen_snapshot("no-nodes", &empty, &State::default());
 }
 
 #[test]
@@ -58,7 +58,11 @@ fn hint_for_an_unresponsive_node_is_shown_in_full() {
 
 #[test]
 fn help_screen_replaces_the_table() {
-    record("help", &sample::sample(), &State { help: true, paused: true, ..State::default() });
+    assert_screen_snapshot(
+        "help",
+        &sample::sample(),
+        &State { help: true, paused: true, ..State::default() },
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use dsync::api::NodeInfo;
 use dsync::cache::CacheStats;
 use dsync_core::queue::Stats;
-use dsync_ops::documents::{Document, joined};
+use dsync_ops::documents::{Document, merge_objects};
 use serde_json::{Value, json};
 
 use dsync_ops::cache as caches;
@@ -12,10 +12,10 @@ use dsync_ops::node::NodeReply;
 use dsync_ops::queue as queues;
 use dsync_ops::raft::group::Group;
 use dsync_ops::raft::peers_of;
-use dsync_ops::raft::verdict::led;
+use dsync_ops::raft::verdict::leader_or_reason;
 use dsync_ops::{Answer as _, lock};
 
-use crate::output::ids::long;
+use crate::output::ids::format_u64;
 use crate::output::view::Severity;
 use crate::output::{Cell, Table, View, human};
 
@@ -34,7 +34,7 @@ pub(crate) struct ViewContent {
 }
 
 impl ViewContent {
-    fn of<T>(
+    fn from_fetched<T>(
         fetched: Option<&Fetched<T>>,
         columns: &'static str,
         shown: fn(&T, &'static str) -> Self,
@@ -44,12 +44,12 @@ impl ViewContent {
             Some(Ok(found)) => return shown(found, columns),
             Some(Err(failure)) => failure.fault.message.lines().map(str::to_owned).collect(),
         };
-        Self { table: Table::of([], columns), notes }
+        Self { table: Table::from_documents([], columns), notes }
     }
 }
 
 /// Returns the content of one tab for display in a terminal.
-pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
+pub(crate) fn tab_content(sample: &Sample, tab: Tab) -> ViewContent {
     let cluster = sample.cluster.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
     let cluster = cluster.filter(|_| tab == Tab::Cluster);
     let mut content = match cluster.filter(|found| !found.processes.is_empty()) {
@@ -60,11 +60,11 @@ pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
         None if tab == Tab::Cache && reads_replicas(sample) => {
             let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HIT %:found_percent,\
                            LOCAL %:hit_percent,READS/S:reads_per_s,WRITES/S:writes_per_s";
-            ViewContent::of(sample.caches.as_ref(), columns, caches_content)
+            ViewContent::from_fetched(sample.caches.as_ref(), columns, caches_content)
         }
         None => tab_with_row_per_role(sample, tab),
     };
-    content.notes.extend(cluster.and_then(|found| cluster::advice(&found.nodes)));
+    content.notes.extend(cluster.and_then(|found| cluster::unreachable_node_advice(&found.nodes)));
     content
 }
 
@@ -81,21 +81,21 @@ fn tab_with_row_per_role(sample: &Sample, tab: Tab) -> ViewContent {
         Tab::Cluster => {
             let columns = "NODE,ROLE:role,STATE,LEADER,TERM:term,LAG:lag,CONNS:connections,\
                            VERSION:version,PROBLEMS";
-            ViewContent::of(sample.cluster.as_ref(), columns, nodes_content)
+            ViewContent::from_fetched(sample.cluster.as_ref(), columns, nodes_content)
         }
         Tab::Locks => {
             let columns = "NAME:name,MODE,OWNER,TOKEN:token,EXPIRES:expires_in_ms,WAITERS:waiters";
-            ViewContent::of(sample.locks.as_ref(), columns, locks_content)
+            ViewContent::from_fetched(sample.locks.as_ref(), columns, locks_content)
         }
         Tab::Queues => {
             let columns = "QUEUE:queue,READY:ready,DELAYED:delayed,LEASED:leased,DEAD:dead,\
                            OLDEST:oldest_ms,PUSHED/S:pushed_per_s,ACKED/S:acked_per_s,OWNER:owner,STATE";
-            ViewContent::of(sample.queues.as_ref(), columns, queues_content)
+            ViewContent::from_fetched(sample.queues.as_ref(), columns, queues_content)
         }
         Tab::Cache => {
             let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HIT %:hit_percent,\
                            READS/S:reads_per_s,LINES,HOME OF:partitions,LEASE:lease_ms,EPOCH:epoch";
-            ViewContent::of(sample.caches.as_ref(), columns, caches_content)
+            ViewContent::from_fetched(sample.caches.as_ref(), columns, caches_content)
         }
     }
 }
@@ -116,7 +116,7 @@ pub(crate) fn cluster_summary(sample: &Sample) -> (String, String) {
 }
 
 fn leader_label(group: &Group) -> &str {
-    match led(group) {
+    match leader_or_reason(group) {
         Ok(leader) => &leader.node,
         Err(_) if group.elsewhere => "in Redis",
         Err(_) => "none",
@@ -125,13 +125,13 @@ fn leader_label(group: &Group) -> &str {
 
 /// Builds the output of `top --once`, with all views or only the given one.
 pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
-    let up = nodes(sample).iter().filter(|one| one.answer.is_ok()).count();
+    let up = sampled_nodes(sample).iter().filter(|one| one.answer.is_ok()).count();
     let at = sample.fetched_at(Tab::Cluster).map(human::millis);
     let document = json!({
         "at_ms": at,
-        "nodes": nodes(sample).len(),
+        "nodes": sampled_nodes(sample).len(),
         "nodes_up": up,
-        "leaders": leaders(sample),
+        "leaders": leaders_json(sample),
         "cluster": section_json(sample.cluster.as_ref(), nodes_document),
         "locks": section_json(sample.locks.as_ref(), locks_document),
         "queues": section_json(sample.queues.as_ref(), queues_document),
@@ -141,7 +141,7 @@ pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
     let view = View::document("Top", document)
         .note(nodes_up)
         .note(leaders)
-        .names(nodes(sample).iter().map(|one| one.known.label().to_owned()));
+        .names(sampled_nodes(sample).iter().map(|one| one.known.label().to_owned()));
     let tabs = Tab::ALL.into_iter().filter(|tab| only.is_none_or(|only| only == *tab));
     let with_tabs = |content: fn(&Sample, Tab) -> ViewContent| {
         tabs.clone().fold(view.clone(), |view, one| {
@@ -149,24 +149,24 @@ pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
             notes.iter().fold(view.note("").table(table), View::note)
         })
     };
-    with_tabs(tab_with_row_per_role).with_terminal_sections(with_tabs(tab).sections)
+    with_tabs(tab_with_row_per_role).with_terminal_sections(with_tabs(tab_content).sections)
 }
 
-fn nodes(sample: &Sample) -> &[NodeReply<NodeInfo>] {
+fn sampled_nodes(sample: &Sample) -> &[NodeReply<NodeInfo>] {
     let found = sample.cluster.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
     found.map(|found| found.nodes.as_slice()).unwrap_or_default()
 }
 
-fn leaders(sample: &Sample) -> Value {
+fn leaders_json(sample: &Sample) -> Value {
     let found = sample.cluster.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
     let groups = found.into_iter().flat_map(|found| &found.groups);
     let leader = |group: &Group| {
-        let leader = led(group).ok();
+        let leader = leader_or_reason(group).ok();
         json!({
             "role": group.role.as_str(),
             "raft": !group.elsewhere,
             "leader": leader.map(|leader| leader.node.as_str()),
-            "term": leader.map(|leader| long(leader.term)),
+            "term": leader.map(|leader| format_u64(leader.term)),
         })
     };
     groups.map(leader).collect()
@@ -176,7 +176,7 @@ fn leaders(sample: &Sample) -> Value {
 fn section_json<T>(fetched: Option<&Fetched<T>>, document: fn(&T) -> Document) -> Value {
     match fetched.map(|fetched| &fetched.found) {
         None => Value::Null,
-        Some(Ok(found)) => joined(document(found).fields, json!({"error": null})),
+        Some(Ok(found)) => merge_objects(document(found).fields, json!({"error": null})),
         Some(Err(failure)) => json!({"items": null, "error": failure.fault.message}),
     }
 }
@@ -185,7 +185,7 @@ fn section_json<T>(fetched: Option<&Fetched<T>>, document: fn(&T) -> Document) -
 fn with_extra_fields(mut list: Document, more: impl Iterator<Item = Value>) -> Document {
     let items = list.fields.get_mut("items").and_then(Value::as_array_mut);
     for (item, more) in items.into_iter().flatten().zip(more) {
-        *item = joined(item.take(), more);
+        *item = merge_objects(item.take(), more);
     }
     list
 }
@@ -196,7 +196,7 @@ fn nodes_content(found: &Cluster, columns: &'static str) -> ViewContent {
         Some(true) => Cell::State("yes".to_owned(), Severity::Good),
         _ => Cell::None,
     };
-    let table = Table::of(document.records(), columns)
+    let table = Table::from_documents(document.records(), columns)
         .fill("NODE", found.nodes.iter().map(|one| Cell::text(one.known.label())))
         .fill("STATE", found.nodes.iter().map(|one| cluster::state_cell(one.state())))
         .fill("LEADER", document.records().iter().map(leads))
@@ -206,7 +206,7 @@ fn nodes_content(found: &Cluster, columns: &'static str) -> ViewContent {
 
 fn nodes_document(found: &Cluster) -> Document {
     let rows = found.groups.iter().flat_map(|group| {
-        let leader = led(group).ok().map(|leader| leader.node.as_str());
+        let leader = leader_or_reason(group).ok().map(|leader| leader.node.as_str());
         peers_of(group).into_iter().map(move |row| (group.role, (leader == Some(row.node), row)))
     });
     let rows: Vec<_> = rows.collect();
@@ -217,16 +217,16 @@ fn nodes_document(found: &Cluster) -> Document {
         json!({
             "leads": raft.is_some_and(|(leads, _)| *leads),
             "leader": status.and_then(|status| status.leader.as_deref()),
-            "term": status.map(|status| long(status.term)),
+            "term": status.map(|status| format_u64(status.term)),
             "lag": raft.and_then(|(_, row)| row.lag),
             "connections": one.answer.as_ref().ok().map(|info| info.connections),
         })
     });
-    with_extra_fields(ClusterStatus::of(&found.nodes, &[]).document(), more)
+    with_extra_fields(ClusterStatus::from_replies(&found.nodes, &[]).document(), more)
 }
 
 fn locks_content(found: &Locks, columns: &'static str) -> ViewContent {
-    let table = Table::of(locks_document(found).records(), columns)
+    let table = Table::from_documents(locks_document(found).records(), columns)
         .fill("MODE", found.items.iter().map(lock::mode_cell))
         .fill("OWNER", found.items.iter().map(lock::owners_cell));
     ViewContent { table, notes: truncation_note(found.more, "lock") }
@@ -238,19 +238,21 @@ fn truncation_note(more: bool, noun: &str) -> Vec<String> {
 }
 
 fn locks_document(found: &Locks) -> Document {
-    lock::LockList::of(&found.items, found.more, &found.holders).document()
+    lock::LockList::from_locks(&found.items, found.more, &found.holders).document()
 }
 
 fn queues_content(found: &Queues, columns: &'static str) -> ViewContent {
-    let table = Table::of(queues_document(found).records(), columns)
+    let table = Table::from_documents(queues_document(found).records(), columns)
         .fill("STATE", found.items.iter().map(|one| queues::state_cell(one.paused.as_deref())));
     ViewContent { table, notes: truncation_note(found.more, "queue") }
 }
 
 fn queues_document(found: &Queues) -> Document {
     let owner = |one: &Stats| json!({"owner": found.owners.get(&one.queue)});
-    let list = queues::QueueList::of(&found.items, found.more, Some(&found.rates)).document();
-    with_extra_fields(list, found.items.iter().map(owner)).and(json!({"store": found.store}))
+    let list =
+        queues::QueueList::from_stats(&found.items, found.more, Some(&found.rates)).document();
+    with_extra_fields(list, found.items.iter().map(owner))
+        .with_fields(json!({"store": found.store}))
 }
 
 fn caches_content(found: &Caches, columns: &'static str) -> ViewContent {
@@ -258,14 +260,14 @@ fn caches_content(found: &Caches, columns: &'static str) -> ViewContent {
         let states = one.answer.iter().flat_map(|stats| &stats.states);
         let lines = states.filter(|(_, lines)| *lines > 0);
         let lines: Vec<_> = lines.map(|(state, lines)| format!("{state}:{lines}")).collect();
-        Cell::or_none((!lines.is_empty()).then(|| lines.join(" ")), Cell::text)
+        Cell::from_option((!lines.is_empty()).then(|| lines.join(" ")), Cell::text)
     };
-    let table = Table::of(caches_document(found).records(), columns)
+    let table = Table::from_documents(caches_document(found).records(), columns)
         .fill("NODE", found.nodes.iter().map(|one| Cell::text(one.known.label())))
         .fill("STATE", found.nodes.iter().map(|one| caches::up_cell(one.answer.is_ok())))
         .fill("LINES", found.nodes.iter().map(lines));
-    let silent =
-        caches::service::unreachable(&found.nodes).map(|(node, why)| format!("{node}: {why}"));
+    let silent = caches::service::unreachable_nodes(&found.nodes)
+        .map(|(node, why)| format!("{node}: {why}"));
     let store = found.usage.map(|usage| format!("backing store: {usage}"));
     ViewContent { table, notes: store.into_iter().chain(silent).collect() }
 }
@@ -275,11 +277,11 @@ fn caches_document(found: &Caches) -> Document {
         let view = found.views.get(one.known.label());
         json!({
             "lease_ms": view.and_then(|view| view.lease_ms),
-            "epoch": view.map(|view| long(view.epoch)),
+            "epoch": view.map(|view| format_u64(view.epoch)),
         })
     });
     with_extra_fields(
-        caches::CacheStatsList::of(&found.nodes, Some(&found.rates))
+        caches::CacheStatsList::from_replies(&found.nodes, Some(&found.rates))
             .with_usage(found.usage)
             .with_lookups(&found.lookups)
             .document(),

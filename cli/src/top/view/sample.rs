@@ -69,7 +69,7 @@ pub(crate) fn queue(text: &str) -> Stats {
     }
 }
 
-fn known(role: Role, number: u16) -> NodeRef {
+fn node_ref(role: Role, number: u16) -> NodeRef {
     let port = match role {
         Role::Lock => 8_000,
         Role::Queue => 9_000,
@@ -81,19 +81,19 @@ fn known(role: Role, number: u16) -> NodeRef {
 
 /// Returns a reply with `answer`, or an error for node 3, which does not respond.
 fn reply<T>(role: Role, number: u16, answer: T) -> NodeReply<T> {
-    let known = known(role, number);
+    let known = node_ref(role, number);
     let hangs = || Fault::unavailable(format!("{}: no answer in 1 s", known.address));
     let answer = if number == 3 { Err(hangs()) } else { Ok(answer) };
     NodeReply { known, answer }
 }
 
 fn node(role: Role, number: u16) -> NodeReply<NodeInfo> {
-    let known = known(role, number);
+    let known = node_ref(role, number);
     let info = NodeInfo {
         node: known.label().to_owned(),
         role,
         address: known.address,
-        ..cluster::sample::info(number)
+        ..cluster::sample::sample_node_info(number)
     };
     reply(role, number, info)
 }
@@ -107,7 +107,7 @@ fn group(role: Role) -> Group {
             leader: Some(format!("node-{role}-1")),
             quorum_ack_age_ms: leads.then_some(12),
             last_log_index: 10_424 - u64::from(number),
-            ..raft::sample::status("")
+            ..raft::sample::sample_status("")
         };
         reply(role, number, status)
     };
@@ -180,7 +180,7 @@ pub(crate) fn sample() -> Sample {
 }
 
 /// Returns sample data for a cluster in which no node has ever responded.
-pub(crate) fn nobody() -> Sample {
+pub(crate) fn unreachable_cluster_sample() -> Sample {
     let why = "no node answers\n127.0.0.1:8001: connection refused";
     let failed = || Failure::from(Fault::unavailable(why));
     Sample {

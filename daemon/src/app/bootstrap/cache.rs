@@ -32,7 +32,7 @@ use crate::telemetry::Telemetry;
 /// Returns the cache membership record for this incarnation of the node.
 fn own_member(config: &NodeConfig, incarnation: u64) -> Result<Member, CannotStart> {
     Ok(Member {
-        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?,
+        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid_config)?,
         incarnation,
         address: config.advertise.clone(),
         lease_ms: config.cache.lease_ms,
@@ -59,8 +59,8 @@ fn lock_journal_dir(
     lock.map(Some).map_err(|error| {
         let what = if error.kind() == io::ErrorKind::WouldBlock {
             Explanation::new(format!("{} {IN_USE}", dir.display()))
-                .of(Condition::DataDirInUse)
-                .advise(Fix::start("give each node its own DATA_DIR"))
+                .with_condition(Condition::DataDirInUse)
+                .with_fix_in_message(Fix::start("give each node its own DATA_DIR"))
         } else {
             explain_file_error("use", dir, &error)
         };
@@ -70,7 +70,7 @@ fn lock_journal_dir(
 
 /// Returns the cache settings, reduced if necessary to fit into the memory budget of the process.
 fn cache_config_within_budget(config: &NodeConfig) -> CacheConfig {
-    let cache = Share::of(config).cache;
+    let cache = Share::for_role(config).cache;
     if config.store == Store::Raft && cache.write == WritePolicy::Through {
         if cache.memory_bytes != config.cache.memory_bytes {
             let bytes = cache.memory_bytes;
@@ -87,7 +87,7 @@ fn cache_config_within_budget(config: &NodeConfig) -> CacheConfig {
 }
 
 /// Starts a cache role that stores its values in Raft.
-pub(super) async fn on_raft(
+pub(super) async fn start_on_raft(
     config: NodeConfig,
     telemetry: &Telemetry,
     host: &Host,
@@ -116,7 +116,7 @@ pub(super) async fn on_raft(
         let beside_copies = Share::key_limit_beside_copies(config);
         let budget = KeyBudget { configured: config.cache.memory_bytes, beside_copies };
         let backing = RaftBacking::start(to_leader, peers.clone(), budget, metrics);
-        let backing = BackingStore::Raft(backing.keeping_directory(cache.keeps_directory));
+        let backing = BackingStore::Raft(backing.with_keeps_directory(cache.keeps_directory));
         let stop = stop_role;
         let notes = journal_path(config);
         let store_mismatch = Arc::default();
@@ -127,7 +127,7 @@ pub(super) async fn on_raft(
 }
 
 /// Starts a cache role that stores its values in Redis.
-pub(super) async fn on_redis(
+pub(super) async fn start_on_redis(
     config: NodeConfig,
     host: &Host,
     stop: &CancellationToken,
@@ -139,7 +139,7 @@ pub(super) async fn on_redis(
     let me = own_member(config, host.seed | 1)?;
     let cluster = link.cluster();
     on_redis::announce_format(&link, config, me.incarnation).await;
-    let backing = RedisBacking::new(link.clone()).map_err(CannotStart::invalid)?;
+    let backing = RedisBacking::new(link.clone()).map_err(CannotStart::invalid_config)?;
     let backing = backing.counting_from(config.count_from).limited_to(config.cache.memory_bytes);
     let backing = BackingStore::Redis(backing);
     let node_name = me.node.clone();

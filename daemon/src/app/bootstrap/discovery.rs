@@ -20,13 +20,13 @@ const STORE_MISMATCH_INTERVAL: Duration = Duration::from_millis(150);
 pub(super) async fn run_discovery(service: RoleService, stop: CancellationToken) {
     while !stop.is_cancelled() {
         let redis = service.parts().storage.redis().map(|link| (link, link.data_id()));
-        service.greet_round().await;
+        service.run_discovery_round().await;
         // A node that uses a different Redis server than its peers must find out before a cache
         // lease expires.
         let in_doubt = async {
             let Some((link, compared)) = redis else { return std::future::pending().await };
             tokio::time::sleep(STORE_MISMATCH_INTERVAL).await;
-            link.needs_comparing(compared).await;
+            link.wait_until_store_comparison_needed(compared).await;
         };
         // Send hellos early when the disk becomes nearly full or has space again. The leader keeps
         // accepting data until it learns that a disk is full, and can fill a disk within one
@@ -37,7 +37,7 @@ pub(super) async fn run_discovery(service: RoleService, stop: CancellationToken)
             };
             raft.wait_for_disk_space_change().await;
         };
-        let formed = service.parts().storage.initialized().await;
+        let formed = service.parts().storage.is_initialized().await;
         let warns = !service.former_peers().is_empty();
         let pause = match (formed, warns) {
             (false, _) => FORMING_INTERVAL,

@@ -31,8 +31,8 @@ use crate::raft::storage::identity::Identity;
 use crate::raft::storage::log::{LogEndFile, LogOptions, LogStore};
 use crate::raft::storage::snapshot::SnapshotStore;
 use crate::raft::{
-    COMMAND_MAX, Core, Engine, EngineOptions, Leadership, Machine, RaftGroup, Transport, follow,
-    keep_short,
+    COMMAND_MAX, Core, Engine, EngineOptions, Leadership, Machine, RaftGroup, Transport,
+    run_log_compaction, spawn_leadership_monitor,
 };
 use crate::roles::leader::LeaderClient;
 use crate::roles::lock::{self, LockRole, LockState};
@@ -102,7 +102,7 @@ impl CannotStart {
     }
 
     /// Creates a configuration error that has no suggested fix.
-    pub(super) fn invalid(error: impl fmt::Display) -> Self {
+    pub(super) fn invalid_config(error: impl fmt::Display) -> Self {
         Self::config(error.to_string())
     }
 
@@ -113,7 +113,7 @@ impl CannotStart {
     }
 }
 
-/// Common parts of all roles with a Raft log.
+/// The storage, transport and cluster components that every role with a Raft log needs.
 struct RaftBase {
     config: NodeConfig,
     nodes: Arc<Nodes>,
@@ -149,10 +149,10 @@ impl RaftBase {
         let keeper: Arc<dyn LogEndFile> = Arc::<Mutex<Identity>>::clone(&identity);
         let fs = Arc::clone(&host.fs);
         let folder = dir.join("log");
-        let log = LogStore::open_kept(fs, &folder, host.log, Some(keeper))
+        let log = LogStore::open_with_end_file(fs, &folder, host.log, Some(keeper))
             .map_err(CannotStart::from_data_dir_error)?;
         let metrics = Arc::clone(&telemetry.metrics);
-        log.watch().observe(move |took| metrics.fsync(took));
+        log.watch().set_sync_observer(move |took| metrics.record_fsync(took));
         let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots"))
             .map_err(CannotStart::from_data_dir_error)?;
         let nodes = Nodes::new();
@@ -180,7 +180,7 @@ struct Replicated<M: Machine> {
     machine: M,
     /// Maximum size of a command.
     command_max: usize,
-    /// A command without effect.
+    /// A no-op command, which does not change the state machine.
     noop: M::Command,
 }
 
@@ -212,7 +212,7 @@ impl RaftBase {
             self;
         let Replicated { machine, command_max, noop } = replicated;
         let count_from = config.count_from;
-        let memory_bytes = Share::of(&config).state;
+        let memory_bytes = Share::for_role(&config).state;
         let mut options = EngineOptions { command_max, memory_bytes, count_from, ..host.engine };
         options.awaits_followers =
             config.role == Role::Cache && config.cache.write == WritePolicy::Through;
@@ -245,8 +245,8 @@ fn spawn_engine_tasks(
     host: &Host,
     stop: &CancellationToken,
 ) -> watch::Receiver<Leadership> {
-    let leadership = follow(engine.clone());
-    let watch = keep_short(engine.clone(), host.engine, stop.child_token());
+    let leadership = spawn_leadership_monitor(engine.clone());
+    let watch = run_log_compaction(engine.clone(), host.engine, stop.child_token());
     spawn(watch);
     let fs = Arc::clone(&host.fs);
     let log_dir = Path::new(&config.data_dir).join("log");
@@ -255,7 +255,7 @@ fn spawn_engine_tasks(
     leadership
 }
 
-/// Common parts of all nodes.
+/// The configuration, identity and cluster components that every role needs, on Raft or on Redis.
 struct Common {
     config: NodeConfig,
     nodes: Arc<Nodes>,
@@ -265,7 +265,7 @@ struct Common {
     raft_id: u64,
 }
 
-async fn build(
+async fn build_role_service(
     config: NodeConfig,
     settings: Vec<Setting>,
     telemetry: &Telemetry,
@@ -273,8 +273,8 @@ async fn build(
     stop: &CancellationToken,
     counters: Arc<Counters>,
 ) -> Result<(RoleService, watch::Receiver<Leadership>), CannotStart> {
-    let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?;
-    other_store::warn(&config, &*host.fs, &telemetry.recent);
+    let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid_config)?;
+    other_store::warn_if_store_changed(&config, &*host.fs, &telemetry.recent);
     let (common, started) = start_role(config, telemetry, host, stop).await?;
     let Common { config, nodes, own_hello, forwarder, incarnation, raft_id } = common;
     let parts = Parts {
@@ -318,7 +318,7 @@ async fn start_role(
             let replicated = Replicated {
                 machine: LockState::new(Arc::clone(&telemetry.metrics)),
                 command_max: COMMAND_MAX,
-                noop: lock::noop(&ground.config),
+                noop: lock::empty_batch(&ground.config),
             };
             let metrics = Arc::clone(&telemetry.metrics);
             let role = |to_leader, config: &NodeConfig| {
@@ -330,7 +330,7 @@ async fn start_role(
             let replicated = Replicated {
                 machine: QueueState::new(),
                 command_max: queue::COMMAND_MAX,
-                noop: queue::noop(),
+                noop: queue::empty_batch(),
             };
             let metrics = Arc::clone(&telemetry.metrics);
             let role = |to_leader, _: &NodeConfig| {
@@ -341,7 +341,7 @@ async fn start_role(
         (Role::Queue, Store::Redis) => {
             on_redis::start_queue_role(config, telemetry, host, stop).await
         }
-        (Role::Cache, Store::Raft) => cache::on_raft(config, telemetry, host, stop).await,
-        (Role::Cache, Store::Redis) => cache::on_redis(config, host, stop).await,
+        (Role::Cache, Store::Raft) => cache::start_on_raft(config, telemetry, host, stop).await,
+        (Role::Cache, Store::Redis) => cache::start_on_redis(config, host, stop).await,
     }
 }

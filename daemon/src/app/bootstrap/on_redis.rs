@@ -38,7 +38,7 @@ pub(super) async fn open(
     let Some(redis) = config.redis.clone() else {
         return Err(CannotStart::config("STORE=redis, but REDIS_HOST is not set"));
     };
-    let store = redis.in_words();
+    let store = redis.describe_location();
     let nodes = Nodes::new();
     let own_hello = OwnHello::new(&config.node_id);
     let net = Arc::clone(&host.net);
@@ -77,7 +77,7 @@ pub(super) async fn start_queue_role(
     let Opened { common, link, store } = open(config, host, stop).await?;
     let config = &common.config;
     let me = queue::NodeIdentity {
-        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?,
+        node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid_config)?,
         incarnation: host.started_ms,
         address: config.advertise.clone(),
     };
@@ -112,9 +112,10 @@ pub(super) async fn start_queue_role(
 /// a Raft member and restarts on Redis waits for a peer that has also switched to Redis.
 pub(super) fn initial_peer_store_agreement(config: &NodeConfig) -> Agreement {
     let has_raft_data = || {
-        Owner::of(&RealFs, Path::new(&config.data_dir)).is_ok_and(|owner| owner.cluster.is_some())
+        Owner::read_from_dir(&RealFs, Path::new(&config.data_dir))
+            .is_ok_and(|owner| owner.cluster.is_some())
     };
-    if config.has_all_roles && config.seeds().next().is_some() && has_raft_data() {
+    if config.has_all_roles && config.seed_addresses().next().is_some() && has_raft_data() {
         Agreement::Doubted
     } else {
         Agreement::Unknown

@@ -13,10 +13,10 @@ use crate::telemetry::Recent;
 
 /// Warns if the STORE setting was changed or lost. The node is then healthy, but all its jobs or
 /// values seem to be gone.
-pub(super) fn warn(config: &NodeConfig, fs: &dyn Fs, recent: &Recent) {
+pub(super) fn warn_if_store_changed(config: &NodeConfig, fs: &dyn Fs, recent: &Recent) {
     if let Some(why) = explain_store_change(config, fs) {
         tracing::warn!("{why}");
-        recent.add_mistake(why);
+        recent.add_config_warning(why);
     }
 }
 
@@ -33,16 +33,16 @@ fn explain_store_change(config: &NodeConfig, fs: &dyn Fs) -> Option<Explanation>
     match config.store {
         Store::Redis if has_log => Some(Explanation::new(format!(
             "this node keeps its {what} in Redis, but DATA_DIR {dir} still has {what} from an \
-             earlier run with STORE=raft")).advise(Fix::restart("set STORE=raft to use them, or remove `identity`, `log` and `snapshots` there"))),
+             earlier run with STORE=raft")).with_fix_in_message(Fix::restart("set STORE=raft to use them, or remove `identity`, `log` and `snapshots` there"))),
         // This matches only at the first start with Raft, because that start creates the log.
-        Store::Raft if !has_log && used_redis(config, fs) => Some(Explanation::new(format!(
+        Store::Raft if !has_log && has_used_redis(config, fs) => Some(Explanation::new(format!(
             "this node keeps its {what} in Raft from now on, but it has used Redis before (DATA_DIR \
-             {dir}): the {what} in Redis are not copied")).advise(Fix::restart("set STORE=redis to use them"))),
+             {dir}): the {what} in Redis are not copied")).with_fix_in_message(Fix::restart("set STORE=redis to use them"))),
         Store::Redis | Store::Raft => None,
     }
 }
 
-fn used_redis(config: &NodeConfig, fs: &dyn Fs) -> bool {
+fn has_used_redis(config: &NodeConfig, fs: &dyn Fs) -> bool {
     let names = fs.list(Path::new(&config.data_dir));
     names.is_ok_and(|names| names.iter().any(|name| name == LastUsed::FILE))
 }
@@ -50,8 +50,8 @@ fn used_redis(config: &NodeConfig, fs: &dyn Fs) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::app::dev::lock_node;
-    use crate::raft::storage::fs::{SimFs, replace};
+    use crate::app::dev::lock_node_config;
+    use crate::raft::storage::fs::{SimFs, replace_file_atomically};
 
     #[test]
     fn data_left_in_the_other_store_causes_a_warning() {
@@ -59,9 +59,10 @@ mod tests {
             let fs = SimFs::new();
             for (dir, name) in files {
                 fs.create_dir_all(Path::new(dir)).unwrap();
-                replace(&fs, Path::new(dir), name, b"x").unwrap();
+                replace_file_atomically(&fs, Path::new(dir), name, b"x").unwrap();
             }
-            let config = NodeConfig { role, store, ..lock_node(0, &[1], Path::new("/data")) };
+            let config =
+                NodeConfig { role, store, ..lock_node_config(0, &[1], Path::new("/data")) };
             explain_store_change(&config, &fs).unwrap_or_default().message
         };
         let node = "/data/node-lock-1";

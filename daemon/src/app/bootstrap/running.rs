@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{CannotStart, Host, build, discovery};
+use super::{CannotStart, Host, build_role_service, discovery};
 use crate::app::shutdown_notice::ShutdownNotice;
 use crate::app::threads::DedicatedRuntime;
 use crate::node::{RoleDispatcher, RoleService, RunningRole, gauges};
@@ -102,7 +102,10 @@ impl RunningNode {
         telemetry: Telemetry,
         host: Host,
     ) -> Result<Self, CannotStart> {
-        let net = host.security.as_ref().map(|security| security.dialing(Arc::clone(&host.net)));
+        let net = host
+            .security
+            .as_ref()
+            .map(|security| security.wrap_network_in_tls(Arc::clone(&host.net)));
         let host = Host { net: net.unwrap_or(host.net), ..host };
         let listener = listen(&config, &host.net, &telemetry.recent).await?;
         let shared = Shared::default();
@@ -126,7 +129,7 @@ impl RunningNode {
         let mixed = for_clients("mixed").await?;
         let node = Self { config, first, others, overflow, mixed, shared, server, span };
         node.serve(listener, host);
-        let listen = node.config.listen();
+        let listen = node.config.listen_address();
         let advertise = &node.config.advertise;
         tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, "listening");
         Ok(node)
@@ -190,8 +193,8 @@ impl RunningNode {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn failed(&self) -> Explanation {
-        select_all(self.roles().map(|role| role.failed().boxed())).await.0
+    pub async fn wait_for_failure(&self) -> Explanation {
+        select_all(self.roles().map(|role| role.wait_for_engine_failure().boxed())).await.0
     }
 
     /// Waits until the node learns that it was removed from its Raft groups. The caller should then
@@ -199,7 +202,7 @@ impl RunningNode {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn removed(&self) {
+    pub async fn wait_until_removed(&self) {
         let groups: Vec<&RaftGroup> = self.roles().filter_map(StartedRole::raft).collect();
         if groups.is_empty() {
             return std::future::pending().await;
@@ -208,7 +211,7 @@ impl RunningNode {
         // Wait for removal from every group that this node has joined, because the remaining groups
         // may need its vote to remove it.
         for raft in groups {
-            if raft.initialized().await {
+            if raft.is_initialized().await {
                 raft.removal().cancelled().await;
             }
         }
@@ -219,8 +222,8 @@ impl RunningNode {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn observed_address(&self) -> String {
-        self.service().parts().discovery.observed_address().await
+    pub async fn wait_for_address_change(&self) -> String {
+        self.service().parts().discovery.wait_for_observed_address().await
     }
 
     /// Transfers leadership, finishes requests in flight, and stops.
@@ -244,11 +247,11 @@ async fn listen(
     net: &Net,
     recent: &Recent,
 ) -> Result<Box<dyn Listener>, CannotStart> {
-    let listen = config.listen();
+    let listen = config.listen_address();
     let listener = network_for_role(config, net).listen(&listen).await.map_err(|error| {
         let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
         let what = Explanation::new(format!("{CANNOT_LISTEN} {listen}: {error}"));
-        CannotStart::unavailable(what.of(Condition::CannotListen { is_in_use }).advise(Fix::start(
+        CannotStart::unavailable(what.with_condition(Condition::CannotListen { is_in_use }).with_fix_in_message(Fix::start(
             "set NODE_HOST and NODE_PORT to a free address of this host, or stop the program \
              that listens there (ss -ltnp)",
         )))
@@ -256,13 +259,13 @@ async fn listen(
     // On Debian, /etc/hosts maps the machine's own host name to a loopback address.
     let local = listener.local_addr().ok().filter(|local| local.ip().is_loopback());
     if let Some(local) = local.filter(|_| config.has_all_roles && !is_loopback(&listen))
-        && config.seeds().next().is_some()
+        && config.seed_addresses().next().is_some()
     {
         let what = format!("NODE_HOST={} is the loopback address {local} here", config.host);
         let why = Explanation::new(format!("{what}, which other machines cannot reach"))
-            .advise(Fix::restart("remove NODE_HOST"));
+            .with_fix_in_message(Fix::restart("remove NODE_HOST"));
         tracing::warn!("{why}");
-        recent.add_mistake(why);
+        recent.add_config_warning(why);
     }
     Ok(listener)
 }
@@ -298,7 +301,8 @@ impl StartedRole {
         let is_simulated = host.log.writer != WriterKind::Thread;
         let host = Host { net: network_for_role(&config, &host.net), seed, ..host };
         let building = async move {
-            build(config, settings, &telemetry, &host, &shared.stop, shared.counters).await
+            build_role_service(config, settings, &telemetry, &host, &shared.stop, shared.counters)
+                .await
         };
         let building = building.instrument(span.clone()).boxed();
         if !has_all_roles {
@@ -346,10 +350,14 @@ impl StartedRole {
         spawn(until.clone().run_until_cancelled_owned(gauges::update_metrics_on_each_scrape(
             self.service.clone(),
         )));
-        spawn(gauges::watch(self.service.clone(), self.leadership.clone(), until.clone()));
+        spawn(gauges::run_metrics_updater(
+            self.service.clone(),
+            self.leadership.clone(),
+            until.clone(),
+        ));
     }
 
-    async fn failed(&self) -> Explanation {
+    async fn wait_for_engine_failure(&self) -> Explanation {
         if self.raft().is_none() {
             return std::future::pending().await;
         }
@@ -364,7 +372,7 @@ impl StartedRole {
         self.service.parts().telemetry.readiness.set_stopping();
         // Record the shutdown time in the Raft log first, while there is still a majority: the
         // other nodes may be stopping too.
-        self.service.note_time().await;
+        self.service.record_cluster_time().await;
         // If leaving times out, the other nodes detect the departure on their own.
         match &self.service.parts().role {
             RunningRole::Lock(_) => {}
@@ -372,7 +380,7 @@ impl StartedRole {
                 drop(tokio::time::timeout(HANDOVER_TIMEOUT, role.leave()).await);
             }
             RunningRole::Cache(role) => {
-                drop(tokio::time::timeout(WRITE_BACK_TIMEOUT, role.write_back()).await);
+                drop(tokio::time::timeout(WRITE_BACK_TIMEOUT, role.flush_before_leaving()).await);
                 drop(tokio::time::timeout(HANDOVER_TIMEOUT, role.leave()).await);
             }
         }
@@ -390,9 +398,9 @@ impl StartedRole {
         // A Raft member sends no leave notice, because it must count as down until it returns.
         let is_missed = raft.is_some_and(|raft| !raft.removal().is_cancelled());
         if let Some(notice) =
-            ShutdownNotice::of(&parts.me.config, &parts.net).filter(|_| !is_missed)
+            ShutdownNotice::for_node(&parts.me.config, &parts.net).filter(|_| !is_missed)
         {
-            notice.leave(parts.nodes.list()).await;
+            notice.announce_clean_shutdown(parts.nodes.list()).await;
         }
         if let Some(raft) = raft {
             raft.shutdown().await;

@@ -111,22 +111,23 @@ impl Cluster {
     }
 
     /// Returns the index of the node called `name`.
-    pub(super) fn number(&self, name: &str) -> Result<usize, StepError> {
+    pub(super) fn node_index(&self, name: &str) -> Result<usize, StepError> {
         let found = self.nodes().iter().position(|(node, _)| node == name);
         found.ok_or_else(|| StepError::new(format!("no node is named {name}")))
     }
 
     /// Fetches the Raft status of each node.
-    pub(super) async fn statuses(&self) -> Vec<Result<RaftStatus, Fault>> {
-        join_few(self.asked.iter().map(status)).await
+    pub(super) async fn fetch_raft_statuses(&self) -> Vec<Result<RaftStatus, Fault>> {
+        join_few(self.asked.iter().map(fetch_raft_status)).await
     }
 
     /// Waits for a leader of the highest term that a quorum has recently acknowledged, and returns
     /// its status.
-    pub(super) async fn leader(&self) -> Result<RaftStatus, StepError> {
+    pub(super) async fn wait_for_leader(&self) -> Result<RaftStatus, StepError> {
         let begun = Instant::now();
         loop {
-            let all: Vec<_> = self.statuses().await.into_iter().filter_map(Result::ok).collect();
+            let all: Vec<_> =
+                self.fetch_raft_statuses().await.into_iter().filter_map(Result::ok).collect();
             let term = all.iter().map(|status| status.term).max().unwrap_or_default();
             let found = all.into_iter().find(|status| {
                 let fresh =
@@ -145,7 +146,7 @@ impl Cluster {
     }
 }
 
-async fn status(of: &Client) -> Result<RaftStatus, Fault> {
+async fn fetch_raft_status(of: &Client) -> Result<RaftStatus, Fault> {
     let options = CallOptions { timeout: Duration::from_secs(1), ..CallOptions::default() };
     let reply = of.admin(AdminRequest::RaftStatus, options).await?.result?;
     let AdminReply::Raft(status) = reply else {

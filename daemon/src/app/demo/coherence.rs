@@ -1,4 +1,5 @@
-//! The cache: all nodes return the latest value, and keep serving when their leader is killed.
+//! Demo steps in which all cache nodes return the latest value, and keep serving when their leader
+//! is killed.
 
 use std::time::Duration;
 
@@ -16,8 +17,11 @@ const WAIT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sets a key at one node, and reads it at the others.
-pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
-    narrator.step("Every node serves every key, and the value is never stale");
+pub(super) async fn run_coherence_step(
+    stage: &Stage,
+    narrator: &mut Narrator,
+) -> Result<(), StepError> {
+    narrator.begin_step("Every node serves every key, and the value is never stale");
     let nodes = clients(stage);
     let [first, second, third] = &nodes[..] else {
         return Err(StepError::new("expected three cache nodes"));
@@ -27,7 +31,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         [("blue", first, [second, third]), ("green", third, [first, second])]
     {
         let set = writer.set(KEY, color).await?;
-        narrator.fact(
+        narrator.print_action_result(
             format_args!("set {KEY}={color} at {}", set.served_by),
             format_args!("version {}", set.version),
         );
@@ -35,8 +39,11 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
             let read = node.get(KEY).await?;
             let place =
                 if read.source == Source::Shared { "its own replica" } else { "the leader" };
-            narrator.fact(format_args!("{} reads from {place}", read.served_by), text(&read));
-            if text(&read) != color || read.version != set.version {
+            narrator.print_action_result(
+                format_args!("{} reads from {place}", read.served_by),
+                value_as_text(&read),
+            );
+            if value_as_text(&read) != color || read.version != set.version {
                 return Err(StepError::new(format!("a stale value: {read:?}")));
             }
         }
@@ -46,14 +53,14 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
 
 /// Kills the cache leader. The values survive, reads continue until the read leases expire, and
 /// writes wait for an election.
-pub(super) async fn lose_leader(
+pub(super) async fn kill_cache_leader(
     stage: &mut Stage,
     narrator: &mut Narrator,
 ) -> Result<(), StepError> {
-    narrator.step("The leader of the cache is killed");
+    narrator.begin_step("The leader of the cache is killed");
     let nodes = clients(stage);
-    let leader = stage.caches.leader().await?.node;
-    let number = stage.caches.number(&leader)?;
+    let leader = stage.caches.wait_for_leader().await?.node;
+    let number = stage.caches.node_index(&leader)?;
     stage.caches.kill(number).await?;
     narrator.say(format_args!("kill {leader}, the leader, without a shutdown"));
     let live = nodes.iter().enumerate().filter(|(at, _)| *at != number);
@@ -64,13 +71,16 @@ pub(super) async fn lose_leader(
     let begun = Instant::now();
     let read = reader.get(KEY).await?;
     let when = if read.source == Source::Shared { "under its lease" } else { "after the election" };
-    narrator.fact(format_args!("{} reads {} {when}", read.served_by, text(&read)), since(begun));
+    narrator.print_action_result(
+        format_args!("{} reads {} {when}", read.served_by, value_as_text(&read)),
+        since(begun),
+    );
     let begun = Instant::now();
     let red = writer.set(KEY, "red").await?;
-    narrator.fact(format_args!("{} sets red", red.served_by), since(begun));
+    narrator.print_action_result(format_args!("{} sets red", red.served_by), since(begun));
     let read = reader.get(KEY).await?;
-    narrator.fact(format_args!("{} reads", read.served_by), text(&read));
-    if text(&read) != "red" {
+    narrator.print_action_result(format_args!("{} reads", read.served_by), value_as_text(&read));
+    if value_as_text(&read) != "red" {
         return Err(StepError::new(format!("a stale value: {read:?}")));
     }
     stage.caches.start_node(number).await.map_err(|error| StepError::new(error.what.message))?;
@@ -78,8 +88,8 @@ pub(super) async fn lose_leader(
     let back =
         nodes.get(number).ok_or_else(|| StepError::new("the killed cache node did not restart"))?;
     let read = back.get(KEY).await?;
-    narrator.fact(format_args!("{leader} is back, and reads"), text(&read));
-    if text(&read) != "red" {
+    narrator.print_action_result(format_args!("{leader} is back, and reads"), value_as_text(&read));
+    if value_as_text(&read) != "red" {
         return Err(StepError::new(format!("a stale value: {read:?}")));
     }
     Ok(())
@@ -105,6 +115,6 @@ async fn wait_until_all_serve(nodes: &[CacheClient]) -> Result<(), StepError> {
     }
 }
 
-fn text(read: &Read) -> String {
+fn value_as_text(read: &Read) -> String {
     String::from_utf8_lossy(read.as_bytes().unwrap_or_default()).into_owned()
 }

@@ -11,37 +11,46 @@ use super::{Narrator, Stage, StepError, peers};
 const LOCK: &str = "deploy/prod";
 const TTL: Duration = Duration::from_secs(15);
 
-pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
-    narrator.step("Two owners want one lock");
+pub(super) async fn run_contention_step(
+    stage: &Stage,
+    narrator: &mut Narrator,
+) -> Result<(), StepError> {
+    narrator.begin_step("Two owners want one lock");
     let alice = stage.session("alice", TTL).await?;
     let bob = stage.session("bob", TTL).await?;
     let begun = Instant::now();
     let held = alice.acquire(LOCK, &Acquire::exclusive()).await?;
     let first = held.token();
-    narrator.fact(format_args!("alice acquires {LOCK} in {}", since(begun)), token(first.0));
+    narrator.print_action_result(
+        format_args!("alice acquires {LOCK} in {}", since(begun)),
+        token(first.0),
+    );
 
     let refused = bob.acquire(LOCK, &Acquire::exclusive().wait(Duration::ZERO)).await;
     let Err(LockError::WouldBlock { holders, .. }) = refused else {
         return Err(StepError::new(format!("bob got the lock that alice holds: {refused:?}")));
     };
     let holder = holders.first().map(|h| h.owner.to_string()).unwrap_or_default();
-    narrator.fact("bob asks without waiting", format_args!("refused: {holder} holds it"));
+    narrator.print_action_result(
+        "bob asks without waiting",
+        format_args!("refused: {holder} holds it"),
+    );
 
     let waiting = tokio::spawn(async move {
         let granted = bob.acquire(LOCK, &Acquire::exclusive()).await;
         (granted, Instant::now(), bob)
     });
-    let view = peers::lock_with_waiters(stage, LOCK, 1).await?;
+    let view = peers::wait_for_waiter_count(stage, LOCK, 1).await?;
     let place =
         view.waiters.first().map(|w| format!("{} is number {} in the queue", w.owner, w.position));
-    narrator.fact("bob asks again and waits", place.unwrap_or_default());
+    narrator.print_action_result("bob asks again and waits", place.unwrap_or_default());
 
     let released = Instant::now();
     held.release().await?;
     let (granted, at, bob) = waiting.await.map_err(|e| StepError::new(e.to_string()))?;
     let granted = granted?;
     let took = at.saturating_duration_since(released).as_micros();
-    narrator.fact(
+    narrator.print_action_result(
         format_args!(
             "alice releases it; bob gets it {}.{} ms later",
             took / 1_000,

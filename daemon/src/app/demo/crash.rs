@@ -23,13 +23,16 @@ pub(super) struct Killed {
     held: LockGuard,
 }
 
-pub(super) async fn kill(stage: &mut Stage, narrator: &mut Narrator) -> Result<Killed, StepError> {
-    narrator.step("The leader is killed, and the lock survives");
+pub(super) async fn run_leader_kill_step(
+    stage: &mut Stage,
+    narrator: &mut Narrator,
+) -> Result<Killed, StepError> {
+    narrator.begin_step("The leader is killed, and the lock survives");
     let holder = stage.session("carol", TTL).await?;
     let held = holder.acquire(LOCK, &Acquire::exclusive()).await?;
-    narrator.fact(format_args!("carol acquires {LOCK}"), token(held.token().0));
-    let before = stage.cluster.leader().await?;
-    let number = stage.cluster.number(&before.node)?;
+    narrator.print_action_result(format_args!("carol acquires {LOCK}"), token(held.token().0));
+    let before = stage.cluster.wait_for_leader().await?;
+    let number = stage.cluster.node_index(&before.node)?;
 
     let begun = Instant::now();
     stage.cluster.kill(number).await?;
@@ -39,15 +42,15 @@ pub(super) async fn kill(stage: &mut Stage, narrator: &mut Narrator) -> Result<K
     ));
     let found = holder.validate(LOCK, held.token()).await?;
     let answered = since(begun);
-    let after = stage.cluster.leader().await?;
-    narrator.fact(
+    let after = stage.cluster.wait_for_leader().await?;
+    narrator.print_action_result(
         format_args!("{} leads, in term {}", after.node, after.term),
         format_args!("{answered} after the kill"),
     );
     let Some(found) = found else {
         return Err(StepError::new("carol lost her lock when the leader was killed"));
     };
-    narrator.fact(
+    narrator.print_action_result(
         format_args!("{} knows that {} holds {LOCK}", after.node, found.owner),
         format_args!("the same {}", token(found.token.0)),
     );
@@ -61,7 +64,7 @@ pub(super) async fn kill(stage: &mut Stage, narrator: &mut Narrator) -> Result<K
             "mallory was not refused the lock that carol holds: {refused:?}"
         )));
     };
-    narrator.fact(
+    narrator.print_action_result(
         "mallory tries to take it",
         refused.err().map(|error| error.to_string()).unwrap_or_default(),
     );
@@ -71,26 +74,30 @@ pub(super) async fn kill(stage: &mut Stage, narrator: &mut Narrator) -> Result<K
     Ok(Killed { number, name: before.node, holder, held })
 }
 
-pub(super) async fn restart(
+pub(super) async fn run_restart_step(
     stage: &mut Stage,
     narrator: &mut Narrator,
     killed: Killed,
 ) -> Result<(), StepError> {
-    narrator.step("The killed node comes back");
+    narrator.begin_step("The killed node comes back");
     let begun = Instant::now();
     let Killed { number, name, holder, held } = killed;
     let start = stage.cluster.start_node(number).await;
     start.map_err(|error| StepError::new(error.what.message))?;
-    narrator.fact(format_args!("{name} restarts with its existing data"), since(begun));
-    let leader = stage.cluster.leader().await?;
+    narrator
+        .print_action_result(format_args!("{name} restarts with its existing data"), since(begun));
+    let leader = stage.cluster.wait_for_leader().await?;
     let back = wait_until_caught_up(stage, number, leader.committed).await?;
-    narrator.fact(
+    narrator.print_action_result(
         format_args!("it follows {}", back.leader.clone().unwrap_or_default()),
         format_args!("all {} entries applied {} after the start", back.applied, since(begun)),
     );
     let found = holder.validate(LOCK, held.token()).await?;
     let Some(found) = found else { return Err(StepError::new("carol lost her lock")) };
-    narrator.fact(format_args!("{} still holds {LOCK}", found.owner), token(found.token.0));
+    narrator.print_action_result(
+        format_args!("{} still holds {LOCK}", found.owner),
+        token(found.token.0),
+    );
     held.release().await?;
     holder.close().await?;
     Ok(())
@@ -103,7 +110,7 @@ async fn wait_until_caught_up(
     index: u64,
 ) -> Result<RaftStatus, StepError> {
     loop {
-        let said = stage.cluster.statuses().await.into_iter().nth(number);
+        let said = stage.cluster.fetch_raft_statuses().await.into_iter().nth(number);
         if let Some(Ok(status)) = said
             && status.state == "follower"
             && status.leader.is_some()

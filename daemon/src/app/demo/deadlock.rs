@@ -13,8 +13,11 @@ const FIRST: &str = "account/1";
 const SECOND: &str = "account/2";
 const TTL: Duration = Duration::from_secs(15);
 
-pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
-    narrator.step("A request that would cause a deadlock is refused, with the reason");
+pub(super) async fn run_deadlock_step(
+    stage: &Stage,
+    narrator: &mut Narrator,
+) -> Result<(), StepError> {
+    narrator.begin_step("A request that would cause a deadlock is refused, with the reason");
     let alice = stage.session("alice", TTL).await?;
     let bob = stage.session("bob", TTL).await?;
     let how = Acquire::exclusive();
@@ -26,7 +29,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         let how = how.clone();
         async move { alice.acquire(SECOND, &how).await }
     });
-    peers::lock_with_waiters(stage, SECOND, 1).await?;
+    peers::wait_for_waiter_count(stage, SECOND, 1).await?;
     narrator.say(format_args!("alice waits for {SECOND}"));
 
     let begun = Instant::now();
@@ -34,8 +37,10 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     let Err(LockError::Deadlock(cycle)) = refused else {
         return Err(StepError::new(format!("bob was not refused: {refused:?}")));
     };
-    narrator
-        .fact(format_args!("bob asks for {FIRST}"), format_args!("refused in {}:", since(begun)));
+    narrator.print_action_result(
+        format_args!("bob asks for {FIRST}"),
+        format_args!("refused in {}:", since(begun)),
+    );
     for step in &cycle {
         let waiter = &step.waiter;
         let lock = &step.lock;
@@ -47,7 +52,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     }
     of_bob.release().await?;
     let granted = waiting.await.map_err(|e| StepError::new(e.to_string()))??;
-    narrator.fact(
+    narrator.print_action_result(
         format_args!("bob releases {SECOND}: alice gets it"),
         format_args!("tokens {} and {}", of_alice.token().0, granted.token().0),
     );

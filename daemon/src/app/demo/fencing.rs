@@ -30,8 +30,11 @@ struct Woken {
     written: Result<(), CacheError>,
 }
 
-pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
-    narrator.step("A paused holder wakes up too late, and is fenced off");
+pub(super) async fn run_fencing_step(
+    stage: &Stage,
+    narrator: &mut Narrator,
+) -> Result<(), StepError> {
+    narrator.begin_step("A paused holder wakes up too late, and is fenced off");
     let node =
         stage.caches.nodes().pop().ok_or_else(|| StepError::new("there is no cache node"))?;
     let cache = CacheClient::new(&client_of(&node.1));
@@ -43,7 +46,10 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     };
     let old = took.await.map_err(|_| StepError::new("dave's program ended early"))??;
     let paused = Instant::now();
-    narrator.fact(format_args!("dave acquires {LOCK} with a lease of 1 s"), token(old.0));
+    narrator.print_action_result(
+        format_args!("dave acquires {LOCK} with a lease of 1 s"),
+        token(old.0),
+    );
     narrator.say("dave checks that he holds the lock; then his whole program is paused");
 
     let erin = stage.session("erin", Duration::from_secs(15)).await?;
@@ -52,7 +58,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         return Err(StepError::new("erin got the lock while dave's lease ran"));
     }
     let held = erin.acquire(LOCK, &Acquire::exclusive()).await?;
-    narrator.fact(
+    narrator.print_action_result(
         format_args!(
             "dave's lease and the lock delay expire; erin gets the lock after {}",
             since(paused)
@@ -60,10 +66,16 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         token(held.token().0),
     );
     cache.clone().fenced(held.token()).set(KEY, "by erin").await?;
-    narrator.fact(format_args!("erin sets the key {KEY} in the cache, with her token"), "accepted");
+    narrator.print_action_result(
+        format_args!("erin sets the key {KEY} in the cache, with her token"),
+        "accepted",
+    );
     drop(wake);
     let woken = program.await.map_err(|e| StepError::new(e.to_string()))??;
-    narrator.fact("dave wakes up and sets it with his token", describe_write(&woken.written));
+    narrator.print_action_result(
+        "dave wakes up and sets it with his token",
+        describe_write(&woken.written),
+    );
     let is_refused = matches!(woken.written, Err(CacheError::StaleFence { .. }));
     let fenced = is_refused && cache.get(KEY).await?.as_bytes() == Some(b"by erin");
     if !woken.was_valid || !fenced {
@@ -71,8 +83,10 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
             "the cache accepted a write from a holder that had lost the lock",
         ));
     }
-    narrator
-        .fact("dave checks his lock again", if woken.is_valid { "good" } else { "he has lost it" });
+    narrator.print_action_result(
+        "dave checks his lock again",
+        if woken.is_valid { "good" } else { "he has lost it" },
+    );
     if woken.is_valid || erin.validate(LOCK, old).await?.is_some() {
         return Err(StepError::new("dave's token is still valid"));
     }

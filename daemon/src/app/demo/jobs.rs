@@ -18,13 +18,16 @@ const SHORT: Duration = Duration::from_millis(500);
 /// Longest wait for a job.
 const WAIT: Duration = Duration::from_secs(10);
 
-pub(super) async fn show(stage: &mut Stage, narrator: &mut Narrator) -> Result<(), StepError> {
-    narrator.step("A job survives its consumer, and the leader of its queue");
+pub(super) async fn run_job_failover_step(
+    stage: &mut Stage,
+    narrator: &mut Narrator,
+) -> Result<(), StepError> {
+    narrator.begin_step("A job survives its consumer, and the leader of its queue");
     let producer = Producer::new(&stage.client, QUEUE)?;
     let invoice = Job::new("invoice 1").id("invoice-1")?;
     let begun = Instant::now();
     producer.push(&invoice).await?;
-    narrator.fact(
+    narrator.print_action_result(
         "push invoice-1 through a lock node, which forwards it",
         format_args!("on a majority of the disks after {}", since(begun)),
     );
@@ -32,7 +35,7 @@ pub(super) async fn show(stage: &mut Stage, narrator: &mut Narrator) -> Result<(
     let Status::Duplicate(state) = again.status else {
         return Err(StepError::new("a repeated push added a second job"));
     };
-    narrator.fact(
+    narrator.print_action_result(
         "the producer repeats the push, as if the answer was lost",
         format_args!("a duplicate, {}", state.as_str()),
     );
@@ -40,17 +43,20 @@ pub(super) async fn show(stage: &mut Stage, narrator: &mut Narrator) -> Result<(
     let alice = consumer(&stage.client, "alice", SHORT)?;
     let lost = alice.next(WAIT).await?.ok_or_else(|| StepError::new("alice found no job"))?;
     let old = lost.receipt().clone();
-    narrator.fact("alice pops it with a lease of 500 ms, and dies", format_args!("receipt {old}"));
+    narrator.print_action_result(
+        "alice pops it with a lease of 500 ms, and dies",
+        format_args!("receipt {old}"),
+    );
     drop(lost);
 
-    let leader = stage.queues.leader().await?;
-    stage.queues.kill(stage.queues.number(&leader.node)?).await?;
+    let leader = stage.queues.wait_for_leader().await?;
+    stage.queues.kill(stage.queues.node_index(&leader.node)?).await?;
     narrator.say(format_args!("kill {}, the leader of the queue nodes", leader.node));
 
     let bob = consumer(&stage.client, "bob", WAIT)?;
     let begun = Instant::now();
     let job = bob.next(WAIT).await?.ok_or_else(|| StepError::new("the job is lost"))?;
-    narrator.fact(
+    narrator.print_action_result(
         format_args!("bob gets the job {} later, attempt {}", since(begun), job.attempt()),
         format_args!("receipt {}", job.receipt()),
     );
@@ -63,14 +69,17 @@ pub(super) async fn show(stage: &mut Stage, narrator: &mut Narrator) -> Result<(
     if answer != Outcome::Settled(vec![Settled::Stale]) {
         return Err(StepError::new(format!("a stale receipt was accepted: {answer:?}")));
     }
-    narrator.fact("alice wakes up and acknowledges the job", "refused: her receipt is stale");
+    narrator.print_action_result(
+        "alice wakes up and acknowledges the job",
+        "refused: her receipt is stale",
+    );
     job.ack().await?;
-    let left = stats(&stage.client, &queue).await?;
-    narrator.fact("bob acknowledges it", counts(&left));
+    let left = fetch_queue_stats(&stage.client, &queue).await?;
+    narrator.print_action_result("bob acknowledges it", format_job_counts(&left));
     if left.ready + left.leased + left.delayed + left.dead > 0 {
         return Err(StepError::new("the queue is not empty"));
     }
-    let number = stage.queues.number(&leader.node)?;
+    let number = stage.queues.node_index(&leader.node)?;
     stage.queues.start_node(number).await.map_err(|error| StepError::new(error.what.message))
 }
 
@@ -93,7 +102,7 @@ pub(super) fn queue() -> Result<Name, StepError> {
 }
 
 /// Formats the job counts of a queue.
-pub(super) fn counts(stats: &Stats) -> String {
+pub(super) fn format_job_counts(stats: &Stats) -> String {
     let Stats { ready, delayed, leased, dead, .. } = stats;
     format!("{ready} ready, {delayed} delayed, {leased} leased, {dead} dead")
 }
@@ -119,7 +128,7 @@ pub(super) async fn read_queue(client: &Client, query: Query) -> Result<QueryRes
     Err(StepError::new(format!("unexpected reply: {reply:?}")))
 }
 
-pub(super) async fn stats(client: &Client, queue: &Name) -> Result<Stats, StepError> {
+pub(super) async fn fetch_queue_stats(client: &Client, queue: &Name) -> Result<Stats, StepError> {
     let seen = read_queue(client, Query::Stats { queue: queue.clone() }).await?;
     if let QueryResult::Stats(Some(stats)) = seen {
         return Ok(stats);

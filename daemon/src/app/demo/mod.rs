@@ -93,7 +93,7 @@ pub async fn run(recent: Recent) -> ExitCode {
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
         Err(error) => {
-            report::failure(format_args!("cannot listen for signals: {error}"));
+            report::print_failure(format_args!("cannot listen for signals: {error}"));
             return exit::INTERNAL.into();
         }
     };
@@ -102,7 +102,7 @@ pub async fn run(recent: Recent) -> ExitCode {
     let told = tokio::select! {
         told = Box::pin(tour(&mut narrator, &data, &recent)) => told,
         signal = signals.next() => {
-            report::failure(format_args!("stopped by {signal}"));
+            report::print_failure(format_args!("stopped by {signal}"));
             return ExitCode::from(130);
         }
     };
@@ -112,9 +112,12 @@ pub async fn run(recent: Recent) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(broken) => {
-            report::failure(format_args!("{} failed: {broken}", narrator.place()));
-            for line in recent.list().iter().rev().take(5).rev() {
-                report::failure(format_args!("recent log line: {line}"));
+            report::print_failure(format_args!(
+                "{} failed: {broken}",
+                narrator.describe_position()
+            ));
+            for line in recent.warnings().iter().rev().take(5).rev() {
+                report::print_failure(format_args!("recent log line: {line}"));
             }
             exit::UNHEALTHY.into()
         }
@@ -123,17 +126,18 @@ pub async fn run(recent: Recent) -> ExitCode {
 
 async fn tour(narrator: &mut Narrator, data: &DataDir, recent: &Recent) -> Result<(), StepError> {
     let mut stage = with_step_timeout(Box::pin(start_clusters(narrator, data, recent))).await?;
-    with_step_timeout(Box::pin(contend::show(&stage, narrator))).await?;
-    with_step_timeout(Box::pin(readers::show(&stage, narrator))).await?;
-    with_step_timeout(Box::pin(deadlock::show(&stage, narrator))).await?;
-    let killed = with_step_timeout(Box::pin(crash::kill(&mut stage, narrator))).await?;
-    with_step_timeout(Box::pin(fencing::show(&stage, narrator))).await?;
-    with_step_timeout(Box::pin(crash::restart(&mut stage, narrator, killed))).await?;
-    with_step_timeout(Box::pin(jobs::show(&mut stage, narrator))).await?;
-    with_step_timeout(Box::pin(retries::show(&stage, narrator))).await?;
-    with_step_timeout(Box::pin(coherence::show(&stage, narrator))).await?;
-    with_step_timeout(Box::pin(coherence::lose_leader(&mut stage, narrator))).await?;
-    with_step_timeout(Box::pin(peers::show(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(contend::run_contention_step(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(readers::run_shared_lock_step(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(deadlock::run_deadlock_step(&stage, narrator))).await?;
+    let killed =
+        with_step_timeout(Box::pin(crash::run_leader_kill_step(&mut stage, narrator))).await?;
+    with_step_timeout(Box::pin(fencing::run_fencing_step(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(crash::run_restart_step(&mut stage, narrator, killed))).await?;
+    with_step_timeout(Box::pin(jobs::run_job_failover_step(&mut stage, narrator))).await?;
+    with_step_timeout(Box::pin(retries::run_retry_step(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(coherence::run_coherence_step(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(coherence::kill_cache_leader(&mut stage, narrator))).await?;
+    with_step_timeout(Box::pin(peers::run_cluster_status_step(&stage, narrator))).await?;
     with_step_timeout(Box::pin(stage.caches.stop())).await?;
     with_step_timeout(Box::pin(stage.queues.stop())).await?;
     with_step_timeout(Box::pin(stage.cluster.stop())).await
@@ -153,16 +157,21 @@ async fn start_clusters(
     data: &DataDir,
     recent: &Recent,
 ) -> Result<Stage, StepError> {
-    narrator.step("A cluster of three lock nodes, three queue nodes and three cache nodes");
+    narrator.begin_step("A cluster of three lock nodes, three queue nodes and three cache nodes");
     let begun = Instant::now();
     let [cluster, queues, caches] = cluster::start(data.path(), recent).await?;
     let all = [&cluster, &queues, &caches];
     for (name, address) in all.into_iter().flat_map(Cluster::nodes) {
-        narrator.fact(format_args!("{name} is listening"), address);
+        narrator.print_action_result(format_args!("{name} is listening"), address);
     }
-    narrator.fact("data directory (removed when the demo ends)", data.path().display());
-    for leader in [cluster.leader().await?, queues.leader().await?, caches.leader().await?] {
-        narrator.fact(
+    narrator
+        .print_action_result("data directory (removed when the demo ends)", data.path().display());
+    for leader in [
+        cluster.wait_for_leader().await?,
+        queues.wait_for_leader().await?,
+        caches.wait_for_leader().await?,
+    ] {
+        narrator.print_action_result(
             format_args!("{} is elected in term {}", leader.node, leader.term),
             narration::since(begun),
         );

@@ -21,38 +21,38 @@ impl Narrator {
     }
 
     /// Starts the next step.
-    pub(super) fn step(&mut self, title: &str) {
+    pub(super) fn begin_step(&mut self, title: &str) {
         if self.steps > 0 {
-            report::line("");
+            report::print_line("");
         }
         self.steps += 1;
         title.clone_into(&mut self.title);
         "its beginning".clone_into(&mut self.last);
-        report::line(format_args!("{}. {title}", self.steps));
+        report::print_line(format_args!("{}. {title}", self.steps));
     }
 
-    /// Prints what happened.
+    /// Prints a line of narration for the current step.
     pub(super) fn say(&mut self, text: impl Display) {
         self.last = text.to_string();
-        report::line(format_args!("   {text}"));
+        report::print_line(format_args!("   {text}"));
     }
 
     /// Prints an action and its result.
-    pub(super) fn fact(&mut self, what: impl Display, seen: impl Display) {
+    pub(super) fn print_action_result(&mut self, what: impl Display, seen: impl Display) {
         self.last = what.to_string();
-        report::line(format_args!("   {:<66} {seen}", self.last));
+        report::print_line(format_args!("   {:<66} {seen}", self.last));
     }
 
     /// Describes the current step and the last printed line, for a failure message.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn describe_position(&self) -> String {
         format!("step {} ({}), after \"{}\"", self.steps, self.title, self.last.trim())
     }
 
-    /// Prints the summary.
+    /// Prints the summary at the end of the tour.
     pub(super) fn end(&self) {
         let took = since(self.begun);
-        report::line(format_args!("\nAll {} steps succeeded in {took}.", self.steps));
-        report::line(
+        report::print_line(format_args!("\nAll {} steps succeeded in {took}.", self.steps));
+        report::print_line(
             "Next: `dsd dev` runs a cluster like this one, and `dsctl lock acquire NAME` uses it.",
         );
     }

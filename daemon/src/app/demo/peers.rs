@@ -14,8 +14,11 @@ use super::{Narrator, Stage, StepError};
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Prints the status of every node, and checks that all have computed the same state.
-pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
-    narrator.step("The state of the cluster");
+pub(super) async fn run_cluster_status_step(
+    stage: &Stage,
+    narrator: &mut Narrator,
+) -> Result<(), StepError> {
+    narrator.begin_step("The state of the cluster");
     let all = wait_for_same_index(stage).await?;
     narrator.say(format_args!(
         "{:<12} {:<16} {:<9} {:>4} {:>6} {:>9} {:>7}  STATE HASH",
@@ -48,7 +51,8 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
 /// Waits until all nodes have applied the same entries, and returns their statuses.
 async fn wait_for_same_index(stage: &Stage) -> Result<Vec<RaftStatus>, StepError> {
     loop {
-        let all: Result<Vec<_>, _> = stage.cluster.statuses().await.into_iter().collect();
+        let all: Result<Vec<_>, _> =
+            stage.cluster.fetch_raft_statuses().await.into_iter().collect();
         if let Ok(all) = all {
             let first = all.first().map(|one| one.applied);
             if all.iter().all(|one| Some(one.applied) == first) {
@@ -60,7 +64,7 @@ async fn wait_for_same_index(stage: &Stage) -> Result<Vec<RaftStatus>, StepError
 }
 
 /// Waits until `lock` has exactly `waiters` waiters, and returns its state.
-pub(super) async fn lock_with_waiters(
+pub(super) async fn wait_for_waiter_count(
     stage: &Stage,
     lock: &str,
     waiters: usize,

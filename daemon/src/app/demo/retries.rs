@@ -6,7 +6,7 @@ use dsync::queue::Job;
 use dsync_core::queue::{Query, QueryResult, State};
 use tokio::time::Instant;
 
-use super::jobs::{consumer, counts, producer, queue, read_queue, stats};
+use super::jobs::{consumer, fetch_queue_stats, format_job_counts, producer, queue, read_queue};
 use super::narration::since;
 use super::{Narrator, Stage, StepError};
 
@@ -15,8 +15,12 @@ const WAIT: Duration = Duration::from_secs(10);
 const DELAY: Duration = Duration::from_millis(300);
 const ATTEMPTS: u32 = 2;
 
-pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
-    narrator.step("Urgent jobs first, delayed jobs on time, failing jobs to the dead letters");
+pub(super) async fn run_retry_step(
+    stage: &Stage,
+    narrator: &mut Narrator,
+) -> Result<(), StepError> {
+    narrator
+        .begin_step("Urgent jobs first, delayed jobs on time, failing jobs to the dead letters");
     let producer = producer(&stage.client)?;
     let pushed = Instant::now();
     producer.push(Job::new("later").id("later")?.delay(DELAY)).await?;
@@ -39,13 +43,14 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
             }
             "later" => {
                 early = (pushed.elapsed() < DELAY).then_some("the delayed job arrived too early");
-                narrator.fact("the delayed job arrives when it is due", since(pushed));
+                narrator
+                    .print_action_result("the delayed job arrives when it is due", since(pushed));
                 job.ack().await?;
             }
             _ => job.ack().await?,
         }
     }
-    narrator.fact("the worker gets them in this order", order.join(", "));
+    narrator.print_action_result("the worker gets them in this order", order.join(", "));
     if let Some(why) = early {
         return Err(StepError::new(why));
     }
@@ -62,7 +67,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     let [dead] = items.as_slice() else {
         return Err(StepError::new(format!("expected one dead letter: {items:?}")));
     };
-    narrator.fact(
+    narrator.print_action_result(
         format_args!("dead letter {}: {}", dead.id, dead.cause.as_deref().unwrap_or_default()),
         format_args!("\"{}\"", dead.errors.last().map(String::as_str).unwrap_or_default()),
     );
@@ -71,10 +76,14 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     else {
         return Err(StepError::new("the queue cannot be audited"));
     };
-    let stats = stats(&stage.client, &queue).await?;
-    let done =
-        format!("{} pushed, {} done; {}", stats.totals.pushed, stats.totals.acked, counts(&stats));
-    narrator.fact("the audit: every job that was pushed is accounted for", done);
+    let stats = fetch_queue_stats(&stage.client, &queue).await?;
+    let done = format!(
+        "{} pushed, {} done; {}",
+        stats.totals.pushed,
+        stats.totals.acked,
+        format_job_counts(&stats)
+    );
+    narrator.print_action_result("the audit: every job that was pushed is accounted for", done);
     if !found.is_empty() {
         return Err(StepError::new(found.join("; ")));
     }

@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::problem::{Problem, Result};
 use super::slow_client::Progress;
-use super::{HttpState, abandoned, request};
+use super::{HttpState, half_closed_connection_error, request};
 use crate::gateways::node::ScopedClient;
 use crate::inbound::origin::{self, OriginError};
 use crate::inbound::web_token::token;
@@ -46,7 +46,7 @@ pub(super) fn check_origin(
                     problem.hint("send the request from that page's server instead of the browser")
                 }
                 OriginError::Name(_) => problem
-                    .named(StatusCode::MISDIRECTED_REQUEST, "misdirected")
+                    .with_status_and_name(StatusCode::MISDIRECTED_REQUEST, "misdirected")
                     .hint("use the node's address, or a name in NODE_ADVERTISE or TLS_NAMES"),
             }
         },
@@ -82,16 +82,17 @@ impl AdmittedRequest {
         check_origin(state, &head.headers, Audience::Private)?;
         let access = state.authenticator.admit(token.as_deref()).map_err(|refusal| {
             state.authenticator.record_auth_failure(&refusal);
-            unauthorized(refusal.text)
+            unauthorized_error(refusal.text)
         })?;
-        let arrivals = state.intake.of(access.caller().admission.right);
-        let (body, space) = request::receive(&arrivals, &head.headers, body, max_bytes).await?;
-        progress.request_received();
+        let arrivals = state.intake.budget_for_right(access.caller().admission.right);
+        let (body, space) =
+            request::receive_body(&arrivals, &head.headers, body, max_bytes).await?;
+        progress.mark_request_received();
         let is_read = head.method == Method::GET || head.method == Method::HEAD;
         // After a pause, a node may read requests whose callers gave up long ago. Do not execute
         // such writes.
         if progress.is_abandoned() && !is_read {
-            return Err(abandoned());
+            return Err(half_closed_connection_error());
         }
         let authenticator = Arc::clone(&state.authenticator);
         let stop = state.stop.clone();
@@ -117,7 +118,7 @@ impl AdmittedRequest {
             () = self.node.token_invalidated() => {}
             done = work => return Ok(done),
         }
-        let mut problem = unauthorized("this token was revoked or has expired");
+        let mut problem = unauthorized_error("this token was revoked or has expired");
         if has_begun && !self.is_read {
             problem.fault.effect = Effect::Unknown;
         }
@@ -125,8 +126,8 @@ impl AdmittedRequest {
     }
 }
 
-fn unauthorized(why: impl Into<String>) -> Problem {
+fn unauthorized_error(why: impl Into<String>) -> Problem {
     Problem::new(Code::Denied, why)
-        .named(StatusCode::UNAUTHORIZED, "denied")
+        .with_status_and_name(StatusCode::UNAUTHORIZED, "denied")
         .hint(format!("send Authorization: Bearer TOKEN; {}", any_token_hint()))
 }

@@ -52,7 +52,7 @@ impl HttpBackend {
     }
 
     /// Returns this backend with a new deadline, for a rollback.
-    pub(super) fn renewed(self) -> Self {
+    pub(super) fn with_new_deadline(self) -> Self {
         Self { until: Instant::now() + ANSWER_TIMEOUT, ..self }
     }
 
@@ -62,14 +62,14 @@ impl HttpBackend {
     }
 
     /// Returns the caller's display name, which consists of its token's name and its IP address.
-    pub(super) fn caller(&self) -> String {
+    pub(super) fn caller_name(&self) -> String {
         let caller = self.node.access.caller();
         let token = caller.admission.token_name().unwrap_or(&caller.id);
         format!("{token}@{}", caller.address.ip())
     }
 
     /// Returns whether the caller's token is limited to name prefixes.
-    pub(super) fn is_limited(&self) -> bool {
+    pub(super) fn is_prefix_limited(&self) -> bool {
         self.node.prefixes().is_some()
     }
 
@@ -124,7 +124,9 @@ impl Backend for HttpBackend {
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
         let Served { reply, by } =
             self.admin_at(&NodeRoute::for_listing_nodes(), AdminRequest::Directory).await?;
-        let AdminReply::Directory(entries) = reply else { return Err(Error::unexpected(&by)) };
+        let AdminReply::Directory(entries) = reply else {
+            return Err(Error::unexpected_reply(&by));
+        };
         let nodes = entries.into_iter().map(|entry| NodeRef {
             node: Some(entry.node.to_string()),
             role: Some(entry.role),
@@ -154,7 +156,7 @@ impl Backend for HttpBackend {
     }
 
     fn check_names(&self, names: Vec<&str>) -> Result<()> {
-        Ok(self.node.permit(&NameScope::Names(names))?)
+        Ok(self.node.check_name_scope(&NameScope::Names(names))?)
     }
 
     fn request_id(&self) -> u128 {
@@ -166,7 +168,7 @@ impl Backend for HttpBackend {
     }
 
     fn default_owner(&self) -> Result<Name> {
-        Ok(Name::parse("owner", &self.caller())?)
+        Ok(Name::parse("owner", &self.caller_name())?)
     }
 
     fn is_paged(&self) -> bool {

@@ -23,7 +23,7 @@ pub(super) struct Context {
     pub(super) headers: HeaderMap,
     /// Permits for requests that wait, shared by all connections.
     pub(super) waits: Arc<Semaphore>,
-    /// The recent counts of queues.
+    /// The sampler of the queues' recent job counts.
     pub(super) sampler: Arc<Sampler>,
 }
 
@@ -39,9 +39,9 @@ impl Context {
             && matches!(self.given.field(), Ok(None))
             && let Some(reply) = Reply::serialize_if_small(answer)
         {
-            return reply.by(self.backend.served_by());
+            return reply.with_served_by(self.backend.served_by());
         }
-        Reply::of(answer.document(), self.backend.served_by())
+        Reply::from_document(answer.document(), self.backend.served_by())
     }
 
     /// Extends the request's deadline by `wait`, and takes a permit for waiting unless `wait` is

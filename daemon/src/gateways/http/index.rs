@@ -15,26 +15,26 @@ pub(super) fn endpoints() -> [Endpoint; 3] {
         Endpoint::public(
             Route::get("/").id("welcome"),
             "Show a welcome message with example requests",
-            Responses::text,
-            |state, headers| Ok(welcome(state, headers)),
+            Responses::add_plain_text,
+            |state, headers| Ok(welcome_reply(state, headers)),
         ),
         Endpoint::public(
             Route::get("/v1/openapi.json").id("openapi"),
             "Describe all routes, as an OpenAPI document",
-            Responses::any_object,
-            |_, _| Ok(openapi::show()),
+            Responses::add_any_object,
+            |_, _| Ok(openapi::openapi_reply()),
         ),
         Endpoint::public(
             Route::get("/v1/node/ca"),
             "Get the certificates by which clients verify the nodes",
-            Responses::text,
-            authorities,
+            Responses::add_plain_text,
+            ca_certificates_reply,
         ),
     ]
 }
 
 /// Returns a short usage text for people who try the address with curl.
-fn welcome(state: &HttpState, headers: &HeaderMap) -> Reply {
+fn welcome_reply(state: &HttpState, headers: &HeaderMap) -> Reply {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let scheme = if state.authenticator.is_open() { "http" } else { "https" };
     let node = format!("{scheme}://{}", host.unwrap_or("HOST:PORT"));
@@ -48,7 +48,7 @@ fn welcome(state: &HttpState, headers: &HeaderMap) -> Reply {
 }
 
 /// Returns the CA certificates with which clients verify the nodes of this cluster.
-fn authorities(state: &HttpState, _: &HeaderMap) -> Result<Reply> {
+fn ca_certificates_reply(state: &HttpState, _: &HeaderMap) -> Result<Reply> {
     let authorities = state.authenticator.authorities().ok_or_else(|| {
         let why = if state.authenticator.is_open() {
             "this node has no secret, so it has no CA certificate: connect with plain http"

@@ -73,17 +73,17 @@ const HEADERS_MAX: usize = 64;
 
 /// The state shared by the requests on one connection.
 pub(crate) struct HttpState {
-    /// Checks tokens.
+    /// The authenticator that verifies the tokens of requests.
     pub(crate) authenticator: Arc<dyn Authenticator>,
     /// The identity of this node.
     pub(crate) node: Arc<Identity>,
-    /// Limits of connections.
+    /// The server's limits for client connections.
     pub(crate) limits: Limits,
     /// Permits for requests that wait, shared by all connections.
     pub(crate) waits: Arc<Semaphore>,
     /// The latest idempotency keys, shared by all connections.
     pub(crate) used_keys: Arc<UsedKeys>,
-    /// The recent counts of queues, shared by all connections.
+    /// The sampler of the queues' recent job counts, shared by all connections.
     pub(crate) sampler: Arc<Sampler>,
     /// The queue settings last read by an SQS request on this connection.
     pub(crate) sqs: LastAttributes,
@@ -131,7 +131,7 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> i
     let mut stream = connection.into_parts().io.into_inner();
     progress.end();
     if ended.as_ref().is_err_and(hyper::Error::is_incomplete_message) && progress.owes_response() {
-        stream.write_all(&closing_response(&abandoned())).await?;
+        stream.write_all(&closing_response(&half_closed_connection_error())).await?;
         stream.shutdown().await?;
     }
     ended.map_err(|error| progress.to_io_error(&error))
@@ -139,20 +139,20 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> i
 
 /// Returns the error for a client that has closed only its sending side. Such a client is
 /// indistinguishable from one that has disconnected, whose request must not be executed late.
-fn abandoned() -> Problem {
+fn half_closed_connection_error() -> Problem {
     let text = "the request was abandoned, because the client closed its side of the connection";
     let fault =
         CausedFault { effect: Effect::Unknown, ..CausedFault::new(Code::InvalidArgument, text) };
     Problem::from(fault)
-        .named(StatusCode::BAD_REQUEST, "connection_closed")
+        .with_status_and_name(StatusCode::BAD_REQUEST, "connection_closed")
         .hint("keep the connection open until the response arrives")
 }
 
 /// Returns the response for a refused connection. If `busy` is set, the error is retryable;
 /// otherwise access is denied.
-pub(crate) fn refuse(refusal: &Refusal, busy: bool) -> Vec<u8> {
+pub(crate) fn refusal_response(refusal: &Refusal, busy: bool) -> Vec<u8> {
     closing_response(&if busy {
-        Problem::new(Code::Unavailable, &*refusal.text).retryable()
+        Problem::new(Code::Unavailable, &*refusal.text).mark_retryable()
     } else {
         Problem::new(Code::Denied, &*refusal.text)
     })

@@ -3,7 +3,7 @@
 use std::mem::take;
 use std::sync::LazyLock;
 
-use dsync_ops::documents::{API_VERSION, joined};
+use dsync_ops::documents::{API_VERSION, merge_objects};
 use dsync_ops::parameters::{Location, Shape, Spec, object_schema};
 use dsync_ops::{Answer, Method};
 use http::HeaderValue;
@@ -24,12 +24,12 @@ const IDEMPOTENCY_KEY: &str = "Identifies the request: a retry has no second eff
 const SCHEMAS: &str = "/components/schemas";
 
 /// Returns the reply that contains the `OpenAPI` document.
-pub(super) fn show() -> Reply {
-    static TEXT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
+pub(super) fn openapi_reply() -> Reply {
+    static TEXT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", build_openapi_document()));
     Reply::bytes(HeaderValue::from_static("application/json"), TEXT.as_str())
 }
 
-fn document() -> Value {
+fn build_openapi_document() -> Value {
     let settings = SchemaSettings::draft2020_12().for_serialize();
     let generator = settings.with(|to| to.definitions_path = SCHEMAS.into()).into_generator();
     let mut responses = Responses { generator, kinds: Map::new(), all: Map::new() };
@@ -38,7 +38,7 @@ fn document() -> Value {
         (endpoint.responses)(&mut responses);
         let method = endpoint.route.method.as_str().to_lowercase();
         let methods = paths.entry(endpoint.route.path).or_insert_with(|| json!({}));
-        *methods = joined(
+        *methods = merge_objects(
             methods.take(),
             json!({ method: operation(endpoint, take(&mut responses.all)) }),
         );
@@ -75,28 +75,28 @@ pub(super) struct Responses {
 
 impl Responses {
     /// Adds a JSON response with this status.
-    pub(super) fn document<A: Answer>(&mut self, status: u16) {
-        let schema = self.reference(A::schemas);
+    pub(super) fn add_document<A: Answer>(&mut self, status: u16) {
+        let schema = self.register_schemas(A::schemas);
         self.add(status, "application/json", &schema);
     }
 
     /// Adds a response that is one of several documents, distinguished by `kind`. `title` names the
     /// type in generated clients.
-    pub(super) fn one_of<A: Answer>(&mut self, status: u16, title: &str) {
+    pub(super) fn add_one_of<A: Answer>(&mut self, status: u16, title: &str) {
         // Without an explicit mapping, the generator for TypeScript writes an empty type.
         let kinds = A::schemas(&mut self.generator).into_iter();
         let mapping: Map<String, Value> =
             kinds.map(|(kind, _)| (kind.to_owned(), json!(format!("#{SCHEMAS}/{kind}")))).collect();
         let discriminator = json!({"propertyName": "kind", "mapping": mapping});
-        let union = self.reference(A::schemas);
-        let schema = joined(union, json!({"title": title, "discriminator": discriminator}));
+        let union = self.register_schemas(A::schemas);
+        let schema = merge_objects(union, json!({"title": title, "discriminator": discriminator}));
         self.add(status, "application/json", &schema);
     }
 
     /// Adds a response of server-sent events, each with a document of type `A` as its data.
-    pub(super) fn events<A: Answer>(&mut self) {
+    pub(super) fn add_event_stream<A: Answer>(&mut self) {
         let about = format!("Events whose data is a {}.", A::KIND);
-        drop(self.reference(A::schemas));
+        drop(self.register_schemas(A::schemas));
         self.add(200, "text/event-stream", &json!({"type": "string", "description": about}));
     }
 
@@ -106,41 +106,44 @@ impl Responses {
     }
 
     /// Adds a plain text response.
-    pub(super) fn text(&mut self) {
+    pub(super) fn add_plain_text(&mut self) {
         self.add(200, "text/plain", &json!({"type": "string"}));
     }
 
     /// Adds a JSON response without a detailed schema.
-    pub(super) fn any_object(&mut self) {
+    pub(super) fn add_any_object(&mut self) {
         self.add(200, "application/json", &json!({"type": "object"}));
     }
 
     /// Adds a header to the response with this status.
-    pub(super) fn header(&mut self, status: u16, name: &str, about: &str) {
+    pub(super) fn add_header(&mut self, status: u16, name: &str, about: &str) {
         let header = json!({ name: {"description": about, "schema": {"type": "string"}} });
-        let response = self.response(status);
-        *response = joined(response.take(), json!({"headers": header}));
+        let response = self.response_entry(status);
+        *response = merge_objects(response.take(), json!({"headers": header}));
     }
 
     /// Adds a response without a body.
-    pub(super) fn empty(&mut self, status: u16) {
-        self.response(status);
+    pub(super) fn add_empty(&mut self, status: u16) {
+        self.response_entry(status);
     }
 
-    fn response(&mut self, status: u16) -> &mut Value {
+    fn response_entry(&mut self, status: u16) -> &mut Value {
         let reason =
             http::StatusCode::from_u16(status).ok().and_then(|code| code.canonical_reason());
         self.all.entry(status.to_string()).or_insert_with(|| json!({"description": reason}))
     }
 
     fn add(&mut self, status: u16, media_type: &str, schema: &Value) {
-        let Value::Object(response) = self.response(status) else { return };
+        let Value::Object(response) = self.response_entry(status) else { return };
         let content = response.entry("content").or_insert_with(|| json!({}));
-        *content = joined(content.take(), json!({ media_type: {"schema": schema} }));
+        *content = merge_objects(content.take(), json!({ media_type: {"schema": schema} }));
     }
 
     /// Registers the kinds of an answer, and returns the schema that refers to them.
-    fn reference(&mut self, schemas: fn(&mut SchemaGenerator) -> dsync_ops::Schemas) -> Value {
+    fn register_schemas(
+        &mut self,
+        schemas: fn(&mut SchemaGenerator) -> dsync_ops::Schemas,
+    ) -> Value {
         let mut references = Vec::new();
         for (kind, schema) in schemas(&mut self.generator) {
             self.kinds.insert(kind.to_owned(), with_envelope(kind, schema));
@@ -157,12 +160,12 @@ impl Responses {
 fn with_envelope(kind: &str, mut schema: Schema) -> Value {
     let constant = |value| json!({"type": "string", "const": value});
     let envelope = json!({"apiVersion": constant(API_VERSION), "kind": constant(kind)});
-    let properties = joined(envelope, schema.remove("properties").unwrap_or_default());
+    let properties = merge_objects(envelope, schema.remove("properties").unwrap_or_default());
     let mut required = vec![json!("apiVersion"), json!("kind")];
     if let Some(Value::Array(more)) = schema.remove("required") {
         required.extend(more);
     }
-    joined(schema.into(), json!({"properties": properties, "required": required}))
+    merge_objects(schema.into(), json!({"properties": properties, "required": required}))
 }
 
 fn operation(endpoint: &Endpoint, responses: Map<String, Value>) -> Value {
@@ -170,19 +173,19 @@ fn operation(endpoint: &Endpoint, responses: Map<String, Value>) -> Value {
     let words = route.path.trim_start_matches("/v1").trim_end_matches("{name}").trim_matches('/');
     let id = route.id.map_or_else(|| words.replace(['/', '-'], "_"), str::to_owned);
     let tag = words.split_once('/').map_or("node", |(noun, _)| noun);
-    let body = request_body(endpoint);
+    let body = describe_request_body(endpoint);
     let problem = json!({"default": {"$ref": "#/components/responses/Problem"}});
     let mut operation = json!({
         "operationId": id,
         "summary": endpoint.about,
         "tags": [tag],
         "parameters": parameters(endpoint),
-        "responses": joined(responses.into(), problem),
+        "responses": merge_objects(responses.into(), problem),
     });
     if let Some(alias) = route.alias {
-        operation = joined(operation, json!({"description": format!("Also at `{alias}`.")}));
+        operation = merge_objects(operation, json!({"description": format!("Also at `{alias}`.")}));
     }
-    joined(operation, body.map_or(Value::Null, |body| json!({"requestBody": body})))
+    merge_objects(operation, body.map_or(Value::Null, |body| json!({"requestBody": body})))
 }
 
 /// A route is described with a JSON body if it takes a list, which may be too long for a query.
@@ -193,7 +196,7 @@ fn has_json_body(endpoint: &Endpoint) -> bool {
         && specs().any(|spec| matches!(spec.shape, Shape::List | Shape::Objects))
 }
 
-fn request_body(endpoint: &Endpoint) -> Option<Value> {
+fn describe_request_body(endpoint: &Endpoint) -> Option<Value> {
     if let Some(spec) = endpoint.specs.iter().find(|spec| spec.location == Location::Body) {
         let content = json!({"application/octet-stream": {"schema": spec.schema()}});
         return Some(json!({"description": spec.about, "required": true, "content": content}));
@@ -208,20 +211,20 @@ fn parameters(endpoint: &Endpoint) -> Vec<Value> {
     let text = |name: &str, location: &str, about: &str| json!({"name": name, "in": location, "description": about, "schema": {"type": "string"}});
     let may_be_in_body = has_json_body(endpoint);
     let mut all: Vec<_> =
-        endpoint.specs.iter().filter_map(|spec| parameter(spec, may_be_in_body)).collect();
+        endpoint.specs.iter().filter_map(|spec| describe_parameter(spec, may_be_in_body)).collect();
     all.extend(endpoint.headers.iter().map(|(name, about)| text(name, "header", about)));
     match (endpoint.route.method, endpoint.route.takes_idempotency_key) {
         (Method::Get, _) => {}
         (_, true) => {
             let schema = json!({"type": "string", "pattern": "^[!-~]([ -~]{0,253}[!-~])?$"});
-            all.push(joined(
+            all.push(merge_objects(
                 text("Idempotency-Key", "header", IDEMPOTENCY_KEY),
                 json!({"schema": schema}),
             ));
         }
         (_, false) => {
             let refused = text("Idempotency-Key", "header", "This route rejects this header");
-            all.push(joined(
+            all.push(merge_objects(
                 refused,
                 json!({"deprecated": true, "schema": {"type": "string", "not": {}}}),
             ));
@@ -230,7 +233,7 @@ fn parameters(endpoint: &Endpoint) -> Vec<Value> {
     all
 }
 
-fn parameter(spec: &Spec, may_be_in_body: bool) -> Option<Value> {
+fn describe_parameter(spec: &Spec, may_be_in_body: bool) -> Option<Value> {
     let (name, location, is_required) = match spec.location {
         Location::Body => return None,
         Location::Path => ("name", "path", true),
@@ -257,7 +260,7 @@ mod tests {
 
     #[test]
     fn schemas_restrict_names_and_keys_and_forbid_unknown_fields() {
-        let document = document();
+        let document = build_openapi_document();
         let paths = document["paths"].as_object().unwrap().values();
         for operation in paths.flat_map(|methods| methods.as_object().unwrap().values()) {
             let id = &operation["operationId"];
@@ -277,7 +280,7 @@ mod tests {
 
     #[test]
     fn all_schema_references_resolve() {
-        let document = document();
+        let document = build_openapi_document();
         let text = document.to_string();
         let targets: Vec<_> = text.split("\"$ref\":\"#").skip(1).collect();
         assert!(targets.len() > 100, "only {} references were found", targets.len());
@@ -288,7 +291,7 @@ mod tests {
 
     #[test]
     fn operations_have_unique_ids_descriptions_and_matching_kinds() {
-        let document = document();
+        let document = build_openapi_document();
         let mut ids = BTreeSet::new();
         let paths = document["paths"].as_object().unwrap().values();
         for operation in paths.flat_map(|methods| methods.as_object().unwrap().values()) {

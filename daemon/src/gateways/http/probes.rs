@@ -48,7 +48,11 @@ async fn readiness(state: &HttpState, headers: &HeaderMap) -> Result<Reply> {
     let is_trusted = admission::is_trusted(state, headers);
     let why = match answer.result {
         Ok(AdminReply::Node(info)) if info.state == "serving" => {
-            return Ok(Reply::text("ok\n").by(if is_trusted { &info.node } else { "" }));
+            return Ok(Reply::text("ok\n").with_served_by(if is_trusted {
+                &info.node
+            } else {
+                ""
+            }));
         }
         Ok(AdminReply::Node(info)) if is_trusted => format!("{} is {}", info.node, info.state),
         Ok(_) | Err(_) => "not ready".to_owned(),

@@ -14,7 +14,8 @@ use serde_json::{Map, Value, json};
 
 use super::cause::CauseDocument;
 
-/// Why a request failed. Boxed, because most succeed.
+/// The error of a failed request. It is boxed to keep `Result` values small, because most requests
+/// succeed.
 #[derive(Debug)]
 pub(super) struct Problem(Box<Details>);
 
@@ -25,7 +26,7 @@ pub(super) struct Details {
     /// The name of the error, which programs compare.
     pub(super) code: &'static str,
     pub(super) fault: CausedFault,
-    /// Further fields.
+    /// Additional fields of the problem document.
     more: Map<String, Value>,
     /// For a 405: the methods that the path allows.
     pub(super) allow: Option<String>,
@@ -50,7 +51,7 @@ pub(super) type Result<T> = std::result::Result<T, Problem>;
 
 impl From<CausedFault> for Problem {
     fn from(fault: CausedFault) -> Self {
-        let (status, code) = named(fault.code);
+        let (status, code) = status_and_error_name(fault.code);
         // 503 promises that nothing has happened; if the outcome is unknown, it is 504.
         let lost = fault.effect == Effect::Unknown && status == StatusCode::SERVICE_UNAVAILABLE;
         let status = if lost { StatusCode::GATEWAY_TIMEOUT } else { status };
@@ -92,7 +93,7 @@ impl From<Error> for Problem {
             | Reason::Overflow
             | Reason::MemoryFull => problem.status,
         };
-        problem.named(status, reason.as_str())
+        problem.with_status_and_name(status, reason.as_str())
     }
 }
 
@@ -131,7 +132,7 @@ pub(super) struct ProblemDocument<'a> {
 }
 
 /// Returns the HTTP status and the error name for a code.
-const fn named(code: Code) -> (StatusCode, &'static str) {
+const fn status_and_error_name(code: Code) -> (StatusCode, &'static str) {
     match code {
         Code::InvalidArgument => (StatusCode::BAD_REQUEST, "invalid_argument"),
         Code::NotFound => (StatusCode::NOT_FOUND, "not_found"),
@@ -165,7 +166,7 @@ impl Problem {
 
     /// Overrides the HTTP status and the error name, which are otherwise derived from the code.
     #[must_use]
-    pub(super) fn named(mut self, status: StatusCode, code: &'static str) -> Self {
+    pub(super) fn with_status_and_name(mut self, status: StatusCode, code: &'static str) -> Self {
         (self.status, self.code) = (status, code);
         self
     }
@@ -179,14 +180,14 @@ impl Problem {
 
     /// Sets the methods for the `Allow` header.
     #[must_use]
-    pub(super) fn allow(mut self, methods: String) -> Self {
+    pub(super) fn with_allowed_methods(mut self, methods: String) -> Self {
         self.allow = Some(methods);
         self
     }
 
     /// Marks the error as retryable, which means that the same request may succeed later.
     #[must_use]
-    pub(super) fn retryable(mut self) -> Self {
+    pub(super) fn mark_retryable(mut self) -> Self {
         self.fault.retryable = true;
         self
     }

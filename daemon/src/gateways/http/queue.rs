@@ -27,8 +27,8 @@ const POP_IN_FLIGHT: Duration = Duration::from_secs(1);
 impl OwnEndpoint for Push {
     fn endpoint() -> Endpoint {
         let responses = |to: &mut Responses| {
-            to.document::<QueuePush>(200);
-            to.document::<QueuePush>(201);
+            to.add_document::<QueuePush>(200);
+            to.add_document::<QueuePush>(201);
         };
         Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(push(context)))
     }
@@ -56,7 +56,7 @@ async fn push(mut context: Context) -> Result<Reply> {
 
 impl OwnEndpoint for Wait {
     fn endpoint() -> Endpoint {
-        let responses = |to: &mut Responses| to.document::<QueueJobEnd>(200);
+        let responses = |to: &mut Responses| to.add_document::<QueueJobEnd>(200);
         Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(wait(context)))
     }
 }
@@ -69,7 +69,7 @@ async fn wait(mut context: Context) -> Result<Reply> {
 
 impl OwnEndpoint for Pop {
     fn endpoint() -> Endpoint {
-        let responses = |to: &mut Responses| to.document::<QueueJobList>(200);
+        let responses = |to: &mut Responses| to.add_document::<QueueJobList>(200);
         Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(pop(context)))
     }
 }
@@ -85,7 +85,7 @@ async fn pop(mut context: Context) -> Result<Reply> {
     let backend = &context.backend;
     // A caller with a key may retry, and then gets the same jobs.
     let mut rollback = (!pop.ack && !backend.has_key)
-        .then(|| Rollback::by(give_back(backend.clone(), pop.queue.clone())));
+        .then(|| Rollback::new(requeue_undelivered_jobs(backend.clone(), pop.queue.clone())));
     let popped = pop.run(backend).await;
     let took_none = match &popped {
         Ok(answer) => answer.receipts.is_empty(),
@@ -98,11 +98,11 @@ async fn pop(mut context: Context) -> Result<Reply> {
 }
 
 /// Requeues the jobs of a pop whose response was not delivered.
-pub(super) async fn give_back(backend: HttpBackend, queue: Name) {
+pub(super) async fn requeue_undelivered_jobs(backend: HttpBackend, queue: Name) {
     let send = || async {
-        let backend = backend.clone().renewed();
+        let backend = backend.clone().with_new_deadline();
         let reply = execute(&backend, &queue, Command::abandon(backend.id)).await;
-        match reply.and_then(|reply| reply.moved()) {
+        match reply.and_then(|reply| reply.moved_count()) {
             Ok(jobs) => Returned::Jobs(jobs),
             Err(error) => {
                 tracing::debug!("cannot requeue undelivered jobs: {}", error.fault);

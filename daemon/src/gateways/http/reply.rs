@@ -24,17 +24,17 @@ use crate::gateways::node::ScopedClient;
 use crate::inbound::memory::Share;
 use crate::inbound::origin::forbid_cross_site_embedding;
 
-/// Content types.
+/// The values of the `Content-Type` header that responses use.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const PROBLEM: HeaderValue = HeaderValue::from_static("application/problem+json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const EVENTS: HeaderValue = HeaderValue::from_static("text/event-stream");
 /// NODE_ID of the node that answered.
 const SERVED_BY: HeaderName = HeaderName::from_static("dsync-served-by");
-/// Id of the request, as in the logs of nodes.
+/// The response header with the request id, as it appears in the logs of the nodes.
 const REQUEST_ID: HeaderName = HeaderName::from_static("dsync-request-id");
 
-/// Tells nginx to pass on a response as it comes.
+/// The response header that tells nginx not to buffer the response.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// Maximum size of an answer that is serialized directly.
@@ -92,7 +92,7 @@ impl Reply {
     }
 
     /// Creates a reply with a document that the node `served_by` produced.
-    pub(super) fn of(document: Document, served_by: impl Into<String>) -> Self {
+    pub(super) fn from_document(document: Document, served_by: impl Into<String>) -> Self {
         let reply = Self::new(StatusCode::OK, Content::Document(document));
         Self { served_by: Some(served_by.into()), ..reply }
     }
@@ -107,7 +107,7 @@ impl Reply {
         Some(Self::bytes(JSON, line))
     }
 
-    /// Answers with text.
+    /// Creates a plain text reply.
     pub(super) fn text(text: impl Into<Bytes>) -> Self {
         Self::bytes(TEXT, text)
     }
@@ -147,8 +147,8 @@ impl Reply {
         self
     }
 
-    /// Answers without a body.
-    pub(super) fn nothing(status: StatusCode) -> Self {
+    /// Creates a reply that has this status and no body.
+    pub(super) fn without_body(status: StatusCode) -> Self {
         Self::new(status, Content::Nothing)
     }
 
@@ -161,7 +161,7 @@ impl Reply {
 
     /// Sets the node that answered.
     #[must_use]
-    pub(super) fn by(mut self, served_by: impl Into<String>) -> Self {
+    pub(super) fn with_served_by(mut self, served_by: impl Into<String>) -> Self {
         self.served_by = Some(served_by.into());
         self
     }
@@ -186,7 +186,7 @@ impl Reply {
     ///
     /// # Errors
     /// Fails if the document has no such field. The rollback then runs.
-    pub(super) fn respond(self, field: Option<&str>, request_id: u128) -> Result<Outgoing> {
+    pub(super) fn build_outgoing(self, field: Option<&str>, request_id: u128) -> Result<Outgoing> {
         let Self { status, content, served_by, headers, rollback, body_guard } = self;
         let endless = matches!(content, Content::Events(_));
         let (of, body) = match (content, field) {
@@ -206,10 +206,10 @@ impl Reply {
             }
             None => body,
         };
-        let mut response = respond(status, of, body, request_id);
+        let mut response = build_response(status, of, body, request_id);
         let into = response.headers_mut();
         into.extend(headers);
-        // A verb may have asked no node, or several.
+        // The node name may be empty, because a verb may have asked no node, or several.
         let served_by = served_by.filter(|by| !by.is_empty());
         if let Some(by) = served_by.and_then(|by| HeaderValue::try_from(by).ok()) {
             into.insert(SERVED_BY, by);
@@ -278,7 +278,12 @@ fn field_as_text(document: Document, field: &str) -> Result<Body> {
     }
 }
 
-fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) -> Response<Body> {
+fn build_response(
+    status: StatusCode,
+    of: HeaderValue,
+    body: Body,
+    request_id: u128,
+) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
@@ -295,9 +300,13 @@ fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) ->
 
 /// Builds the response for a failure. `is_from_script` says whether a script in a browser sent the
 /// request.
-pub(super) fn failed(problem: &Problem, request_id: u128, is_from_script: bool) -> Response<Body> {
+pub(super) fn error_response(
+    problem: &Problem,
+    request_id: u128,
+    is_from_script: bool,
+) -> Response<Body> {
     let body = json_line(problem.document(request_id));
-    let mut response = respond(problem.status, PROBLEM, body, request_id);
+    let mut response = build_response(problem.status, PROBLEM, body, request_id);
     let headers = response.headers_mut();
     if problem.fault.retryable
         && matches!(

@@ -23,7 +23,7 @@ use super::backend::HttpBackend;
 use super::context::Context;
 use super::problem::{Problem, Result};
 use super::refusals::RequestSummary;
-use super::reply::{Body, Outgoing, failed};
+use super::reply::{Body, Outgoing, error_response};
 use super::route::{self, Endpoint, Handler};
 use super::slow_client::Progress;
 use super::used_keys::KeyUsage;
@@ -32,7 +32,7 @@ use crate::inbound::web_token::token;
 
 /// Maximum size of a body.
 const BODY_MAX: usize = 1024 * 1024;
-/// The client's key for deduplicating retries.
+/// The request header with the client's key for deduplicating retries.
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Marks a request made by a running job. This is a header instead of a parameter, because older
 /// nodes reject unknown parameters.
@@ -50,14 +50,15 @@ pub(super) async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     if request.body().is_end_stream() {
-        progress.request_received();
+        progress.mark_request_received();
     } else {
-        progress.head_received();
+        progress.mark_head_received();
     }
     let mut id = rand::random::<u128>().max(1);
     let is_from_script = request.headers().get("sec-fetch-dest").is_some_and(|to| to == "empty");
     let asked = RequestSummary::from_request(&request);
-    let answered = AssertUnwindSafe(answer(state, progress, request, &mut id)).catch_unwind().await;
+    let answered =
+        AssertUnwindSafe(route_and_handle(state, progress, request, &mut id)).catch_unwind().await;
     let response = answered.unwrap_or_else(|_| {
         tracing::error!(request = format!("{id:032x}"), "answering an HTTP request panicked");
         let fault = CausedFault::new(Code::Internal, "the node failed while answering the request");
@@ -65,22 +66,22 @@ pub(super) async fn serve(
     });
     match response {
         Ok(Outgoing { response, endless: true, .. }) => {
-            progress.stream_ready();
+            progress.mark_stream_ready();
             response
         }
         Ok(Outgoing { response, rollback, .. }) => {
-            progress.response_ready(rollback);
+            progress.mark_response_ready(rollback);
             response
         }
         Err(problem) => {
             asked.record_refusal(state, &problem);
-            progress.response_ready(None);
-            failed(&problem, id, is_from_script)
+            progress.mark_response_ready(None);
+            error_response(&problem, id, is_from_script)
         }
     }
 }
 
-async fn answer(
+async fn route_and_handle(
     state: &HttpState,
     progress: &Progress,
     request: Request<Incoming>,
@@ -88,11 +89,13 @@ async fn answer(
 ) -> Result<Outgoing> {
     let (head, body) = request.into_parts();
     if sqs::is_sqs_request(&head.headers) {
-        return Box::pin(sqs::answer(state, progress, head, body, *id)).await.respond(None, *id);
+        return Box::pin(sqs::handle_request(state, progress, head, body, *id))
+            .await
+            .build_outgoing(None, *id);
     }
-    if let Some(file) = page::file(&head) {
+    if let Some(file) = page::find_static_file(&head) {
         check_origin(state, &head.headers, Audience::Public)?;
-        return file.respond(None, *id);
+        return file.build_outgoing(None, *id);
     }
     let (endpoint, name) = route::find(&head.method, head.uri.path()).map_err(|problem| {
         check_origin(state, &head.headers, Audience::Private).err().unwrap_or(problem)
@@ -101,11 +104,11 @@ async fn answer(
         Handler::Private(handler) => handler,
         Handler::Public(handler) => {
             check_origin(state, &head.headers, Audience::Public)?;
-            return handler(state, &head.headers)?.respond(None, *id);
+            return handler(state, &head.headers)?.build_outgoing(None, *id);
         }
         Handler::Probe(handler) => {
             check_origin(state, &head.headers, Audience::Probe)?;
-            return handler(state, &head.headers).await?.respond(None, *id);
+            return handler(state, &head.headers).await?.build_outgoing(None, *id);
         }
     };
     let access_token = token(&head.headers);
@@ -114,7 +117,7 @@ async fn answer(
     let key = idempotency_key(&head.headers)?;
     check_conditions(endpoint, &head.headers)?;
     let query = head.uri.query().unwrap_or_default();
-    let given = Given::of_request(endpoint.specs, name, query, &admitted.body)?;
+    let given = Given::from_request(endpoint.specs, name, query, &admitted.body)?;
     let field = given.field()?;
     let backend = HttpBackend::new(admitted.node.clone(), *id);
     let waits = Arc::clone(&state.waits);
@@ -129,13 +132,14 @@ async fn answer(
     if let Some(key) = key {
         *id = request_id_from_key(&key, &context, endpoint)?;
         (context.backend.id, context.backend.has_key) = (*id, true);
-        usage = KeyUsage::of(endpoint, &context);
+        usage = KeyUsage::from_request(endpoint, &context);
     }
-    let reply =
-        admitted.run_while_authorized(state.used_keys.guard(usage, handler(context))).await??;
+    let reply = admitted
+        .run_while_authorized(state.used_keys.run_unless_key_reused(usage, handler(context)))
+        .await??;
     let reply = reply.attach_memory_and_token_guards(&admitted.node);
     let stays = endpoint.route.method != Method::Get && reply.rollback.is_none();
-    reply.respond(field.as_deref(), *id).map_err(|mut problem| {
+    reply.build_outgoing(field.as_deref(), *id).map_err(|mut problem| {
         if stays {
             problem.fault.effect = Effect::Done;
         }
@@ -184,16 +188,17 @@ fn request_id_from_key(key: &str, context: &Context, endpoint: &Endpoint) -> Res
     }
     let has_owner = endpoint.specs.iter().any(|spec| spec.name == "owner");
     let owner = context.given.text("owner").ok().flatten();
-    let owner = owner.or_else(|| has_owner.then(|| context.backend.caller())).unwrap_or_default();
+    let owner =
+        owner.or_else(|| has_owner.then(|| context.backend.caller_name())).unwrap_or_default();
     let who = &context.backend.node.access.caller().admission.who;
     let text = format!("{}:{who}{}:{owner}{key}", who.len(), owner.len());
-    id_from(&[text.as_bytes()]).ok_or_else(|| {
+    hash_to_id(&[text.as_bytes()]).ok_or_else(|| {
         Problem::new(Code::Internal, "the Idempotency-Key hashes to the invalid id 0")
     })
 }
 
 /// Hashes `parts` into an id. Returns `None` if the result is 0, which is not a valid id.
-pub(super) fn id_from(parts: &[&[u8]]) -> Option<u128> {
+pub(super) fn hash_to_id(parts: &[&[u8]]) -> Option<u128> {
     let mut hash = digest::Context::new(&digest::SHA256);
     for part in parts {
         hash.update(part);
@@ -204,7 +209,7 @@ pub(super) fn id_from(parts: &[&[u8]]) -> Option<u128> {
 
 /// Receives the body. A long body first waits for a memory permit, which must be held until the
 /// request is answered.
-pub(super) async fn receive(
+pub(super) async fn receive_body(
     arrivals: &InboundBudget,
     headers: &HeaderMap,
     mut body: Incoming,
@@ -213,7 +218,7 @@ pub(super) async fn receive(
     let length = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok());
     let length = length.and_then(|length| length.parse::<usize>().ok());
     if length.is_some_and(|length| length > most) {
-        return Err(too_large(most));
+        return Err(body_too_large_error(most));
     }
     let mut space = None;
     if let Some(length) = length.filter(|length| *length > LONG) {
@@ -229,7 +234,7 @@ pub(super) async fn receive(
             return Ok((chunk, space));
         }
         if all.len() + chunk.len() > most {
-            return Err(too_large(most));
+            return Err(body_too_large_error(most));
         }
         // A chunked body has no length in advance, so the maximum is reserved.
         if space.is_none() && all.len() + chunk.len() > LONG {
@@ -240,8 +245,8 @@ pub(super) async fn receive(
     Ok((all.freeze(), space))
 }
 
-fn too_large(most: usize) -> Problem {
+fn body_too_large_error(most: usize) -> Problem {
     Problem::new(Code::LimitReached, format!("the body has more than {most} bytes"))
-        .named(StatusCode::PAYLOAD_TOO_LARGE, "too_large")
+        .with_status_and_name(StatusCode::PAYLOAD_TOO_LARGE, "too_large")
         .hint("store the data elsewhere and send a reference to it")
 }

@@ -17,7 +17,7 @@ impl fmt::Debug for Rollback {
 
 impl Rollback {
     /// Creates an armed rollback that runs `undoing` when it is dropped.
-    pub(super) fn by(undoing: impl Future<Output = ()> + Send + 'static) -> Self {
+    pub(super) fn new(undoing: impl Future<Output = ()> + Send + 'static) -> Self {
         Self(Some(Box::pin(undoing)))
     }
 
@@ -50,7 +50,7 @@ mod tests {
         let undone = Arc::new(Notify::new());
         let rollback = || {
             let undone = Arc::clone(&undone);
-            Rollback::by(async move { undone.notify_one() })
+            Rollback::new(async move { undone.notify_one() })
         };
         drop(rollback());
         undone.notified().await;

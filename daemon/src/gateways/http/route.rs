@@ -64,7 +64,7 @@ impl Endpoint {
     pub(super) fn derived<O: Operation>() -> Self {
         Self::new::<O>(
             O::ROUTE,
-            |to| to.document::<O::Answer>(200),
+            |to| to.add_document::<O::Answer>(200),
             |context| {
                 Box::pin(async move {
                     let answer = context.parameters::<O>()?.run(&context.backend).await?;
@@ -105,7 +105,7 @@ impl Endpoint {
 
     /// Creates an endpoint for load balancers, which answers with text.
     pub(super) fn probe(route: Route, about: &'static str, handler: ProbeHandler) -> Self {
-        let responses = Responses::text;
+        let responses = Responses::add_plain_text;
         let handler = Handler::Probe(handler);
         Self { route, about, specs: &[], headers: &[], responses, handler }
     }
@@ -135,7 +135,7 @@ macro_rules! endpoints {
     };
 }
 
-/// All routes.
+/// Returns the endpoints of all routes.
 pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
     static ALL: LazyLock<Vec<Endpoint>> = LazyLock::new(|| {
         let verbs = [
@@ -183,7 +183,7 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, St
         let cause = Cause::NoRoute { path: path.chars().take(100).collect() };
         let problem = Problem::from(dsync_ops::Error::from_cause(Code::NotFound, cause));
         // With the code `not_found`, a client would take a wrong path for a missing key.
-        return Err(problem.named(StatusCode::NOT_FOUND, "no_route").hint(if path == "/metrics" {
+        return Err(problem.with_status_and_name(StatusCode::NOT_FOUND, "no_route").hint(if path == "/metrics" {
             "metrics have their own port: set METRICS_ADDR=0.0.0.0:9464 on the node, restart it, and scrape that port"
         } else {
             "GET /v1/openapi.json lists all routes; a name follows its verb: /v1/lock/acquire/NAME"
@@ -191,7 +191,9 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, St
     }
     let allowed = others.join(", ");
     let problem = Problem::usage(format!("this route accepts {allowed}, not {method}"));
-    Err(problem.named(StatusCode::METHOD_NOT_ALLOWED, "wrong_method").allow(allowed))
+    Err(problem
+        .with_status_and_name(StatusCode::METHOD_NOT_ALLOWED, "wrong_method")
+        .with_allowed_methods(allowed))
 }
 
 /// Decodes a percent-encoded name.

@@ -77,19 +77,19 @@ impl Progress {
         self.phase.lock().0
     }
 
-    fn enter(&self, phase: Phase) {
+    fn enter_phase(&self, phase: Phase) {
         let mut now = self.phase.lock();
         *now = (phase, now.1 + 1);
     }
 
     /// Records that the head of a request has arrived.
-    pub(super) fn head_received(&self) {
-        self.enter(Phase::Body);
+    pub(super) fn mark_head_received(&self) {
+        self.enter_phase(Phase::Body);
     }
 
     /// Records that the whole request has arrived.
-    pub(super) fn request_received(&self) {
-        self.enter(Phase::Working);
+    pub(super) fn mark_request_received(&self) {
+        self.enter_phase(Phase::Working);
     }
 
     /// Whether the client had closed its side when the last bytes of its request were read.
@@ -98,17 +98,17 @@ impl Progress {
     }
 
     /// Records that the response is ready. `rollback` runs if it cannot be written.
-    pub(super) fn response_ready(&self, rollback: Option<Rollback>) {
+    pub(super) fn mark_response_ready(&self, rollback: Option<Rollback>) {
         if self.phase() == Phase::Body {
             self.early.store(true, Ordering::Relaxed);
         }
         self.pending_rollbacks.lock().extend(rollback);
-        self.enter(Phase::Sending);
+        self.enter_phase(Phase::Sending);
     }
 
     /// Records that the response is a stream, which lasts until the client disconnects.
-    pub(super) fn stream_ready(&self) {
-        self.enter(Phase::Streaming);
+    pub(super) fn mark_stream_ready(&self) {
+        self.enter_phase(Phase::Streaming);
     }
 
     /// Whether a request has begun, and nothing of its response was sent.
@@ -118,10 +118,10 @@ impl Progress {
 
     /// Disarms the rollbacks once all responses are written. A later reset is ignored, because many
     /// clients close a connection abruptly once they have their response.
-    fn responses_written(&self) {
+    fn mark_responses_written(&self) {
         std::mem::take(&mut *self.pending_rollbacks.lock()).into_iter().for_each(Rollback::disarm);
         if self.phase() == Phase::Sending {
-            self.enter(Phase::Idle);
+            self.enter_phase(Phase::Idle);
         }
     }
 
@@ -148,14 +148,14 @@ pub(super) struct TimeoutStream {
     head: BytesMut,
     progress: Arc<Progress>,
     limits: Limits,
-    /// The phase change that the read deadline belongs to.
+    /// The value of the phase change counter when the read deadline was set.
     timed: u64,
     /// The read deadline.
     late: Pin<Box<Sleep>>,
     /// The write deadline.
     stalled: Option<Pin<Box<Sleep>>>,
     accepted: usize,
-    /// The write side was shut down.
+    /// Whether the write side of the stream has been shut down.
     shut: bool,
 }
 
@@ -217,9 +217,9 @@ impl TimeoutStream {
 
     /// Updates the phase after `count` bytes were read, and checks whether the client has closed
     /// its side.
-    fn count_read(&self, count: usize) {
+    fn record_read(&self, count: usize) {
         if count > 0 && self.progress.phase() == Phase::Idle {
-            self.progress.enter(Phase::Head);
+            self.progress.enter_phase(Phase::Head);
         }
         if count > 0 && self.head.is_empty() && is_closed_by_client(&self.stream) {
             self.progress.closed.store(true, Ordering::Relaxed);
@@ -274,14 +274,14 @@ impl AsyncRead for TimeoutStream {
             let count = self.head.len().min(buffer.remaining());
             buffer.put_slice(self.head.get(..count).unwrap_or_default());
             self.head.advance(count);
-            self.count_read(count);
+            self.record_read(count);
             return Poll::Ready(Ok(()));
         }
         let before = buffer.filled().len();
         match Pin::new(&mut self.stream).poll_read(cx, buffer) {
             Poll::Pending => self.poll_read_timeout(cx).map(Err),
             Poll::Ready(Ok(())) => {
-                self.count_read(buffer.filled().len() - before);
+                self.record_read(buffer.filled().len() - before);
                 Poll::Ready(Ok(()))
             }
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
@@ -310,7 +310,7 @@ impl AsyncWrite for TimeoutStream {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         let flushed = ready!(self.check_write_stall(cx, flushed));
         if flushed.is_ok() {
-            self.progress.responses_written();
+            self.progress.mark_responses_written();
             // Arm the idle timer now, because nothing else wakes the connection if the client stays
             // silent.
             if let Poll::Ready(late) = self.poll_read_timeout(cx) {

@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use dsync_core::Effect;
-use dsync_ops::lock::refusal::id_reused;
+use dsync_ops::lock::refusal::reused_id_error;
 use dsync_ops::queue::{Push, PushBatch};
 use dsync_ops::{Method, Operation as _, Result};
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ const KEPT_FOR: Duration = Duration::from_secs(120);
 /// Maximum number of keys, which take about 100 bytes each.
 const KEPT_MAX: usize = 50_000;
 
-/// One use of a key, as hashes.
+/// The hashes that identify one use of an idempotency key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct KeyUsage {
     /// A hash of the request id, the route and the name. One key may be used for several queues, or
@@ -35,7 +35,7 @@ pub(super) struct KeyUsage {
 
 impl KeyUsage {
     /// Hashes a request that has a key. Returns `None` if its route needs no check.
-    pub(super) fn of(endpoint: &Endpoint, context: &Context) -> Option<Self> {
+    pub(super) fn from_request(endpoint: &Endpoint, context: &Context) -> Option<Self> {
         let route = &endpoint.route;
         if route.method == Method::Get || route.path.starts_with("/v1/lock/") {
             return None;
@@ -60,12 +60,12 @@ pub(crate) struct UsedKeys(Mutex<Recent>);
 #[derive(Debug, Default)]
 struct Recent {
     requests: HashMap<u64, u64>,
-    /// The subjects, oldest first.
+    /// The `subject` hash of each remembered key with the time of its first use, oldest first.
     order: VecDeque<(Instant, u64)>,
 }
 
 impl Recent {
-    fn forget_old(&mut self) {
+    fn evict_old_keys(&mut self) {
         while let Some(&(since, subject)) = self.order.front()
             && (since.elapsed() > KEPT_FOR || self.order.len() > KEPT_MAX)
         {
@@ -77,17 +77,18 @@ impl Recent {
 
 impl UsedKeys {
     /// Executes a request, unless its key was already used for a different request.
-    pub(super) async fn guard<T>(
+    pub(super) async fn run_unless_key_reused<T>(
         &self,
         usage: Option<KeyUsage>,
         execute: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         let Some(usage) = usage else { return execute.await };
         if self.is_used_by_other_request(usage) {
-            return Err(id_reused("Idempotency-Key"));
+            return Err(reused_id_error("Idempotency-Key"));
         }
         let result = execute.await;
-        // After a refusal the key is free for the corrected request.
+        // Do not remember the key if the request failed without effect, so that a corrected request
+        // can reuse it.
         if !result.as_ref().is_err_and(|error| error.fault.effect == Effect::None) {
             self.remember(usage);
         }
@@ -96,7 +97,7 @@ impl UsedKeys {
 
     fn is_used_by_other_request(&self, usage: KeyUsage) -> bool {
         let mut recent = self.0.lock();
-        recent.forget_old();
+        recent.evict_old_keys();
         recent.requests.get(&usage.subject).is_some_and(|first| *first != usage.request)
     }
 

@@ -49,7 +49,7 @@ pub(in crate::gateways) trait Confined: Budgeted {
 impl Limited<'_> {
     /// Checks a request's names, sends it, and redacts the reply.
     pub(super) async fn ask<R: Confined>(&self, request: R) -> Asked<R> {
-        self.node.permit(&request.scope())?;
+        self.node.check_name_scope(&request.scope())?;
         let mut served = request.send(self).await.map_err(redaction::redact_fault)?;
         R::redact(&mut served.reply, self);
         Ok(served)
@@ -74,7 +74,7 @@ impl Limited<'_> {
         page: FindPage<R::Reply, T>,
     ) -> Asked<R> {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX).max(1);
-        let mut prefixes = scope::narrowed(wanted, self.prefixes).into_iter().peekable();
+        let mut prefixes = scope::intersect_prefixes(wanted, self.prefixes).into_iter().peekable();
         let mut earlier = Vec::new();
         while let Some(prefix) = prefixes.next() {
             let mut served = self.send(request(prefix.to_owned())).await?;
@@ -96,7 +96,7 @@ impl Limited<'_> {
 
 impl Confined for LockRequest {
     fn scope(&self) -> NameScope<'_> {
-        scope::of_lock(self)
+        scope::lock_request_scope(self)
     }
 
     async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
@@ -116,13 +116,13 @@ impl Confined for LockRequest {
     }
 
     fn redact(reply: &mut LockReply, limited: &Limited<'_>) {
-        redaction::of_lock(reply, limited);
+        redaction::redact_lock_reply(reply, limited);
     }
 }
 
 impl Confined for QueueRequest {
     fn scope(&self) -> NameScope<'_> {
-        scope::of_queue(self)
+        scope::queue_request_scope(self)
     }
 
     async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
@@ -146,13 +146,13 @@ impl Confined for QueueRequest {
     }
 
     fn redact(reply: &mut QueueReply, limited: &Limited<'_>) {
-        redaction::of_queue(reply, limited);
+        redaction::redact_queue_reply(reply, limited);
     }
 }
 
 impl Confined for CacheRequest {
     fn scope(&self) -> NameScope<'_> {
-        scope::of_cache(self)
+        scope::cache_request_scope(self)
     }
 
     async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
@@ -189,7 +189,7 @@ impl Confined for CacheRequest {
 
 impl Confined for AdminRequest {
     fn scope(&self) -> NameScope<'_> {
-        scope::of_nodes(self)
+        scope::admin_request_scope(self)
     }
 
     async fn send(self, limited: &Limited<'_>) -> Asked<Self> {
@@ -197,6 +197,6 @@ impl Confined for AdminRequest {
     }
 
     fn redact(reply: &mut AdminReply, _: &Limited<'_>) {
-        redaction::of_nodes(reply);
+        redaction::redact_admin_reply(reply);
     }
 }

@@ -36,7 +36,7 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const HTTP_SESSION_PREFIX: &str = "http ";
 /// Pause before a retry.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Minimum time for an attempt.
+/// The minimum time that must remain before the deadline for a request to be retried.
 const LAST_ATTEMPT: Duration = Duration::from_millis(200);
 
 /// A request that the node answers for this gateway.
@@ -107,7 +107,7 @@ impl ScopedClient {
     }
 
     /// Checks that these names are within the prefixes of the caller's token.
-    pub(super) fn permit(&self, scope: &NameScope<'_>) -> Result<(), CausedFault> {
+    pub(super) fn check_name_scope(&self, scope: &NameScope<'_>) -> Result<(), CausedFault> {
         match self.prefixes() {
             Some(prefixes) if !scope.is_within(prefixes) => {
                 self.authenticator.record_permission_denied();
@@ -159,13 +159,13 @@ impl ScopedClient {
                 Ok(reply) => return Ok(Served { reply, by: answer.served_by }),
                 Err(fault) => fault,
             };
-            doubt.add(sent, &fault);
+            doubt.record_failed_attempt(sent, &fault);
             until = begun + doubt.deadline(until.saturating_duration_since(begun));
             let is_cut_off = matches!(fault.cause(), Some(Cause::CutOff { .. }));
             let again = fault.retryable && fault.effect != Effect::Done && !is_cut_off;
             let is_late = Instant::now() + PAUSE + LAST_ATTEMPT > until;
             if !again || is_late || self.stop.is_cancelled() {
-                if doubt.is_there() && fault.effect == Effect::None {
+                if doubt.may_have_executed() && fault.effect == Effect::None {
                     fault.effect = Effect::Unknown;
                 }
                 return Err(fault);

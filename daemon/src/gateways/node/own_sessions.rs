@@ -18,9 +18,9 @@ use super::limited::{Asked, Limited};
 /// Who has opened a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Opener {
-    /// The caller's token.
+    /// The session was opened with the caller's own token.
     Caller,
-    /// Another client.
+    /// The session was opened by another client.
     Other,
     /// There is no such session. A request for it is not sent, because another client might open
     /// that session before the request arrives.
@@ -121,11 +121,11 @@ async fn outcome_if_blocked(
         }
         // A conversion that waits renews the lease.
         Command::Renew { lock, token, .. } | Command::Convert { lock, token, .. } => {
-            (lock, holder(limited, lock, *token).await?.map(|holder| holder.session))
+            (lock, fetch_holder(limited, lock, *token).await?.map(|holder| holder.session))
         }
         // The release of one of several levels extends the leases of the others.
         Command::Release { lock, token: Some(token), .. } => {
-            match holder(limited, lock, *token).await? {
+            match fetch_holder(limited, lock, *token).await? {
                 Some(holder) if holder.count > 1 => (lock, Some(holder.session)),
                 Some(_) | None => return Ok(None),
             }
@@ -161,8 +161,8 @@ async fn outcome_if_blocked(
         }
         // Let a retry through to get its original answer, even if the grant has since ended or has
         // a new token.
-        Opener::Nobody if lookup(limited, key).await? != Lookup::Unknown => Ok(None),
-        Opener::Nobody => not_holder(limited, lock).await.map(Some),
+        Opener::Nobody if look_up_request(limited, key).await? != Lookup::Unknown => Ok(None),
+        Opener::Nobody => not_holder_outcome(limited, lock).await.map(Some),
     }
 }
 
@@ -172,7 +172,7 @@ async fn ended_session_outcome(
     limited: &Limited<'_>,
     key: RequestKey,
 ) -> Result<Option<Outcome>, CausedFault> {
-    let Lookup::Done(outcome) = lookup(limited, key).await? else { return Ok(None) };
+    let Lookup::Done(outcome) = look_up_request(limited, key).await? else { return Ok(None) };
     Ok(if matches!(outcome, Outcome::Timeout | Outcome::Cancelled) {
         Some(outcome)
     } else if let Outcome::Wounded { .. } = outcome {
@@ -187,7 +187,7 @@ async fn ended_session_outcome(
 async fn session_opener(limited: &Limited<'_>, id: SessionId) -> Result<Opener, CausedFault> {
     let request = LockRequest::Sessions { after: SessionId(id.0.saturating_sub(1)), limit: 1 };
     let Served { reply, by } = limited.send(request).await?;
-    let LockReply::Sessions { items, .. } = reply else { return Err(unexpected(&by)) };
+    let LockReply::Sessions { items, .. } = reply else { return Err(unexpected_reply_fault(&by)) };
     Ok(match items.iter().find(|view| view.session == id) {
         Some(view) if limited.node.has_opened(view) => Opener::Caller,
         Some(_) => Opener::Other,
@@ -195,27 +195,27 @@ async fn session_opener(limited: &Limited<'_>, id: SessionId) -> Result<Opener, 
     })
 }
 
-async fn holder(
+async fn fetch_holder(
     limited: &Limited<'_>,
     lock: &Name,
     token: Token,
 ) -> Result<Option<Holder>, CausedFault> {
     let Served { reply, by } =
         limited.send(LockRequest::Validate { lock: lock.clone(), token }).await?;
-    if let LockReply::Valid(holder) = reply { Ok(holder) } else { Err(unexpected(&by)) }
+    if let LockReply::Valid(holder) = reply { Ok(holder) } else { Err(unexpected_reply_fault(&by)) }
 }
 
-async fn lookup(limited: &Limited<'_>, key: RequestKey) -> Result<Lookup, CausedFault> {
+async fn look_up_request(limited: &Limited<'_>, key: RequestKey) -> Result<Lookup, CausedFault> {
     let Served { reply, by } = limited.send(LockRequest::Await { key, wait_ms: 0 }).await?;
-    if let LockReply::Lookup(found) = reply { Ok(found) } else { Err(unexpected(&by)) }
+    if let LockReply::Lookup(found) = reply { Ok(found) } else { Err(unexpected_reply_fault(&by)) }
 }
 
-async fn not_holder(limited: &Limited<'_>, lock: &Name) -> Result<Outcome, CausedFault> {
+async fn not_holder_outcome(limited: &Limited<'_>, lock: &Name) -> Result<Outcome, CausedFault> {
     let Served { reply, by } = limited.send(LockRequest::Get { lock: lock.clone() }).await?;
-    let LockReply::Lock(view) = reply else { return Err(unexpected(&by)) };
+    let LockReply::Lock(view) = reply else { return Err(unexpected_reply_fault(&by)) };
     Ok(Outcome::NotHolder { current: view.map(|view| view.holders).unwrap_or_default() })
 }
 
-fn unexpected(served_by: &str) -> CausedFault {
-    Error::unexpected(served_by).into()
+fn unexpected_reply_fault(served_by: &str) -> CausedFault {
+    Error::unexpected_reply(served_by).into()
 }

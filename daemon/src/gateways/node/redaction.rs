@@ -24,7 +24,7 @@ const VISIBLE_SETTINGS: [Key; 5] =
 const ASK_WITHOUT_PREFIX: &str = "run the doctor with a token without a prefix to see the cause";
 
 /// Redacts a reply of the lock service.
-pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
+pub(super) fn redact_lock_reply(reply: &mut LockReply, limited: &Limited<'_>) {
     match reply {
         LockReply::Outcome(outcome) | LockReply::Lookup(Lookup::Done(outcome)) => {
             redact_outcome(outcome, limited);
@@ -44,7 +44,7 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
         LockReply::Watched(page) => {
             page.items.retain_mut(|one| redact_event(&mut one.event.kind, limited));
         }
-        // These are about the locks that the request has named.
+        // These replies need no redaction, because they only concern locks that the request named.
         LockReply::Lookup(Lookup::Pending { .. } | Lookup::Unknown)
         | LockReply::KeptAlive { .. }
         | LockReply::Valid(_)
@@ -54,7 +54,7 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
 }
 
 /// Redacts a reply of the queues. Only the report on one queue can name another.
-pub(super) fn of_queue(reply: &mut QueueReply, limited: &Limited<'_>) {
+pub(super) fn redact_queue_reply(reply: &mut QueueReply, limited: &Limited<'_>) {
     let QueueReply::Explained(Explained::Queue(Some(report))) = reply else { return };
     for finding in &mut report.findings {
         if let Obstacle::NoConsumer { unused_queues, .. } = &mut finding.obstacle {
@@ -114,7 +114,7 @@ fn redact_event(event: &mut EventKind, limited: &Limited<'_>) -> bool {
 
 /// Redacts a reply about a node. The node's state stays visible, but its log, its files and its
 /// Redis are hidden.
-pub(super) fn of_nodes(reply: &mut AdminReply) {
+pub(super) fn redact_admin_reply(reply: &mut AdminReply) {
     match reply {
         AdminReply::Node(info) => {
             info.warnings.clear();
@@ -131,7 +131,7 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
         | AdminReply::Directory(_)
         | AdminReply::Formats(_)
         | AdminReply::Members(_) => {}
-        // The requests for these are denied.
+        // These replies need no redaction, because a limited token is not allowed to request them.
         AdminReply::Probe(_)
         | AdminReply::Done(_)
         | AdminReply::Snapshot { .. }
@@ -160,7 +160,9 @@ fn redact_report(report: &mut NodeReport) {
 }
 
 fn redacted_explanation() -> Explanation {
-    Explanation::new("the node has problems").of(Condition::Hidden).advise(ASK_WITHOUT_PREFIX)
+    Explanation::new("the node has problems")
+        .with_condition(Condition::Hidden)
+        .with_fix_in_message(ASK_WITHOUT_PREFIX)
 }
 
 fn redact_problems(problems: &mut Vec<String>) {

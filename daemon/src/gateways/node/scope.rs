@@ -10,11 +10,11 @@ use dsync_core::raft::change::MemberRequest;
 /// The names that a request reads or changes.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::gateways) enum NameScope<'a> {
-    /// No name.
+    /// The request touches no name.
     Nothing,
-    /// These names.
+    /// The request touches exactly these names.
     Names(Vec<&'a str>),
-    /// All names with this prefix.
+    /// The request touches all names with this prefix.
     All(&'a str),
     /// The names with this prefix that the token may access. The prefix must overlap one of the
     /// token's.
@@ -29,14 +29,17 @@ impl NameScope<'_> {
             Self::Nothing => true,
             Self::Names(names) => names.iter().all(|name| is_in(name)),
             Self::All(prefix) => is_in(prefix),
-            Self::Visible(prefix) => !narrowed(prefix, prefixes).is_empty(),
+            Self::Visible(prefix) => !intersect_prefixes(prefix, prefixes).is_empty(),
         }
     }
 }
 
 /// Returns the intersection of the prefix `wanted` with `prefixes`, as sorted prefixes that do not
 /// overlap.
-pub(in crate::gateways) fn narrowed<'a>(wanted: &'a str, prefixes: &'a [String]) -> Vec<&'a str> {
+pub(in crate::gateways) fn intersect_prefixes<'a>(
+    wanted: &'a str,
+    prefixes: &'a [String],
+) -> Vec<&'a str> {
     let both = |own: &'a String| {
         let own = own.as_str();
         if own.starts_with(wanted) { Some(own) } else { wanted.starts_with(own).then_some(wanted) }
@@ -48,7 +51,7 @@ pub(in crate::gateways) fn narrowed<'a>(wanted: &'a str, prefixes: &'a [String])
 }
 
 /// The scope of a lock request. Sessions have no names: [`super::own_sessions`] checks those.
-pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
+pub(super) fn lock_request_scope(request: &LockRequest) -> NameScope<'_> {
     match request {
         LockRequest::Do(request) => {
             request.command.locks().map_or(NameScope::All(""), NameScope::Names)
@@ -72,7 +75,7 @@ pub(super) fn of_lock(request: &LockRequest) -> NameScope<'_> {
 }
 
 /// The scope of a queue request.
-pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
+pub(super) fn queue_request_scope(request: &QueueRequest) -> NameScope<'_> {
     match request {
         QueueRequest::Do { queue, .. }
         | QueueRequest::Explain(Explain::Queue { queue, .. })
@@ -92,7 +95,7 @@ pub(super) fn of_queue(request: &QueueRequest) -> NameScope<'_> {
 }
 
 /// The scope of a cache request.
-pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
+pub(super) fn cache_request_scope(request: &CacheRequest) -> NameScope<'_> {
     match request {
         CacheRequest::Get { keys, .. } => {
             NameScope::Names(keys.iter().map(AsRef::as_ref).collect())
@@ -141,7 +144,7 @@ fn key_request_scope(request: &KeyRequest) -> NameScope<'_> {
 
 /// The scope of an admin request. A log or a snapshot may hold any name, and a change of a Raft
 /// group affects all. Only operators may inspect the nodes' hosts and their Redis.
-pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
+pub(super) const fn admin_request_scope(request: &AdminRequest) -> NameScope<'_> {
     match request {
         AdminRequest::Ping
         | AdminRequest::NodeInfo
@@ -193,15 +196,16 @@ mod tests {
     #[test]
     fn a_listing_is_narrowed_to_the_names_of_the_token() {
         let limits = ["web/b", "mails", "web/", "web/a"].map(str::to_owned);
-        assert_eq!(narrowed("", &limits), ["mails", "web/"]);
-        assert_eq!(narrowed("w", &limits), ["web/"]);
-        assert_eq!(narrowed("web/a/1", &limits), ["web/a/1"]);
-        assert!(narrowed("other", &limits).is_empty());
+        assert_eq!(intersect_prefixes("", &limits), ["mails", "web/"]);
+        assert_eq!(intersect_prefixes("w", &limits), ["web/"]);
+        assert_eq!(intersect_prefixes("web/a/1", &limits), ["web/a/1"]);
+        assert!(intersect_prefixes("other", &limits).is_empty());
     }
 
     #[test]
     fn limited_tokens_may_read_node_status_but_not_logs_or_control_raft() {
-        let is_allowed = |request: &AdminRequest| of_nodes(request).is_within(&["web/".to_owned()]);
+        let is_allowed =
+            |request: &AdminRequest| admin_request_scope(request).is_within(&["web/".to_owned()]);
         let level = dsync::api::LogLevel::Trace;
         for request in [
             AdminRequest::Logs { after: 0, level, events_only: true, limit: 1, wait_ms: 0 },

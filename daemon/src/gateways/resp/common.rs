@@ -48,7 +48,7 @@ impl CounterPair {
     }
 }
 
-/// The shared state.
+/// The state shared by all Redis connections of a node.
 #[derive(Debug)]
 pub(crate) struct Common {
     pub(super) overwrites: Overwrites,
@@ -116,12 +116,12 @@ impl Backlog {
 
 impl Common {
     /// Records that a cache node has answered that it uses the directory.
-    pub(super) fn note_directory(&self) {
+    pub(super) fn record_directory_mode(&self) {
         *self.met_directory.lock() = Some(Instant::now());
     }
 
     /// Returns whether a cache node has recently answered that it uses the directory.
-    pub(super) fn has_met_directory(&self) -> bool {
+    pub(super) fn has_recently_seen_directory_mode(&self) -> bool {
         self.met_directory.lock().is_some_and(|at| at.elapsed() < DIRECTORY_ASSUMED)
     }
 
@@ -138,7 +138,7 @@ impl Common {
     }
 
     /// Returns the key after which a cursor continues, unless the cursor is unknown or has expired.
-    pub(crate) fn cursor(&self, cursor: u64) -> Option<Key> {
+    pub(crate) fn key_for_cursor(&self, cursor: u64) -> Option<Key> {
         let cursors = self.cursors.lock();
         let (_, since, after) = cursors.iter().rfind(|(number, ..)| *number == cursor)?;
         (since.elapsed() < CURSOR_LIFE).then(|| after.clone())
@@ -154,13 +154,16 @@ impl Common {
     }
 
     /// Returns when this version of a key expires, if that was recorded.
-    pub(super) fn moment(&self, key: &Key, version: u64) -> Option<i64> {
+    pub(super) fn recorded_expiry_time(&self, key: &Key, version: u64) -> Option<i64> {
         self.moments.lock().get(&version).filter(|(of, _)| of == key).map(|(_, moment)| *moment)
     }
 
     /// Takes the lock that serializes contended changes to this key. Without it, all but one
     /// connection would lose the race repeatedly.
-    pub(super) async fn turn(&self, key: &Key) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+    pub(super) async fn lock_contended_key(
+        &self,
+        key: &Key,
+    ) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         Some(self.turns.get(usize::from(partition_of(key)) % TURNS)?.lock().await)
     }
 }

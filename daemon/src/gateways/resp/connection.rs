@@ -96,7 +96,7 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
         }
         ended = connection.run(stopped) => ended,
     };
-    connection.count_hits();
+    connection.flush_hit_counts();
     // Skip the graceful close after other errors, to avoid waiting again for a client that does not
     // read.
     if ended.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::InvalidData) {
@@ -129,7 +129,7 @@ impl Connection {
                 self.due = None;
             }
             match frame {
-                Frame::Command(length) if self.answer_hit(length) => {
+                Frame::Command(length) if self.try_answer_get_locally(length) => {
                     if self.wire.output.len() >= OWN_BYTES {
                         self.send().await?;
                     }
@@ -155,7 +155,7 @@ impl Connection {
                 }
                 Frame::Partial(_) if !self.batch.is_empty() => {
                     Box::pin(self.run_batch()).await?;
-                    self.hand_over_input_if_late().await?;
+                    self.drain_buffered_input_after_late_write().await?;
                 }
                 Frame::Partial(length) => self.receive(length, stop.as_mut()).await?,
             }
@@ -164,9 +164,11 @@ impl Connection {
     }
 
     /// Answers a `GET` from a copy at this node; false if that is not possible.
-    fn answer_hit(&mut self, length: usize) -> bool {
+    fn try_answer_get_locally(&mut self, length: usize) -> bool {
         let key = self.decoder.arguments(&self.wire.input).key_of_get();
-        let Some(hit) = key.filter(|_| self.batch.is_empty()).and_then(|key| self.session.hit(key))
+        let Some(hit) = key
+            .filter(|_| self.batch.is_empty())
+            .and_then(|key| self.session.read_from_local_cache(key))
         else {
             return false;
         };
@@ -181,7 +183,7 @@ impl Connection {
     /// commands buffered.
     async fn send(&mut self) -> io::Result<()> {
         self.wire.send().await?;
-        self.count_hits();
+        self.flush_hit_counts();
         if !self.wire.input.is_empty() {
             self.end_if_stopping();
         }
@@ -194,7 +196,7 @@ impl Connection {
         self.session.ends |= self.session.state.stop.is_cancelled();
     }
 
-    fn count_hits(&mut self) {
+    fn flush_hit_counts(&mut self) {
         if let (Some(node), 1..) = (&self.session.node, self.hits) {
             self.session
                 .state
@@ -255,7 +257,10 @@ impl Connection {
                 "the client sent HTTP, not RESP",
             ));
         }
-        Ok((self.session.read(&words, length, self.decoder.discarded_length()), memory))
+        Ok((
+            self.session.parse_and_record_refusal(&words, length, self.decoder.discarded_length()),
+            memory,
+        ))
     }
 
     async fn batch_or_execute(
@@ -266,7 +271,7 @@ impl Connection {
     ) -> io::Result<()> {
         if !matches!(&request, Request::Keys(command) if self.joins_batch(command)) {
             self.run_batch().await?;
-            self.hand_over_rest_if_late().await?;
+            self.drain_pipeline_after_late_write().await?;
         }
         if self.session.ends {
             return Ok(());
@@ -285,7 +290,7 @@ impl Connection {
             run_watching_client(&mut self.wire, is_out, Box::pin(self.session.execute(request)))
                 .await?;
         self.reply(&replies).await?;
-        self.hand_over_input_if_late().await
+        self.drain_buffered_input_after_late_write().await
     }
 
     /// Returns whether a command need not wait for the results of the batch.
@@ -298,7 +303,7 @@ impl Connection {
 
     /// Ends the connection if a write has an unknown outcome, and passes the rest of its pipeline
     /// to the cache as late writes. Otherwise the write could take effect without them.
-    async fn hand_over_rest_if_late(&mut self) -> io::Result<()> {
+    async fn drain_pipeline_after_late_write(&mut self) -> io::Result<()> {
         if self.session.has_late_write && !self.wire.gone.is_cancelled() {
             self.wire.send().await?;
             self.wire.is_closed = true;
@@ -308,12 +313,12 @@ impl Connection {
         Ok(())
     }
 
-    async fn hand_over_input_if_late(&mut self) -> io::Result<()> {
+    async fn drain_buffered_input_after_late_write(&mut self) -> io::Result<()> {
         if self.wire.input.is_empty() {
             self.session.has_late_write &= self.wire.gone.is_cancelled();
             return Ok(());
         }
-        self.hand_over_rest_if_late().await
+        self.drain_pipeline_after_late_write().await
     }
 
     async fn run_batch(&mut self) -> io::Result<()> {
@@ -387,7 +392,7 @@ impl Connection {
                 Err(late) if is_stranger => return Err(late.into()),
                 Err(_) => {}
             }
-            let events = self.session.events().await;
+            let events = self.session.poll_sentinel_events().await;
             return self.reply(&events).await;
         }
         let due = *self.due.get_or_insert(now + COMMAND_READ_TIMEOUT);
@@ -396,7 +401,11 @@ impl Connection {
                 let Some(node) = &self.session.node else {
                     return Err("large commands are not allowed before AUTH");
                 };
-                let budget = self.session.state.intake.of(node.access.caller().admission.right);
+                let budget = self
+                    .session
+                    .state
+                    .intake
+                    .budget_for_right(node.access.caller().admission.right);
                 if !self.wire.make_room(length, &budget).await {
                     return Err("the node has no memory available for another large command");
                 }
@@ -434,7 +443,7 @@ async fn run_watching_client<T>(
         return Ok(done);
     }
     let abandoned = async {
-        wire.closed(begun + DISCONNECT_GRACE).await?;
+        wire.wait_for_client_close(begun + DISCONNECT_GRACE).await?;
         if !is_out {
             sleep_until(begun + DISCONNECT_GRACE).await;
             wire.gone.cancel();

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::listing::Walk;
 use super::store::{Caller, Store};
 use crate::gateways::node::ANSWER_TIMEOUT;
-use crate::gateways::node::scope::narrowed;
+use crate::gateways::node::scope::intersect_prefixes;
 
 /// Time limit of an invalidation.
 const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(600);
@@ -25,8 +25,10 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(10);
 impl Store<'_> {
     /// Deletes the keys of a database, or of all. Returns as soon as no node serves them.
     pub(super) async fn flush(self, db: Option<u8>) -> Result<(), Failure> {
-        let mut prefixes = db.map_or_else(|| vec![String::new()], |db| keys::escaped(db).to_vec());
-        // The keys of the first database have no common prefix.
+        let mut prefixes =
+            db.map_or_else(|| vec![String::new()], |db| keys::escaped_key_prefixes(db).to_vec());
+        // Database 0 has no common key prefix, so its keys are selected by excluding the escape
+        // prefix.
         let mut outside = (db == Some(0)).then_some(keys::ESCAPE);
         if let Some(own) = self.node.prefixes()
             && let Some(escape) = outside.take()
@@ -54,7 +56,11 @@ impl Store<'_> {
         let prefixes = self.node.prefixes().map_or_else(
             || wanted.to_vec(),
             |own| {
-                wanted.iter().flat_map(|wanted| narrowed(wanted, own)).map(str::to_owned).collect()
+                wanted
+                    .iter()
+                    .flat_map(|wanted| intersect_prefixes(wanted, own))
+                    .map(str::to_owned)
+                    .collect()
             },
         );
         let is_gone = self.caller.is_gone();
@@ -67,7 +73,7 @@ impl Store<'_> {
         let result = if is_gone {
             self.flush_in_background(request.into()).await
         } else {
-            self.ask_while_serving(request.into()).await
+            self.send_with_outage_check(request.into()).await
         };
         match result {
             Err(Failure::Refused(_)) => {
@@ -105,9 +111,9 @@ impl Store<'_> {
         for (done, request) in
             except.into_iter().chain(prefixes.into_iter().map(of_prefix)).enumerate()
         {
-            match self.ask_while_serving(request).await {
+            match self.send_with_outage_check(request).await {
                 Ok(_) => {}
-                Err(failure) if done > 0 => return Err(failure.in_part()),
+                Err(failure) if done > 0 => return Err(failure.mark_partially_applied()),
                 // Nodes before format 3 do not support `InvalidateExcept`. They have no loads to
                 // cancel either, so deleting the keys one by one is enough.
                 Err(Failure::Refused(_)) if outside.is_some() => {
@@ -121,7 +127,7 @@ impl Store<'_> {
 
     /// Sends a request with a long timeout, because deleting many keys takes time. If the store is
     /// down, fails after the normal timeout instead.
-    async fn ask_while_serving(self, request: CacheRequest) -> Result<CacheReply, Failure> {
+    async fn send_with_outage_check(self, request: CacheRequest) -> Result<CacheReply, Failure> {
         let outage = async {
             let mut served = Instant::now();
             while served.elapsed() < ANSWER_TIMEOUT {
@@ -133,7 +139,7 @@ impl Store<'_> {
         };
         tokio::select! {
             biased;
-            reply = self.ask(request, INVALIDATION_TIMEOUT) => reply,
+            reply = self.send_cache_request(request, INVALIDATION_TIMEOUT) => reply,
             () = Box::pin(outage) => {
                 Err(Failure::Unknown("the backing store does not answer".to_owned()))
             }

@@ -7,11 +7,11 @@ use dsync_core::cache::command::{PAGE_MAX, Selector};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::op::Key;
 use dsync_core::resp::reply::{Failure, Reply};
-use dsync_core::resp::request::{Listing, scanned};
+use dsync_core::resp::request::{Listing, scan_reply};
 use dsync_core::resp::{glob, keys};
 use futures::StreamExt as _;
 
-use super::store::{Store, unexpected};
+use super::store::{Store, unexpected_reply_failure};
 use crate::gateways::node::ANSWER_TIMEOUT;
 use crate::gateways::node::scope::NameScope;
 
@@ -52,8 +52,12 @@ impl<'a> Walk<'a> {
         let after = self.after.clone().filter(|last| last.as_str().starts_with(prefix));
         let request =
             KeyRequest::Keys { of: Selector::Prefix(prefix.clone()), after, limit: PAGE_MAX };
-        let reply = self.store.ask(request, ANSWER_TIMEOUT).await.map_err(Failure::of_read)?;
-        let (page, more) = reply.into_page().ok_or_else(unexpected)?;
+        let reply = self
+            .store
+            .send_cache_request(request, ANSWER_TIMEOUT)
+            .await
+            .map_err(Failure::for_read_command)?;
+        let (page, more) = reply.into_page().ok_or_else(unexpected_reply_failure)?;
         if !more || page.is_empty() {
             self.prefixes.pop_front();
         }
@@ -61,7 +65,7 @@ impl<'a> Walk<'a> {
         let mut found = Vec::new();
         let mut work = 0;
         for view in page {
-            let of_db = keys::original(view.key.as_str()).filter(|(db, _)| *db == self.db);
+            let of_db = keys::decode_cache_key(view.key.as_str()).filter(|(db, _)| *db == self.db);
             let Some((_, key)) = of_db else { continue };
             work += self.pattern.len() * key.len();
             if work > WORK_AT_ONCE {
@@ -100,14 +104,14 @@ impl<'a> Walk<'a> {
 
     pub(super) async fn delete(mut self) -> Result<(), Failure> {
         let store = self.store;
-        while let Some(page) = self.next().await.map_err(Failure::in_part)? {
+        while let Some(page) = self.next().await.map_err(Failure::mark_partially_applied)? {
             let mut deletions = futures::stream::iter(page)
                 .map(
                     |(key, _)| async move { store.change(&key, Edit::new(EditKind::Delete)).await },
                 )
                 .buffer_unordered(store.together);
             while let Some(done) = deletions.next().await {
-                done.map_err(Failure::in_part)?;
+                done.map_err(Failure::mark_partially_applied)?;
             }
         }
         Ok(())
@@ -150,7 +154,7 @@ impl Store<'_> {
         pattern: &[u8],
         keys: usize,
     ) -> Result<Reply, Failure> {
-        let after = match self.common.cursor(cursor) {
+        let after = match self.common.key_for_cursor(cursor) {
             // Behind a load balancer, a connection pool spreads one scan over several nodes.
             None if cursor != 0 => {
                 self.node.access.local_cache().find_key_for_scan_cursor(cursor).await
@@ -163,6 +167,6 @@ impl Store<'_> {
         let mut walk = Walk::new(self, db, pattern, after);
         let found = walk.collect(keys, SCAN_PAGES).await?;
         let after = walk.after.filter(|_| !walk.prefixes.is_empty());
-        Ok(scanned(after.map_or(0, |after| self.common.new_cursor(after)), found))
+        Ok(scan_reply(after.map_or(0, |after| self.common.new_cursor(after)), found))
     }
 }

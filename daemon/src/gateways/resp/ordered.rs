@@ -12,7 +12,9 @@ use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::step::Step;
 use tokio::time::Instant;
 
-use super::store::{Caller, QUICK_TIMEOUT, Store, try_grow, unexpected, was_abandoned};
+use super::store::{
+    Caller, QUICK_TIMEOUT, Store, abandoned_failure, try_grow, unexpected_reply_failure,
+};
 use crate::gateways::node::ANSWER_TIMEOUT;
 
 /// The result of a command or a step.
@@ -20,11 +22,11 @@ type Answer = Result<Reply, Failure>;
 
 /// The outcome of an attempt to run a transaction atomically.
 pub(super) enum Executed {
-    /// The result of each of its commands.
+    /// The transaction was executed. Holds the result of each of its commands.
     Commands(Vec<Answer>),
     /// The watched key has changed.
     WatchFailed,
-    /// It was not executed, because it is too large or the cache uses the directory.
+    /// The transaction was not executed, because it is too large or the cache uses the directory.
     NotAtomically,
 }
 
@@ -41,7 +43,7 @@ enum Grouping {
 
 impl Grouping {
     /// Returns how many of the first commands go into one request, or 0 if the first is too large.
-    fn count(self, commands: &VecDeque<KeyCommand>) -> usize {
+    fn next_request_len(self, commands: &VecDeque<KeyCommand>) -> usize {
         let starts_with_read = commands.front().is_some_and(|first| first.class() == Class::Read);
         match self {
             Self::Directory => count_same_class(commands),
@@ -57,7 +59,10 @@ impl Store<'_> {
     /// Returns whether the cache is known to use the directory.
     pub(super) fn uses_directory(self) -> bool {
         let state = self.node.access.local_cache().state();
-        state.map_or_else(|| self.common.has_met_directory(), |state| state.uses_directory)
+        state.map_or_else(
+            || self.common.has_recently_seen_directory_mode(),
+            |state| state.uses_directory,
+        )
     }
 
     /// Executes commands, and returns the result of each. With ordered writes, each command is
@@ -69,17 +74,18 @@ impl Store<'_> {
             if self.uses_directory() { Grouping::Directory } else { Grouping::Mixed };
         let mut down = None::<Failure>;
         while !rest.is_empty() {
-            let count = grouping.count(&rest);
-            let removes = || rest.iter().take(count.max(1)).any(KeyCommand::removes);
+            let count = grouping.next_request_len(&rest);
+            let removes =
+                || rest.iter().take(count.max(1)).any(KeyCommand::is_unconditional_removal);
             let done = match &down {
                 // Hand these commands to the cache anyway: an earlier write may still take effect,
                 // and they may set its time to live.
                 Some(failure) if matches!(failure, Failure::Unknown(_)) || removes() => {
                     self.caller = Caller::Gone;
-                    self.run_first(&mut rest, count, &mut grouping).await
+                    self.run_next_group(&mut rest, count, &mut grouping).await
                 }
                 Some(failure) => rest.drain(..count.max(1)).map(|_| Err(failure.clone())).collect(),
-                None => self.run_first(&mut rest, count, &mut grouping).await,
+                None => self.run_next_group(&mut rest, count, &mut grouping).await,
             };
             let failures = || done.iter().filter_map(|answer| answer.as_ref().err());
             let unknown = failures().find(|failure| matches!(failure, Failure::Unknown(_)));
@@ -91,7 +97,7 @@ impl Store<'_> {
 
     /// Executes up to `count` commands, removes them from `rest` and returns their results. If
     /// `count` is 0, the first command is too large for one request.
-    async fn run_first(
+    async fn run_next_group(
         self,
         rest: &mut VecDeque<KeyCommand>,
         count: usize,
@@ -107,7 +113,9 @@ impl Store<'_> {
             .collect();
         let results = match self.submit(transactions).await {
             Ok(results) => results,
-            Err(failure) => return rest.drain(..count).map(|it| it.failed(&failure)).collect(),
+            Err(failure) => {
+                return rest.drain(..count).map(|it| it.result_for_failure(&failure)).collect();
+            }
         };
         if results.first().map_or(count == 0, |first| *first == WriteResult::TooLarge) {
             let Some(command) = rest.pop_front() else { return Vec::new() };
@@ -119,7 +127,7 @@ impl Store<'_> {
             Some(_) => {}
         }
         let results = results.into_iter().take_while(|result| *result != WriteResult::TooLarge);
-        let answer = |result| Some(self.answers(vec![rest.pop_front()?], result));
+        let answer = |result| Some(self.split_transaction_result(vec![rest.pop_front()?], result));
         results.map_while(answer).flatten().collect()
     }
 
@@ -146,19 +154,23 @@ impl Store<'_> {
         }
         let is_read = transaction.is_read_only();
         let results = self.submit(vec![transaction]).await;
-        match results.map_err(|it| if is_read { it.of_read() } else { it })?.pop() {
+        match results.map_err(|it| if is_read { it.for_read_command() } else { it })?.pop() {
             None | Some(WriteResult::TooLarge) => Ok(Executed::NotAtomically),
             Some(WriteResult::WatchFailed) => Ok(Executed::WatchFailed),
             Some(WriteResult::Changed(..)) => Err(Failure::Full),
-            Some(result) => Ok(Executed::Commands(self.answers(commands, result))),
+            Some(result) => Ok(Executed::Commands(self.split_transaction_result(commands, result))),
         }
     }
 
     /// Returns the results of the commands that formed one transaction.
-    fn answers(self, commands: Vec<KeyCommand>, result: WriteResult) -> Vec<Answer> {
+    fn split_transaction_result(
+        self,
+        commands: Vec<KeyCommand>,
+        result: WriteResult,
+    ) -> Vec<Answer> {
         let WriteResult::Steps(results) = result else {
             let is_full = matches!(result, WriteResult::Changed(..));
-            let failure = if is_full { Failure::Full } else { unexpected() };
+            let failure = if is_full { Failure::Full } else { unexpected_reply_failure() };
             return commands.iter().map(|_| Err(failure.clone())).collect();
         };
         let (steps, pending) = Pending::split(commands);
@@ -180,7 +192,7 @@ impl Store<'_> {
         if self.caller.is_gone() {
             let handing_over = self.send(transactions, Some(self.known_version));
             let is_refused = !is_read && handing_over.await?.is_empty();
-            return if is_refused { Ok(Vec::new()) } else { Err(was_abandoned()) };
+            return if is_refused { Ok(Vec::new()) } else { Err(abandoned_failure()) };
         }
         let again = is_read.then(|| transactions.clone());
         let results = self.caller.wait_for(self.send(transactions, None)).await??;
@@ -208,7 +220,7 @@ impl Store<'_> {
         let until = Instant::now() + if late.is_some() { QUICK_TIMEOUT } else { ANSWER_TIMEOUT };
         let results = match self.node.ask(request, &head, until).await.map(|served| served.reply) {
             Ok(CacheReply::Ran(results)) => results,
-            Ok(_) => return Err(unexpected()),
+            Ok(_) => return Err(unexpected_reply_failure()),
             // The cache nodes run an earlier release.
             Err(fault) if fault.code == Code::Incompatible => Vec::new(),
             // One key has a reserved name. Run the commands key by key, so that only that one fails.
@@ -216,7 +228,7 @@ impl Store<'_> {
             Err(fault) => return Err(fault.into()),
         };
         if results.is_empty() {
-            self.common.note_directory();
+            self.common.record_directory_mode();
         }
         Ok(results)
     }

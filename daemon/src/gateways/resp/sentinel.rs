@@ -1,4 +1,5 @@
-//! The node as a Sentinel: the address that it names, and its events. See `dsync_core::resp::sentinel`.
+//! Lets the node act as a Redis Sentinel: reports the master's address and publishes failover
+//! events. See `dsync_core::resp::sentinel`.
 
 use dsync::net::split_address;
 use dsync_core::resp::reply::Reply;
@@ -62,7 +63,7 @@ impl Sentinel {
     ///
     /// This node does not know which node the client uses, so it announces itself as the master
     /// whenever any node has left.
-    pub(super) fn events(
+    pub(super) fn failover_events(
         &mut self,
         state: &RespState,
         now: Option<Vec<(String, u64)>>,
@@ -71,7 +72,8 @@ impl Sentinel {
         let before = std::mem::replace(&mut self.members, now);
         let gone = before.iter().find(|member| !self.members.contains(member));
         gone.map(|(address, _)| {
-            self.subscriptions.switch(&master_at(address), &own_master_address(state))
+            self.subscriptions
+                .switch_master_messages(&master_at(address), &own_master_address(state))
         })
         .unwrap_or_default()
     }

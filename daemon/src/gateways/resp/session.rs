@@ -8,7 +8,7 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::resp::batch::KeyCommand;
 use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};
-use dsync_core::resp::keys::stored;
+use dsync_core::resp::keys::encode_cache_key;
 use dsync_core::resp::reply::{Failure, Reply, Version};
 use dsync_core::resp::request::{self, Control, Request};
 use dsync_core::resp::table::{self, Command, Kind};
@@ -32,7 +32,7 @@ const HELLO_WITHOUT_AUTH: &str = "NOAUTH HELLO must be called with the client al
     authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to \
     authenticate the client and select the RESP protocol version at the same time";
 
-/// One client.
+/// The protocol state of one connected Redis client.
 pub(super) struct Session {
     pub(super) state: RespState,
     pub(super) client: Client,
@@ -48,7 +48,7 @@ pub(super) struct Session {
     /// becomes invalid.
     caller: watch::Sender<Option<ScopedClient>>,
     pub(super) gone: CancellationToken,
-    /// A version that the cache had reached while the client was still there.
+    /// A cache version that was observed while the client was still connected.
     known_version: u64,
     /// Whether a write of the last commands has an unknown outcome, and is being finished as a late
     /// write. The rest of its pipeline must then be finished too: it may set the time to live.
@@ -111,13 +111,13 @@ impl Session {
     }
 
     /// Reads a key from this node's replica or cached copy, if that is possible without a request.
-    pub(super) fn hit(&self, key: &[u8]) -> Option<Hit> {
+    pub(super) fn read_from_local_cache(&self, key: &[u8]) -> Option<Hit> {
         if self.transaction.is_open() || !self.is_authenticated_non_subscriber() {
             return None;
         }
         let node = self.node.as_ref()?;
         // The replica answers misses too, so this must be exactly the key that a write would use.
-        let key = stored(self.client.db, key).ok()?;
+        let key = encode_cache_key(self.client.db, key).ok()?;
         let name = key.as_str();
         let is_allowed = node.prefixes().is_none_or(|all| NameScope::All(name).is_within(all));
         is_allowed.then(|| node.access.local_cache().hit(name))?
@@ -126,7 +126,12 @@ impl Session {
     /// Parses a command of `length` bytes into a request. Inside a transaction, most commands are
     /// queued instead, and the request holds only the reply. `cut` is the length of a discarded
     /// oversized argument.
-    pub(super) fn read(&mut self, words: &[&[u8]], length: usize, cut: Option<usize>) -> Request {
+    pub(super) fn parse_and_record_refusal(
+        &mut self,
+        words: &[&[u8]],
+        length: usize,
+        cut: Option<usize>,
+    ) -> Request {
         let request = self.parse(words, length, cut);
         if let (Request::Answer(reply), Some(name)) = (&request, words.first()) {
             refusals::record_if_refused(
@@ -155,7 +160,8 @@ impl Session {
     }
 
     fn parse(&mut self, words: &[&[u8]], length: usize, cut: Option<usize>) -> Request {
-        let allowed = table::called(words).and_then(|command| self.allow(command).and(Ok(command)));
+        let allowed = table::resolve_command(words)
+            .and_then(|command| self.check_command_allowed(command).and(Ok(command)));
         let command = match allowed {
             Ok(command) => command,
             Err(refusal) => return self.refuse(refusal),
@@ -165,7 +171,7 @@ impl Session {
         let request = request::parse(command, words.get(1..).unwrap_or_default(), &context);
         let request =
             if let Some(length) = cut { request.with_discarded_argument(length) } else { request };
-        if let Err(refusal) = self.permit(&request) {
+        if let Err(refusal) = self.check_argument_permissions(&request) {
             return self.refuse(refusal);
         }
         if let (Kind::Read | Kind::Write, Request::Answer(reply)) = (command.kind, &request) {
@@ -194,7 +200,7 @@ impl Session {
         }
     }
 
-    fn allow(&self, command: &Command) -> Result<(), Reply> {
+    fn check_command_allowed(&self, command: &Command) -> Result<(), Reply> {
         let name = command.name;
         let is_for_subscribers =
             name.ends_with("subscribe") || ["ping", "quit", "reset"].contains(&name);
@@ -221,7 +227,7 @@ impl Session {
 
     /// Checks the permissions that depend on a command's arguments. All keys are checked before any
     /// key is changed.
-    fn permit(&self, request: &Request) -> Result<(), Reply> {
+    fn check_argument_permissions(&self, request: &Request) -> Result<(), Reply> {
         if let (Some(node), Request::Listing(db, listing)) = (&self.node, request)
             && listing.audit_text_if_admin_only(*db).is_some()
             && node.access.caller().admission.right < Right::Admin
@@ -238,7 +244,8 @@ impl Session {
         command.keys().try_for_each(|key| {
             let denied =
                 |fault: CausedFault| Failure::Denied(format!("{}, not for {key}", fault.message));
-            node.permit(&NameScope::All(key.as_str())).map_err(|fault| denied(fault).reply())
+            node.check_name_scope(&NameScope::All(key.as_str()))
+                .map_err(|fault| denied(fault).reply())
         })
     }
 
@@ -262,8 +269,9 @@ impl Session {
         self.store().is_ok_and(Store::uses_directory)
     }
 
-    /// Prepares for commands on keys. Returns whether the node cannot serve, in which case it may
-    /// have been paused, and does nothing for a client that has left in the meantime.
+    /// Prepares the session for commands on keys, and returns whether the node cannot serve. Such a
+    /// node may have been paused, so it must not run the commands of a client that has disconnected
+    /// in the meantime.
     pub(super) fn begin_commands(&mut self) -> bool {
         let state = self.node.as_ref().and_then(|node| node.access.local_cache().state());
         let is_out = state.is_some_and(|state| state.cannot_serve.is_some());
@@ -303,13 +311,15 @@ impl Session {
             return Box::pin(self.run(vec![command])).await;
         }
         if matches!(request, Request::Sentinel(_)) {
-            let reply = Box::pin(self.ask(request)).await.ok();
+            let reply = Box::pin(self.execute_cache_query(request)).await.ok();
             // On failure, close the connection without a reply. Some libraries raise an exception
             // on an error or nil, but all try the next Sentinel if this one seems dead.
             self.ends |= reply.is_none();
             return Vec::from_iter(reply);
         }
-        let Request::Control(control) = request else { return vec![self.answer(request).await] };
+        let Request::Control(control) = request else {
+            return vec![self.execute_non_key_command(request).await];
+        };
         vec![match control {
             Control::Subscribe(_) if self.transaction.is_open() => {
                 self.transaction.mark_failed();
@@ -332,7 +342,7 @@ impl Session {
     }
 
     /// Executes a command that a transaction may queue, other than a command on keys.
-    pub(super) async fn answer(&mut self, request: Request) -> Reply {
+    pub(super) async fn execute_non_key_command(&mut self, request: Request) -> Reply {
         match request {
             Request::Answer(reply) => reply,
             Request::Client(command) => self.client.execute(command),
@@ -356,7 +366,7 @@ impl Session {
             | Request::Info(_)
             | Request::Config(_)
             | Request::Sentinel(_) => {
-                let result = Box::pin(self.ask(request)).await;
+                let result = Box::pin(self.execute_cache_query(request)).await;
                 self.reply_for(result)
             }
             Request::Keys(_) | Request::Control(_) => {
@@ -365,7 +375,7 @@ impl Session {
         }
     }
 
-    async fn ask(&self, request: Request) -> Result<Reply, Failure> {
+    async fn execute_cache_query(&self, request: Request) -> Result<Reply, Failure> {
         let store = self.store()?;
         if let Request::Listing(db, listing) = request {
             return store.list(db, listing).await;
@@ -374,7 +384,7 @@ impl Session {
             return Ok(Sentinel::answer(&self.state, question, &store.members().await?));
         }
         if let Request::Config(patterns) = &request {
-            let usage = store.usage(info::config_needs_usage(patterns)).await;
+            let usage = store.fetch_usage_if_wanted(info::config_needs_usage(patterns)).await;
             return Ok(info::config(usage.as_ref(), patterns));
         }
         let state = store.check_serving().await?;
@@ -385,7 +395,7 @@ impl Session {
             return Ok(info::role());
         }
         let sections = if let Request::Info(sections) = request { sections } else { Vec::new() };
-        let usage = store.usage(info::needs_usage(&sections)).await;
+        let usage = store.fetch_usage_if_wanted(info::needs_usage(&sections)).await;
         let me = &self.state.node;
         let counted = self.state.counters.read();
         let about = About {
@@ -404,11 +414,12 @@ impl Session {
         Ok(info::info(about, &sections))
     }
 
-    /// Returns the pending messages for a client that subscribes to Sentinel events.
-    pub(super) async fn events(&mut self) -> Vec<Reply> {
+    /// If a node has left since the last call, returns the messages that announce this node as the
+    /// new master to a client that subscribes to Sentinel events.
+    pub(super) async fn poll_sentinel_events(&mut self) -> Vec<Reply> {
         let Ok(store) = self.store() else { return Vec::new() };
         let members = store.members().await.ok();
-        self.sentinel.events(&self.state, members)
+        self.sentinel.failover_events(&self.state, members)
     }
 
     /// Handles `AUTH`, whose password is the token. A node without a secret behaves like a Redis

@@ -1,4 +1,4 @@
-//! Carries out steps on keys, by requests to the cache.
+//! Executes the per-key steps of Redis commands by sending requests to the cache.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Caller<'_> {
             Self::Gone => None,
             Self::Ignored => Some(work.await),
         };
-        done.ok_or_else(was_abandoned)
+        done.ok_or_else(abandoned_failure)
     }
 }
 
@@ -78,18 +78,18 @@ pub(super) struct Store<'a> {
     pub(super) common: &'a Common,
     /// The memory reserved for the replies produced so far.
     pub(super) reply_memory: &'a Share,
-    /// Maximum number of keys in progress.
+    /// Maximum number of keys that are processed concurrently.
     pub(super) together: usize,
     pub(super) caller: Caller<'a>,
-    /// A version that the cache had reached while the client was still there.
+    /// A cache version that was observed while the client was still connected.
     pub(super) known_version: u64,
 }
 
-pub(super) fn was_abandoned() -> Failure {
+pub(super) fn abandoned_failure() -> Failure {
     Failure::Unknown("the command was abandoned".to_owned())
 }
 
-pub(super) fn unexpected() -> Failure {
+pub(super) fn unexpected_reply_failure() -> Failure {
     Failure::Unknown("the cache sent an unexpected reply".to_owned())
 }
 
@@ -114,7 +114,7 @@ impl Store<'_> {
         grow(self.reply_memory, bytes, self.caller).await
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn send_cache_request(
         self,
         request: impl Into<CacheRequest>,
         within: Duration,
@@ -126,19 +126,25 @@ impl Store<'_> {
 
     /// Returns the memory usage of the backing store, if it is `wanted` and the store answers
     /// quickly.
-    pub(super) async fn usage(self, wanted: bool) -> Option<Usage> {
-        let reply = self.ask(wanted.then_some(CacheRequest::Usage)?, QUICK_TIMEOUT).await;
+    pub(super) async fn fetch_usage_if_wanted(self, wanted: bool) -> Option<Usage> {
+        let reply =
+            self.send_cache_request(wanted.then_some(CacheRequest::Usage)?, QUICK_TIMEOUT).await;
         if let Ok(CacheReply::Usage(usage)) = reply { Some(usage) } else { None }
     }
 
     /// Returns the address and incarnation of each cache node. Fails if this node cannot serve.
     pub(super) async fn members(self) -> Result<Vec<(String, u64)>, Failure> {
-        let reply = self.ask(CacheRequest::View, QUICK_TIMEOUT).await.map_err(Failure::of_read)?;
-        let CacheReply::View(view) = reply else { return Err(unexpected()) };
+        let reply = self
+            .send_cache_request(CacheRequest::View, QUICK_TIMEOUT)
+            .await
+            .map_err(Failure::for_read_command)?;
+        let CacheReply::View(view) = reply else { return Err(unexpected_reply_failure()) };
         if self.local_cache_state()?.is_none() && view.lease_ms.is_none() {
             // The cache node that answered has no lease, but may only be stopping. Check with a
             // request that a stopping node forwards, as it would forward a command.
-            self.ask(CacheRequest::Usage, 2 * QUICK_TIMEOUT).await.map_err(Failure::of_read)?;
+            self.send_cache_request(CacheRequest::Usage, 2 * QUICK_TIMEOUT)
+                .await
+                .map_err(Failure::for_read_command)?;
         }
         Ok(view.members.into_iter().map(|member| (member.address, member.incarnation)).collect())
     }
@@ -163,10 +169,13 @@ impl Store<'_> {
 
     pub(super) async fn read(self, key: &Key) -> Result<Held, Failure> {
         let request = KeyRequest::Get { keys: vec![key.clone()], max_stale_ms: None };
-        let reply = self.ask(request, ANSWER_TIMEOUT).await.map_err(Failure::of_read)?;
-        let CacheReply::Read(mut all) = reply else { return Err(unexpected()) };
-        let got = all.pop().ok_or_else(unexpected)?;
-        let moment = got.ttl_ms.and_then(|_| self.common.moment(key, got.version));
+        let reply = self
+            .send_cache_request(request, ANSWER_TIMEOUT)
+            .await
+            .map_err(Failure::for_read_command)?;
+        let CacheReply::Read(mut all) = reply else { return Err(unexpected_reply_failure()) };
+        let got = all.pop().ok_or_else(unexpected_reply_failure)?;
+        let moment = got.ttl_ms.and_then(|_| self.common.recorded_expiry_time(key, got.version));
         Ok(Held { value: got.value, version: got.version, ttl_ms: got.ttl_ms, moment })
     }
 
@@ -180,16 +189,16 @@ impl Store<'_> {
             within = if is_cache { Duration::ZERO } else { QUICK_TIMEOUT };
             self.caller = Caller::Ignored;
             is_write_dropped = !edit.deletes();
-            edit = abandoned::for_late_start(edit);
+            edit = abandoned::replacement_for_abandoned_edit(edit);
         }
         let request = KeyRequest::Do { changes: vec![(key.clone(), edit.into())] };
-        let CacheReply::Done(mut all) = self.ask(request, within).await? else {
-            return Err(unexpected());
+        let CacheReply::Done(mut all) = self.send_cache_request(request, within).await? else {
+            return Err(unexpected_reply_failure());
         };
         if is_write_dropped {
-            return Err(was_abandoned());
+            return Err(abandoned_failure());
         }
-        Ok(all.pop().ok_or_else(unexpected)??)
+        Ok(all.pop().ok_or_else(unexpected_reply_failure)??)
     }
 
     /// Executes a plan, and returns the replies to its steps. Returns `None` if nothing was done
@@ -238,7 +247,7 @@ impl Store<'_> {
     /// Corrects the TTL of a delayed write so that the key expires at `moment`. Returns the new
     /// version.
     async fn expire_at(self, key: &Key, version: u64, moment: i64) -> Option<u64> {
-        let edit = plan::ending_at(moment, Condition::Version(version), now_us() / 1_000);
+        let edit = plan::expire_at_edit(moment, Condition::Version(version), now_us() / 1_000);
         let changed = self.change(key, edit).await.ok()?;
         (changed.outcome == Outcome::Set).then_some(changed.version)
     }
@@ -309,13 +318,13 @@ impl Store<'_> {
     ) -> Result<Option<Plan>, Failure> {
         loop {
             let held = self.read(key).await?;
-            if watched != Condition::Always && held.unchanged() != watched {
+            if watched != Condition::Always && held.unchanged_condition() != watched {
                 return Ok(None);
             }
             let planner = if watched == Condition::Always {
                 plan::plan_for_unwatched_key
             } else {
-                plan::after_reading
+                plan::plan_after_read
             };
             let plan = planner(steps, held, now_us() / 1_000);
             let bytes = plan.bytes();
@@ -336,7 +345,7 @@ impl Store<'_> {
         memory: &Share,
     ) -> Result<Option<Vec<Reply>>, Failure> {
         if watched == Condition::Always
-            && let Some(plan) = plan::without_reading(steps, now_us() / 1_000)
+            && let Some(plan) = plan::plan_without_read(steps, now_us() / 1_000)
             && try_grow(memory, plan.bytes())
             && let Some(replies) = self.execute_plan(key, plan).await?
         {
@@ -345,7 +354,8 @@ impl Store<'_> {
         let mut turn = None;
         for attempt in 0..ATTEMPTS_MAX {
             if attempt > 0 && turn.is_none() {
-                let waiting = tokio::time::timeout(ANSWER_TIMEOUT, self.common.turn(key));
+                let waiting =
+                    tokio::time::timeout(ANSWER_TIMEOUT, self.common.lock_contended_key(key));
                 turn = self.caller.wait_for(waiting).await?.map_err(|_| Failure::Contended)?;
             } else if attempt > 2 {
                 // The competing writers are on other nodes, so back off for a random time.
@@ -366,8 +376,8 @@ impl Store<'_> {
     /// Executes a batch, and returns the result of each command. If `is_atomic` is set, all steps
     /// on one key form one change.
     pub(super) async fn run(self, batch: Batch, is_atomic: bool) -> Vec<Result<Reply, Failure>> {
-        let mut results = vec![Ok(Reply::Nil); batch.steps()];
-        let is_long = batch.steps() > LONG_BATCH;
+        let mut results = vec![Ok(Reply::Nil); batch.step_count()];
+        let is_long = batch.step_count() > LONG_BATCH;
         let (keys, pending) = batch.split();
         let mut enter = |done: Vec<(usize, Result<Reply, Failure>)>| {
             for (place, result) in done {
@@ -379,7 +389,7 @@ impl Store<'_> {
         let down = OnceLock::new();
         let mut work = Vec::new();
         for (key, steps) in keys {
-            match self.hit(&key, &steps) {
+            match self.try_read_locally(&key, &steps) {
                 Some(done) => enter(done),
                 None => work.push((key, steps)),
             }
@@ -404,7 +414,11 @@ impl Store<'_> {
     }
 
     /// Answers the reads of an `MGET` from a copy at this node. The prefixes of the token were checked with the command.
-    fn hit(self, key: &Key, of_key: &KeySteps) -> Option<Vec<(usize, Result<Reply, Failure>)>> {
+    fn try_read_locally(
+        self,
+        key: &Key,
+        of_key: &KeySteps,
+    ) -> Option<Vec<(usize, Result<Reply, Failure>)>> {
         if !of_key.steps.iter().all(|step| *step == Step::Get) {
             return None;
         }
@@ -425,7 +439,8 @@ impl Store<'_> {
         is_atomic: bool,
         down: &OnceLock<Failure>,
     ) -> Vec<(usize, Result<Reply, Failure>)> {
-        let each = if is_atomic || of_key.are_better_together() { of_key.steps.len() } else { 1 };
+        let each =
+            if is_atomic || of_key.should_merge_into_one_change() { of_key.steps.len() } else { 1 };
         let mut results = Vec::with_capacity(of_key.steps.len());
         for steps in of_key.steps.chunks(each.max(1)) {
             let store = match down.get() {
@@ -437,7 +452,7 @@ impl Store<'_> {
             };
             let done =
                 async { store?.apply_steps_atomically(&key, steps, Condition::Always).await }.await;
-            match done.and_then(|replies| replies.ok_or_else(unexpected)) {
+            match done.and_then(|replies| replies.ok_or_else(unexpected_reply_failure)) {
                 Ok(replies) => results.extend(replies.into_iter().map(Ok)),
                 Err(failure) => {
                     if failure.is_outage() {

@@ -49,7 +49,7 @@ pub(super) struct Transaction {
 enum Watch {
     #[default]
     Nothing,
-    /// This key must still meet the condition.
+    /// The watched key, and the condition that it must still meet at `EXEC`.
     Key(Key, Condition),
     /// `WATCH` has failed. `EXEC` must then fail too, because the client may not have checked the
     /// reply.
@@ -59,7 +59,7 @@ enum Watch {
 #[derive(Default)]
 struct Queue {
     requests: Vec<Request>,
-    /// The database after the queued commands.
+    /// The database that will be selected once the queued commands have run.
     db: u8,
     is_spoiled: bool,
     bytes: usize,
@@ -179,7 +179,7 @@ impl Session {
         }
         let held = async { self.store()?.read(&key).await }.await;
         self.transaction.watch =
-            held.as_ref().map_or(Watch::Failed, |held| Watch::Key(key, held.unchanged()));
+            held.as_ref().map_or(Watch::Failed, |held| Watch::Key(key, held.unchanged_condition()));
         self.reply_for(held.map(|_| Reply::OK))
     }
 
@@ -283,7 +283,7 @@ impl Session {
         }
         // A command that lists keys reserves its own memory, page by page.
         let is_counted = matches!(request, Request::Listing(..));
-        let reply = self.answer(request).await;
+        let reply = self.execute_non_key_command(request).await;
         let bytes = if is_counted { 0 } else { reply.bytes() };
         if self.reply_memory.try_grow(bytes) {
             return reply;
@@ -318,7 +318,9 @@ impl Session {
         while let Some(request) = all.next() {
             tokio::task::coop::consume_budget().await;
             let is_handed_over = if let Request::Keys(command) = &request {
-                self.gone.is_cancelled() || self.has_late_write || command.removes()
+                self.gone.is_cancelled()
+                    || self.has_late_write
+                    || command.is_unconditional_removal()
             } else {
                 matches!(request, Request::Listing(_, Listing::Flush { .. } | Listing::Clear(_)))
                     && !self.local_cache_cannot_serve()
@@ -372,7 +374,7 @@ const fn as_key_command(request: &Request) -> Option<&KeyCommand> {
 fn take_batch(first: KeyCommand, rest: &mut Rest, together: usize, marker: Option<&Key>) -> Batch {
     let mut batch = Batch::from_iter([first]);
     loop {
-        let may_overtake = rest.len() > 1 && batch.steps() < together;
+        let may_overtake = rest.len() > 1 && batch.step_count() < together;
         let joins = |next: &Request| {
             as_key_command(next).is_some_and(|next| {
                 let is_marker = next.keys().any(|key| Some(key) == marker);

@@ -25,7 +25,7 @@ use super::common::{Backlog, Common};
 
 /// Buffer size that a connection may use in each direction without reserving shared memory.
 pub(super) const OWN_BYTES: usize = 64 * 1024;
-/// The size of a read.
+/// The size in bytes of one read from the socket.
 const READ_BYTES: usize = 16 * 1024;
 /// The increment in which a connection reserves shared memory.
 const GROWTH: usize = 256 * 1024;
@@ -50,7 +50,7 @@ pub(super) struct Wire {
     pub(super) output: Vec<u8>,
     /// How much of the output was written.
     sent: usize,
-    /// The share of `MAX_ARRIVING_BYTES` for the command that arrives.
+    /// The memory reserved from `MAX_ARRIVING_BYTES` for the command that is being received.
     arriving: Option<OwnedSemaphorePermit>,
     backlog: Backlog,
     write_stall: Duration,
@@ -158,7 +158,7 @@ impl Wire {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn closed(&mut self, stalled: Instant) -> io::Result<()> {
+    pub(super) async fn wait_for_client_close(&mut self, stalled: Instant) -> io::Result<()> {
         let mut timer = None;
         poll_fn(|cx| {
             self.read_ahead(cx, OWN_BYTES)?;

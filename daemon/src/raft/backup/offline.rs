@@ -47,7 +47,7 @@ pub fn backup(
     machine_of: fn(Role) -> EmptyMachine,
 ) -> Result<(Owner, Vec<u8>), String> {
     let at = dir.display();
-    let owner = Owner::of(fs, dir).map_err(|error| error.to_string())?;
+    let owner = Owner::read_from_dir(fs, dir).map_err(|error| error.to_string())?;
     let lock = fs.lock(&dir.join("lock"));
     match lock.as_ref().map_err(io::Error::kind) {
         Err(io::ErrorKind::WouldBlock) => {
@@ -70,8 +70,8 @@ pub fn backup(
         owner.cluster.ok_or_else(|| format!("{at}: {} never joined a cluster", owner.node))?;
     let found =
         snapshot::open_newest(fs, &dir.join("snapshots")).map_err(|error| error.to_string())?;
-    let (purged, entries) =
-        log::entries(fs, &dir.join("log"), owner.log).map_err(|error| error.to_string())?;
+    let (purged, entries) = log::read_entries_offline(fs, &dir.join("log"), owner.log)
+        .map_err(|error| error.to_string())?;
     let covered = found.as_ref().and_then(|one| one.meta.last_log_id).map(|id| id.index());
     if let Some(purged) = purged.map(|id| id.index()).filter(|purged| covered < Some(*purged)) {
         return Err(format!("{at}: the snapshot of the entries up to {purged} is missing"));
@@ -97,7 +97,7 @@ impl StoredData {
     /// Applies the snapshot and the later entries to `replica`. Returns the last log index, the
     /// cluster time and the resulting state.
     fn replay(self, replica: &mut Replica) -> io::Result<(u64, u64, Encode)> {
-        replica.enter(self.cluster.format())?;
+        replica.activate_format(self.cluster.format())?;
         let mut last = 0;
         if let Some(snapshot) = self.snapshot {
             let covered = snapshot.meta.last_log_id;

@@ -89,7 +89,11 @@ impl<T: Send + 'static> TransferSlots<T> {
     }
 
     /// Calls `with` on the data of transfer `id`, if it exists, and resets its idle timer.
-    pub(super) fn with<R>(&self, id: u64, with: impl FnOnce(&mut T) -> R) -> Option<R> {
+    pub(super) fn with_transfer_data<R>(
+        &self,
+        id: u64,
+        with: impl FnOnce(&mut T) -> R,
+    ) -> Option<R> {
         let mut all = self.0.lock();
         let transfer = all.get_mut(&id)?;
         transfer.touched = Instant::now();
@@ -160,7 +164,7 @@ mod tests {
         let asks = slots.clone();
         let begun = Instant::now();
         let asking = tokio::spawn(async move {
-            while asks.with(1, |_| ()).is_some() {
+            while asks.with_transfer_data(1, |_| ()).is_some() {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         });

@@ -36,7 +36,7 @@ impl Halt {
     /// Returns the error message and advice for the operator.
     pub(crate) fn explanation(&self) -> Explanation {
         let diverged = |summary: String, cause: &str| {
-            Explanation::new(summary).of(Condition::Diverged).detail(cause).advise(
+            Explanation::new(summary).with_condition(Condition::Diverged).detail(cause).with_fix_in_message(
                 "Save what this node has (`dsctl raft snapshot save --from DATA_DIR FILE`). Then, while \
                  the other nodes have a leader, move this node's data directory away and start the \
                  node again: docs/operate/recovery.md, \"Replicas that differ\"",
@@ -46,7 +46,7 @@ impl Halt {
             Self::OlderCopy(evidence) => {
                 Explanation::new(format!("the data of this node is an older copy: {evidence}"))
                     .detail("Never restore a single member from a disk image. If it has served since, keep its data: it may have the only copy of those writes")
-                    .advise(REJOIN)
+                    .with_fix_in_message(REJOIN)
             }
             Self::Contradicted(evidence) => diverged(
                 format!("{CONTRADICTED}: {evidence}"),

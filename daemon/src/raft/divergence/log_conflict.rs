@@ -74,7 +74,7 @@ impl Core {
     /// Returns the last applied entry. After a crash this can be ahead of the log's committed
     /// position, because a snapshot may cover more.
     pub(crate) fn last_applied(&self) -> Option<LogId> {
-        self.applied().borrow().last.as_ref().map(log_id_to_peer)
+        self.watch_applied().borrow().last.as_ref().map(log_id_to_peer)
     }
 
     fn last_committed(&self) -> Option<Landmark> {
@@ -104,7 +104,7 @@ impl Core {
             ));
         }
         let no_leader = Vote { term: 0, node: None, committed: false };
-        self.log().contradiction(self.last_applied(), &no_leader, Some(id), None, &[])
+        self.log().describe_log_conflict(self.last_applied(), &no_leader, Some(id), None, &[])
     }
 
     /// Records a log conflict with member `id`. Returns for how many milliseconds of cluster time
@@ -143,8 +143,9 @@ impl Core {
             | RaftCall::Committed(_) => return Ok(()),
         };
         let known = self.peer_reports().contradictions.lock().conflict_description(from);
-        let found =
-            || self.log().contradiction(self.last_applied(), vote, committed, other, entries);
+        let found = || {
+            self.log().describe_log_conflict(self.last_applied(), vote, committed, other, entries)
+        };
         let Some(how) = known.or_else(found) else { return Ok(()) };
         let evidence = format!("{} {how}", self.transport().name_of(from));
         // A sender that is no longer the leader reports a cluster time of 0.

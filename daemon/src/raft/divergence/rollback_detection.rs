@@ -97,7 +97,7 @@ impl PeerReports {
     /// Loads the stored positions from `identity`, and uses it to store future updates.
     pub(crate) fn attach_identity(&self, identity: &Arc<Mutex<Identity>>) {
         self.identity.get_or_init(|| Arc::downgrade(identity));
-        self.load_positions(identity.lock().seen());
+        self.load_positions(identity.lock().peer_log_positions());
         *self.terms.lock() = identity.lock().committed_positions_by_term().clone();
     }
 
@@ -184,7 +184,7 @@ impl Core {
         let committed = index(self.metrics().local_committed.as_ref());
         let kept = index(log.flushed.as_ref()).min(committed);
         // Right after a snapshot was installed, it may cover more than the log has.
-        let last = index(log.last.as_ref()).max(self.reached().applied);
+        let last = index(log.last.as_ref()).max(self.log_progress().applied);
         (LogRange { term, index: last }, LogRange { term, index: kept })
     }
 
@@ -226,7 +226,7 @@ impl Core {
         }
         let terms = peer_reports.terms.lock().clone();
         if let Ok(Err(error)) =
-            self.run_blocking(move || identity.lock().remember(seen, terms)).await
+            self.run_blocking(move || identity.lock().save_peer_log_positions(seen, terms)).await
         {
             tracing::debug!(%error, "cannot save the log positions of the other nodes");
         }

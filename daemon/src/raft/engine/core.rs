@@ -104,9 +104,9 @@ impl Core {
     ) -> io::Result<Self> {
         shared.load()?;
         let time = Arc::downgrade(&shared);
-        transport.on_time(Box::new(move |term, t_ms| {
+        transport.set_cluster_time_callback(Box::new(move |term, t_ms| {
             if let Some(shared) = time.upgrade() {
-                shared.time.lock().told(term, t_ms);
+                shared.time.lock().record_announced_time(term, t_ms);
             }
         }));
         let watch = log.watch();
@@ -172,7 +172,7 @@ impl Core {
     }
 
     /// Watches the applied entries.
-    pub fn applied(&self) -> watch::Receiver<AppliedState> {
+    pub fn watch_applied(&self) -> watch::Receiver<AppliedState> {
         self.inner.shared.applied.subscribe()
     }
 
@@ -189,7 +189,7 @@ impl Core {
 
     /// Returns the committed and applied positions. This must stay cheap, because simulations call
     /// it after every step.
-    pub fn reached(&self) -> Progress {
+    pub fn log_progress(&self) -> Progress {
         let metrics = self.inner.raft.metrics();
         let committed = metrics.borrow_watched().local_committed.as_ref().map(LogId::index);
         let applied = self.inner.shared.applied.borrow();
@@ -203,7 +203,7 @@ impl Core {
 
     /// Returns this node's term, last log index and cluster time, against which calls from peers
     /// are validated.
-    pub(crate) fn own_numbers(&self) -> OwnNumbers {
+    pub(crate) fn validation_baseline(&self) -> OwnNumbers {
         let metrics = self.inner.raft.metrics();
         let seen = metrics.borrow_watched();
         OwnNumbers {
@@ -225,7 +225,7 @@ impl Core {
     /// Returns whether a leader was heard within twice the maximum election timeout.
     pub fn hears_leader(&self) -> bool {
         let patience = Duration::from_millis(2 * self.inner.timers.election_max_ms);
-        let heard = self.inner.transport.leader_heard();
+        let heard = self.inner.transport.last_leader_contact();
         heard.is_some_and(|(_, at)| at.elapsed() < patience)
     }
 
@@ -275,7 +275,10 @@ impl Core {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(crate) async fn catch_up(&self, timeout: Duration) -> Result<(), ProposeError> {
+    pub(crate) async fn wait_for_read_barrier(
+        &self,
+        timeout: Duration,
+    ) -> Result<(), ProposeError> {
         use openraft::errors::LinearizableReadError as E;
         let raft = &self.inner.raft;
         let ready = tokio::time::timeout(timeout, async {
@@ -313,7 +316,7 @@ impl Core {
         let replica = self.inner.shared.machine.lock();
         let machine = &replica.machine;
         (
-            self.reached().applied,
+            self.log_progress().applied,
             machine.now_ms(),
             with_memory_trailer(machine.backup(now_ms), machine.memory()),
         )
@@ -327,9 +330,10 @@ impl Core {
     pub fn state_hash(&self) -> (u64, u64) {
         let mut known = self.inner.state_hash.lock();
         let machine = self.inner.shared.machine.lock();
-        let index = self.reached().applied;
+        let index = self.log_progress().applied;
         if known.index != index {
-            if machine.is_loading || machine.weight() > HASH_ON_REQUEST_MAX_BYTES {
+            if machine.is_loading || machine.estimated_snapshot_bytes() > HASH_ON_REQUEST_MAX_BYTES
+            {
                 return (index, 0);
             }
             let state = machine.frozen();
@@ -394,7 +398,7 @@ impl Inner {
         let now = match clock.as_mut() {
             Some((of, clock)) if *of == term => {
                 clock.read(local, acked);
-                clock.catch_up(seen.now_ms())
+                clock.advance_to_at_least(seen.now_ms())
             }
             _ => {
                 let base = seen.now_ms();
@@ -404,7 +408,7 @@ impl Inner {
         };
         // Record the time, because this node may be elected again without hearing from another
         // leader in between.
-        seen.told(term, now);
+        seen.record_announced_time(term, now);
         Some((term, now))
     }
 }

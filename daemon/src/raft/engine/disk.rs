@@ -40,11 +40,12 @@ impl Core {
 
     /// Returns the approximate size in bytes of a snapshot of the current state.
     pub(crate) fn state_bytes(&self) -> usize {
-        usize::try_from(self.inner.shared.machine.lock().weight()).unwrap_or(usize::MAX)
+        usize::try_from(self.inner.shared.machine.lock().estimated_snapshot_bytes())
+            .unwrap_or(usize::MAX)
     }
 
     /// Returns the size of the disk divided by `parts`, or `usize::MAX` if the size is unknown.
-    pub(crate) fn part_of_disk(&self, parts: u64) -> usize {
+    pub(crate) fn disk_size_divided_by(&self, parts: u64) -> usize {
         let total =
             self.inner.shared.snapshots.store.recent_space().map(|space| space.total / parts);
         total.and_then(|part| usize::try_from(part).ok()).unwrap_or(usize::MAX)
@@ -93,8 +94,8 @@ impl Core {
         self.check_disks()?;
         let needs = self.next_snapshot_size().saturating_add(backup.saturating_mul(2));
         match self.inner.shared.snapshots.store.recent_space() {
-            Some(space) if space.is_short(needs) => {
-                let needs = needs.saturating_add(space.spare()) >> 20;
+            Some(space) if space.is_too_low_for_new_work(needs) => {
+                let needs = needs.saturating_add(space.log_reserve_bytes()) >> 20;
                 let free = space.free >> 20;
                 let text = format!(
                     "the disk of the leader is too full for a restore: it needs about {needs} MB \
@@ -126,7 +127,7 @@ impl Core {
         let short = kept
             .store
             .recent_space()
-            .is_some_and(|space| space.is_short(self.next_snapshot_size()));
+            .is_some_and(|space| space.is_too_low_for_new_work(self.next_snapshot_size()));
         if peer_reports.set_disk_low(short) && short {
             tracing::warn!("the disk of DATA_DIR is nearly full: free some space");
         }
@@ -163,7 +164,9 @@ impl Core {
         piece: Bytes,
     ) -> io::Result<Draft> {
         let machine = StateMachine(Arc::clone(&self.inner.shared));
-        machine.run_blocking(move |it| it.snapshots.receive(draft, &meta, &piece)).await
+        machine
+            .run_blocking(move |it| it.snapshots.append_received_piece(draft, &meta, &piece))
+            .await
     }
 
     /// Completes a received snapshot and verifies it by reading it back, before it is installed.
@@ -204,7 +207,7 @@ impl Core {
     pub(crate) async fn verify_snapshot(&self) -> io::Result<()> {
         let machine = StateMachine(Arc::clone(&self.inner.shared));
         let verify = |machine: &Shared| {
-            machine.snapshots.store.forget();
+            machine.snapshots.store.drop_latest_from_page_cache();
             machine.current_snapshot().map(drop)
         };
         machine.run_blocking(verify).await

@@ -30,9 +30,13 @@ impl Core {
         if self.format() >= Format::LATEST {
             return None;
         }
-        let first = self.reached().applied.saturating_add(1);
+        let first = self.log_progress().applied.saturating_add(1);
         let entries = self.inner.entries.clone().try_get_log_entries(first..).await.ok()?;
-        entries.iter().filter_map(format_in).max().filter(|format| *format > self.format())
+        entries
+            .iter()
+            .filter_map(format_activated_by)
+            .max()
+            .filter(|format| *format > self.format())
     }
 
     /// Activates a format on all nodes, unless a higher one is active.
@@ -51,7 +55,7 @@ impl Core {
 }
 
 /// Returns the format that an entry activates.
-fn format_in(entry: &Entry) -> Option<Format> {
+fn format_activated_by(entry: &Entry) -> Option<Format> {
     let EntryPayload::Normal(proposal) = &entry.payload else { return None };
     let Ok((Kind::Format, rest)) = postcard::take_from_bytes(&proposal.data) else { return None };
     postcard::from_bytes(rest).ok()

@@ -25,10 +25,10 @@ impl Core {
         shared.hashes.compared.lock().keep_members(|id| membership.get_node(&id).is_some());
         let replica = shared.machine.lock();
         if !replica.is_loading {
-            shared.hashes.queue_if_idle(self.reached().applied, &replica.machine);
+            shared.hashes.queue_if_idle(self.log_progress().applied, &replica.machine);
         }
         drop(replica);
-        shared.hashes.hash(shared.in_place);
+        shared.hashes.start_hashing_queued_state(shared.in_place);
     }
 
     /// Returns the latest hashes of this node.
@@ -88,20 +88,21 @@ impl Core {
 
     /// Returns a problem for each member whose state differed at the last comparison, or whose log
     /// conflicts with this node's.
-    pub(crate) fn differences(&self) -> Vec<Explanation> {
+    pub(crate) fn divergence_problems(&self) -> Vec<Explanation> {
         let membership = self.metrics().membership_config;
         let transport = self.transport();
         let compared = self.inner.shared.hashes.compared.lock();
         let contradictions = self.peer_reports().contradictions.lock();
         let difference = |id: RaftId| {
-            let index = compared.differing().find(|(other, _)| *other == id).map(|(_, at)| at);
+            let index =
+                compared.diverged_members().find(|(other, _)| *other == id).map(|(_, at)| at);
             let by_hash = index.map(|index| format_state_mismatch(&transport.name_of(id), index));
             let by_log = || {
                 let how = contradictions.conflict_description(id)?;
                 Some(format!("it does not follow {}, which {how}", transport.name_of(id)))
             };
             let what = Explanation::new(by_hash.or_else(by_log)?);
-            Some(what.of(Condition::StateDiffers { member: transport.name_of(id) }))
+            Some(what.with_condition(Condition::StateDiffers { member: transport.name_of(id) }))
         };
         membership.nodes().filter_map(|(id, _)| difference(*id)).collect()
     }
@@ -109,6 +110,6 @@ impl Core {
     /// Returns the last log index at which the state was compared with a member's, or 0 if it never
     /// was.
     pub(crate) fn compared_index(&self) -> u64 {
-        self.inner.shared.hashes.compared.lock().compared()
+        self.inner.shared.hashes.compared.lock().last_compared_index()
     }
 }

@@ -8,7 +8,9 @@ use dsync::peer::{RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::collections::vec_map::VecMap;
 use dsync_core::compat::format::Rule;
-use dsync_core::limits::memory::{LargestUse, MEMORY_IS_FULL, Reclaim, Shortage, Usage, mib};
+use dsync_core::limits::memory::{
+    LargestUse, MEMORY_IS_FULL, Reclaim, Shortage, Usage, bytes_to_mib,
+};
 use dsync_core::node::RaftId;
 use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
@@ -73,13 +75,13 @@ impl Core {
     }
 
     pub(super) fn check_memory(&self) -> Result<(), CausedFault> {
-        if self.memory().is_full() { Err(self.out_of_memory()) } else { Ok(()) }
+        if self.memory().is_full() { Err(self.memory_full_fault()) } else { Ok(()) }
     }
 
     /// Returns the error with which new work is refused while memory is full.
-    pub fn out_of_memory(&self) -> CausedFault {
+    pub fn memory_full_fault(&self) -> CausedFault {
         let LargestUse { what, fix } = self.largest_memory_use();
-        let limit = mib(self.memory().limit);
+        let limit = bytes_to_mib(self.memory().limit);
         let text = format!("{MEMORY_IS_FULL}: {what}, and the limit for this role is {limit} MiB");
         CausedFault::new(Code::LimitReached, text).hint(fix)
     }
@@ -91,7 +93,7 @@ impl Core {
                 LargestUse { what, fix: format!("{fix}; or {ADD_MEMORY}") }
             }
             None => LargestUse {
-                what: format!("the data takes {} MiB", mib(self.memory().used)),
+                what: format!("the data takes {} MiB", bytes_to_mib(self.memory().used)),
                 fix: ADD_MEMORY.to_owned(),
             },
         }
@@ -153,9 +155,9 @@ impl Core {
         }
         let text = format!(
             "the nodes do not have enough memory for this restore: the backup needs at least {} MiB, and their data takes {} of {} MiB",
-            mib(backup),
-            mib(usage.used),
-            mib(usage.limit)
+            bytes_to_mib(backup),
+            bytes_to_mib(usage.used),
+            bytes_to_mib(usage.limit)
         );
         let fits_alone = Usage { used: 0, ..usage }.fits_hard_limit(backup);
         let empty =
@@ -176,7 +178,7 @@ impl Core {
             }
             of_this_node @ (Shortage::Smaller | Shortage::Outgrown) => of_this_node,
         };
-        let [used, own, limit] = [usage.used, usage.own, usage.limit].map(mib);
+        let [used, own, limit] = [usage.used, usage.own, usage.limit].map(bytes_to_mib);
         let LargestUse { what, fix } = self.largest_memory_use();
         let full = |how| {
             format!("its memory is {how}: {what}, and the limit for this role is {limit} MiB")

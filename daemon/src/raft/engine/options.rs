@@ -80,12 +80,12 @@ impl EngineOptions {
     }
 
     /// Returns the options for a production node.
-    pub fn of_node() -> Self {
+    pub fn for_production() -> Self {
         Self { kept_bytes: Some(KEPT_BYTES), ..Self::default() }
     }
 
     /// Returns how many of the entries covered by the latest snapshot are kept by routine purges.
-    pub(crate) fn kept(self) -> u64 {
+    pub(crate) fn entries_kept_after_snapshot(self) -> u64 {
         self.snapshot_every / 10
     }
 }
@@ -104,13 +104,15 @@ pub(crate) fn raft_config(timers: &Timers, options: EngineOptions) -> io::Result
         backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
         install_snapshot_timeout: 30_000,
         max_payload_entries: u64::try_from(ENTRIES_PER_APPEND.get()).unwrap_or(1),
-        // With `kept_bytes` set, `keep_short` triggers both snapshots and purges instead of
+        // With `kept_bytes` set, `run_log_compaction` triggers both snapshots and purges instead of
         // openraft.
         snapshot_policy: match options.kept_bytes {
             Some(_) => SnapshotPolicy::Never,
             None => SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         },
-        max_in_snapshot_log_to_keep: options.kept_bytes.map_or(options.kept(), |_| u64::MAX),
+        max_in_snapshot_log_to_keep: options
+            .kept_bytes
+            .map_or(options.entries_kept_after_snapshot(), |_| u64::MAX),
         replication_lag_threshold: options.snapshot_every.saturating_mul(2),
         broadcast_submitted_on_append: Some(true),
         ..Config::default()

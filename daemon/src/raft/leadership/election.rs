@@ -48,7 +48,7 @@ struct Round {
 }
 
 impl Round {
-    fn text(&self) -> String {
+    fn describe(&self) -> String {
         let answers: Vec<String> =
             self.answers.iter().map(|(node, said)| format!("{node} {said}")).collect();
         let kind = if self.pre { "pre-vote" } else { "election" };
@@ -100,7 +100,7 @@ impl Elections {
         let said = Instant::now();
         inner.round = Some(Round { term, pre, why, answers, in_flight: 1, said });
         if !pre {
-            self.metrics.election(reason);
+            self.metrics.record_election(reason);
             if inner.begun.len() == HISTORY_LEN {
                 inner.begun.pop_front();
             }
@@ -114,13 +114,13 @@ impl Elections {
         if round.said.elapsed() > LOG_INTERVAL && !round.answers.is_empty() {
             round.said = Instant::now();
             let term = round.term;
-            let text = round.text();
+            let text = round.describe();
             tracing::warn!(node = self.node, term, "cannot get votes from a majority: {text}");
         }
     }
 
     fn log_failed_round(&self, round: &Round) -> String {
-        let text = round.text();
+        let text = round.describe();
         tracing::warn!(node = self.node, term = round.term, "election failed: {text}");
         format!("{text} (failed)")
     }
@@ -171,7 +171,7 @@ impl Elections {
     pub(crate) fn record_leader(&self, leader: &str, term: u64) {
         let mut inner = self.inner.lock();
         let text = match inner.round.take() {
-            Some(round) => format!("{}; {leader} leads term {term}", round.text()),
+            Some(round) => format!("{}; {leader} leads term {term}", round.describe()),
             None => format!("{leader} leads term {term}"),
         };
         let event = NodeEvent::LeaderChanged;
@@ -180,15 +180,15 @@ impl Elections {
     }
 
     /// Returns the number of elections that this node started in the last minute.
-    pub fn last_minute(&self) -> u32 {
+    pub fn count_in_last_minute(&self) -> u32 {
         let inner = self.inner.lock();
         let recent = inner.begun.iter().filter(|at| at.elapsed() < Duration::from_secs(60)).count();
         u32::try_from(recent).unwrap_or(u32::MAX)
     }
 
     /// Describes the current or last election.
-    pub fn last(&self) -> Option<String> {
+    pub fn describe_latest(&self) -> Option<String> {
         let inner = self.inner.lock();
-        inner.round.as_ref().map(Round::text).or_else(|| inner.last.clone())
+        inner.round.as_ref().map(Round::describe).or_else(|| inner.last.clone())
     }
 }

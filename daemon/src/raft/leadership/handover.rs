@@ -20,7 +20,7 @@ pub(crate) async fn transfer_leadership_on_slow_disk(engine: Core) {
             continue;
         }
         let flushed = engine.log().status().flushed.map_or(0, |id| id.index());
-        let committed = engine.reached().committed;
+        let committed = engine.log_progress().committed;
         let queued_bytes = engine.log().queued_bytes();
         if !lag.should_transfer_leadership(engine.uptime(), committed, flushed, queued_bytes) {
             continue;

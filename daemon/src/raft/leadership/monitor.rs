@@ -34,7 +34,7 @@ pub struct Leadership {
 }
 
 /// Watches the engine until it stops.
-pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
+pub fn spawn_leadership_monitor(engine: Core) -> watch::Receiver<Leadership> {
     let (sender, receiver) = watch::channel(Leadership::default());
     let stalls = watch_stalls(engine.clone());
     let disk = transfer_leadership_on_slow_disk(engine.clone());
@@ -89,7 +89,7 @@ fn current_leadership(engine: &Core) -> Leadership {
     }
     // After a restart, openraft reports the leader from the stored vote. Ignore that leader until
     // this node has heard from it.
-    let heard = engine.transport().leader_heard().map(|(id, _)| id);
+    let heard = engine.transport().last_leader_contact().map(|(id, _)| id);
     let leader = metrics
         .current_leader
         .filter(|id| *id == metrics.id || Some(*id) == heard)
@@ -101,7 +101,7 @@ fn current_leadership(engine: &Core) -> Leadership {
         stopped: metrics.running_state.err().map(|fatal| {
             let asked_for = fatal == Fatal::Stopped && engine.failure_reason().is_none();
             if asked_for {
-                Explanation::new("it was asked to stop").of(Condition::Stopped)
+                Explanation::new("it was asked to stop").with_condition(Condition::Stopped)
             } else {
                 engine.stop_reason(&fatal)
             }

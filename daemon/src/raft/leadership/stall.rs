@@ -34,9 +34,9 @@ type Member = (RaftId, RaftNode);
 /// The result of sending a large message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sent {
-    /// An answer or an error came back.
+    /// Sending the test message ended with a reply or an error.
     Answered,
-    /// The connection was opened, and then nothing came back.
+    /// The connection was opened, but the test message got no reply.
     Lost,
     /// Opening the connection timed out. A TLS handshake may need large packets too.
     Unopened,
@@ -85,7 +85,7 @@ impl Core {
     /// and has that entry on disk.
     fn first_uncommitted_entry(&self) -> Option<(u64, u64)> {
         let term = self.raft().as_leader().ok()?.term();
-        let next = self.reached().committed + 1;
+        let next = self.log_progress().committed + 1;
         (self.log().status().flushed?.index() >= next).then_some((term, next))
     }
 
@@ -107,7 +107,7 @@ impl Core {
     /// index.
     fn followers_behind(&self) -> Vec<(Member, u64)> {
         let matched = self.metrics().replication.unwrap_or_default();
-        let committed = self.reached().committed;
+        let committed = self.log_progress().committed;
         let with_index = |member: Member| {
             let index = matched.get(&member.0)?.map_or(0, |id| id.index());
             (index < committed).then_some((member, index))
@@ -126,7 +126,7 @@ impl Core {
         sent.retain(|(member, _)| answering.contains(member));
         let cut = sent.iter().filter(|(_, sent)| *sent != Sent::Answered).count();
         let stall = Stall { voters, answering: answering.len(), cut };
-        if self.first_uncommitted_entry() != Some(entry) || !stall.is_by_network() {
+        if self.first_uncommitted_entry() != Some(entry) || !stall.is_caused_by_network() {
             return None;
         }
         if stall.needs_another_leader() {
@@ -182,6 +182,6 @@ impl Core {
         }
         let names: Vec<&str> = lost.iter().map(|(_, member)| member.node.as_str()).collect();
         let what = Explanation::new(format!("{LARGE_PACKETS_LOST} {}", names.join(", ")));
-        self.active_problems().set(ProblemKind::Packets, what.advise("check the MTU"));
+        self.active_problems().set(ProblemKind::Packets, what.with_fix_in_message("check the MTU"));
     }
 }

@@ -35,7 +35,7 @@ const CHECK: &str = "DS-RAFT-016";
 /// A membership request from an operator.
 #[derive(Debug, Clone, Copy)]
 pub enum Wanted<'a> {
-    /// Only list the members.
+    /// The operator only wants to list the members.
     Nothing,
     /// Add the nodes that sent these discovery replies.
     Added(&'a [PeerAnswer]),
@@ -44,7 +44,7 @@ pub enum Wanted<'a> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "`map_err` gives it so")]
-fn unavailable(error: ProposeError) -> CausedFault {
+fn unavailable_fault(error: ProposeError) -> CausedFault {
     CausedFault::unavailable(error.to_string())
 }
 
@@ -73,7 +73,7 @@ impl Members {
                 .map(LogId::index),
         };
         // Treat a membership change as unfinished until it has been applied here.
-        let is_settled = self.engine.applied().borrow().membership.log_id()
+        let is_settled = self.engine.watch_applied().borrow().membership.log_id()
             == metrics.membership_config.log_id();
         let is_joint = membership.get_joint_config().len() > 1 || !is_settled;
         Seats { leader, all: membership.nodes().map(seat).collect(), is_joint, recent }
@@ -90,7 +90,7 @@ impl Members {
 
     /// Returns the current members, counting a member as caught up if it has all committed entries.
     fn current_member_states(&self) -> Seats {
-        self.member_states(self.engine.reached().committed)
+        self.member_states(self.engine.log_progress().committed)
     }
 
     /// Commits a no-op entry, and returns the first log index that was unused before this call.
@@ -115,7 +115,7 @@ impl Members {
     /// # Cancel safety
     /// If the future is dropped, the request may already be in the log, and is then still carried
     /// out.
-    pub async fn change(
+    pub async fn handle_member_request(
         self: &Arc<Self>,
         wanted: Wanted<'_>,
         me: &Hello,
@@ -124,7 +124,7 @@ impl Members {
         let format = self.engine.format();
         let mut advice = Vec::new();
         if matches!(wanted, Wanted::Nothing) {
-            self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
+            self.engine.wait_for_read_barrier(WITHIN).await.map_err(unavailable_fault)?;
         } else if !format.has(Rule::MembershipChanges) {
             let text = format!(
                 "changing members requires format {} or later, but this cluster uses format {format}",
@@ -135,10 +135,11 @@ impl Members {
             );
         } else {
             let _turn = self.request_lock.lock().await;
-            self.write(wanted, me).await?;
+            self.propose_member_request(wanted, me).await?;
             let seats = self.member_states(0);
             let roster = self.engine.roster();
-            advice = Admission { me, seats: &seats, roster: &roster, format }.advice(peers);
+            advice =
+                Admission { me, seats: &seats, roster: &roster, format }.operator_warnings(peers);
         }
         self.drive_pending_change();
         Ok(MemberList {
@@ -147,12 +148,17 @@ impl Members {
         })
     }
 
-    async fn write(&self, wanted: Wanted<'_>, me: &Hello) -> Result<(), CausedFault> {
+    async fn propose_member_request(
+        &self,
+        wanted: Wanted<'_>,
+        me: &Hello,
+    ) -> Result<(), CausedFault> {
         let is_removal = matches!(wanted, Wanted::Removed(_));
-        let recent = if is_removal { self.commit_noop().await.map_err(unavailable)? } else { 0 };
+        let recent =
+            if is_removal { self.commit_noop().await.map_err(unavailable_fault)? } else { 0 };
         let until = Instant::now() + WITHIN;
         let intent = loop {
-            self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
+            self.engine.wait_for_read_barrier(WITHIN).await.map_err(unavailable_fault)?;
             let seats = self.member_states(recent);
             let roster = self.engine.roster();
             let group =
@@ -186,7 +192,7 @@ impl Members {
     }
 
     /// Returns the membership change in progress, if this node is the leader.
-    pub fn pending(&self) -> Option<Pending> {
+    pub fn pending_change(&self) -> Option<Pending> {
         let roster = self.engine.roster();
         if !roster.is_edited() || self.engine.leader_time().is_none() {
             return None;
@@ -197,7 +203,7 @@ impl Members {
     /// Returns a problem if a membership change is in progress, is stuck, or is half done without a
     /// leader.
     pub fn problem(&self) -> Option<Problem> {
-        if let Some(Pending { what, step }) = self.pending() {
+        if let Some(Pending { what, step }) = self.pending_change() {
             if let Step::Stuck(fix) = step {
                 return Some(
                     Problem::failure(CHECK, format!("a change of members is stuck: {what}"))
@@ -240,7 +246,7 @@ impl Members {
     /// Starts a background task that advances the pending membership change until it is complete or
     /// this node stops leading.
     pub(super) fn drive_pending_change(self: &Arc<Self>) {
-        if self.pending().is_none() {
+        if self.pending_change().is_none() {
             return;
         }
         let Ok(turn) = Arc::clone(&self.driver_lock).try_lock_owned() else { return };
@@ -248,12 +254,12 @@ impl Members {
         spawn(async move {
             let mut recent = members.last_index();
             let mut noted = Instant::now();
-            while members.pending().is_some() {
+            while members.pending_change().is_some() {
                 if noted.elapsed() > WITHIN {
                     (recent, noted) = (members.last_index(), Instant::now());
                 }
                 tokio::time::sleep(PAUSE).await;
-                if let Err(why) = members.take_step(recent).await {
+                if let Err(why) = members.advance_pending_change(recent).await {
                     tracing::info!(why, "membership change step failed and will be retried");
                     tokio::time::sleep(PAUSE * 5).await;
                 }
@@ -262,10 +268,10 @@ impl Members {
         });
     }
 
-    async fn take_step(&self, recent: u64) -> Result<(), String> {
+    async fn advance_pending_change(&self, recent: u64) -> Result<(), String> {
         let Ok(_turn) = self.changing.try_lock() else { return Ok(()) };
         // A new leader may not have applied the latest request yet.
-        self.engine.catch_up(WITHIN).await.map_err(|error| error.to_string())?;
+        self.engine.wait_for_read_barrier(WITHIN).await.map_err(|error| error.to_string())?;
         let at = self.membership_log_id();
         let seats = self.member_states(recent);
         let Some(Pending { what, step }) = seats.pending(&self.engine.roster()) else {
@@ -278,7 +284,11 @@ impl Members {
                 return Ok(());
             }
             Step::HandOver(node) => {
-                return self.transfer(&node, WITHIN).await.map(drop).map_err(|it| it.message);
+                return self
+                    .transfer_leadership(&node, WITHIN)
+                    .await
+                    .map(drop)
+                    .map_err(|it| it.message);
             }
             Step::Enter(all) => {
                 let nodes = all

@@ -29,7 +29,7 @@ impl Core {
     /// Returns the roster, which holds the operators' membership requests that have been applied
     /// here.
     pub(crate) fn roster(&self) -> Arc<Roster> {
-        Arc::clone(&self.applied().borrow().roster)
+        Arc::clone(&self.watch_applied().borrow().roster)
     }
 
     /// Writes a membership request to the log.
@@ -44,7 +44,7 @@ impl Core {
 
     /// Returns whether the removal of node `id` is committed.
     pub(crate) fn is_removed(&self, id: RaftId) -> bool {
-        let applied = self.applied();
+        let applied = self.watch_applied();
         let applied = applied.borrow();
         applied.roster.has_removed_id(id) && applied.membership.membership().get_node(&id).is_none()
     }
@@ -58,7 +58,7 @@ impl Core {
         // Right after a start nothing is applied yet, but no entry can replace the first one.
         let is_first = latest.log_id().as_ref().is_some_and(|id| id.index() == 0);
         is_alone(latest.membership())
-            && (is_first || is_alone(self.applied().borrow().membership.membership()))
+            && (is_first || is_alone(self.watch_applied().borrow().membership.membership()))
     }
 
     /// Compares rosters with the peers that belong to this cluster. Skipped if the membership has
@@ -66,7 +66,7 @@ impl Core {
     pub(crate) async fn compare_all_rosters(&self, peers: &[PeerAnswer]) {
         let is_in_touch = self.hears_leader() || self.leader_time().is_some();
         let cluster = self.transport().cluster();
-        if cluster.is_none() || self.roster().changes() == 0 && is_in_touch {
+        if cluster.is_none() || self.roster().change_count() == 0 && is_in_touch {
             return;
         }
         let able = peers.iter().filter(|peer| peer.format.has(Rule::MembershipChanges));
@@ -110,7 +110,7 @@ impl Core {
         roster.is_edited()
             && Box::pin(self.compare_rosters(id, member))
                 .await
-                .is_none_or(|told| told.changes < roster.changes())
+                .is_none_or(|told| told.changes < roster.change_count())
     }
 
     /// Asks the leader whether this node once had entries, if its log is empty. Such a node knows
@@ -119,7 +119,7 @@ impl Core {
     /// # Errors
     /// Fails if this node has stopped, for example because its data is such a copy.
     pub(crate) async fn check_empty_log_for_rollback(&self, leader: RaftId) -> Result<(), String> {
-        if self.applied().borrow().last.is_some() || self.log_positions().0.index > 0 {
+        if self.watch_applied().borrow().last.is_some() || self.log_positions().0.index > 0 {
             return Ok(());
         }
         if let Some(member) = self.transport().node_named_by_id(leader) {
@@ -137,7 +137,7 @@ impl Core {
     /// Returns what this node knows about node `id`, for a roster comparison.
     pub(crate) fn knowledge_of(&self, id: RaftId) -> Acquaintance {
         Acquaintance {
-            changes: self.roster().changes(),
+            changes: self.roster().change_count(),
             kept: self.known_position_of(id),
             is_removed: self.is_removed(id),
         }
@@ -149,7 +149,7 @@ impl Core {
         // A node with old data may not have the sender in its log, so try the node directory first.
         let known = self.transport().node_named_by_id(by);
         let by = known.map_or_else(|| self.transport().name_of(by), |it| it.node);
-        let lacks_changes = told.changes > self.roster().changes();
+        let lacks_changes = told.changes > self.roster().change_count();
         // Halt for rolled-back data here only if this node has missed membership changes, has an
         // empty log, or is the only voter. Other rollbacks are detected when the node reports its
         // position to a member, which also checks whether the cluster has continued with this node.
@@ -166,14 +166,14 @@ impl Core {
             // A current leader has all committed entries. If this one still has a quorum but lacks
             // changes, that quorum belongs to an earlier membership.
             spawn(async move {
-                if engine.catch_up(REQUEST_TIMEOUT).await.is_ok()
-                    && told.changes > engine.roster().changes()
+                if engine.wait_for_read_barrier(REQUEST_TIMEOUT).await.is_ok()
+                    && told.changes > engine.roster().change_count()
                 {
                     let what = Explanation::new(format!(
                         "{by} knows changes of members that this leader lacks, so one of the two was started from an \
                          older copy of its data, most likely this node"
                     ));
-                    engine.end(what.advise(Fix::start(
+                    engine.end(what.with_fix_in_message(Fix::start(
                         "Save the data of both (`dsctl raft snapshot save --from DATA_DIR FILE`), and empty the \
                          DATA_DIR of the copy. If the copy has granted locks, run `dsctl lock raise-token`, or \
                          their fencing tokens are issued again",

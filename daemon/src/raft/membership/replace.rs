@@ -85,7 +85,7 @@ impl PendingVoter {
 impl Members {
     /// On the leader, finishes the changes of a previous leader and replaces voters that lost their
     /// data. Runs one fix at a time, in a background task so that discovery continues.
-    pub(super) fn repair(self: &Arc<Self>, me: &Hello, peers: &[PeerAnswer]) {
+    pub(super) fn start_next_membership_fix(self: &Arc<Self>, me: &Hello, peers: &[PeerAnswer]) {
         let leads = self.engine.leader_time().is_some() && self.engine.quorum_lost_for().is_none();
         if !leads {
             return;
@@ -125,7 +125,7 @@ impl Members {
             return Some(MembershipFix::Rival(rival.id, rival.node));
         }
         let answered = peers.iter().filter_map(|p| p.hello.as_ref().ok());
-        let ghosts = formation::left_over(&members, answered.chain([me]));
+        let ghosts = formation::find_leftover_learners(&members, answered.chain([me]));
         if !ghosts.is_empty() {
             return Some(MembershipFix::Remove(ghosts));
         }
@@ -134,7 +134,7 @@ impl Members {
                 || roster.has_removed_id(*raft_id)
                 || roster.is_rival(*raft_id))
         };
-        let wiped = formation::wiped(me, &members, peers);
+        let wiped = formation::find_wiped_voters(me, &members, peers);
         let dead =
             wiped.into_iter().filter(|(old, hello)| !self.is_alive(*old) && may_follow(hello));
         // Try the candidates round-robin. Otherwise one that cannot catch up would block the
@@ -153,7 +153,7 @@ impl Members {
     fn non_voters_sharing_voter_name(&self) -> Vec<Namesake> {
         let transport = self.engine.transport();
         let voters = self.voters();
-        let running = transport.nodes().running(self.role);
+        let running = transport.nodes().running_nodes(self.role);
         let others = running.into_iter().filter(|(one, _)| one.standing == Standing::Waiting);
         let namesakes = others.filter(|(one, _)| !voters.contains_key(&one.raft_id)).filter_map(
             |(one, since)| {
@@ -219,7 +219,7 @@ impl Members {
                 let all: Vec<String> = members.values().map(ToString::to_string).collect();
                 Ok(format!("members have moved: {}", all.join(", ")))
             }
-            MembershipFix::Replace(old, hello) => self.replace(*old, hello).await,
+            MembershipFix::Replace(old, hello) => self.replace_voter(*old, hello).await,
         }
     }
 
@@ -231,13 +231,13 @@ impl Members {
     ///
     /// # Cancel safety
     /// Once started, the replacement continues even if the future is dropped.
-    pub async fn replace_named(
+    pub async fn replace_voter_by_name(
         self: &Arc<Self>,
         node: &str,
         me: &Hello,
         peers: &[PeerAnswer],
     ) -> Result<String, CausedFault> {
-        let before = self.voter(node)?;
+        let before = self.voter_id_by_name(node)?;
         let hello = formation::find_replacement(me, node, before, peers)?.clone();
         if self.is_alive(before) {
             return Err(CausedFault::unavailable(format!(
@@ -247,14 +247,14 @@ impl Members {
             )));
         }
         let turn = Arc::clone(&self.changing).lock_owned().await;
-        let old = self.voter(node)?;
+        let old = self.voter_id_by_name(node)?;
         if old == hello.raft_id {
             // The leader has already replaced the voter automatically.
             return Ok(format!("{node} votes again under a new raft id {old:016x}"));
         }
         let members = Arc::clone(self);
         let work = async move {
-            let done = members.replace(old, &hello).await;
+            let done = members.replace_voter(old, &hello).await;
             if let Ok(text) = &done {
                 tracing::warn!(event = %NodeEvent::MembersChanged, "{text}");
             }
@@ -269,12 +269,12 @@ impl Members {
 
     /// Adds the new instance of a voter, lets it catch up, and then lets it vote in place of the
     /// old one.
-    async fn replace(&self, old: RaftId, hello: &Hello) -> Result<String, String> {
+    async fn replace_voter(&self, old: RaftId, hello: &Hello) -> Result<String, String> {
         let from = format!("{old:016x}");
         let to = format!("{:016x}", hello.raft_id);
         tracing::warn!(node = %hello.node, from, to, "a member lost its data: it joins again");
         let given_up = self.pending_voter.begin(hello);
-        let caught_up = given_up.run_until_cancelled(self.catch_up(hello)).await;
+        let caught_up = given_up.run_until_cancelled(self.add_learner_and_catch_up(hello)).await;
         caught_up.ok_or("the replacement node lost its data again")??;
         let at = self.membership_log_id();
         let mut voters: BTreeSet<RaftId> = self.members().voters.into_keys().collect();
@@ -298,7 +298,7 @@ impl Members {
     }
 
     /// Adds a learner, and waits until it has all entries that existed at the start.
-    async fn catch_up(&self, hello: &Hello) -> Result<(), String> {
+    async fn add_learner_and_catch_up(&self, hello: &Hello) -> Result<(), String> {
         let node = RaftNode { node: hello.node.to_string(), address: hello.address.clone() };
         let mut why = format!("it has not answered for {} s", CATCH_UP_TIMEOUT.as_secs());
         let mut until = Instant::now() + CATCH_UP_TIMEOUT;

@@ -50,7 +50,7 @@ pub(crate) struct CommitGuard {
 
 impl CommitGuard {
     /// Lowers the commit index of the append if necessary. `last` gives the end of this node's log.
-    pub(crate) fn limit(
+    pub(crate) fn clamp_commit_index(
         &self,
         append: &mut AppendEntriesRequest<TypeConfig>,
         last: impl FnOnce() -> u64,
@@ -61,7 +61,7 @@ impl CommitGuard {
         }
         let Some(committed) = append.leader_commit.as_ref().map(LogId::index) else { return };
         let previous = append.prev_log_id.as_ref().map(LogId::index);
-        match (CatchingUp { last: last(), previous, committed }).believed() {
+        match (CatchingUp { last: last(), previous, committed }).accepted_commit_index() {
             Believed::Nothing => append.leader_commit = None,
             Believed::Previous => append.leader_commit = append.prev_log_id,
             Believed::All => {}
@@ -100,7 +100,7 @@ mod tests {
                 prev_log_id,
                 ..append(None, committed)
             };
-            guard.limit(&mut append, || 12);
+            guard.clamp_commit_index(&mut append, || 12);
             append.leader_commit.as_ref().map(LogId::index)
         };
         assert_eq!(

@@ -30,7 +30,7 @@ impl AppliedByPeers {
     }
 }
 
-/// A follower's side of these reports.
+/// The state that a follower keeps in order to report its applied index to the leader.
 #[derive(Debug, Default)]
 pub(super) struct AppliedReports {
     /// The highest commit index that an append has announced.
@@ -44,7 +44,7 @@ impl AppliedReports {
     pub(super) async fn reply(&self, engine: &Core, committed: u64, is_empty: bool) -> RaftReply {
         let is_new = self.announced.fetch_max(committed, Ordering::Relaxed) < committed;
         if is_new && is_empty && engine.applied_index() < committed {
-            let mut applied = engine.applied();
+            let mut applied = engine.watch_applied();
             let reached = applied.wait_for(|it| it.last.is_some_and(|id| id.index() >= committed));
             drop(tokio::time::timeout(Duration::from_millis(LAG_MS), reached).await);
         }

@@ -45,7 +45,7 @@ impl Contact {
     }
 
     /// Returns whether the last call failed.
-    pub fn failed_last(&self) -> bool {
+    pub fn has_last_call_failed(&self) -> bool {
         match (self.last_success, &self.last_failure) {
             (Some(good), Some((bad, _))) => *bad >= good,
             (None, failure) => failure.is_some(),
@@ -62,7 +62,7 @@ impl Contact {
     /// Records a failed call. Returns `true` if this is the first failure of an outage.
     pub(crate) fn record_failure(&mut self, why: &str) -> bool {
         let has_gap = self.last_failure.as_ref().is_none_or(|(at, _)| at.elapsed() >= OUTAGE_GAP);
-        let is_first = has_gap && !self.failed_last();
+        let is_first = has_gap && !self.has_last_call_failed();
         self.last_failure = Some((Instant::now(), why.to_owned()));
         is_first
     }

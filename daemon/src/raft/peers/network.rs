@@ -127,12 +127,12 @@ pub(crate) struct PeerNetwork {
     broken: Arc<AtomicBool>,
 }
 
-fn unreachable(why: String) -> Unreachable<TypeConfig> {
+fn unreachable_error(why: String) -> Unreachable<TypeConfig> {
     Unreachable::new(&io::Error::other(why))
 }
 
-fn unexpected(reply: &RaftReply) -> RPCError<TypeConfig> {
-    RPCError::Unreachable(unreachable(format!("unexpected reply: {reply:?}")))
+fn unexpected_reply_error(reply: &RaftReply) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(unreachable_error(format!("unexpected reply: {reply:?}")))
 }
 
 impl PeerNetwork {
@@ -154,12 +154,12 @@ impl PeerNetwork {
     ) -> Result<RaftReply, Unreachable<TypeConfig>> {
         self.try_call(call, connect_timeout, within).await.map_err(|why| {
             self.connection = None;
-            self.transport.note_failure(self.target, &self.node, &why);
+            self.transport.record_call_failure(self.target, &self.node, &why);
             if self.class == Class::Snapshot {
                 self.transport
                     .update_contact(self.target, |contact| contact.stall = Some(why.clone()));
             }
-            unreachable(why)
+            unreachable_error(why)
         })
     }
 
@@ -212,11 +212,11 @@ impl PeerNetwork {
     ) -> Result<SnapshotResponse<TypeConfig>, Unreachable<TypeConfig>> {
         let SnapshotOf { meta, snapshot: mut source } = snapshot;
         let length = source.len();
-        let id = self.transport.next_transfer();
+        let id = self.transport.next_transfer_id();
         let mut offset = 0;
         loop {
             let read = source.read_piece(offset, SNAPSHOT_PIECE.get()).await;
-            let (rest, data) = read.map_err(|error| unreachable(error.to_string()))?;
+            let (rest, data) = read.map_err(|error| unreachable_error(error.to_string()))?;
             let end = offset + data.len();
             let done = end == length;
             let call = RaftCall::Snapshot {
@@ -237,7 +237,7 @@ impl PeerNetwork {
                 if done { it.record_progress() } else { it.record_snapshot_progress(end) }
             });
             let RaftReply::Received(theirs) = reply else {
-                return Err(unreachable(format!("unexpected reply: {reply:?}")));
+                return Err(unreachable_error(format!("unexpected reply: {reply:?}")));
             };
             let theirs = parse_reply_vote(&theirs, vote.leader_id().term)?;
             if done || theirs > vote {
@@ -254,21 +254,21 @@ fn append_call(
     transport: &Transport,
 ) -> Result<RaftCall, Unreachable<TypeConfig>> {
     if transport.has_resigned(rpc.vote.leader_id().term) {
-        return Err(unreachable("this leader has resigned".to_owned()));
+        return Err(unreachable_error("this leader has resigned".to_owned()));
     }
     Ok(RaftCall::Append {
         vote: vote_to_peer(&rpc.vote),
         prev: rpc.prev_log_id.as_ref().map(log_id_to_peer),
         commit: rpc.leader_commit.as_ref().map(log_id_to_peer),
         entries: rpc.entries.iter().map(entry_to_peer).collect(),
-        t_ms: transport.clock(),
+        t_ms: transport.leader_clock_ms(),
     })
 }
 
 /// Validates the vote in a reply against this node's term `own`, and converts it for openraft.
 fn parse_reply_vote(vote: &peer::Vote, own: u64) -> Result<Vote, Unreachable<TypeConfig>> {
-    validate::check_reply_vote(vote, own).map_err(|error| unreachable(error.to_string()))?;
-    vote_from_peer(vote).map_err(|error| unreachable(error.to_string()))
+    validate::check_reply_vote(vote, own).map_err(|error| unreachable_error(error.to_string()))?;
+    vote_from_peer(vote).map_err(|error| unreachable_error(error.to_string()))
 }
 
 /// Converts a follower's reply to openraft's append result.
@@ -284,7 +284,7 @@ fn to_append_result(
         RaftReply::Conflict => {
             // A conflict is about the previous entry; without one there is nothing to conflict
             // with.
-            let log_id = prev.ok_or_else(|| unexpected(reply))?;
+            let log_id = prev.ok_or_else(|| unexpected_reply_error(reply))?;
             Ok(Err(AppendError::Conflict { log_id, hint: None }))
         }
         RaftReply::HigherVote(vote) => {
@@ -298,7 +298,7 @@ fn to_append_result(
         | RaftReply::Roster(_)
         | RaftReply::Committed { .. }
         | RaftReply::Memory(_)
-        | RaftReply::Hashes(_) => Err(unexpected(reply)),
+        | RaftReply::Hashes(_) => Err(unexpected_reply_error(reply)),
     }
 }
 
@@ -316,7 +316,7 @@ fn track_acknowledged_entries(
     match &result {
         Ok(matching) => contact.acked = contact.acked.max(matching.as_ref().map(place)),
         Err(AppendError::Conflict { log_id, .. }) if contact.acked >= Some(place(log_id)) => {
-            return Err(unreachable(
+            return Err(unreachable_error(
                 "the follower lacks entries that it has acknowledged".to_owned(),
             )
             .into());
@@ -404,7 +404,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         if !self.may_campaign(rpc.vote.leader_id().term) {
-            return Err(unreachable("this node is postponing its next election".to_owned()).into());
+            return Err(
+                unreachable_error("this node is postponing its next election".to_owned()).into()
+            );
         }
         self.request_vote(rpc, true).await
     }
@@ -447,6 +449,10 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let within = Duration::from_millis(self.transport.timers().election_min_ms);
         // The new leader answers once it has synced the whole log.
         let reply = self.connect_and_call(call, within, within + WRITE_TIMEOUT).await?;
-        if reply == RaftReply::Transferring { Ok(Ok(())) } else { Err(unexpected(&reply)) }
+        if reply == RaftReply::Transferring {
+            Ok(Ok(()))
+        } else {
+            Err(unexpected_reply_error(&reply))
+        }
     }
 }

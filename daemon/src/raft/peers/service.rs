@@ -79,11 +79,11 @@ fn index_of(id: Option<&LogId>) -> u64 {
     id.map_or(0, LogId::index)
 }
 
-fn internal(error: impl std::fmt::Display) -> CausedFault {
+fn raft_unavailable_fault(error: impl std::fmt::Display) -> CausedFault {
     CausedFault::unavailable(format!("raft: {error}"))
 }
 
-fn unusable(error: impl std::fmt::Display) -> CausedFault {
+fn invalid_call_fault(error: impl std::fmt::Display) -> CausedFault {
     CausedFault::new(Code::InvalidArgument, format!("invalid raft call: {error}"))
 }
 
@@ -110,7 +110,7 @@ impl RaftService {
     /// Calls are refused if they are for another cluster, another node or an old instance of this
     /// one, if the sender uses the name of another member, if they are invalid or contain
     /// numbers that would crash this node, or if they contradict what is committed here.
-    pub async fn call(
+    pub async fn handle_call(
         &self,
         by: Option<&str>,
         to: Destination,
@@ -118,16 +118,16 @@ impl RaftService {
     ) -> Result<RaftReply, CausedFault> {
         self.check_destination(to)?;
         self.authenticate_sender(by, to.from, &call)?;
-        validate::check(&call, || self.engine.own_numbers()).map_err(unusable)?;
+        validate::check(&call, || self.engine.validation_baseline()).map_err(invalid_call_fault)?;
         self.check_sender(to.from, &call).await?;
         self.check_capacity(&call)?;
         match call {
             RaftCall::Append { vote, prev, commit, entries, t_ms } => {
                 let entries: Result<Vec<_>, _> = entries.into_iter().map(entry_from_peer).collect();
                 let request = AppendEntriesRequest {
-                    vote: vote_from_peer(&vote).map_err(unusable)?,
+                    vote: vote_from_peer(&vote).map_err(invalid_call_fault)?,
                     prev_log_id: prev.map(log_id_from_peer),
-                    entries: entries.map_err(unusable)?,
+                    entries: entries.map_err(invalid_call_fault)?,
                     leader_commit: commit.map(log_id_from_peer),
                 };
                 self.append(to.from, (vote.term, t_ms), request).await
@@ -137,10 +137,10 @@ impl RaftService {
                 self.engine
                     .peer_reports()
                     .check_peer_log_not_rolled_back(to.from, last)
-                    .map_err(unusable)?;
-                self.engine.confirm_own_position(to.from).await.map_err(internal)?;
+                    .map_err(invalid_call_fault)?;
+                self.engine.confirm_own_position(to.from).await.map_err(raft_unavailable_fault)?;
                 let mut request = VoteRequest::<TypeConfig>::new(
-                    vote_from_peer(&vote).map_err(unusable)?,
+                    vote_from_peer(&vote).map_err(invalid_call_fault)?,
                     last.map(log_id_from_peer),
                 );
                 // The request does not name the leader that is handing over, so use the leader of
@@ -165,11 +165,11 @@ impl RaftService {
             }
             RaftCall::Transfer { from, to, last } => {
                 let request = TransferLeaderRequest::new(
-                    vote_from_peer(&from).map_err(unusable)?,
+                    vote_from_peer(&from).map_err(invalid_call_fault)?,
                     to,
                     last.map(log_id_from_peer),
                 );
-                self.transfer(request).await
+                self.handle_leadership_transfer(request).await
             }
             RaftCall::Standing { has: _, kept, short } => {
                 Ok(RaftReply::Known(self.engine.record_peer_report(to.from, kept, short)))
@@ -191,7 +191,7 @@ impl RaftService {
 
     /// Handles a transfer of leadership. openraft gives the new leader only an election timeout to
     /// sync its log, so this tries again while the disk is writing.
-    async fn transfer(
+    async fn handle_leadership_transfer(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<RaftReply, CausedFault> {
@@ -203,12 +203,14 @@ impl RaftService {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         loop {
             let result = self.engine.raft().handle_transfer_leader(request.clone()).await;
-            let Err(error) = result.map_err(internal)? else { return Ok(RaftReply::Transferring) };
+            let Err(error) = result.map_err(raft_unavailable_fault)? else {
+                return Ok(RaftReply::Transferring);
+            };
             if matches!(error, TransferLeaderError::VoteChanged { .. })
                 || self.engine.log().queued_bytes() == 0
                 || Instant::now() >= deadline
             {
-                return Err(internal(error));
+                return Err(raft_unavailable_fault(error));
             }
         }
     }
@@ -220,11 +222,13 @@ impl RaftService {
         let starts_snapshot = matches!(call, RaftCall::Snapshot { offset: 0, .. });
         let log = self.engine.log();
         if (has_entries || starts_snapshot) && log.current_write_duration() > DISK_HUNG {
-            Err(internal("the follower's disk hangs"))
+            Err(raft_unavailable_fault("the follower's disk hangs"))
         } else if has_entries && log.awaits_compaction() {
-            Err(internal("the follower must compact its log before it accepts more entries"))
+            Err(raft_unavailable_fault(
+                "the follower must compact its log before it accepts more entries",
+            ))
         } else if starts_snapshot && self.installing.try_lock().is_err() {
-            Err(internal("the follower is still installing the previous snapshot"))
+            Err(raft_unavailable_fault("the follower is still installing the previous snapshot"))
         } else {
             Ok(())
         }
@@ -233,21 +237,23 @@ impl RaftService {
     /// Refuses a call from a node that this node must not follow or vote for.
     async fn check_sender(&self, from: u64, call: &RaftCall) -> Result<(), CausedFault> {
         if self.engine.transport().is_unfollowed(from) {
-            return Err(internal(
+            return Err(raft_unavailable_fault(
                 "no node can connect to the sender: another leader must be elected",
             ));
         }
         let leads = matches!(call, RaftCall::Append { .. } | RaftCall::Snapshot { .. });
         if (leads || matches!(call, RaftCall::Vote { .. })) && self.engine.is_only_voter() {
-            return Err(internal("refused: this node is the only voter of its Raft group"));
+            return Err(raft_unavailable_fault(
+                "refused: this node is the only voter of its Raft group",
+            ));
         }
         if matches!(call, RaftCall::Append { prev: Some(prev), .. } if prev.index > 0) {
-            self.engine.check_empty_log_for_rollback(from).await.map_err(internal)?;
+            self.engine.check_empty_log_for_rollback(from).await.map_err(raft_unavailable_fault)?;
         }
         if leads {
-            self.engine.confirm_before_following(from).await.map_err(internal)?;
+            self.engine.confirm_before_following(from).await.map_err(raft_unavailable_fault)?;
         }
-        self.engine.check_for_log_conflict(from, call).await.map_err(unusable)
+        self.engine.check_for_log_conflict(from, call).await.map_err(invalid_call_fault)
     }
 
     /// Refuses calls for another destination; on first contact, adopts the id of the cluster.
@@ -271,7 +277,7 @@ impl RaftService {
             )),
             None => {
                 let mut identity = self.identity.lock();
-                identity.join(to.cluster).map_err(internal)?;
+                identity.save_cluster_id(to.cluster).map_err(raft_unavailable_fault)?;
                 transport.set_cluster(to.cluster);
                 let event = NodeEvent::ClusterJoined;
                 tracing::info!(%event, cluster = %to.cluster, "joined the cluster");
@@ -330,7 +336,7 @@ impl RaftService {
     ) -> Result<RaftReply, CausedFault> {
         let raft = self.engine.raft();
         let voted = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
-        let voted = voted.map_err(internal)?;
+        let voted = voted.map_err(raft_unavailable_fault)?;
         Ok(RaftReply::Voted {
             vote: vote_to_peer(&voted.vote),
             granted: voted.vote_granted,
@@ -345,7 +351,7 @@ impl RaftService {
         mut request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<RaftReply, CausedFault> {
         let committed = index_of(request.leader_commit.as_ref());
-        self.commits.limit(&mut request, || self.engine.log_positions().0.index);
+        self.commits.clamp_commit_index(&mut request, || self.engine.log_positions().0.index);
         let believed = index_of(request.leader_commit.as_ref());
         let is_empty = request.entries.is_empty();
         let raft = self.engine.raft();
@@ -365,9 +371,9 @@ impl RaftService {
         }));
         // Appends of one connection are answered in one task, so that none overtakes another.
         let (_, reply) = unconstrained(join(empty, raft.append_entries(request))).await;
-        let reply = reply.map_err(internal)?;
+        let reply = reply.map_err(raft_unavailable_fault)?;
         if !matches!(reply, Err(AppendError::HigherVote(_))) {
-            self.engine.transport().heard_leader(from, time.0, time.1, committed);
+            self.engine.transport().record_leader_contact(from, time.0, time.1, committed);
         }
         Ok(match reply {
             Ok(_) if self.engine.reports_applied() => {
@@ -386,16 +392,16 @@ impl RaftService {
         from: u64,
         piece: Piece,
     ) -> Result<RaftReply, CausedFault> {
-        let vote = vote_from_peer(&piece.vote).map_err(unusable)?;
+        let vote = vote_from_peer(&piece.vote).map_err(invalid_call_fault)?;
         let last = piece.last.map(log_id_from_peer);
-        let membership = membership_from_peer(&piece.membership).map_err(unusable)?;
+        let membership = membership_from_peer(&piece.membership).map_err(invalid_call_fault)?;
         let membership =
             StoredMembership::new(piece.membership_at.map(log_id_from_peer), membership);
         let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
         let mut incoming = self.incoming.lock().await;
         let before = if piece.offset == 0 {
             // The first bytes show whether this version can read the snapshot.
-            check_format(piece.data.clone()).map_err(unusable)?;
+            check_format(piece.data.clone()).map_err(invalid_call_fault)?;
             if self.engine.is_snapshot_backing_off() {
                 return Err(CausedFault::unavailable(
                     "this node's disk has no space for a snapshot",
@@ -405,36 +411,49 @@ impl RaftService {
             None
         } else {
             let is_next = |it: &mut Incoming| {
-                (it.from, it.id, &it.meta, it.draft.written())
+                (it.from, it.id, &it.meta, it.draft.data_bytes_written())
                     == (from, piece.id, &meta, piece.offset)
             };
             let at = piece.offset;
             let id = piece.id;
-            let stray =
-                || unusable(format!("snapshot piece at {at} of transfer {id} is not the next one"));
+            let stray = || {
+                invalid_call_fault(format!(
+                    "snapshot piece at {at} of transfer {id} is not the next one"
+                ))
+            };
             Some(incoming.take_if(is_next).ok_or_else(stray)?.draft)
         };
         let draft = self
             .engine
             .write_snapshot_piece(before, meta.clone(), piece.data)
             .await
-            .map_err(internal)?;
+            .map_err(raft_unavailable_fault)?;
         if !piece.done {
             *incoming = Some(Incoming { from, id: piece.id, meta, draft });
             return Ok(RaftReply::Received(vote_to_peer(&vote)));
         }
         drop(incoming);
-        self.engine.transport().heard_leader(from, piece.vote.term, 0, index_of(last.as_ref()));
+        self.engine.transport().record_leader_contact(
+            from,
+            piece.vote.term,
+            0,
+            index_of(last.as_ref()),
+        );
         // Install in a separate task, because on a slow disk the leader may time out first and the
         // installation should still finish. Only one installation runs at a time.
         let engine = self.engine.clone();
         let turn = Arc::clone(&self.installing);
         let work = async move {
             let _turn = turn.lock().await;
-            let snapshot = engine.finish_received_snapshot(draft).await.map_err(internal)?;
-            engine.raft().install_full_snapshot(vote, snapshot).await.map_err(internal)
+            let snapshot =
+                engine.finish_received_snapshot(draft).await.map_err(raft_unavailable_fault)?;
+            engine
+                .raft()
+                .install_full_snapshot(vote, snapshot)
+                .await
+                .map_err(raft_unavailable_fault)
         };
-        let reply = spawn(work).await.map_err(internal)??;
+        let reply = spawn(work).await.map_err(raft_unavailable_fault)??;
         Ok(RaftReply::Received(vote_to_peer(&reply.vote)))
     }
 }

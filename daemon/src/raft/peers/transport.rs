@@ -151,18 +151,18 @@ impl Transport {
     }
 
     /// Sets the callback for the cluster time of a leader.
-    pub(crate) fn on_time(&self, told: OnTime) {
+    pub(crate) fn set_cluster_time_callback(&self, told: OnTime) {
         *self.on_time.write() = Some(told);
     }
 
     /// Returns the leader's cluster time, or 0 if this node does not lead.
-    pub(crate) fn clock(&self) -> u64 {
+    pub(crate) fn leader_clock_ms(&self) -> u64 {
         self.clock.read().as_ref().map_or(0, |clock| clock())
     }
 
     /// Records that a message from the leader of `term` has arrived, with the leader's cluster time
     /// and commit index.
-    pub fn heard_leader(&self, leader: RaftId, term: u64, t_ms: u64, committed: u64) {
+    pub fn record_leader_contact(&self, leader: RaftId, term: u64, t_ms: u64, committed: u64) {
         let before = self.leader_heard.lock().replace((leader, Instant::now()));
         let silence = Duration::from_millis(2 * self.timers.election_max_ms);
         if before.is_none_or(|(_, at)| at.elapsed() > silence) {
@@ -180,7 +180,7 @@ impl Transport {
     }
 
     /// Returns the leader that this node last heard from, and when.
-    pub fn leader_heard(&self) -> Option<(RaftId, Instant)> {
+    pub fn last_leader_contact(&self) -> Option<(RaftId, Instant)> {
         *self.leader_heard.lock()
     }
 
@@ -225,7 +225,7 @@ impl Transport {
     }
 
     /// Returns the address of a member that can relay to a leader while this node hears no leader.
-    pub fn relay(&self) -> Option<String> {
+    pub fn relay_for_unknown_leader(&self) -> Option<String> {
         self.relay_route.borrow().as_ref().filter(|(of, _)| of.is_none()).map(|(_, by)| by.clone())
     }
 
@@ -307,7 +307,7 @@ impl Transport {
     /// Returns why an election is needed, as a metric label and as text.
     pub(crate) fn election_reason(&self) -> (ElectionReason, String) {
         let led = *self.led.lock();
-        let heard = self.leader_heard();
+        let heard = self.last_leader_contact();
         if let Some(led) = led.filter(|led| heard.is_none_or(|(_, at)| at < *led)) {
             let ago = led.elapsed().as_millis();
             let why = format!("this node led until {ago} ms ago and has heard no other leader");
@@ -352,7 +352,7 @@ impl Transport {
         self.contacts.lock().get(&peer).cloned()
     }
 
-    pub(crate) fn next_transfer(&self) -> u64 {
+    pub(crate) fn next_transfer_id(&self) -> u64 {
         self.transfers.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -377,7 +377,7 @@ impl Transport {
         within: Duration,
     ) -> Result<PeerConnection, String> {
         let plane = if bulk { Plane::Bulk } else { Plane::Peer };
-        let hail = self.own_hello.hail(plane);
+        let hail = self.own_hello.client_hello(plane);
         let wrong_addresses = self.wrong_addresses.lock().get(&id).cloned();
         let known = self.nodes.address_of(&member.node);
         let known = known.filter(|a| *a != member.address && Some(a) != wrong_addresses.as_ref());
@@ -415,7 +415,7 @@ impl Transport {
     }
 
     /// Records a failure, and logs it once per outage.
-    pub(crate) fn note_failure(&self, peer: RaftId, node: &RaftNode, why: &str) {
+    pub(crate) fn record_call_failure(&self, peer: RaftId, node: &RaftNode, why: &str) {
         if self.update_contact(peer, |contact| contact.record_failure(why)) {
             tracing::warn!(
                 node = self.own_hello.node(),

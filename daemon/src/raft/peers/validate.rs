@@ -10,7 +10,7 @@ use dsync::peer::{Entry, LogId, LogRange, Payload, RaftCall, Vote};
 
 /// Terms and indexes up to this are always accepted.
 const NUMBER: u64 = u64::MAX / 2;
-/// Cluster times up to this are always accepted: nine thousand years.
+/// Cluster times up to this value, about nine thousand years, are always accepted.
 const TIME_MS: u64 = 1 << 48;
 /// Beyond those limits, a number may exceed this node's own by at most this much. Exhausting the
 /// range in such steps would take two billion calls, each of which waits for a disk.
@@ -47,33 +47,33 @@ pub(crate) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(),
     let judge = Validator { own };
     match call {
         RaftCall::Append { vote, prev, commit, entries, t_ms } => {
-            judge.vote(vote)?;
-            judge.place("the previous entry", *prev)?;
-            judge.place("the commit index", *commit)?;
-            judge.time(*t_ms)?;
-            judge.entries(vote, *prev, entries)
+            judge.check_vote(vote)?;
+            judge.check_log_id("the previous entry", *prev)?;
+            judge.check_log_id("the commit index", *commit)?;
+            judge.check_time(*t_ms)?;
+            judge.check_entries(vote, *prev, entries)
         }
         RaftCall::Vote { vote, last, .. } => {
-            judge.vote(vote)?;
-            judge.place("the last entry", *last)
+            judge.check_vote(vote)?;
+            judge.check_log_id("the last entry", *last)
         }
         RaftCall::Snapshot { vote, last, membership_at, .. } => {
-            judge.vote(vote)?;
-            judge.place("the last entry", *last)?;
-            judge.place("the membership", *membership_at)?;
+            judge.check_vote(vote)?;
+            judge.check_log_id("the last entry", *last)?;
+            judge.check_log_id("the membership", *membership_at)?;
             check_term_not_after_leader("a snapshot", *last, vote)
         }
         RaftCall::Transfer { from, last, .. } => {
-            judge.vote(from)?;
-            judge.place("the last entry", *last)
+            judge.check_vote(from)?;
+            judge.check_log_id("the last entry", *last)
         }
         RaftCall::Standing { has, kept, .. } => {
             let place = |of: &LogRange| Some(LogId { term: of.term, index: of.index });
-            judge.place("the end of its log", place(has))?;
-            judge.place("the last committed entry on its disk", place(kept))
+            judge.check_log_id("the end of its log", place(has))?;
+            judge.check_log_id("the last committed entry on its disk", place(kept))
         }
         RaftCall::Committed(last) => {
-            judge.place("the last committed entry", last.map(|last| last.id))
+            judge.check_log_id("the last committed entry", last.map(|last| last.id))
         }
         RaftCall::Hashes | RaftCall::Compare(_) | RaftCall::Memory | RaftCall::Roster(_) => Ok(()),
     }
@@ -116,22 +116,22 @@ struct Validator<F> {
 }
 
 impl<F: Fn() -> OwnNumbers> Validator<F> {
-    fn vote(&self, vote: &Vote) -> Result<(), BadNumber> {
+    fn check_vote(&self, vote: &Vote) -> Result<(), BadNumber> {
         check_plausible("term", vote.term, NUMBER, || (self.own)().term)
     }
 
-    fn place(&self, what: &'static str, id: Option<LogId>) -> Result<(), BadNumber> {
+    fn check_log_id(&self, what: &'static str, id: Option<LogId>) -> Result<(), BadNumber> {
         let Some(id) = id else { return Ok(()) };
         check_plausible(what, id.term, NUMBER, || (self.own)().term)?;
         check_plausible(what, id.index, NUMBER, || (self.own)().index)
     }
 
-    fn time(&self, t_ms: u64) -> Result<(), BadNumber> {
+    fn check_time(&self, t_ms: u64) -> Result<(), BadNumber> {
         check_plausible("cluster time", t_ms, TIME_MS, || (self.own)().t_ms)
     }
 
     /// Checks that entries follow `prev` without a gap, which openraft assumes.
-    fn entries(
+    fn check_entries(
         &self,
         vote: &Vote,
         prev: Option<LogId>,
@@ -142,10 +142,10 @@ impl<F: Fn() -> OwnNumbers> Validator<F> {
             if entry.id.index != expected {
                 return Err(BadNumber::Gap { index: entry.id.index, expected });
             }
-            self.place("an entry", Some(entry.id))?;
+            self.check_log_id("an entry", Some(entry.id))?;
             check_term_not_after_leader("an entry", Some(entry.id), vote)?;
             if let Payload::Normal { t_ms, .. } = &entry.payload {
-                self.time(*t_ms)?;
+                self.check_time(*t_ms)?;
             }
         }
         Ok(())

@@ -76,7 +76,7 @@ impl Core {
     }
 
     /// Returns the current statistics. `initialized` is whether the log contains a membership.
-    pub fn figures(&self, initialized: bool) -> EngineStats {
+    pub fn engine_stats(&self, initialized: bool) -> EngineStats {
         let raft = self.metrics();
         let index = |id: Option<&LogId>| id.map_or(0, LogId::index);
         let stopped = raft.running_state.is_err();
@@ -94,7 +94,7 @@ impl Core {
             committed: index(raft.local_committed.as_ref()),
             applied: index(raft.last_applied.as_ref()),
             compared: self.compared_index(),
-            differing: self.differences().len(),
+            differing: self.divergence_problems().len(),
             voters: raft.membership_config.membership().voter_ids().count(),
             is_changing: false,
             pending_write: self.log().current_write_duration(),

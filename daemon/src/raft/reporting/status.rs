@@ -82,13 +82,13 @@ pub fn status(engine: &Core, me: &Hello, waiting_for: &str) -> RaftStatus {
         joint: membership.get_joint_config().len() > 1,
         quorum_ack_age_ms: engine.quorum_ack_age().map(millis),
         leader_contact_age_ms: (m.state != ServerState::Leader)
-            .then(|| transport.leader_heard().map(|(_, at)| millis(at.elapsed())))
+            .then(|| transport.last_leader_contact().map(|(_, at)| millis(at.elapsed())))
             .flatten(),
-        replication: replication(engine, &m),
+        replication: follower_replication_status(engine, &m),
         fsync_p50_us: micros(flush.p50),
         fsync_p99_us: micros(flush.p99),
-        elections_last_minute: transport.elections().last_minute(),
-        last_election: transport.elections().last(),
+        elections_last_minute: transport.elections().count_in_last_minute(),
+        last_election: transport.elections().describe_latest(),
         fingerprint: me.fingerprint,
         state_hash,
         election_timeout_ms: (engine.timers().election_min_ms, engine.timers().election_max_ms),
@@ -110,7 +110,7 @@ fn state_name(m: &Metrics, initialized: bool) -> &'static str {
     }
 }
 
-fn replication(engine: &Core, m: &Metrics) -> Vec<Replication> {
+fn follower_replication_status(engine: &Core, m: &Metrics) -> Vec<Replication> {
     let Some(matched) = &m.replication else { return Vec::new() };
     let last = m.last_log_index.unwrap_or(0);
     let me = engine.transport().raft_id();
@@ -152,12 +152,12 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
     }
     if engine.is_disk_low() {
         let cause = Explanation::new("its disk is nearly full")
-            .advise("free space on the disk of DATA_DIR");
+            .with_fix_in_message("free space on the disk of DATA_DIR");
         found.push(Problem::failure("DS-RAFT-009", cause).fix(FREE_SPACE));
     }
     found.extend(engine.active_problems().list().into_iter().chain(engine.memory_problem()));
     let differs = |cause| Problem::failure("DS-RAFT-015", cause).about(About::Group);
-    found.extend(engine.differences().into_iter().map(differs));
+    found.extend(engine.divergence_problems().into_iter().map(differs));
     let patience = Duration::from_millis(2 * engine.timers().election_max_ms);
     if m.state == ServerState::Leader {
         if let Some(age) = engine.quorum_ack_age()
@@ -171,7 +171,7 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
     } else if waiting_for.is_empty() && m.current_leader.is_none() {
         found.push(Problem::waiting(NO_LEADER));
     }
-    let heard = engine.transport().leader_heard();
+    let heard = engine.transport().last_leader_contact();
     if let (ServerState::Follower, Some((leader, at))) = (m.state, heard)
         && at.elapsed() > patience
     {
@@ -219,7 +219,7 @@ pub async fn probe(
         if flushed_index(engine) >= index {
             flushed_us.get_or_insert_with(since);
         }
-        note_acks(engine, &m, index, since(), &mut acked_us);
+        record_new_acks(engine, &m, index, since(), &mut acked_us);
         if m.cluster_committed.as_ref().is_some_and(|id| id.index() >= index) {
             committed_us.get_or_insert_with(since);
         }
@@ -227,7 +227,7 @@ pub async fn probe(
             return Err(probe_timeout(index, flushed_us, &acked_us, committed_us));
         }
     };
-    note_acks(engine, &engine.metrics(), index, applied_us, &mut acked_us);
+    record_new_acks(engine, &engine.metrics(), index, applied_us, &mut acked_us);
     Ok(Probe {
         index,
         term,
@@ -238,8 +238,14 @@ pub async fn probe(
     })
 }
 
-fn note_acks(engine: &Core, m: &Metrics, index: u64, now_us: u64, acked: &mut Vec<(String, u64)>) {
-    for peer in replication(engine, m) {
+fn record_new_acks(
+    engine: &Core,
+    m: &Metrics,
+    index: u64,
+    now_us: u64,
+    acked: &mut Vec<(String, u64)>,
+) {
+    for peer in follower_replication_status(engine, m) {
         let has_it = peer.matched.is_some_and(|matched| matched >= index);
         if has_it && !acked.iter().any(|(node, _)| *node == peer.node) {
             acked.push((peer.node, now_us));

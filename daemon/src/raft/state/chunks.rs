@@ -57,7 +57,7 @@ impl Chunks {
             left -= piece.len();
             kept.push(piece);
         }
-        let end = std::mem::replace(self, kept).joined();
+        let end = std::mem::replace(self, kept).concatenate();
         end.try_into().ok()
     }
 
@@ -80,7 +80,7 @@ impl Chunks {
 
     /// Concatenates all pieces into one vector. Chunks that are not shared are freed as they are
     /// copied.
-    pub(crate) fn joined(self) -> Vec<u8> {
+    pub(crate) fn concatenate(self) -> Vec<u8> {
         let mut whole = Vec::with_capacity(self.bytes);
         self.list.into_iter().for_each(|piece| whole.extend_from_slice(&piece));
         whole

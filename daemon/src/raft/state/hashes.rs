@@ -39,7 +39,12 @@ pub(crate) struct Hashes {
 impl Hashes {
     /// Queues the state for hashing if the entry just applied starts a new hash period. `before_ms`
     /// is the cluster time before that entry.
-    pub(crate) fn applied(&self, index: u64, before_ms: u64, machine: &dyn AnyMachine) {
+    pub(crate) fn queue_if_period_started(
+        &self,
+        index: u64,
+        before_ms: u64,
+        machine: &dyn AnyMachine,
+    ) {
         if begins_period(before_ms, machine.now_ms(), || machine.weight()) {
             let mut work = self.work.lock();
             // Do not freeze the state during startup. Nothing is hashed then, so the frozen copy
@@ -77,7 +82,7 @@ impl Hashes {
 
     /// Starts hashing the queued state, unless a hash is already running. With `in_place`, hashes
     /// on the calling thread, so that simulations are reproducible.
-    pub(crate) fn hash(&self, in_place: bool) {
+    pub(crate) fn start_hashing_queued_state(&self, in_place: bool) {
         let Ok(turn) = Arc::clone(&self.turn).try_lock_owned() else { return };
         let Some((index, state)) = self.work.lock().next.take() else { return };
         let compared = Arc::clone(&self.compared);

@@ -39,7 +39,7 @@ pub use self::contract::{Count, Machine, Read};
 /// Information about the applied entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppliedState {
-    /// The last entry.
+    /// The log id of the last applied entry.
     pub last: Option<LogId>,
     /// The current membership.
     pub membership: StoredMembership,
@@ -153,7 +153,7 @@ impl Shared {
     /// Restores the machine from the latest snapshot, if there is one.
     pub(crate) fn load(&self) -> io::Result<()> {
         let mut machine = self.machine.lock();
-        machine.enter(formed_at(&self.cluster))?;
+        machine.activate_format(formed_at(&self.cluster))?;
         let mut last = None;
         let mut membership = StoredMembership::default();
         if let Some(snapshot) = self.snapshots.store.open_current()? {
@@ -163,7 +163,7 @@ impl Shared {
         let format = machine.format();
         let roster = Arc::clone(&machine.roster);
         self.applied.send_replace(AppliedState { last, membership, format, roster });
-        self.time.lock().applied(machine.machine.now_ms());
+        self.time.lock().record_applied_time(machine.machine.now_ms());
         Ok(())
     }
 
@@ -180,7 +180,7 @@ impl Shared {
         }
         let applied = self.applied.borrow().clone();
         let meta = SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership };
-        Ok(Frozen { meta, state: machine.frozen(), estimate: machine.weight() })
+        Ok(Frozen { meta, state: machine.frozen(), estimate: machine.estimated_snapshot_bytes() })
     }
 
     fn apply(&self, entry: Entry) -> io::Result<()> {
@@ -190,19 +190,19 @@ impl Shared {
         // Hold the lock until the applied position is updated, so that a snapshot always sees a
         // matching state and position.
         let mut machine = self.machine.lock();
-        machine.enter(formed_at(&self.cluster))?;
+        machine.activate_format(formed_at(&self.cluster))?;
         let (mut membership, mut answer, mut former) = (None, None, None);
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(members) => {
-                machine.note(&members);
+                machine.update_roster(&members);
                 membership = Some(StoredMembership::new(Some(id), members));
             }
             EntryPayload::Normal(Proposal { t_ms, nonce, data }) => {
                 let term = id.committed_leader_id().term;
                 let at = LogPosition { index: id.index(), term, t_ms };
                 let before_ms = machine.machine.now_ms();
-                let response = match machine.step(at, &data)? {
+                let response = match machine.begin_apply(at, &data)? {
                     Step::Done(response) => response,
                     Step::Restore(backup) => {
                         // Release the lock while decoding, so that the old state stays readable
@@ -218,9 +218,9 @@ impl Shared {
                 }
                 let mut time = self.time.lock();
                 self.commit_ms.store(time.now_ms().saturating_sub(t_ms), Ordering::Relaxed);
-                time.applied(machine.machine.now_ms());
+                time.record_applied_time(machine.machine.now_ms());
                 drop(time);
-                self.hashes.applied(at.index, before_ms, &machine.machine);
+                self.hashes.queue_if_period_started(at.index, before_ms, &machine.machine);
                 answer = self.pending.take(nonce, term).map(|waiting| (waiting, response));
             }
         }
@@ -265,7 +265,11 @@ impl Shared {
         let state = self.freeze()?;
         frozen();
         // openraft ignores a snapshot that covers nothing, and keeps the log.
-        let meta = if self.snapshots.keep(&state)? { state.meta } else { SnapshotMeta::default() };
+        let meta = if self.snapshots.save_if_space(&state)? {
+            state.meta
+        } else {
+            SnapshotMeta::default()
+        };
         // The data can be empty, because openraft requests the snapshot again when it needs to send
         // it.
         Ok(SnapshotOf { meta, snapshot: SnapshotData::InMemory(Vec::new()) })
@@ -285,9 +289,9 @@ impl Shared {
         drop(former);
         let read = replica::read(snapshot.into_source(), reader)?;
         let mut machine = self.machine.lock();
-        machine.enter(formed_at(&self.cluster))?;
-        machine.replace_by(meta.last_log_id.as_ref(), read)?;
-        self.time.lock().applied(machine.machine.now_ms());
+        machine.activate_format(formed_at(&self.cluster))?;
+        machine.install_decoded_snapshot(meta.last_log_id.as_ref(), read)?;
+        self.time.lock().record_applied_time(machine.machine.now_ms());
         self.applied.send_replace(AppliedState {
             last: meta.last_log_id,
             membership: meta.last_membership,
@@ -317,7 +321,7 @@ impl Shared {
         );
         let _snapshot_guard = self.snapshot_lock.lock();
         let frozen = self.freeze()?;
-        if self.snapshots.keep(&frozen)?
+        if self.snapshots.save_if_space(&frozen)?
             && let Ok(Some(file)) = self.snapshots.store.open_current()
         {
             return Ok(Some(on_disk(file)));
@@ -361,7 +365,7 @@ impl StateMachine {
         tokio::task::spawn_blocking(move || work(&*machine)).await.map_err(io::Error::other)?
     }
 
-    fn note<T>(&self, done: io::Result<T>) -> io::Result<T> {
+    fn record_if_failed<T>(&self, done: io::Result<T>) -> io::Result<T> {
         done.inspect_err(|error| self.0.record_failure(error))
     }
 }
@@ -407,7 +411,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             } else {
                 self.0.apply(entry)
             };
-            self.note(applied)?;
+            self.record_if_failed(applied)?;
             if let Some(responder) = responder {
                 responder.send(());
             }
@@ -425,12 +429,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let SnapshotData::Received(file, written) = data else {
-            return self.note(Err(io::Error::other(
+            return self.record_if_failed(Err(io::Error::other(
                 "cannot install a snapshot that was not received from the leader",
             )));
         };
         let installed = self.run_blocking(|machine| machine.install(*file, written)).await;
-        self.note(installed)
+        self.record_if_failed(installed)
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf>> {

@@ -155,19 +155,20 @@ impl Replica {
     ///
     /// # Errors
     /// Fails if this version does not support the format.
-    pub(crate) fn enter(&mut self, format: Format) -> io::Result<()> {
+    pub(crate) fn activate_format(&mut self, format: Format) -> io::Result<()> {
         if format > self.format {
-            self.format = format.check().map_err(invalid)?;
+            self.format = format.check().map_err(invalid_data_error)?;
             self.machine.set_format(format);
         }
         Ok(())
     }
 
     /// Updates the roster for a new membership.
-    pub(crate) fn note(&mut self, members: &Membership) {
+    pub(crate) fn update_roster(&mut self, members: &Membership) {
         if self.format.has(Rule::MembershipChanges) {
             let names = members.nodes().map(|(id, member)| (*id, member.node.as_str()));
-            Arc::make_mut(&mut self.roster).note(names, members.get_joint_config());
+            Arc::make_mut(&mut self.roster)
+                .record_committed_membership(names, members.get_joint_config());
         }
     }
 
@@ -177,7 +178,7 @@ impl Replica {
     /// Fails if this version cannot decode the entry. Skipping it would give this node a different
     /// state.
     pub(crate) fn apply(&mut self, at: LogPosition, entry: &Bytes) -> io::Result<Response> {
-        Ok(match self.step(at, entry)? {
+        Ok(match self.begin_apply(at, entry)? {
             Step::Done(response) => response,
             Step::Restore(backup) => self.finish_restore(at, backup.read()).0,
         })
@@ -188,8 +189,8 @@ impl Replica {
     ///
     /// # Errors
     /// See [`apply`](Self::apply).
-    pub(crate) fn step(&mut self, at: LogPosition, entry: &Bytes) -> io::Result<Step> {
-        let unreadable = |error| invalid(unreadable(at.index, &error));
+    pub(crate) fn begin_apply(&mut self, at: LogPosition, entry: &Bytes) -> io::Result<Step> {
+        let unreadable = |error| invalid_data_error(undecodable_entry_message(at.index, &error));
         // Drop an unfinished restore whose client has stopped sending pieces.
         let is_over = self.format.has(Rule::RestoreTimeout)
             && at.t_ms > self.piece_ms.saturating_add(RESTORE_IDLE_TIMEOUT_MS);
@@ -224,7 +225,7 @@ impl Replica {
                 // Copy the data, because a slice would keep the entry's whole buffer alive, which
                 // may be twice as large.
                 let piece = Piece { id, offset, data: Bytes::copy_from_slice(data), done };
-                match self.take(at, piece) {
+                match self.store_backup_piece(at, piece) {
                     Ok(Some(backup)) => {
                         // Drop this reference to the pieces, so that they are freed as they are
                         // decoded.
@@ -242,7 +243,7 @@ impl Replica {
                     // piece.
                     self.restoring = Arc::default();
                 }
-                self.enter(format)?;
+                self.activate_format(format)?;
                 self.is_format_logged = true;
                 Response::Noted
             }
@@ -264,7 +265,11 @@ impl Replica {
 
     /// Stores a piece of a backup. For the last piece, changes nothing and returns the whole
     /// backup.
-    fn take(&mut self, at: LogPosition, piece: Piece) -> Result<Option<Backup>, String> {
+    fn store_backup_piece(
+        &mut self,
+        at: LogPosition,
+        piece: Piece,
+    ) -> Result<Option<Backup>, String> {
         let begun = if piece.offset == 0 {
             Arc::new(Restoring { id: piece.id, ..Restoring::default() })
         } else {
@@ -330,14 +335,14 @@ impl Replica {
                 write(&(origin, &*roster), to)?;
             }
             if format.has(Rule::Records) {
-                write(&Appendix::of([&*roster]).map_err(io::Error::other)?, to)?;
+                write(&Appendix::from_records([&*roster]).map_err(io::Error::other)?, to)?;
             }
             machine(to)
         })
     }
 
     /// Returns the approximate size of a snapshot in bytes.
-    pub(crate) fn weight(&self) -> u64 {
+    pub(crate) fn estimated_snapshot_bytes(&self) -> u64 {
         let backup = u64::try_from(self.restoring.pieces.len()).unwrap_or(u64::MAX);
         self.machine.weight().saturating_add(backup)
     }
@@ -368,17 +373,17 @@ impl Replica {
     /// Fails without changing anything if the snapshot cannot be read.
     pub(crate) fn restore(&mut self, last: Option<&LogId>, from: Source) -> io::Result<()> {
         let read = read(from, self.machine.reader())?;
-        self.replace_by(last, read).map(drop)
+        self.install_decoded_snapshot(last, read).map(drop)
     }
 
     /// Restores a snapshot that was already decoded. Returns the former state, which may take long
     /// to drop.
-    pub(crate) fn replace_by(
+    pub(crate) fn install_decoded_snapshot(
         &mut self,
         last: Option<&LogId>,
         by: Snapshot,
     ) -> io::Result<AnyState> {
-        self.enter(by.format)?;
+        self.activate_format(by.format)?;
         (self.is_format_logged, self.is_loading) = (by.format.has(Rule::FormatInLog), false);
         let former = self.machine.replace_by(last.map_or(0, LogId::index), by.state)?;
         self.machine.set_format(self.format);
@@ -407,20 +412,22 @@ pub(crate) struct Snapshot {
 /// Fails if the data is not a snapshot of this machine, or has an unsupported format.
 pub(crate) fn read(mut from: Source, state: Read<AnyState>) -> io::Result<Snapshot> {
     let (format, (restore_id, restore_bytes)) = read_preface(&mut from)?;
-    format.check().map_err(invalid)?;
+    format.check().map_err(invalid_data_error)?;
     let restoring = Restoring::read(restore_id, restore_bytes, &mut from)?;
     let piece_ms = if format.has(Rule::RestoreTimeout) { from.decode("snapshot")? } else { 0 };
     let (origin, mut roster) =
         if format.has(Rule::Origin) { from.decode("snapshot")? } else { (None, Roster::default()) };
     if format.has(Rule::Records) {
-        from.decode::<Appendix>("snapshot")?.add_to([&mut roster]).map_err(invalid)?;
+        from.decode::<Appendix>("snapshot")?
+            .restore_into([&mut roster])
+            .map_err(invalid_data_error)?;
     }
     let state = state(&mut from)?;
     from.finish()?;
     Ok(Snapshot { format, restoring, piece_ms, origin, roster, state })
 }
 
-fn unreadable(index: u64, error: &postcard::Error) -> String {
+fn undecodable_entry_message(index: u64, error: &postcard::Error) -> String {
     format!(
         "this version of dsd cannot read log entry {index} ({error}): a later version wrote it. \
          Run that version on this node. If no later version was ever started, move this node's \
@@ -429,7 +436,7 @@ fn unreadable(index: u64, error: &postcard::Error) -> String {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "`map_err` gives it so")]
-fn invalid(error: impl ToString) -> io::Error {
+fn invalid_data_error(error: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.to_string())
 }
 

@@ -44,7 +44,13 @@ enum Step {
 
 /// Decides what to do about a log of this size: first take a snapshot, then remove the covered
 /// entries. A follower that is further behind gets the snapshot.
-fn decide(bytes: usize, limit: usize, purged: u64, snapshot: u64, applied: u64) -> Option<Step> {
+fn next_compaction_step(
+    bytes: usize,
+    limit: usize,
+    purged: u64,
+    snapshot: u64,
+    applied: u64,
+) -> Option<Step> {
     if bytes <= limit {
         return None;
     }
@@ -59,7 +65,7 @@ fn decide(bytes: usize, limit: usize, purged: u64, snapshot: u64, applied: u64) 
 ///
 /// Within limits, the log may grow as large as the snapshot, so that a follower that has received
 /// the snapshot can still find the entries after it.
-fn spare(
+fn routine_purge_index(
     bytes: usize,
     snapshot_bytes: usize,
     options: EngineOptions,
@@ -67,7 +73,7 @@ fn spare(
     snapshot: u64,
 ) -> Option<u64> {
     let kept = snapshot_bytes.min(options.log_bytes).max(options.kept_bytes?);
-    let upto = snapshot.saturating_sub(options.kept());
+    let upto = snapshot.saturating_sub(options.entries_kept_after_snapshot());
     (bytes > kept && upto > purged).then_some(upto)
 }
 
@@ -95,7 +101,7 @@ fn is_snapshot_due(
 }
 
 /// Watches the size of an engine's log and its free disk space until `stop`.
-pub async fn keep_short(engine: Core, options: EngineOptions, stop: CancellationToken) {
+pub async fn run_log_compaction(engine: Core, options: EngineOptions, stop: CancellationToken) {
     let watching = async {
         let started = Instant::now();
         let mut stall = CommitStall::default();
@@ -106,12 +112,12 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             let log = engine.log().status();
             let (snapshot, applied) = engine.snapshot_and_applied_index();
             let purged = log.purged.map_or(0, |id| id.index());
-            let part_of_disk = engine.part_of_disk(PART_OF_DISK);
+            let part_of_disk = engine.disk_size_divided_by(PART_OF_DISK);
             let limit = options.log_bytes.min(part_of_disk);
             let short = engine.is_disk_low();
             let snapshot_bytes = engine.snapshot_bytes();
-            let spare =
-                spare(log.bytes, snapshot_bytes, options, purged, snapshot).map(Step::Purge);
+            let spare = routine_purge_index(log.bytes, snapshot_bytes, options, purged, snapshot)
+                .map(Step::Purge);
             let is_postponed = !short && engine.active_problems().has(ProblemKind::Room);
             let due = is_postponed
                 || is_snapshot_due(
@@ -140,7 +146,7 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             // Snapshot all applied entries first, so that the follower needs only one snapshot.
             let cover = (skips_replay && applied > snapshot).then_some(Step::Snapshot);
             let step = cover
-                .or(decide(log.bytes, limit, purged, snapshot, applied))
+                .or(next_compaction_step(log.bytes, limit, purged, snapshot, applied))
                 .or(usual)
                 .or_else(|| {
                     let due = short && shortened.elapsed() >= LOW_DISK_SNAPSHOT_INTERVAL;
@@ -165,7 +171,7 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             if let Step::Purge(upto) = step
                 && (short || log.bytes > limit.saturating_add(limit / 2))
             {
-                engine.log().withdraw(upto);
+                engine.log().stop_replicating_up_to(upto);
             }
         }
     };
@@ -184,17 +190,22 @@ mod tests {
             log_bytes: 50,
             ..EngineOptions::default()
         };
-        let of = |(bytes, snapshot_bytes)| spare(bytes, snapshot_bytes, options, 0, 200);
+        let of =
+            |(bytes, snapshot_bytes)| routine_purge_index(bytes, snapshot_bytes, options, 0, 200);
         assert_eq!([of((10, 5)), of((11, 5))], [None, Some(190)]);
         assert_eq!([of((30, 30)), of((31, 30))], [None, Some(190)]);
         assert_eq!([of((50, 900)), of((51, 900))], [None, Some(190)]);
-        assert_eq!(spare(99, 5, options, 190, 200), None, "these are kept in any case");
-        assert_eq!(spare(99, 5, EngineOptions::default(), 0, 200), None);
+        assert_eq!(
+            routine_purge_index(99, 5, options, 190, 200),
+            None,
+            "these are kept in any case"
+        );
+        assert_eq!(routine_purge_index(99, 5, EngineOptions::default(), 0, 200), None);
     }
 
     #[test]
     fn few_small_entries_do_not_trigger_a_snapshot_of_a_large_state() {
-        let options = EngineOptions { snapshot_every: 100, ..EngineOptions::of_node() };
+        let options = EngineOptions { snapshot_every: 100, ..EngineOptions::for_production() };
         let of = |(bytes, snapshot_bytes), applied| {
             is_snapshot_due(bytes, snapshot_bytes, || usize::MAX, options, 0, 100, applied)
         };
@@ -209,12 +220,20 @@ mod tests {
 
     #[test]
     fn oversized_log_is_snapshotted_and_then_purged() {
-        assert_eq!(decide(10, 10, 0, 0, 100), None, "short enough");
-        assert_eq!(decide(11, 10, 0, 0, 100), Some(Step::Snapshot));
-        assert_eq!(decide(11, 10, 0, 100, 100), Some(Step::Purge(100)));
-        assert_eq!(decide(11, 10, 0, 100, 120), Some(Step::Purge(100)), "most is covered");
-        assert_eq!(decide(11, 10, 100, 100, 300), Some(Step::Snapshot));
-        assert_eq!(decide(11, 10, 90, 100, 300), Some(Step::Snapshot), "little is covered");
-        assert_eq!(decide(11, 10, 100, 100, 100), None, "nothing can be done");
+        assert_eq!(next_compaction_step(10, 10, 0, 0, 100), None, "short enough");
+        assert_eq!(next_compaction_step(11, 10, 0, 0, 100), Some(Step::Snapshot));
+        assert_eq!(next_compaction_step(11, 10, 0, 100, 100), Some(Step::Purge(100)));
+        assert_eq!(
+            next_compaction_step(11, 10, 0, 100, 120),
+            Some(Step::Purge(100)),
+            "most is covered"
+        );
+        assert_eq!(next_compaction_step(11, 10, 100, 100, 300), Some(Step::Snapshot));
+        assert_eq!(
+            next_compaction_step(11, 10, 90, 100, 300),
+            Some(Step::Snapshot),
+            "little is covered"
+        );
+        assert_eq!(next_compaction_step(11, 10, 100, 100, 100), None, "nothing can be done");
     }
 }

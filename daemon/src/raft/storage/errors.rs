@@ -31,17 +31,17 @@ pub fn explain_file_error(doing: &str, path: &Path, error: &io::Error) -> Explan
     let kind = error.kind();
     let is_denied = kind == io::ErrorKind::PermissionDenied;
     let what = Explanation::new(format!("cannot {doing} {}: {error}", path.display()))
-        .of(Condition::FileError { is_denied });
+        .with_condition(Condition::FileError { is_denied });
     if kind == io::ErrorKind::StorageFull
         && let Some(fix) = super::fs::inode_shortage_hint(path)
     {
-        what.advise(Fix::start(fix))
+        what.with_fix_in_message(Fix::start(fix))
     } else if matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
-        what.advise("free space on that disk, then start the node again")
+        what.with_fix_in_message("free space on that disk, then start the node again")
     } else if kind == io::ErrorKind::ReadOnlyFilesystem {
-        what.advise(Fix::start("mount that disk writable, or set another DATA_DIR"))
+        what.with_fix_in_message(Fix::start("mount that disk writable, or set another DATA_DIR"))
     } else if is_denied {
-        what.advise(Fix::start(
+        what.with_fix_in_message(Fix::start(
             "give the user of this process write access, or set another DATA_DIR",
         ))
     } else {
@@ -51,8 +51,8 @@ pub fn explain_file_error(doing: &str, path: &Path, error: &io::Error) -> Explan
 
 fn explain_data_dir_in_use(what: &str) -> Explanation {
     Explanation::new(format!("{what} {IN_USE}"))
-        .of(Condition::DataDirInUse)
-        .advise(Fix::start("stop that one, or set another DATA_DIR"))
+        .with_condition(Condition::DataDirInUse)
+        .with_fix_in_message(Fix::start("stop that one, or set another DATA_DIR"))
 }
 
 /// Appends the instructions for rejoining the cluster to advice about damaged or missing data.
@@ -70,21 +70,23 @@ impl IdentityError {
             Self::InUse(dir) => explain_data_dir_in_use(&format!("DATA_DIR {}", dir.display())),
             Self::Foreign { path, names } => {
                 of_dir(path, &format!("is not a data directory of dsync, it contains {names}"))
-                    .advise(Fix::start("set DATA_DIR to an empty or new directory"))
+                    .with_fix_in_message(Fix::start("set DATA_DIR to an empty or new directory"))
             }
             Self::Lost(dir) => of_dir(dir, "contains a log but no file `identity`")
-                .advise(with_rejoin_advice("restore it")),
+                .with_fix_in_message(with_rejoin_advice("restore it")),
             Self::LogLost { dir, cluster } => Explanation::new(format!(
                 "{} contains no log, but DATA_DIR {} belongs to a node of cluster {cluster}: this \
                  node has lost its votes and entries, and must not vote under its old raft id",
                 dir.join("log").display(),
                 dir.display()
             ))
-            .advise(with_rejoin_advice("Restore the files of the folder (is their disk mounted?)")),
+            .with_fix_in_message(with_rejoin_advice(
+                "Restore the files of the folder (is their disk mounted?)",
+            )),
             Self::OtherNode { path, found, wanted } => {
                 of_dir(path, &format!("{BELONGS_TO}{found:?}, this is node {wanted:?}"))
-                    .of(Condition::DataDirOfNode { node: found.clone() })
-                    .advise(Fix::start(format!(
+                    .with_condition(Condition::DataDirOfNode { node: found.clone() })
+                    .with_fix_in_message(Fix::start(format!(
                         "set DATA_DIR to this node's own directory, or NODE_ID to {found:?}"
                     )))
             }
@@ -92,12 +94,12 @@ impl IdentityError {
                 path,
                 &format!("belongs to a {found} node, this is a {wanted} node"),
             )
-            .advise(format!(
+            .with_fix_in_message(format!(
                 "set DATA_DIR to this node's own directory, or start it with --node-type {found}"
             )),
             Self::OtherCluster { path, found, wanted } => {
                 Explanation::new(format!("this node belongs to cluster {found}, not to {wanted}"))
-                    .advise(format!(
+                    .with_fix_in_message(format!(
                         "to move it there, stop it, move {} away and start it again",
                         path.display()
                     ))
@@ -107,7 +109,7 @@ impl IdentityError {
                 "{} is damaged or was written by a later version ({why})",
                 path.display()
             ))
-            .advise(with_rejoin_advice("restore a good copy")),
+            .with_fix_in_message(with_rejoin_advice("restore a good copy")),
         }
     }
 }
@@ -125,23 +127,23 @@ impl LogError {
             )
             .detail("This was not caused by an interrupted write: the data had been synced to disk")
             .detail("Nothing was changed")
-            .advise(with_rejoin_advice("Check the disk")),
+            .with_fix_in_message(with_rejoin_advice("Check the disk")),
             Self::Shorter { path, what, wanted } => of_file(
                 path,
                 format!("{what}: {wanted} bytes of it were on disk when this node stopped"),
             )
             .detail("Nothing was changed")
-            .advise(with_rejoin_advice("Restore the file if there is a copy")),
+            .with_fix_in_message(with_rejoin_advice("Restore the file if there is a copy")),
             Self::Missing { path, first, last } => Explanation::new(format!(
                 "entries {first} to {last} are missing: no file before {} contains them",
                 path.display()
             ))
-            .advise(with_rejoin_advice("Restore the removed files")),
+            .with_fix_in_message(with_rejoin_advice("Restore the removed files")),
             Self::Format { path, offset, format, known } => of_file(
                 path,
                 format!("has format {format} at byte {offset}, this version reads format {known}"),
             )
-            .advise(NEWER),
+            .with_fix_in_message(NEWER),
             Self::InUse { path } => explain_data_dir_in_use(&path.display().to_string()),
             Self::TooLarge { index, size, max } => Explanation::new(format!(
                 "entry {index} has {size} bytes, the limit of the log is {max}: send smaller commands"
@@ -162,14 +164,14 @@ impl SnapshotError {
             Self::Damaged { path, why } => {
                 Explanation::new(format!("snapshot {} is damaged: {why}", path.display()))
                     .detail("An older one cannot replace it, because the log starts after it")
-                    .advise(with_rejoin_advice("Check the disk"))
+                    .with_fix_in_message(with_rejoin_advice("Check the disk"))
             }
             Self::Format { path, format } => Explanation::new(format!(
                 "snapshot {} has format {format}, this version reads format {}",
                 path.display(),
                 snapshot::FORMAT
             ))
-            .advise(NEWER),
+            .with_fix_in_message(NEWER),
             Self::Missing { dir, covered, purged } => {
                 let found = covered.map_or_else(
                     || "no snapshot".to_owned(),
@@ -180,7 +182,7 @@ impl SnapshotError {
                      snapshot was removed",
                     dir.display()
                 ))
-                .advise(with_rejoin_advice("Restore it"))
+                .with_fix_in_message(with_rejoin_advice("Restore it"))
             }
             Self::OutOfOrder { offset, expected } => {
                 format!("received a piece of a snapshot at {offset}, expected it at {expected}")

@@ -145,7 +145,12 @@ pub fn read_all(fs: &dyn Fs, path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// Any I/O error. The old file remains unless the rename was done.
-pub fn replace(fs: &dyn Fs, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub fn replace_file_atomically(
+    fs: &dyn Fs,
+    dir: &Path,
+    name: &str,
+    bytes: &[u8],
+) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     match fs.remove(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -167,7 +172,7 @@ pub fn replace(fs: &dyn Fs, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<
 ///
 /// # Errors
 /// Any I/O error for the direct parent.
-pub fn sync_above(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
+pub fn sync_parent_directories(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     for (far, above) in dir.ancestors().skip(1).enumerate() {
         let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
         match fs.sync_dir(above) {
@@ -184,7 +189,7 @@ pub fn sync_above(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// Any I/O error; with `AlreadyExists`, the existing file is unchanged.
-pub fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn create_private_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all_at(bytes, 0)?;
     file.sync_all()
@@ -267,7 +272,7 @@ impl Fs for RealFs {
 
     fn recent_space(&self, dir: &Path) -> Option<Space> {
         static SPACE: DiskProbe<Space> = DiskProbe::new();
-        SPACE.previous(dir, space)
+        SPACE.last_result_and_refresh(dir, space)
     }
 
     fn discard(&self, path: &Path) {

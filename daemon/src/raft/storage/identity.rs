@@ -20,7 +20,7 @@ use dsync_core::raft::replicas::Terms;
 use parking_lot::Mutex;
 
 use self::stored::{Stored, decode, encode};
-use super::fs::{Fs, FsLock, read_all, replace, sync_above};
+use super::fs::{Fs, FsLock, read_all, replace_file_atomically, sync_parent_directories};
 use super::log::{self, LogEnd, LogEndFile, holds_log};
 use super::snapshot;
 use crate::raft::divergence::halt::Halt;
@@ -89,7 +89,7 @@ pub enum IdentityError {
     OtherCluster {
         /// The directory.
         path: PathBuf,
-        /// Its cluster.
+        /// The cluster id stored in the directory.
         found: ClusterId,
         /// The cluster that the node was asked to join.
         wanted: ClusterId,
@@ -189,7 +189,8 @@ impl Identity {
             Stored { node: node.to_owned(), raft_id, ..stored }
         } else {
             check_new(dir, &names)?;
-            sync_above(fs.as_ref(), dir).map_err(io_error("sync the folder above", dir))?;
+            sync_parent_directories(fs.as_ref(), dir)
+                .map_err(io_error("sync the folder above", dir))?;
             let raft_id = raft_id(node, birth);
             Stored {
                 node: node.to_owned(),
@@ -213,7 +214,7 @@ impl Identity {
 
     fn save(&mut self, stored: Stored) -> Result<(), IdentityError> {
         let path = self.dir.join(FILE);
-        replace(self.fs.as_ref(), &self.dir, FILE, encode(&stored).as_bytes())
+        replace_file_atomically(self.fs.as_ref(), &self.dir, FILE, encode(&stored).as_bytes())
             .map_err(io_error("write", &path))?;
         self.stored = stored;
         Ok(())
@@ -229,7 +230,7 @@ impl Identity {
         self.stored.cluster
     }
 
-    /// The directory.
+    /// Returns the path of the data directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -246,7 +247,7 @@ impl Identity {
     }
 
     /// Returns the stored log positions of the other nodes, keyed by raft id.
-    pub fn seen(&self) -> &VecMap<RaftId, LogRange> {
+    pub fn peer_log_positions(&self) -> &VecMap<RaftId, LogRange> {
         &self.stored.seen
     }
 
@@ -260,7 +261,7 @@ impl Identity {
     ///
     /// # Errors
     /// [`IdentityError::Io`].
-    pub fn remember(
+    pub fn save_peer_log_positions(
         &mut self,
         seen: VecMap<RaftId, LogRange>,
         terms: Terms,
@@ -296,7 +297,7 @@ impl Identity {
     /// # Errors
     /// [`IdentityError::OtherCluster`]: a node never changes its cluster. [`IdentityError::Io`]:
     /// the state on disk is unknown; try again or stop.
-    pub fn join(&mut self, cluster: ClusterId) -> Result<(), IdentityError> {
+    pub fn save_cluster_id(&mut self, cluster: ClusterId) -> Result<(), IdentityError> {
         match self.stored.cluster {
             Some(found) if found == cluster => Ok(()),
             Some(found) => {
@@ -326,11 +327,11 @@ impl LogEndFile for Mutex<Identity> {
 /// The owner of the data directory of a stopped node.
 #[derive(Debug)]
 pub struct Owner {
-    /// NODE_ID.
+    /// The `NODE_ID` stored in the directory.
     pub node: String,
     /// The node's role.
     pub role: Role,
-    /// Its cluster.
+    /// The node's cluster, if it has joined one.
     pub cluster: Option<ClusterId>,
     /// The end of the node's log, if it is known.
     pub log: Option<LogEnd>,
@@ -343,7 +344,7 @@ impl Owner {
     ///
     /// # Errors
     /// Fails if `dir` is not a data directory, or its `identity` file is damaged.
-    pub fn of(fs: &dyn Fs, dir: &Path) -> Result<Self, IdentityError> {
+    pub fn read_from_dir(fs: &dyn Fs, dir: &Path) -> Result<Self, IdentityError> {
         let path = dir.join(FILE);
         let bytes = read_all(fs, &path).map_err(io_error("read", &path))?;
         let stored = decode(&bytes).map_err(|why| IdentityError::Damaged { path, why })?;
@@ -372,11 +373,16 @@ fn find(
     let path = dir.join(FILE);
     let bytes = read_all(fs, &path).map_err(io_error("read", &path))?;
     let stored = decode(&bytes).map_err(|why| IdentityError::Damaged { path, why })?;
-    check(dir, &stored, node, role)?;
+    check_stored_identity(dir, &stored, node, role)?;
     Ok(Some(stored))
 }
 
-fn check(dir: &Path, stored: &Stored, node: &str, role: Role) -> Result<(), IdentityError> {
+fn check_stored_identity(
+    dir: &Path,
+    stored: &Stored,
+    node: &str,
+    role: Role,
+) -> Result<(), IdentityError> {
     let path = dir.to_path_buf();
     if stored.node != node && stored.cluster.is_some() {
         let found = stored.node.clone();

@@ -29,7 +29,7 @@ pub async fn scrub(
 ) {
     let reading = async {
         let mut pause = every;
-        let mut unreadable = engine.log().unreadable();
+        let mut unreadable = engine.log().watch_unreadable();
         while !stop.is_cancelled() {
             if tokio::time::timeout(pause, unreadable.changed()).await.is_ok() {
                 let error = unreadable.borrow_and_update().clone().map(|it| it.error.to_string());

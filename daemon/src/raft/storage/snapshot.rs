@@ -125,7 +125,7 @@ struct Header {
 }
 
 impl Header {
-    fn of(meta: &SnapshotMeta) -> Self {
+    fn from_meta(meta: &SnapshotMeta) -> Self {
         let stored = &meta.last_membership;
         Self {
             last: meta.last_log_id.as_ref().map(log_id_to_peer),
@@ -194,7 +194,7 @@ impl SnapshotStore {
     }
 
     /// Makes the next read of the latest snapshot come from the disk.
-    pub fn forget(&self) {
+    pub fn drop_latest_from_page_cache(&self) {
         if let Some(newest) = self.names().ok().and_then(|mut names| names.pop()) {
             self.fs.forget(&self.dir.join(newest));
         }
@@ -258,24 +258,24 @@ impl SnapshotStore {
     /// # Errors
     /// [`SnapshotError::Io`]: the file is removed.
     pub fn write(&self, snapshot: &Snapshot) -> Result<Written, SnapshotError> {
-        let mut draft = self.draft(&snapshot.meta)?;
+        let mut draft = self.create_draft(&snapshot.meta)?;
         for piece in snapshot.data.chunks(PIECE) {
-            draft.write(draft.written(), piece)?;
+            draft.write(draft.data_bytes_written(), piece)?;
         }
         draft.close()
     }
 
     /// Writes a state to a temporary file while it is encoded.
     pub(crate) fn write_state(&self, meta: &SnapshotMeta, state: &Encode) -> io::Result<Written> {
-        let mut draft = self.draft(meta)?;
+        let mut draft = self.create_draft(meta)?;
         state(&mut FnWriter(|piece: &[u8]| -> io::Result<()> {
             // Recheck the free space for each piece, because backups and other roles may be using
             // it too. If the log runs out of space, the node stops.
             let bytes = u64::try_from(piece.len()).unwrap_or(u64::MAX);
-            if self.space().is_some_and(|space| !space.takes(bytes)) {
+            if self.space().is_some_and(|space| !space.has_room_for_snapshot(bytes)) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            Ok(draft.put(piece)?)
+            Ok(draft.append_bytes(piece)?)
         }))?;
         Ok(draft.close()?)
     }
@@ -284,9 +284,13 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// [`SnapshotError::Io`].
-    pub fn draft(&self, meta: &SnapshotMeta) -> Result<Draft, SnapshotError> {
+    pub fn create_draft(&self, meta: &SnapshotMeta) -> Result<Draft, SnapshotError> {
         let number = self.drafts.fetch_add(1, Ordering::Relaxed);
-        Draft::create(&self.fs, self.dir.join(format!("draft-{number}.tmp")), &Header::of(meta))
+        Draft::create(
+            &self.fs,
+            self.dir.join(format!("draft-{number}.tmp")),
+            &Header::from_meta(meta),
+        )
     }
 
     /// Makes a snapshot the latest and removes older ones, unless there is a newer one.
@@ -346,7 +350,7 @@ pub fn remove_drafts(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     drafts.map(|name| dir.join(name)).try_for_each(|path| fs.remove(&path))
 }
 
-fn other(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
+fn other_io_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::other(error)
 }
 

@@ -49,7 +49,8 @@ impl SnapshotMaintenance {
         Self { store, active_problems: Problems::default(), state, retry_at: Mutex::default() }
     }
 
-    /// Returns the approximate size of the state in bytes.
+    /// Returns the size in bytes of the latest snapshot, or of a later one that did not fit on the
+    /// disk.
     pub(crate) fn state_bytes(&self) -> u64 {
         self.state.load(Ordering::Relaxed)
     }
@@ -67,7 +68,7 @@ impl SnapshotMaintenance {
         write: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<Option<T>> {
         // A file that does not fit would take the space of the log, which stops the node.
-        if self.store.space().is_some_and(|space| !space.takes(bytes)) {
+        if self.store.space().is_some_and(|space| !space.has_room_for_snapshot(bytes)) {
             return Ok(None);
         }
         match write() {
@@ -90,7 +91,8 @@ impl SnapshotMaintenance {
         };
         let what =
             format!("its disk is nearly full: {whose} {bytes} MB does not fit, {free} MB are free");
-        self.active_problems.set(about, Explanation::new(what).advise("free some space"));
+        self.active_problems
+            .set(about, Explanation::new(what).with_fix_in_message("free some space"));
     }
 
     /// Writes a state to a temporary file. If the disk lacks space, the inner `Err` holds the size
@@ -98,14 +100,14 @@ impl SnapshotMaintenance {
     pub(crate) fn write(&self, frozen: &Frozen) -> io::Result<Result<Written, u64>> {
         let Frozen { meta, state, estimate } = frozen;
         let ample = estimate.saturating_mul(4).saturating_add(AMPLE_SPACE_MARGIN);
-        let is_tight = self.store.space().is_some_and(|space| !space.takes(ample));
+        let is_tight = self.store.space().is_some_and(|space| !space.has_room_for_snapshot(ample));
         let bytes = if is_tight { encode::length(state)? } else { *estimate };
         Ok(self.write_if_space(bytes, || self.store.write_state(meta, state))?.ok_or(bytes))
     }
 
     /// Stores this node's own state as the latest snapshot. Returns `false` if the disk lacks
     /// space.
-    pub(crate) fn keep(&self, frozen: &Frozen) -> io::Result<bool> {
+    pub(crate) fn save_if_space(&self, frozen: &Frozen) -> io::Result<bool> {
         match self.write(frozen)? {
             Ok(written) => self.publish(written).map(|()| true),
             Err(bytes) => {
@@ -130,16 +132,16 @@ impl SnapshotMaintenance {
     ///
     /// # Errors
     /// `StorageFull` or another I/O error. The temporary file is then removed.
-    pub(crate) fn receive(
+    pub(crate) fn append_received_piece(
         &self,
         draft: Option<Draft>,
         meta: &SnapshotMeta,
         piece: &[u8],
     ) -> io::Result<Draft> {
-        let before = draft.as_ref().map_or(0, Draft::written);
+        let before = draft.as_ref().map_or(0, Draft::data_bytes_written);
         let bytes = u64::try_from(piece.len()).unwrap_or(u64::MAX);
         let write = || {
-            let mut draft = draft.map_or_else(|| self.store.draft(meta), Ok)?;
+            let mut draft = draft.map_or_else(|| self.store.create_draft(meta), Ok)?;
             draft.write(before, piece)?;
             Ok(draft)
         };

@@ -12,8 +12,8 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
 use dsync_core::cache::command::{Command, Query, QueryResult, Writer};
 use dsync_core::cache::eviction::{
-    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, is_unpinned_lock_write,
-    sample, victims,
+    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, choose_sample_ranges,
+    is_unpinned_lock_write, victims,
 };
 use dsync_core::cache::op::{Action, Key, Outcome};
 use dsync_core::cache::store::hash_of;
@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, count, unexpected_reply};
+use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, increment_counter, unexpected_reply};
 
 /// Interval at which the store's usage is checked while this node writes little.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -56,7 +56,10 @@ pub(crate) struct Room {
 impl Room {
     /// Asks the node to make room for this many bytes. The receiver completes when they are free,
     /// or with an error if they never can be.
-    pub(crate) fn request(&self, bytes: u64) -> oneshot::Receiver<Result<(), CausedFault>> {
+    pub(crate) fn request_free_bytes(
+        &self,
+        bytes: u64,
+    ) -> oneshot::Receiver<Result<(), CausedFault>> {
         let (sender, made) = oneshot::channel();
         self.waiters.lock().push((bytes, sender));
         self.wanted.notify_one();
@@ -71,13 +74,13 @@ impl Cache {
     }
 
     /// Queries the usage of the backing store. Requires format 3.
-    pub(crate) async fn usage(&self, until: Instant) -> Result<Usage, CausedFault> {
+    pub(crate) async fn query_store_usage(&self, until: Instant) -> Result<Usage, CausedFault> {
         let QueryResult::Usage(usage) = self.query_store(Query::Usage, until).await? else {
             return Err(unexpected_reply());
         };
         *self.shared.room.usage.lock() = Some(usage);
         if usage.policy == Policy::Evict {
-            self.shared.table.count_reads(usage.size.keys);
+            self.shared.table.enable_use_counting(usage.size.keys);
         }
         Ok(usage)
     }
@@ -102,7 +105,7 @@ impl Cache {
         if outcome == Outcome::Set
             && self.last_usage().is_some_and(|usage| is_unpinned_lock_write(&usage, key, action))
         {
-            count(&self.shared.counters.unpinned);
+            increment_counter(&self.shared.counters.unpinned);
         }
     }
 
@@ -116,7 +119,7 @@ impl Cache {
         bytes: u64,
         until: Instant,
     ) -> Result<(), CausedFault> {
-        let made = self.shared.room.request(bytes);
+        let made = self.shared.room.request_free_bytes(bytes);
         let late = || self.unavailable("the cache is full, and no key could be evicted in time");
         tokio::time::timeout_at(until, made).await.map_err(|_| late())?.map_err(|_| late())?
     }
@@ -127,7 +130,7 @@ impl Cache {
         let mut rounds = 0_u64;
         loop {
             drop(tokio::time::timeout(CHECK_INTERVAL, shared.room.wanted.notified()).await);
-            if self.ordered().is_some() {
+            if self.replica_if_ordered().is_some() {
                 shared.table.clear_idle_shards();
             }
             if shared.backing.format().has(Rule::Eviction) && !self.is_leaving() {
@@ -136,13 +139,14 @@ impl Cache {
         }
     }
 
-    /// Evicts until no write waits, and down to the low mark if the store is above the high one.
+    /// Evicts keys until no write is waiting for space. If usage is above the high watermark, also
+    /// evicts down to the low watermark.
     async fn make_room(&self, rounds: &mut u64) {
         let mut mark = HIGH_PERCENT;
         let mut pause = PAUSE;
         let mut evicted = None;
         loop {
-            let Ok(usage) = self.usage(Instant::now() + STORE_TIMEOUT).await else {
+            let Ok(usage) = self.query_store_usage(Instant::now() + STORE_TIMEOUT).await else {
                 *self.shared.room.usage.lock() = None;
                 if self.answer_waiters(None) == 0 {
                     return;
@@ -167,7 +171,7 @@ impl Cache {
             let lacking = usage.size.bytes.saturating_add(needed).saturating_sub(usage.size.limit);
             let bytes = share.max(lacking);
             let random = hash_of(self.shared.me.incarnation, &(&self.shared.me.node, *rounds));
-            let runs = sample(&usage, bytes, needed > 0, random);
+            let runs = choose_sample_ranges(&usage, bytes, needed > 0, random);
             let until = Instant::now() + STORE_TIMEOUT;
             if let Ok(QueryResult::Sample(found)) =
                 self.query_store(Query::Sample(runs), until).await
@@ -229,7 +233,7 @@ impl Cache {
 
     /// Evicts keys. With the directory, their homes do that, because they must revoke all copies.
     async fn evict(&self, victims: Vec<Candidate>) {
-        if self.ordered().is_some() {
+        if self.replica_if_ordered().is_some() {
             let by = Writer::Home(self.shared.active.read().view.epoch);
             let keys = victims.into_iter().map(|one| (one.key, one.version)).collect();
             // The next usage check shows whether the eviction has succeeded.

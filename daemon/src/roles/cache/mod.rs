@@ -58,7 +58,7 @@ use self::replica::Replica;
 use self::shared::{Cache, Counters, Shared};
 pub use self::transport::peers::Peers;
 use crate::cluster::forward::Forwarder;
-use crate::roles::leader::answer_by;
+use crate::roles::leader::reply_deadline;
 use crate::task::spawn;
 
 /// Maximum time for a request. Its write is resent for at least as long.
@@ -102,7 +102,7 @@ pub struct CacheState {
 /// The dependencies that the cache role is started with.
 #[derive(Debug)]
 pub struct Parts {
-    /// This node.
+    /// This node's identity as a member of the cache.
     pub me: Member,
     /// The backing store.
     pub backing: BackingStore,
@@ -203,8 +203,8 @@ impl CacheRole {
     }
 
     /// Reads a key if this node can do so without waiting or a remote call.
-    pub fn hit(&self, key: &str) -> Option<Hit> {
-        if let Some(replica) = self.cache.ordered() {
+    pub fn try_read_locally(&self, key: &str) -> Option<Hit> {
+        if let Some(replica) = self.cache.replica_if_ordered() {
             let held = self.cache.read_ordered_at_once(replica, key)?;
             return Some(Hit(held.value.map(|value| value.bytes)));
         }
@@ -235,7 +235,7 @@ impl CacheRole {
     /// Switches to write-through, then writes the dirty keys and waits for abandoned changes to
     /// finish, for as long as the node has a lease. Call this before [`Self::leave`], which stops
     /// the renewal of leases.
-    pub async fn write_back(&self) {
+    pub async fn flush_before_leaving(&self) {
         let cache = &self.cache;
         let shared = &*self.cache.shared;
         shared.journal.close();
@@ -243,7 +243,7 @@ impl CacheRole {
             shared.abandoned.has_unfinished_changes()
                 || shared.replica.as_ref().is_some_and(Replica::has_late_writes)
         };
-        while (shared.table.dirty() > 0 && self.has_lease())
+        while (shared.table.dirty_line_count() > 0 && self.has_lease())
             || (has_unfinished_changes() && self.state().cannot_serve.is_none())
         {
             cache.with_context(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
@@ -270,13 +270,13 @@ impl CacheRole {
     /// # Errors
     /// `Unavailable` with effect `Unknown` if a node may still do so after `within`.
     pub async fn wait_for_restore(&self, within: Duration) -> Result<(), CausedFault> {
-        let until = answer_by(Instant::now() + within);
-        if self.cache.ordered().is_none() {
+        let until = reply_deadline(Instant::now() + within);
+        if self.cache.replica_if_ordered().is_none() {
             // The nodes answer from their cache lines until they learn of the restore, for at most
             // one lease.
             tokio::time::sleep(Duration::from_millis(self.cache.shared.config.lease_ms)).await;
         }
-        match self.cache.ordered() {
+        match self.cache.replica_if_ordered() {
             Some(replica) if !replica.wait_until_all_is_stable(until).await => {
                 let text = format!("the backup was restored, but {NOT_STABLE}");
                 Err(CausedFault::unknown(text)
@@ -293,7 +293,7 @@ impl CacheRole {
     ///
     /// # Cancel safety
     /// The request may still take effect.
-    pub async fn asked(
+    pub async fn handle_peer_request(
         &self,
         from: CacheSender,
         call: CacheCall,
@@ -316,7 +316,7 @@ impl CacheRole {
         request: CacheRequest,
         within: Duration,
     ) -> NodeAnswer<CacheReply> {
-        if let Some(answer) = self.call_at_once(&request) {
+        if let Some(answer) = self.try_answer_immediately(&request) {
             return answer;
         }
         let request = request.widened();
@@ -329,7 +329,8 @@ impl CacheRole {
                 spawn(async move { Box::pin(role.handle_request(&head, request, within)).await })
                     .await;
             return done.unwrap_or_else(|_| {
-                self.forwarder.answer(Err(CausedFault::unknown("the node is shutting down")))
+                self.forwarder
+                    .wrap_local_result(Err(CausedFault::unknown("the node is shutting down")))
             });
         }
         // Box this large future, so that it does not slow down the more frequent cache hits.
@@ -338,7 +339,7 @@ impl CacheRole {
     }
 
     /// Answers a read of a single key, if that needs no waiting or remote call.
-    pub fn call_at_once(&self, request: &CacheRequest) -> Option<NodeAnswer<CacheReply>> {
+    pub fn try_answer_immediately(&self, request: &CacheRequest) -> Option<NodeAnswer<CacheReply>> {
         let key = if let CacheRequest::Get { keys, .. } = request
             && let [key] = &keys[..]
         {
@@ -350,13 +351,13 @@ impl CacheRole {
         } else {
             return None;
         };
-        let got = match self.cache.ordered() {
+        let got = match self.cache.replica_if_ordered() {
             Some(replica) => {
                 to_get_result(self.cache.read_ordered_at_once(replica, key)?, Source::Shared)
             }
             None => self.cache.hit(key)?,
         };
-        Some(self.forwarder.answer(Ok(CacheReply::Read(vec![got]))))
+        Some(self.forwarder.wrap_local_result(Ok(CacheReply::Read(vec![got]))))
     }
 
     async fn handle_request(
@@ -370,9 +371,9 @@ impl CacheRole {
         } else {
             BUDGET + request.wait().min(WAIT_MAX)
         };
-        let until = answer_by(Instant::now() + within.min(budget));
+        let until = reply_deadline(Instant::now() + within.min(budget));
         if let Err(fault) = validate_request(&request) {
-            return self.forwarder.answer(Err(fault));
+            return self.forwarder.wrap_local_result(Err(fault));
         }
         if !self.has_lease()
             && let CacheRequest::Key(KeyRequest::Get { keys, max_stale_ms }) = &request
@@ -380,7 +381,7 @@ impl CacheRole {
             if head.hops > 0 && max_stale_ms.is_none() {
                 // Another cache node forwarded this read. It can try other nodes, or use a stale
                 // copy.
-                return self.forwarder.answer(Err(self.cache.unavailable("no lease")));
+                return self.forwarder.wrap_local_result(Err(self.cache.unavailable("no lease")));
             }
             if let (Some(most), [key]) = (max_stale_ms, &keys[..])
                 && self.cache.peek_stale_copy(key, *most).is_some()
@@ -393,7 +394,7 @@ impl CacheRole {
                 }
                 // Check the copy's age again, because forwarding took time.
                 if let Some(old) = self.cache.read_stale_copy(key, *most) {
-                    return self.forwarder.answer(Ok(CacheReply::Read(vec![old])));
+                    return self.forwarder.wrap_local_result(Ok(CacheReply::Read(vec![old])));
                 }
             }
         }
@@ -404,13 +405,13 @@ impl CacheRole {
             return answer;
         }
         if matches!(request, CacheRequest::Invalidate { .. })
-            && self.cache.ordered().is_none()
+            && self.cache.replica_if_ordered().is_none()
             && let Some(answer) = Box::pin(self.forward_invalidation(head, &request, until)).await
         {
             return answer;
         }
         let result = self.serve_locally(head, request, until).await;
-        self.forwarder.answer(result)
+        self.forwarder.wrap_local_result(result)
     }
 
     /// Forwards a request to other nodes if this node is stopping or cannot reach the backing
@@ -423,7 +424,8 @@ impl CacheRole {
     ) -> Option<NodeAnswer<CacheReply>> {
         let keys = !matches!(
             request,
-            // Late commands stay behind the earlier commands of their connection.
+            // Do not forward commands whose caller has gone, because they must stay ordered after
+            // the earlier commands of their connection.
             CacheRequest::Key(
                 KeyRequest::Inspect { .. }
                     | KeyRequest::Line { .. }
@@ -453,13 +455,13 @@ impl CacheRole {
             let sent =
                 self.forwarder.forward_request(&member.address, head, request.clone(), by).await;
             match sent {
-                Ok(answer) if !may_ask_another(answer.result.as_ref().err()) => {
+                Ok(answer) if !can_retry_on_another_node(answer.result.as_ref().err()) => {
                     return Some(answer);
                 }
                 Ok(_) => {}
-                // A failed read has no effect, so others can be tried.
-                Err(fault) if reads || may_ask_another(Some(&fault)) => {}
-                Err(fault) => return Some(self.forwarder.answer(Err(fault))),
+                // A failed read has no effect, so it is safe to try another node.
+                Err(fault) if reads || can_retry_on_another_node(Some(&fault)) => {}
+                Err(fault) => return Some(self.forwarder.wrap_local_result(Err(fault))),
             }
         }
         None
@@ -474,6 +476,6 @@ const fn is_bulk_removal(request: &CacheRequest) -> bool {
     )
 }
 
-fn may_ask_another(fault: Option<&CausedFault>) -> bool {
+fn can_retry_on_another_node(fault: Option<&CausedFault>) -> bool {
     fault.is_some_and(|fault| fault.effect == Effect::None && fault.code == Code::Unavailable)
 }

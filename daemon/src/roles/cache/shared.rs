@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub(crate) me: Member,
     pub(crate) config: CacheConfig,
     pub(crate) active: RwLock<ActiveView>,
-    /// The path of ordered reads and writes. `None` with Redis.
+    /// The replica that serves reads and writes in the ordered mode, or `None` with Redis.
     pub(crate) replica: Option<Replica>,
     pub(crate) table: Table,
     pub(crate) home: Home,
@@ -115,7 +115,8 @@ pub(crate) struct Counters {
     pub(crate) local: AtomicU64,
     /// Keys that were read at the leader in the ordered mode.
     pub(crate) forwarded: AtomicU64,
-    /// Of the reads in the ordered mode, those whose key existed, and those whose key did not.
+    /// The number of reads in the ordered mode that found their key. The next counter is for those
+    /// that did not.
     pub(crate) found: AtomicU64,
     pub(crate) missing: AtomicU64,
     pub(crate) asked: AtomicU64,
@@ -124,7 +125,7 @@ pub(crate) struct Counters {
 }
 
 /// Increments a counter.
-pub(crate) fn count(counter: &AtomicU64) {
+pub(crate) fn increment_counter(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
@@ -147,7 +148,7 @@ impl Cache {
         req: &'a StoreRequest,
         until: Instant,
     ) -> BoxFuture<'a, Result<StoreReply, CausedFault>> {
-        count(&self.shared.counters.asked);
+        increment_counter(&self.shared.counters.asked);
         Box::pin(self.shared.backing.ask(req, until))
     }
 

@@ -51,7 +51,7 @@ impl LockRole {
             // run.
             let finding = skipped
                 .finding(now, &newest)
-                .filter(|_| !machine.closes_later(newest.holder.session))?;
+                .filter(|_| !machine.is_scheduled_to_close(newest.holder.session))?;
             (!machine.has_waiters(lock)).then(|| (lock.clone(), finding))
         };
         let locks = skipped.locks().filter(|lock| only.is_none_or(|only| only == *lock));

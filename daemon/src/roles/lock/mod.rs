@@ -51,7 +51,7 @@ pub fn settings(config: &NodeConfig) -> Settings {
 }
 
 /// Returns a log entry without requests.
-pub fn noop(config: &NodeConfig) -> Batch {
+pub fn empty_batch(config: &NodeConfig) -> Batch {
     Batch { settings: settings(config), ..Batch::default() }
 }
 
@@ -90,7 +90,7 @@ impl LockRole {
         if let LockRequest::Do(request) = &request
             && let Err(fault) = check(request)
         {
-            return self.to_leader.forwarder().answer(Err(fault.into()));
+            return self.to_leader.forwarder().wrap_local_result(Err(fault.into()));
         }
         let until = Instant::now() + within.min(BUDGET);
         self.to_leader.call(&LockCall { role: self, head, request }, until).await
@@ -157,7 +157,7 @@ impl LockRole {
         {
             *left = self
                 .engine()
-                .peek(|state| state.machine.within_grace(lock.as_str(), *token, *left));
+                .peek(|state| state.machine.cap_lease_to_wound_grace(lock.as_str(), *token, *left));
         }
         if let Command::ForceRelease { lock, token, actor, reason } = &request.command
             && let LockReply::Outcome(Outcome::Released { .. }) = reply

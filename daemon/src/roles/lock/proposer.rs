@@ -77,7 +77,7 @@ impl Batched for LockState {
     }
 
     fn outcomes(applied: Applied, metrics: &Metrics) -> Vec<LockReply> {
-        metrics.decided(&applied);
+        metrics.record_lock_entry_effects(&applied);
         let kept = applied.keep_alives.into_iter().map(|left| match left {
             Some(expires_in_ms) => LockReply::KeptAlive { expires_in_ms },
             None => LockReply::Outcome(Outcome::SessionExpired),

@@ -29,13 +29,16 @@ impl LockRole {
         until: Instant,
     ) -> Result<LockReply, CausedFault> {
         let within = until.saturating_duration_since(Instant::now());
-        // The result is as of now by the leader's clock, and not as of the last entry.
+        // Evaluate the query at the leader's current time instead of the time of the last log
+        // entry.
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         match request {
-            LockRequest::Await { key, wait_ms } => self.wait_for(*key, *wait_ms, within).await,
+            LockRequest::Await { key, wait_ms } => {
+                self.wait_for_request_outcome(*key, *wait_ms, within).await
+            }
             LockRequest::Events { from_index, wait_ms } => {
                 let EventPage { items, next_index, gap } =
-                    self.events(*from_index, *wait_ms, within).await?;
+                    self.poll_events(*from_index, *wait_ms, within).await?;
                 Ok(LockReply::Events {
                     items: items.into_iter().map(|one| one.event).collect(),
                     next_index,
@@ -43,7 +46,7 @@ impl LockRole {
                 })
             }
             LockRequest::Watch { from_index, wait_ms } => {
-                let mut page = self.events(*from_index, *wait_ms, within).await?;
+                let mut page = self.poll_events(*from_index, *wait_ms, within).await?;
                 self.backdate_late_applied_events(&mut page);
                 Ok(LockReply::Watched(page))
             }
@@ -74,7 +77,7 @@ impl LockRole {
         }
     }
 
-    async fn wait_for(
+    async fn wait_for_request_outcome(
         &self,
         key: RequestKey,
         wait_ms: u64,
@@ -138,7 +141,7 @@ impl LockRole {
         })
     }
 
-    async fn events(
+    async fn poll_events(
         &self,
         from_index: u64,
         wait_ms: u64,
@@ -146,12 +149,12 @@ impl LockRole {
     ) -> Result<EventPage, CausedFault> {
         let slice = LONG_POLL_MAX.min(Duration::from_millis(wait_ms)).min(within);
         self.engine().read(within, |_| ()).await.map_err(read_fault)?;
-        let mut progress = self.engine().peek(|state| state.progress());
+        let mut progress = self.engine().peek(|state| state.subscribe_to_applied_index());
         let from = if from_index == 0 { *progress.borrow() + 1 } else { from_index };
         let until = Instant::now() + slice;
         loop {
             let (items, next_index, gap) =
-                self.engine().peek(|state| state.events(from, EVENTS_PAGE.get()));
+                self.engine().peek(|state| state.events_page(from, EVENTS_PAGE.get()));
             let quiet = items.is_empty() && !gap;
             if !quiet || Instant::now() >= until {
                 return Ok(EventPage { items, next_index, gap });
@@ -176,7 +179,7 @@ impl LockRole {
             let now = self.engine().leader_time().map_or(0, |(_, t)| t);
             let (status, change) = self
                 .engine()
-                .read_state_unless_loading(|state| state.holding(of.0, of.1, now))
+                .read_state_unless_loading(|state| state.watch_grant(of.0, of.1, now))
                 .map_err(read_fault)?;
             if !same(&status) || Instant::now() >= until {
                 return Ok(status);

@@ -36,7 +36,7 @@ pub struct LockState {
     /// The offset from a log index to an event index, taken from the cluster's origin. It ensures
     /// that a watcher of an earlier cluster asks for events that are not kept.
     base: u64,
-    /// First index whose events are complete.
+    /// The first event index from which all events are still stored.
     events_from: u64,
     /// The event index of the last applied entry. Watchers are notified when it changes.
     applied: watch::Sender<u64>,
@@ -44,7 +44,8 @@ pub struct LockState {
     pub(super) deadline: watch::Sender<Option<u64>>,
 }
 
-/// An answer, or a receiver for it.
+/// The result of looking up a lock request: either the reply itself, or a channel that delivers it
+/// later.
 pub(super) enum PendingReply {
     Now(Lookup),
     Later(oneshot::Receiver<Outcome>),
@@ -71,7 +72,7 @@ impl LockState {
         self.machine.counts().last_token
     }
 
-    pub(super) fn progress(&self) -> watch::Receiver<u64> {
+    pub(super) fn subscribe_to_applied_index(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
 
@@ -101,14 +102,14 @@ impl LockState {
 
     /// Returns the state of a grant at cluster time `now_ms`, and a receiver that is closed when it
     /// changes.
-    pub(super) fn holding(
+    pub(super) fn watch_grant(
         &mut self,
         lock: &Name,
         token: Token,
         now_ms: u64,
     ) -> (GrantStatus, oneshot::Receiver<()>) {
         let age = now_ms.saturating_sub(self.machine.now_ms());
-        let status = self.machine.holding(lock.as_str(), token).aged(age);
+        let status = self.machine.grant_status(lock.as_str(), token).aged(age);
         let (sender, change) = oneshot::channel();
         if status != GrantStatus::Gone {
             self.watching.add(lock, token, sender);
@@ -132,7 +133,7 @@ impl LockState {
     ///
     /// The events of an entry are returned together. If an entry has more than fit on a page, the
     /// rest is left out and reported as a gap, because an index cannot point into an entry.
-    pub(super) fn events(&self, index: u64, most: usize) -> (Vec<EventDetails>, u64, bool) {
+    pub(super) fn events_page(&self, index: u64, most: usize) -> (Vec<EventDetails>, u64, bool) {
         let next = *self.applied.borrow() + 1;
         // Index 1 means the beginning of the log. Watchers also get it before the origin is known.
         let index = if index == 1 { self.base + 1 } else { index };
@@ -145,7 +146,7 @@ impl LockState {
         let mut items: Vec<EventDetails> = Vec::new();
         let mut budget = PageBudget::new(PAGE_BYTES);
         for event in self.events.range(start..) {
-            if items.len() < most && budget.take(event) {
+            if items.len() < most && budget.try_reserve(event) {
                 items.push(event.clone());
                 continue;
             }
@@ -279,14 +280,14 @@ impl Machine for LockState {
     }
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<LockMachine> {
-        let running = self.machine.outline();
+        let running = self.machine.clone_without_indexes();
         Box::new(move |from| {
             running.with_backup(read_snapshot(from)?, at, floor).map_err(io::Error::other)
         })
     }
 
     fn count_restored(&self) -> Count<LockMachine> {
-        let before = self.machine.outline();
+        let before = self.machine.clone_without_indexes();
         Box::new(move |now| u64::try_from(now.locks_granted_since(&before)).unwrap_or(u64::MAX))
     }
 
@@ -307,11 +308,11 @@ impl Machine for LockState {
     /// Raises the machine's counters but leaves the base of event ids unchanged, so that watches
     /// continue across a failover.
     fn advance_monotonic_counters(&mut self, origin: Origin) {
-        self.machine.begin(origin);
+        self.machine.initialize_from_origin(origin);
     }
 
     fn begin(&mut self, origin: Origin) {
-        self.machine.begin(origin);
+        self.machine.initialize_from_origin(origin);
         // No stored events need shifting: the base only changes before the first command or after a
         // snapshot.
         let shift = origin.base.saturating_sub(std::mem::replace(&mut self.base, origin.base));

@@ -84,11 +84,11 @@ impl Log {
 
     /// Reads all events from index `from` in pages of ten. Also returns the number of reported
     /// gaps.
-    fn read(&self, mut from: u64) -> (Vec<Event>, usize) {
+    fn read_all_events(&self, mut from: u64) -> (Vec<Event>, usize) {
         let mut all = Vec::new();
         let mut gaps = 0;
         while from <= self.index {
-            let (items, next, gap) = self.state.events(from, 10);
+            let (items, next, gap) = self.state.events_page(from, 10);
             assert!(next > from, "no way on from {from}");
             all.extend(items.into_iter().map(|one| one.event));
             gaps += usize::from(gap);
@@ -104,11 +104,11 @@ fn entry_with_more_events_than_a_page_reports_a_gap() {
     log.grant(1, 5, "a");
     log.grant(11, 11, "b");
     log.grant(31, 5, "c");
-    let (items, next, gap) = log.state.events(2, 10);
+    let (items, next, gap) = log.state.events_page(2, 10);
     assert_eq!((items.len(), next, gap), (5, 3, false), "the entry that fits comes alone");
-    let (items, next, gap) = log.state.events(3, 10);
+    let (items, next, gap) = log.state.events_page(3, 10);
     assert_eq!((items.len(), next, gap), (10, 4, true), "the eleventh is missing");
-    let (items, next, gap) = log.state.events(4, 10);
+    let (items, next, gap) = log.state.events_page(4, 10);
     assert_eq!((items.len(), next, gap), (5, 5, false));
 }
 
@@ -118,7 +118,7 @@ fn paging_loses_no_events_if_each_entry_fits_on_a_page() {
     for (n, count) in (0..).zip([10, 1, 9, 10, 3, 3, 3, 3, 10]) {
         log.grant(1 + 100 * n, count, "l");
     }
-    let (items, gaps) = log.read(1);
+    let (items, gaps) = log.read_all_events(1);
     assert_eq!((items.len(), gaps), (52, 0));
     assert!(items.is_sorted_by_key(|event| event.index));
 }
@@ -130,14 +130,14 @@ fn event_pages_are_also_limited_by_size() {
     for n in 0..30 {
         log.grant(1 + 100 * n, 100, &long);
     }
-    let (items, next, gap) = log.state.events(1, 1_000_000);
+    let (items, next, gap) = log.state.events_page(1, 1_000_000);
     let size = postcard::to_stdvec(&items).unwrap().len();
     assert!(size < 600 * 1024 && items.len() > 1_000 && next < 30 && !gap, "{size}");
     log.grant(10_001, 1_000, &long);
     log.grant(20_001, 1_000, &long);
     let requests = vec![session_request(log.session, 30_000, Command::CloseSession)];
     log.apply(requests);
-    let (items, next, gap) = log.state.events(log.index, 1_000_000);
+    let (items, next, gap) = log.state.events_page(log.index, 1_000_000);
     assert!(gap && next == log.index + 1 && !items.is_empty());
 }
 
@@ -147,7 +147,7 @@ fn upgrade_to_exclusive_wakes_watchers_of_the_old_token() {
     let session = log.session;
     log.apply(vec![session_request(session, 1, acquire("x", Mode::Shared))]);
     let lock = name("x");
-    let (status, mut change) = log.state.holding(&lock, Token(1), 0);
+    let (status, mut change) = log.state.watch_grant(&lock, Token(1), 0);
     assert_eq!(status, GrantStatus::Held);
     assert!(
         change.try_recv().is_err_and(|e| e == tokio::sync::oneshot::error::TryRecvError::Empty)
@@ -160,8 +160,8 @@ fn upgrade_to_exclusive_wakes_watchers_of_the_old_token() {
     let woken =
         change.try_recv().is_err_and(|e| e == tokio::sync::oneshot::error::TryRecvError::Closed);
     assert!(woken && grant.token > Token(1));
-    assert_eq!(log.state.holding(&lock, Token(1), 0).0, GrantStatus::Gone);
-    let (status, mut change) = log.state.holding(&lock, grant.token, 0);
+    assert_eq!(log.state.watch_grant(&lock, Token(1), 0).0, GrantStatus::Gone);
+    let (status, mut change) = log.state.watch_grant(&lock, grant.token, 0);
     assert_eq!(status, GrantStatus::Held);
     log.apply(vec![session_request(session, 3, acquire("x", Mode::Exclusive))]);
     assert!(

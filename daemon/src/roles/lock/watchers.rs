@@ -27,7 +27,7 @@ impl Watchers {
 
     /// Removes watchers of the grant that have given up.
     pub(super) fn remove_closed(&mut self, lock: &Name, token: Token) {
-        self.edit(lock, |grants| {
+        self.update_watchers_of_lock(lock, |grants| {
             if let Some(watchers) = grants.get_mut(&token) {
                 watchers.retain(|one| !one.is_closed());
                 if watchers.is_empty() {
@@ -41,12 +41,14 @@ impl Watchers {
     pub(super) fn wake(&mut self, event: &EventKind) {
         match event {
             EventKind::Released { lock, token, .. } | EventKind::Revoke { lock, token, .. } => {
-                self.edit(lock, |grants| drop(grants.remove(token)));
+                self.update_watchers_of_lock(lock, |grants| drop(grants.remove(token)));
             }
             // A conversion to exclusive ends the token of the shared grant without an event of its
             // own. There are no other holders.
             EventKind::Granted { grant, .. } if grant.mode == Mode::Exclusive => {
-                self.edit(&grant.lock, |grants| grants.retain(|token, _| *token == grant.token));
+                self.update_watchers_of_lock(&grant.lock, |grants| {
+                    grants.retain(|token, _| *token == grant.token);
+                });
             }
             EventKind::Granted { .. }
             | EventKind::SessionExpired { .. }
@@ -54,7 +56,7 @@ impl Watchers {
         }
     }
 
-    fn edit(
+    fn update_watchers_of_lock(
         &mut self,
         lock: &Name,
         change: impl FnOnce(&mut HashMap<Token, Vec<oneshot::Sender<()>>>),

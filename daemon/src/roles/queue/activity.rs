@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dsync_core::doctor::is_probe;
+use dsync_core::doctor::is_probe_name;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome};
 use dsync_core::work::{ActivityLog, ActivityReport};
@@ -48,7 +48,7 @@ impl Activities {
         outcome: &Outcome,
         metrics: &Metrics,
     ) {
-        if !is_probe(queue.as_str()) {
+        if !is_probe_name(queue.as_str()) {
             self.log.lock().record_command(self.now(), queue, command, outcome, &mut |time| {
                 metrics.work.observe_job_timing(time);
             });

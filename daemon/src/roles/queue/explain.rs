@@ -8,11 +8,13 @@ use dsync::api::{Explain, Explained, QueueReply};
 use dsync_core::Code;
 use dsync_core::compat::format::Rule;
 use dsync_core::did_you_mean::closest_name;
-use dsync_core::doctor::is_probe;
+use dsync_core::doctor::is_probe_name;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Query, QueryResult, Stats};
-use dsync_core::work::{Activity, ActivityReport, QueueReport, Survey, WARN_AFTER_MS, explain};
+use dsync_core::work::{
+    Activity, ActivityReport, QueueReport, Survey, WARN_AFTER_MS, explain_queue,
+};
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
@@ -30,7 +32,8 @@ const BATCH_SIZE: usize = 25;
 const SURVEY_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// A survey of all queues includes no further queue once it has this many warnings.
 const WARNINGS_MAX: usize = 50;
-/// Maximum number of prefixes of a survey, which compares each with every queue.
+/// Maximum number of name prefixes in a survey (a check of all queues). It is limited because each
+/// prefix is compared with every queue name.
 const PREFIXES_MAX: usize = 1_000;
 
 /// The operations that queue diagnostics need from a store, in addition to [`ScheduleHost`].
@@ -47,7 +50,7 @@ pub(super) trait Explains: ScheduleHost {
     fn exports_metrics(&self) -> bool;
 }
 
-pub(super) async fn answer(
+pub(super) async fn handle_explain_request(
     host: &impl Explains,
     request: &Explain,
     until: Instant,
@@ -56,7 +59,8 @@ pub(super) async fn answer(
         Explain::Queue { queue, group } => {
             let seen = collect_activity(host, std::slice::from_ref(queue)).await.queues.pop();
             let mut report =
-                explain_queue(host, queue, group.clone(), seen.unwrap_or_default(), until).await?;
+                fetch_queue_report(host, queue, group.clone(), seen.unwrap_or_default(), until)
+                    .await?;
             if let Some(report) = report.as_mut().filter(|it| it.lacks_consumer()) {
                 report
                     .point_to_unused_queues(&find_similar_unused_queue(host, queue, until).await?);
@@ -64,7 +68,7 @@ pub(super) async fn answer(
             Explained::Queue(report.map(QueueReport::split_off_newer_findings).map(Box::new))
         }
         Explain::All { prefixes } => {
-            Explained::All(survey(host, prefixes.as_deref(), until).await?)
+            Explained::All(diagnose_all_queues(host, prefixes.as_deref(), until).await?)
         }
         Explain::Activity(queues) => Explained::Activity(
             host.service().activities.report(queues.get(..BATCH_SIZE).unwrap_or(queues)),
@@ -104,7 +108,7 @@ async fn collect_activity(host: &impl Explains, queues: &[Name]) -> ActivityRepo
     all
 }
 
-async fn explain_queue(
+async fn fetch_queue_report(
     host: &impl Explains,
     queue: &Name,
     group: Option<Name>,
@@ -121,7 +125,7 @@ async fn explain_queue(
     } else {
         Vec::new()
     };
-    Ok(Some(explain(&facts, &activity, of_schedules)))
+    Ok(Some(explain_queue(&facts, &activity, of_schedules)))
 }
 
 /// Returns the queue with a similar name that consumers poll although it never had a job, if any.
@@ -134,7 +138,7 @@ async fn find_similar_unused_queue(
     let similar = closest_name(queue.as_str(), polled.iter().map(Name::as_str)).map(str::to_owned);
     polled.retain(|name| Some(name.as_str()) == similar.as_deref());
     let Some(name) = polled.pop() else { return Ok(Vec::new()) };
-    let report = explain_queue(host, &name, None, Activity::default(), until).await?;
+    let report = fetch_queue_report(host, &name, None, Activity::default(), until).await?;
     Ok(if report.is_some_and(|it| it.stats.totals.pushed > 0) { Vec::new() } else { vec![name] })
 }
 
@@ -154,7 +158,7 @@ pub(super) async fn list_queues(
         has_more = more && !items.is_empty();
         all.extend(items);
     }
-    all.retain(|stats| !is_probe(stats.queue.as_str()));
+    all.retain(|stats| !is_probe_name(stats.queue.as_str()));
     all.sort_by_key(|one| {
         // The stats have no age for dead jobs or jobs that wait for their group, so rank such
         // queues ahead of queues that only have recent ready jobs.
@@ -176,7 +180,8 @@ async fn build_reports(
         let names: Vec<Name> = some.iter().map(|stats| stats.queue.clone()).collect();
         let seen = names.iter().zip(collect_activity(host, &names).await.queues);
         for report in
-            join_all(seen.map(|(queue, seen)| explain_queue(host, queue, None, seen, until))).await
+            join_all(seen.map(|(queue, seen)| fetch_queue_report(host, queue, None, seen, until)))
+                .await
         {
             all.push(report?);
         }
@@ -187,7 +192,7 @@ async fn build_reports(
     Ok(all)
 }
 
-async fn survey(
+async fn diagnose_all_queues(
     host: &impl Explains,
     prefixes: Option<&[String]>,
     until: Instant,
@@ -204,7 +209,8 @@ async fn survey(
     })?;
     let is_selected = |name: &Name| {
         let name = name.as_str();
-        !is_probe(name) && prefixes.is_none_or(|all| all.iter().any(|one| name.starts_with(one)))
+        !is_probe_name(name)
+            && prefixes.is_none_or(|all| all.iter().any(|one| name.starts_with(one)))
     };
     let (all, seen) = tokio::join!(list_queues(host, until), collect_activity(host, &[]));
     let mut all = all?;

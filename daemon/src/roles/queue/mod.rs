@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::raft::{COMMAND_MAX, QueueState, RaftQueues};
 pub use self::redis::{NodeIdentity, RedisQueues};
 pub use self::schedules::calendar::Times;
-use super::leader::stopping;
+use super::leader::node_stopping_fault;
 use crate::telemetry::QueueFigures;
 
 /// Maximum time that a request waits here for a leader or for the store, in addition to its own
@@ -39,7 +39,7 @@ const BUDGET: Duration = Duration::from_secs(10);
 const FINAL_POP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns a log entry without commands.
-pub fn noop() -> Batch {
+pub fn empty_batch() -> Batch {
     Batch::default()
 }
 
@@ -57,7 +57,7 @@ impl QueueRole {
     ///
     /// # Errors
     /// See [`CausedFault`]: after effect `Unknown` the same command may be repeated under its id, for
-    /// as long as it is [known](dsync_core::queue::Command::known_for).
+    /// as long as it is [known](dsync_core::queue::Command::safe_resend_window).
     ///
     /// # Cancel safety
     /// A command that reached the store may still be executed. The jobs of a dropped pop return
@@ -75,7 +75,7 @@ impl QueueRole {
         let at_once = with_wait(&request, Duration::ZERO);
         tokio::select! {
             answer = Box::pin(self.wait_for_jobs(head, request, wait, within)) => answer,
-            () = self.stopping().cancelled() => Box::pin(self.finish_pop_at_shutdown(head, at_once, within)).await,
+            () = self.shutdown_token().cancelled() => Box::pin(self.finish_pop_at_shutdown(head, at_once, within)).await,
         }
     }
 
@@ -121,7 +121,7 @@ impl QueueRole {
         if acknowledges && let Err(fault) = &mut answer.result {
             // Older clients retry for as long as the fault permits, and no client knows whether the
             // store deduplicates yet.
-            unknown.add(Duration::ZERO, fault);
+            unknown.record_failed_attempt(Duration::ZERO, fault);
             fault.retryable &= unknown.may_repeat(begun.elapsed() + FINAL_POP_TIMEOUT);
         }
         answer
@@ -138,7 +138,7 @@ impl QueueRole {
     ) -> NodeAnswer<QueueReply> {
         let mut answer = self.execute_request(head, at_once, within.min(FINAL_POP_TIMEOUT)).await;
         if is_empty_pop(&answer) {
-            answer.result = Err(stopping());
+            answer.result = Err(node_stopping_fault());
         } else if let Err(fault) = &mut answer.result {
             fault.effect = Effect::Unknown;
         }
@@ -146,15 +146,15 @@ impl QueueRole {
     }
 
     /// Returns the token that is cancelled when the node stops.
-    fn stopping(&self) -> &CancellationToken {
+    fn shutdown_token(&self) -> &CancellationToken {
         match self {
-            Self::Raft(queues) => queues.stopping(),
+            Self::Raft(queues) => queues.shutdown_token(),
             Self::Redis(queues) => &queues.stopping,
         }
     }
 
     /// Returns the per-queue metrics, if this node is the one that exports them.
-    pub async fn figures(&self, until: Instant) -> Option<QueueFigures> {
+    pub async fn collect_queue_metrics(&self, until: Instant) -> Option<QueueFigures> {
         match self {
             Self::Raft(queues) => explain::collect_metrics(queues, until).await,
             Self::Redis(queues) => explain::collect_metrics(queues, until).await,
@@ -170,10 +170,10 @@ impl QueueRole {
     }
 
     /// Returns the number of waiting consumers.
-    pub fn waiters(&self) -> usize {
+    pub fn waiting_consumer_count(&self) -> usize {
         match self {
-            Self::Raft(queues) => queues.waiters(),
-            Self::Redis(queues) => queues.waiters(),
+            Self::Raft(queues) => queues.waiting_consumer_count(),
+            Self::Redis(queues) => queues.waiting_consumer_count(),
         }
     }
 
@@ -216,7 +216,7 @@ fn validate_request(request: &QueueRequest, within: Duration) -> Result<Instant,
 
 /// Returns the fault for a request that is newer than the active format: nodes of the earlier
 /// version could not read it in the log, or do not keep its rules in Redis.
-fn needs_upgrade(Spec { name, .. }: Spec) -> CausedFault {
+fn upgrade_required_fault(Spec { name, .. }: Spec) -> CausedFault {
     let text =
         format!("{name} needs the latest format: finish the upgrade of the queue nodes first");
     CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
@@ -224,7 +224,7 @@ fn needs_upgrade(Spec { name, .. }: Spec) -> CausedFault {
 
 /// Returns how long after its execution a node may resend a command. Before format 2, stores keep
 /// no answers, so commands that remove jobs are not resent.
-fn known_for(command: &Command, supports_once: bool) -> Duration {
+fn safe_resend_window(command: &Command, supports_once: bool) -> Duration {
     let takes_jobs = !command.may_repeat() || matches!(command, Command::Pop { ack: true, .. });
     if takes_jobs && !supports_once { Duration::ZERO } else { command.known_for() }
 }

@@ -64,7 +64,7 @@ impl Pops {
     /// # Cancel safety
     /// Dropping the future returns the jobs to the queue, unless the pop acknowledges them
     /// immediately.
-    pub(super) async fn take<S: Store>(&self, store: &S, pop: Pop) -> PopResult {
+    pub(super) async fn execute_or_join_pop<S: Store>(&self, store: &S, pop: Pop) -> PopResult {
         let (sender, receiver) = oneshot::channel();
         let first = {
             let mut running = self.running.lock();

@@ -119,28 +119,32 @@ impl<S: Store> QueueService<S> {
         // Join the waiting line before the first attempt, so that a job that arrives in between
         // wakes this pop.
         let turn = self.waiting.join(&pop.queue);
-        let mut popped = self.take(pop).await?;
+        let mut popped = self.try_pop_once(pop).await?;
         loop {
             if popped.jobs.is_empty() && popped.next_ms == Some(0) && Instant::now() < last_step {
                 // More jobs were due than one step processes, so pop again to get the rest.
-                popped = self.take(pop).await?;
+                popped = self.try_pop_once(pop).await?;
                 continue;
             }
             if !popped.jobs.is_empty() || Instant::now() >= wait_until {
                 return Ok(popped);
             }
             if let Some(next_ms) = popped.next_ms {
-                self.waiting.wake_in(&pop.queue, Duration::from_millis(next_ms.max(1)));
+                self.waiting.wake_first_after(&pop.queue, Duration::from_millis(next_ms.max(1)));
             }
-            if tokio::time::timeout_at(wait_until, turn.woken()).await.is_err() {
+            if tokio::time::timeout_at(wait_until, turn.wait_for_notification()).await.is_err() {
                 return Ok(popped);
             }
-            popped = self.take(pop).await?;
+            popped = self.try_pop_once(pop).await?;
         }
     }
 
-    async fn take(&self, pop: &Pop) -> Result<Popped, CausedFault> {
-        match tokio::time::timeout_at(pop.deadline, self.pops.take(&self.store, pop.clone())).await
+    async fn try_pop_once(&self, pop: &Pop) -> Result<Popped, CausedFault> {
+        match tokio::time::timeout_at(
+            pop.deadline,
+            self.pops.execute_or_join_pop(&self.store, pop.clone()),
+        )
+        .await
         {
             Ok(given) => given,
             Err(_) => Err(self.timeout_fault()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::{QueueReply, QueueRequest, RequestHeader};
 use dsync_core::protocol::error::CausedFault;
-use dsync_core::schedule::{is_settled, time_of_day};
+use dsync_core::schedule::{has_majority_agreement, median_wall_clock_ms};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -16,7 +16,8 @@ use crate::cluster::forward::Forwarder;
 
 /// Timeout for reading the other clocks.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The clocks are read again after this time, while the last result is still used.
+/// Age at which the agreed time is refreshed by reading the clocks again. The last result stays in
+/// use meanwhile.
 const REFRESH: Duration = Duration::from_secs(2);
 /// How long the agreed time is used before the clocks must be read again.
 const VALID: Duration = Duration::from_secs(5);
@@ -32,7 +33,7 @@ pub(super) trait OtherClocks: Sync {
 }
 
 /// Reads the clock of the node at this address.
-pub(super) fn clock_of_node(forwarder: &Forwarder, address: String) -> Reading<'_> {
+pub(super) fn read_node_clock(forwarder: &Forwarder, address: String) -> Reading<'_> {
     let read = async move {
         let head = RequestHeader::default();
         let until = Instant::now() + CLOCK_TIMEOUT;
@@ -63,7 +64,7 @@ impl Sample {
     }
 }
 
-/// The time of day at one node.
+/// One node's view of the wall-clock time that the queue nodes agree on.
 #[derive(Debug)]
 pub(super) struct TimeOfDay {
     forwarder: Arc<Forwarder>,
@@ -82,15 +83,15 @@ impl TimeOfDay {
     /// # Errors
     /// `Unavailable` if no other clock answers.
     pub(super) async fn now_ms(&self, others: &dyn OtherClocks) -> Result<u64, CausedFault> {
-        self.not_older_than(VALID, others).await
+        self.now_ms_with_max_sample_age(VALID, others).await
     }
 
     /// Like `now_ms`, but reads the clocks early, so that other callers need not wait for them.
     pub(super) async fn refresh(&self, others: &dyn OtherClocks) -> Result<u64, CausedFault> {
-        self.not_older_than(REFRESH, others).await
+        self.now_ms_with_max_sample_age(REFRESH, others).await
     }
 
-    async fn not_older_than(
+    async fn now_ms_with_max_sample_age(
         &self,
         age: Duration,
         others: &dyn OtherClocks,
@@ -103,7 +104,7 @@ impl TimeOfDay {
         if let Some(now_ms) = known() {
             return Ok(now_ms);
         }
-        let now_ms = self.read(others).await.ok_or_else(|| {
+        let now_ms = self.read_clocks_and_agree(others).await.ok_or_else(|| {
             let me = self.forwarder.node();
             CausedFault::unavailable(format!(
                 "node {me} cannot verify its wall clock: no other clock is reachable"
@@ -113,19 +114,20 @@ impl TimeOfDay {
         Ok(now_ms)
     }
 
-    async fn read(&self, others: &dyn OtherClocks) -> Option<u64> {
+    async fn read_clocks_and_agree(&self, others: &dyn OtherClocks) -> Option<u64> {
         let mut asked: FuturesUnordered<_> = others.other_clocks().into_iter().collect();
         let expected = asked.len() + 1;
         let until = Instant::now() + CLOCK_TIMEOUT;
-        // A reading counts from its arrival, so a slow answer is never ahead.
+        // Each reading is extrapolated from the moment it arrives, so a slow reply can never make a
+        // clock appear to be ahead.
         let mut samples = vec![Sample::new(self.forwarder.wall_ms())];
         let readings =
             |samples: &[Sample]| samples.iter().map(|one| one.now_ms()).collect::<Vec<_>>();
-        while !is_settled(&readings(&samples), expected) {
+        while !has_majority_agreement(&readings(&samples), expected) {
             let Ok(Some(answer)) = timeout_at(until, asked.next()).await else { break };
             samples.extend(answer.map(Sample::new));
         }
         let before = self.last.lock().map(Sample::now_ms);
-        time_of_day(&readings(&samples), expected, before)
+        median_wall_clock_ms(&readings(&samples), expected, before)
     }
 }

@@ -44,7 +44,7 @@ struct WaitingConsumer {
 /// Why a consumer was woken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WakeReason {
-    /// Jobs are available, and as many consumers were woken.
+    /// Jobs are available, and one consumer was woken for each of them.
     Jobs,
     /// A limit may allow another delivery now. Only the first consumer is woken. If it stays, it
     /// finds out when to try again; if it leaves, the next one is woken.
@@ -87,8 +87,9 @@ impl Waiting {
         }
     }
 
-    /// Wakes the first consumer again after this time.
-    pub(super) fn wake_in(&self, queue: &Name, pause: Duration) {
+    /// Sets a timer that wakes the queue's first waiting consumer after `pause`, unless an earlier
+    /// timer is already set.
+    pub(super) fn wake_first_after(&self, queue: &Name, pause: Duration) {
         let at = Instant::now() + pause;
         let mut lines = self.lines.lock();
         let Some(line) = lines.get_mut(queue) else { return };
@@ -115,7 +116,7 @@ impl Waiting {
     }
 
     /// Returns whether consumers wait for this queue.
-    pub(crate) fn is_awaited(&self, queue: &Name) -> bool {
+    pub(crate) fn has_waiting_consumers(&self, queue: &Name) -> bool {
         self.lines.lock().contains_key(queue)
     }
 }
@@ -136,7 +137,7 @@ impl WaitGuard {
     ///
     /// # Cancel safety
     /// Cancel safe: an unused notification goes to the next consumer when this one leaves.
-    pub(super) async fn woken(&self) {
+    pub(super) async fn wait_for_notification(&self) {
         loop {
             if self.take_notification() {
                 return;
@@ -189,9 +190,10 @@ mod tests {
         let waiting = Waiting::default();
         let turns: Vec<WaitGuard> = (0..4).map(|_| waiting.join(&queue())).collect();
         waiting.wake(&queue(), 2);
-        let woken: Vec<bool> = turns.iter().map(|t| t.woken().now_or_never().is_some()).collect();
+        let woken: Vec<bool> =
+            turns.iter().map(|t| t.wait_for_notification().now_or_never().is_some()).collect();
         assert_eq!(woken, [true, true, false, false]);
-        assert!(turns[0].woken().now_or_never().is_none(), "one wake is one try");
+        assert!(turns[0].wait_for_notification().now_or_never().is_none(), "one wake is one try");
     }
 
     #[tokio::test]
@@ -200,10 +202,10 @@ mod tests {
         let (first, second) = (waiting.join(&queue()), waiting.join(&queue()));
         waiting.wake(&queue(), 1);
         drop(first);
-        assert!(second.woken().now_or_never().is_some());
+        assert!(second.wait_for_notification().now_or_never().is_some());
         drop(second);
         assert_eq!(waiting.count(), 0);
-        assert!(!waiting.is_awaited(&queue()), "an empty line is forgotten");
+        assert!(!waiting.has_waiting_consumers(&queue()), "an empty line is forgotten");
     }
 
     #[tokio::test]
@@ -211,9 +213,9 @@ mod tests {
         let waiting = Waiting::default();
         let (first, second) = (waiting.join(&queue()), waiting.join(&queue()));
         waiting.wake(&queue(), 1);
-        first.woken().await;
+        first.wait_for_notification().await;
         drop(first);
-        assert!(second.woken().now_or_never().is_none());
+        assert!(second.wait_for_notification().now_or_never().is_none());
     }
 
     #[tokio::test(start_paused = true)]
@@ -221,12 +223,12 @@ mod tests {
         let waiting = Waiting::default();
         let (first, second) = (waiting.join(&queue()), waiting.join(&queue()));
         let begun = Instant::now();
-        waiting.wake_in(&queue(), Duration::from_secs(5));
-        waiting.wake_in(&queue(), Duration::from_secs(1));
-        waiting.wake_in(&queue(), Duration::from_secs(3));
-        first.woken().await;
+        waiting.wake_first_after(&queue(), Duration::from_secs(5));
+        waiting.wake_first_after(&queue(), Duration::from_secs(1));
+        waiting.wake_first_after(&queue(), Duration::from_secs(3));
+        first.wait_for_notification().await;
         assert_eq!(begun.elapsed(), Duration::from_secs(1));
-        assert!(second.woken().now_or_never().is_none());
+        assert!(second.wait_for_notification().now_or_never().is_none());
     }
 
     /// A waiter that stays polls again by itself. When it leaves, with or without a job, the next
@@ -236,13 +238,13 @@ mod tests {
         let waiting = Waiting::default();
         let (first, second) = (waiting.join(&queue()), waiting.join(&queue()));
         let third = waiting.join(&queue());
-        waiting.wake_in(&queue(), Duration::from_secs(1));
-        first.woken().await;
+        waiting.wake_first_after(&queue(), Duration::from_secs(1));
+        first.wait_for_notification().await;
         drop(first);
-        assert!(second.woken().now_or_never().is_some());
+        assert!(second.wait_for_notification().now_or_never().is_some());
         waiting.wake(&queue(), 1);
-        assert!(second.woken().now_or_never().is_some(), "jobs are there");
+        assert!(second.wait_for_notification().now_or_never().is_some(), "jobs are there");
         drop(second);
-        assert!(third.woken().now_or_never().is_none(), "and as many were woken");
+        assert!(third.wait_for_notification().now_or_never().is_none(), "and as many were woken");
     }
 }

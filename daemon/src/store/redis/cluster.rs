@@ -113,12 +113,19 @@ impl Cluster {
     /// Returns the address of a connected master, and a token that is cancelled when that
     /// connection closes.
     pub(super) fn any_master(&self) -> Option<(String, CancellationToken)> {
-        self.shared.connected().into_iter().next().map(|(address, one)| (address, one.closed))
+        self.shared
+            .connected_masters()
+            .into_iter()
+            .next()
+            .map(|(address, one)| (address, one.closed))
     }
 
     /// Sends a command to all masters that are connected, and returns each answer by address.
-    pub(super) async fn ask_all(&self, command: &Cmd) -> Vec<(String, RedisResult<Value>)> {
-        let answers = self.shared.connected().into_iter().map(|(address, _)| async move {
+    pub(super) async fn query_all_masters(
+        &self,
+        command: &Cmd,
+    ) -> Vec<(String, RedisResult<Value>)> {
+        let answers = self.shared.connected_masters().into_iter().map(|(address, _)| async move {
             let answer = self.shared.send(&address, command, false).await;
             (address, answer.and_then(Value::extract_error))
         });
@@ -134,7 +141,7 @@ impl Cluster {
         master.ok_or_else(|| not_sent_error(format!("no master has slot {slot}")))
     }
 
-    async fn route(&self, command: &Cmd) -> RedisResult<Value> {
+    async fn send_following_redirections(&self, command: &Cmd) -> RedisResult<Value> {
         let mut address = self.master_for(Some(command))?;
         let mut answer = self.shared.send(&address, command, false).await?;
         for _ in 0..REDIRECTIONS {
@@ -152,7 +159,7 @@ impl Cluster {
 
 impl ConnectionLike for Cluster {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
-        Box::pin(self.route(command))
+        Box::pin(self.send_following_redirections(command))
     }
 
     /// Sends the pipeline to the master of its first command. Redirections are not followed.
@@ -164,7 +171,7 @@ impl ConnectionLike for Cluster {
     ) -> RedisFuture<'a, Vec<Value>> {
         Box::pin(async move {
             let address = self.master_for(commands.cmd_iter().next())?;
-            let mut master = self.shared.master(&address).await?;
+            let mut master = self.shared.get_or_connect_master(&address).await?;
             let answers = master.connection.send_packed_commands(commands, offset, count).await;
             answers.inspect_err(|error| self.shared.close(&address, &master, error_message(error)))
         })
@@ -176,14 +183,14 @@ impl ConnectionLike for Cluster {
 }
 
 impl Shared {
-    fn connected(&self) -> Vec<(String, Master)> {
+    fn connected_masters(&self) -> Vec<(String, Master)> {
         let masters = self.masters.lock();
         masters.iter().filter_map(|(at, one)| Some((at.clone(), one.clone().ok()?))).collect()
     }
 
     /// Returns the connection to a master. An unknown master is connected now, whereas one that is
     /// down is reconnected in the background.
-    async fn master(&self, address: &str) -> RedisResult<Master> {
+    async fn get_or_connect_master(&self, address: &str) -> RedisResult<Master> {
         let known = self.masters.lock().get(address).cloned();
         let master = match known {
             Some(master) => master,
@@ -207,7 +214,7 @@ impl Shared {
     /// Sends a command to one server. If `asking` is set, `ASKING` is sent first, because the slot
     /// is being migrated to that server.
     async fn send(&self, address: &str, command: &Cmd, asking: bool) -> RedisResult<Value> {
-        let mut master = self.master(address).await?;
+        let mut master = self.get_or_connect_master(address).await?;
         let answer = if asking {
             let mut both = redis::pipe();
             both.cmd("ASKING").add_command(command.clone());
@@ -269,7 +276,7 @@ impl Shared {
     /// Reads the topology, preferring the connected masters. A master that was replaced while it
     /// was down may still report the old topology.
     async fn read_topology(&self) -> RedisResult<Topology> {
-        let connected = self.connected().into_iter();
+        let connected = self.connected_masters().into_iter();
         let answers =
             connected.map(|(at, one)| async move { query_slots(one.connection, &at).await });
         if let Ok(topology) = first_answer(answers.collect()).await {

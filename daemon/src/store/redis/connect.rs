@@ -20,7 +20,7 @@ use redis::{
 
 use super::cluster::Cluster;
 use super::dns::Names;
-use super::fault::{classify, denied, error_message, unreachable_fault};
+use super::fault::{authentication_fault, classify, error_message, unreachable_fault};
 use super::format::{self, StoreState};
 use super::history;
 use super::inspect;
@@ -35,7 +35,7 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without an acknowledgement after which the system closes a connection.
 const USER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why Redis cannot be used now.
+/// The reason why this node cannot connect to Redis, or refuses to use it.
 #[derive(Debug, Clone)]
 pub enum CannotConnect {
     /// A temporary problem.
@@ -147,7 +147,7 @@ pub(super) async fn find_master(redis: &Redis) -> Result<(String, u16), CannotCo
     if redis.sentinels.is_empty() {
         return Ok((redis.host.clone(), redis.port));
     }
-    sentinel::master(redis).await.map_err(CannotConnect::NotNow)
+    sentinel::query_master_address(redis).await.map_err(CannotConnect::NotNow)
 }
 
 pub(super) fn settings(redis: &Redis) -> RedisConnectionInfo {
@@ -170,7 +170,7 @@ fn tcp_settings() -> TcpSettings {
 }
 
 /// Returns a client for the current master, and that master's address.
-pub(super) async fn client(redis: &Redis) -> Result<(Client, String), CannotConnect> {
+pub(super) async fn client_for_master(redis: &Redis) -> Result<(Client, String), CannotConnect> {
     let (host, port) = find_master(redis).await?;
     let address = format!("{host}:{port}");
     let client = open(redis, host, port).map_err(|error| temporary_error(&address, &error))?;
@@ -202,8 +202,8 @@ pub(super) async fn connect_to_master(
     redis: &Redis,
     answer: Duration,
 ) -> Result<(MultiplexedConnection, String), CannotConnect> {
-    let (client, address) = client(redis).await?;
-    let config = options(redis, CONNECT_TIMEOUT, answer);
+    let (client, address) = client_for_master(redis).await?;
+    let config = connection_options(redis, CONNECT_TIMEOUT, answer);
     let connection = client.get_multiplexed_async_connection_with_config(&config).await;
     Ok((connection.map_err(|error| temporary_error(&address, &error))?, address))
 }
@@ -214,17 +214,21 @@ pub(super) async fn connect_to_address(
     address: &str,
     answer: Duration,
 ) -> RedisResult<MultiplexedConnection> {
-    let (host, port) = sentinel::split(address).unwrap_or_default();
-    let config = options(redis, CONNECT_TIMEOUT, answer);
+    let (host, port) = sentinel::split_host_port(address).unwrap_or_default();
+    let config = connection_options(redis, CONNECT_TIMEOUT, answer);
     open(redis, host, port)?.get_multiplexed_async_connection_with_config(&config).await
 }
 
 /// Returns the options for connecting to one server with the given timeouts.
-pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> AsyncConnectionConfig {
+pub(super) fn connection_options(
+    redis: &Redis,
+    connect: Duration,
+    answer: Duration,
+) -> AsyncConnectionConfig {
     AsyncConnectionConfig::new()
         .set_connection_timeout(Some(connect))
         .set_response_timeout(Some(answer))
-        .set_dns_resolver(Names::of(redis))
+        .set_dns_resolver(Names::new(redis))
 }
 
 /// Returns the error for a Redis address that leads to a dsync node. A node speaks the Redis
@@ -238,7 +242,7 @@ pub(super) fn dsync_node_error(address: &str, said: &str) -> CannotConnect {
 /// Converts an error that occurred before any request was sent, and therefore had no effect.
 fn temporary_error(address: &str, error: &redis::RedisError) -> CannotConnect {
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return CannotConnect::NotNow(denied(address, &error_message(error)));
+        return CannotConnect::NotNow(authentication_fault(address, &error_message(error)));
     }
     let mut fault = classify(address, error).fault;
     let foreign = error.kind() == redis::ErrorKind::Parse;
@@ -268,7 +272,7 @@ pub(super) async fn connect(
     learned: &[String],
 ) -> Result<CheckedConnection, CannotConnect> {
     if let Some(file) = &redis.tls_ca {
-        crate::security::certificates("REDIS_TLS_CA", file).map_err(|why| {
+        crate::security::read_certificates("REDIS_TLS_CA", file).map_err(|why| {
             refusal_error(KnownError::Certificate.at(inspect::name(redis)), why)
                 .with_fix("correct REDIS_TLS_CA")
         })?;
@@ -310,7 +314,7 @@ pub(super) async fn connect(
         RedisResult::Ok((
             store,
             losses::store_run_id(&wire).await?,
-            history::promotion(&mut wire).await?,
+            history::query_promotion_id(&mut wire).await?,
         ))
     };
     let (store, home, promotion) =
@@ -324,7 +328,7 @@ pub(super) async fn connect(
     let before = known.standing.filter(|_| known.number == Some(store));
     let standing = format::read_store_state(&mut wire, before).await;
     let standing = standing.map_err(|error| temporary_error(&address, &error))?;
-    let standing = standing.map_err(|layout| unknown_layout(&address, &layout))?;
+    let standing = standing.map_err(|layout| unknown_layout_error(&address, &layout))?;
     Ok(CheckedConnection { wire, address, server, store, home, promotion, standing })
 }
 
@@ -346,7 +350,7 @@ async fn check_script_support(
 /// Queries the settings and state of the server. For a Redis Cluster, returns the least safe values
 /// of all masters.
 pub(super) async fn query_server(wire: &mut RedisConnection) -> RedisResult<Server> {
-    query_each_server(wire).await.map(weakest)
+    query_each_server(wire).await.map(merge_least_safe_settings)
 }
 
 /// Queries the settings and state of the single server, or of each master of a Redis Cluster.
@@ -357,15 +361,16 @@ async fn query_each_server(wire: &mut RedisConnection) -> RedisResult<Vec<Server
     match wire {
         RedisConnection::One(one) => {
             let info: String = redis::cmd("INFO").query_async(one).await?;
-            // Hosted servers may forbid this: then the policy is unknown.
+            // Hosted Redis servers may forbid `CONFIG GET`, in which case the fsync policy is
+            // unknown.
             let pairs: Vec<String> = fsync.query_async(one).await.unwrap_or_default();
-            Ok(vec![Server::read(&info, &pairs)])
+            Ok(vec![Server::parse(&info, &pairs)])
         }
         RedisConnection::Cluster(all) => {
             let infos = query_master_infos(all).await?;
-            let policies = all.ask_all(&fsync).await;
+            let policies = all.query_all_masters(&fsync).await;
             let policies = policies.iter().filter_map(|(_, policy)| policy.as_ref().ok());
-            let texts_of_all: Vec<String> = policies.flat_map(texts).collect();
+            let texts_of_all: Vec<String> = policies.flat_map(collect_strings).collect();
             let pairs = || texts_of_all.iter().zip(texts_of_all.iter().skip(1));
             let with = |name: &str, value: &str| {
                 pairs().filter(|(a, b)| *a == name && *b == value).count()
@@ -377,7 +382,8 @@ async fn query_each_server(wire: &mut RedisConnection) -> RedisResult<Vec<Server
             } else {
                 vec![]
             };
-            let read = |(address, info): &(String, String)| Server::read(info, &config).at(address);
+            let read =
+                |(address, info): &(String, String)| Server::parse(info, &config).at(address);
             Ok(infos.iter().map(read).collect())
         }
     }
@@ -390,8 +396,8 @@ pub(super) async fn query_master_infos(all: &mut Cluster) -> RedisResult<Vec<(St
     info.arg("everything");
     let mut infos = Vec::new();
     let mut failure = None;
-    for (address, answer) in all.ask_all(&info).await {
-        match answer.map(|info| texts(&info).concat()) {
+    for (address, answer) in all.query_all_masters(&info).await {
+        match answer.map(|info| collect_strings(&info).concat()) {
             // Skip a former master whose replica has just taken over.
             Ok(info) if info.contains("role:slave") => {}
             Ok(info) => infos.push((address, info)),
@@ -406,18 +412,18 @@ pub(super) async fn query_master_infos(all: &mut Cluster) -> RedisResult<Vec<(St
 
 /// Returns the strings in a reply, at any depth.
 #[expect(clippy::wildcard_enum_match_arm, reason = "whatever else there is holds no text")]
-fn texts(value: &Value) -> Vec<String> {
+fn collect_strings(value: &Value) -> Vec<String> {
     match value {
         Value::BulkString(bytes) => vec![String::from_utf8_lossy(bytes).into_owned()],
         Value::SimpleString(text) | Value::VerbatimString { text, .. } => vec![text.clone()],
-        Value::Array(items) => items.iter().flat_map(texts).collect(),
-        Value::Map(pairs) => pairs.iter().flat_map(|(_, value)| texts(value)).collect(),
+        Value::Array(items) => items.iter().flat_map(collect_strings).collect(),
+        Value::Map(pairs) => pairs.iter().flat_map(|(_, value)| collect_strings(value)).collect(),
         _ => Vec::new(),
     }
 }
 
 /// Combines several servers into one description with the least safe value of each property.
-fn weakest(servers: Vec<Server>) -> Server {
+fn merge_least_safe_settings(servers: Vec<Server>) -> Server {
     let all = servers.into_iter().reduce(|a, b| Server {
         mode: None,
         memory: a
@@ -440,8 +446,8 @@ fn weakest(servers: Vec<Server>) -> Server {
     all.unwrap_or_default()
 }
 
-fn unknown_layout(address: &str, layout: &str) -> CannotConnect {
-    let (kind, why) = match formats::format_of(layout).map(Format::check) {
+fn unknown_layout_error(address: &str, layout: &str) -> CannotConnect {
+    let (kind, why) = match formats::parse_layout_format(layout).map(Format::check) {
         Some(Err(why)) => (KnownError::LaterFormat, format!("{REDIS_AT}{address}: {why}")),
         Some(Ok(_)) | None => (
             KnownError::Rejected,

@@ -15,7 +15,7 @@ use redis::io::AsyncDNSResolver;
 pub(super) struct Names(Net);
 
 impl Names {
-    pub(super) fn of(redis: &Redis) -> Self {
+    pub(super) fn new(redis: &Redis) -> Self {
         Self(dsync::dial::with_absolute_names(Arc::new(TcpNetwork), &redis.absolute_names))
     }
 

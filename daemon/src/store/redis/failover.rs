@@ -56,10 +56,10 @@ struct State {
 
 impl Failovers {
     /// Subscribes to the configured Sentinels, if there are any, until `stop` is cancelled.
-    pub(super) fn follow(redis: &Redis, stop: &CancellationToken) -> Self {
+    pub(super) fn subscribe_to_sentinels(redis: &Redis, stop: &CancellationToken) -> Self {
         let failovers = Self::default();
         if !redis.sentinels.is_empty() {
-            let following = failovers.clone().follow_all(Arc::new(redis.clone()));
+            let following = failovers.clone().monitor_all_sentinels(Arc::new(redis.clone()));
             spawn(stop.clone().run_until_cancelled_owned(following));
         }
         failovers
@@ -67,25 +67,25 @@ impl Failovers {
 
     /// Returns the number of failovers that have begun. A connection is used only while this number
     /// stays the same.
-    pub(super) fn begun(&self) -> u64 {
+    pub(super) fn started_count(&self) -> u64 {
         self.state.borrow().begun
     }
 
     /// Waits until more than `count` failovers have begun.
-    pub(super) async fn begins_after(&self, count: u64) {
+    pub(super) async fn wait_for_failover_after(&self, count: u64) {
         // The sender is in `self`, so this cannot fail.
         drop(self.state.subscribe().wait_for(|state| state.begun > count).await);
     }
 
     /// Waits until no failover is pending, and returns the number that have begun.
-    pub(super) async fn settled(&self) -> u64 {
+    pub(super) async fn wait_until_none_pending(&self) -> u64 {
         let mut state = self.state.subscribe();
         state.wait_for(|state| state.pending.is_empty()).await.map_or(0, |state| state.begun)
     }
 
     /// Returns the master that was promoted recently, if any. Callers use it instead of asking the
     /// Sentinels, which may not all know it yet.
-    pub(super) fn promoted(&self) -> Option<(String, u16)> {
+    pub(super) fn recently_promoted_master(&self) -> Option<(String, u16)> {
         let state = self.state.borrow();
         let (known, _) =
             state.promoted.as_ref().filter(|(_, at)| at.elapsed() < PROMOTION_TRUST_PERIOD)?;
@@ -98,11 +98,11 @@ impl Failovers {
     }
 
     /// Waits until a Sentinel names a new master.
-    pub(super) async fn switched(&self) {
+    pub(super) async fn wait_for_master_switch(&self) {
         self.switched.notified().await;
     }
 
-    async fn follow_all(self, redis: Arc<Redis>) {
+    async fn monitor_all_sentinels(self, redis: Arc<Redis>) {
         let mut following: BTreeMap<String, DropGuard> = BTreeMap::new();
         let mut all: BTreeSet<String> = redis.sentinels.iter().cloned().collect();
         let mut pause = Duration::ZERO;
@@ -115,7 +115,7 @@ impl Failovers {
             for address in &all {
                 following.entry(address.clone()).or_insert_with(|| {
                     let stop = CancellationToken::new();
-                    let one = self.clone().follow_one(Arc::clone(&redis), address.clone());
+                    let one = self.clone().monitor_sentinel(Arc::clone(&redis), address.clone());
                     spawn(stop.clone().run_until_cancelled_owned(one));
                     stop.drop_guard()
                 });
@@ -127,11 +127,11 @@ impl Failovers {
         }
     }
 
-    async fn follow_one(self, redis: Arc<Redis>, address: String) {
+    async fn monitor_sentinel(self, redis: Arc<Redis>, address: String) {
         loop {
-            let events = sentinel::events(&address, &redis).await;
+            let events = sentinel::subscribe_to_failover_events(&address, &redis).await;
             // A failover may have begun before the subscription.
-            let known = sentinel::ask(&address, &redis).await;
+            let known = sentinel::query_sentinel(&address, &redis).await;
             self.record_refusal(&address, events.as_ref().err().or(known.as_ref().err()));
             if let Some(known) = known.ok().filter(|known| known.promotes) {
                 self.track_failover(&redis, &address, &known.master).await;
@@ -176,7 +176,7 @@ impl Failovers {
         });
         let mut heard = Instant::now();
         let promoted = loop {
-            match sentinel::ask(address, redis).await {
+            match sentinel::query_sentinel(address, redis).await {
                 Ok(known) if known.promotes => heard = Instant::now(),
                 Ok(known) if known.master != *old => break Some(known),
                 Ok(known) if known.hides_progress && heard.elapsed() < SILENT_FAILOVER_TIMEOUT => {}

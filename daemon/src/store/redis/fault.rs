@@ -50,7 +50,7 @@ pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
     let said = error_message(error);
     let by_words = KnownError::from_phrase(&said);
     let missing = by_words.filter(|kind| *kind == KnownError::MissingCommand);
-    let (fault, broken) = match KnownError::of_code(code).or(missing) {
+    let (fault, broken) = match KnownError::from_code(code).or(missing) {
         Some(known) => {
             // Retrying does not help with permissions, passwords or missing commands, which an
             // operator must fix.
@@ -67,7 +67,9 @@ pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
             },
             true,
         ),
-        None if error.kind() == ErrorKind::AuthenticationFailed => (denied(server, &said), true),
+        None if error.kind() == ErrorKind::AuthenticationFailed => {
+            (authentication_fault(server, &said), true)
+        }
         None => {
             let text = format!("{} of this node: {said}", KnownError::Rejected.at(server));
             let fault =
@@ -83,13 +85,13 @@ fn transport_fault(server: &str, error: &RedisError) -> CausedFault {
         return unreachable_fault(server, error);
     }
     // The reply is missing, so the request may have been executed.
-    let fault = unavailable(classify_transport_error(error).at(server), "did not answer");
+    let fault = unavailable_fault(classify_transport_error(error).at(server), "did not answer");
     CausedFault { effect: Effect::Unknown, ..fault.detail(error_message(error)) }
 }
 
 /// Returns the error for a request that was not sent because there is no connection.
 pub(super) fn unreachable_fault(server: &str, error: &RedisError) -> CausedFault {
-    unavailable(classify_transport_error(error).at(server), "cannot be reached")
+    unavailable_fault(classify_transport_error(error).at(server), "cannot be reached")
         .detail(error_message(error))
 }
 
@@ -113,7 +115,7 @@ fn wrapped_error(error: &RedisError) -> Option<&(dyn Error + Send + Sync + 'stat
 }
 
 /// Returns a retryable Redis error that uses `what` instead of the default description.
-pub(super) fn unavailable(failure: RedisFailure, what: &str) -> CausedFault {
+pub(super) fn unavailable_fault(failure: RedisFailure, what: &str) -> CausedFault {
     CausedFault::unavailable(format!("{REDIS_AT}{} {what}", failure.server)).because(failure)
 }
 
@@ -123,13 +125,13 @@ fn outage_fault_with_hint(failure: RedisFailure) -> CausedFault {
 }
 
 /// Returns the error for a server that has reached its memory limit.
-pub(super) fn out_of_memory(server: &str) -> CausedFault {
+pub(super) fn out_of_memory_fault(server: &str) -> CausedFault {
     outage_fault_with_hint(KnownError::OutOfMemory.at(server))
 }
 
 /// Returns the error for failed authentication. It is not retryable, because an operator must fix
 /// the credentials.
-pub(super) fn denied(server: &str, said: &str) -> CausedFault {
+pub(super) fn authentication_fault(server: &str, said: &str) -> CausedFault {
     CausedFault {
         retryable: false,
         ..outage_fault_with_hint(KnownError::Unauthenticated.at(server)).detail(said)
@@ -138,7 +140,7 @@ pub(super) fn denied(server: &str, said: &str) -> CausedFault {
 
 /// Returns the error for a Redis server that was restarted or replaced since this node checked it.
 pub(super) fn server_restarted_fault(server: &str) -> CausedFault {
-    unavailable(KnownError::Silent.at(server), "was restarted, or is a different server")
+    unavailable_fault(KnownError::Silent.at(server), "was restarted, or is a different server")
 }
 
 /// Returns the error text from Redis, including its code, or the text of the system error.

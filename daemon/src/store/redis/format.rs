@@ -88,7 +88,8 @@ pub(super) async fn read_store_state(
         layout = get(connection, LAYOUT).await?;
     }
     let layout = layout.unwrap_or_default();
-    let Some(format) = formats::format_of(&layout).filter(|format| *format <= Format::LATEST)
+    let Some(format) =
+        formats::parse_layout_format(&layout).filter(|format| *format <= Format::LATEST)
     else {
         return Ok(Err(layout));
     };
@@ -109,7 +110,7 @@ pub(super) async fn read_store_state(
 }
 
 /// Writes the announcement of a node, unless it is already there.
-pub(super) async fn announce(
+pub(super) async fn write_announcement(
     connection: &mut RedisConnection,
     me: &Announcement,
 ) -> RedisResult<()> {
@@ -133,14 +134,20 @@ pub(super) async fn announce(
 }
 
 /// Deletes the announcements with these fields.
-pub(super) async fn forget(connection: &mut RedisConnection, fields: &[String]) -> RedisResult<()> {
+pub(super) async fn delete_announcements(
+    connection: &mut RedisConnection,
+    fields: &[String],
+) -> RedisResult<()> {
     let mut del = redis::cmd("HDEL");
     del.arg(FORMATS).arg(fields);
     del.query_async::<Value>(connection).await.map(drop)
 }
 
 /// Activates a format.
-pub(super) async fn raise(connection: &mut RedisConnection, format: Format) -> RedisResult<()> {
+pub(super) async fn activate_format(
+    connection: &mut RedisConnection,
+    format: Format,
+) -> RedisResult<()> {
     write_even_if_full(connection, "SET", LAYOUT, &[&formats::layout(format)]).await?;
     stop_auto_upgrade(connection).await
 }
@@ -155,7 +162,7 @@ pub(super) async fn is_fenced(
 
 /// Clears the record of the completed fence, so that the keys are fenced again. This is needed when
 /// a server's data may have been replaced.
-pub(super) async fn forget_fenced(connection: &mut RedisConnection) -> RedisResult<()> {
+pub(super) async fn clear_fence_record(connection: &mut RedisConnection) -> RedisResult<()> {
     let mut del = redis::cmd("DEL");
     del.arg(FENCED).exec_async(connection).await
 }
@@ -176,7 +183,7 @@ pub(super) async fn read_heartbeats(
     let mut kind = redis::cmd("TYPE");
     kind.arg(before);
     let is_fenced = kind.query_async::<String>(&mut *connection).await? == "string";
-    hash(connection, if is_fenced { after } else { before }).await
+    read_hash(connection, if is_fenced { after } else { before }).await
 }
 
 /// Disables the automatic upgrade, so that the format is raised only on request.
@@ -187,7 +194,7 @@ pub(super) async fn stop_auto_upgrade(connection: &mut RedisConnection) -> Redis
 }
 
 /// Reads a whole hash.
-pub(super) async fn hash(connection: &mut RedisConnection, key: &str) -> RedisResult<Value> {
+pub(super) async fn read_hash(connection: &mut RedisConnection, key: &str) -> RedisResult<Value> {
     let mut all = redis::cmd("HGETALL");
     all.arg(key);
     all.query_async(connection).await

@@ -28,7 +28,7 @@ pub(super) const GUARD: &str = "do \
 
 /// Returns the replication id of a server that was promoted. Returns an empty string for any other
 /// server, and for a Redis Cluster.
-pub(super) async fn promotion(connection: &mut RedisConnection) -> RedisResult<String> {
+pub(super) async fn query_promotion_id(connection: &mut RedisConnection) -> RedisResult<String> {
     let RedisConnection::One(one) = connection else { return Ok(String::new()) };
     let mut info = redis::cmd("INFO");
     Ok(parse_promotion(&info.arg("replication").query_async::<String>(one).await?))

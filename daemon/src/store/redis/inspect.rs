@@ -16,12 +16,12 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::Cluster;
-use super::connect::{client, find_master, options, query_master_infos};
+use super::connect::{client_for_master, connection_options, find_master, query_master_infos};
 use super::dns::Names;
 use super::fault::error_message;
-use super::losses::store;
-use super::sentinel::split;
-use super::server::{Flush, Server, release, version};
+use super::losses::read_store_id;
+use super::sentinel::split_host_port;
+use super::server::{Flush, Server, parse_version, release_from_info};
 use crate::telemetry::wall_ms;
 
 /// A key that is written to test whether Redis accepts writes. It expires after a second.
@@ -94,14 +94,14 @@ async fn observe(
     if !is_cluster {
         observed.address = format!("{}:{}", one.host, one.port);
     }
-    let (client, _) = match client(&one).await {
+    let (client, _) = match client_for_master(&one).await {
         Ok(client) => client,
         Err(why) => {
             end(RedisClass::Other, why.to_string());
             return observed;
         }
     };
-    let config = options(redis, limit, limit);
+    let config = connection_options(redis, limit, limit);
     let asked = async {
         let mut to = client.get_multiplexed_async_connection_with_config(&config).await?;
         inspect_server(&mut to, &mut observed).await?;
@@ -142,7 +142,7 @@ async fn locate_server(redis: &Redis) -> Result<Redis, InspectError> {
 /// Returns the settings for the first server of a Redis Cluster that answers. The others may be
 /// down.
 async fn locate_cluster_server(redis: &Redis, learned: &[String]) -> Result<Redis, InspectError> {
-    let servers = redis.cluster.iter().chain(learned).filter_map(|server| split(server));
+    let servers = redis.cluster.iter().chain(learned).filter_map(|server| split_host_port(server));
     let one = |(host, port)| Redis { host, port, cluster: Vec::new(), ..redis.clone() };
     let servers: Vec<Redis> = servers.map(one).collect();
     if servers.is_empty() {
@@ -153,7 +153,7 @@ async fn locate_cluster_server(redis: &Redis, learned: &[String]) -> Result<Redi
 }
 
 async fn connect(redis: &Redis, host: &str, port: u16) -> Result<TcpStream, InspectError> {
-    let found = Names::of(redis).find(host, port).await;
+    let found = Names::new(redis).find(host, port).await;
     let found = found.map_err(|error| (RedisClass::Dns, error.to_string()))?;
     TcpStream::connect(found.as_slice()).await.map_err(|error| {
         if error.kind() == ErrorKind::ConnectionRefused {
@@ -172,22 +172,23 @@ async fn connect(redis: &Redis, host: &str, port: u16) -> Result<TcpStream, Insp
 pub(super) async fn detect_dsync_node(redis: &Redis) -> Option<(String, String)> {
     let asking = async {
         let first = redis.cluster.first().or(redis.sentinels.first());
-        let (host, port) =
-            first.map_or_else(|| Some((redis.host.clone(), redis.port)), |it| split(it))?;
-        let said =
-            exchange(connect(redis, &host, port).await.ok()?, b"INFO server\r\n").await.ok()?;
+        let (host, port) = first
+            .map_or_else(|| Some((redis.host.clone(), redis.port)), |it| split_host_port(it))?;
+        let said = send_raw_command(connect(redis, &host, port).await.ok()?, b"INFO server\r\n")
+            .await
+            .ok()?;
         let refusal = is_error_from_dsync_node(&said);
         let refusal = refusal.then(|| said.trim_start_matches("-ERR").trim().to_owned());
         Some((
             format!("{host}:{port}"),
-            refusal.or_else(|| Server::read(&said, &[]).describe_if_dsync_node())?,
+            refusal.or_else(|| Server::parse(&said, &[]).describe_if_dsync_node())?,
         ))
     };
     timeout(Duration::from_millis(500), asking).await.ok()?
 }
 
 /// Sends a raw command, and returns the first bytes of the reply.
-async fn exchange(mut to: TcpStream, command: &[u8]) -> std::io::Result<String> {
+async fn send_raw_command(mut to: TcpStream, command: &[u8]) -> std::io::Result<String> {
     to.write_all(command).await?;
     let mut answer = vec![0; 512];
     let read = to.read(&mut answer).await?;
@@ -198,7 +199,7 @@ async fn exchange(mut to: TcpStream, command: &[u8]) -> std::io::Result<String> 
 /// Sends PING, and checks from the first line of the reply that the server is an accessible Redis.
 /// The client library would assume that any reply comes from Redis.
 async fn check_ping_reply(to: TcpStream) -> Result<(), InspectError> {
-    let answer = exchange(to, b"*1\r\n$4\r\nPING\r\n").await;
+    let answer = send_raw_command(to, b"*1\r\n$4\r\nPING\r\n").await;
     let answer = answer.map_err(|error| (RedisClass::Other, error.to_string()))?;
     let first = answer.lines().next().unwrap_or_default().to_owned();
     match first.split(' ').next().unwrap_or_default() {
@@ -236,7 +237,7 @@ async fn inspect_server(
         other => other?,
     };
     let info: String = redis::cmd("INFO").query_async(to).await?;
-    let server = Server::read(&info, &[]);
+    let server = Server::parse(&info, &[]);
     if let Some(said) = server.describe_if_sentinel() {
         (observed.class, observed.detail) = (RedisClass::Other, said);
         return Ok(());
@@ -249,10 +250,10 @@ async fn inspect_server(
     observed.class = RedisClass::Ok;
     observed.detail = pong;
     let mut config = redis::cmd("CONFIG");
-    // Hosted servers may forbid this.
+    // Ignore errors, because hosted Redis servers may forbid `CONFIG GET`.
     let pairs: Vec<String> =
         config.arg("GET").arg("*appendfsync*").query_async(to).await.unwrap_or_default();
-    if Server::read(&info, &pairs).flush == Flush::Never {
+    if Server::parse(&info, &pairs).flush == Flush::Never {
         observed.detail.push_str(UNSYNCED);
     }
     if info.contains("\nloading:1") {
@@ -283,20 +284,20 @@ async fn inspect_cluster(
         parse_info(info, &mut one);
         one
     });
-    if let Some(weakest) = servers.reduce(|a, b| weaker(&a, &b)) {
+    if let Some(weakest) = servers.reduce(|a, b| merge_least_safe_values(&a, &b)) {
         let RedisObservation { address, class, detail, clock_ahead_ms, ping_us, .. } =
             observed.clone();
         *observed = RedisObservation { address, class, detail, clock_ahead_ms, ping_us, ..weakest };
     }
     // Each server has its own run id, but all of them have the same store.
-    observed.run_id = store(all).await?;
+    observed.run_id = read_store_id(all).await?;
     observed.refuses_writes = describe_migrating_slot(all).await;
     Ok(())
 }
 
 /// Describes a slot that is being moved to another master. Only its current master lists it.
 async fn describe_migrating_slot(all: &Cluster) -> Option<String> {
-    let answers = all.ask_all(redis::cmd("CLUSTER").arg("NODES")).await;
+    let answers = all.query_all_masters(redis::cmd("CLUSTER").arg("NODES")).await;
     answers.into_iter().find_map(|(address, answer)| {
         // Hosted servers may forbid this command.
         let nodes: String = redis::from_redis_value(answer.ok()?).ok()?;
@@ -306,14 +307,14 @@ async fn describe_migrating_slot(all: &Cluster) -> Option<String> {
 }
 
 /// Combines two observations, keeping the less safe value of each property.
-fn weaker(a: &RedisObservation, b: &RedisObservation) -> RedisObservation {
+fn merge_least_safe_values(a: &RedisObservation, b: &RedisObservation) -> RedisObservation {
     let evicts =
         |one: &RedisObservation| one.eviction.as_deref().is_some_and(|how| how != "noeviction");
     let usage = |one: &RedisObservation| match (one.used, one.limit) {
         (Some(used), Some(limit)) if limit > 0 => u128::from(used) * 1_000 / u128::from(limit),
         _ => 0,
     };
-    let number = |one: &RedisObservation| version(one.version.as_deref().unwrap_or_default());
+    let number = |one: &RedisObservation| parse_version(one.version.as_deref().unwrap_or_default());
     let older = if number(b) < number(a) { b } else { a };
     let fuller = if usage(b) > usage(a) { b } else { a };
     let evicting = if evicts(b) { b } else { a };
@@ -352,7 +353,7 @@ fn parse_info(info: &str, observed: &mut RedisObservation) {
     let get = |name: &str| fields.get(name).map(|value| (*value).to_owned());
     let number = |name: &str| fields.get(name).and_then(|value| value.parse().ok());
     observed.run_id = get("run_id");
-    observed.version = release(&fields);
+    observed.version = release_from_info(&fields);
     observed.replica = get("role").map(|role| role == "slave");
     observed.aof = get("aof_enabled").map(|on| on == "1");
     observed.eviction = get("maxmemory_policy");
@@ -412,7 +413,10 @@ mod tests {
             "redis_version:6.0.9\nrole:master\naof_enabled:0\nused_memory:95\nmaxmemory:100\n\
              maxmemory_policy:allkeys-lru\naof_last_write_status:err\n",
         );
-        assert_eq!([weaker(&good, &bad), weaker(&bad, &good)], [bad.clone(), bad]);
-        assert_eq!(weaker(&good, &good), good);
+        assert_eq!(
+            [merge_least_safe_values(&good, &bad), merge_least_safe_values(&bad, &good)],
+            [bad.clone(), bad]
+        );
+        assert_eq!(merge_least_safe_values(&good, &good), good);
     }
 }

@@ -23,9 +23,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::connect::{self, CannotConnect, CheckedConnection, LastKnownStore, RedisConnection};
 use super::failover::Failovers;
-use super::fault::{ErrorClass, classify, out_of_memory, server_restarted_fault, unavailable};
+use super::fault::{
+    ErrorClass, classify, out_of_memory_fault, server_restarted_fault, unavailable_fault,
+};
 use super::inspect;
-use super::reply::reply;
+use super::reply::convert_script_reply;
 use super::script::Script;
 use super::sentinel;
 use super::server::Server;
@@ -64,7 +66,8 @@ struct Shared {
     /// The announcement of this node in the store.
     me: Mutex<Option<Announcement>>,
     last_used: Option<LastUsed>,
-    /// Runs of servers that have lost their data, with a description.
+    /// The servers that have lost their data, by run id, each with the error that describes the
+    /// loss.
     losses: Mutex<BTreeMap<String, CausedFault>>,
     stop: CancellationToken,
 }
@@ -124,9 +127,9 @@ impl RedisLink {
         last_used: Option<LastUsed>,
         stop: CancellationToken,
     ) -> Result<Self, CannotConnect> {
-        let place = redis.in_words();
+        let place = redis.describe_location();
         let known = LastKnownStore {
-            number: last_used.as_ref().and_then(|last| last.number(&place)),
+            number: last_used.as_ref().and_then(|last| last.last_store_id(&place)),
             standing: None,
         };
         let servers = last_used.as_ref().map(|last| last.servers(&place)).unwrap_or_default();
@@ -139,12 +142,12 @@ impl RedisLink {
         if let Err(refused @ CannotConnect::Refused(_)) = first {
             return Err(refused);
         }
-        let state = watch::Sender::new(State::Down(CannotConnect::NotNow(unavailable(
+        let state = watch::Sender::new(State::Down(CannotConnect::NotNow(unavailable_fault(
             KnownError::Silent.at(inspect::name(&redis)),
             "has not been reached yet",
         ))));
         let shared = Shared {
-            failovers: Failovers::follow(&redis, &stop),
+            failovers: Failovers::subscribe_to_sentinels(&redis, &stop),
             redis,
             seed,
             state,
@@ -162,7 +165,7 @@ impl RedisLink {
         Ok(link)
     }
 
-    fn up(&self) -> Result<Arc<Up>, CausedFault> {
+    fn current_connection(&self) -> Result<Arc<Up>, CausedFault> {
         match &*self.shared.state.borrow() {
             State::Up(up) => Ok(Arc::clone(up)),
             State::Down(CannotConnect::NotNow(fault) | CannotConnect::Refused(fault)) => {
@@ -173,12 +176,12 @@ impl RedisLink {
 
     /// Returns why Redis cannot be used, or `None` while it is connected.
     pub fn problem(&self) -> Option<CausedFault> {
-        self.up().err()
+        self.current_connection().err()
     }
 
     /// Returns the server settings that can cause data loss, or an empty list while disconnected.
     pub fn unsafe_settings(&self) -> Vec<CausedFault> {
-        let Ok(up) = self.up() else { return Vec::new() };
+        let Ok(up) = self.current_connection() else { return Vec::new() };
         let found = up.server.lock().unsafe_settings().into_iter();
         found
             .map(|(kind, text)| {
@@ -189,7 +192,7 @@ impl RedisLink {
 
     /// Sets the cause of `fault` to a failure of the given kind on this Redis server.
     pub fn attach_cause(&self, kind: KnownError, fault: CausedFault) -> CausedFault {
-        let address = self.up().map(|up| up.checked.address.clone());
+        let address = self.current_connection().map(|up| up.checked.address.clone());
         fault.because(kind.at(address.unwrap_or_else(|_| inspect::name(self.redis()))))
     }
 
@@ -201,28 +204,31 @@ impl RedisLink {
 
     /// Returns the settings and state of the server, or `None` while disconnected.
     pub fn server(&self) -> Option<Server> {
-        self.up().ok().map(|up| up.server.lock().clone())
+        self.current_connection().ok().map(|up| up.server.lock().clone())
     }
 
     /// Returns whether Redis has reached its memory limit.
     pub fn is_full(&self) -> bool {
-        self.up().is_ok_and(|up| up.full.load(Ordering::Relaxed))
+        self.current_connection().is_ok_and(|up| up.full.load(Ordering::Relaxed))
     }
 
     /// Returns the id of the store, or `None` while disconnected.
-    pub fn store(&self) -> Option<u64> {
-        self.up().ok().map(|up| up.checked.store)
+    pub fn store_id(&self) -> Option<u64> {
+        self.current_connection().ok().map(|up| up.checked.store)
     }
 
     /// Returns an id of the server and database in use, for comparison with other nodes. Returns 0
     /// if the server is unknown, and for a Redis Cluster.
     pub fn data_id(&self) -> u64 {
-        let up = self.up().ok().filter(|up| !self.is_cluster() && !up.checked.home.is_empty());
+        let up = self
+            .current_connection()
+            .ok()
+            .filter(|up| !self.is_cluster() && !up.checked.home.is_empty());
         up.map_or(0, |up| data_id(&up.checked.home, self.shared.redis.db))
     }
 
     /// Signals that a peer's hello has reported a different store.
-    pub fn peer_differs(&self) {
+    pub fn notify_peer_store_mismatch(&self) {
         self.shared.peer_differs.notify_one();
     }
 
@@ -231,7 +237,7 @@ impl RedisLink {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn needs_comparing(&self, compared: u64) {
+    pub async fn wait_until_store_comparison_needed(&self, compared: u64) {
         let mut state = self.shared.state.subscribe();
         while self.data_id() == compared {
             tokio::select! {
@@ -244,7 +250,7 @@ impl RedisLink {
     /// Returns the address of a connected master, and a token that is cancelled when that
     /// connection breaks.
     pub(super) fn any_master(&self) -> Option<(String, CancellationToken)> {
-        let up = self.up().ok()?;
+        let up = self.current_connection().ok()?;
         match &up.checked.wire {
             RedisConnection::One(_) => Some((up.checked.address.clone(), up.broken.clone())),
             RedisConnection::Cluster(all) => all.any_master(),
@@ -254,12 +260,12 @@ impl RedisLink {
     /// Returns a receiver for the id of the store, once it is known. Clients use it as the cluster
     /// id.
     pub fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
-        let (sender, receiver) = watch::channel(self.store().map(ClusterId));
+        let (sender, receiver) = watch::channel(self.store_id().map(ClusterId));
         let link = self.clone();
         tokio::spawn(async move {
             while !sender.is_closed() {
-                link.changed().await;
-                if let Some(store) = link.store() {
+                link.wait_for_connection_change().await;
+                if let Some(store) = link.store_id() {
                     sender.send_replace(Some(ClusterId(store)));
                 }
             }
@@ -271,7 +277,7 @@ impl RedisLink {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn changed(&self) {
+    pub async fn wait_for_connection_change(&self) {
         let mut state = self.shared.state.subscribe();
         // An error means that the link itself was dropped.
         if state.changed().await.is_err() {
@@ -286,20 +292,21 @@ impl RedisLink {
     /// Returns the server's name for error messages: the current address, or else the configured
     /// one.
     pub fn name(&self) -> String {
-        match self.up() {
+        match self.current_connection() {
             Ok(up) => format!("{REDIS_AT}{}", up.checked.address),
-            Err(_) => self.shared.redis.in_words(),
+            Err(_) => self.shared.redis.describe_location(),
         }
     }
 
     /// Returns the error for a Redis that is out of memory.
-    pub fn out_of_memory(&self) -> CausedFault {
-        let address = self.up().map(|up| up.checked.address.clone()).unwrap_or_default();
-        out_of_memory(&address)
+    pub fn out_of_memory_fault(&self) -> CausedFault {
+        let address =
+            self.current_connection().map(|up| up.checked.address.clone()).unwrap_or_default();
+        out_of_memory_fault(&address)
     }
 
     /// Returns the token that is cancelled when the node stops.
-    pub fn stopped(&self) -> &CancellationToken {
+    pub fn shutdown_token(&self) -> &CancellationToken {
         &self.shared.stop
     }
 
@@ -311,12 +318,14 @@ impl RedisLink {
     /// # Cancel safety
     /// The script may still be executed.
     pub async fn run(&self, script: &Script, call: &Call) -> Result<Reply, CausedFault> {
-        let up = self.up()?;
+        let up = self.current_connection()?;
         let mut connection = up.checked.wire.clone();
-        self.call((&up, &up.broken), &mut connection, script, call).await.map(reply)
+        self.route_and_call_script((&up, &up.broken), &mut connection, script, call)
+            .await
+            .map(convert_script_reply)
     }
 
-    /// Calls a [guarded](Script::guarded) script, but only on the `wanted` server run if one is
+    /// Calls a [guarded](Script::with_promotion_guard) script, but only on the `wanted` server run if one is
     /// given.
     ///
     /// Also returns the id of the run. A run ends when the server is restarted or becomes a
@@ -328,28 +337,28 @@ impl RedisLink {
     ///
     /// # Cancel safety
     /// See [`run`](Self::run).
-    pub async fn run_at(
+    pub async fn run_on_server_run(
         &self,
         wanted: Option<&str>,
         script: &Script,
         call: &Call,
     ) -> Result<(Reply, String), CausedFault> {
-        let up = self.up()?;
+        let up = self.current_connection()?;
         let CheckedConnection { home, promotion, .. } = &up.checked;
         let run = self.run_id(&up.checked);
         if self.is_cluster() || home.is_empty() || wanted.is_some_and(|wanted| wanted != run) {
             return Err(server_restarted_fault(&up.checked.address));
         }
         let mut connection = up.checked.wire.clone();
-        let mut command = script.call(&call.keys, &call.args);
+        let mut command = script.evalsha_command(&call.keys, &call.args);
         command.arg(promotion);
         let value = self.execute((&up, &up.broken), &mut connection, script, &command).await?;
-        Ok((reply(value), run))
+        Ok((convert_script_reply(value), run))
     }
 
-    /// Returns the id of the server run that [`run_at`](Self::run_at) currently reaches.
-    pub fn current_run(&self) -> Option<String> {
-        self.up().ok().map(|up| self.run_id(&up.checked))
+    /// Returns the id of the server run that [`run_on_server_run`](Self::run_on_server_run) currently reaches.
+    pub fn current_run_id(&self) -> Option<String> {
+        self.current_connection().ok().map(|up| self.run_id(&up.checked))
     }
 
     fn run_id(&self, checked: &CheckedConnection) -> String {
@@ -363,7 +372,7 @@ impl RedisLink {
         !self.shared.redis.cluster.is_empty()
     }
 
-    async fn call(
+    async fn route_and_call_script(
         &self,
         up: CancellableConnection<'_>,
         connection: &mut RedisConnection,
@@ -372,7 +381,7 @@ impl RedisLink {
     ) -> Result<Value, CausedFault> {
         let keys = if self.is_cluster() { with_absent_key(&call.keys) } else { call.keys.clone() };
         let mut connection = connection.routed_to(keys.first().map_or(&[], Vec::as_slice));
-        self.execute(up, &mut connection, script, &script.call(&keys, &call.args)).await
+        self.execute(up, &mut connection, script, &script.evalsha_command(&keys, &call.args)).await
     }
 
     /// Sends the `command` that calls this script, and the script itself if the server lacks it.
@@ -384,13 +393,15 @@ impl RedisLink {
         command: &Cmd,
     ) -> Result<Value, CausedFault> {
         let (up, _) = way;
-        let is_deposed = || self.shared.failovers.begun() != up.failovers;
+        let is_deposed = || self.shared.failovers.started_count() != up.failovers;
         if is_deposed() {
             return Err(sentinel::failover_fault(&up.checked.address));
         }
         let answer = match self.send(way, connection, command).await {
             Err((_, true)) => {
-                self.send(way, connection, &script.load()).await.map_err(|(fault, _)| fault)?;
+                self.send(way, connection, &script.load_command())
+                    .await
+                    .map_err(|(fault, _)| fault)?;
                 self.send(way, connection, command).await
             }
             other => other,
@@ -440,8 +451,8 @@ impl RedisLink {
     }
 
     /// Notifies all nodes of a change in a queue. Correctness does not depend on its delivery.
-    pub fn tell(&self, queue: &str) {
-        let Ok(up) = self.up() else { return };
+    pub fn publish_queue_change(&self, queue: &str) {
+        let Ok(up) = self.current_connection() else { return };
         let mut publish = redis::cmd("PUBLISH");
         publish.arg(super::notifications::CHANNEL).arg(queue);
         tokio::spawn(async move {

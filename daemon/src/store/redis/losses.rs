@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use dsync_core::queue::PARTITIONS;
-use dsync_core::queue::redis::mark_key;
+use dsync_core::queue::redis::data_loss_marker_key;
 use futures::future::{join_all, try_join_all};
 use redis::aio::ConnectionLike;
 use redis::{RedisResult, Value};
@@ -25,12 +25,12 @@ const STORE: &str = "dsync:store";
 const CREATED: &str = "dsync:created";
 const LOST: &str = "dsync:lost";
 const MARKED: &str = "dsync:marked:{dsync:store}";
-/// Number of checks that it takes to read every mark once. Each check reads marks from all over the
-/// cluster, so that it usually covers every server.
+/// Number of periodic checks needed to read every data-loss marker key once. Each check reads
+/// markers from all over the cluster, so that it usually covers every server.
 const CHECKS: u16 = 16;
 
 /// Returns the id of the store, if a node has used the store before.
-pub(super) async fn store(to: &mut impl ConnectionLike) -> RedisResult<Option<String>> {
+pub(super) async fn read_store_id(to: &mut impl ConnectionLike) -> RedisResult<Option<String>> {
     redis::cmd("GET").arg(STORE).query_async(to).await
 }
 
@@ -42,7 +42,7 @@ pub(super) async fn get_or_create_store_id(
     new: u64,
 ) -> RedisResult<String> {
     // If its memory is full, Redis refuses every SET, even one without effect.
-    if let Some(there) = store(&mut *connection).await? {
+    if let Some(there) = read_store_id(&mut *connection).await? {
         return Ok(there);
     }
     if known.is_some() {
@@ -67,7 +67,9 @@ pub(super) async fn get_or_create_store_id(
 
 /// Handles a changed store id. If the id was generated in the server's current run, the server was
 /// found empty, so all nodes are notified. Otherwise the id came with a restored backup.
-pub(super) async fn report_if_new(connection: &mut RedisConnection) -> RedisResult<()> {
+pub(super) async fn record_loss_if_store_id_is_new(
+    connection: &mut RedisConnection,
+) -> RedisResult<()> {
     let mut get = redis::cmd("GET");
     let created: Option<String> = get.arg(CREATED).query_async(&mut *connection).await?;
     if created == Some(store_run_id(connection).await?) {
@@ -105,7 +107,7 @@ async fn renew_marks(connection: &mut RedisConnection, marked: bool) -> RedisRes
         if marked {
             record_loss(connection, &missing).await?;
             // These servers have lost their format fences too.
-            format::forget_fenced(connection).await?;
+            format::clear_fence_record(connection).await?;
         }
         try_join_all(missing.iter().map(|key| write_mark(connection.clone(), key))).await?;
     }
@@ -123,7 +125,7 @@ async fn find_missing_marks(
     connection: &RedisConnection,
     partitions: impl Iterator<Item = u16>,
 ) -> (Vec<String>, RedisResult<()>) {
-    let answers = partitions.map(mark_key).map(|key| async move {
+    let answers = partitions.map(data_loss_marker_key).map(|key| async move {
         let mut exists = redis::cmd("EXISTS");
         (exists.arg(&key).query_async::<bool>(&mut connection.clone()).await, key)
     });
@@ -155,7 +157,7 @@ async fn run_id_for_key(connection: &RedisConnection, key: &str) -> RedisResult<
     let mut info = redis::cmd("INFO");
     let info: String =
         info.arg("server").query_async(&mut connection.routed_to(key.as_bytes())).await?;
-    Ok(Server::read(&info, &[]).runs.into_keys().next().unwrap_or_default())
+    Ok(Server::parse(&info, &[]).runs.into_keys().next().unwrap_or_default())
 }
 
 /// Returns the run ids of all servers that were found without their data, including past runs.

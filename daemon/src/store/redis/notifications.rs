@@ -30,7 +30,7 @@ impl RedisLink {
         let (sender, receiver) = mpsc::channel(BACKLOG);
         let link = self.clone();
         let listening = async move {
-            let stop = link.stopped().clone();
+            let stop = link.shutdown_token().clone();
             stop.run_until_cancelled(async {
                 while !sender.is_closed() {
                     // Ignore errors here, because the link uses the same server and reports them
@@ -53,7 +53,7 @@ impl RedisLink {
                 message = messages.next() => message?,
                 // After a failover, this connection may still lead to the old master, which sends
                 // nothing.
-                () = self.changed() => return None,
+                () = self.wait_for_connection_change() => return None,
                 () = closed.cancelled() => return None,
             };
             if let Ok(queue) = message.get_payload::<String>() {
@@ -68,7 +68,7 @@ impl RedisLink {
     async fn subscribe(&self) -> Option<(PubSub, CancellationToken)> {
         // A Redis Cluster forwards messages to all its servers, so any of them will do.
         let (address, closed) = self.any_master()?;
-        let (host, port) = sentinel::split(&address)?;
+        let (host, port) = sentinel::split_host_port(&address)?;
         Some((subscribe_with_timeout(connect::open(self.redis(), host, port).ok()?).await?, closed))
     }
 }

@@ -5,14 +5,14 @@ use redis::Value;
 
 /// Converts the reply of a script.
 #[expect(clippy::wildcard_enum_match_arm, reason = "nothing else comes from a script over RESP2")]
-pub(super) fn reply(value: Value) -> Reply {
+pub(super) fn convert_script_reply(value: Value) -> Reply {
     match value {
         Value::Int(number) => Reply::Int(number),
         Value::BulkString(bytes) => Reply::Bytes(bytes),
         Value::SimpleString(text) => Reply::Bytes(text.into_bytes()),
         Value::Okay => Reply::Bytes(b"OK".to_vec()),
         Value::Array(items) | Value::Set(items) => {
-            Reply::List(items.into_iter().map(reply).collect())
+            Reply::List(items.into_iter().map(convert_script_reply).collect())
         }
         _ => Reply::Nil,
     }

@@ -13,7 +13,7 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::redis::agreement::Agreement;
 use dsync_core::redis::errors::KnownError;
-use dsync_core::redis::formats::first_format;
+use dsync_core::redis::formats::initial_store_format;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -112,8 +112,9 @@ impl RedisStore {
     pub fn check_peers_use_same_store(&self, me: &Hello, answers: &[PeerAnswer]) {
         let earlier = answers.iter().filter(|answer| answer.format < self.link.format());
         let earlier = earlier.filter_map(|answer| answer.hello.as_ref().ok());
-        let behind = earlier
-            .filter(|peer| peer.role == me.role && me.other_store(peer, &self.store).is_none());
+        let behind = earlier.filter(|peer| {
+            peer.role == me.role && me.detect_store_mismatch(peer, &self.store).is_none()
+        });
         *self.behind.lock() = behind.map(|peer| peer.node.to_string()).collect();
         // Some nodes get a hello only so that their format is known. Their store does not matter
         // here.
@@ -131,13 +132,13 @@ impl RedisStore {
             })
             .count();
         let found: Vec<Explanation> =
-            peers.filter_map(|peer| me.other_store(peer, &self.store)).collect();
+            peers.filter_map(|peer| me.detect_store_mismatch(peer, &self.store)).collect();
         let same = all.saturating_sub(found.len());
         let agreement = self.agreement.lock().after_greeting_round(self.role, same, found.len());
         *self.agreement.lock() = agreement;
         self.store_mismatch.store(agreement.must_refuse_requests(), Ordering::Relaxed);
         if found.len() > same {
-            self.link.leave_if_emptied();
+            self.link.reconnect_if_server_emptied();
         }
         let mut since = self.differs_since.lock();
         *since = (!found.is_empty()).then(|| since.unwrap_or_else(Instant::now));
@@ -155,7 +156,7 @@ impl RedisStore {
     pub fn problems(&self) -> Vec<Problem> {
         let mut all = (self.problems)();
         all.extend(self.others.lock().iter().cloned().map(Problem::other_store));
-        let of_redis = self.link.emptied().into_iter().chain(self.link.outages());
+        let of_redis = self.link.data_loss_faults().into_iter().chain(self.link.outages());
         all.extend(of_redis.map(|fault| Problem::from_store_fault(&fault)));
         all
     }
@@ -166,15 +167,15 @@ impl RedisStore {
         if self.link.format() >= Format::LATEST {
             return;
         }
-        let Ok(users) = self.link.users().await else { return };
-        self.link.forget_outdated(&users).await;
-        let peers = discovery.peers();
-        self.link.announce_waits(users.waits_for(&peers)).await;
+        let Ok(users) = self.link.read_store_users().await else { return };
+        self.link.delete_outdated_announcements(&users).await;
+        let peers = discovery.peer_formats();
+        self.link.announce_awaited_nodes(users.peers_without_latest_format(&peers)).await;
         if !self.link.auto_upgrades() {
             return;
         }
-        let Ok(upgrade) = self.upgrade(discovery).await else { return };
-        match first_format(&upgrade.members, &peers) {
+        let Ok(upgrade) = self.upgrade_progress(discovery).await else { return };
+        match initial_store_format(&upgrade.members, &peers) {
             None => {}
             Some(Format::FIRST) => self.link.stop_auto_upgrade().await,
             Some(format) => {
@@ -189,12 +190,13 @@ impl RedisStore {
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer.
-    pub async fn upgrade(&self, discovery: &Discovery) -> Result<Upgrade, CausedFault> {
-        let users = self.link.users().await?;
-        let mut mine = users.waits_for(&discovery.peers());
+    pub async fn upgrade_progress(&self, discovery: &Discovery) -> Result<Upgrade, CausedFault> {
+        let users = self.link.read_store_users().await?;
+        let mut mine = users.peers_without_latest_format(&discovery.peer_formats());
         mine.push(discovery.node().to_owned());
         mine.extend(self.behind.lock().iter().cloned());
-        let announced = |role, node: &str, address: &str| discovery.announced(role, node, address);
+        let announced =
+            |role, node: &str, address: &str| discovery.announced_version(role, node, address);
         let members = users.members((self.role, &mine), announced);
         let in_force = self.link.format();
         let by_itself = self.link.auto_upgrades();

@@ -22,14 +22,14 @@ impl Script {
         Self { text: text.into(), hash: redis::Script::new(text).get_hash().to_owned() }
     }
 
-    /// Creates a script for [`run_at`](super::RedisLink::run_at) that fails if the server's data
+    /// Creates a script for [`run_on_server_run`](super::RedisLink::run_on_server_run) that fails if the server's data
     /// may have been replaced by replication.
-    pub fn guarded(text: &str) -> Self {
+    pub fn with_promotion_guard(text: &str) -> Self {
         Self::new(&format!("{GUARD}{text}"))
     }
 
     /// Returns the `EVALSHA` command that calls this script.
-    pub(super) fn call(&self, keys: &[Vec<u8>], args: &[Vec<u8>]) -> Cmd {
+    pub(super) fn evalsha_command(&self, keys: &[Vec<u8>], args: &[Vec<u8>]) -> Cmd {
         let mut call = redis::cmd("EVALSHA");
         call.arg(&self.hash).arg(keys.len());
         for part in keys.iter().chain(args) {
@@ -39,7 +39,7 @@ impl Script {
     }
 
     /// Returns the command that loads this script into the server.
-    pub(super) fn load(&self) -> Cmd {
+    pub(super) fn load_command(&self) -> Cmd {
         let mut load = redis::cmd("SCRIPT");
         load.arg("LOAD").arg(&*self.text);
         load

@@ -51,7 +51,7 @@ pub(super) struct MasterInfo {
 
 impl MasterInfo {
     /// Reads the answer to `SENTINEL master`, which is empty if this Sentinel does not permit it.
-    fn read(master: (String, u16), fields: &BTreeMap<String, String>) -> Self {
+    fn parse(master: (String, u16), fields: &BTreeMap<String, String>) -> Self {
         let get = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
         let epoch = get("config-epoch").parse().unwrap_or(0);
         let has = |flag| get("flags").split(',').any(|one| one == flag);
@@ -81,7 +81,7 @@ impl Event {
     const CHANNELS: [&str; 3] = ["+try-failover", "+elected-leader", "+switch-master"];
 
     /// Parses a Sentinel message. Returns `None` unless it is about the master called `name`.
-    fn read(channel: &str, text: &str, name: &str) -> Option<Self> {
+    fn parse(channel: &str, text: &str, name: &str) -> Option<Self> {
         match (channel, text.split(' ').collect::<Vec<_>>().as_slice()) {
             ("+switch-master", [of, ..]) => (*of == name).then_some(Self::Switched),
             (_, ["master", of, host, port, ..]) if *of == name => {
@@ -101,9 +101,9 @@ pub(super) fn failover_fault(address: &str) -> CausedFault {
 ///
 /// One Sentinel is not enough. If it is cut off from the others, or has the wrong password for the
 /// servers, it still reports the master from before the last failover.
-pub(super) async fn master(redis: &Redis) -> Result<(String, u16), CausedFault> {
+pub(super) async fn query_master_address(redis: &Redis) -> Result<(String, u16), CausedFault> {
     let answers = redis.sentinels.iter().map(|sentinel| async move {
-        ask(sentinel, redis).await.map_err(|why| format!("{sentinel}: {why}"))
+        query_sentinel(sentinel, redis).await.map_err(|why| format!("{sentinel}: {why}"))
     });
     let (mut known, mut failures) = (Vec::new(), Vec::new());
     for answer in join_few(answers).await {
@@ -131,7 +131,10 @@ fn choose_master(known: Vec<MasterInfo>) -> Option<(String, u16)> {
 }
 
 /// Asks the Sentinel at the given address what it knows about the master.
-pub(super) async fn ask(sentinel: &str, redis: &Redis) -> Result<MasterInfo, SentinelError> {
+pub(super) async fn query_sentinel(
+    sentinel: &str,
+    redis: &Redis,
+) -> Result<MasterInfo, SentinelError> {
     let found = try_credentials(sentinel, redis, query_master_info).await?;
     found.ok_or_else(|| {
         SentinelError::Other("this Sentinel does not know a master of that name".to_owned())
@@ -144,7 +147,7 @@ pub(super) async fn discover_sentinels(redis: &Redis) -> Option<BTreeSet<String>
     let ask = async |place, redis: Redis| -> RedisResult<Vec<BTreeMap<String, String>>> {
         let mut question = redis::cmd("SENTINEL");
         question.arg("sentinels").arg(&redis.sentinel_master);
-        question.query_async(&mut connection(place, &redis).await?).await
+        question.query_async(&mut connect_to_sentinel(place, &redis).await?).await
     };
     let answers = redis.sentinels.iter().map(|sentinel| try_credentials(sentinel, redis, ask));
     let lists: Vec<_> = join_few(answers).await.into_iter().flatten().collect();
@@ -153,7 +156,7 @@ pub(super) async fn discover_sentinels(redis: &Redis) -> Option<BTreeSet<String>
 }
 
 /// Subscribes to the failover events of a Sentinel. The stream ends when the connection closes.
-pub(super) async fn events(
+pub(super) async fn subscribe_to_failover_events(
     sentinel: &str,
     redis: &Redis,
 ) -> Result<BoxStream<'static, Event>, SentinelError> {
@@ -169,7 +172,7 @@ pub(super) async fn events(
     let name = redis.sentinel_master.clone();
     let events = messages.filter_map(move |message| {
         let text: String = message.get_payload().unwrap_or_default();
-        std::future::ready(Event::read(message.get_channel_name(), &text, &name))
+        std::future::ready(Event::parse(message.get_channel_name(), &text, &name))
     });
     Ok(events.boxed())
 }
@@ -183,7 +186,7 @@ async fn try_credentials<T, F: Future<Output = RedisResult<T>>>(
     redis: &Redis,
     attempt: impl Fn((String, u16), Redis) -> F,
 ) -> Result<T, SentinelError> {
-    let place = split(sentinel)
+    let place = split_host_port(sentinel)
         .ok_or_else(|| SentinelError::Other("the address is not HOST:PORT".to_owned()))?;
     // Sentinels have no databases.
     let of_servers = Redis { db: 0, ..redis.clone() };
@@ -213,16 +216,16 @@ fn is_access_denied(error: &RedisError) -> bool {
         || error.kind() == ErrorKind::AuthenticationFailed
 }
 
-async fn connection(
+async fn connect_to_sentinel(
     (host, port): (String, u16),
     redis: &Redis,
 ) -> RedisResult<MultiplexedConnection> {
-    let config = connect::options(redis, SENTINEL_TIMEOUT, SENTINEL_TIMEOUT);
+    let config = connect::connection_options(redis, SENTINEL_TIMEOUT, SENTINEL_TIMEOUT);
     connect::open(redis, host, port)?.get_multiplexed_async_connection_with_config(&config).await
 }
 
 async fn query_master_info(place: (String, u16), redis: Redis) -> RedisResult<Option<MasterInfo>> {
-    let mut connection = connection(place, &redis).await?;
+    let mut connection = connect_to_sentinel(place, &redis).await?;
     // During a failover, `SENTINEL master` reports a different address, so only its other fields
     // are used. They are read before the address, so that the address is the new one if they show a
     // finished failover.
@@ -235,11 +238,11 @@ async fn query_master_info(place: (String, u16), redis: Redis) -> RedisResult<Op
     let mut question = redis::cmd("SENTINEL");
     question.arg("get-master-addr-by-name").arg(&redis.sentinel_master);
     let master = question.query_async::<Option<_>>(&mut connection).await?;
-    Ok(master.map(|master| MasterInfo::read(master, &fields)))
+    Ok(master.map(|master| MasterInfo::parse(master, &fields)))
 }
 
 /// Splits `host:port`, with IPv6 in brackets.
-pub(super) fn split(address: &str) -> Option<(String, u16)> {
+pub(super) fn split_host_port(address: &str) -> Option<(String, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Some((host.to_owned(), port.parse().ok()?))
@@ -254,7 +257,7 @@ mod tests {
         let says = |port: u16, flags: &str, epoch: &str| {
             let fields = [("flags", flags), ("config-epoch", epoch)];
             let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            MasterInfo::read(("r".to_owned(), port), &fields.into())
+            MasterInfo::parse(("r".to_owned(), port), &fields.into())
         };
         let port = |known: &[MasterInfo]| choose_master(known.to_vec()).map(|(_, port)| port);
         let blind = says(1, "s_down,master,disconnected", "0");
@@ -267,7 +270,7 @@ mod tests {
         let old = says(1, "s_down,master,disconnected", "7");
         assert_eq!(port(&[old, new]), Some(2), "it watches servers of an earlier time");
         assert_eq!(port(&[blind]), Some(1), "there is no better answer");
-        let silent = MasterInfo::read(("r".to_owned(), 3), &BTreeMap::new());
+        let silent = MasterInfo::parse(("r".to_owned(), 3), &BTreeMap::new());
         assert_eq!(port(&[silent, late]), Some(3), "the first of equal ones");
         assert_eq!(port(&[]), None);
     }
@@ -277,7 +280,7 @@ mod tests {
         let promotes = |state: &str, flags: &str| {
             let fields = [("failover-state", state), ("flags", flags)];
             let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            MasterInfo::read(("r".to_owned(), 1), &fields.into()).promotes
+            MasterInfo::parse(("r".to_owned(), 1), &fields.into()).promotes
         };
         assert!(promotes("wait_start", "master,failover_in_progress,force_failover"));
         assert!(!promotes("wait_start", "master,o_down,failover_in_progress"), "it may be cut off");
@@ -287,7 +290,7 @@ mod tests {
 
     #[test]
     fn events_of_other_masters_are_ignored() {
-        let read = |channel, text| Event::read(channel, text, "jobs");
+        let read = |channel, text| Event::parse(channel, text, "jobs");
         let begins = Event::Begins(("r".to_owned(), 1));
         assert_eq!(read("+try-failover", "master jobs r 1"), Some(begins));
         assert_eq!(read("+try-failover", "master other r 1"), None);

@@ -9,14 +9,15 @@ use std::collections::BTreeMap;
 /// When a server writes its data to disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Flush {
-    /// When the operating system decides.
+    /// The server never calls fsync, and leaves flushing to the operating system.
     Never,
-    /// After about a second, or unknown.
+    /// The server flushes after about a second, or its policy is unknown.
     #[default]
     Soon,
-    /// Before the reply, except while a snapshot is saved or the append-only file is rewritten.
+    /// The server flushes before it replies, except while it saves a snapshot or rewrites the
+    /// append-only file.
     UnlessSaving,
-    /// Before the reply, also while the append-only file is rewritten.
+    /// The server flushes before it replies, even while it rewrites the append-only file.
     Always,
 }
 
@@ -84,7 +85,7 @@ const FREED: u64 = 1 << 20;
 impl Server {
     /// Reads the output of `INFO` and, if it is allowed, `CONFIG GET *appendfsync*`: names and
     /// values alternate.
-    pub(super) fn read(info: &str, config: &[String]) -> Self {
+    pub(super) fn parse(info: &str, config: &[String]) -> Self {
         let fields: VecMap<&str, &str> =
             info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
         let get = |name: &str| fields.get(name).copied().unwrap_or_default();
@@ -103,8 +104,8 @@ impl Server {
         let syncing = get("aof_pending_bio_fsync") != "0" || get("aof_last_write_status") != "ok";
         let is_at_rest = !(rewrites || saves || syncing) && get("aof_buffer_length") == "0";
         Self {
-            version: version(get("redis_version")),
-            release: release(&fields).unwrap_or_default(),
+            version: parse_version(get("redis_version")),
+            release: release_from_info(&fields).unwrap_or_default(),
             master: get("role") != "slave",
             mode: fields.get("redis_mode").or(fields.get("server_mode")).map(|it| (*it).to_owned()),
             dsync_node: fields.get("dsync_node").map(|node| (*node).to_owned()),
@@ -156,7 +157,7 @@ impl Server {
 
     /// Marks a running rewrite as the first one if the state `before` implies that. `INFO` does not
     /// distinguish the first rewrite from later ones.
-    pub(super) fn after(mut self, before: &Self) -> Self {
+    pub(super) fn infer_first_rewrite(mut self, before: &Self) -> Self {
         if self.rewrite == Rewrite::Running && (!before.aof || before.rewrite == Rewrite::First) {
             self.rewrite = Rewrite::First;
         }
@@ -220,7 +221,7 @@ impl Server {
 
     /// Returns why the server cannot confirm that a write is on disk, and the setting that fixes
     /// it. Returns `None` if it can.
-    pub fn cannot_confirm(&self, has_waitaof: bool) -> Option<String> {
+    pub fn fsync_unconfirmable_reason(&self, has_waitaof: bool) -> Option<String> {
         if self.flush == Flush::Never {
             return Some(
                 "it has appendfsync no, and cannot tell when a write is on its disk: CONFIG SET \
@@ -242,12 +243,12 @@ impl Server {
 
 /// Returns the server's own version from the fields of `INFO`, because every Valkey also claims to
 /// be Redis 7.2.4. The number comes first, where all releases of `dsctl` look for it.
-pub(super) fn release(fields: &VecMap<&str, &str>) -> Option<String> {
+pub(super) fn release_from_info(fields: &VecMap<&str, &str>) -> Option<String> {
     let valkey = fields.get("valkey_version").map(|version| format!("{version}{VALKEY}"));
     valkey.or_else(|| fields.get("redis_version").map(|version| (*version).to_owned()))
 }
 
-pub(super) fn version(text: &str) -> (u32, u32, u32) {
+pub(super) fn parse_version(text: &str) -> (u32, u32, u32) {
     let mut parts = text.split(['.', ' ']).map(|part| part.parse().unwrap_or(0));
     let mut next = || parts.next().unwrap_or(0);
     (next(), next(), next())
@@ -261,21 +262,22 @@ mod tests {
     fn server_is_parsed_from_info_and_config() {
         let info = "# Server\r\nredis_version:7.0.15\r\nrun_id:0f3a\r\nrole:master\r\nconnected_slaves:2\r\n\
                     maxmemory_policy:noeviction\r\naof_enabled:1\r\n";
-        let server = Server::read(info, &config("always", "no"));
+        let server = Server::parse(info, &config("always", "no"));
         assert_eq!(server.version, (7, 0, 15));
         assert!(server.master && server.aof);
         assert!(server.syncs_every_write());
         assert_eq!(server.replicas, 2);
         assert_eq!(server.clone().at("a:1").runs, [("0f3a".to_owned(), "a:1".to_owned())].into());
         assert!(server.unsafe_settings().is_empty());
-        assert_eq!(Server::read(info, &[]).flush, Flush::Soon, "not known is not safe");
+        assert_eq!(Server::parse(info, &[]).flush, Flush::Soon, "not known is not safe");
     }
 
     /// The error names each setting that prevents a write from being confirmed.
     #[test]
     fn fsync_confirmation_depends_on_server_settings() {
         let of = |has_waitaof: bool, aof: u8, config: &[String]| {
-            Server::read(&format!("aof_enabled:{aof}\n"), config).cannot_confirm(has_waitaof)
+            Server::parse(&format!("aof_enabled:{aof}\n"), config)
+                .fsync_unconfirmable_reason(has_waitaof)
         };
         assert_eq!(of(true, 1, &config("everysec", "no")), None);
         assert_eq!(of(true, 1, &config("always", "yes")), None);
@@ -297,19 +299,21 @@ mod tests {
     fn newly_enabled_aof_is_not_durable_until_its_first_rewrite_ends() {
         let at = |aof: u8, rewrites: u8| {
             let info = format!("aof_enabled:{aof}\naof_rewrite_in_progress:{rewrites}\n");
-            Server::read(&info, &config("always", "no"))
+            Server::parse(&info, &config("always", "no"))
         };
-        let first = at(1, 1).after(&at(0, 0));
-        assert!(!first.syncs_every_write() && !at(1, 1).after(&first).syncs_every_write());
-        assert!(at(1, 0).after(&first).syncs_every_write());
-        assert!(at(1, 1).after(&at(1, 0)).syncs_every_write(), "a later rewrite");
+        let first = at(1, 1).infer_first_rewrite(&at(0, 0));
+        assert!(
+            !first.syncs_every_write() && !at(1, 1).infer_first_rewrite(&first).syncs_every_write()
+        );
+        assert!(at(1, 0).infer_first_rewrite(&first).syncs_every_write());
+        assert!(at(1, 1).infer_first_rewrite(&at(1, 0)).syncs_every_write(), "a later rewrite");
     }
 
     #[test]
     fn valkey_version_is_reported_beside_the_redis_version() {
-        let server = Server::read("redis_version:7.2.4\nvalkey_version:9.1.3\n", &[]);
+        let server = Server::parse("redis_version:7.2.4\nvalkey_version:9.1.3\n", &[]);
         assert_eq!((server.version, server.release.as_str()), ((7, 2, 4), "9.1.3 (Valkey)"));
-        assert_eq!(version(&server.release), (9, 1, 3));
+        assert_eq!(parse_version(&server.release), (9, 1, 3));
     }
 
     fn config(appendfsync: &str, on_rewrite: &str) -> Vec<String> {
@@ -322,7 +326,7 @@ mod tests {
         let at = |used: u64, limit: u64| {
             let kept = format!("mem_not_counted_for_evict:{}\r\n", 1_000);
             let info = format!("used_memory:{}\r\n{kept}maxmemory:{limit}\r\n", used + 1_000);
-            Server::read(&info, &[])
+            Server::parse(&info, &[])
         };
         assert!(at(101, 100).is_full(false) && !at(100, 100).is_full(false));
         assert!(at(99_950, 100_000).is_full(true) && !at(98_000, 100_000).is_full(true));
@@ -332,12 +336,12 @@ mod tests {
     #[test]
     fn settings_that_may_lose_data_are_reported() {
         let info = "redis_version:5.0.3\nrole:slave\nmaxmemory_policy:allkeys-lru\naof_enabled:0\n";
-        let server = Server::read(info, &config("always", "no"));
+        let server = Server::parse(info, &config("always", "no"));
         assert!(!server.master && server.flush == Flush::Soon);
         let found = server.unsafe_settings().into_iter().map(|(_, text)| text).collect::<String>();
         assert!(found.contains("5.0.3") && found.contains("allkeys-lru"), "{found}");
         assert!(!found.contains("append-only"), "a warning, no reason to refuse");
-        let server = Server::read(info, &[]);
+        let server = Server::parse(info, &[]);
         assert!(server.warnings().join("; ").contains("append-only"));
     }
 }

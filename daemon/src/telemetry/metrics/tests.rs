@@ -43,7 +43,7 @@ fn every_metric_is_on_the_page_from_the_start() {
 fn metrics_reference_lists_exactly_the_registered_metrics() {
     let document = include_str!("../../../../docs/reference/metrics.md");
     let metrics = Metrics::new();
-    metrics.request(RequestKind::Push, Outcome(Ok(())), Duration::from_millis(1));
+    metrics.record_request(RequestKind::Push, Outcome(Ok(())), Duration::from_millis(1));
     metrics.work.add_placeholder_series();
     metrics.process.add_placeholder_series();
     let page = metrics.encode().unwrap();
@@ -72,15 +72,19 @@ fn metrics_reference_lists_exactly_the_registered_metrics() {
 #[test]
 fn recorded_events_appear_on_the_metrics_page() {
     let metrics = Metrics::new();
-    metrics.open_connections(Plane::Client, 7);
-    metrics.request(RequestKind::Acquire, Outcome(Ok(())), Duration::from_millis(3));
-    metrics.request(RequestKind::Acquire, Outcome(Err(Code::WouldBlock)), Duration::from_secs(60));
+    metrics.set_open_connections(Plane::Client, 7);
+    metrics.record_request(RequestKind::Acquire, Outcome(Ok(())), Duration::from_millis(3));
+    metrics.record_request(
+        RequestKind::Acquire,
+        Outcome(Err(Code::WouldBlock)),
+        Duration::from_secs(60),
+    );
     assert_eq!(metrics.connections.get_or_create(&ByPlane { plane: Plane::Client }).get(), 7);
-    metrics.fsync(Duration::from_micros(70));
-    metrics.raft_state(RaftState::Leader);
-    metrics.election(ElectionReason::LeaderSilent);
-    metrics.expired(Expired::Session, 7);
-    metrics.expired(Expired::Session, 0);
+    metrics.record_fsync(Duration::from_micros(70));
+    metrics.set_raft_state(RaftState::Leader);
+    metrics.record_election(ElectionReason::LeaderSilent);
+    metrics.record_expirations(Expired::Session, 7);
+    metrics.record_expirations(Expired::Session, 0);
     let page = metrics.encode().unwrap();
     for expected in [
         "dsync_requests_total{kind=\"acquire\",outcome=\"ok\"} 1",
@@ -102,7 +106,7 @@ fn number_of_series_is_bounded() {
     let metrics = Metrics::new();
     for kind in RequestKind::ALL {
         for result in Code::ALL.map(Err).into_iter().chain([Ok(())]) {
-            metrics.request(*kind, Outcome(result), Duration::ZERO);
+            metrics.record_request(*kind, Outcome(result), Duration::ZERO);
         }
     }
     let series = metrics.encode().unwrap().lines().filter(|l| !l.starts_with('#')).count();

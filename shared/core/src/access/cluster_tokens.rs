@@ -34,7 +34,7 @@ pub struct Creation {
 }
 
 impl Creation {
-    fn line(&self, token: Revocation) -> String {
+    fn format_line(&self, token: Revocation) -> String {
         let Self { at_s, by } = self;
         format!("# created {token:032x} {at_s} {}\n", by.as_deref().unwrap_or("*"))
     }
@@ -49,7 +49,7 @@ impl Creation {
 
 impl ClusterTokens {
     /// Creates a list from tokens and revocations.
-    pub fn of(
+    pub fn from_parts(
         entries: impl IntoIterator<Item = Entry>,
         revoked: impl IntoIterator<Item = Revocation>,
     ) -> Self {
@@ -78,14 +78,14 @@ impl ClusterTokens {
     /// Returns the creation record of a token, or `None` if it came from a file or an older
     /// version.
     pub fn creation(&self, entry: &Entry) -> Option<&Creation> {
-        self.creations.get(&entry.revocation())
+        self.creations.get(&entry.revocation_id())
     }
 
     fn add(&mut self, entry: Entry) {
-        let id = entry.revocation();
+        let id = entry.revocation_id();
         // Two entries for the same token differ only if a list was edited. Break the tie
         // deterministically, so that all nodes keep the same entry.
-        let wins = self.entries.get(&id).is_none_or(|old| entry.line() < old.line());
+        let wins = self.entries.get(&id).is_none_or(|old| entry.format_line() < old.format_line());
         if wins && !self.revoked.contains(&id) {
             self.entries.insert(id, entry);
         }
@@ -100,27 +100,27 @@ impl ClusterTokens {
         let entries = lines
             .map(|(at, line)| Entry::parse(line).map_err(|why| format!("line {}: {why}", at + 1)));
         let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
-        Ok(Self::of(entries, text.lines().filter_map(parse_revocation))
+        Ok(Self::from_parts(entries, text.lines().filter_map(parse_revocation))
             .with_creation_records(text.lines().filter_map(Creation::parse)))
     }
 
     /// Serializes the list. Equal lists produce identical text.
-    pub fn print(&self) -> String {
+    pub fn serialize_text(&self) -> String {
         let mut text = self.format_token_list();
-        text.extend(self.creations.iter().map(|(token, creation)| creation.line(*token)));
+        text.extend(self.creations.iter().map(|(token, creation)| creation.format_line(*token)));
         text
     }
 
     fn format_token_list(&self) -> String {
         let revoked = self.revoked.iter().copied().collect();
-        TokenList { entries: self.entries().cloned().collect(), revoked }.print()
+        TokenList { entries: self.entries().cloned().collect(), revoked }.serialize_text()
     }
 
     /// Serializes a list that revokes `tokens`. It also includes their entries, so that the audit
     /// log can show their names.
     pub fn revocation_text(tokens: &[&Entry]) -> String {
-        let revoked = tokens.iter().map(|token| token.revocation()).collect();
-        TokenList { entries: tokens.iter().copied().cloned().collect(), revoked }.print()
+        let revoked = tokens.iter().map(|token| token.revocation_id()).collect();
+        TokenList { entries: tokens.iter().copied().cloned().collect(), revoked }.serialize_text()
     }
 
     /// Summarizes up to ten creations and revocations in a serialized list, for the audit log.
@@ -129,7 +129,7 @@ impl ClusterTokens {
         let listed: Vec<Entry> = text.lines().filter_map(|line| Entry::parse(line).ok()).collect();
         let created = list.entries().map(|entry| format!("create {}", entry.name));
         let revoked = list.revoked.iter().map(|id| {
-            match listed.iter().find(|entry| entry.revocation() == *id) {
+            match listed.iter().find(|entry| entry.revocation_id() == *id) {
                 Some(entry) => format!("revoke {}", entry.name),
                 None => format!("revoke {:08x}", id >> 96),
             }
@@ -150,7 +150,7 @@ impl ClusterTokens {
     /// Returns a copy that contains only the revocations, and therefore grants no access.
     #[must_use]
     pub fn only_revocations(&self) -> Self {
-        Self::of([], self.revoked.iter().copied())
+        Self::from_parts([], self.revoked.iter().copied())
     }
 
     /// Returns whether the list has neither tokens nor revocations.
@@ -162,16 +162,17 @@ impl ClusterTokens {
     #[must_use]
     pub fn merged(&self, other: &Self) -> Self {
         let entries = self.entries().chain(other.entries()).cloned();
-        Self::of(entries, self.revoked.union(&other.revoked).copied()).with_creation_records(
-            self.creations.clone().into_iter().chain(other.creations.clone()),
-        )
+        Self::from_parts(entries, self.revoked.union(&other.revoked).copied())
+            .with_creation_records(
+                self.creations.clone().into_iter().chain(other.creations.clone()),
+            )
     }
 
     /// Merges this list with the contents of `TOKENS_FILE`, and returns the tokens that are not
     /// revoked.
     pub fn merged_with_file(&self, file: &TokenList) -> TokenList {
-        let all =
-            self.merged(&Self::of(file.entries.iter().cloned(), file.revoked.iter().copied()));
+        let all = self
+            .merged(&Self::from_parts(file.entries.iter().cloned(), file.revoked.iter().copied()));
         TokenList { entries: all.entries.into_values().collect(), revoked: Vec::new() }
     }
 
@@ -181,8 +182,8 @@ impl ClusterTokens {
     ///
     /// # Errors
     /// Returns a message that names the exceeded limit.
-    pub fn check(&self, before: &Self) -> Result<(), String> {
-        let bytes: usize = self.entries().map(|entry| entry.line().len()).sum();
+    pub fn check_size_limits(&self, before: &Self) -> Result<(), String> {
+        let bytes: usize = self.entries().map(|entry| entry.format_line().len()).sum();
         let tokens = self.entries.len();
         let revoked = self.revoked.len();
         if self.has_tokens_not_in(before) && (tokens > TOKENS_MAX || bytes > BYTES_MAX) {
@@ -221,14 +222,14 @@ mod tests {
     }
 
     fn revocations(numbers: impl IntoIterator<Item = u16>) -> Vec<Revocation> {
-        numbers.into_iter().map(|number| entry(number, Right::Reader).revocation()).collect()
+        numbers.into_iter().map(|number| entry(number, Right::Reader).revocation_id()).collect()
     }
 
     fn any_list() -> impl Strategy<Value = ClusterTokens> {
         let token =
             (0..6_u16, prop::sample::select(&Right::ALL[..])).prop_map(|(n, r)| entry(n, r));
         (prop::collection::vec(token, 0..5), prop::collection::vec(0..6_u16, 0..3))
-            .prop_map(|(entries, revoked)| ClusterTokens::of(entries, revocations(revoked)))
+            .prop_map(|(entries, revoked)| ClusterTokens::from_parts(entries, revocations(revoked)))
     }
 
     proptest! {
@@ -236,8 +237,8 @@ mod tests {
         fn merging_is_order_independent_and_round_trips_through_text(a in any_list(), b in any_list(), c in any_list()) {
             let all = a.merged(&b).merged(&c);
             prop_assert_eq!(&c.merged(&a).merged(&b.merged(&a)), &all);
-            prop_assert_eq!(&ClusterTokens::parse(&all.print()).unwrap(), &all);
-            prop_assert!(all.entries().all(|one| !a.revoked.contains(&one.revocation())));
+            prop_assert_eq!(&ClusterTokens::parse(&all.serialize_text()).unwrap(), &all);
+            prop_assert!(all.entries().all(|one| !a.revoked.contains(&one.revocation_id())));
         }
     }
 
@@ -245,12 +246,15 @@ mod tests {
     fn stale_token_file_does_not_restore_a_revoked_token() {
         let old = TokenList { entries: vec![entry(1, Right::Admin)], revoked: Vec::new() };
         assert_eq!(ClusterTokens::default().merged_with_file(&old), old);
-        assert_eq!(ClusterTokens::of([], revocations([1])).merged_with_file(&old).entries, []);
+        assert_eq!(
+            ClusterTokens::from_parts([], revocations([1])).merged_with_file(&old).entries,
+            []
+        );
     }
 
     #[test]
     fn only_revocations_revokes_tokens_and_grants_none() {
-        let saved = ClusterTokens::of([entry(2, Right::Admin)], revocations([1]));
+        let saved = ClusterTokens::from_parts([entry(2, Right::Admin)], revocations([1]));
         let file = TokenList { entries: vec![entry(1, Right::Admin)], revoked: Vec::new() };
         assert_eq!(saved.only_revocations().merged_with_file(&file).entries, []);
     }
@@ -259,12 +263,12 @@ mod tests {
     fn full_list_rejects_new_tokens_but_accepts_revocations() {
         let tokens = |numbers: std::ops::Range<u16>| numbers.map(|n| entry(n, Right::Reader));
         for full in [
-            ClusterTokens::of(tokens(0..1_000), []),
-            ClusterTokens::of(tokens(0..1), revocations(1..10_000)),
+            ClusterTokens::from_parts(tokens(0..1_000), []),
+            ClusterTokens::from_parts(tokens(0..1), revocations(1..10_000)),
         ] {
-            let with = |more| full.merged(&more).check(&full);
-            assert!(with(ClusterTokens::of(tokens(20_000..20_001), [])).is_err());
-            assert_eq!(with(ClusterTokens::of([], revocations([0]))), Ok(()));
+            let with = |more| full.merged(&more).check_size_limits(&full);
+            assert!(with(ClusterTokens::from_parts(tokens(20_000..20_001), [])).is_err());
+            assert_eq!(with(ClusterTokens::from_parts([], revocations([0]))), Ok(()));
         }
     }
 }

@@ -23,14 +23,14 @@ impl Member {
     pub fn parse(uri: &str) -> Option<Self> {
         let mut parts = uri.strip_prefix(SCHEME)?.split('/');
         let (cluster, role, node) = (parts.next()?, parts.next()?, parts.next()?);
-        let whole = parts.next().is_none() && !cluster.is_empty() && is_id(node);
+        let whole = parts.next().is_none() && !cluster.is_empty() && is_valid_node_id(node);
         let role = Role::parse(role)?;
         whole.then(|| Self { cluster: cluster.to_owned(), role, node: node.to_owned() })
     }
 }
 
 /// Returns whether `text` is not empty and contains only the characters allowed in a NODE_ID.
-fn is_id(text: &str) -> bool {
+fn is_valid_node_id(text: &str) -> bool {
     let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
     !text.is_empty() && text.bytes().all(letter)
 }

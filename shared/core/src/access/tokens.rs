@@ -113,12 +113,12 @@ impl TokenList {
     pub fn revoke(&mut self, name: &str) -> Option<Entry> {
         let entry = self.entries.remove(self.entries.iter().position(|one| one.name == name)?);
         self.revoked.drain(..self.revoked.len().saturating_sub(REVOKED_IN_FILE - 1));
-        self.revoked.push(entry.revocation());
+        self.revoked.push(entry.revocation_id());
         Some(entry)
     }
 
     /// Splits the list into unscoped and prefix-scoped tokens, which are stored in separate files.
-    pub fn apart(&self) -> (Self, Self) {
+    pub fn split_by_prefix_scope(&self) -> (Self, Self) {
         let (limited, all) =
             self.entries.iter().cloned().partition(|entry| !entry.prefixes.is_empty());
         let all = Self { entries: all, revoked: self.revoked.clone() };
@@ -126,10 +126,10 @@ impl TokenList {
     }
 
     /// Formats the list as the text of a file.
-    pub fn print(&self) -> String {
+    pub fn serialize_text(&self) -> String {
         let mut text = "# right  name  sha-256 of the token  ends (s since 1970)\n".to_owned();
         let revoked = self.revoked.iter().map(|one| format!("{REVOKED}{one:032x}"));
-        for line in self.entries.iter().map(Entry::line).chain(revoked) {
+        for line in self.entries.iter().map(Entry::format_line).chain(revoked) {
             text.push_str(&line);
             text.push('\n');
         }
@@ -138,8 +138,9 @@ impl TokenList {
 
     /// Returns two space-separated lists: the sorted token fingerprints, and the token names in the
     /// same order. They show whether two token lists differ without revealing the tokens.
-    pub fn marks(&self) -> (String, String) {
-        let mut all: Vec<_> = self.entries.iter().map(|one| (one.mark(), &*one.name)).collect();
+    pub fn fingerprints_and_names(&self) -> (String, String) {
+        let mut all: Vec<_> =
+            self.entries.iter().map(|one| (one.fingerprint(), &*one.name)).collect();
         all.sort();
         let (marks, names): (Vec<_>, Vec<_>) = all.into_iter().unzip();
         (marks.join(" "), names.join(" "))
@@ -159,18 +160,18 @@ impl TokenList {
 }
 
 impl Entry {
-    /// Fingerprint for [`TokenList::marks`]: the right and the beginning of the hash.
-    pub fn mark(&self) -> String {
+    /// Fingerprint for [`TokenList::fingerprints_and_names`]: the right and the beginning of the hash.
+    pub fn fingerprint(&self) -> String {
         let (beginning, _) = self.hash.split_at(MARK_BYTES);
         format!("{}:{}", self.right, hex(beginning))
     }
 
     /// Returns the id that identifies this token in a revocation.
-    pub fn revocation(&self) -> Revocation {
+    pub fn revocation_id(&self) -> Revocation {
         self.hash.first_chunk().map_or(0, |half| Revocation::from_be_bytes(*half))
     }
 
-    pub(super) fn line(&self) -> String {
+    pub(super) fn format_line(&self) -> String {
         let Self { right, name, hash, ends_s, prefixes } = self;
         let ends = ends_s.map_or_else(|| "never".to_owned(), |s| s.to_string());
         let limits = if prefixes.is_empty() { "" } else { " " };
@@ -264,7 +265,7 @@ mod tests {
         let limited = Entry { prefixes, ..entry("web", 1, None) };
         let entries = vec![entry("ci", 7, None), entry("bot@x", 255, Some(9)), limited];
         let list = TokenList { entries, revoked: vec![u128::MAX, 7] };
-        assert_eq!(TokenList::parse(&list.print()), Ok(list));
+        assert_eq!(TokenList::parse(&list.serialize_text()), Ok(list));
     }
 
     #[test]
@@ -327,7 +328,9 @@ mod tests {
     fn fingerprints_depend_on_rights_but_not_on_order() {
         let a = entry("a", 1, None);
         let b = entry("b", 2, Some(9));
-        let list = |entries: Vec<Entry>| TokenList { entries, revoked: Vec::new() }.marks().0;
+        let list = |entries: Vec<Entry>| {
+            TokenList { entries, revoked: Vec::new() }.fingerprints_and_names().0
+        };
         assert_eq!(list(vec![a.clone(), b.clone()]), "writer:01010101 writer:02020202");
         assert_eq!(list(vec![b.clone(), a.clone()]), list(vec![a.clone(), b]));
         assert_ne!(list(vec![Entry { right: Right::Admin, ..a.clone() }]), list(vec![a]));

@@ -19,14 +19,14 @@ use super::op::{Condition, Op, Value};
 
 /// Returns whether a node should finish this edit even if its caller goes away.
 pub fn should_finish_without_caller(edit: &Edit) -> bool {
-    edit.deletes() || edit.replaces()
+    edit.deletes() || edit.is_unconditional_write()
 }
 
 /// Returns the edit to execute in place of one whose caller left before it could start.
 ///
 /// The caller may have written a newer value since, which `known` would include. So a write only
 /// evicts the key.
-pub fn for_late_start(edit: Edit) -> Edit {
+pub fn replacement_for_abandoned_edit(edit: Edit) -> Edit {
     if edit.deletes() {
         return edit;
     }
@@ -35,7 +35,7 @@ pub fn for_late_start(edit: Edit) -> Edit {
 
 /// Returns an operation that removes the value outdated by `op`, provided that the value was set at
 /// or before version `bound`.
-pub fn removal(op: &Op, bound: u64) -> Op {
+pub fn outdated_value_removal(op: &Op, bound: u64) -> Op {
     let edit = op.action.edit();
     let kind = if let EditKind::Remove { up_to, if_evictable } = edit.kind {
         EditKind::Remove { up_to: up_to.min(bound), if_evictable }
@@ -46,7 +46,7 @@ pub fn removal(op: &Op, bound: u64) -> Op {
         return Op { request: op.request, action: Edit { kind, ..edit }.into() };
     }
     // The eviction has its own id, so that the caller can still repeat the write.
-    Op::named(op.request, Edit { kind, expiry: Expiry::Kept, fence: None, ..edit }.into())
+    Op::with_derived_id(op.request, Edit { kind, expiry: Expiry::Kept, fence: None, ..edit }.into())
 }
 
 /// The next step in finishing an abandoned write.
@@ -54,10 +54,10 @@ pub fn removal(op: &Op, bound: u64) -> Op {
 pub enum WriteStep {
     /// The key already has the new value.
     Done,
-    /// Executes this conditional write.
+    /// The node executes this conditional write.
     Replace(Op),
-    /// Executes the [`removal`]. If the key is missing, the removal still cancels a load of the old
-    /// value.
+    /// The node executes the [`outdated_value_removal`]. If the key is missing, the removal still cancels a load
+    /// of the old value.
     Evict,
 }
 

@@ -29,16 +29,16 @@ const VERSIONS_PER_MS: u64 = 1 << 10;
 /// version that it knows is `found`.
 ///
 /// The next version is then higher than all versions assigned before `wall_ms`.
-pub fn skip_to(wall_ms: u64, found: u64) -> u64 {
+pub fn versions_to_skip_after_loss(wall_ms: u64, found: u64) -> u64 {
     let next = wall_ms.saturating_mul(VERSIONS_PER_MS);
-    // If the clock was set back, it cannot be used.
+    // If the clock was set back, it cannot supply a higher version, so skip a fixed number.
     if next > found { next - found } else { SKIP_ANEW }
 }
 
 /// Tracks which epoch and sessions may write, and the version of the last change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WriteFence<P: Ord, N: Ord> {
-    /// The epoch in which writes are accepted; 0: none.
+    /// The epoch in which writes are accepted, or 0 if there is none.
     serving: u64,
     /// The first generation that may write, per partition and node.
     fences: VecMap<P, VecMap<N, u64>>,
@@ -49,7 +49,7 @@ pub struct WriteFence<P: Ord, N: Ord> {
 /// The state of a key: its item, and the last write with its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct KeyState<I, V, Out> {
-    /// The item.
+    /// The key's current value and version.
     pub item: Item<V>,
     /// The id and outcome of the last write that changed the key.
     pub last: Option<(I, Option<Out>)>,
@@ -79,12 +79,12 @@ impl<P: Ord, N: Ord> Default for WriteFence<P, N> {
 
 impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
     /// Returns the epoch in which writes are accepted, or 0 if there is none.
-    pub fn serving(&self) -> u64 {
+    pub fn serving_epoch(&self) -> u64 {
         self.serving
     }
 
     /// Returns the version of the last change, which is also the version of every absent key.
-    pub fn versions(&self) -> u64 {
+    pub fn latest_version(&self) -> u64 {
         self.versions
     }
 
@@ -126,12 +126,12 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
 
     /// Refuses all writes until the next [`take_over`](Self::take_over), and sets the version
     /// counter to `versions`.
-    pub fn shut(&mut self, versions: u64) {
+    pub fn refuse_all_writes(&mut self, versions: u64) {
         *self = Self { serving: 0, fences: VecMap::new(), versions };
     }
 
     /// Decides whether to execute a write to a key in `partition` whose state is `known`. This
-    /// changes nothing, so call [`took`](Self::took) after executing the write.
+    /// changes nothing, so call [`record_write`](Self::record_write) after executing the write.
     pub fn decide_write<I: PartialEq, O: Operation>(
         &self,
         partition: &P,
@@ -150,14 +150,14 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
             Change::Put(item) => WriteDecision::Take { changed: Some(item.clone()), outcome: None },
             Change::Apply(change) => {
                 let (changed, outcome) = change.apply(&known.item);
-                let changed = changed.item(self.versions.saturating_add(1));
+                let changed = changed.resulting_item(self.versions.saturating_add(1));
                 WriteDecision::Take { changed, outcome: Some(outcome) }
             }
         }
     }
 
     /// Records that a write was executed and the key has this version.
-    pub fn took(&mut self, version: u64) {
+    pub fn record_write(&mut self, version: u64) {
         self.versions = self.versions.max(version);
     }
 
@@ -201,8 +201,10 @@ impl<N: Ord + Clone, V: Clone, Out: Clone> OneKey<N, V, Out> {
 
     /// Expires the key, as the clock of the backing store would.
     pub(super) fn expire(&mut self) {
-        self.known =
-            KeyState { item: Item { version: self.gate.versions(), value: None }, last: None };
+        self.known = KeyState {
+            item: Item { version: self.gate.latest_version(), value: None },
+            last: None,
+        };
     }
 
     pub(super) fn write<O: Operation<Value = V, Outcome = Out>>(
@@ -216,7 +218,7 @@ impl<N: Ord + Clone, V: Clone, Out: Clone> OneKey<N, V, Out> {
             WriteDecision::Repeated(outcome) => outcome,
             WriteDecision::Take { changed, outcome } => {
                 if let Some(item) = changed {
-                    self.gate.took(item.version);
+                    self.gate.record_write(item.version);
                     self.known.item = item;
                     self.known.last = Some((id, outcome.clone()));
                 }
@@ -293,7 +295,7 @@ mod tests {
         assert_eq!(add(&mut backing, second, 3, 1), WriteResult::Fenced);
         assert!(!backing.gate.fence(&(), &"a", second, 0), "a home of the past fences nobody off");
         assert_eq!(add(&mut backing, Session { epoch: 2, generation: 1 }, 4, 1), done_result(2, 2));
-        backing.gate.shut(100);
+        backing.gate.refuse_all_writes(100);
         assert_eq!(
             backing.write(&Writer::Home(0), ("a", 5), &Change::Apply(Add(1))),
             WriteResult::Fenced
@@ -308,12 +310,26 @@ mod tests {
     #[test]
     fn versions_after_data_loss_exceed_all_earlier_versions() {
         let (then, now) = (1_800_000_000_000, 1_800_000_060_000);
-        let first = skip_to(then, 0);
+        let first = versions_to_skip_after_loss(then, 0);
         let given = first + 60_000 * 1_000;
-        assert!(skip_to(now, 0) > given, "it has forgotten a million changes a second");
-        assert_eq!(given + skip_to(now, given), skip_to(now, 0), "or some of them");
-        assert_eq!(skip_to(then - 1, first), SKIP_ANEW, "the clock was put back");
-        assert!(skip_to(5_000_000_000_000, 0) < 1 << 53, "a number to every client");
+        assert!(
+            versions_to_skip_after_loss(now, 0) > given,
+            "it has forgotten a million changes a second"
+        );
+        assert_eq!(
+            given + versions_to_skip_after_loss(now, given),
+            versions_to_skip_after_loss(now, 0),
+            "or some of them"
+        );
+        assert_eq!(
+            versions_to_skip_after_loss(then - 1, first),
+            SKIP_ANEW,
+            "the clock was put back"
+        );
+        assert!(
+            versions_to_skip_after_loss(5_000_000_000_000, 0) < 1 << 53,
+            "a number to every client"
+        );
     }
 
     #[test]
@@ -323,7 +339,7 @@ mod tests {
         backing.gate.take_over(1, 0);
         assert_eq!(add(&mut backing, by, 1, 1), done_result(1, 1));
         assert!(backing.gate.fence(&(), &"b", by, SKIP) && backing.gate.fence(&(), &"b", by, SKIP));
-        assert_eq!(backing.gate.versions(), 1 + SKIP, "a repetition passes none over");
+        assert_eq!(backing.gate.latest_version(), 1 + SKIP, "a repetition passes none over");
         assert_eq!(add(&mut backing, by, 2, 1), done_result(2 + SKIP, 2));
         let other = Session { epoch: 2, generation: 1 };
         assert!(!backing.gate.fence(&(), &"b", other, SKIP));

@@ -69,16 +69,16 @@ pub enum Command {
     },
     /// Refuses writes of this session, and of earlier sessions of the node, to this partition.
     Fence {
-        /// The partition.
+        /// The partition in which the session's writes are refused.
         partition: u16,
-        /// The node.
+        /// The node that owns the session.
         node: Name,
-        /// The session.
+        /// The latest session whose writes are refused.
         session: Session,
         /// Number of versions to skip: the session may have used some that are now lost.
         skip: u64,
     },
-    /// Replaces the view with this epoch.
+    /// Replaces the current cache view with `view`, if the current view has the given epoch.
     Replace {
         /// Epoch of the view to replace.
         epoch: u64,
@@ -87,9 +87,10 @@ pub enum Command {
     },
     /// From now on, accepts writes only in this epoch.
     TakeOver {
-        /// The epoch; it must be that of the current view.
+        /// The epoch to take over, which must be that of the current view.
         epoch: u64,
-        /// Number of versions to skip: some of earlier epochs may be lost.
+        /// Number of versions to skip, because some that were assigned in earlier epochs may be
+        /// lost.
         skip: u64,
     },
     /// Evicts keys that no node has a copy of. This and all later variants require at least format
@@ -114,7 +115,7 @@ pub enum Command {
     Claim {
         /// The key.
         key: Key,
-        /// Id of the request: a repetition gets the same ticket.
+        /// The request id. A retry with the same id gets the same ticket.
         id: WriteId,
         /// How long the load lasts unless it is renewed.
         lease_ms: u64,
@@ -151,7 +152,7 @@ pub enum Command {
     Batch(WriteBatch),
     /// Logs how long a node's [leases](super::readers) may be. Since format 6, and only on Raft.
     RecordLease {
-        /// The node.
+        /// The node that holds the leases.
         holder: SenderId,
         /// The length of the lease in milliseconds.
         lease_ms: u64,
@@ -286,10 +287,10 @@ pub enum Query {
         /// Start after this key.
         after: Option<Key>,
     },
-    /// The version at which the value of a key was stored. A new time to live does not change it.
-    /// Since format 6, like all that follow.
+    /// Returns the version at which a key's value was stored, which a new time to live does not
+    /// change. This and all later variants require format 6.
     ValueVersion(Key),
-    /// Several keys, from one state of the store. Only on Raft.
+    /// Reads several keys from one consistent state of the store. Only supported on Raft.
     Items(Vec<Key>),
     /// The progress of the removal with this id. Only on Raft.
     Removal(u64),
@@ -341,7 +342,7 @@ pub enum QueryResult {
     Keys {
         /// One page; it may be shorter than the limit even if there are more keys.
         keys: Vec<KeyView>,
-        /// There are more keys.
+        /// Whether more keys follow this page.
         more: bool,
     },
     /// Result of `Size`.
@@ -398,18 +399,18 @@ pub struct Size {
     pub keys: u64,
     /// Bytes in use, including overhead.
     pub bytes: u64,
-    /// Limit in bytes; 0: none.
+    /// The size limit in bytes, or 0 if there is none.
     pub limit: u64,
 }
 
 /// A heartbeat; the reply is [`HeartbeatReply`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HeartbeatRequest {
-    /// The node.
+    /// The node that sends the heartbeat.
     pub member: Member,
     /// Increases with each heartbeat.
     pub count: u64,
-    /// The last heartbeat: the node is leaving.
+    /// Whether this is the node's last heartbeat, because it is leaving.
     pub leaves: bool,
 }
 

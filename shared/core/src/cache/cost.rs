@@ -4,7 +4,7 @@
 //! They decide which writes fit, so all nodes must use the same ones: a change needs a new format.
 
 use super::op::{Key, Value};
-use crate::limits::memory::{SHARED, allocated};
+use crate::limits::memory::{SHARED, allocation_size};
 
 /// The maximum length of a number. Shorter values count as this long, so that an increment never
 /// needs more room.
@@ -22,22 +22,22 @@ const MARK: u64 = 260;
 pub(super) const ENTRY_OVERHEAD: u64 = RECORD + EXPIRY;
 
 /// Returns the memory used by the text of a key.
-pub fn of_key(key: &Key) -> u64 {
-    allocated(SHARED + key.as_str().len())
+pub fn key_bytes(key: &Key) -> u64 {
+    allocation_size(SHARED + key.as_str().len())
 }
 
 /// Returns the memory used by the bytes and the tags of a value.
-pub fn of_value(value: &Value) -> u64 {
-    let tags = value.tags.iter().map(|tag| TAG + allocated(SHARED + tag.as_str().len()));
-    allocated(SHARED + value.bytes.as_slice().len().max(NUMBER)) + tags.sum::<u64>()
+pub fn value_bytes(value: &Value) -> u64 {
+    let tags = value.tags.iter().map(|tag| TAG + allocation_size(SHARED + tag.as_str().len()));
+    allocation_size(SHARED + value.bytes.as_slice().len().max(NUMBER)) + tags.sum::<u64>()
 }
 
 /// Returns the total memory used by a key in the backing store.
-pub(super) fn of_record(key: &Key, value: &Value, expires: bool) -> u64 {
-    RECORD + of_key(key) + of_value(value) + if expires { EXPIRY } else { 0 }
+pub(super) fn record_bytes(key: &Key, value: &Value, expires: bool) -> u64 {
+    RECORD + key_bytes(key) + value_bytes(value) + if expires { EXPIRY } else { 0 }
 }
 
 /// Returns the memory used by a key's mark, which holds its fence and its load.
-pub(super) fn of_mark(key: &Key) -> u64 {
-    MARK + of_key(key)
+pub(super) fn mark_bytes(key: &Key) -> u64 {
+    MARK + key_bytes(key)
 }

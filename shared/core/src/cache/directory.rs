@@ -19,7 +19,7 @@ pub type RequestId = u64;
 /// A request to the home of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum HomeRequest<O> {
-    /// A cache line, in shared or exclusive mode.
+    /// Requests a cache line in shared or exclusive mode.
     Line(Right),
     /// Execute a change at the home itself.
     Execute(O),
@@ -43,7 +43,7 @@ pub struct Request<N, O> {
 pub enum HomeEffect<N, V, O> {
     /// Revoke the line of this session of this node.
     Revoke {
-        /// The node.
+        /// The node whose line is revoked.
         from: N,
         /// The node's session.
         session: Session,
@@ -54,19 +54,19 @@ pub enum HomeEffect<N, V, O> {
         /// The right that the node keeps, if any.
         take: RevokeKind,
     },
-    /// Fence off the session in the backing store, then call [`Entry::fenced`].
+    /// Fence off the session in the backing store, then call [`Entry::on_session_fenced`].
     Fence {
-        /// The node.
+        /// The node whose session is fenced off.
         node: N,
         /// The session that has ended.
         session: Session,
     },
-    /// Read the key from the backing store, then call [`Entry::read`].
+    /// Read the key from the backing store, then call [`Entry::on_store_read`].
     Read {
         /// The request being served.
         request: RequestId,
     },
-    /// Execute a change in the backing store, then call [`Entry::executed`].
+    /// Execute a change in the backing store, then call [`Entry::on_change_executed`].
     Execute {
         /// The request being served.
         request: RequestId,
@@ -89,7 +89,7 @@ pub enum HomeEffect<N, V, O> {
         /// Id of the request.
         request: RequestId,
     },
-    /// No node has a copy any more.
+    /// Reports that a `Clear` request has finished, so no node has a copy of the key any more.
     Cleared {
         /// Id of the request.
         request: RequestId,
@@ -111,11 +111,11 @@ enum Holders<N> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Stage {
-    /// Waiting for revocations.
+    /// The request is waiting for revocations to be acknowledged.
     Revoking,
-    /// Waiting for this many fences.
+    /// The request is waiting for this many sessions to be fenced off.
     Fencing(usize),
-    /// Waiting for the backing store.
+    /// The request is waiting for the backing store.
     BackingStore,
 }
 
@@ -131,7 +131,7 @@ struct ActiveRequest<N, O> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Entry<N, O> {
     holders: Holders<N>,
-    /// Version and presence of the item that the holders got.
+    /// The version of the item that was granted to the holders, and whether the key existed.
     given: Option<(u64, bool)>,
     /// Sessions that ended while they had the right to write.
     unfenced: Vec<(N, Session)>,
@@ -156,7 +156,7 @@ type Effects<N, V, O> = Vec<HomeEffect<N, V, O>>;
 impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// Handles a new request. If it is for a line and its session has already ended, it is
     /// refused.
-    pub fn request<V>(
+    pub fn on_request<V>(
         &mut self,
         numbers: &mut Sequences,
         live: &impl Fn(&N) -> Option<Session>,
@@ -169,7 +169,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles the acknowledgement of a revocation. Late and repeated ones have no effect.
-    pub fn acknowledged<V>(&mut self, node: &N, id: u64, kept: bool) -> Effects<N, V, O> {
+    pub fn on_revocation_ack<V>(&mut self, node: &N, id: u64, kept: bool) -> Effects<N, V, O> {
         let mut out = Vec::new();
         let is_awaited = self.awaits_ack(node, id);
         let Some(serving) = self.serving.as_mut().filter(|_| is_awaited) else { return out };
@@ -180,7 +180,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles the end of a session: it has expired, or the node has opened a new one.
-    pub fn session_over<V>(&mut self, node: &N, session: Session) -> Effects<N, V, O> {
+    pub fn on_session_end<V>(&mut self, node: &N, session: Session) -> Effects<N, V, O> {
         let mut out = Vec::new();
         let held = match &self.holders {
             Holders::Shared(sharers) => sharers.get(node),
@@ -202,7 +202,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles a notice that a node has dropped the line of this grant.
-    pub fn evicted(&mut self, node: &N, gid: GrantId) {
+    pub fn on_line_evicted(&mut self, node: &N, gid: GrantId) {
         let same = match &self.holders {
             Holders::Shared(sharers) => sharers.get(node).is_some_and(|holder| holder.gid == gid),
             Holders::Exclusive(owner, holder) => owner == node && holder.gid == gid,
@@ -213,7 +213,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles the confirmation that the session is fenced off.
-    pub fn fenced<V>(&mut self, node: &N, session: Session) -> Effects<N, V, O> {
+    pub fn on_session_fenced<V>(&mut self, node: &N, session: Session) -> Effects<N, V, O> {
         let mut out = Vec::new();
         let before = self.unfenced.len();
         self.unfenced.retain(|one| (&one.0, one.1) != (node, session));
@@ -231,7 +231,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles the item read from the backing store.
-    pub fn read<V: Clone>(
+    pub fn on_store_read<V: Clone>(
         &mut self,
         numbers: &mut Sequences,
         live: &impl Fn(&N) -> Option<Session>,
@@ -266,7 +266,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles a failed read of the backing store: the request gets no grant.
-    pub fn unread<V>(
+    pub fn on_store_read_failed<V>(
         &mut self,
         numbers: &mut Sequences,
         live: &impl Fn(&N) -> Option<Session>,
@@ -280,7 +280,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Handles the result of a change that the home executed.
-    pub fn executed<V>(
+    pub fn on_change_executed<V>(
         &mut self,
         numbers: &mut Sequences,
         live: &impl Fn(&N) -> Option<Session>,
@@ -297,7 +297,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     /// changed it since. 0 means that the key did not exist.
     ///
     /// If `session` is `None`, any session of the node matches.
-    pub fn given_to(&self, node: &N, session: Option<Session>) -> Option<u64> {
+    pub fn version_granted_to(&self, node: &N, session: Option<Session>) -> Option<u64> {
         let Holders::Exclusive(owner, holder) = &self.holders else { return None };
         let has = owner == node && session.is_none_or(|session| holder.session == session);
         has.then(|| self.given.map_or(0, |(version, _)| version))
@@ -314,7 +314,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     }
 
     /// Returns the request whose change the backing store is executing.
-    pub fn executing(&self) -> Option<RequestId> {
+    pub fn executing_request(&self) -> Option<RequestId> {
         let serving = self.serving.as_ref().filter(|one| one.stage == Stage::BackingStore)?;
         matches!(serving.request.want, HomeRequest::Execute(_)).then_some(serving.request.id)
     }
@@ -324,7 +324,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     pub fn may_have_write_in_flight(&self) -> bool {
         matches!(self.holders, Holders::Exclusive(..))
             || !self.unfenced.is_empty()
-            || self.executing().is_some()
+            || self.executing_request().is_some()
     }
 
     /// Records the version that an owner keeps after a downgrade. Call this before handling the
@@ -346,7 +346,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
 
     /// Returns the number of requests queued behind the current one, or `None` if no request is
     /// being served.
-    pub fn waiting(&self) -> Option<usize> {
+    pub fn queued_request_count(&self) -> Option<usize> {
         self.serving.as_ref().map(|_| self.queue.len())
     }
 

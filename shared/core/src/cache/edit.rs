@@ -48,7 +48,7 @@ pub enum EditKind {
     /// Sets the value. Unlike `Set`, the condition `Absent` does not pin the key (protect it from
     /// eviction as a lock), because here the condition only validates an earlier read.
     Store(Value),
-    /// Deletes the key unless it was created or overwritten after version `up_to`, which makes the
+    /// Deletes the key unless it was created or overwritten after version `max_up_to`, which makes the
     /// edit safe to delay or repeat. Since format 4.
     #[doc(hidden)]
     Remove {
@@ -78,7 +78,7 @@ impl Edit {
     }
 
     /// Returns whether this is an unconditional write, whose value does not depend on the old one.
-    pub(super) fn replaces(&self) -> bool {
+    pub(super) fn is_unconditional_write(&self) -> bool {
         matches!(self.kind, EditKind::Set(_) | EditKind::Store(_))
             && self.condition == Condition::Always
     }
@@ -214,7 +214,7 @@ fn parse_integer(bytes: &[u8]) -> Option<i64> {
 /// # Errors
 /// `InvalidArgument` or `LimitReached`; the message has the value and the limit.
 pub fn check(action: &Action) -> Result<(), Fault> {
-    check_within(action, TTL_MAX_MS)
+    check_with_ttl_limit(action, TTL_MAX_MS)
 }
 
 /// Like [`check`], but for use on a node, which accepts times to live of up to
@@ -223,10 +223,10 @@ pub fn check(action: &Action) -> Result<(), Fault> {
 /// # Errors
 /// See [`check`].
 pub fn check_stored(action: &Action) -> Result<(), Fault> {
-    check_within(action, TTL_STORED_MAX_MS)
+    check_with_ttl_limit(action, TTL_STORED_MAX_MS)
 }
 
-fn check_within(action: &Action, ttl_max_ms: u64) -> Result<(), Fault> {
+fn check_with_ttl_limit(action: &Action, ttl_max_ms: u64) -> Result<(), Fault> {
     let bad = |text: String, hint: &str| Err(Fault::new(Code::InvalidArgument, text).hint(hint));
     if let Some(value) = action.value() {
         let bytes = value.bytes.as_slice().len();

@@ -51,8 +51,8 @@ const SAMPLE_MIN: u64 = 64;
 /// Number of adjacent keys in the eviction order that are sampled together. Adjacent keys are
 /// cheaper to fetch, but tend to be alike.
 const RUN_LENGTH: u64 = 16;
-/// The most recently changed keys count as young. Their share of all evictable keys is one divided
-/// by this number.
+/// The most recently changed `1 / YOUNG_DIVISOR` of the evictable keys count as young, and are
+/// normally not sampled for eviction.
 const YOUNG_DIVISOR: u64 = 10;
 
 /// What a full cache does. Append only: the variant's number is stored on disk.
@@ -174,8 +174,9 @@ pub struct Candidate {
 /// the number of keys.
 pub type Run = (u64, u64);
 
-/// Returns how many of `all` evictable keys are not young.
-pub(super) const fn old_keys(all: u64) -> u64 {
+/// Returns how many of `all` evictable keys are old, which means not among the most recently
+/// changed.
+pub(super) const fn old_key_count(all: u64) -> u64 {
     all - all.div_ceil(YOUNG_DIVISOR)
 }
 
@@ -183,9 +184,9 @@ pub(super) const fn old_keys(all: u64) -> u64 {
 ///
 /// `is_urgent` means that a write is waiting, so young keys are sampled if there are no others.
 /// `random` supplies the random bits.
-pub fn sample(usage: &Usage, bytes: u64, is_urgent: bool, random: u64) -> Vec<Run> {
+pub fn choose_sample_ranges(usage: &Usage, bytes: u64, is_urgent: bool, random: u64) -> Vec<Run> {
     let all = usage.evictable;
-    let old = old_keys(all);
+    let old = old_key_count(all);
     if old == 0 {
         return if is_urgent && all > 0 { vec![(0, all)] } else { Vec::new() };
     }
@@ -242,7 +243,7 @@ mod tests {
     fn sample_has_no_duplicate_or_young_keys() {
         for keys in (0..3_000).chain([1_000_000]) {
             for (bytes, random) in [(1, 0), (20_000, 7), (u64::MAX, u64::MAX)] {
-                let runs = sample(&usage(keys), bytes, false, random);
+                let runs = choose_sample_ranges(&usage(keys), bytes, false, random);
                 let mut end = 0;
                 for (first, count) in &runs {
                     assert!(*first >= end, "{keys}: {runs:?}");
@@ -253,7 +254,11 @@ mod tests {
                 assert_eq!(runs.is_empty(), keys < 2);
             }
         }
-        assert_eq!(sample(&usage(1), 1, true, 0), [(0, 1)], "a write waits for the last key");
+        assert_eq!(
+            choose_sample_ranges(&usage(1), 1, true, 0),
+            [(0, 1)],
+            "a write waits for the last key"
+        );
     }
 
     #[test]

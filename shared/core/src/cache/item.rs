@@ -36,18 +36,18 @@ pub struct Item<V> {
 /// The right that a cache line gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Right {
-    /// Read; other nodes may have copies too.
+    /// The node may read the key, and other nodes may have copies too.
     Shared,
-    /// Read and write; no other node has a copy.
+    /// The node may read and write the key, and no other node has a copy.
     Exclusive,
 }
 
 /// The right that remains after a revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RevokeKind {
-    /// Read access: only the right to write is revoked.
+    /// Only the right to write is revoked, so the node keeps read access.
     Downgrade,
-    /// None: the line is revoked completely.
+    /// The line is revoked completely, so the node keeps no access.
     Invalidate,
 }
 
@@ -64,7 +64,7 @@ pub enum Changed<V> {
 
 impl<V> Changed<V> {
     /// Returns the item after the change, with this version, or `None` if nothing changed.
-    pub(super) fn item(self, version: u64) -> Option<Item<V>> {
+    pub(super) fn resulting_item(self, version: u64) -> Option<Item<V>> {
         let value = match self {
             Self::Not => return None,
             Self::To(value) => Some(value),
@@ -78,9 +78,9 @@ impl<V> Changed<V> {
 /// on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Expiry {
-    /// Unchanged.
+    /// The time to live is unchanged.
     Kept,
-    /// Removed: the key does not expire.
+    /// The time to live is removed, so the key does not expire.
     Never,
     /// The key expires after this many milliseconds.
     After(u64),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::protocol::fault::Fault;
-use crate::protocol::name::{NAME_MAX, Name, checked, checked_text};
+use crate::protocol::name::{NAME_MAX, Name, checked_text, validate_text};
 
 /// Maximum length of a key in bytes.
 pub const KEY_MAX: usize = 1_024;
@@ -23,7 +23,7 @@ impl Key {
     /// # Errors
     /// Returns `InvalidArgument`, naming the rule that `text` violates.
     pub fn parse(what: &str, text: &str) -> Result<Self, Fault> {
-        checked(what, text, "key", KEY_MAX).map(Self)
+        validate_text(what, text, "key", KEY_MAX).map(Self)
     }
 
     /// Converts the key to a name. Returns `None` if it is longer than 255 bytes.

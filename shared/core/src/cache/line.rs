@@ -41,7 +41,7 @@ struct Cached<V> {
     /// When the value expires.
     until: Option<u64>,
     dirty: bool,
-    /// The backing store never again assigns a version up to and including this number.
+    /// The highest version that the backing store is guaranteed never to assign again.
     base: u64,
 }
 
@@ -74,7 +74,8 @@ struct PendingWrite {
     flush: Option<u64>,
 }
 
-/// A key at a node. `Default`: the node has no copy, and nothing is pending.
+/// The state of one key at one node. In the default state, the node has no copy and nothing is
+/// pending.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Line<V, O> {
     held: Option<Cached<V>>,
@@ -413,7 +414,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         };
         let (changed, outcome) = change.apply(&held.item);
         let version = held.next_version();
-        if let Some(item) = changed.item(version) {
+        if let Some(item) = changed.resulting_item(version) {
             if !held.dirty && !env.noting.dirty(version) {
                 return false;
             }

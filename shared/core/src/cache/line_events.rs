@@ -10,10 +10,10 @@ pub type Waiter = u64;
 /// When changes are written to the backing store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum WritePolicy {
-    /// Before they are acknowledged (write-through).
+    /// Changes are written before they are acknowledged (write-through).
     #[default]
     Through,
-    /// Some time after they are acknowledged (write-back).
+    /// Changes are written some time after they are acknowledged (write-back).
     Back,
 }
 
@@ -26,7 +26,7 @@ pub enum Change<V, O> {
     Put(Item<V>),
 }
 
-/// A revocation.
+/// A home node's request that a node give up or downgrade its cache line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Revocation {
     /// Id for the acknowledgement.
@@ -35,11 +35,11 @@ pub struct Revocation {
     pub session: Session,
     /// All grants up to this one are revoked.
     pub upto: GrantId,
-    /// The right that remains.
+    /// Whether the node keeps read access or loses the line completely.
     pub take: RevokeKind,
 }
 
-/// A grant by a home.
+/// A home node's reply that gives a node the right to cache a key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Grant<V> {
     /// Id of the request that the grant answers.
@@ -89,7 +89,7 @@ pub enum Effect<V, O: Operation> {
         request: u64,
         /// The requested right.
         right: Right,
-        /// The session.
+        /// The session in which the line is requested.
         session: Session,
     },
     /// Write to the backing store with the right of this session, and retry until it answers.
@@ -98,7 +98,7 @@ pub enum Effect<V, O: Operation> {
         id: u64,
         /// What to write.
         change: Change<V, O>,
-        /// The session.
+        /// The session that authorizes the write.
         session: Session,
     },
     /// Answer a read.
@@ -130,7 +130,7 @@ pub enum Effect<V, O: Operation> {
     Acknowledge {
         /// Id of the revocation.
         id: u64,
-        /// The node keeps read access.
+        /// Whether the node keeps read access.
         kept: bool,
     },
     /// An acknowledged change is lost or may be lost (only with write-back).
@@ -173,11 +173,11 @@ pub enum LineState {
     E,
     /// Modified: changed, and not in the backing store yet.
     M,
-    /// Requested for reading.
+    /// The line has been requested for reading, and the grant has not arrived yet.
     IsD,
-    /// Requested for writing.
+    /// The line has been requested for writing, and the grant has not arrived yet.
     ImD,
-    /// Shared, and requested for writing.
+    /// The line is shared, and the node is waiting for the right to write.
     SmD,
     /// A change is being written to the backing store.
     Ew,

@@ -66,7 +66,7 @@ impl Node {
 
     /// Delivers an exclusive grant of the key at `version`, when the store's version counter is
     /// `after`.
-    fn granted(&mut self, session: Session, version: u64, after: u64) -> Effects {
+    fn deliver_exclusive_grant(&mut self, session: Session, version: u64, after: u64) -> Effects {
         let request = self.ids;
         let right = Right::Exclusive;
         let gid = GrantId { epoch: 1, seq: session.generation };
@@ -76,7 +76,7 @@ impl Node {
     }
 }
 
-fn changed(version: u64) -> Effects {
+fn changed_effects(version: u64) -> Effects {
     vec![Effect::Changed { waiter: 7, outcome: (), version }]
 }
 
@@ -84,8 +84,12 @@ fn changed(version: u64) -> Effects {
 fn change_is_written_through_if_the_journal_is_full() {
     let mut node = Node::default();
     node.change(FIRST, 1);
-    assert_eq!(node.granted(FIRST, 3, 8), changed(9), "behind all that the memory gave out");
-    assert_eq!(node.change(FIRST, 2), changed(10));
+    assert_eq!(
+        node.deliver_exclusive_grant(FIRST, 3, 8),
+        changed_effects(9),
+        "behind all that the memory gave out"
+    );
+    assert_eq!(node.change(FIRST, 2), changed_effects(10));
     assert_eq!(node.notes.noted, [9], "one note until it is written");
     let written = node.step(FIRST, Line::flush);
     let [Effect::Write { id, change: Change::Put(item), .. }] = &written[..] else {
@@ -115,7 +119,10 @@ fn change_fails_as_contended_if_its_grant_is_revoked_before_arrival() {
     node.step(FIRST, |line, env| {
         line.revoke(env, Revocation { id: 1, session: FIRST, upto, take })
     });
-    assert_eq!(node.granted(FIRST, 3, 3), [Effect::Fail { waiter: 7, why: WaitError::Contended }]);
+    assert_eq!(
+        node.deliver_exclusive_grant(FIRST, 3, 3),
+        [Effect::Fail { waiter: 7, why: WaitError::Contended }]
+    );
     assert!(node.line.is_empty());
 }
 
@@ -123,9 +130,9 @@ fn change_fails_as_contended_if_its_grant_is_revoked_before_arrival() {
 fn line_flushes_before_assigning_more_versions_than_the_store_skips() {
     let mut node = Node::default();
     node.change(FIRST, 1);
-    node.granted(FIRST, 3, 8);
+    node.deliver_exclusive_grant(FIRST, 3, 8);
     for made in 2..=SKIP {
-        assert_eq!(node.change(FIRST, 1), changed(8 + made));
+        assert_eq!(node.change(FIRST, 1), changed_effects(8 + made));
     }
     let written = node.change(FIRST, 1);
     let [Effect::Write { id, change: Change::Put(item), .. }] = &written[..] else {
@@ -136,20 +143,20 @@ fn line_flushes_before_assigning_more_versions_than_the_store_skips() {
     let item = item.clone();
     let done = WriteResult::Done { item, outcome: None, until: None };
     let next = node.step(FIRST, |line, env| line.written(env, id, done));
-    assert_eq!(next, changed(9 + SKIP), "then it goes on");
+    assert_eq!(next, changed_effects(9 + SKIP), "then it goes on");
 }
 
 #[test]
 fn dirty_value_of_an_ended_session_is_reported_lost_on_the_next_grant() {
     let mut node = Node::default();
     node.change(FIRST, 1);
-    assert_eq!(node.granted(FIRST, 3, 3), changed(4));
+    assert_eq!(node.deliver_exclusive_grant(FIRST, 3, 3), changed_effects(4));
     node.step(SECOND, |line, env| line.read(env, 9));
-    let told = node.granted(SECOND, 3, 4 + SKIP);
+    let told = node.deliver_exclusive_grant(SECOND, 3, 4 + SKIP);
     let item = Item { version: 3, value: Some(0) };
     let read = Effect::Read { waiter: 9, item, until: None };
     assert_eq!(told, [Effect::Lost { version: 4, certain: true }, read]);
-    assert_eq!(node.change(SECOND, 2), changed(5 + SKIP));
+    assert_eq!(node.change(SECOND, 2), changed_effects(5 + SKIP));
     assert_eq!(node.notes.noted, [4, 5 + SKIP]);
 }
 
@@ -172,7 +179,7 @@ fn failed_flush_is_reported_lost_if_its_session_has_ended() {
     ] {
         let mut node = Node::default();
         node.change(FIRST, 1);
-        assert_eq!(node.granted(FIRST, 3, 3), changed(4));
+        assert_eq!(node.deliver_exclusive_grant(FIRST, 3, 3), changed_effects(4));
         let flush = node.step(FIRST, Line::flush);
         let [Effect::Write { id, .. }] = &flush[..] else { panic!("{flush:?}") };
         let id = *id;
@@ -189,7 +196,7 @@ fn failed_flush_is_reported_lost_if_its_session_has_ended() {
     // While the session lasts, a value whose flush was refused stays dirty.
     let mut node = Node::default();
     node.change(FIRST, 1);
-    node.granted(FIRST, 3, 3);
+    node.deliver_exclusive_grant(FIRST, 3, 3);
     let flush = node.step(FIRST, Line::flush);
     let [Effect::Write { id, .. }] = &flush[..] else { panic!("{flush:?}") };
     let id = *id;

@@ -54,7 +54,7 @@ pub enum Note {
     Lost(LostKey),
 }
 
-/// The state that results from all notes.
+/// The dirty and lost keys that result from replaying all records of the write-back journal.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Losses {
     dirty: BTreeMap<Key, u64>,
@@ -64,7 +64,7 @@ pub struct Losses {
 
 impl Losses {
     /// Applies a note. Returns false if it changes nothing.
-    pub fn take(&mut self, note: &Note) -> bool {
+    pub fn apply_note(&mut self, note: &Note) -> bool {
         match note {
             Note::Dirty(key, version) => self.dirty.insert(key.clone(), *version) != Some(*version),
             Note::Clean(key) => self.dirty.remove(key).is_some(),
@@ -85,18 +85,18 @@ impl Losses {
     }
 
     /// Returns the number of dirty keys.
-    pub fn dirty(&self) -> usize {
+    pub fn dirty_key_count(&self) -> usize {
         self.dirty.len()
     }
 
     /// Marks all dirty keys as possibly lost, because the process that wrote the notes has ended.
     /// Returns their number.
-    pub fn over(&mut self, node: &str, at_ms: u64) -> usize {
+    pub fn mark_dirty_keys_possibly_lost(&mut self, node: &str, at_ms: u64) -> usize {
         let dirty = std::mem::take(&mut self.dirty);
         let count = dirty.len();
         for (key, version) in dirty {
             let node = node.to_owned();
-            self.take(&Note::Lost(LostKey { key, version, at_ms, node, certain: false }));
+            self.apply_note(&Note::Lost(LostKey { key, version, at_ms, node, certain: false }));
         }
         count
     }
@@ -113,7 +113,7 @@ impl Losses {
     }
 
     /// Returns whether a file with `written` notes is worth compacting.
-    pub fn are_many(&self, written: usize) -> bool {
+    pub fn should_compact(&self, written: usize) -> bool {
         let least = self.dirty.len() + self.certain.len() + self.possible.len();
         written > NOTES_MIN.max(least.saturating_mul(4))
     }
@@ -136,34 +136,34 @@ mod tests {
         let mut losses = Losses::default();
         let dirty = |text, version| Note::Dirty(key(text), version);
         for note in [dirty("a", 1), dirty("b", 2), dirty("c", 3), Note::Clean(key("a"))] {
-            assert!(losses.take(&note));
+            assert!(losses.apply_note(&note));
         }
-        assert!(!losses.take(&Note::Clean(key("a"))) && !losses.take(&dirty("b", 2)));
-        assert!(losses.take(&dirty("b", 5)), "written meanwhile, and dirty again");
-        assert!(losses.take(&Note::Lost(lost("c", 4, true))), "it is not dirty any more");
-        losses.take(&Note::Lost(lost("b", 3, true)));
+        assert!(!losses.apply_note(&Note::Clean(key("a"))) && !losses.apply_note(&dirty("b", 2)));
+        assert!(losses.apply_note(&dirty("b", 5)), "written meanwhile, and dirty again");
+        assert!(losses.apply_note(&Note::Lost(lost("c", 4, true))), "it is not dirty any more");
+        losses.apply_note(&Note::Lost(lost("b", 3, true)));
         let mut again = Losses::default();
         for note in losses.notes() {
-            again.take(&note);
+            again.apply_note(&note);
         }
         assert_eq!(again, losses);
-        assert_eq!(again.over("n", 9), 1);
+        assert_eq!(again.mark_dirty_keys_possibly_lost("n", 9), 1);
         let all: Vec<LostKey> = again.all().cloned().collect();
         assert_eq!(all, [lost("c", 4, true), lost("b", 3, true), lost("b", 5, false)]);
-        assert_eq!((again.over("n", 10), again.notes().count()), (0, 3));
+        assert_eq!((again.mark_dirty_keys_possibly_lost("n", 10), again.notes().count()), (0, 3));
     }
 
     #[test]
     fn certain_and_possible_losses_are_capped_separately() {
         let mut losses = Losses::default();
-        losses.take(&Note::Lost(lost("a", 1, true)));
+        losses.apply_note(&Note::Lost(lost("a", 1, true)));
         for version in 0..=10_000 {
-            losses.take(&Note::Lost(lost("b", version, false)));
+            losses.apply_note(&Note::Lost(lost("b", version, false)));
         }
         assert_eq!(losses.all().count(), 1 + LOST_MAX);
         let versions: Vec<u64> = losses.all().take(2).map(|one| one.version).collect();
         assert_eq!(versions, [1, 1], "what is certain stays");
-        assert!(!losses.are_many(40_004) && losses.are_many(40_005));
-        assert!(!Losses::default().are_many(NOTES_MIN));
+        assert!(!losses.should_compact(40_004) && losses.should_compact(40_005));
+        assert!(!Losses::default().should_compact(NOTES_MIN));
     }
 }

@@ -19,7 +19,7 @@ use super::removal::{REMOVALS_MAX, Removal, Scope};
 use super::stream::REPLY_BYTES;
 use super::view::{News, View};
 use crate::compat::format::{Format, Rule};
-use crate::doctor::{PROBE_NAME, is_probe};
+use crate::doctor::{PROBE_NAME, is_probe_name};
 use crate::limits::tunable_limit::TunableLimit;
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Origin;
@@ -45,7 +45,7 @@ const CLOCK_TOLERANCE_MS: u64 = 10;
 pub struct Batch {
     /// Commands, in the order of execution.
     pub commands: Vec<Command>,
-    /// Size limit in bytes, from the settings of the leader; 0: none.
+    /// The size limit in bytes from the leader's settings, or 0 if there is none.
     pub limit: u64,
 }
 
@@ -90,8 +90,8 @@ impl BackingMachine {
 
     /// Raises the version counter to the origin's base, and makes `Evict` the default policy of a
     /// new cluster. Repeating this changes nothing.
-    pub fn begin(&mut self, origin: Origin) {
-        self.gate.took(origin.base);
+    pub fn apply_origin(&mut self, origin: Origin) {
+        self.gate.record_write(origin.base);
         let is_new = origin.cluster.format().has(Rule::Eviction);
         self.policy.get_or_insert(if is_new { Policy::Evict } else { Policy::Legacy });
     }
@@ -102,28 +102,28 @@ impl BackingMachine {
         let all = self.records.by_key.range_from::<str>(Bound::Included(PROBE_NAME));
         let probes =
             all.take_while(|(key, _)| key.as_str().starts_with(PROBE_NAME)).filter(|(key, _)| {
-                is_probe(key.as_str()) && self.records.get(self.now_ms, key).is_some()
+                is_probe_name(key.as_str()) && self.records.get(self.now_ms, key).is_some()
             });
         self.records.count(self.now_ms).saturating_sub(u64::try_from(probes.count()).unwrap_or(0))
     }
 
     /// Returns the size of all keys, as counted for the limit.
-    pub fn used(&self) -> u64 {
-        if self.is_legacy() { self.records.bytes() } else { self.cost() }
+    pub fn used_bytes(&self) -> u64 {
+        if self.is_legacy() { self.records.bytes() } else { self.memory_bytes() }
     }
 
     /// Returns the approximate size of a snapshot.
-    pub fn weight(&self) -> u64 {
+    pub fn estimated_snapshot_size(&self) -> u64 {
         self.records.bytes() + self.marks.bytes()
     }
 
     /// Returns the memory used by all keys, fences and loads, in bytes.
-    pub fn cost(&self) -> u64 {
-        self.records.cost().0 + self.marks.bytes()
+    pub fn memory_bytes(&self) -> u64 {
+        self.records.memory_usage().0 + self.marks.bytes()
     }
 
     fn pinned_bytes(&self) -> u64 {
-        self.records.cost().1 + self.marks.bytes()
+        self.records.memory_usage().1 + self.marks.bytes()
     }
 
     fn is_legacy(&self) -> bool {
@@ -151,8 +151,8 @@ impl BackingMachine {
     }
 
     /// Returns the epoch in which writes are accepted, or 0 if there is none.
-    pub fn serving(&self) -> u64 {
-        self.gate.serving()
+    pub fn serving_epoch(&self) -> u64 {
+        self.gate.serving_epoch()
     }
 
     /// Returns whether the store accepts [ordered writes](super::stream).
@@ -161,14 +161,14 @@ impl BackingMachine {
     }
 
     /// Returns the version of the last change.
-    pub fn versions(&self) -> u64 {
-        self.gate.versions()
+    pub fn latest_version(&self) -> u64 {
+        self.gate.latest_version()
     }
 
     /// Builds the store's status for a heartbeat reply, including the leader's `stamps`.
     pub fn heartbeat_status(&self, stamps: Vec<(Name, u64)>) -> News {
         News {
-            versions: self.gate.versions(),
+            versions: self.gate.latest_version(),
             removals: self.removals.clone(),
             stamps,
             expiring: self.records.expiring_count(),
@@ -225,35 +225,35 @@ impl BackingMachine {
     }
 
     /// Executes a query at this cluster time or later.
-    pub fn look(&self, now: u64, query: &Query) -> QueryResult {
+    pub fn execute_query(&self, now: u64, query: &Query) -> QueryResult {
         let mut left = query.clone();
         loop {
-            match self.look_at_some(now, &left) {
+            match self.execute_query_bounded(now, &left) {
                 Ok(found) => return found,
                 Err(rest) => left = rest,
             }
         }
     }
 
-    /// Like `look`, but does a bounded amount of work, so that other requests are not delayed.
+    /// Like `execute_query`, but does a bounded amount of work, so that other requests are not delayed.
     ///
     /// # Errors
     /// Returns the query to continue with if this call skipped many expired keys and found nothing
     /// yet.
-    pub fn look_at_some(&self, now: u64, query: &Query) -> Result<QueryResult, Query> {
+    pub fn execute_query_bounded(&self, now: u64, query: &Query) -> Result<QueryResult, Query> {
         let now = now.max(self.now_ms);
         Ok(match query {
             Query::Get(key) => {
-                let (item, ttl_ms) = self.item(now, key);
-                QueryResult::Item { item, ttl_ms, versions: self.gate.versions() }
+                let (item, ttl_ms) = self.item_with_ttl(now, key);
+                QueryResult::Item { item, ttl_ms, versions: self.gate.latest_version() }
             }
             Query::Keys { of, after, limit } => {
                 let rest = |last| Query::Keys { of: of.clone(), after: Some(last), limit: *limit };
-                self.page(now, of, false, after.as_ref(), *limit).map_err(rest)?
+                self.list_keys_page(now, of, false, after.as_ref(), *limit).map_err(rest)?
             }
             Query::KeysAndExpired { of, after } => {
                 let rest = |last| Query::KeysAndExpired { of: of.clone(), after: Some(last) };
-                self.page(now, of, true, after.as_ref(), PAGE_MAX).map_err(rest)?
+                self.list_keys_page(now, of, true, after.as_ref(), PAGE_MAX).map_err(rest)?
             }
             Query::Size => QueryResult::Size(self.size(now)),
             Query::Usage => QueryResult::Usage(self.usage(now)),
@@ -275,7 +275,7 @@ impl BackingMachine {
         })
     }
 
-    /// Returns the first of `keys` that fit into a reply.
+    /// Returns the items of as many leading `keys` as fit into a reply.
     fn items(&self, now: u64, keys: &[Key]) -> Vec<Held> {
         let mut bytes = 0;
         let fits = |held: &Held| {
@@ -287,12 +287,12 @@ impl BackingMachine {
 
     /// Returns the value that is kept after it has expired, and for how long it has been expired.
     fn expired_item(&self, now: u64, key: &Key) -> Option<(Item<Value>, u64)> {
-        let record = self.records.expired(now, key).filter(|it| !self.is_hidden(key, it))?;
+        let record = self.records.get_stale(now, key).filter(|it| !self.is_hidden(key, it))?;
         let item = Item { version: record.version, value: Some(record.value.clone()) };
-        Some((item, now.saturating_sub(self.records.until(record).unwrap_or(now))))
+        Some((item, now.saturating_sub(self.records.expiry_time(record).unwrap_or(now))))
     }
 
-    fn page(
+    fn list_keys_page(
         &self,
         now: u64,
         of: &Selector,
@@ -307,7 +307,7 @@ impl BackingMachine {
     }
 
     fn size(&self, now: u64) -> Size {
-        Size { keys: self.records.count(now), bytes: self.used(), limit: self.limit }
+        Size { keys: self.records.count(now), bytes: self.used_bytes(), limit: self.limit }
     }
 
     /// Returns the store's usage at cluster time `now`.
@@ -315,16 +315,16 @@ impl BackingMachine {
         Usage {
             policy: self.policy.unwrap_or_default(),
             size: self.size(now),
-            counted_bytes: self.cost(),
+            counted_bytes: self.memory_bytes(),
             pinned_bytes: self.pinned_bytes(),
-            evictable: self.records.evictable(),
+            evictable: self.records.evictable_count(),
             evicted: self.evicted,
         }
     }
 
-    fn item(&self, now: u64, key: &Key) -> (Item<Value>, Option<u64>) {
+    fn item_with_ttl(&self, now: u64, key: &Key) -> (Item<Value>, Option<u64>) {
         let Some(record) = self.visible_record(now, key) else {
-            return (Item { version: self.gate.versions(), value: None }, None);
+            return (Item { version: self.gate.latest_version(), value: None }, None);
         };
         (
             Item { version: record.version, value: Some(record.value.clone()) },
@@ -346,10 +346,10 @@ impl BackingMachine {
                 CommandResult::Is(is_next)
             }
             Command::TakeOver { epoch, skip } => {
-                let before = self.gate.versions();
+                let before = self.gate.latest_version();
                 let serves = *epoch == self.view.epoch && self.gate.take_over(*epoch, *skip);
-                if self.gate.versions() > before && self.format.has(Rule::CacheLoads) {
-                    self.invalidations.cover_all(self.gate.versions());
+                if self.gate.latest_version() > before && self.format.has(Rule::CacheLoads) {
+                    self.invalidations.invalidate_tickets_up_to(self.gate.latest_version());
                 }
                 if serves {
                     self.set_ordered(
@@ -366,12 +366,12 @@ impl BackingMachine {
                 }
                 CommandResult::Is(is_set)
             }
-            Command::Claim { key, id, lease_ms } => self.claim(key, *id, *lease_ms),
+            Command::Claim { key, id, lease_ms } => self.claim_load(key, *id, *lease_ms),
             Command::RenewLoad { key, ticket, lease_ms } => {
                 CommandResult::Is(self.renew_load(key, *ticket, *lease_ms))
             }
             Command::Invalidating(of) => {
-                self.invalidations.note(self.gate.versions(), of);
+                self.invalidations.record(self.gate.latest_version(), of);
                 CommandResult::Is(true)
             }
             Command::ClearFence(key) => {
@@ -403,9 +403,9 @@ impl BackingMachine {
         if self.removals.len() >= REMOVALS_MAX {
             return CommandResult::Is(false);
         }
-        let up_to = self.gate.versions();
+        let up_to = self.gate.latest_version();
         self.records.touched.is_all |= self.is_ordered();
-        scope.covering_selectors().iter().for_each(|of| self.invalidations.note(up_to, of));
+        scope.covering_selectors().iter().for_each(|of| self.invalidations.record(up_to, of));
         self.removals.push(Removal { id, by: by.clone(), scope: scope.clone(), up_to });
         self.removals.sort_by_key(|removal| removal.id);
         CommandResult::Claimed(up_to)

@@ -99,7 +99,7 @@ impl Mark {
 
     /// Sets the fence to expire `FENCE_MS` after the key ends at `end`, or never if `end` is
     /// `None`.
-    pub(super) fn outlive(&mut self, end: Option<u64>) {
+    pub(super) fn set_fence_expiry_after_key(&mut self, end: Option<u64>) {
         if let Some(fence) = &mut self.fence {
             fence.until = end.map(|end| end.saturating_add(FENCE_MS));
         }
@@ -152,21 +152,21 @@ impl Marks {
     }
 
     /// Returns the memory that the key's mark uses now, and the memory that it would use as `mark`.
-    pub(super) fn sizes(&self, key: &Key, mark: &Mark) -> (u64, u64) {
-        let size = |is_there: bool| if is_there { cost::of_mark(key) } else { 0 };
+    pub(super) fn current_and_new_size(&self, key: &Key, mark: &Mark) -> (u64, u64) {
+        let size = |is_there: bool| if is_there { cost::mark_bytes(key) } else { 0 };
         (size(self.by_key.contains_key(key)), size(!mark.is_empty()))
     }
 
     /// Stores the mark of a key.
     pub(super) fn put(&mut self, key: &Key, mark: Mark) {
         if let Some(before) = self.by_key.remove(key) {
-            self.bytes = self.bytes.saturating_sub(cost::of_mark(key));
+            self.bytes = self.bytes.saturating_sub(cost::mark_bytes(key));
             if let Some(due) = before.expires_at() {
                 self.due.remove(&(due, key.clone()));
             }
         }
         if !mark.is_empty() {
-            self.bytes = self.bytes.saturating_add(cost::of_mark(key));
+            self.bytes = self.bytes.saturating_add(cost::mark_bytes(key));
             self.due.extend(mark.expires_at().map(|due| (due, key.clone())));
             self.by_key.insert(key.clone(), mark);
         }
@@ -180,7 +180,7 @@ impl Marks {
     }
 }
 
-/// The latest invalidations, each with the version counter at its time.
+/// The most recent invalidations, each with the value that the version counter had when it began.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Invalidations {
     /// The version and selector of each invalidation, oldest first.
@@ -191,7 +191,7 @@ pub(super) struct Invalidations {
 
 impl Invalidations {
     /// Remembers an invalidation.
-    pub(super) fn note(&mut self, version: u64, of: &Selector) {
+    pub(super) fn record(&mut self, version: u64, of: &Selector) {
         self.latest.retain(|(_, known)| known != of);
         self.latest.push((version, of.clone()));
         if self.latest.len() > INVALIDATIONS_MAX {
@@ -201,12 +201,12 @@ impl Invalidations {
 
     /// Invalidates all tickets up to `version`, because changes that ended their loads may have
     /// been lost.
-    pub(super) fn cover_all(&mut self, version: u64) {
+    pub(super) fn invalidate_tickets_up_to(&mut self, version: u64) {
         self.floor = version;
     }
 
     /// Returns whether an invalidation since `ticket` may cover the key with this value.
-    pub(super) fn cover(&self, ticket: u64, key: &Key, value: &Value) -> bool {
+    pub(super) fn may_cover_key_since(&self, ticket: u64, key: &Key, value: &Value) -> bool {
         let mut since = self.latest.iter().rev().take_while(|(version, _)| *version >= ticket);
         self.floor >= ticket || since.any(|(_, of)| of.matches(key.as_str(), &value.tags))
     }

@@ -20,7 +20,10 @@ use std::collections::BTreeSet;
 use super::session::with_margin;
 use super::silence::Silence;
 use super::snapshot::RAFT_RUN;
-use super::view::{HeartbeatReply, Member, ORDERED_RUN, View, next_view, view_anew, view_without};
+use super::view::{
+    HeartbeatReply, Member, ORDERED_RUN, View, next_view, next_view_after_store_mismatch,
+    view_without,
+};
 use crate::collections::vec_map::{VecMap, VecSet};
 use crate::protocol::name::Name;
 
@@ -31,9 +34,9 @@ pub enum MembershipAction {
     Adopt(View),
     /// Ask these members whether they use the view.
     Prepare(Vec<Member>),
-    /// Fence off earlier epochs in the backing store, then call [`Membership::took_over`].
+    /// Fence off earlier epochs in the backing store, then call [`Membership::on_takeover_confirmed`].
     TakeOver(u64),
-    /// Replace the view with this epoch by the given one.
+    /// Replace the stored view that has this epoch with the given view.
     Replace(u64, View),
 }
 
@@ -71,7 +74,7 @@ pub struct Membership {
     served: Option<u64>,
     /// The number of reads of the backing store so far.
     store_reads: u64,
-    /// Since when a new view is needed.
+    /// The time since which a new view has been needed, if one is needed.
     wanted: Option<u64>,
     leaving: bool,
 }
@@ -108,7 +111,7 @@ impl Membership {
     }
 
     /// Returns when the node's own lease in this epoch ends, or 0 if it has no lease.
-    pub fn until(&self) -> u64 {
+    pub fn lease_end(&self) -> u64 {
         self.until
     }
 
@@ -118,7 +121,7 @@ impl Membership {
     }
 
     /// Returns the epoch in which this node may serve as a home.
-    pub fn serves(&self, now: u64) -> Option<u64> {
+    pub fn serving_epoch(&self, now: u64) -> Option<u64> {
         self.epoch(now).filter(|_| self.taken_over)
     }
 
@@ -180,7 +183,7 @@ impl Membership {
         actions
     }
 
-    /// Handles the passing of time.
+    /// Starts the takeover of the current epoch if that has become safe by `now`.
     pub fn tick(&mut self, now: u64) -> Vec<MembershipAction> {
         let mut actions = Vec::new();
         self.take_over_if_safe(now, &mut actions);
@@ -188,7 +191,7 @@ impl Membership {
     }
 
     /// Handles the confirmation that epochs before this one are fenced off.
-    pub fn took_over(&mut self, epoch: u64) {
+    pub fn on_takeover_confirmed(&mut self, epoch: u64) {
         self.taken_over |= epoch == self.view.epoch;
     }
 
@@ -269,7 +272,8 @@ impl Membership {
         if view.epoch <= self.view.epoch {
             return;
         }
-        // A node in neither list has left by itself: its last heartbeat must not add it again.
+        // A node that is neither a member of the new view nor listed as silent has left
+        // voluntarily, so its last heartbeat must not add it again.
         let left = self.view.members.iter().filter(|one| !view.members.contains(one));
         for one in left.filter(|one| !view.silent.contains(one)) {
             if let Some((_, life)) =
@@ -289,7 +293,7 @@ impl Membership {
                 self.heartbeats.insert(one.node.clone(), (one.clone(), life));
             }
         }
-        self.silence.adopt(&self.view, view);
+        self.silence.switch_view(&self.view, view);
         self.view = view.clone();
         (self.seen_at, self.until, self.taken_over) = (now, 0, false);
         self.current = false;
@@ -368,11 +372,12 @@ impl Membership {
             let served = !self.view.is_anew() || reply.serving == self.view.epoch;
             let settled = now >= self.all_over() && served;
             let next = if forgotten && reply.view == self.view && reply.run == ORDERED_RUN {
-                // The store has lost nothing: its upgrade was finished.
+                // The backing store has lost no data. Its run changed only because its upgrade was
+                // finished.
                 View { run: reply.run.clone(), ..next_view(&self.view, &live, settled) }
             } else if forgotten {
                 let keeps = [RAFT_RUN, ORDERED_RUN].contains(&reply.run.as_str());
-                view_anew(&self.view, &reply.view, &reply.run, &live, keeps)
+                next_view_after_store_mismatch(&self.view, &reply.view, &reply.run, &live, keeps)
             } else {
                 next_view(&self.view, &live, settled)
             };

@@ -261,7 +261,7 @@ mod tests {
                 rest = later;
             }
             prop_assert_eq!(told, wanted);
-            prop_assert_eq!(together.look(0, &Query::Get(key())), alone.look(0, &Query::Get(key())));
+            prop_assert_eq!(together.execute_query(0, &Query::Get(key())), alone.execute_query(0, &Query::Get(key())));
         }
     }
 

@@ -73,25 +73,25 @@ impl<'de> Deserialize<'de> for Bytes {
 /// The value of a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Value {
-    /// The bytes.
+    /// The contents of the value.
     pub bytes: Bytes,
     /// The tags of the value, sorted and unique.
     pub tags: Arc<[Tag]>,
 }
 
-/// Condition of a change.
+/// The condition that a key must meet for a change to be applied.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub enum Condition {
-    /// Always.
+    /// The change is applied unconditionally.
     #[default]
     Always,
-    /// Only if the key does not exist.
+    /// The change is applied only if the key does not exist.
     Absent,
-    /// Only if the key exists.
+    /// The change is applied only if the key exists.
     Present,
-    /// Only if the key has this version.
+    /// The change is applied only if the key has this version.
     Version(u64),
 }
 
@@ -114,16 +114,16 @@ impl Condition {
 pub enum Action {
     /// Sets the value.
     Set {
-        /// The value.
+        /// The value to store.
         value: Value,
-        /// Condition.
+        /// The condition that the key must meet to be set.
         condition: Condition,
         /// Time to live in milliseconds; `None`: the key does not expire.
         ttl_ms: Option<u64>,
     },
     /// Deletes the key.
     Delete {
-        /// Condition.
+        /// The condition that the key must meet to be deleted.
         condition: Condition,
     },
     /// Adds to the decimal number that the key holds; a missing key counts as 0. The time to live
@@ -142,7 +142,7 @@ pub struct Op {
     /// Id of the request. A repetition with the same id is recognised, unless another change of
     /// the key came in between.
     pub request: u128,
-    /// The operation.
+    /// The change to apply to the key.
     pub action: Action,
 }
 
@@ -151,7 +151,7 @@ impl Op {
     /// same request id with a different operation is not treated as a repetition.
     #[must_use]
     #[doc(hidden)]
-    pub fn named(request: u128, action: Action) -> Self {
+    pub fn with_derived_id(request: u128, action: Action) -> Self {
         let mut hash = xxhash_rust::xxh3::Xxh3::new();
         hash.update(&request.to_be_bytes());
         let condition = |condition: &Condition| match condition {
@@ -189,7 +189,7 @@ pub enum Outcome {
     Set,
     /// The key was deleted; `false`: it did not exist.
     Deleted(bool),
-    /// The new number.
+    /// The value of the key after an increment.
     Number(i64),
     /// The condition was not met, and nothing was changed. Contains the version of the key, if it
     /// exists.
@@ -222,7 +222,7 @@ pub enum Outcome {
 }
 
 /// Returns the message for [`Outcome::Full`].
-pub fn no_room(used: u64, limit: u64) -> String {
+pub fn cache_full_message(used: u64, limit: u64) -> String {
     if used == limit {
         // Nodes with STORE=raft use this to report that they refuse writes, regardless of the
         // limit.
@@ -268,7 +268,7 @@ impl Operation for Op {
 }
 
 /// Sorts tags and removes duplicates.
-pub fn tags_of(mut tags: Vec<Tag>) -> Arc<[Tag]> {
+pub fn normalize_tags(mut tags: Vec<Tag>) -> Arc<[Tag]> {
     tags.sort();
     tags.dedup();
     tags.into()
@@ -370,7 +370,7 @@ mod tests {
         let there = Item { version: 1, value: Some(long(VALUE_MAX)) };
         assert!(op(set_to(long(WAIT_BYTES_MAX))).may_wait(&there));
         assert!(!op(set_to(long(WAIT_BYTES_MAX + 1))).may_wait(&there), "it is too much to owe");
-        let tags = tags_of(vec![Name::parse("tag", "t").unwrap()]);
+        let tags = normalize_tags(vec![Name::parse("tag", "t").unwrap()]);
         let tagged = Value { tags, ..Value::default() };
         let tagged = Action::Set { value: tagged, condition: Condition::Always, ttl_ms: None };
         assert!(!op(tagged).may_wait(&item_with_value("x")), "its tags change");

@@ -46,7 +46,7 @@ impl Default for Attempts {
 
 impl Attempts {
     /// Records a failure `elapsed_ms` after the first attempt began, and returns what to do next.
-    pub fn failed(&mut self, fault: &CausedFault, elapsed_ms: u64) -> Next {
+    pub fn record_failure(&mut self, fault: &CausedFault, elapsed_ms: u64) -> Next {
         let is_unanswered = fault.effect == Effect::Unknown;
         self.is_uncertain |= is_unanswered;
         let is_over = elapsed_ms > QUICK_RETRY_PERIOD_MS || !fault.retryable;
@@ -81,9 +81,9 @@ impl CallWindow {
         self.size
     }
 
-    /// Records how long a call took. The window grows only if one more call would not be slow
-    /// either.
-    pub fn took(&mut self, ms: u64) {
+    /// Adjusts the window to the duration of a call. The window is halved if the call was delayed
+    /// by queueing, and grows by one if the delay was below half of that threshold.
+    pub fn record_call_duration(&mut self, ms: u64) {
         self.fastest_ms = self.fastest_ms.min(ms);
         let delay = ms - self.fastest_ms;
         if delay > QUEUEING_DELAY_MS {
@@ -104,7 +104,7 @@ mod tests {
         let mut attempts = Attempts::default();
         let lost = CausedFault::unknown("no answer");
         let seen = [1_000, 2_010, 4_000, 8_000, 16_000]
-            .map(|elapsed| (attempts.failed(&lost, elapsed), attempts.patience_ms));
+            .map(|elapsed| (attempts.record_failure(&lost, elapsed), attempts.patience_ms));
         let later = |patience| (RepeatAfterHeartbeat, patience);
         assert_eq!(seen, [(Repeat, 1_000), later(2_000), later(4_000), later(8_000), later(8_000)]);
     }
@@ -113,10 +113,16 @@ mod tests {
     fn a_refused_command_is_given_up_only_if_no_copy_can_arrive() {
         let mut attempts = Attempts::default();
         let refused = CausedFault::unavailable("no leader");
-        assert_eq!([10, 2_010].map(|elapsed| attempts.failed(&refused, elapsed)), [Repeat, GiveUp]);
+        assert_eq!(
+            [10, 2_010].map(|elapsed| attempts.record_failure(&refused, elapsed)),
+            [Repeat, GiveUp]
+        );
         let mut attempts = Attempts::default();
-        attempts.failed(&CausedFault::unknown("no answer"), 1_000);
-        assert_eq!((attempts.failed(&refused, 9_000), attempts.patience_ms), (Repeat, 1_000));
+        attempts.record_failure(&CausedFault::unknown("no answer"), 1_000);
+        assert_eq!(
+            (attempts.record_failure(&refused, 9_000), attempts.patience_ms),
+            (Repeat, 1_000)
+        );
     }
 
     #[test]
@@ -124,7 +130,7 @@ mod tests {
         for round_trip in [0, 140, 400] {
             let mut window = CallWindow::default();
             let sizes = [1, 900, 900, 900, 900, 200, 100, 1].map(|ms| {
-                window.took(round_trip + ms);
+                window.record_call_duration(round_trip + ms);
                 window.size()
             });
             assert_eq!(sizes, [8, 4, 2, 1, 1, 1, 2, 3]);

@@ -121,7 +121,7 @@ pub(super) struct Records {
 impl Record {
     /// Returns the memory that the record uses under this key.
     pub(super) fn cost(&self, key: &Key) -> u64 {
-        cost::of_record(key, &self.value, self.until.is_some())
+        cost::record_bytes(key, &self.value, self.until.is_some())
     }
 
     /// Returns whether the record could be a lock, because its value is small and expires.
@@ -149,17 +149,17 @@ impl Record {
 
 impl Records {
     /// Returns when `record` expires, in cluster time.
-    pub(super) fn until(&self, record: &Record) -> Option<u64> {
+    pub(super) fn expiry_time(&self, record: &Record) -> Option<u64> {
         Some(record.until?.saturating_sub(if record.is_moment { self.clock } else { 0 }))
     }
 
     /// Returns the remaining time to live of `record`.
     pub(super) fn ttl_ms(&self, now: u64, record: &Record) -> Option<u64> {
-        self.until(record).map(|until| until.saturating_sub(now))
+        self.expiry_time(record).map(|until| until.saturating_sub(now))
     }
 
     fn has_expired(&self, now: u64, record: &Record) -> bool {
-        self.until(record).is_some_and(|until| until <= now)
+        self.expiry_time(record).is_some_and(|until| until <= now)
     }
 
     fn expiry_index_mut(&mut self, record: &Record) -> &mut RankMap<(u64, Key), ()> {
@@ -194,7 +194,7 @@ impl Records {
     }
 
     /// Shifts all times, so that the remaining times stay the same at a new current time.
-    pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
+    pub(super) fn shift_times(&mut self, moved: impl Fn(u64) -> u64) {
         let mut by_key = std::mem::take(&mut self.by_key);
         let mut gone = std::mem::take(&mut self.gone);
         for record in by_key.values_mut().filter(|record| !record.is_moment) {
@@ -212,19 +212,20 @@ impl Records {
     }
 
     /// Returns the memory used by all keys, and the part of it that locks use.
-    pub(super) fn cost(&self) -> (u64, u64) {
+    pub(super) fn memory_usage(&self) -> (u64, u64) {
         (self.cost, self.cost_of_locks)
     }
 
     /// Returns the number of keys that are not locks.
-    pub(super) fn evictable(&self) -> u64 {
+    pub(super) fn evictable_count(&self) -> u64 {
         u64::try_from(self.evictable.len()).unwrap_or(u64::MAX)
     }
 
     /// Returns the keys at these ranks in the eviction order.
     pub(super) fn sample(&self, runs: &[Run]) -> Vec<Candidate> {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-        let run = |(first, count): &Run| self.evictable.ranks_from(size(*first)).take(size(*count));
+        let run =
+            |(first, count): &Run| self.evictable.iter_from_rank(size(*first)).take(size(*count));
         let candidate = |((version, key), ()): (&(u64, Key), &())| {
             let bytes = self.by_key.get(key)?.cost(key);
             Some(Candidate { key: key.clone(), version: *version, bytes })
@@ -234,9 +235,9 @@ impl Records {
 
     /// Chooses a key to evict without knowing how often keys are read. It starts with the keys that
     /// have just ceased to be young, because the oldest ones have survived many samples.
-    pub(super) fn victim(&self, is_spared: &dyn Fn(&Key) -> bool) -> Option<Key> {
-        let first = eviction::old_keys(self.evictable()).saturating_sub(1);
-        let later = self.evictable.ranks_from(usize::try_from(first).unwrap_or(0));
+    pub(super) fn choose_eviction_victim(&self, is_spared: &dyn Fn(&Key) -> bool) -> Option<Key> {
+        let first = eviction::old_key_count(self.evictable_count()).saturating_sub(1);
+        let later = self.evictable.iter_from_rank(usize::try_from(first).unwrap_or(0));
         let mut keys = later.chain(self.evictable.iter()).map(|((_, key), ())| key);
         keys.find(|key| !is_spared(key)).cloned()
     }
@@ -247,7 +248,7 @@ impl Records {
     }
 
     /// Returns the record of a key that has expired, if it is kept for readers who wait for a load.
-    pub(super) fn expired(&self, now: u64, key: &Key) -> Option<&Record> {
+    pub(super) fn get_stale(&self, now: u64, key: &Key) -> Option<&Record> {
         self.by_key.get(key).filter(|record| {
             self.has_expired(now, record) && !self.is_due_for_removal(now, key, record)
         })
@@ -276,7 +277,7 @@ impl Records {
     }
 
     /// Returns the item and the last write of a key. An absent key gets the version `versions`.
-    pub(super) fn known(
+    pub(super) fn key_state(
         &self,
         now: u64,
         versions: u64,
@@ -355,9 +356,9 @@ impl Records {
     }
 
     /// Remembers the write that deleted a key.
-    pub(super) fn remember(&mut self, now: u64, key: &Key, last: LastWrite) {
+    pub(super) fn add_tombstone(&mut self, now: u64, key: &Key, last: LastWrite) {
         self.remove_tombstone(key);
-        let number = self.last_gone() + 1;
+        let number = self.last_tombstone_number() + 1;
         let gone = Tombstone { number, until: now.saturating_add(GONE_MS), last };
         self.gone.insert(key.clone(), gone);
         self.gone_order.insert(number, key.clone());
@@ -370,7 +371,7 @@ impl Records {
 
     /// Returns the highest sequence number of a deleted key that is still remembered, or 0 if there
     /// is none.
-    pub(super) fn last_gone(&self) -> u64 {
+    pub(super) fn last_tombstone_number(&self) -> u64 {
         self.gone_order.last_key_value().map_or(0, |(number, _)| *number)
     }
 
@@ -381,7 +382,7 @@ impl Records {
     }
 
     /// Removes an expired key.
-    pub(super) fn drop_if_over(&mut self, now: u64, key: &Key) {
+    pub(super) fn remove_if_expired(&mut self, now: u64, key: &Key) {
         if self.by_key.get(key).is_some_and(|record| self.has_expired(now, record)) {
             self.remove(key);
             self.expired = self.expired.saturating_add(1);
@@ -394,7 +395,7 @@ impl Records {
             let Some((_, key)) = self.next_expiring_key().filter(|(until, _)| *until <= now) else {
                 break;
             };
-            self.drop_if_over(now, &key.clone());
+            self.remove_if_expired(now, &key.clone());
         }
         for _ in 0..most {
             let Some((_, key)) = self.gone_order.first_key_value() else { break };

@@ -40,7 +40,7 @@ impl Scope {
             || self.any.iter().any(|of| of.matches(key, tags))
     }
 
-    /// Returns the total length of its prefixes and tags.
+    /// Returns the total length of the scope's prefixes and tags.
     pub(super) fn size(&self) -> usize {
         self.any.iter().map(Selector::size).sum::<usize>()
             + self.outside.as_deref().map_or(0, str::len)

@@ -17,7 +17,7 @@ use super::item::Expiry;
 pub const RESEND_WINDOW_MS: u64 = 10_000;
 /// The time within which the last copy of a write is assumed to reach the store.
 const DELIVERY_MS: u64 = 10_000;
-/// A value outlives all resends if it lasts this long after its write.
+/// A value outlives all resends of its write if it lives at least this long after the write.
 const SAFE_LIFETIME_MS: u64 = RESEND_WINDOW_MS + DELIVERY_MS;
 /// Minimum time between two samples of a [`VersionHistory`].
 const SAMPLE_INTERVAL_MS: u64 = 1_000;

@@ -25,31 +25,32 @@ pub struct NodeLease {
 }
 
 impl NodeLease {
-    /// Handles the reply to a request for a session that was sent at this time.
+    /// Creates the lease of a new session. The lease counts from `sent`, the time at which the node
+    /// sent the request for the session.
     pub fn opened(session: Session, sent: u64, lease_ms: u64) -> Self {
         Self { session, confirmed: sent, until: sent + lease_ms }
     }
 
-    /// Handles the reply to a renewal that was sent at this time. A late reply to an older renewal
-    /// does not shorten the lease.
-    pub fn renewed(&mut self, sent: u64, lease_ms: u64) {
+    /// Extends the lease after a successful renewal that was sent at time `sent`. A late reply to
+    /// an older renewal does not shorten the lease.
+    pub fn record_renewal(&mut self, sent: u64, lease_ms: u64) {
         self.until = self.until.max(sent + lease_ms);
         self.confirmed = self.confirmed.max(sent);
     }
 
     /// Returns the session, even if its lease has expired.
-    pub fn of(&self) -> Session {
+    pub fn session_ignoring_expiry(&self) -> Session {
         self.session
     }
 
     /// Returns when the lease ends.
-    pub fn until(&self) -> u64 {
+    pub fn expires_at(&self) -> u64 {
         self.until
     }
 
     /// Returns until when the rights of this session were certainly exclusive. If the session ended
     /// before its lease, the home may have ended it at any time since the last reply.
-    pub fn current_until(&self, now: u64) -> u64 {
+    pub fn exclusive_until(&self, now: u64) -> u64 {
         if now < self.until { self.confirmed } else { self.until }
     }
 
@@ -148,7 +149,7 @@ impl<N: Ord + Clone> HomeSessions<N> {
     }
 
     /// Ends and returns all expired sessions.
-    pub fn run_out(&mut self, now: u64) -> Vec<(N, Session)> {
+    pub fn end_expired_sessions(&mut self, now: u64) -> Vec<(N, Session)> {
         let (open, gone): (VecMap<N, Opened>, VecMap<N, Opened>) =
             std::mem::take(&mut self.open).into_iter().partition(|(_, open)| now < open.until);
         self.open = open;
@@ -156,11 +157,11 @@ impl<N: Ord + Clone> HomeSessions<N> {
     }
 
     /// Returns when the next session expires.
-    pub fn next_end(&self) -> Option<u64> {
+    pub fn next_expiry(&self) -> Option<u64> {
         self.open.values().map(|open| open.until).min()
     }
 
-    /// Returns the open session of a node. An expired session counts as open until `run_out` ends
+    /// Returns the open session of a node. An expired session counts as open until the home ends
     /// it.
     pub fn live(&self, node: &N) -> Option<Session> {
         self.open.get(node).map(|open| open.session)
@@ -194,11 +195,11 @@ mod tests {
                 now = sent + trip;
                 if node.session(of_node(now)).is_some() {
                     prop_assert_eq!(home.live(&"n"), Some(session));
-                    prop_assert!(home.run_out(now).is_empty());
+                    prop_assert!(home.end_expired_sessions(now).is_empty());
                 }
-                home.run_out(now);
+                home.end_expired_sessions(now);
                 if home.renew(&"n", session, now) {
-                    node.renewed(of_node(sent), LEASE);
+                    node.record_renewal(of_node(sent), LEASE);
                 }
             }
         }
@@ -217,8 +218,8 @@ mod tests {
         assert_eq!(home.open(&"n", (1, 2), 100), OpenResult::Late, "and ends nothing");
         assert_eq!(home.live(&"n"), Some(second));
         assert!(!home.renew(&"n", first, 100));
-        assert_eq!(home.next_end(), Some(100 + with_margin(LEASE)));
-        assert_eq!(home.run_out(100 + with_margin(LEASE)), [("n", second)]);
+        assert_eq!(home.next_expiry(), Some(100 + with_margin(LEASE)));
+        assert_eq!(home.end_expired_sessions(100 + with_margin(LEASE)), [("n", second)]);
         assert_eq!(home.live(&"n"), None);
     }
 }

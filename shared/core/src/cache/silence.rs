@@ -60,7 +60,7 @@ impl Silence {
 
     /// Switches to the view `next`. Forgets the known lease ends if a view was missed, because any
     /// node may have obtained a lease in it.
-    pub(super) fn adopt(&mut self, before: &View, next: &View) {
+    pub(super) fn switch_view(&mut self, before: &View, next: &View) {
         let follows = next.epoch == before.epoch + 1 && next.run == before.run && !next.is_anew();
         self.ends.retain(|member, _| follows && next.silent.contains(member));
     }

@@ -21,7 +21,7 @@ use crate::compat::record::Appendix;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Restore;
-use crate::raft::moved;
+use crate::raft::timestamp_shifter;
 
 /// The latest snapshot version. It adds the state of [ordered writes](super::stream).
 pub const SNAPSHOT_VERSION: u32 = 5;
@@ -91,7 +91,7 @@ impl Serialize for Snapshot {
             parts.serialize_element(tail)?;
         }
         if has_appendix {
-            let appendix = Appendix::of(self.head.records.values());
+            let appendix = Appendix::from_records(self.head.records.values());
             parts.serialize_element(&(appendix.map_err(ser::Error::custom)?, &self.end))?;
         }
         if let Some(streams) = &self.streams {
@@ -119,7 +119,7 @@ impl<'de> Deserialize<'de> for Snapshot {
                 }
                 let (appendix, end): (Appendix, End) =
                     parts.next_element()?.ok_or_else(|| missing(2))?;
-                appendix.add_to(head.records.values_mut()).map_err(de::Error::custom)?;
+                appendix.restore_into(head.records.values_mut()).map_err(de::Error::custom)?;
                 let has_streams = head.version == SNAPSHOT_VERSION;
                 let streams = if has_streams { parts.next_element()? } else { None };
                 Ok(Snapshot { head, tail, end, streams })
@@ -131,7 +131,7 @@ impl<'de> Deserialize<'de> for Snapshot {
 
 impl BackingMachine {
     /// Freezes the current state, to be encoded while the machine continues.
-    pub fn frozen(&self) -> Snapshot {
+    pub fn take_snapshot(&self) -> Snapshot {
         let tail = (self.format.has(Rule::CacheEdits)).then(|| Tail {
             policy: self.policy,
             evicted: self.evicted,
@@ -168,7 +168,7 @@ impl BackingMachine {
     /// Returns a snapshot for a backup at cluster time `now_ms`. The time since the last entry
     /// counts as elapsed.
     pub fn backup(&self, now_ms: u64) -> Snapshot {
-        let mut backup = self.frozen();
+        let mut backup = self.take_snapshot();
         backup.head.now_ms = self.now_ms.max(now_ms);
         // A restore does not use the results of batches, and they may contain deleted values.
         backup.streams = backup.streams.map(|_| Streams::default());
@@ -215,7 +215,7 @@ impl BackingMachine {
     /// Returns a cheap copy without the keys, which is all that
     /// [`restore_backup`](Self::restore_backup) needs.
     #[must_use]
-    pub fn outline(&self) -> Self {
+    pub fn clone_without_keys(&self) -> Self {
         Self {
             view: self.view.clone(),
             gate: self.gate.clone(),
@@ -264,18 +264,23 @@ impl BackingMachine {
         machine.view = view;
         let clock = if self.format.has(Rule::RestoreVersionFloor) { floor } else { 0 };
         let restore = Restore { format: self.format, clock, gap: RESTORE_GAP };
-        machine.gate.shut(restore.after_both(machine.gate.versions(), self.gate.versions()));
+        machine.gate.refuse_all_writes(
+            restore.counter_after_live_restore(
+                machine.gate.latest_version(),
+                self.gate.latest_version(),
+            ),
+        );
         if self.format.has(Rule::CacheLoads) {
-            machine.invalidations.cover_all(machine.gate.versions());
+            machine.invalidations.invalidate_tickets_up_to(machine.gate.latest_version());
         }
-        machine.streams = self.streams.after_restore(machine.gate.versions());
+        machine.streams = self.streams.after_restore(machine.gate.latest_version());
         machine.index = self.index;
         if self.format.has(Rule::RestoreKeepsTimeLeft) {
             // Remaining times stay the same, even if this cluster has been running for a different
             // time.
-            machine.records.move_times(moved(machine.now_ms, self.now_ms));
+            machine.records.shift_times(timestamp_shifter(machine.now_ms, self.now_ms));
             let marks = machine.marks.by_key.clone();
-            machine.marks = Marks::rebuild(marks, moved(machine.now_ms, self.now_ms));
+            machine.marks = Marks::rebuild(marks, timestamp_shifter(machine.now_ms, self.now_ms));
             machine.now_ms = self.now_ms;
         }
         machine.now_ms = machine.now_ms.max(self.now_ms);
@@ -288,8 +293,8 @@ impl BackingMachine {
     fn check_counters(&self) -> Result<(), Fault> {
         let counters = [
             ("epoch", self.view.epoch),
-            ("version", self.gate.versions()),
-            ("number", self.records.last_gone()),
+            ("version", self.gate.latest_version()),
+            ("number", self.records.last_tombstone_number()),
         ];
         let Some((what, count)) = counters.into_iter().find(|(_, count)| *count > COUNTED_MAX)
         else {
@@ -312,10 +317,10 @@ mod tests {
             let key = Key::parse("key", &format!("k{n}")).unwrap();
             let record = Record { version: 1, ..Record::default() };
             machine.records.put(key.clone(), &record, Traits::default());
-            machine.records.remember(0, &key, (0, None));
+            machine.records.add_tombstone(0, &key, (0, None));
         }
-        assert!(machine.frozen().head.gone.is_shared_with(&machine.records.gone));
-        assert!(machine.frozen().head.records.is_shared_with(&machine.records.by_key));
+        assert!(machine.take_snapshot().head.gone.is_shared_with(&machine.records.gone));
+        assert!(machine.take_snapshot().head.records.is_shared_with(&machine.records.by_key));
     }
 
     #[test]
@@ -325,6 +330,6 @@ mod tests {
             let record = Record { version: 1, ..Record::default() };
             machine.records.put(Key::parse("key", key).unwrap(), &record, Traits::default());
         }
-        assert_eq!(machine.restore_backup(machine.frozen(), 0).unwrap().keys(), 2);
+        assert_eq!(machine.restore_backup(machine.take_snapshot(), 0).unwrap().keys(), 2);
     }
 }

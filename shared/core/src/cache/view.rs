@@ -22,30 +22,33 @@ pub const ORDERED_RUN: &str = "raft/ordered";
 /// One run of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// NODE_ID.
+    /// The `NODE_ID` of the node.
     pub node: Name,
     /// Identifies this run of the node.
     pub incarnation: u64,
     /// The node's advertised address.
     pub address: String,
-    /// Length of its leases in milliseconds: its own lease, and those that it grants as a home.
+    /// The length of the node's leases in milliseconds. It applies to the node's own lease, and to
+    /// those that the node grants as a home.
     pub lease_ms: u64,
-    /// The node uses write-back.
+    /// Whether the node uses write-back.
     pub writes_back: bool,
 }
 
 /// The members of the cache.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct View {
-    /// Increases with every change; 0: there was never a view.
+    /// The number of the view, which increases with every change. 0 means that there has never been
+    /// a view.
     pub epoch: u64,
     /// The run of the backing store. A different run may have lost acknowledged data.
     pub run: String,
     /// The members, sorted by name.
     pub members: Vec<Member>,
-    /// Removed runs that may still have a lease of an earlier epoch.
+    /// The members that were removed, but may still hold a lease from an earlier epoch.
     pub silent: Vec<Member>,
-    /// Some node in this view or an earlier one uses write-back: versions may be lost.
+    /// Whether a node in this view or an earlier one uses write-back, in which case versions may be
+    /// lost.
     pub back: bool,
 }
 
@@ -72,14 +75,14 @@ impl View {
     }
 
     /// Returns the removed runs that may still have a lease, without the members that count as
-    /// silent in a view that [is anew](Self::is_anew).
-    pub fn excluded(&self) -> impl Iterator<Item = &Member> {
+    /// silent in a view that [may follow data loss](Self::may_follow_data_loss).
+    pub fn excluded_members(&self) -> impl Iterator<Item = &Member> {
         self.silent.iter().filter(|member| !self.members.contains(member))
     }
 
     /// Returns whether no earlier member is known, so that this may be the first view.
     pub fn is_first(&self) -> bool {
-        self.excluded().next().is_none()
+        self.excluded_members().next().is_none()
     }
 
     /// Returns whether all changes are known to reach the backing store before they are
@@ -95,7 +98,7 @@ impl View {
 
     /// Returns how many versions to skip when this view replaces the previous one, because some may
     /// be lost.
-    pub fn skip(&self) -> u64 {
+    pub fn versions_to_skip(&self) -> u64 {
         match (self.is_anew(), self.back) {
             (true, _) => SKIP_ANEW,
             (false, true) => SKIP,
@@ -103,14 +106,14 @@ impl View {
         }
     }
 
-    /// Like `skip`, but for a backing store that loses no versions, or skips them itself when it is
-    /// restored. Only the versions of write-back nodes may be lost then.
-    pub fn skip_unwritten(&self) -> u64 {
+    /// Returns how many versions to skip if the backing store loses no versions, or skips them
+    /// itself when it is restored. Only the versions of write-back nodes may be lost then.
+    pub fn write_back_versions_to_skip(&self) -> u64 {
         if self.back { SKIP } else { 0 }
     }
 
     /// Returns how many versions to skip when a session of `node` is fenced off.
-    pub fn skip_of(&self, node: &Name) -> u64 {
+    pub fn versions_to_skip_for_node(&self, node: &Name) -> u64 {
         if self.member(node).is_some_and(|member| member.writes_back) { SKIP } else { 0 }
     }
 
@@ -119,7 +122,7 @@ impl View {
     ///
     /// `me` is left out, because it knows its own changes. This view was last active `unseen_ms`
     /// ago.
-    pub fn lost_with<'a>(
+    pub fn lost_write_back_members<'a>(
         &'a self,
         next: &'a Self,
         me: &'a Member,
@@ -182,13 +185,13 @@ impl Homes {
     }
 
     /// Returns all partitions that have the same home as `partition`, in ascending order.
-    pub fn beside(&self, partition: u16) -> Vec<u16> {
+    pub fn partitions_with_same_home(&self, partition: u16) -> Vec<u16> {
         let home = self.get(partition);
         (0..PARTITIONS).filter(|other| home.is_some() && self.get(*other) == home).collect()
     }
 
     /// Returns the number of partitions whose home is this member.
-    pub fn count(&self, member: usize) -> usize {
+    pub fn partition_count(&self, member: usize) -> usize {
         self.of.iter().filter(|home| usize::from(**home) == member).count()
     }
 }
@@ -235,7 +238,7 @@ pub struct News {
 }
 
 /// Returns whether any node in these views, or any live node, uses write-back.
-fn back(views: &[&View], live: &VecSet<Member>) -> bool {
+fn any_node_uses_write_back(views: &[&View], live: &VecSet<Member>) -> bool {
     let of_view = |view: &&View| {
         view.back || view.members.iter().chain(&view.silent).any(|one| one.writes_back)
     };
@@ -257,16 +260,22 @@ pub fn next_view(now: &View, live: &VecSet<Member>, settled: bool) -> View {
         run: now.run.clone(),
         members: live.iter().cloned().collect(),
         silent: silent.into_iter().collect(),
-        back: back(&[now], live),
+        back: any_node_uses_write_back(&[now], live),
     }
 }
 
 /// Returns the next view for a backing store whose run or view differs from the proposer's.
 ///
 /// All nodes in either view may still have leases, and there may have been others. So the new view
-/// is marked as [anew](View::is_anew), unless the backing store `keeps` its data and only the
-/// proposer is behind.
-pub fn view_anew(now: &View, found: &View, run: &str, live: &VecSet<Member>, keeps: bool) -> View {
+/// is marked as [possibly following data loss](View::may_follow_data_loss), unless the backing
+/// store `keeps` its data and only the proposer is behind.
+pub fn next_view_after_store_mismatch(
+    now: &View,
+    found: &View,
+    run: &str,
+    live: &VecSet<Member>,
+    keeps: bool,
+) -> View {
     let before = [&now.members, &now.silent, &found.members, &found.silent].into_iter().flatten();
     let silent: VecSet<Member> = before.chain(live.iter().filter(|_| !keeps)).cloned().collect();
     View {
@@ -274,7 +283,7 @@ pub fn view_anew(now: &View, found: &View, run: &str, live: &VecSet<Member>, kee
         run: run.to_owned(),
         members: live.iter().cloned().collect(),
         silent: silent.into_iter().collect(),
-        back: back(&[now, found], live),
+        back: any_node_uses_write_back(&[now, found], live),
     }
 }
 
@@ -282,7 +291,7 @@ pub fn view_anew(now: &View, found: &View, run: &str, live: &VecSet<Member>, kee
 pub fn view_without(now: &View, member: &Member, settled: bool) -> View {
     let members = now.members.iter().filter(|one| *one != member).cloned().collect();
     let silent = if settled { Vec::new() } else { now.silent.clone() };
-    let back = back(&[now], &VecSet::new());
+    let back = any_node_uses_write_back(&[now], &VecSet::new());
     View { epoch: now.epoch + 1, run: now.run.clone(), members, silent, back }
 }
 
@@ -317,7 +326,7 @@ mod tests {
             let after = Homes::of(&more);
             for number in 0..count {
                 let share = 1_024 / count;
-                let has = before.count(number);
+                let has = before.partition_count(number);
                 assert!(has > share / 2 && has <= share * 3 / 2 + 1, "{count}: {has}");
             }
             for partition in 0..PARTITIONS {
@@ -370,18 +379,18 @@ mod tests {
         let live: VecSet<Member> = [a.clone()].into_iter().collect();
         let none = View::default();
         let one = view(slice::from_ref(&a));
-        let restarted = view_anew(&one, &none, "s", &live, false);
+        let restarted = next_view_after_store_mismatch(&one, &none, "s", &live, false);
         assert_eq!((restarted.epoch, restarted.run.as_str()), (5, "s"));
         assert_eq!((&restarted.members, &restarted.silent), (&vec![a.clone()], &vec![a.clone()]));
         let found = View { epoch: 2, ..view(slice::from_ref(&b)) };
-        let both = view_anew(&one, &found, "s", &live, false);
+        let both = next_view_after_store_mismatch(&one, &found, "s", &live, false);
         assert_eq!(both.silent, [a.clone(), b.clone()], "by what others began meanwhile");
-        assert_eq!(both.excluded().collect::<Vec<_>>(), [&b], "a is a member");
+        assert_eq!(both.excluded_members().collect::<Vec<_>>(), [&b], "a is a member");
         assert!(!both.writes_through() && one.writes_through(), "who wrote back is not known");
-        let first = view_anew(&none, &none, "s", &live, false);
+        let first = next_view_after_store_mismatch(&none, &none, "s", &live, false);
         assert!(first.is_first() && restarted.is_first() && !both.is_first());
         assert_eq!((first.epoch, first.silent), (1, vec![a]), "there may have been a view");
-        let first = view_anew(&none, &none, "raft", &live, true);
+        let first = next_view_after_store_mismatch(&none, &none, "raft", &live, true);
         assert!(first.silent.is_empty(), "there was none");
         let early = next_view(&both, &live, false);
         let late = next_view(&both, &live, true);
@@ -394,15 +403,23 @@ mod tests {
         let a = member("a", 1);
         let c = member("c", 1);
         let through = next_view(&view(slice::from_ref(&a)), &[a.clone(), c.clone()].into(), true);
-        assert_eq!((through.back, through.skip()), (false, 0));
+        assert_eq!((through.back, through.versions_to_skip()), (false, 0));
         let first = next_view(&through, &[a.clone(), back.clone()].into(), true);
-        assert_eq!(first.skip(), SKIP);
-        assert_eq!((first.skip_of(&back.node), first.skip_of(&a.node)), (SKIP, 0));
+        assert_eq!(first.versions_to_skip(), SKIP);
+        assert_eq!(
+            (first.versions_to_skip_for_node(&back.node), first.versions_to_skip_for_node(&a.node)),
+            (SKIP, 0)
+        );
         let left = view_without(&first, &back, true);
         let later = next_view(&left, &[a.clone(), c.clone()].into(), true);
         assert!(left.back && later.back, "the view before may never have been taken over");
-        assert!(view_anew(&View::default(), &later, "s", &[a].into(), false).back);
-        assert!(!view_anew(&View::default(), &through, "s", &[c].into(), false).back);
+        assert!(
+            next_view_after_store_mismatch(&View::default(), &later, "s", &[a].into(), false).back
+        );
+        assert!(
+            !next_view_after_store_mismatch(&View::default(), &through, "s", &[c].into(), false)
+                .back
+        );
     }
 
     #[test]
@@ -413,7 +430,7 @@ mod tests {
         let c = member("c", 1);
         let now = view(&[a.clone(), b.clone(), c.clone()]);
         let lost_after = |unseen_ms, next: &View, me: &Member| -> Vec<Member> {
-            now.lost_with(next, me, unseen_ms).cloned().collect()
+            now.lost_write_back_members(next, me, unseen_ms).cloned().collect()
         };
         let lost = |next: &View, me: &Member| lost_after(0, next, me);
         let live = |members: &[&Member]| members.iter().map(|one| (*one).clone()).collect();

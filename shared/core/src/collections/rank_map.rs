@@ -31,28 +31,28 @@ impl<K, V> RankMap<K, V> {
 
     /// Returns the entry with the lowest key.
     pub(crate) fn first(&self) -> Option<(&K, &V)> {
-        self.blocks.front()?.front().map(pair)
+        self.blocks.front()?.front().map(borrow_entry)
     }
 
     /// Returns the entry with the highest key.
     pub(crate) fn last(&self) -> Option<(&K, &V)> {
-        self.blocks.back()?.back().map(pair)
+        self.blocks.back()?.back().map(borrow_entry)
     }
 
     /// Returns all entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.blocks.iter().flatten().map(pair)
+        self.blocks.iter().flatten().map(borrow_entry)
     }
 
     /// Returns the entries after the first `skip`, in key order.
-    pub(crate) fn ranks_from(&self, mut skip: usize) -> impl Iterator<Item = (&K, &V)> {
+    pub(crate) fn iter_from_rank(&self, mut skip: usize) -> impl Iterator<Item = (&K, &V)> {
         let full = |block: &&Block<K, V>| {
             let passed = block.len() <= skip;
             skip -= if passed { block.len() } else { 0 };
             passed
         };
         let blocks = self.blocks.iter().take_while(full).count();
-        self.blocks.range(blocks..).flatten().skip(skip).map(pair)
+        self.blocks.range(blocks..).flatten().skip(skip).map(borrow_entry)
     }
 
     /// Counts the leading keys for which `is_before` is true. It must be false for all later keys.
@@ -73,12 +73,12 @@ impl<K, V> RankMap<K, V> {
 
     /// Returns the entries that follow the leading keys for which `is_before` is true, in key
     /// order.
-    pub(crate) fn ranks_past(
+    pub(crate) fn iter_skip_while(
         &self,
         is_before: impl Fn(&K) -> bool,
     ) -> impl Iterator<Item = (&K, &V)> {
         let (block, at) = self.partition_position(is_before);
-        self.blocks.range(block..).flatten().skip(at).map(pair)
+        self.blocks.range(block..).flatten().skip(at).map(borrow_entry)
     }
 
     /// Returns the block and the offset of the first key for which `is_before` is false. The offset
@@ -191,7 +191,7 @@ impl<K: Ord, V> RankMap<K, V> {
     }
 }
 
-fn pair<K, V>((key, value): &(K, V)) -> (&K, &V) {
+fn borrow_entry<K, V>((key, value): &(K, V)) -> (&K, &V) {
     (key, value)
 }
 
@@ -253,9 +253,9 @@ mod tests {
                 );
                 assert_eq!(map.get(&key), plain.get(&key));
                 assert_eq!(map.count_while(|one| *one < key), plain.range(..key).count());
-                assert!(map.ranks_past(|one| *one < key).eq(plain.range(key..)));
+                assert!(map.iter_skip_while(|one| *one < key).eq(plain.range(key..)));
                 let skip = usize::try_from(key).unwrap() % (plain.len() + 2);
-                assert!(map.ranks_from(skip).eq(plain.iter().skip(skip)));
+                assert!(map.iter_from_rank(skip).eq(plain.iter().skip(skip)));
             }
         }
         let same: RankMap<u64, u64> = {
@@ -275,7 +275,7 @@ mod tests {
         (0..KEYS).for_each(|key| map.insert(key, key));
         (1..=KEYS).for_each(|key| map.insert(u64::MAX - key, key));
         assert!(max_lookup_steps(&map) < 2_500, "{}", max_lookup_steps(&map));
-        assert_eq!(map.ranks_from(299_999).next(), Some((&299_999, &299_999)));
+        assert_eq!(map.iter_from_rank(299_999).next(), Some((&299_999, &299_999)));
         // After most keys are removed, the sparse blocks must have been merged.
         let gone = (0..KEYS).filter(|key| key % 500 > 0).chain((1..=KEYS).map(|n| u64::MAX - n));
         gone.for_each(|key| assert!(map.remove(&key).is_some()));

@@ -139,7 +139,7 @@ impl<K: Ord + Clone, V, S: Slot<V>> Tree<K, V, S> {
     }
 
     /// Changes the value of a key, starting with the default if it does not exist.
-    pub(crate) fn change<T>(&mut self, key: K, change: impl FnOnce(&mut V) -> T) -> T
+    pub(crate) fn update_or_default<T>(&mut self, key: K, change: impl FnOnce(&mut V) -> T) -> T
     where
         V: Default,
     {
@@ -185,7 +185,7 @@ impl<K: Ord + Clone, V, S: Slot<V>> Tree<K, V, S> {
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         let mut all = Vec::with_capacity(self.len);
         if let Some(root) = &mut self.root {
-            Arc::make_mut(root).all_mut(&mut all);
+            Arc::make_mut(root).collect_entries_mut(&mut all);
         }
         all.into_iter().map(|(key, slot)| (key, slot.make_mut()))
     }

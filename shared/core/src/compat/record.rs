@@ -161,7 +161,7 @@ impl Appendix {
     ///
     /// # Errors
     /// See [`OptionalFields::optional_fields`].
-    pub fn of<'a, R: OptionalFields + 'a>(
+    pub fn from_records<'a, R: OptionalFields + 'a>(
         records: impl IntoIterator<Item = &'a R>,
     ) -> Result<Self> {
         let mut all = Vec::new();
@@ -178,7 +178,7 @@ impl Appendix {
     ///
     /// # Errors
     /// A field or a record is unknown, or a field is malformed.
-    pub fn add_to<'a, R: OptionalFields + 'a>(
+    pub fn restore_into<'a, R: OptionalFields + 'a>(
         self,
         records: impl IntoIterator<Item = &'a mut R>,
     ) -> Result<()> {
@@ -285,11 +285,11 @@ mod tests {
         let all = [0, 7, 0, 8].map(|weight| Stored { amount: 3, weight });
         assert_eq!(postcard::to_allocvec(&all).unwrap(), [3; 4]);
         let mut read: [Stored; 4] = read_as(&all).unwrap();
-        let appendix = || read_as::<Appendix>(&Appendix::of(&all).unwrap()).unwrap();
-        assert_eq!(appendix().add_to(&mut read[..3]), Err(Error::NoRecord(3)));
-        assert_eq!(appendix().add_to(&mut read), Ok(()));
+        let appendix = || read_as::<Appendix>(&Appendix::from_records(&all).unwrap()).unwrap();
+        assert_eq!(appendix().restore_into(&mut read[..3]), Err(Error::NoRecord(3)));
+        assert_eq!(appendix().restore_into(&mut read), Ok(()));
         assert_eq!(read, all);
         let mut earlier = [0; 4].map(|amount| Before { amount });
-        assert_eq!(appendix().add_to(&mut earlier), Err(Error::Unknown(1)));
+        assert_eq!(appendix().restore_into(&mut earlier), Err(Error::Unknown(1)));
     }
 }

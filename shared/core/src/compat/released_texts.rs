@@ -88,7 +88,7 @@ impl fmt::Display for RedisFailure {
 }
 
 /// Infers the cause of an error from its text, for nodes of format 3 or lower.
-pub fn cause_of(fault: &Fault) -> Option<Cause> {
+pub fn infer_cause_from_text(fault: &Fault) -> Option<Cause> {
     let message = fault.message.as_str();
     // Errors with other codes quote the caller's input, which could match a phrase by accident.
     if !matches!(fault.code, Code::Unavailable | Code::Timeout | Code::Internal) {
@@ -101,11 +101,11 @@ pub fn cause_of(fault: &Fault) -> Option<Cause> {
         .or_else(|| word_before(CUT_OFF).map(|node| Cause::CutOff { node: node.to_owned() }))
         .or_else(|| message.starts_with(RESTORE_INTERRUPTED).then_some(Cause::RestoreInterrupted))
         .or_else(|| (fault.hint.as_deref() == Some(IN_DOUBT)).then_some(Cause::FormatInDoubt))
-        .or_else(|| redis_failure(message).map(Cause::Redis))
+        .or_else(|| parse_redis_failure(message).map(Cause::Redis))
 }
 
 /// Parses a message from an earlier release as a Redis failure. Returns `None` for other errors.
-pub fn redis_failure(message: &str) -> Option<RedisFailure> {
+pub fn parse_redis_failure(message: &str) -> Option<RedisFailure> {
     let kind = match_redis_phrase(message)?;
     let kind = if message.contains(LATER_FORMAT) { KnownError::LaterFormat } else { kind };
     let server = message.split_once(REDIS_AT).and_then(|(_, rest)| rest.split(' ').next());
@@ -163,7 +163,7 @@ pub fn format_restore_reply(index: u64, count: u64, what: &str) -> String {
 
 /// Extracts the count from a reply built by [`format_restore_reply`]. Returns `None` if the reply
 /// is from a version that reports no count.
-pub fn restored_count(reply: &str) -> Option<u64> {
+pub fn parse_restored_count(reply: &str) -> Option<u64> {
     reply.split_once(": ")?.1.split_once(' ')?.0.parse().ok()
 }
 
@@ -171,8 +171,8 @@ pub fn restored_count(reply: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn read(message: &str) -> Option<Cause> {
-        cause_of(&Fault::unavailable(message))
+    fn infer_cause_of_message(message: &str) -> Option<Cause> {
+        infer_cause_from_text(&Fault::unavailable(message))
     }
 
     #[test]
@@ -209,10 +209,10 @@ mod tests {
                 Cause::Redis(KnownError::NoMaster.at("")),
             ),
         ] {
-            assert_eq!(read(message), Some(cause), "{message}");
+            assert_eq!(infer_cause_of_message(message), Some(cause), "{message}");
         }
         let in_doubt = Fault::unknown("no answer").hint(IN_DOUBT);
-        assert_eq!(cause_of(&in_doubt), Some(Cause::FormatInDoubt));
+        assert_eq!(infer_cause_from_text(&in_doubt), Some(Cause::FormatInDoubt));
     }
 
     /// An error between two current nodes may pass through an older node, which keeps only the
@@ -221,22 +221,28 @@ mod tests {
     fn cause_round_trips_through_its_text() {
         let cut_off = Cause::CutOff { node: "n-2".to_owned() };
         for cause in [cut_off, Cause::PartlyInvalidated { deleted: 7 }, Cause::RestoreInterrupted] {
-            assert_eq!(read(&cause.to_string()), Some(cause));
+            assert_eq!(infer_cause_of_message(&cause.to_string()), Some(cause));
         }
         for (kind, ..) in REDIS_PHRASES {
-            let failure = redis_failure(&kind.at("r:1").to_string());
+            let failure = parse_redis_failure(&kind.at("r:1").to_string());
             assert_eq!(failure.map(|failure| failure.kind), Some(kind));
         }
         assert_eq!(parse_pending_upgrade(&pending_upgrade_message(Format(3))), Some(Format(3)));
-        assert_eq!(restored_count(&format_restore_reply(7, 12, "jobs")), Some(12));
-        assert_eq!(restored_count("restored the state of log index 7"), None);
+        assert_eq!(parse_restored_count(&format_restore_reply(7, 12, "jobs")), Some(12));
+        assert_eq!(parse_restored_count("restored the state of log index 7"), None);
     }
 
     #[test]
     fn node_and_lock_names_are_not_mistaken_for_causes() {
-        assert_eq!(read("sentinel-1 cannot reach sentinel-2:8001: connection refused"), None);
-        assert_eq!(read("Redis-1 forwarded the request to maxmemory:8001: no reply"), None);
+        assert_eq!(
+            infer_cause_of_message("sentinel-1 cannot reach sentinel-2:8001: connection refused"),
+            None
+        );
+        assert_eq!(
+            infer_cause_of_message("Redis-1 forwarded the request to maxmemory:8001: no reply"),
+            None
+        );
         let refusal = Fault::new(Code::NotOwner, format!("the lock \"n {CUT_OFF}\" is held"));
-        assert_eq!(cause_of(&refusal), None);
+        assert_eq!(infer_cause_from_text(&refusal), None);
     }
 }

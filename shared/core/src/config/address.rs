@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::node_config::host_port;
+use super::node_config::format_host_port;
 use super::problem::quote_value;
 
 /// Maximum number of addresses in a list.
@@ -43,7 +43,7 @@ impl Address {
     /// The ports must be equal, and the hosts must be equal or both be `localhost`, `127.0.0.1` or
     /// `::1`. Other loopback addresses, such as 127.0.0.2, count as different, because other nodes
     /// may listen there on the same port.
-    pub fn same_place(&self, other: &Self) -> bool {
+    pub fn is_same_endpoint(&self, other: &Self) -> bool {
         let is_usual = |host: &str| matches!(host, "localhost" | "127.0.0.1" | "::1");
         let same_host = self.host == other.host || (is_usual(&self.host) && is_usual(&other.host));
         self.port == other.port && same_host
@@ -52,7 +52,7 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&host_port(&self.host, self.port))
+        f.write_str(&format_host_port(&self.host, self.port))
     }
 }
 
@@ -112,7 +112,7 @@ pub(super) fn parse_host(text: &str) -> Result<String, String> {
             quote_value(text)
         ));
     }
-    if let Some(bad) = text.chars().find(|c| !is_host_letter(*c)) {
+    if let Some(bad) = text.chars().find(|c| !is_host_name_char(*c)) {
         return Err(format!("{} is not a host name: it contains {:?}", quote_value(text), bad));
     }
     let label_ok = |label: &str| {
@@ -130,7 +130,7 @@ pub(super) fn parse_host(text: &str) -> Result<String, String> {
     Ok(name.to_ascii_lowercase())
 }
 
-fn is_host_letter(c: char) -> bool {
+fn is_host_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_')
 }
 
@@ -161,10 +161,10 @@ pub(super) fn absolute_hosts(list: &str) -> impl Iterator<Item = String> {
 }
 
 /// Returns `[host]:port` if `text` is an IPv6 address whose last group looks like a port.
-pub(super) fn with_brackets(text: &str, own_port: u16) -> Option<String> {
+pub(super) fn bracket_ipv6_with_port(text: &str, own_port: u16) -> Option<String> {
     let (host, last) = text.rsplit_once(':')?;
     let port = parse_port(last).ok().filter(|port| *port == own_port || *port >= 1_000)?;
-    host.parse::<Ipv6Addr>().ok().map(|_| host_port(host, port))
+    host.parse::<Ipv6Addr>().ok().map(|_| format_host_port(host, port))
 }
 
 /// Parses a list separated by commas, semicolons or spaces; empty entries are ignored.
@@ -190,7 +190,7 @@ pub(super) fn parse_list(text: &str) -> Result<Vec<Address>, Vec<String>> {
                     quote_value(entry)
                 ));
             }
-            Ok(address) if good.iter().any(|other| other.same_place(&address)) => {
+            Ok(address) if good.iter().any(|other| other.is_same_endpoint(&address)) => {
                 bad.push(format!("{} is listed twice", quote_value(entry)));
             }
             Ok(address) => good.push(address),

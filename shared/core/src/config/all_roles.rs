@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use super::address::{is_loopback, parse_host, parse_list};
-use super::identity::{is_id_letter, parse_id};
+use super::identity::{is_node_id_char, parse_id};
 use super::values::{Inputs, Values};
 use super::{Address, Key};
 use crate::node::ALL_ROLES;
@@ -32,7 +32,7 @@ pub fn ips_needing_route_lookup(inputs: &Inputs) -> Vec<IpAddr> {
 
 /// Derives a NODE_ID from the host name. Returns `None` if the result is not a valid id.
 pub(super) fn default_node_id(host_name: &str) -> Option<String> {
-    parse_id(&host_name.chars().filter(|c| is_id_letter(*c)).collect::<String>()).ok()
+    parse_id(&host_name.chars().filter(|c| is_node_id_char(*c)).collect::<String>()).ok()
 }
 
 /// Returns the wildcard address as the default `NODE_HOST` if `JOIN` lists a non-loopback address.
@@ -98,7 +98,7 @@ pub(super) fn check_addresses(values: &mut Values, host: &str, advertise: Option
         ),
     };
     let message = format!("{what} is a loopback address, which {remote} in JOIN cannot reach");
-    values.problem(&values.place(key), message, fix);
+    values.problem(&values.location_of(key), message, fix);
 }
 
 #[cfg(test)]
@@ -134,7 +134,8 @@ mod tests {
             ("JOIN=m1:8001 NODE_ADVERTISE=nat", "0.0.0.0:8001", "nat:8001"),
         ] {
             let config = resolve_on_m2(text).unwrap();
-            let found = (config.node_id.as_str(), config.listen(), config.advertise.as_str());
+            let found =
+                (config.node_id.as_str(), config.listen_address(), config.advertise.as_str());
             assert_eq!(found, ("m2", listen.to_owned(), advertise), "{text}");
         }
     }

@@ -3,9 +3,9 @@
 use super::all_roles;
 use super::cache::read_cache_config;
 use super::identity::{
-    NODE_ID_MAX, absolute_names, is_id_letter, parse_id, read_advertise_address, read_data_dir,
-    read_host, read_join_addresses, read_node_id, read_peer_and_cluster_addresses, read_port,
-    read_role, resp_public_address,
+    NODE_ID_MAX, absolute_node_host_names, is_node_id_char, parse_id, read_advertise_address,
+    read_data_dir, read_host, read_join_addresses, read_node_id, read_peer_and_cluster_addresses,
+    read_port, read_resp_public_address, read_role,
 };
 use super::limits::read_limits;
 use super::problem::{Refused, Warning};
@@ -26,7 +26,7 @@ pub const AUTO: &str = "auto";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
     /// The configuration. With `NODE_ID=auto`, its `node_id` is [`AUTO`] until
-    /// [`Resolved::name_node`] is called.
+    /// [`Resolved::set_node_name`] is called.
     pub config: NodeConfig,
     /// Each value with its source; secrets are masked.
     pub settings: Vec<Setting>,
@@ -47,9 +47,9 @@ impl Resolved {
     }
 
     /// Generates a name: the host name and a random suffix.
-    pub fn new_name(&self, random: u32) -> String {
+    pub fn generate_node_name(&self, random: u32) -> String {
         let stem: String =
-            self.host_name.chars().filter(|c| is_id_letter(*c)).take(NODE_ID_MAX - 9).collect();
+            self.host_name.chars().filter(|c| is_node_id_char(*c)).take(NODE_ID_MAX - 9).collect();
         let stem = stem.trim_start_matches(['.', '_', '-']);
         let stem = if stem.is_empty() { self.config.node_type() } else { stem };
         format!("{stem}-{random:08x}")
@@ -59,7 +59,7 @@ impl Resolved {
     ///
     /// # Errors
     /// Why the name is not valid.
-    pub fn name_node(&mut self, name: &str) -> Result<(), String> {
+    pub fn set_node_name(&mut self, name: &str) -> Result<(), String> {
         self.config.node_id = parse_id(name)?;
         for setting in &mut self.settings {
             if setting.key == Key::NodeId.name() {
@@ -88,7 +88,7 @@ pub fn resolve(inputs: Inputs) -> Result<Resolved, Refused> {
 /// why it cannot start.
 ///
 /// A missing name is empty, and a missing port is 0. The result must not be used to run a node.
-pub fn salvage(inputs: &Inputs) -> NodeConfig {
+pub fn resolve_partial_config(inputs: &Inputs) -> NodeConfig {
     build(&mut Values::collect(inputs.clone()), inputs)
 }
 
@@ -111,7 +111,7 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
     let data_dir = read_data_dir(values, role, node_id.as_deref(), host_name, port);
     if role == Some(Role::Lock) && !has_all_roles {
         // A lock node does not use Redis, so it may not have been given the Redis password.
-        values.forget_unreadable(Key::RedisPasswordFile, Key::RedisUsername);
+        values.unset_unreadable_secret(Key::RedisPasswordFile, Key::RedisUsername);
     }
     let redis = read_redis_config(values);
     // With all roles, validate the store for the cache, which supports the fewest Redis setups.
@@ -126,7 +126,7 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
     let (lock_delay_ms, lock_wound_grace_ms) = read_lock_timers(values);
     let log_format = read_log_format(values);
     let log_level = read_log_level(values);
-    let metrics_addr = read_metrics_addr(values, (&host, port), security.is_closed());
+    let metrics_addr = read_metrics_addr(values, (&host, port), security.requires_authentication());
 
     NodeConfig {
         node_id: node_id.unwrap_or_default(),
@@ -134,12 +134,12 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
         has_all_roles,
         host,
         port: port.unwrap_or_default(),
-        resp_public_address: resp_public_address(values),
+        resp_public_address: read_resp_public_address(values),
         advertise: advertise.as_ref().map(Address::to_string).unwrap_or_default(),
         join,
         peers: peers.iter().map(Address::to_string).collect(),
         cluster: cluster.iter().map(Address::to_string).collect(),
-        absolute_names: absolute_names(values),
+        absolute_names: absolute_node_host_names(values),
         data_dir,
         store,
         count_from,

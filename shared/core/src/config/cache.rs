@@ -98,7 +98,7 @@ pub(super) fn read_choice<T: Copy>(
 
 /// Reads a size: `64MiB`, `64mb` or a plain number of bytes.
 pub(super) fn read_byte_size(values: &mut Values, key: Key, default: u64) -> u64 {
-    // The example for a whole node is the manual's minimum.
+    // For `MAX_MEMORY_BYTES`, suggest the minimum that the manual gives for a whole node.
     let example = if key == Key::MaxMemoryBytes { "512MiB" } else { "256MiB" };
     let fix = format!("{}={example}, or a number of bytes, at least 1MiB", key.name());
     let value = values.read(key, default, &fix, |text| {

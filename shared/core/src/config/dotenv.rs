@@ -8,7 +8,7 @@
 
 use super::problem::{Problem, escape_to_one_line, quote_value};
 use super::{EnvFile, EnvLine, Key};
-use crate::text::utf8;
+use crate::text::convert_to_utf8;
 
 /// Maximum length of a line in bytes: enough for 64 addresses with the longest names.
 pub const LINE_MAX: usize = 32 * 1024;
@@ -60,7 +60,7 @@ pub fn prepare(name: &str, bytes: &[u8]) -> (Vec<Prepared>, Vec<Problem>) {
             Problem::new(escape_to_one_line(name), message, "use the .env file of one node");
         return (lines, vec![problem]);
     }
-    let bytes = utf8(bytes);
+    let bytes = convert_to_utf8(bytes);
     // Classic Mac OS editors end lines with a bare CR.
     let end = if bytes.trim_ascii_end().contains(&b'\n') || !bytes.trim_ascii_end().contains(&b'\r')
     {
@@ -108,7 +108,7 @@ pub(super) fn convert_parser_result(
 }
 
 /// Creates the problem to report for a file that cannot be read.
-pub fn unreadable(name: &str, why: impl std::fmt::Display) -> Problem {
+pub fn unreadable_file_problem(name: &str, why: impl std::fmt::Display) -> Problem {
     let fix = "use a .env file that this user can read; there are examples in envs/";
     Problem::new(escape_to_one_line(name), format!("cannot be read: {why}"), fix)
 }
@@ -146,11 +146,11 @@ fn prepare_line(raw: &[u8]) -> Result<Option<String>, LineError> {
         _ => line,
     };
     let Some((key, value)) = assignment.split_once('=') else {
-        return missing_equals(assignment);
+        return report_missing_equals(assignment);
     };
     let key = key.trim_end();
     if !is_key(key) {
-        return missing_equals(key);
+        return report_missing_equals(key);
     }
     let value = match value.trim_start() {
         bare if bare.starts_with('\'') => parse_single_quoted(key, bare)?,
@@ -183,7 +183,7 @@ fn is_key(key: &str) -> bool {
 
 /// Reports a line without `=`. Shows its beginning only if it looks like a key, because anything
 /// else may be part of a secret.
-fn missing_equals(line: &str) -> Result<Option<String>, LineError> {
+fn report_missing_equals(line: &str) -> Result<Option<String>, LineError> {
     let end = line.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).unwrap_or(line.len());
     let word = line.get(..end).unwrap_or_default();
     match Key::nearest(word) {

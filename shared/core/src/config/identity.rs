@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use super::address::{
-    absolute_hosts, is_loopback, is_unspecified, parse_host, parse_list, parse_port, with_brackets,
+    absolute_hosts, bracket_ipv6_with_port, is_loopback, is_unspecified, parse_host, parse_list,
+    parse_port,
 };
 use super::all_roles::{self, is_all_roles};
 use super::problem::quote_value;
 use super::values::{Inputs, Values};
-use super::{AUTO, Address, DEFAULT_PORT, Key, spelt};
+use super::{AUTO, Address, DEFAULT_PORT, Key, normalize_member_address};
 use crate::node::{ALL_ROLES, MEMBERS_MAX, Role};
 
 /// Maximum length of a NODE_ID in bytes.
@@ -32,7 +33,7 @@ pub(super) fn read_role(values: &mut Values) -> Option<Role> {
     role
 }
 
-pub(super) fn is_id_letter(c: char) -> bool {
+pub(super) fn is_node_id_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')
 }
 
@@ -45,7 +46,7 @@ pub(super) fn parse_id(text: &str) -> Result<String, String> {
             text.len()
         ));
     }
-    if starts_well && text.chars().all(is_id_letter) {
+    if starts_well && text.chars().all(is_node_id_char) {
         return Ok(text.to_owned());
     }
     Err(format!("{} is not a node id", quote_value(text)))
@@ -88,7 +89,7 @@ pub(super) fn read_port(values: &mut Values) -> Option<u16> {
 }
 
 /// Reads the address at which Redis clients from other networks reach this node, if it is set.
-pub(super) fn resp_public_address(values: &mut Values) -> Option<String> {
+pub(super) fn read_resp_public_address(values: &mut Values) -> Option<String> {
     const FIX: &str =
         "the published address of this node, such as RESP_PUBLIC_ADDRESS=127.0.0.1:7001";
     let address = values.read(Key::RespPublicAddress, None, FIX, |text| {
@@ -115,7 +116,7 @@ pub(super) fn read_advertise_address(
     let port = port?;
     let result = if let Some(given) = values.get(Key::NodeAdvertise) {
         if parse_host(&given.value).is_ok()
-            && let Some(meant) = with_brackets(&given.value, port)
+            && let Some(meant) = bracket_ipv6_with_port(&given.value, port)
         {
             let text = &given.value;
             let message = format!(
@@ -143,7 +144,7 @@ pub(super) fn read_advertise_address(
     {
         Some(own)
     } else if is_unspecified(host) {
-        let place = values.place(Key::NodeHost);
+        let place = values.location_of(Key::NodeHost);
         let host_name = &inputs.host_name;
         if let Ok(name) = parse_host(host_name) {
             let address = Address { host: name, port };
@@ -175,7 +176,7 @@ pub(super) fn read_advertise_address(
 }
 
 /// Returns the host names of nodes that are written with a trailing dot.
-pub(super) fn absolute_names(values: &Values) -> Vec<String> {
+pub(super) fn absolute_node_host_names(values: &Values) -> Vec<String> {
     absolute_names_in(
         values,
         &[Key::NodeHost, Key::NodeAdvertise, Key::Join, Key::PeerAddresses, Key::ClusterAddresses],
@@ -193,13 +194,14 @@ pub(super) fn absolute_names_in(values: &Values, keys: &[Key]) -> Vec<String> {
 pub(super) fn read_join_addresses(values: &mut Values, host: &str) -> Vec<String> {
     let listed = read_addresses(values, Key::Join);
     warn_if_loopback_only(values, host, Key::Join, &listed);
-    let mut join: Vec<String> = listed.iter().map(|address| spelt(&address.to_string())).collect();
+    let mut join: Vec<String> =
+        listed.iter().map(|address| normalize_member_address(&address.to_string())).collect();
     join.sort();
     join.dedup();
     if join.len() > MEMBERS_MAX {
         let message = format!("JOIN has {} addresses, the limit is {MEMBERS_MAX}", join.len());
         values.problem(
-            &values.place(Key::Join),
+            &values.location_of(Key::Join),
             message,
             "list only the founding nodes; other nodes can join without being listed",
         );
@@ -221,7 +223,7 @@ pub(super) fn read_peer_and_cluster_addresses(
     if joins && !peers.is_empty() {
         let message = "JOIN and PEER_ADDRESSES are both set, but only one of them may be used";
         values.problem(
-            &values.place(Key::PeerAddresses),
+            &values.location_of(Key::PeerAddresses),
             message,
             "remove PEER_ADDRESSES: JOIN replaces it",
         );
@@ -230,13 +232,13 @@ pub(super) fn read_peer_and_cluster_addresses(
         let listen = Address { host: host.to_owned(), port: own.port };
         let is_self = |other: &Address| {
             let everywhere = is_unspecified(host) && is_loopback(&other.host);
-            other.same_place(own)
-                || other.same_place(&listen)
+            other.is_same_endpoint(own)
+                || other.is_same_endpoint(&listen)
                 || (everywhere && other.port == listen.port)
         };
         for (key, list) in [(Key::PeerAddresses, &mut peers), (Key::ClusterAddresses, &mut cluster)]
         {
-            let place = values.place(key);
+            let place = values.location_of(key);
             list.retain(|address| {
                 let own = is_self(address);
                 if own {
@@ -254,7 +256,7 @@ pub(super) fn read_peer_and_cluster_addresses(
     warn_if_loopback_only(values, host, Key::PeerAddresses, &peers);
     let names_itself = values.get(Key::NodeId).is_some_and(|given| given.value == AUTO);
     if peers.is_empty() && !joins && !names_itself && values.problems.len() == problems_before {
-        let place = values.place(Key::PeerAddresses);
+        let place = values.location_of(Key::PeerAddresses);
         let key = if is_all_roles(values) { Key::Join } else { Key::PeerAddresses }.name();
         values.warn(&place, format!("{key} lists no other node: this node forms a cluster of one"));
     }
@@ -273,7 +275,7 @@ fn warn_if_loopback_only(values: &mut Values, host: &str, key: Key, peers: &[Add
     let elsewhere =
         peers.iter().find(is_elsewhere).filter(|_| is_loopback(host) && !behind_another);
     if let Some(peer) = elsewhere {
-        let place = values.place(Key::NodeHost);
+        let place = values.location_of(Key::NodeHost);
         let message = format!(
             "NODE_HOST={host} can only be reached from this machine, but {} has \
              {peer}: set NODE_HOST to an address that the others can reach, or 0.0.0.0",
@@ -311,7 +313,7 @@ pub(super) fn read_data_dir(
     let role = if is_all_roles(values) { ALL_ROLES } else { role.map_or("unknown", Role::as_str) };
     let default = match (node_id, port) {
         (Some(AUTO), Some(port)) => {
-            let host: String = host_name.chars().filter(|c| is_id_letter(*c)).take(64).collect();
+            let host: String = host_name.chars().filter(|c| is_node_id_char(*c)).take(64).collect();
             format!("data/{role}/auto-{host}-{port}")
         }
         (id, _) => format!("data/{role}/{}", id.unwrap_or("unknown")),

@@ -26,29 +26,29 @@ pub enum Key {
     Store,
     /// The starting point of a new cluster's counters, such as fencing tokens.
     CountFrom,
-    /// Redis: host.
+    /// The host of the Redis server.
     RedisHost,
-    /// Redis: port.
+    /// The port of the Redis server.
     RedisPort,
-    /// Redis: user.
+    /// The user name for Redis.
     RedisUsername,
-    /// Redis: password.
+    /// The password for Redis.
     RedisPassword,
-    /// Redis: file with the password.
+    /// The file that contains the Redis password.
     RedisPasswordFile,
-    /// Redis: number of the database.
+    /// The number of the Redis database.
     RedisDb,
-    /// Redis: use TLS.
+    /// Whether to connect to Redis over TLS.
     RedisTls,
-    /// Redis: CA of its certificate.
+    /// The CA that issued the certificate of the Redis server.
     RedisTlsCa,
-    /// Redis: addresses of Sentinels.
+    /// The addresses of the Redis Sentinels.
     RedisSentinels,
-    /// Redis: name of the master in Sentinel.
+    /// The name of the Redis master in Sentinel.
     RedisSentinelMaster,
-    /// Redis: nodes of a cluster.
+    /// The addresses of nodes of a Redis Cluster.
     RedisCluster,
-    /// Redis: accept settings that may lose data.
+    /// Whether to accept Redis settings that may lose data.
     RedisAllowUnsafe,
     /// Raft: heartbeat interval.
     RaftHeartbeatMs,
@@ -68,7 +68,7 @@ pub enum Key {
     CachePolicy,
     /// Cache: the memory that all keys may take in the backing store.
     CacheMemoryBytes,
-    /// Cache: length of leases.
+    /// The length of the cache's leases.
     CacheLeaseMs,
     /// Cache: write-through or write-back.
     WritePolicy,
@@ -76,19 +76,19 @@ pub enum Key {
     CacheMaxDirtyMs,
     /// The secret of the cluster.
     ClusterSecret,
-    /// File with the secret.
+    /// The file that contains the cluster secret.
     ClusterSecretFile,
     /// A second accepted secret.
     ClusterSecretPrevious,
-    /// File with the second secret.
+    /// The file that contains the second accepted secret.
     ClusterSecretPreviousFile,
-    /// Certificates of your own CA.
+    /// The certificates of the operator's own CA.
     TlsCa,
     /// Certificate of the node.
     TlsCert,
     /// Private key of the certificate.
     TlsKey,
-    /// More host names of the node.
+    /// Additional host names by which HTTP clients know the node.
     TlsNames,
     /// File with the tokens of clients.
     TokensFile,
@@ -104,7 +104,7 @@ pub enum Key {
     MaxUngreetedPerAddress,
     /// Maximum requests in flight per client connection.
     MaxInFlight,
-    /// Maximum memory for long client messages.
+    /// The maximum memory for large client messages that are being received.
     MaxArrivingBytes,
     /// The memory budget of the process.
     MaxMemoryBytes,

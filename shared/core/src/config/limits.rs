@@ -31,13 +31,13 @@ pub struct LimitsConfig {
     pub greet_ms: u64,
     /// `IDLE_TIMEOUT_MS`: maximum idle time of a client connection.
     pub idle_ms: u64,
-    /// `WRITE_STALL_MS`: maximum time in which a client reads almost nothing of its answers.
+    /// `WRITE_STALL_MS`: how long a client may read almost none of its replies.
     pub write_stall_ms: u64,
-    /// `HTTP`: the node answers HTTP.
+    /// `HTTP`: whether the node serves HTTP.
     pub http: bool,
-    /// `SQS`: the node answers SQS, if it answers HTTP.
+    /// `SQS`: whether the node serves the SQS API. This requires HTTP.
     pub sqs: bool,
-    /// `RESP`: the node answers the Redis protocol.
+    /// `RESP`: whether the node serves the Redis protocol.
     pub resp: bool,
 }
 
@@ -69,7 +69,7 @@ impl Default for LimitsConfig {
 fn read_max_nodes(values: &mut Values, default: usize, peers: usize) -> usize {
     let nodes = read_count(values, Key::MaxNodes, default, 1..=65_536);
     if peers > 0 && nodes.div_ceil(2) <= peers {
-        let place = values.place(Key::MaxNodes);
+        let place = values.location_of(Key::MaxNodes);
         let message = format!(
             "MAX_NODES={nodes} is too small for the nodes in PEER_ADDRESSES: no leader could be \
              elected"
@@ -95,7 +95,7 @@ pub(super) fn read_limits(values: &mut Values, peers: usize) -> LimitsConfig {
             1..=65_536,
         ),
         in_flight: read_count(values, Key::MaxInFlight, default.in_flight, 1..=4_096),
-        // Enough for at least one message of each kind of caller.
+        // The minimum leaves room for at least one message from each kind of caller.
         arriving_bytes: read_count(
             values,
             Key::MaxArrivingBytes,

@@ -36,11 +36,16 @@ mod tests;
 pub use address::{ADDRESSES_MAX, Address};
 pub use agreement::Agreement;
 pub use all_roles::{DEFAULT_PORT, ips_needing_route_lookup};
-pub use build::{AUTO, Resolved, resolve, salvage};
+pub use build::{AUTO, Resolved, resolve, resolve_partial_config};
 pub use cache::CacheConfig;
 pub use key::Key;
 pub use limits::LimitsConfig;
-pub use node_config::{LogFormat, NodeConfig, Redis, Secret, Store, Timers, spelt};
+pub use node_config::{
+    LogFormat, NodeConfig, Redis, Secret, Store, Timers, normalize_member_address,
+};
 pub use problem::{Problem, Refused, Warning};
-pub use security::{OLD_REDIS_PASSWORD, Security, TlsFiles, is_exposed, is_writable, secret_files};
+pub use security::{
+    OLD_REDIS_PASSWORD, Security, TlsFiles, is_accessible_to_others, is_writable_by_others,
+    secret_files,
+};
 pub use values::{EnvFile, EnvLine, Flag, Inputs, Setting, files_to_read};

@@ -9,14 +9,14 @@ use crate::protocol::unique_numbers::CountFrom;
 /// Where a role stores its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Store {
-    /// In a Raft log: no other server is needed.
+    /// The state is stored in a Raft log, so no other server is needed.
     Raft,
-    /// Redis.
+    /// The state is stored in a Redis server.
     Redis,
 }
 
 impl Store {
-    /// The name in configuration and JSON.
+    /// Returns the name of the store, as used in the configuration and in JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Raft => "raft",
@@ -28,14 +28,14 @@ impl Store {
 /// Format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For humans.
+    /// Log lines are plain text, for people to read.
     Text,
-    /// JSON, for programs.
+    /// Log lines are JSON, for programs to parse.
     Json,
 }
 
 impl LogFormat {
-    /// The name in configuration.
+    /// Returns the name of the log format, as used in the configuration.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Text => "text",
@@ -72,7 +72,7 @@ impl Secret {
         Self(text.into())
     }
 
-    /// The secret itself, for the code that must send it.
+    /// Returns the secret in plain text, for the code that must send it.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -89,15 +89,15 @@ impl fmt::Debug for Secret {
 pub struct Redis {
     /// `REDIS_HOST`: a host name or an IP address, IPv6 without brackets.
     pub host: String,
-    /// `REDIS_PORT`.
+    /// `REDIS_PORT`: the port of the Redis server.
     pub port: u16,
-    /// `REDIS_USERNAME`.
+    /// `REDIS_USERNAME`: the user to authenticate as.
     pub username: Option<String>,
-    /// `REDIS_PASSWORD`.
+    /// `REDIS_PASSWORD`: the password to authenticate with.
     pub password: Option<Secret>,
-    /// `REDIS_DB`.
+    /// `REDIS_DB`: the number of the Redis database.
     pub db: u16,
-    /// `REDIS_TLS`.
+    /// `REDIS_TLS`: whether to connect over TLS.
     pub tls: bool,
     /// `REDIS_TLS_CA`: PEM file with the trusted CAs, instead of those of the system.
     pub tls_ca: Option<String>,
@@ -115,7 +115,7 @@ pub struct Redis {
 
 impl Redis {
     /// Describes the location of Redis, for use in messages.
-    pub fn in_words(&self) -> String {
+    pub fn describe_location(&self) -> String {
         if !self.cluster.is_empty() {
             return format!("Redis Cluster {}", self.cluster.join(","));
         }
@@ -133,10 +133,11 @@ pub struct NodeConfig {
     /// NODE_ID: 1 to 64 letters, digits, `.`, `_` and `-`; safe as a directory name and in log
     /// lines.
     pub node_id: String,
-    /// The role of the node. With `NODE_TYPE=all`, this is `Lock` until [`Self::roles`] splits the
-    /// configuration by role.
+    /// The role of the node. With `NODE_TYPE=all`, this is `Lock` until [`Self::split_by_role`]
+    /// splits the configuration by role.
     pub role: Role,
-    /// True for `NODE_TYPE=all`. Each role then gets its own configuration from [`Self::roles`].
+    /// True for `NODE_TYPE=all`. Each role then gets its own configuration from
+    /// [`Self::split_by_role`].
     pub has_all_roles: bool,
     /// NODE_HOST: the address to listen on, IPv6 without brackets.
     pub host: String,
@@ -144,7 +145,8 @@ pub struct NodeConfig {
     pub port: u16,
     /// NODE_ADVERTISE: the address that others use to reach this node, `host:port`.
     pub advertise: String,
-    /// `RESP_PUBLIC_ADDRESS`: where Redis clients from other networks reach it.
+    /// `RESP_PUBLIC_ADDRESS`: the address at which Redis clients from other networks reach this
+    /// node.
     pub resp_public_address: Option<String>,
     /// `JOIN`: sorted addresses of nodes of any role, possibly including this node. If it is set,
     /// the node never founds a cluster automatically.
@@ -180,7 +182,7 @@ pub struct NodeConfig {
     pub cache: CacheConfig,
     /// METRICS_ADDR: address of `/metrics`, `/livez` and `/readyz`, if any.
     pub metrics_addr: Option<String>,
-    /// Access control.
+    /// The access control settings.
     pub security: Security,
     /// Limits of connections.
     pub limits: LimitsConfig,
@@ -216,17 +218,17 @@ impl NodeConfig {
     /// The address to listen on, `host:port`, with IPv6 in brackets. `localhost` becomes
     /// `127.0.0.1`: on machines where it resolves to `::1` first, the default endpoints could
     /// otherwise not reach the node.
-    pub fn listen(&self) -> String {
+    pub fn listen_address(&self) -> String {
         let host = if self.host == "localhost" { "127.0.0.1" } else { &self.host };
-        host_port(host, self.port)
+        format_host_port(host, self.port)
     }
 
     /// The address at which this machine can reach the node, `host:port`.
-    pub fn dial_self(&self) -> String {
+    pub fn local_dial_address(&self) -> String {
         match self.host.as_str() {
-            "0.0.0.0" => host_port("127.0.0.1", self.port),
-            "::" => host_port("::1", self.port),
-            _ => self.listen(),
+            "0.0.0.0" => format_host_port("127.0.0.1", self.port),
+            "::" => format_host_port("::1", self.port),
+            _ => self.listen_address(),
         }
     }
 
@@ -236,21 +238,21 @@ impl NodeConfig {
     }
 
     /// Returns the addresses in `JOIN`, excluding this node's advertised address.
-    pub fn seeds(&self) -> impl Iterator<Item = &String> {
-        let own = spelt(&self.advertise);
+    pub fn seed_addresses(&self) -> impl Iterator<Item = &String> {
+        let own = normalize_member_address(&self.advertise);
         self.join.iter().filter(move |address| **address != own)
     }
 
     /// Returns the sorted member addresses: `JOIN` if it is set, otherwise this node and its peers.
     /// `localhost` is replaced by `127.0.0.1`, so that nodes compute the same list even if their
     /// files spell it differently.
-    pub fn members(&self) -> Vec<String> {
+    pub fn member_addresses(&self) -> Vec<String> {
         if self.has_join_addresses() {
             return self.join.clone();
         }
         let mut all: Vec<String> = std::iter::once(&self.advertise)
             .chain(&self.peers)
-            .map(|address| spelt(address))
+            .map(|address| normalize_member_address(address))
             .collect();
         all.sort();
         all.dedup();
@@ -259,7 +261,7 @@ impl NodeConfig {
 }
 
 /// Normalises an address for member lists, by replacing `localhost` with `127.0.0.1`.
-pub fn spelt(address: &str) -> String {
+pub fn normalize_member_address(address: &str) -> String {
     match address.strip_prefix("localhost:") {
         Some(port) => format!("127.0.0.1:{port}"),
         None => address.to_owned(),
@@ -267,6 +269,6 @@ pub fn spelt(address: &str) -> String {
 }
 
 /// Formats `host:port`, with brackets for IPv6 addresses.
-pub(super) fn host_port(host: &str, port: u16) -> String {
+pub(super) fn format_host_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

@@ -76,7 +76,7 @@ pub struct Refused {
 impl Refused {
     /// Summarizes the first problem and its fix in one line, to be sent to other nodes. The
     /// rejected value is omitted, because it may be a misplaced secret.
-    pub fn without_values(&self) -> Explanation {
+    pub fn redacted_summary(&self) -> Explanation {
         let Some(Problem { place, message, fix, .. }) = self.problems.first() else {
             return Explanation::default();
         };
@@ -92,7 +92,7 @@ impl Refused {
                 .to_owned(),
         };
         Explanation::new(format!("its configuration is not valid: {place}: {message}{typo}"))
-            .advise(Fix::start(format!("{fix}{more}")))
+            .with_fix_in_message(Fix::start(format!("{fix}{more}")))
     }
 }
 

@@ -24,13 +24,13 @@ pub(super) fn read_redis_config(values: &mut Values) -> Option<Redis> {
     let tls_ca = values.get(Key::RedisTlsCa).map(|given| given.value);
     values.record_effective(Key::RedisTlsCa, tls_ca.clone().unwrap_or_default());
     if tls_ca.is_some() && !tls {
-        let place = values.place(Key::RedisTlsCa);
+        let place = values.location_of(Key::RedisTlsCa);
         values.problem(&place, "REDIS_TLS_CA is set, REDIS_TLS is not", "REDIS_TLS=true");
     }
     let username = values.get(Key::RedisUsername).map(|given| given.value);
-    let password = values.secret(Key::RedisPassword, Key::RedisPasswordFile);
+    let password = values.read_secret(Key::RedisPassword, Key::RedisPasswordFile);
     if let (Some(_), None) = (&username, &password) {
-        let place = values.place(Key::RedisUsername);
+        let place = values.location_of(Key::RedisUsername);
         values.problem(&place, "REDIS_USERNAME is set but REDIS_PASSWORD is not", "set both");
     }
     values.record_effective(Key::RedisHost, host.clone().unwrap_or_default());
@@ -44,12 +44,12 @@ pub(super) fn read_redis_config(values: &mut Values) -> Option<Redis> {
     let allow_unsafe = values.read(Key::RedisAllowUnsafe, false, UNSAFE_FIX, parse_bool);
     values.record_effective(Key::RedisAllowUnsafe, allow_unsafe.to_string());
     if !sentinels.is_empty() && !cluster.is_empty() {
-        let place = values.place(Key::RedisCluster);
+        let place = values.location_of(Key::RedisCluster);
         let message = "REDIS_SENTINELS and REDIS_CLUSTER are both set";
         values.problem(&place, message, "keep the one that matches your Redis");
     }
     if !cluster.is_empty() && db != 0 {
-        let place = values.place(Key::RedisDb);
+        let place = values.location_of(Key::RedisDb);
         values.problem(
             &place,
             format!("REDIS_DB={db}: a Redis Cluster has only database 0"),
@@ -89,7 +89,7 @@ fn read_sentinel_master(values: &mut Values, has_sentinels: bool) -> String {
     let master = values.get(Key::RedisSentinelMaster).map(|given| given.value);
     if master.is_some() && !has_sentinels {
         let message = "REDIS_SENTINEL_MASTER has no effect without REDIS_SENTINELS".to_owned();
-        values.warn_about_mistake(&values.place(Key::RedisSentinelMaster), message);
+        values.warn_about_mistake(&values.location_of(Key::RedisSentinelMaster), message);
     }
     let sentinel_master = master.unwrap_or_else(|| SENTINEL_MASTER.to_owned());
     values.record_effective(Key::RedisSentinelMaster, sentinel_master.clone());

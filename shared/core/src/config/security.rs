@@ -6,8 +6,8 @@ use super::tuning::parse_bool;
 use super::values::{Setting, Values};
 use super::{Key, Secret};
 
-/// Name of a reported setting: the secret from which the password of Redis is derived, if it is not
-/// the current one.
+/// The name of a setting that a node reports if its Redis password is not derived from the current
+/// secret. Its value says which secret the password is derived from.
 pub const OLD_REDIS_PASSWORD: &str = "REDIS_PASSWORD of";
 
 /// Access control of a node.
@@ -22,7 +22,7 @@ pub struct Security {
     pub tls: Option<TlsFiles>,
     /// `TLS_NAMES`: further host names and addresses by which HTTP clients know the node.
     pub names: Vec<String>,
-    /// `TOKENS_FILE`: tokens created one by one.
+    /// `TOKENS_FILE`: the file with individually created access tokens.
     pub tokens_file: Option<String>,
 }
 
@@ -39,12 +39,12 @@ pub struct TlsFiles {
 
 impl Security {
     /// True if connections are encrypted and callers must authenticate.
-    pub const fn is_closed(&self) -> bool {
+    pub const fn requires_authentication(&self) -> bool {
         self.secret.is_some()
     }
 }
 
-/// Files that contain secrets, with their keys.
+/// Returns the paths of the files that contain secrets, each with its configuration key.
 pub fn secret_files(settings: &[Setting]) -> Vec<(&'static str, &str)> {
     settings.iter().filter_map(secret_file).filter(|(_, file)| !file.is_empty()).collect()
 }
@@ -59,27 +59,27 @@ fn secret_file(setting: &Setting) -> Option<(&'static str, &str)> {
 }
 
 /// True for a file mode that lets other users read or change the file.
-pub const fn is_exposed(mode: u32) -> bool {
+pub const fn is_accessible_to_others(mode: u32) -> bool {
     mode & 0o007 != 0
 }
 
 /// True for a file mode that lets other users change the file.
-pub const fn is_writable(mode: u32) -> bool {
+pub const fn is_writable_by_others(mode: u32) -> bool {
     mode & 0o022 != 0
 }
 
 pub(super) fn read_security_config(values: &mut Values, host: &str) -> Security {
-    let secret = values.secret(Key::ClusterSecret, Key::ClusterSecretFile);
-    let previous = values.secret(Key::ClusterSecretPrevious, Key::ClusterSecretPreviousFile);
+    let secret = values.read_secret(Key::ClusterSecret, Key::ClusterSecretFile);
+    let previous = values.read_secret(Key::ClusterSecretPrevious, Key::ClusterSecretPreviousFile);
     if let (None, Some(_)) = (&secret, &previous) {
-        let place = values.place(Key::ClusterSecretPrevious);
+        let place = values.location_of(Key::ClusterSecretPrevious);
         let message = "CLUSTER_SECRET_PREVIOUS is set, CLUSTER_SECRET is not";
         values.problem(&place, message, "set both, or neither");
     }
     if secret.is_some() && secret == previous {
         let given = [Key::ClusterSecretPrevious, Key::ClusterSecretPreviousFile];
         let key = given.into_iter().find(|key| values.get(*key).is_some());
-        let place = values.place(key.unwrap_or(Key::ClusterSecretPrevious));
+        let place = values.location_of(key.unwrap_or(Key::ClusterSecretPrevious));
         let message =
             "CLUSTER_SECRET_PREVIOUS and CLUSTER_SECRET are the same: no second secret is accepted";
         values.warn(&place, message);
@@ -89,7 +89,7 @@ pub(super) fn read_security_config(values: &mut Values, host: &str) -> Security 
     let tokens_file = values.get(Key::TokensFile).map(|given| given.value);
     values.record_effective(Key::TokensFile, tokens_file.clone().unwrap_or_default());
     if let (Some(_), None) = (&tokens_file, &secret) {
-        let place = values.place(Key::TokensFile);
+        let place = values.location_of(Key::TokensFile);
         let message = "TOKENS_FILE is set, but without CLUSTER_SECRET no token is required";
         values.problem(
             &place,
@@ -115,7 +115,7 @@ fn read_tls_names(values: &mut Values) -> Vec<String> {
         !name.bytes().all(letter) || name.len() > 253
     };
     if let Some(bad) = names.iter().find(is_host) {
-        let place = values.place(Key::TlsNames);
+        let place = values.location_of(Key::TlsNames);
         let shown = quote_value(bad);
         let message = format!("TLS_NAMES: {shown} is neither a host name nor an address");
         values.problem(&place, message, "TLS_NAMES=dsync.example.org,10.0.0.7");
@@ -138,7 +138,7 @@ fn read_tls_files(values: &mut Values, closed: bool) -> Option<TlsFiles> {
         values.problem("not set", message, format!("set {} too", key.name()));
     }
     if set > 0 && !closed {
-        let place = values.place(Key::TlsCa);
+        let place = values.location_of(Key::TlsCa);
         let message = "TLS_CA is set, but CLUSTER_SECRET is still required for client tokens";
         values.problem(
             &place,
@@ -158,7 +158,7 @@ pub(super) fn check_insecure_listener(values: &mut Values, key: Key, host: &str,
     }
     let insecure =
         values.get(Key::DsyncInsecure).is_some_and(|it| parse_bool(&it.value) == Ok(true));
-    let place = values.place(key);
+    let place = values.location_of(key);
     let name = key.name();
     if insecure {
         let may = if key == Key::MetricsAddr { "read its metrics" } else { "do everything" };

@@ -1,8 +1,8 @@
-//! Store, timers, logs and metrics.
+//! Reads the settings for the store, timers, logging and metrics.
 
 use super::address::is_unspecified;
 use super::cache::read_choice;
-use super::node_config::host_port;
+use super::node_config::format_host_port;
 use super::problem::quote_value;
 use super::security::check_insecure_listener;
 use super::values::Values;
@@ -28,7 +28,7 @@ pub(super) fn read_store(values: &mut Values, role: Option<Role>, redis: Option<
             .find(|store| store.as_str() == text.to_ascii_lowercase())
             .ok_or_else(|| format!("{} is not a store", quote_value(text)))
     });
-    let place = values.place(Key::Store);
+    let place = values.location_of(Key::Store);
     if store == Store::Redis && role == Some(Role::Lock) {
         values.problem(
             &place,
@@ -41,7 +41,7 @@ pub(super) fn read_store(values: &mut Values, role: Option<Role>, redis: Option<
         && role == Some(Role::Cache)
         && redis.is_some_and(|redis| !redis.cluster.is_empty())
     {
-        let place = values.place(Key::RedisCluster);
+        let place = values.location_of(Key::RedisCluster);
         let message = "REDIS_CLUSTER does not work for cache nodes: a Redis Cluster node can \
              silently lose writes when it restarts";
         let fix = "REDIS_HOST=…, or REDIS_SENTINELS=… for failover; or STORE=raft";
@@ -137,7 +137,7 @@ pub(super) fn read_raft_timers(values: &mut Values) -> Timers {
 
 /// Returns where `key` was set, or where `other` was set if `key` has its default.
 fn place_of_first_set_key(values: &Values, key: Key, other: Key) -> String {
-    values.place(if values.get(key).is_some() { key } else { other })
+    values.location_of(if values.get(key).is_some() { key } else { other })
 }
 
 pub(super) fn read_lock_timers(values: &mut Values) -> (u64, u64) {
@@ -160,7 +160,8 @@ pub(super) fn read_log_format(values: &mut Values) -> LogFormat {
     format
 }
 
-/// Log levels, alone or per target: `info`, `warn,dsd::raft=debug`.
+/// Reads `LOG_LEVEL`, which is a single level or a list of levels per target, such as `info` or
+/// `warn,dsd::raft=debug`.
 pub(super) fn read_log_level(values: &mut Values) -> String {
     const FIX: &str = "LOG_LEVEL=info (or off, error, warn, debug, trace), or by target: \
                        LOG_LEVEL=info,dsd=debug";
@@ -200,11 +201,11 @@ pub(super) fn read_metrics_addr(
     if let (Some(address), Some(port)) = (&address, port) {
         let listen = Address { host: host.to_owned(), port };
         let everywhere = is_unspecified(host) || is_unspecified(&address.host);
-        if address.same_place(&listen) || (everywhere && address.port == port) {
-            let place = values.place(Key::MetricsAddr);
+        if address.is_same_endpoint(&listen) || (everywhere && address.port == port) {
+            let place = values.location_of(Key::MetricsAddr);
             let message = format!(
                 "METRICS_ADDR={address} has the same port as the node itself, {}",
-                host_port(host, port)
+                format_host_port(host, port)
             );
             values.problem(&place, message, "another port");
         } else {

@@ -69,7 +69,7 @@ pub fn files_to_read(inputs: &Inputs) -> Vec<String> {
 /// A value of the configuration with its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// The key.
+    /// The name of the configuration key.
     pub key: &'static str,
     /// The effective value. Secrets are masked.
     pub value: String,
@@ -108,7 +108,8 @@ fn is_kubernetes_service_variable(key: Key, value: &str) -> bool {
 const WARNINGS_MAX: usize = 50;
 
 impl Values {
-    /// Collects the values, by precedence.
+    /// Collects the values from all sources, and keeps the one with the highest precedence for each
+    /// key.
     pub(super) fn collect(inputs: Inputs) -> Self {
         let texts = inputs.texts.into_iter().collect();
         let mut values = Self { problems: inputs.problems, texts, ..Self::default() };
@@ -215,13 +216,13 @@ impl Values {
         self.given.insert(key, SourcedValue { value, place });
     }
 
-    /// The value of a key, unless there is none or it is empty.
+    /// Returns the value of a key, or `None` if it is unset or empty.
     pub(super) fn get(&self, key: Key) -> Option<SourcedValue> {
         self.given.get(&key).filter(|given| !given.value.is_empty()).cloned()
     }
 
     /// Unsets the keys `in_file` and `name` if the secret file in `in_file` is unreadable or blank.
-    pub(super) fn forget_unreadable(&mut self, in_file: Key, name: Key) {
+    pub(super) fn unset_unreadable_secret(&mut self, in_file: Key, name: Key) {
         let text = self.get(in_file).and_then(|file| self.texts.get(&file.value));
         if text.is_some_and(|text| text.as_ref().map_or(true, |text| text.trim().is_empty())) {
             self.given.remove(&in_file);
@@ -229,8 +230,8 @@ impl Values {
         }
     }
 
-    /// A secret, given directly or in a file.
-    pub(super) fn secret(&mut self, key: Key, in_file: Key) -> Option<Secret> {
+    /// Reads a secret that is set either directly in `key` or in the file that `in_file` names.
+    pub(super) fn read_secret(&mut self, key: Key, in_file: Key) -> Option<Secret> {
         let given = self.get(key);
         let file = self.get(in_file);
         self.record_effective(in_file, file.as_ref().map_or("", |file| &file.value));
@@ -277,19 +278,19 @@ impl Values {
         secret.map(Secret::new)
     }
 
-    /// The value of a required key: reports a problem if it is missing.
+    /// Returns the value of a required key, and reports a problem if it is missing.
     pub(super) fn require(&mut self, key: Key, fix: &str) -> Option<SourcedValue> {
         let given = self.get(key);
         if given.is_none() && !self.refused.contains(&key) {
             let message = format!("{} is required and has no default", key.name());
-            let problem = Problem::new(self.place(key), message, fix);
+            let problem = Problem::new(self.location_of(key), message, fix);
             self.problems.push(Problem { missing: Some(key), ..problem });
         }
         given
     }
 
     /// Returns where the key was set, even if to an empty value, or `not set`.
-    pub(super) fn place(&self, key: Key) -> String {
+    pub(super) fn location_of(&self, key: Key) -> String {
         self.given.get(&key).map_or_else(|| "not set".to_owned(), |given| given.place.clone())
     }
 

@@ -1,4 +1,4 @@
-//! The advice for a node that does not answer. It follows from the result of connecting to it.
+//! Advice for a node that does not answer, based on the result of the attempt to connect to it.
 
 use super::DialClass;
 
@@ -19,7 +19,7 @@ impl Absence {
     /// Classifies a failed connection attempt. Returns `None` for results that have their own
     /// findings, such as an answer from another program or an invalid address.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other results have their own findings")]
-    pub const fn of(class: DialClass) -> Option<Self> {
+    pub const fn from_dial_class(class: DialClass) -> Option<Self> {
         match class {
             DialClass::Busy => Some(Self::TurnedAway),
             DialClass::Silent | DialClass::Reset => Some(Self::Slow),

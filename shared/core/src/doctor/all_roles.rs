@@ -5,7 +5,7 @@
 
 use super::dial::DialResult;
 use super::observations::Observations;
-use super::{Check, Status, Subject, list};
+use super::{Check, Status, Subject, format_list};
 use crate::node::Role;
 
 /// Returns the observations that concern `role`.
@@ -96,7 +96,7 @@ pub(super) fn checks(
     let with_roles = |(mut check, roles): (Check, Vec<String>)| {
         let is_of_a_node = matches!(check.subject, Subject::Node(_));
         if check.is_finding() && is_of_a_node && roles.len() < Role::ALL.len() {
-            check.summary = format!("{} (role: {})", check.summary, list(&roles));
+            check.summary = format!("{} (role: {})", check.summary, format_list(&roles));
         }
         check
     };

@@ -11,7 +11,7 @@ const RAISE_LIMIT_FIX: &str = "raise CACHE_MEMORY_BYTES on all cache nodes";
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let Some(usage) = &observed.cache else { return Vec::new() };
-    let about_cache = |check: Check| check.about(Subject::Group(Role::Cache));
+    let about_cache = |check: Check| check.with_subject(Subject::Group(Role::Cache));
     [check_free_space(observed, usage)]
         .into_iter()
         .chain(check_legacy_policy(observed, usage))
@@ -27,27 +27,28 @@ fn check_free_space(observed: &Observations, usage: &Usage) -> Check {
     } else {
         usage.size.bytes
     };
-    let warn = |text: &str| Check::warn("DS-WRITE-008", text).because(usage.to_string());
+    let warn = |text: &str| Check::warn("DS-WRITE-008", text).with_evidence(usage.to_string());
     if limit > 0 && fixed >= limit / 100 * NEARLY_FULL_PERCENT {
         return if evicts {
             warn("keys that look like locks (set with NX and a TTL) and fencing tokens cannot be evicted, and use about half of the cache or more")
-                .because("above 50 %, new locks that last over an hour can be evicted, and new fences \
+                .with_evidence("above 50 %, new locks that last over an hour can be evicted, and new fences \
                      are refused")
-                .because(format!("above {PINNED_PERCENT_MAX} %, shorter locks are refused too"))
-                .fix(format!(
+                .with_evidence(format!("above {PINNED_PERCENT_MAX} %, shorter locks are refused too"))
+                .with_fix(format!(
                     "{RAISE_LIMIT_FIX}; or set fewer small values with NX, and use fencing tokens on fewer keys per hour"
                 ))
         } else {
-            warn("the cache is nearly full, and will refuse writes")
-                .fix(format!("dsctl cache set-policy evict; or delete keys, or {RAISE_LIMIT_FIX}"))
+            warn("the cache is nearly full, and will refuse writes").with_fix(format!(
+                "dsctl cache set-policy evict; or delete keys, or {RAISE_LIMIT_FIX}"
+            ))
         };
     }
     let caches = observed.nodes.iter().filter(|node| node.role == Role::Cache);
     let most = caches.filter_map(|node| node.redis.as_ref()?.limit).find(|most| *most > 0);
     if let Some(most) = most.filter(|most| evicts && *most <= limit) {
         return warn("Redis will be full before the cache evicts, and then refuse writes")
-            .because(format!("maxmemory is {most} bytes, CACHE_MEMORY_BYTES {limit}"))
-            .fix(
+            .with_evidence(format!("maxmemory is {most} bytes, CACHE_MEMORY_BYTES {limit}"))
+            .with_fix(
                 "set CACHE_MEMORY_BYTES on all cache nodes well below maxmemory, or raise \
                  maxmemory",
             );
@@ -61,11 +62,11 @@ fn check_legacy_policy(observed: &Observations, usage: &Usage) -> Option<Check> 
     let limit = settings.next().map_or("unknown", String::as_str);
     (usage.policy == Policy::Legacy).then(|| {
         Check::warn("DS-WRITE-009", "the cache was upgraded, and does not evict yet")
-            .because(format!(
+            .with_evidence(format!(
                 "its keys take {} bytes, and CACHE_MEMORY_BYTES is {limit}",
                 usage.counted_bytes
             ))
-            .fix(
+            .with_fix(
                 "check that CACHE_MEMORY_BYTES is large enough, then: dsctl cache set-policy evict \
                  (or refuse, if no key may ever be dropped)",
             )

@@ -56,11 +56,11 @@ pub fn catalog() -> impl Iterator<Item = &'static Entry> + Clone {
 }
 
 /// Finds a check by its id, ignoring case.
-pub fn entry(id: &str) -> Option<&'static Entry> {
+pub fn find_catalog_entry(id: &str) -> Option<&'static Entry> {
     catalog().find(|entry| entry.id.eq_ignore_ascii_case(id))
 }
 
-const fn check(
+const fn define_check(
     id: &'static str,
     category: Category,
     rank: u8,
@@ -77,6 +77,7 @@ const fn check(
 pub fn parse_check_or_family(text: &str) -> Result<String, &'static str> {
     let id = text.trim().to_ascii_uppercase();
     // Every family has a check numbered 001, so looking that up validates a family name.
-    let is_known = entry(&id).or_else(|| entry(&format!("{id}-001"))).is_some();
+    let is_known =
+        find_catalog_entry(&id).or_else(|| find_catalog_entry(&format!("{id}-001"))).is_some();
     is_known.then_some(id).ok_or("use an id from `dsctl doctor list`, or a family such as DS-WORK")
 }

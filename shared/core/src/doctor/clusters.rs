@@ -3,21 +3,21 @@
 use std::cmp::Reverse;
 
 use super::observations::{NodeObservation, Observations, RaftObservation};
-use super::{Check, list};
+use super::{Check, format_list};
 use crate::node::{ClusterId, Role};
 use crate::problem::Fix;
 
-/// The types of nodes that can have a Raft.
+/// The roles whose nodes can form a Raft group.
 pub(super) const ROLES: [Role; 3] = [Role::Lock, Role::Queue, Role::Cache];
 
-/// Nodes with a Raft, each with its state.
+/// Nodes that run Raft, each with its observed Raft state.
 pub(super) type Members<'a> = Vec<(&'a NodeObservation, &'a RaftObservation)>;
 
 /// Groups the nodes of a role by cluster, largest cluster first. Nodes that have no cluster yet are
 /// added to the first group, because they are waiting to join it.
 pub(super) fn group_by_cluster(observed: &Observations, role: Role) -> Vec<Members<'_>> {
     let nodes = observed.nodes.iter().filter(|node| node.role == role);
-    let nodes = nodes.filter_map(|node| node.raft_now().map(|raft| (node, raft)));
+    let nodes = nodes.filter_map(|node| node.latest_raft_state().map(|raft| (node, raft)));
     let mut forming = Members::new();
     let mut formed: Vec<(ClusterId, Members<'_>)> = Vec::new();
     for one in nodes {
@@ -59,7 +59,7 @@ fn check_separate_clusters(role: Role, clusters: &[Members<'_>]) -> Option<Check
     let voters = || first.iter().flat_map(|(_, raft)| &raft.voters);
     let is_missed = |node: &NodeObservation| voters().any(|(name, _)| *name == node.node);
     let strayed = others.iter().flatten().all(|(node, _)| is_missed(node));
-    let strangers = names(&others.concat());
+    let strangers = format_node_names(&others.concat());
     let (text, fix) = if strayed && node.peers().is_empty() && !node.has_join_setting() {
         let addresses: Vec<String> = first.iter().map(|(node, _)| node.address.clone()).collect();
         (
@@ -74,16 +74,16 @@ fn check_separate_clusters(role: Role, clusters: &[Members<'_>]) -> Option<Check
         let (verb, them) =
             if strangers.contains(' ') { ("belong", "them") } else { ("belongs", "it") };
         (
-            format!("{strangers} {verb} to another cluster than {}", names(first)),
+            format!("{strangers} {verb} to another cluster than {}", format_node_names(first)),
             format!(
                 "start {strangers} with the right DATA_DIR; if it is lost, move the current one \
                  away and start {them} with an empty one: the data is then copied from {}",
-                names(first)
+                format_node_names(first)
             )
             .into(),
         )
     } else {
-        let all: Vec<String> = clusters.iter().map(|members| names(members)).collect();
+        let all: Vec<String> = clusters.iter().map(|members| format_node_names(members)).collect();
         (
             format!("the {role} nodes form {} separate clusters: {}", all.len(), all.join("; ")),
             "if they should be one: name the other nodes in PEER_ADDRESSES of each, save the data \
@@ -94,12 +94,12 @@ fn check_separate_clusters(role: Role, clusters: &[Members<'_>]) -> Option<Check
     let lists = clusters.iter().flatten().map(|(node, _)| {
         let cluster = node.cluster.map_or_else(|| "none yet".to_owned(), |id| id.to_string());
         let peers = node.peers();
-        let peers = if peers.is_empty() { "empty".to_owned() } else { list(&peers) };
+        let peers = if peers.is_empty() { "empty".to_owned() } else { format_list(&peers) };
         format!("{}: cluster {cluster}, PEER_ADDRESSES {peers}", node.node)
     });
-    Some(Check::fail("DS-NET-008", text).at(&node.node).evidence(lists).fix(fix))
+    Some(Check::fail("DS-NET-008", text).at(&node.node).with_evidence_lines(lists).with_fix(fix))
 }
 
-fn names(members: &[(&NodeObservation, &RaftObservation)]) -> String {
-    list(&members.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>())
+fn format_node_names(members: &[(&NodeObservation, &RaftObservation)]) -> String {
+    format_list(&members.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>())
 }

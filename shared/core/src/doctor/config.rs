@@ -23,7 +23,7 @@ pub struct NodeFile {
     pub file: EnvFile,
     /// Syntax errors in the lines of the file.
     pub problems: Vec<Problem>,
-    /// Contents of the files that it refers to, if they can be read.
+    /// The contents of the files that the node file refers to, or why they cannot be read.
     pub texts: Vec<(String, Result<String, String>)>,
     /// Whether the file begins with a byte order mark.
     pub marked: bool,
@@ -49,7 +49,7 @@ pub fn check_files(files: Vec<NodeFile>, host_name: &str) -> Report {
         values: &node.values,
         sources: &node.sources,
     });
-    checks.extend(settings::compare(&settings.collect::<Vec<_>>()));
+    checks.extend(settings::check_settings_agree(&settings.collect::<Vec<_>>()));
     for (id, text) in [
         ("DS-CONF-001", format!("{} files are valid", nodes.len())),
         ("DS-CONF-003", "every NODE_ID is unique".to_owned()),
@@ -60,10 +60,10 @@ pub fn check_files(files: Vec<NodeFile>, host_name: &str) -> Report {
             checks.push(Check::pass(id, text));
         }
     }
-    Report::of(checks)
+    Report::from_checks(checks)
 }
 
-/// The role according to the content or the name of the file.
+/// Infers the node's role from the contents or the name of its file.
 fn role(file: &EnvFile) -> Role {
     let said = file.lines.iter().rev().find(|line| line.key == "NODE_TYPE");
     let said = said.and_then(|line| Role::parse(&line.value.to_ascii_lowercase()));
@@ -81,8 +81,8 @@ fn check_text_format(one: &NodeFile) -> Vec<Check> {
     if one.marked {
         found.push(
             Check::warn("DS-CONF-006", format!("{name} begins with a byte order mark"))
-                .because(format!("{name}:1: U+FEFF"))
-                .fix(
+                .with_evidence(format!("{name}:1: U+FEFF"))
+                .with_fix(
                     "save it as UTF-8 without BOM: Compose and shells treat the mark as part of \
                      the first key",
                 ),
@@ -91,8 +91,8 @@ fn check_text_format(one: &NodeFile) -> Vec<Check> {
     if let Some(line) = one.carriage_return {
         found.push(
             Check::warn("DS-CONF-006", format!("{name} has lines that end in CR LF"))
-                .because(format!("{name}:{line}: \\r\\n"))
-                .fix(format!("sed -i 's/\\r$//' {name}")),
+                .with_evidence(format!("{name}:{line}: \\r\\n"))
+                .with_fix(format!("sed -i 's/\\r$//' {name}")),
         );
     }
     for line in &one.file.lines {
@@ -103,8 +103,8 @@ fn check_text_format(one: &NodeFile) -> Vec<Check> {
                     "DS-CONF-007",
                     format!("{} in {name} has spaces in its list", line.key),
                 )
-                .because(format!("{name}:{}: {}", line.number, line.value))
-                .fix("remove the spaces: shells and other programs stop at the first one"),
+                .with_evidence(format!("{name}:{}: {}", line.number, line.value))
+                .with_fix("remove the spaces: shells and other programs stop at the first one"),
             );
         }
     }
@@ -153,8 +153,8 @@ fn validate_file(
             let fix = refused.problems.first().map_or(String::new(), |problem| problem.fix.clone());
             checks.push(
                 Check::fail("DS-CONF-001", format!("{name} is not a valid configuration"))
-                    .evidence(refused.problems.iter().map(Problem::to_string))
-                    .fix(fix),
+                    .with_evidence_lines(refused.problems.iter().map(Problem::to_string))
+                    .with_fix(fix),
             );
             (refused.warnings, None)
         }
@@ -166,14 +166,14 @@ fn validate_file(
         let role = config.as_ref().map_or(role.as_str(), |(config, _)| config.node_type());
         checks.push(
             Check::warn("DS-CONF-002", format!("{name} has suspicious settings"))
-                .evidence(odd)
-                .fix(format!("dsd --env-file {name} --node-type {role} --print-config")),
+                .with_evidence_lines(odd)
+                .with_fix(format!("dsd --env-file {name} --node-type {role} --print-config")),
         );
     }
     let (config, settings) = config?;
     let values = settings.iter().map(|one| (one.key.to_owned(), one.value.clone())).collect();
     let sources = settings.into_iter().map(|one| (one.key.to_owned(), one.source)).collect();
-    let peers = config.peers.iter().map(|peer| config::spelt(peer)).collect();
+    let peers = config.peers.iter().map(|peer| config::normalize_member_address(peer)).collect();
     Some(Node { file: name, config, peers, tells, own: Vec::new(), values, sources })
 }
 
@@ -188,8 +188,8 @@ fn check_duplicates(nodes: &[Node]) -> Vec<Check> {
             found.push(
                 Check::fail("DS-CONF-003", format!("two files have NODE_ID={}", node.node_id))
                     .at(&node.node_id)
-                    .because(format!("{other} and {file}"))
-                    .fix(format!("give {file} another NODE_ID and DATA_DIR")),
+                    .with_evidence(format!("{other} and {file}"))
+                    .with_fix(format!("give {file} another NODE_ID and DATA_DIR")),
             );
         }
         if *tells && let Some(other) = places.insert(&node.advertise, file) {
@@ -199,8 +199,8 @@ fn check_duplicates(nodes: &[Node]) -> Vec<Check> {
                     format!("two files have the address {}", node.advertise),
                 )
                 .at(&node.node_id)
-                .because(format!("{other} and {file}"))
-                .fix(format!("give {file} another NODE_PORT")),
+                .with_evidence(format!("{other} and {file}"))
+                .with_fix(format!("give {file} another NODE_PORT")),
             );
         }
     }

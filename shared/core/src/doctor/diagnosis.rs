@@ -2,8 +2,8 @@
 
 use super::observations::{NodeObservation, Observations};
 use super::{
-    Category, Check, Report, Status, all_roles, category, fixes, host, merge, network, queues,
-    raft, redis, reported, root_cause, security, settings, stores, upgrade, write,
+    Category, Check, Report, Status, add_or_merge_check, all_roles, category, fixes, host, network,
+    queues, raft, redis, reported, root_cause, security, settings, stores, upgrade, write,
 };
 
 /// The group of checks to run.
@@ -61,7 +61,7 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
     reported::add_problems(observed, &mut checks);
     reported::add_probes(observed, &mut checks);
     for check in observed.of_containers.iter().chain(&observed.of_installed_file) {
-        merge(&mut checks, check.clone());
+        add_or_merge_check(&mut checks, check.clone());
     }
     security::refine_certificate_findings(observed, &mut checks);
     fixes::adapt_to_deployment(observed, &mut checks);
@@ -98,7 +98,7 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
         shown.extend(check_no_raft_node_runs(observed, &shown));
     }
     warn_if_nothing_was_checked(&mut shown);
-    Report::of_cluster(observed, shown)
+    Report::from_cluster_checks(observed, shown)
 }
 
 /// Like [`diagnose`], but without the repetitions that scripts rely on: a finding that all three
@@ -109,7 +109,7 @@ pub fn diagnose_for_terminal(observed: &Observations, scope: Scope) -> Report {
     if observed.has_all_roles() {
         all_roles::merge_findings_across_roles(&mut checks);
     }
-    Report::of_cluster(observed, checks)
+    Report::from_cluster_checks(observed, checks)
 }
 
 impl Report {
@@ -120,7 +120,7 @@ impl Report {
         self.checks.retain(|check| {
             observed.nodes.is_empty() || !prefixes.iter().any(|prefix| check.id.starts_with(prefix))
         });
-        Self::of_cluster(observed, self.checks)
+        Self::from_cluster_checks(observed, self.checks)
     }
 }
 
@@ -134,7 +134,7 @@ fn check_no_raft_node_runs(observed: &Observations, shown: &[Check]) -> Option<C
             "DS-NET-002",
             "no lock node is running, and no other running node has a Raft log",
         );
-        check.because(&missed.summary).fix("start the lock nodes")
+        check.with_evidence(&missed.summary).with_fix("start the lock nodes")
     })
 }
 
@@ -147,6 +147,6 @@ fn warn_if_nothing_was_checked(checks: &mut [Check]) {
     }
     let Some(first) = checks.first_mut() else { return };
     *first = Check::warn(first.id, format!("nothing was checked: {}", first.summary))
-        .because(&first.summary)
-        .fix("run `dsctl doctor` for all checks; those that write need a writer's token, and no --no-write");
+        .with_evidence(&first.summary)
+        .with_fix("run `dsctl doctor` for all checks; those that write need a writer's token, and no --no-write");
 }

@@ -29,9 +29,9 @@ pub enum DialClass {
     Tls,
     /// Another program answers.
     Foreign,
-    /// A dsd with another protocol version.
+    /// The peer is a dsd with a different protocol version.
     Version,
-    /// A dsd of another cluster.
+    /// The peer is a dsd that belongs to another cluster.
     WrongCluster,
     /// A dsd that accepts no more connections for now, or is stopping.
     Busy,
@@ -43,7 +43,7 @@ pub enum DialClass {
     Secret,
     /// A certificate is not valid at this time: a clock is wrong.
     Clock,
-    /// A compatible dsd.
+    /// The peer is a compatible dsd.
     Ok,
 }
 
@@ -70,7 +70,7 @@ impl DialClass {
         Self::Ok,
     ];
 
-    /// The name in reports.
+    /// Returns the name of this result, as used in reports.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Parse => "parse",
@@ -136,15 +136,15 @@ impl fmt::Display for DialClass {
 /// A connection attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dial {
-    /// The result.
+    /// The classification of the attempt's result.
     pub class: DialClass,
-    /// The result as text.
+    /// A description of the attempt's result.
     pub detail: String,
     /// The NODE_ID of the node that answered, if any.
     pub node: Option<String>,
 }
 
-/// Why an address is checked.
+/// Where an address that the doctor checks came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AddressSource {
     /// A default endpoint of `dsctl`.
@@ -162,13 +162,13 @@ pub enum AddressSource {
 pub struct DialResult {
     /// `host:port`.
     pub address: String,
-    /// Why the address is checked.
+    /// Where the address came from.
     pub listed: AddressSource,
     /// Expected NODE_ID, if known.
     pub node: Option<String>,
     /// Expected role, if known.
     pub role: Option<Role>,
-    /// The result.
+    /// The result of the attempt to connect to the address.
     pub dial: Dial,
     /// Set if the node at this address did not answer a request.
     pub silence: Option<Unanswered>,

@@ -3,7 +3,7 @@
 
 use super::observations::{NodeObservation, RaftObservation};
 use super::raft::{Group, micros_to_ms};
-use super::{Check, list};
+use super::{Check, format_list};
 use crate::problem::Fix;
 
 /// Flushes that take longer than this are slow.
@@ -15,7 +15,7 @@ const MIN_FREE_DISK_BYTES: u64 = 64 * 1024 * 1024;
 /// failure otherwise.
 pub(super) fn check_lost_data(group: &Group<'_>, led: bool) -> Option<Check> {
     let first = group.wiped.first()?;
-    let names = list(&group.wiped);
+    let names = format_list(&group.wiped);
     let lacks = |(node, _): &(&NodeObservation, &RaftObservation)| {
         let dir = node.settings.get("DATA_DIR").map_or(String::new(), |dir| format!(" {dir}"));
         let said = format!(
@@ -29,17 +29,18 @@ pub(super) fn check_lost_data(group: &Group<'_>, led: bool) -> Option<Check> {
         format!("{names} lost {} data", if group.wiped.len() == 1 { "its" } else { "their" });
     let check = if led {
         Check::warn("DS-RAFT-013", format!("{text} and is copying it from the leader"))
-            .fix("wait until the node is a voter again: dsctl raft peers; if that does not happen, dsctl cluster add ADDRESS adds the node or reports why it cannot")
+            .with_fix("wait until the node is a voter again: dsctl raft peers; if that does not happen, dsctl cluster add ADDRESS adds the node or reports why it cannot")
     } else {
-        Check::fail("DS-RAFT-013", format!("{text}, and there is no leader to copy it from")).fix(
-            "if DATA_DIR is relative, start them in the folder in which they ran before; else \
+        Check::fail("DS-RAFT-013", format!("{text}, and there is no leader to copy it from"))
+            .with_fix(
+                "if DATA_DIR is relative, start them in the folder in which they ran before; else \
              restore the data that was moved away, or start the voters that are down; if neither \
              is possible, save the data of the other nodes (dsctl raft snapshot save --from \
              DATA_DIR FILE) and restore it into a new cluster: docs/operate/recovery.md, \"A \
              majority is gone\"",
-        )
+            )
     };
-    Some(check.at(first).because(said))
+    Some(check.at(first).with_evidence(said))
 }
 
 /// Reports nodes whose disk is slow or full.
@@ -56,11 +57,11 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
             found.push(
                 Check::warn("DS-RAFT-008", text)
                     .at(&node.node)
-                    .because(format!(
+                    .with_evidence(format!(
                         "p99 of the recent flushes; the others: {}",
                         format_other_flush_times(group, node)
                     ))
-                    .fix(Fix::restart(format!(
+                    .with_fix(Fix::restart(format!(
                         "while the other nodes are up, stop {} and move its DATA_DIR to its own disk",
                         node.node
                     ))),
@@ -70,11 +71,14 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
             let said = format!("{free} bytes are free");
             let text = format!("{} has no free space on the disk of its DATA_DIR", node.node);
             let dir = node.settings.get("DATA_DIR").map_or("DATA_DIR", String::as_str);
-            found.push(Check::fail("DS-RAFT-009", text).at(&node.node).because(said).fix(format!(
-                "on the machine of {}, free space on the disk that has {dir} (df -h {dir}); \
+            found
+                .push(Check::fail("DS-RAFT-009", text).at(&node.node).with_evidence(said).with_fix(
+                format!(
+                    "on the machine of {}, free space on the disk that has {dir} (df -h {dir}); \
                          delete nothing in that folder",
-                node.node
-            )));
+                    node.node
+                ),
+            ));
         }
     }
     if found.iter().all(|check| check.id != "DS-RAFT-008") {
@@ -98,5 +102,5 @@ fn format_other_flush_times(group: &Group<'_>, node: &NodeObservation) -> String
     let rest: Vec<String> = rest
         .map(|(other, raft)| format!("{} {:.0} ms", other.node, micros_to_ms(raft.fsync_p99_us)))
         .collect();
-    if rest.is_empty() { "none".to_owned() } else { list(&rest) }
+    if rest.is_empty() { "none".to_owned() } else { format_list(&rest) }
 }

@@ -13,7 +13,7 @@ pub(super) fn adapt_to_deployment(observed: &Observations, checks: &mut [Check])
             Subject::Node(name) => {
                 let mut nodes = observed.nodes.iter().filter(|node| node.node == *name);
                 let address = nodes.next().map_or("", |node| &node.address);
-                all.iter().find(|one| one.has_node(name) || one.is_at(address))
+                all.iter().find(|one| one.runs_node(name) || one.is_at(address))
             }
             Subject::Store(address) => all.iter().find(|one| one.is_at(address)),
             Subject::Group(_) | Subject::Queue(_) | Subject::Lock(_) | Subject::Whole => None,
@@ -105,7 +105,8 @@ fn adapt_advice_to_node_container(
 fn adapt_advice_to_redis_container(fix: &Fix, container: &ContainerObservation) -> Option<String> {
     let service = &container.service;
     match &fix.kind {
-        // Started with that setting, Redis loads only its append-only file, which is old or missing.
+        // If Redis is restarted with `appendonly yes`, it loads only its append-only file, which is
+        // old or missing.
         FixKind::RedisSetting { name, .. } if name == "appendonly" => Some(format!(
             "save its data (docker/redis-data --compose save FILE), set --appendonly yes in the \
              command of {service} in the compose file, and restore the data: docs/operate/backup.md, \

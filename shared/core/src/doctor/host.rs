@@ -31,7 +31,7 @@ pub struct HostObservation {
     pub memory_free: Option<u64>,
 }
 
-/// What uses a port.
+/// Whether a port is in use, and by which program.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Occupied {
     /// The port is not in use.
@@ -51,8 +51,8 @@ pub fn check_host(observed: &HostObservation) -> Report {
         let text = format!("a process can open {most} files");
         checks.push(if most < MIN_OPEN_FILES {
             Check::warn("DS-HOST-002", text)
-                .because(format!("ulimit -Hn: {most}; each connection is an open file"))
-                .fix("raise the hard limit: LimitNOFILE=65536 in the unit, or /etc/security/limits.conf")
+                .with_evidence(format!("ulimit -Hn: {most}; each connection is an open file"))
+                .with_fix("raise the hard limit: LimitNOFILE=65536 in the unit, or /etc/security/limits.conf")
         } else {
             Check::pass("DS-HOST-002", text)
         });
@@ -62,8 +62,8 @@ pub fn check_host(observed: &HostObservation) -> Report {
         let text = format!("{} MiB are free on the disk here", mib(free));
         checks.push(if free < MIN_FREE_DISK_BYTES {
             Check::warn("DS-HOST-003", text)
-                .because("statvfs of the working directory")
-                .fix("free space, or move DATA_DIR to another disk")
+                .with_evidence("statvfs of the working directory")
+                .with_fix("free space, or move DATA_DIR to another disk")
         } else {
             Check::pass("DS-HOST-003", text)
         });
@@ -74,21 +74,21 @@ pub fn check_host(observed: &HostObservation) -> Report {
                 "DS-HOST-003",
                 format!("only {left} more files can be created on this disk"),
             )
-            .because("statvfs of the working directory; df -i shows it")
-            .fix("remove folders with many small files, or move DATA_DIR to another disk"),
+            .with_evidence("statvfs of the working directory; df -i shows it")
+            .with_fix("remove folders with many small files, or move DATA_DIR to another disk"),
         );
     }
     if let Some(free) = observed.memory_free {
         let text = format!("{} MiB of memory are available", mib(free));
         checks.push(if free < MIN_FREE_MEMORY_BYTES {
             Check::warn("DS-HOST-004", text)
-                .because("MemAvailable of /proc/meminfo")
-                .fix("stop unneeded processes, or lower CACHE_MEMORY_BYTES")
+                .with_evidence("MemAvailable of /proc/meminfo")
+                .with_fix("stop unneeded processes, or lower CACHE_MEMORY_BYTES")
         } else {
             Check::pass("DS-HOST-004", text)
         });
     }
-    Report::of(checks)
+    Report::from_checks(checks)
 }
 
 /// Reports nodes whose clock differs from that of this machine.
@@ -101,8 +101,12 @@ pub(super) fn check_clocks(observed: &Observations) -> Vec<Check> {
             let text = format!("the clock of {} does not agree with this machine", node.node);
             Check::warn("DS-HOST-005", text)
                 .at(&node.node)
-                .because(format!("{} is {} this machine", node.node, format_clock_offset(ahead)))
-                .fix("synchronise the clocks of all machines (for example with chrony)")
+                .with_evidence(format!(
+                    "{} is {} this machine",
+                    node.node,
+                    format_clock_offset(ahead)
+                ))
+                .with_fix("synchronise the clocks of all machines (for example with chrony)")
         })
         .collect();
     if found.is_empty() && observed.nodes.iter().any(|node| node.clock_ahead_ms.is_some()) {
@@ -121,8 +125,8 @@ fn check_ports(observed: &HostObservation) -> Vec<Check> {
             Occupied::Node(there) => Some(
                 Check::fail("DS-HOST-001", format!("{there} uses the port of {name}"))
                     .at(&name)
-                    .because(format!("{address} answers as {there}"))
-                    .fix(format!("give one of them another NODE_PORT, or stop {there}")),
+                    .with_evidence(format!("{address} answers as {there}"))
+                    .with_fix(format!("give one of them another NODE_PORT, or stop {there}")),
             ),
             Occupied::Closed(why) => Some(
                 Check::unknown(
@@ -130,14 +134,14 @@ fn check_ports(observed: &HostObservation) -> Vec<Check> {
                     format!("a dsd uses the port of {name}, and does not identify itself"),
                 )
                 .at(&name)
-                .because(format!("{address}: {why}"))
-                .fix(any_token_hint()),
+                .with_evidence(format!("{address}: {why}"))
+                .with_fix(any_token_hint()),
             ),
             Occupied::Other(what) => Some(
                 Check::fail("DS-HOST-001", format!("another program uses the port of {name}"))
                     .at(&name)
-                    .because(format!("{address}: {what}"))
-                    .fix(format!("ss -ltnp shows which one; give {name} another NODE_PORT")),
+                    .with_evidence(format!("{address}: {what}"))
+                    .with_fix(format!("ss -ltnp shows which one; give {name} another NODE_PORT")),
             ),
         });
     }

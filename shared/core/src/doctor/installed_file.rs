@@ -4,7 +4,7 @@
 use super::config::{NodeFile, check_files};
 use super::dial::{DialClass, DialResult};
 use super::observations::NodeObservation;
-use super::{Check, Status, list};
+use super::{Check, Status, format_list};
 
 /// Returns warnings about `file`. `own` is the address at which `dsctl` looks for the installed node,
 /// and `join` are the addresses in its `JOIN`.
@@ -38,10 +38,14 @@ pub fn check_installed_file(
         let text = format!(
             "JOIN in {name} names no other member that answers, so dsctl fails here while {own} is down"
         );
-        let check =
-            Check::warn("DS-RAFT-017", text).at(own).because(format!("JOIN has {}", list(join)));
+        let check = Check::warn("DS-RAFT-017", text)
+            .at(own)
+            .with_evidence(format!("JOIN has {}", format_list(join)));
         found.push(
-            check.fix(format!("set JOIN={} in {name}; no restart is needed", members.join(","))),
+            check.with_fix(format!(
+                "set JOIN={} in {name}; no restart is needed",
+                members.join(",")
+            )),
         );
     }
     found

@@ -4,7 +4,7 @@
 use super::dial::DialClass;
 use super::observations::{NodeObservation, Observations};
 use super::raft::Group;
-use super::{Check, list};
+use super::{Check, format_list};
 use crate::problem::Fix;
 
 /// Checks that the nodes of `group` are members of its cluster.
@@ -21,7 +21,9 @@ pub(super) fn checks(observed: &Observations, group: &Group<'_>, led: bool) -> V
         found.extend(outside.into_iter().map(|node| non_member_finding(group, node)));
     }
     let mute = check_missing_raft_status(observed, group);
-    found.extend(mute.into_iter().map(|check| if led { check.only_warns() } else { check }));
+    found.extend(
+        mute.into_iter().map(|check| if led { check.downgrade_to_warning() } else { check }),
+    );
     found
 }
 
@@ -31,7 +33,7 @@ fn check_incomplete_formation(group: &Group<'_>, outside: &[&NodeObservation]) -
     let has = |one: &NodeObservation, other: &NodeObservation| one.peers().contains(&other.address);
     let lacks = |node: &NodeObservation| !outside.iter().any(|other| has(node, other));
     // If a member is missing, one of the others may be this member under a new name.
-    let is_whole = group.missing().is_empty();
+    let is_whole = group.missing_voters().is_empty();
     let is_founder = |node: &NodeObservation| {
         let is_small = is_whole && group.voters.len() <= node.peers().len();
         group.voters.contains(&node.node)
@@ -46,7 +48,7 @@ fn check_incomplete_formation(group: &Group<'_>, outside: &[&NodeObservation]) -
     let is_complete = group.voters.len() >= 3 && outside.len() < group.voters.len();
     let first = founders.first().filter(|_| !is_complete)?;
     let names = |nodes: &[&NodeObservation]| {
-        list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
+        format_list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
     };
     let addresses: Vec<String> = outside.iter().map(|node| node.address.clone()).collect();
     let inside = names(&founders);
@@ -61,25 +63,26 @@ fn check_incomplete_formation(group: &Group<'_>, outside: &[&NodeObservation]) -
         .iter()
         .map(|node| format!("PEER_ADDRESSES of {}: {}", node.node, list_or_none(&node.peers())));
     let text = format!("{inside} formed a cluster without {others}");
-    let check = Check::fail("DS-RAFT-014", text).at(&first.node).evidence(said).fix(fix);
+    let check =
+        Check::fail("DS-RAFT-014", text).at(&first.node).with_evidence_lines(said).with_fix(fix);
     let members: Vec<String> = group.voters.iter().cloned().collect();
     Some(
         check
-            .because(format!("members of its cluster: {}", list(&members)))
-            .because(format!("PEER_ADDRESSES of {others} name {inside}")),
+            .with_evidence(format!("members of its cluster: {}", format_list(&members)))
+            .with_evidence(format!("PEER_ADDRESSES of {others} name {inside}")),
     )
 }
 
 fn list_or_none(all: &[String]) -> String {
-    if all.is_empty() { "none".to_owned() } else { list(all) }
+    if all.is_empty() { "none".to_owned() } else { format_list(all) }
 }
 
 /// Creates the finding for a node that the cluster does not know, probably a renamed member.
 fn non_member_finding(group: &Group<'_>, node: &NodeObservation) -> Check {
     let name = &node.node;
     let voters: Vec<String> = group.voters.iter().cloned().collect();
-    let missing = group.missing();
-    let text = format!("{name} is not a member of the cluster of {}", list(&voters));
+    let missing = group.missing_voters();
+    let text = format!("{name} is not a member of the cluster of {}", format_list(&voters));
     let fix = match missing.as_slice() {
         [former] => {
             Fix::restart(format!("NODE_ID={former} for {name}: the cluster knows it by that name"))
@@ -87,15 +90,15 @@ fn non_member_finding(group: &Group<'_>, node: &NodeObservation) -> Check {
         [] => format!("dsctl cluster add {}; or stop {name}", node.address).into(),
         several => format!("give {name} its old NODE_ID, one of {}", several.join(", ")).into(),
     };
-    let mut check = Check::fail("DS-RAFT-014", text).at(name).fix(fix);
+    let mut check = Check::fail("DS-RAFT-014", text).at(name).with_fix(fix);
     if !missing.is_empty() {
-        check = check.because(format!("no node answers as {}", list(&missing)));
+        check = check.with_evidence(format!("no node answers as {}", format_list(&missing)));
     }
-    check.because(format!("{name} has no data of that cluster"))
+    check.with_evidence(format!("{name} has no data of that cluster"))
 }
 
-/// Nodes that advertise an address that the others do not use. Their member lists differ, although
-/// PEER_ADDRESSES are correct.
+/// Reports nodes that advertise an address that the others do not use. Their member lists then
+/// differ, although `PEER_ADDRESSES` is correct.
 fn check_advertised_addresses(group: &Group<'_>) -> Vec<Check> {
     let mut found = Vec::new();
     for (node, raft) in &group.nodes {
@@ -116,19 +119,19 @@ fn check_advertised_addresses(group: &Group<'_>) -> Vec<Check> {
         found.push(
             Check::fail("DS-NET-018", text)
                 .at(&node.node)
-                .because(format!(
+                .with_evidence(format!(
                     "PEER_ADDRESSES of {} has {name}, which leads to {}",
                     by.node, node.node
                 ))
-                .fix(Fix::restart(format!("NODE_ADVERTISE={name} for {}", node.node))),
+                .with_fix(Fix::restart(format!("NODE_ADVERTISE={name} for {}", node.node))),
         );
     }
     found
 }
 
-/// Voters that answer, but do not report the state of Raft in time.
+/// Reports voters that answer, but do not report their Raft state in time.
 fn check_missing_raft_status(observed: &Observations, group: &Group<'_>) -> Vec<Check> {
-    let missing = group.missing();
+    let missing = group.missing_voters();
     let mute =
         observed.nodes.iter().filter(|node| node.raft.is_empty() && missing.contains(&node.node));
     mute.map(|node| {
@@ -139,11 +142,13 @@ fn check_missing_raft_status(observed: &Observations, group: &Group<'_>) -> Vec<
         );
         Check { is_vague: true, ..check }
             .at(name)
-            .because(format!(
+            .with_evidence(format!(
                 "{name} answered the greeting, but did not report the state of its log within a \
                  second"
             ))
-            .fix(format!("check the disk and CPU load of the machine of {name} (iostat -x, top)"))
+            .with_fix(format!(
+                "check the disk and CPU load of the machine of {name} (iostat -x, top)"
+            ))
     })
     .collect()
 }

@@ -57,13 +57,14 @@ use crate::problem::Fix;
 
 pub use advice::Absence;
 pub use all_roles::eq_ignoring_roles_and_numbers;
-pub use catalog::{Category, Entry, catalog, entry, parse_check_or_family};
+pub use catalog::{Category, Entry, catalog, find_catalog_entry, parse_check_or_family};
 pub use config::{NodeFile, check_files};
 pub use diagnosis::{Scope, diagnose, diagnose_for_terminal};
 pub use dial::{AddressSource, Dial, DialClass, DialResult, Unanswered};
 pub use docker::{
     Build, Compose, ContainerObservation, Copy, DockerObservation, DockerfileObservation, Port,
-    Service, Tool, check_containers, check_docker, copies, expanded, is_ignored, locked,
+    Service, Tool, check_containers, check_docker, expand_variables, is_ignored,
+    parse_copy_sources, parse_locked_packages,
 };
 pub use host::{HostObservation, Occupied, check_host};
 pub use installed_file::check_installed_file;
@@ -76,7 +77,7 @@ pub use node_report::{
 pub use observations::{
     ClientProbe, ForwardedWrite, NodeObservation, Observations, PEERS_IN_FORCE, ProbeObservation,
     QueuesObservation, RaftObservation, RedisClass, RedisObservation, WorkObservation,
-    WriteObservation, is_missed,
+    WriteObservation, is_any_node_unreachable,
 };
 pub use root_cause::Subject;
 
@@ -84,7 +85,7 @@ pub use root_cause::Subject;
 pub const PROBE_NAME: &str = "dsync:doctor";
 
 /// Returns whether `name` is one that probes use. Listings and events omit such names.
-pub fn is_probe(name: &str) -> bool {
+pub fn is_probe_name(name: &str) -> bool {
     name.strip_prefix(PROBE_NAME).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -105,7 +106,7 @@ pub enum Status {
 }
 
 impl Status {
-    /// The word in JSON.
+    /// Returns the name of the status, as used in JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pass => "pass",
@@ -121,15 +122,15 @@ impl Status {
 /// with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// Stable name: `DS-NET-002`.
+    /// The stable id of the check, such as `DS-NET-002`.
     pub id: &'static str,
-    /// The result.
+    /// Whether the check passed, failed or had another outcome.
     pub status: Status,
     /// The affected node, by NODE_ID or address.
     pub node: Option<String>,
     /// A one-sentence summary of the result.
     pub summary: String,
-    /// The evidence.
+    /// The observations that support the result.
     pub evidence: Vec<String>,
     /// The suggested fix, if any.
     #[serde(serialize_with = "serialize_fix_as_text")]
@@ -185,7 +186,7 @@ impl Check {
 
     /// Downgrades a failure to a warning, because it is not certain.
     #[must_use]
-    pub fn only_warns(mut self) -> Self {
+    pub fn downgrade_to_warning(mut self) -> Self {
         self.status = self.status.min(Status::Warn);
         self
     }
@@ -199,27 +200,27 @@ impl Check {
 
     /// Sets the subject, for a finding whose node only observed the problem.
     #[must_use]
-    pub fn about(self, subject: Subject) -> Self {
+    pub fn with_subject(self, subject: Subject) -> Self {
         Self { subject, ..self }
     }
 
     /// Sets the fix.
     #[must_use]
-    pub fn fix(mut self, fix: impl Into<Fix>) -> Self {
+    pub fn with_fix(mut self, fix: impl Into<Fix>) -> Self {
         self.fix = Some(fix.into());
         self
     }
 
     /// Adds evidence.
     #[must_use]
-    pub fn because(mut self, evidence: impl Into<String>) -> Self {
+    pub fn with_evidence(mut self, evidence: impl Into<String>) -> Self {
         self.evidence.push(evidence.into());
         self
     }
 
     /// Adds several lines of evidence.
     #[must_use]
-    pub fn evidence(mut self, lines: impl IntoIterator<Item = String>) -> Self {
+    pub fn with_evidence_lines(mut self, lines: impl IntoIterator<Item = String>) -> Self {
         self.evidence.extend(lines);
         self
     }
@@ -253,9 +254,9 @@ pub struct RootCause {
     pub summary: String,
     /// The suggested fix.
     pub fix: String,
-    /// The first lines of its evidence.
+    /// The first lines of the root cause's evidence.
     pub evidence: Vec<String>,
-    /// The summaries of the findings that follow from it.
+    /// The summaries of the findings that the root cause explains.
     pub effects: Vec<String>,
 }
 
@@ -272,12 +273,12 @@ pub struct Report {
 
 impl Report {
     /// Creates a report: sorts the checks, and determines the verdict and the root cause.
-    pub fn of(checks: Vec<Check>) -> Self {
-        Self::of_cluster(&Observations::default(), checks)
+    pub fn from_checks(checks: Vec<Check>) -> Self {
+        Self::from_cluster_checks(&Observations::default(), checks)
     }
 
     /// Creates a report for a cluster, using the dependencies in `observed` to find the root cause.
-    fn of_cluster(observed: &Observations, mut checks: Vec<Check>) -> Self {
+    fn from_cluster_checks(observed: &Observations, mut checks: Vec<Check>) -> Self {
         checks.sort_by_key(|check| (catalog_position(check.id), std::cmp::Reverse(check.status)));
         let worst = checks.iter().map(|check| check.status).max().unwrap_or(Status::Pass);
         let verdict = match worst {
@@ -303,14 +304,15 @@ fn catalog_position(id: &str) -> usize {
 }
 
 fn category(check: &Check) -> Category {
-    entry(check.id).map_or(Category::Network, |entry| entry.category)
+    find_catalog_entry(check.id).map_or(Category::Network, |entry| entry.category)
 }
 
 /// Adds a check. If `found` already has the same finding for the same subject, keeps the more
 /// severe or more specific one and combines their evidence.
-fn merge(found: &mut Vec<Check>, mut check: Check) {
-    let is_the_same =
-        |old: &&mut Check| old.is_finding() && old.id == check.id && old.subject.is(&check.subject);
+fn add_or_merge_check(found: &mut Vec<Check>, mut check: Check) {
+    let is_the_same = |old: &&mut Check| {
+        old.is_finding() && old.id == check.id && old.subject.is_same_as(&check.subject)
+    };
     let Some(old) = found.iter_mut().find(is_the_same).filter(|_| check.is_finding()) else {
         found.push(check);
         return;
@@ -330,7 +332,7 @@ fn format_clock_offset(ahead_ms: i64) -> String {
 }
 
 /// Joins items as an English list: "a", "a and b", or "a, b and c".
-fn list(all: &[String]) -> String {
+fn format_list(all: &[String]) -> String {
     match all {
         [] => String::new(),
         [one] => one.clone(),

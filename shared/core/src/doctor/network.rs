@@ -13,12 +13,12 @@ mod unanswered;
 use self::absence::{absent_node_finding, check_any_node_answers, is_any_unresponsive};
 use super::dial::{AddressSource, Dial, DialClass, DialResult};
 use super::observations::{NodeObservation, Observations};
-use super::{Check, clusters, list, merge, security};
+use super::{Check, add_or_merge_check, clusters, format_list, security};
 use crate::collections::vec_map::VecMap;
 use crate::node::Role;
 use crate::problem::Fix;
 
-pub(super) use self::absence::with_container;
+pub(super) use self::absence::add_container_state;
 pub use dns::LookUp;
 
 /// Runs all network checks.
@@ -40,7 +40,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     found.extend(dns::checks(observed, &found));
     // Merge duplicates, because several nodes may have observed the same problem.
     for check in std::mem::take(&mut found) {
-        merge(&mut found, check);
+        add_or_merge_check(&mut found, check);
     }
     found.extend(passed::checks(observed, &found));
     found
@@ -50,7 +50,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 fn node_id_at(observed: &Observations, address: &str) -> Option<String> {
     let by_address = observed.nodes.iter().find(|node| node.address == address);
     let voters = || {
-        let rafts = observed.nodes.iter().filter_map(NodeObservation::raft_now);
+        let rafts = observed.nodes.iter().filter_map(NodeObservation::latest_raft_state);
         rafts
             .flat_map(|raft| &raft.voters)
             .find(|(_, at)| at == address)
@@ -61,7 +61,7 @@ fn node_id_at(observed: &Observations, address: &str) -> Option<String> {
 }
 
 /// Returns the NODE_ID of the node at `address`, or the address itself if the id is unknown.
-pub(super) fn label(observed: &Observations, address: &str) -> String {
+pub(super) fn node_id_or_address(observed: &Observations, address: &str) -> String {
     node_id_at(observed, address).unwrap_or_else(|| address.to_owned())
 }
 
@@ -76,12 +76,12 @@ pub fn is_loopback(address: &str) -> bool {
 
 /// True if the node runs in a container and advertises an address outside of it. If the whole
 /// cluster is in one container, localhost is a valid name.
-pub(super) fn is_contained(node: &NodeObservation) -> bool {
+pub(super) fn is_isolated_in_container(node: &NodeObservation) -> bool {
     node.container == Some(true) && !is_loopback(&node.address)
 }
 
 fn check_container_addresses(node: &NodeObservation) -> Vec<Check> {
-    if !is_contained(node) {
+    if !is_isolated_in_container(node) {
         return Vec::new();
     }
     let mut found = Vec::new();
@@ -91,8 +91,12 @@ fn check_container_addresses(node: &NodeObservation) -> Vec<Check> {
         found.push(
             Check::fail("DS-NET-010", text)
                 .at(&node.node)
-                .because(format!("PEER_ADDRESSES of {} has {}", node.node, list(&inward)))
-                .fix(Fix::restart(
+                .with_evidence(format!(
+                    "PEER_ADDRESSES of {} has {}",
+                    node.node,
+                    format_list(&inward)
+                ))
+                .with_fix(Fix::restart(
                     "use service names in PEER_ADDRESSES: node_lock_2:8002,node_lock_3:8003",
                 )),
         );
@@ -103,8 +107,8 @@ fn check_container_addresses(node: &NodeObservation) -> Vec<Check> {
         found.push(
             Check::fail("DS-NET-010", text)
                 .at(&node.node)
-                .because(format!("NODE_HOST of {} is {bound}", node.node))
-                .fix(Fix::restart("NODE_HOST=0.0.0.0")),
+                .with_evidence(format!("NODE_HOST of {} is {bound}", node.node))
+                .with_fix(Fix::restart("NODE_HOST=0.0.0.0")),
         );
     }
     found
@@ -127,8 +131,8 @@ fn check_peer_connections(observed: &Observations, node: &NodeObservation) -> Ve
                 found.push(
                     Check::warn("DS-NET-007", text)
                         .at(&node.node)
-                        .because(format!("{other} and {peer} both lead to {name}"))
-                        .fix(Fix::restart(format!(
+                        .with_evidence(format!("{other} and {peer} both lead to {name}"))
+                        .with_fix(Fix::restart(format!(
                             "keep only one of them in PEER_ADDRESSES of {}",
                             node.node
                         ))),
@@ -157,8 +161,8 @@ fn check_reachable_peer(
         return (!is_duplicate_node_id(observed, name) && !node.has_join_setting()).then(|| {
             Check::fail("DS-NET-005", format!("{name} has itself in PEER_ADDRESSES"))
                 .at(name)
-                .because(format!("{peer} in PEER_ADDRESSES of {name} leads back to {name}"))
-                .fix(Fix::restart(format!("remove {peer} from PEER_ADDRESSES of {name}")))
+                .with_evidence(format!("{peer} in PEER_ADDRESSES of {name} leads back to {name}"))
+                .with_fix(Fix::restart(format!("remove {peer} from PEER_ADDRESSES of {name}")))
         });
     }
     // The peer may share its name with a node of another type.
@@ -171,9 +175,9 @@ fn check_reachable_peer(
         let text = format!("{} has {name}, a {} node, in PEER_ADDRESSES", node.node, other.role);
         Some(Check::fail("DS-NET-008", text)
             .at(&node.node)
-            .because(format!("{peer}: {}", dial.detail))
-            .because(format!("{} is a {} node", node.node, node.role))
-            .fix(Fix::restart(format!(
+            .with_evidence(format!("{peer}: {}", dial.detail))
+            .with_evidence(format!("{} is a {} node", node.node, node.role))
+            .with_fix(Fix::restart(format!(
                 "PEER_ADDRESSES of {} must list only {} nodes: move {peer} to CLUSTER_ADDRESSES",
                 node.node, node.role
             ))))
@@ -183,7 +187,8 @@ fn check_reachable_peer(
 /// Reports a node that runs with the wrong role: all its peers list it, and they all have the same
 /// other role.
 fn check_wrong_role(observed: &Observations, node: &NodeObservation) -> Option<Check> {
-    let leads = |from: &NodeObservation, to: &NodeObservation| peer_lists::lists(from, to);
+    let leads =
+        |from: &NodeObservation, to: &NodeObservation| peer_lists::is_in_peer_list(from, to);
     let peers: Vec<&NodeObservation> =
         observed.nodes.iter().filter(|one| leads(node, one)).collect();
     let role: Role = peers.first()?.role;
@@ -197,11 +202,9 @@ fn check_wrong_role(observed: &Observations, node: &NodeObservation) -> Option<C
     let source = node.sources.get("NODE_TYPE").map_or("NODE_TYPE", String::as_str);
     let text = format!("{name} runs as a {} node, but its peers are {role} nodes", node.role);
     let check = Check::fail("DS-NET-008", text).at(name);
-    Some(
-        check
-            .because(format!("{name}: NODE_TYPE={} ({source})", node.role))
-            .fix(format!("start {name} as a {role} node: NODE_TYPE={role}, or --node-type {role}")),
-    )
+    Some(check.with_evidence(format!("{name}: NODE_TYPE={} ({source})", node.role)).with_fix(
+        format!("start {name} as a {role} node: NODE_TYPE={role}, or --node-type {role}"),
+    ))
 }
 
 fn check_unreachable_peer(
@@ -211,40 +214,42 @@ fn check_unreachable_peer(
     dial: &Dial,
 ) -> Option<Check> {
     // Another check has reported the wrong address.
-    if is_contained(node) && is_loopback(peer) {
+    if is_isolated_in_container(node) && is_loopback(peer) {
         return None;
     }
     let said = format!("{} connected to {peer}: {}", node.node, dial.detail);
-    let name = label(observed, peer);
+    let name = node_id_or_address(observed, peer);
     if dial.class == DialClass::WrongCluster {
         let text = format!("{name} belongs to another cluster than {}", node.node);
         let fix = format!(
             "correct PEER_ADDRESSES of {}, or start {name} with an empty DATA_DIR",
             node.node
         );
-        return Some(Check::fail("DS-NET-008", text).at(&node.node).because(said).fix(fix));
+        return Some(
+            Check::fail("DS-NET-008", text).at(&node.node).with_evidence(said).with_fix(fix),
+        );
     }
     // The check connects as a client. Nodes have their own slots, and a full node reports itself.
     if dial.class == DialClass::Busy && observed.nodes.iter().any(|one| one.node == name) {
         return None;
     }
     if dial.class.is_other() || dial.class == DialClass::Busy {
-        return Some(absent_node_finding(observed, &name, peer, dial).because(said));
+        return Some(absent_node_finding(observed, &name, peer, dial).with_evidence(said));
     }
     if dial.class.is_shut() {
         let odd = security::node_at_fault(observed, &node.node, &name, dial.class);
-        return Some(absent_node_finding(observed, odd, peer, dial).because(said));
+        return Some(absent_node_finding(observed, odd, peer, dial).with_evidence(said));
     }
     if let Some(check) = peer_lists::check_address_mismatch(observed, node, peer, dial) {
-        return Some(check.because(said));
+        return Some(check.with_evidence(said));
     }
     let way = links::check_blocked_link(observed, node, peer, &name);
     let check = match way {
         Some(_) if dial.class == DialClass::Dns => dns::unresolved_host_finding(node, peer, &name),
         Some(check) => check,
-        None => return Some(absent_node_finding(observed, &name, peer, dial).because(said)),
+        None => return Some(absent_node_finding(observed, &name, peer, dial).with_evidence(said)),
     };
-    Some(with_container(observed, peer, check.because(said)))
+    Some(add_container_state(observed, peer, check.with_evidence(said)))
 }
 
 /// Checks the connections from `dsctl`. Addresses that other nodes can reach are not reported,
@@ -253,7 +258,11 @@ fn check_connections_from_dsctl(observed: &Observations) -> Vec<Check> {
     // If no node answers at all, report this once instead of once per address.
     if observed.nodes.is_empty() && !is_any_unresponsive(observed) {
         let ended = |one: &DialResult| {
-            exit_reason::finding(observed, &label(observed, &one.address), &one.address)
+            exit_reason::exit_reason_finding(
+                observed,
+                &node_id_or_address(observed, &one.address),
+                &one.address,
+            )
         };
         return observed
             .reach
@@ -265,7 +274,7 @@ fn check_connections_from_dsctl(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     for one in observed.reach.iter().filter(|one| one.listed != AddressSource::Told) {
         let DialResult { address, listed, dial, .. } = one;
-        let name = label(observed, address);
+        let name = node_id_or_address(observed, address);
         let answers = |node: &NodeObservation| {
             node.reached == *address || node.address == *address || node.node == name
         };
@@ -275,8 +284,8 @@ fn check_connections_from_dsctl(observed: &Observations) -> Vec<Check> {
             || class.is_other()
             || class.is_mute()
             || class.is_shut();
-        let told =
-            observed.nodes.iter().any(answers) || peer_lists::is_elsewhere(observed, address);
+        let told = observed.nodes.iter().any(answers)
+            || peer_lists::has_node_moved_from(observed, address);
         // `dsctl` shares the secret of the nodes that answer, and one of those may be the node with
         // the wrong secret.
         let is_blameless = class == DialClass::Secret
@@ -288,11 +297,12 @@ fn check_connections_from_dsctl(observed: &Observations) -> Vec<Check> {
             continue;
         }
         let said = format!("from here: {address}: {}", dial.detail);
-        let check = absent_node_finding(observed, &name, address, dial).because(said);
-        // If other nodes answer, and none of them knows a node there, there is probably none.
+        let check = absent_node_finding(observed, &name, address, dial).with_evidence(said);
+        // Only warn about a default address if other nodes answer and none of them knows a node at
+        // it, because there probably is no node there.
         let guess =
             *listed == AddressSource::Default && !observed.nodes.is_empty() && name == *address;
-        found.push(if guess { check.only_warns() } else { check });
+        found.push(if guess { check.downgrade_to_warning() } else { check });
     }
     found
 }

@@ -16,8 +16,11 @@ impl Problem {
     pub fn from_redis_failure(failure: &RedisFailure, what: impl Into<Explanation>) -> Self {
         let RedisFailure { kind, server } = failure;
         let is_silent = *kind == KnownError::Silent;
-        let what =
-            what.into().of(if is_silent { Condition::StoreSilent } else { Condition::Other });
+        let what = what.into().with_condition(if is_silent {
+            Condition::StoreSilent
+        } else {
+            Condition::Other
+        });
         let problem = Self::failure(
             kind.check_id(),
             what.fix(super::redis::suggest_fix_for_redis_error(*kind, server)),

@@ -135,9 +135,9 @@ impl RedisClass {
 pub struct RedisObservation {
     /// The address of the Redis server.
     pub address: String,
-    /// The result of the check.
+    /// The classification of the node's attempt to use Redis.
     pub class: RedisClass,
-    /// The result as text.
+    /// A description of the check's result.
     pub detail: String,
     /// Run id of the server.
     pub run_id: Option<String>,
@@ -219,7 +219,7 @@ impl NodeObservation {
     }
 
     /// Returns the address of the node's Redis, if it uses one.
-    pub(super) fn store(&self) -> Option<String> {
+    pub(super) fn redis_address(&self) -> Option<String> {
         if self.setting("STORE") != "redis" && self.redis.is_none() {
             return None;
         }
@@ -253,18 +253,19 @@ impl NodeObservation {
     }
 
     /// The latest observation of Raft.
-    pub(super) fn raft_now(&self) -> Option<&RaftObservation> {
+    pub(super) fn latest_raft_state(&self) -> Option<&RaftObservation> {
         self.raft.last()
     }
 
     /// True if the state may be changing, or stuck: only a second sample can distinguish the two.
     pub fn needs_second_sample(&self) -> bool {
-        self.raft_now().is_some_and(|raft| raft.leader.is_none() || raft.applied < raft.committed)
+        self.latest_raft_state()
+            .is_some_and(|raft| raft.leader.is_none() || raft.applied < raft.committed)
     }
 }
 
 /// True if an expected node is unreachable for `dsctl` or for another node.
-pub fn is_missed(reach: &[DialResult], nodes: &[NodeObservation]) -> bool {
+pub fn is_any_node_unreachable(reach: &[DialResult], nodes: &[NodeObservation]) -> bool {
     let dials = nodes.iter().flat_map(|node| node.dials.values());
     reach.iter().map(|one| &one.dial).chain(dials).any(|dial| dial.class != DialClass::Ok)
 }
@@ -272,13 +273,13 @@ pub fn is_missed(reach: &[DialResult], nodes: &[NodeObservation]) -> bool {
 /// Times of the stages of a write, in microseconds since it was received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeObservation {
-    /// The leader.
+    /// The leader that executed the test write.
     pub leader: String,
     /// Duration of the whole request, as measured by `dsctl`.
     pub trip_us: u64,
-    /// Written to the leader's disk.
+    /// When the write was flushed to the leader's disk.
     pub flushed_us: u64,
-    /// When each follower had acknowledged it.
+    /// When each follower acknowledged the write.
     pub acked_us: Vec<(String, u64)>,
     /// When the write was committed.
     pub committed_us: u64,
@@ -289,9 +290,9 @@ pub struct ProbeObservation {
 /// A write sent to a node that is not the leader, which forwards it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForwardedWrite {
-    /// The node that received it.
+    /// The node that received and forwarded the write.
     pub by: String,
-    /// The leader.
+    /// The leader to which the write was forwarded.
     pub leader: String,
     /// Duration of the whole request in microseconds, as measured by `dsctl`, or why it failed.
     pub trip_us: Result<u64, String>,
@@ -306,7 +307,7 @@ pub struct WriteObservation {
     pub handed: Vec<ForwardedWrite>,
     /// The errors of the writes that failed.
     pub failures: Vec<String>,
-    /// The caller has no permission to write.
+    /// Whether the caller lacks the permission to write.
     pub denied: bool,
     /// The timeout of the client.
     pub timeout_ms: u64,
@@ -339,7 +340,7 @@ impl ClientProbe {
 pub struct QueuesObservation {
     /// Number of checked queues.
     pub audited: usize,
-    /// There are more queues than the doctor checks.
+    /// Whether there are more queues than the doctor checks.
     pub more: bool,
     /// The first queue that did not count its jobs in time. Those after it were not checked either.
     pub late: Option<Name>,
@@ -366,9 +367,9 @@ pub struct Observations {
     pub reach: Vec<DialResult>,
     /// Nodes that answered.
     pub nodes: Vec<NodeObservation>,
-    /// Test writes; `None`: there were none.
+    /// The results of the test writes, or `None` if none were made.
     pub write: Option<WriteObservation>,
-    /// Queues; `None`: they could not be checked.
+    /// The results of the queue audit, or `None` if the queues could not be checked.
     pub queues: Option<QueuesObservation>,
     /// Jobs and locks that are stuck.
     pub work: WorkObservation,

@@ -11,8 +11,8 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     }
     let wrong = queues.findings.iter().map(|(queue, why)| {
         Check::warn("DS-QUEUE-001", format!("the counts of queue {queue} do not match its jobs"))
-            .evidence(why.iter().map(|why| format!("{queue}: {why}")))
-            .fix(format!(
+            .with_evidence_lines(why.iter().map(|why| format!("{queue}: {why}")))
+            .with_fix(format!(
                 "save its jobs with {}, then find out whether Redis has lost data",
                 crate::text::dsctl_command("queue export", &[queue.as_str(), "jobs.jsonl"], "")
             ))

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::clusters::{self, Members};
-use super::dial::DialClass;
+use super::dial::{DialClass, DialResult};
 use super::observations::{NodeObservation, Observations, RaftObservation};
-use super::{Absence, Check, Subject, disks, list, members, replicas};
+use super::{Absence, Check, Subject, disks, format_list, members, replicas};
 use crate::collections::vec_map::VecMap;
 use crate::node::Role;
 
@@ -15,7 +15,7 @@ const MAX_QUORUM_ACK_AGE_MS: u64 = 1_500;
 const INIT_FIX: &str = "if the cluster exists, start its nodes; to create it, start every node \
     in JOIN, and run dsctl cluster init";
 
-/// The Raft nodes of one type and one cluster.
+/// The Raft nodes that have the same role and belong to the same cluster.
 pub(super) struct Group<'a> {
     pub(super) role: Role,
     pub(super) nodes: Members<'a>,
@@ -27,10 +27,12 @@ pub(super) struct Group<'a> {
     former: Vec<String>,
     /// Voters that lost their data.
     pub(super) wiped: Vec<String>,
+    /// The results of the connections that `dsctl` has tried itself.
+    reach: &'a [DialResult],
 }
 
 impl<'a> Group<'a> {
-    fn of(role: Role, nodes: Members<'a>) -> Self {
+    fn new(role: Role, nodes: Members<'a>, reach: &'a [DialResult]) -> Self {
         // The nodes with the longest log know the members best.
         let best = nodes.iter().max_by_key(|(_, raft)| (raft.committed, raft.voters.len()));
         let mut voters: BTreeSet<String> = best
@@ -41,7 +43,7 @@ impl<'a> Group<'a> {
         }
         let known = best.map_or(&[][..], |(_, raft)| &raft.voter_ids);
         let (former, here): (Vec<_>, Vec<_>) =
-            nodes.iter().partition(|(_, raft)| is_former(raft, known));
+            nodes.iter().partition(|(_, raft)| is_removed_voter(raft, known));
         let former = former.into_iter().map(|(node, _)| node.node.clone()).collect();
         // A replacement counts only once it votes in place of its old raft id. During that change,
         // its name is listed twice.
@@ -58,7 +60,7 @@ impl<'a> Group<'a> {
         };
         let wiped = voting(wiped);
         let here = voting(here).into_iter().collect();
-        Self { role, nodes, voters, here, former, wiped }
+        Self { role, nodes, voters, here, former, wiped, reach }
     }
 
     pub(super) fn majority(&self) -> usize {
@@ -92,19 +94,27 @@ impl<'a> Group<'a> {
         self.is_forming() && self.nodes.iter().all(|(node, _)| node.has_join_setting())
     }
 
-    pub(super) fn missing(&self) -> Vec<String> {
+    pub(super) fn missing_voters(&self) -> Vec<String> {
         self.voters.difference(&self.here).cloned().collect()
     }
 
-    /// Returns why a voter did not answer, by what its peers got when they connected.
+    /// Returns why a voter did not answer, judging by the results of its peers' connection
+    /// attempts.
     fn absence_of(&self, name: &str) -> Option<Absence> {
         let mut seats = self.nodes.iter().flat_map(|(_, raft)| &raft.voters);
         let address = seats.find(|(node, _)| node == name).map_or(name, |(_, at)| at);
         let dials = self.nodes.iter().filter_map(|(node, _)| node.dials.get(address));
+        // Only an admin can make the peers connect as clients, so they may not see a full node.
+        let own = self.reach.iter().filter(|one| one.address == address).map(|one| &one.dial);
+        let dials = dials.chain(own.filter(|dial| dial.class == DialClass::Busy));
         // A node that completes handshakes with its peers, but does not answer the doctor, is
         // running.
         let of_dial = |class| {
-            if class == DialClass::Ok { Some(Absence::Slow) } else { Absence::of(class) }
+            if class == DialClass::Ok {
+                Some(Absence::Slow)
+            } else {
+                Absence::from_dial_class(class)
+            }
         };
         dials.filter_map(|dial| of_dial(dial.class)).min()
     }
@@ -112,7 +122,7 @@ impl<'a> Group<'a> {
     /// Returns the leader if it rejected the doctor's connection as busy, but a majority follows
     /// it.
     fn busy_leader(&self) -> Option<String> {
-        self.missing().into_iter().find(|name| {
+        self.missing_voters().into_iter().find(|name| {
             let follows = |raft: &RaftObservation| {
                 raft.state == "follower" && raft.leader.as_ref() == Some(name)
             };
@@ -124,18 +134,19 @@ impl<'a> Group<'a> {
     /// Returns the advice for the missing voters.
     fn missing_advice(&self) -> String {
         let mut by_absence = VecMap::<Absence, Vec<String>>::new();
-        for name in self.missing() {
+        for name in self.missing_voters() {
             let is_replaced = self.wiped.contains(&name) || self.former.contains(&name);
             let absence = self.absence_of(&name).filter(|_| !is_replaced);
             by_absence.get_or_default(absence.unwrap_or(Absence::Refused)).push(name);
         }
-        let advice = by_absence.into_iter().map(|(absence, names)| absence.advice(&list(&names)));
+        let advice =
+            by_absence.into_iter().map(|(absence, names)| absence.advice(&format_list(&names)));
         advice.collect::<Vec<_>>().join("; and ")
     }
 }
 
 /// True if the node considers itself a voter, with an id that the others have removed.
-fn is_former(raft: &RaftObservation, known: &[u64]) -> bool {
+fn is_removed_voter(raft: &RaftObservation, known: &[u64]) -> bool {
     !known.is_empty() && raft.voter_ids.contains(&raft.id) && !known.contains(&raft.id)
 }
 
@@ -144,11 +155,11 @@ fn check_outdated_members<'a>(group: &'a Group<'_>) -> impl Iterator<Item = Chec
     group.former.iter().map(|node| {
         Check::warn("DS-RAFT-010", format!("{node} runs on old data, from before it was replaced"))
             .at(node)
-            .because(format!(
+            .with_evidence(format!(
                 "{node} has a raft id that the other {} nodes have removed",
                 group.role
             ))
-            .fix(format!("dsctl raft replace {node}"))
+            .with_fix(format!("dsctl raft replace {node}"))
     })
 }
 
@@ -172,7 +183,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     for role in clusters::ROLES {
         let mut groups = clusters::group_by_cluster(observed, role)
             .into_iter()
-            .map(|nodes| Group::of(role, nodes));
+            .map(|nodes| Group::new(role, nodes, &observed.reach));
         let Some(group) = groups.next() else { continue };
         // Another check reports nodes in other clusters. Only their disks matter here.
         found.extend(groups.flat_map(|other| disks::checks(&other)).filter(Check::is_finding));
@@ -192,7 +203,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
         if !is_led {
             of_all.extend(check_partition(&group));
         }
-        found.extend(of_all.into_iter().map(|check| check.about(Subject::Group(role))));
+        found.extend(of_all.into_iter().map(|check| check.with_subject(Subject::Group(role))));
         found.extend(check_two_leaders(&group));
         found.extend(replicas::checks(&group));
         found.extend(disks::checks(&group));
@@ -206,7 +217,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 fn check_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
     let role = group.role;
     if let Some(leader) = leader {
-        let term = leader.raft_now().map_or(0, |raft| raft.term);
+        let term = leader.latest_raft_state().map_or(0, |raft| raft.term);
         return Check::pass(
             "DS-RAFT-001",
             format!("{} leads the {role} nodes in term {term}", leader.node),
@@ -231,7 +242,9 @@ fn check_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
     } else {
         group.missing_advice()
     };
-    Check::fail("DS-RAFT-001", format!("the {role} nodes have no leader")).evidence(views).fix(fix)
+    Check::fail("DS-RAFT-001", format!("the {role} nodes have no leader"))
+        .with_evidence_lines(views)
+        .with_fix(fix)
 }
 
 fn check_majority(group: &Group<'_>, led: bool) -> Option<Check> {
@@ -245,9 +258,10 @@ fn check_majority(group: &Group<'_>, led: bool) -> Option<Check> {
     if here == all {
         return Some(Check::pass("DS-RAFT-002", text));
     }
-    let missing = group.missing();
+    let missing = group.missing_voters();
     let first = missing.first().cloned().unwrap_or_default();
-    let said = format!("not reached: {}; a majority is {}", list(&missing), group.majority());
+    let said =
+        format!("not reached: {}; a majority is {}", format_list(&missing), group.majority());
     let fix = group.missing_advice();
     if group.has_majority() || led {
         let spare = here.saturating_sub(group.majority());
@@ -256,9 +270,9 @@ fn check_majority(group: &Group<'_>, led: bool) -> Option<Check> {
         } else {
             text
         };
-        return Some(Check::warn("DS-RAFT-002", text).at(first).because(said).fix(fix));
+        return Some(Check::warn("DS-RAFT-002", text).at(first).with_evidence(said).with_fix(fix));
     }
-    Some(Check::fail("DS-RAFT-002", text).at(first).because(said).fix(fix))
+    Some(Check::fail("DS-RAFT-002", text).at(first).with_evidence(said).with_fix(fix))
 }
 
 fn check_voter_count(group: &Group<'_>) -> Option<Check> {
@@ -280,12 +294,16 @@ fn check_voter_count(group: &Group<'_>) -> Option<Check> {
         } else {
             "PEER_ADDRESSES"
         };
-        check = check.because(format!(
+        check = check.with_evidence(format!(
             "{key} of {} is empty (an empty environment variable overrides the file)",
             first.node
         ));
     }
-    Some(check.fix("run three nodes: start more with a member in JOIN, then `dsctl cluster add`"))
+    Some(
+        check.with_fix(
+            "run three nodes: start more with a member in JOIN, then `dsctl cluster add`",
+        ),
+    )
 }
 
 fn check_formation(group: &Group<'_>) -> Option<Check> {
@@ -307,11 +325,9 @@ fn check_formation(group: &Group<'_>) -> Option<Check> {
         });
     let differ = lists.len() > 1 && !group.awaits_init();
     if differ {
-        evidence.extend(
-            group.nodes.iter().map(|(node, _)| {
-                format!("PEER_ADDRESSES of {}: {}", node.node, list(&node.peers()))
-            }),
-        );
+        evidence.extend(group.nodes.iter().map(|(node, _)| {
+            format!("PEER_ADDRESSES of {}: {}", node.node, format_list(&node.peers()))
+        }));
     }
     let silent: Vec<String> = silent.into_iter().collect();
     let fix = if group.awaits_init() {
@@ -321,11 +337,16 @@ fn check_formation(group: &Group<'_>) -> Option<Check> {
     } else if silent.is_empty() {
         "wait a few seconds: a new cluster forms once its nodes have greeted each other".to_owned()
     } else {
-        format!("start {}: a new cluster forms once all nodes have connected", list(&silent))
+        format!("start {}: a new cluster forms once all nodes have connected", format_list(&silent))
     };
     let text = format!("the {} nodes have not formed a cluster yet", group.role);
     let (first, _) = group.nodes.first()?;
-    Some(Check::fail("DS-RAFT-004", text).at(&first.node).evidence(evidence).fix(fix))
+    Some(
+        Check::fail("DS-RAFT-004", text)
+            .at(&first.node)
+            .with_evidence_lines(evidence)
+            .with_fix(fix),
+    )
 }
 
 /// Reports elections that have no winner: the term keeps rising although a majority answers.
@@ -339,19 +360,19 @@ fn check_elections(group: &Group<'_>) -> Option<Check> {
         return None;
     }
     let text = format!("the elections of the {} nodes have no winner", group.role);
-    let mut check = Check::fail("DS-RAFT-005", text).at(&node.node).because(format!(
+    let mut check = Check::fail("DS-RAFT-005", text).at(&node.node).with_evidence(format!(
         "{}: term {}, {} elections in the last minute",
         node.node, raft.term, raft.elections_last_minute
     ));
     for (node, raft) in &group.nodes {
-        check = check.because(format!(
+        check = check.with_evidence(format!(
             "{}: flush p99 {:.1} ms, election timeout {} ms",
             node.node,
             micros_to_ms(raft.fsync_p99_us),
             raft.election_timeout_ms
         ));
     }
-    Some(check.fix(
+    Some(check.with_fix(
         "reduce the CPU and disk load of these machines, or raise RAFT_ELECTION_MIN_MS and \
          RAFT_ELECTION_MAX_MS on all nodes",
     ))
@@ -387,7 +408,7 @@ fn check_partition(group: &Group<'_>) -> Option<Check> {
         "check the network of {most}: firewalls, routes, host names; with Docker, the network \
          dist_sys_net"
     );
-    Some(Check::fail("DS-RAFT-006", text).at(most).evidence(evidence).fix(fix))
+    Some(Check::fail("DS-RAFT-006", text).at(most).with_evidence_lines(evidence).with_fix(fix))
 }
 
 fn check_two_leaders(group: &Group<'_>) -> Option<Check> {
@@ -401,7 +422,9 @@ fn check_two_leaders(group: &Group<'_>) -> Option<Check> {
     if before.term == now.term {
         let text = format!("{} and {} both lead in term {}", old.node, new.node, now.term);
         let fix = format!("stop {} and keep its DATA_DIR; then report this bug", old.node);
-        return Some(Check::fail("DS-RAFT-007", text).at(&old.node).evidence(said).fix(fix));
+        return Some(
+            Check::fail("DS-RAFT-007", text).at(&old.node).with_evidence_lines(said).with_fix(fix),
+        );
     }
     // A node whose disk hangs cannot save the new term, and DS-RAFT-011 already reports the disk.
     if old.problems.iter().any(|problem| problem.check == "DS-RAFT-011") {
@@ -410,5 +433,5 @@ fn check_two_leaders(group: &Group<'_>) -> Option<Check> {
     let text = format!("{} still claims to lead term {}", old.node, before.term);
     let fix =
         format!("check the network of {}: it does not know about term {}", old.node, now.term);
-    Some(Check::warn("DS-RAFT-007", text).at(&old.node).evidence(said).fix(fix))
+    Some(Check::warn("DS-RAFT-007", text).at(&old.node).with_evidence_lines(said).with_fix(fix))
 }

@@ -1,9 +1,11 @@
-//! Redis, as each node sees it.
+//! Checks Redis from the point of view of each node.
 
-use super::network::{is_contained, is_loopback, with_container};
+use super::network::{add_container_state, is_isolated_in_container, is_loopback};
 use super::observations::{NodeObservation, Observations, RedisClass, RedisObservation};
 use super::settings::Settings;
-use super::{Check, Status, Subject, format_clock_offset, list, merge, reported};
+use super::{
+    Check, Status, Subject, add_or_merge_check, format_clock_offset, format_list, reported,
+};
 use crate::compat::released_texts::doctor::{
     classify_redis_check_error, is_aof_fsync_disabled, valkey_version,
 };
@@ -15,13 +17,13 @@ use crate::redis::errors::{KnownError, redis_cli};
 const SKEW_MS: u64 = 1_000;
 /// Percentage of maxmemory above which memory is low.
 const FULL_PERCENT: u128 = 90;
-/// Minimum version.
+/// The oldest supported Redis version, as its major and minor number.
 const MIN_VERSION: (u32, u32) = (6, 2);
 
 /// Runs the Redis checks for all nodes that use Redis.
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let users: Vec<(&NodeObservation, String)> =
-        observed.nodes.iter().filter_map(|node| Some((node, node.store()?))).collect();
+        observed.nodes.iter().filter_map(|node| Some((node, node.redis_address()?))).collect();
     if users.is_empty() {
         let unused = Check::pass("DS-REDIS-001", "no node that answers needs Redis");
         return observed.nodes.first().map(|_| unused).into_iter().collect();
@@ -29,8 +31,8 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found: Vec<Check> = Vec::new();
     for (node, store) in &users {
         for check in findings_of_node(node) {
-            let check = check.at(&node.node).about(Subject::Store(store.clone()));
-            merge(&mut found, attribute_failure(observed, node, check));
+            let check = check.at(&node.node).with_subject(Subject::Store(store.clone()));
+            add_or_merge_check(&mut found, attribute_failure(observed, node, check));
         }
     }
     if found.iter().all(|check| check.id != "DS-REDIS-001") {
@@ -59,7 +61,7 @@ fn summarize_connectivity(users: &[&NodeObservation]) -> Option<Check> {
     if !late.is_empty() {
         let text = format!(
             "the Redis of {} was not examined: the request timed out or was not permitted",
-            list(&late)
+            format_list(&late)
         );
         return Some(Check::unknown("DS-REDIS-001", text));
     }
@@ -78,7 +80,8 @@ fn summarize_connectivity(users: &[&NodeObservation]) -> Option<Check> {
 /// one.
 fn findings_of_node(node: &NodeObservation) -> Vec<Check> {
     let problems = node.problems.iter().filter(|problem| problem.about == About::Store);
-    let mut found: Vec<Check> = problems.map(|problem| reported::finding(node, problem)).collect();
+    let mut found: Vec<Check> =
+        problems.map(|problem| reported::problem_finding(node, problem)).collect();
     match redis_check_result(node) {
         Some(redis) if redis.class == RedisClass::Ok => found.extend(check_server(node, redis)),
         Some(redis) => found.push(failed_check_finding(node, redis)),
@@ -99,8 +102,8 @@ fn attribute_failure(observed: &Observations, node: &NodeObservation, check: Che
     let is_shared = has_access(node) && is_connected(node) || check.status != Status::Fail;
     let Some(other) = observed.nodes.iter().find(works).filter(|_| !is_shared) else {
         let is_away = check.id == "DS-REDIS-001";
-        let address = node.store().filter(|_| is_away).unwrap_or_default();
-        return with_container(observed, &address, check);
+        let address = node.redis_address().filter(|_| is_away).unwrap_or_default();
+        return add_container_state(observed, &address, check);
     };
     let siblings = observed.nodes.iter().filter(|other| other.role == node.role);
     let file = node.setting("REDIS_PASSWORD_FILE");
@@ -127,7 +130,7 @@ fn attribute_failure(observed: &Observations, node: &NodeObservation, check: Che
         _ => return check,
     };
     let summary = format!("{name} cannot use Redis, but {usual} can: {}", check.summary);
-    Check { summary, is_vague: false, ..suspected }.at(name).fix(fix)
+    Check { summary, is_vague: false, ..suspected }.at(name).with_fix(fix)
 }
 
 /// Creates the finding for the first step of the Redis check that failed.
@@ -135,10 +138,10 @@ fn failed_check_finding(node: &NodeObservation, redis: &RedisObservation) -> Che
     let at = &redis.address;
     let detail = &redis.detail;
     let said = format!("{}: {at}: {detail}", node.node);
-    if is_contained(node) && is_loopback(at) {
+    if is_isolated_in_container(node) && is_loopback(at) {
         let text = format!("{} looks for Redis inside its own container", node.node);
-        let check = Check::fail("DS-REDIS-002", text).because(said);
-        return check.fix(Fix::restart("REDIS_HOST=redis, the name of the service"));
+        let check = Check::fail("DS-REDIS-002", text).with_evidence(said);
+        return check.with_fix(Fix::restart("REDIS_HOST=redis, the name of the service"));
     }
     let known = match redis.class {
         RedisClass::Dns | RedisClass::Refused => KnownError::Unreachable,
@@ -151,7 +154,7 @@ fn failed_check_finding(node: &NodeObservation, redis: &RedisObservation) -> Che
             classify_redis_check_error(redis)
         }
     };
-    known_error_finding(at, known, detail).because(said)
+    known_error_finding(at, known, detail).with_evidence(said)
 }
 
 fn known_error_finding(at: &str, known: KnownError, said: &str) -> Check {
@@ -159,7 +162,7 @@ fn known_error_finding(at: &str, known: KnownError, said: &str) -> Check {
         Check::fail(known.check_id(), format!("Redis at {at} {}: {said}", known.description()));
     // "No answer" is marked as vague, so that any more specific finding about the server wins.
     Check { is_vague: known == KnownError::Silent, ..check }
-        .fix(suggest_fix_for_redis_error(known, at))
+        .with_fix(suggest_fix_for_redis_error(known, at))
 }
 
 /// Returns the fix for a known error of the Redis at `server`.
@@ -199,8 +202,8 @@ fn check_server(node: &NodeObservation, redis: &RedisObservation) -> Vec<Check> 
         |check: &Check| accepts && matches!(check.id, "DS-REDIS-011" | "DS-REDIS-012");
     let name = &node.node;
     let of_node = |(check, said): (Check, String)| {
-        let check = if is_accepted(&check) { check.only_warns() } else { check };
-        check.because(format!("{name}: {said}"))
+        let check = if is_accepted(&check) { check.downgrade_to_warning() } else { check };
+        check.with_evidence(format!("{name}: {said}"))
     };
     found.into_iter().flatten().map(of_node).collect()
 }
@@ -215,7 +218,7 @@ fn check_accepts_writes(redis: &RedisObservation) -> RedisFinding {
     let check = KnownError::find(said).map_or_else(
         || {
             Check::fail("DS-REDIS-005", format!("Redis at {at} refuses writes: {said}"))
-                .fix("change the setting of Redis that this error names")
+                .with_fix("change the setting of Redis that this error names")
         },
         |known| known_error_finding(at, known, said),
     );
@@ -233,7 +236,7 @@ fn check_memory(redis: &RedisObservation) -> RedisFinding {
         "DS-REDIS-008",
         format!("the Redis at {} is almost out of memory", redis.address),
     )
-    .fix(Fix::new(FixKind::InRedis, "raise maxmemory, or delete unneeded data"));
+    .with_fix(Fix::new(FixKind::InRedis, "raise maxmemory, or delete unneeded data"));
     Some((check, format!("used_memory {used} of maxmemory {limit}: {percent} %")))
 }
 
@@ -243,7 +246,7 @@ fn check_disk(redis: &RedisObservation) -> RedisFinding {
         "DS-REDIS-009",
         format!("the Redis at {} cannot write to its disk", redis.address),
     )
-    .fix(suggest_fix_for_redis_error(KnownError::DiskFull, &redis.address));
+    .with_fix(suggest_fix_for_redis_error(KnownError::DiskFull, &redis.address));
     Some((check, why))
 }
 
@@ -259,12 +262,12 @@ fn check_eviction_and_persistence(redis: &RedisObservation) -> RedisFinding {
             "DS-REDIS-011",
             format!("the Redis at {at} evicts data when its memory is full"),
         )
-        .fix(suggest_fix_for_redis_error(KnownError::Evicts, at));
+        .with_fix(suggest_fix_for_redis_error(KnownError::Evicts, at));
         return Some((check, format!("maxmemory_policy:{policy}")));
     }
     if is_aof_fsync_disabled(redis) {
         let text = format!("the Redis at {at} does not flush its append-only file");
-        let check = Check::warn("DS-REDIS-010", text).fix(suggest_redis_config_set(
+        let check = Check::warn("DS-REDIS-010", text).with_fix(suggest_redis_config_set(
             at,
             "appendfsync",
             "everysec",
@@ -274,15 +277,15 @@ fn check_eviction_and_persistence(redis: &RedisObservation) -> RedisFinding {
     (redis.aof == Some(false)).then(|| {
         let check =
             Check::warn("DS-REDIS-010", format!("the Redis at {at} keeps no append-only file"))
-                .fix(suggest_redis_config_set(at, "appendonly", "yes"));
+                .with_fix(suggest_redis_config_set(at, "appendonly", "yes"));
         (check, "aof_enabled:0".to_owned())
     })
 }
 
 fn check_version(redis: &RedisObservation) -> RedisFinding {
-    let version = redis.version.as_deref().filter(|version| is_old(version))?;
+    let version = redis.version.as_deref().filter(|version| is_below_min_version(version))?;
     let check = Check::fail("DS-REDIS-012", format!("the Redis at {} is too old", redis.address))
-        .fix("run Redis 6.2 or later");
+        .with_fix("run Redis 6.2 or later");
     Some((check, format!("redis_version:{version}")))
 }
 
@@ -291,11 +294,11 @@ fn check_clock(node: &NodeObservation, redis: &RedisObservation) -> RedisFinding
     let text =
         format!("the clock of the Redis at {} does not agree with {}", redis.address, node.node);
     let check = Check::warn("DS-REDIS-014", text)
-        .fix("synchronise the clocks of both machines (for example with chrony)");
+        .with_fix("synchronise the clocks of both machines (for example with chrony)");
     Some((check, format!("it is {} that of {}", format_clock_offset(ahead), node.node)))
 }
 
-fn is_old(version: &str) -> bool {
+fn is_below_min_version(version: &str) -> bool {
     let mut parts = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
     (parts.next().unwrap_or(0), parts.next().unwrap_or(0)) < MIN_VERSION
 }

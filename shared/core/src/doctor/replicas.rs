@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::raft::Group;
-use super::{Check, list};
+use super::{Check, format_list};
 use crate::problem::Condition;
 
 const MANUAL: &str = "docs/operate/recovery.md, \"Replicas that differ\"";
@@ -47,19 +47,19 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
                 format!("{node} has a different state than the majority of the {role} nodes");
             Check::fail("DS-RAFT-015", text)
                 .at(node)
-                .evidence(evidence.clone())
-                .fix(format!("stop {node}, and {}", resync_fix(node)))
+                .with_evidence_lines(evidence.clone())
+                .with_fix(format!("stop {node}, and {}", resync_fix(node)))
         };
         return all.into_iter().filter(|node| is_odd(node)).map(finding).collect();
     }
     let names: Vec<String> = all.into_iter().map(str::to_owned).collect();
     let text = format!(
         "the states of {} differ, and no state is shared by a majority of the nodes",
-        list(&names)
+        format_list(&names)
     );
     let fix = format!(
         "start the {role} nodes that are down, and run the doctor again; if all are running, \
          choose the state to keep: {MANUAL}"
     );
-    vec![Check::fail("DS-RAFT-015", text).evidence(evidence).fix(fix)]
+    vec![Check::fail("DS-RAFT-015", text).with_evidence_lines(evidence).with_fix(fix)]
 }

@@ -3,19 +3,22 @@
 
 use super::disks::SLOW_FLUSH_US;
 use super::observations::{ClientProbe, NodeObservation, Observations};
-use super::{Category, Check, DialClass, Status, Subject, category, entry, list, merge};
+use super::{
+    Category, Check, DialClass, Status, Subject, add_or_merge_check, category, find_catalog_entry,
+    format_list,
+};
 use crate::node::Role;
 use crate::problem::{About, Condition, Explanation, NOT_SERVING, Problem};
 use crate::protocol::error::CausedFault;
 use crate::{Code, Effect};
 
 /// The finding for a problem of a node.
-pub(super) fn finding(node: &NodeObservation, problem: &Problem) -> Check {
+pub(super) fn problem_finding(node: &NodeObservation, problem: &Problem) -> Check {
     let name = &node.node;
     // A later version may have more checks.
-    let id = entry(&problem.check).map_or(NOT_SERVING, |entry| entry.id);
+    let id = find_catalog_entry(&problem.check).map_or(NOT_SERVING, |entry| entry.id);
     let Explanation { message, summary, condition, fix } = problem.what.clone();
-    let (summary, fix, subject) = match (problem.about, node.store()) {
+    let (summary, fix, subject) = match (problem.about, node.redis_address()) {
         (About::Store, Some(store)) => (summary, fix, Subject::Store(store)),
         _ => {
             (format!("{name}: {summary}"), fix.map(|fix| fix.at(name)), Subject::Node(name.clone()))
@@ -29,9 +32,9 @@ pub(super) fn finding(node: &NodeObservation, problem: &Problem) -> Check {
     // "No answer" is marked as vague, so that any more specific finding about the server wins.
     Check { is_vague: condition == Condition::StoreSilent, ..Check::new(id, status, summary) }
         .at(name)
-        .about(subject)
-        .because(format!("{name}: {message}{since}"))
-        .fix(fix.unwrap_or_else(|| {
+        .with_subject(subject)
+        .with_evidence(format!("{name}: {message}{since}"))
+        .with_fix(fix.unwrap_or_else(|| {
             format!("wait a few seconds; if the problem persists, restart {name}: nothing is lost")
                 .into()
         }))
@@ -44,7 +47,7 @@ pub(super) fn finding(node: &NodeObservation, problem: &Problem) -> Check {
 pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
     for node in &observed.nodes {
         for problem in node.problems.iter().filter(|problem| problem.about != About::Store) {
-            let check = finding(node, problem);
+            let check = problem_finding(node, problem);
             if category(&check) == Category::Work {
                 add_workload_finding(check, problem, found);
                 continue;
@@ -59,7 +62,7 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
                 Some(old) => old.evidence.extend(check.evidence),
                 // The node is serving, so it does not yet need whatever it is waiting for.
                 None if is_waiting && node.state == "serving" => {}
-                None => merge(found, check),
+                None => add_or_merge_check(found, check),
             }
         }
     }
@@ -86,7 +89,9 @@ fn add_workload_finding(check: Check, problem: &Problem, found: &mut Vec<Check>)
     let Explanation { summary, fix, .. } = problem.what.clone();
     match found.iter_mut().find(|old| old.id == check.id && old.summary == summary) {
         Some(old) => old.evidence.extend(check.evidence),
-        None => found.push(Check { summary, fix, node: None, ..check.about(Subject::Whole) }),
+        None => {
+            found.push(Check { summary, fix, node: None, ..check.with_subject(Subject::Whole) });
+        }
     }
 }
 
@@ -126,9 +131,13 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
         if let Some(failure) = first.fault.as_ref().and_then(CausedFault::redis)
             && !found.iter().any(is_known)
         {
-            found.push(finding(node, &Problem::from_redis_failure(failure, message(first))));
+            found.push(problem_finding(
+                node,
+                &Problem::from_redis_failure(failure, probe_error_message(first)),
+            ));
         }
-        let names = list(&at_own.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>());
+        let names =
+            format_list(&at_own.iter().map(|(node, _)| node.node.clone()).collect::<Vec<_>>());
         // The probe makes several commits in the time that a client has for one. On a slow disk it
         // can therefore time out while clients still succeed.
         let has_slow_disk = |node: &NodeObservation| {
@@ -145,17 +154,24 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
         } else {
             (Status::Fail, "clients cannot")
         };
-        let text = format!("{problem} {} at {names}: {}", probe_steps(role), message(first));
-        let said = failed.iter().map(|one| format!("through {}: {}", one.by, message(one)));
+        let text =
+            format!("{problem} {} at {names}: {}", probe_steps(role), probe_error_message(first));
+        let said =
+            failed.iter().map(|one| format!("through {}: {}", one.by, probe_error_message(one)));
         let hint = first.fault.as_ref().and_then(|fault| fault.hint.clone());
-        let check = Check::fail("DS-WRITE-007", text).at(&first.by).about(Subject::Group(role));
-        found.push(Check { status, ..check }.evidence(said).fix(hint.unwrap_or_else(|| {
-            format!("wait a few seconds; if the problem persists, restart {names}: nothing is lost")
-        })));
+        let check =
+            Check::fail("DS-WRITE-007", text).at(&first.by).with_subject(Subject::Group(role));
+        found.push(Check { status, ..check }.with_evidence_lines(said).with_fix(
+            hint.unwrap_or_else(|| {
+                format!(
+                    "wait a few seconds; if the problem persists, restart {names}: nothing is lost"
+                )
+            }),
+        ));
     }
 }
 
-fn message(probe: &ClientProbe) -> &str {
+fn probe_error_message(probe: &ClientProbe) -> &str {
     probe.fault.as_ref().map_or("", |fault| &fault.message)
 }
 
@@ -169,9 +185,9 @@ fn check_missing_role_addresses<'a>(
         |one: &&ClientProbe| one.fault.as_ref().is_some_and(|it| it.code == Code::WrongRole);
     let all: Vec<&ClientProbe> = probes.filter(lacks).collect();
     let first = all.first()?;
-    let names = list(&all.iter().map(|one| one.by.clone()).collect::<Vec<_>>());
+    let names = format_list(&all.iter().map(|one| one.by.clone()).collect::<Vec<_>>());
     let check = Check::warn("DS-WRITE-006", format!("{role} requests fail at {names}"));
-    Some(check.at(&first.by).because(message(first)).fix(format!(
+    Some(check.at(&first.by).with_evidence(probe_error_message(first)).with_fix(format!(
         "add a {role} node to CLUSTER_ADDRESSES of {names}, and restart them one by one"
     )))
 }
@@ -181,9 +197,9 @@ fn forwarding_finding(probe: &ClientProbe) -> Check {
     let ClientProbe { by, role, .. } = probe;
     Check::fail("DS-WRITE-006", format!("{by} cannot forward requests to the {role} nodes"))
         .at(by)
-        .about(Subject::Group(*role))
-        .because(format!("through {by}: {}", message(probe)))
-        .fix(format!("CLUSTER_ADDRESSES of {by} must have a {role} node that {by} can reach"))
+        .with_subject(Subject::Group(*role))
+        .with_evidence(format!("through {by}: {}", probe_error_message(probe)))
+        .with_fix(format!("CLUSTER_ADDRESSES of {by} must have a {role} node that {by} can reach"))
 }
 
 fn summarize_probes(role: Role, probes: &[&ClientProbe]) -> Option<Check> {

@@ -6,13 +6,13 @@
 
 use std::cmp::Reverse;
 
-use super::network::label;
+use super::network::node_id_or_address;
 use super::observations::{NodeObservation, Observations};
-use super::{Check, RootCause, Status, entry};
+use super::{Check, RootCause, Status, find_catalog_entry};
 use crate::node::{Role, same_node};
 use crate::protocol::name::Name;
 
-/// Checks that find consequences: what no longer works, but not why.
+/// The ids of the checks that find symptoms: they show what no longer works, but not why.
 const SYMPTOMS: [&str; 10] = [
     "DS-NET-014",
     "DS-RAFT-001",
@@ -54,7 +54,7 @@ pub enum Subject {
 impl Subject {
     /// Returns whether both subjects are the same. A node also matches the name of its Compose
     /// service.
-    pub(super) fn is(&self, other: &Self) -> bool {
+    pub(super) fn is_same_as(&self, other: &Self) -> bool {
         if let (Self::Node(one), Self::Node(other)) = (self, other) {
             return same_node(one, other);
         }
@@ -63,7 +63,7 @@ impl Subject {
 }
 
 fn rank(check: &Check) -> u8 {
-    entry(check.id).map_or(u8::MAX, |entry| entry.rank)
+    find_catalog_entry(check.id).map_or(u8::MAX, |entry| entry.rank)
 }
 
 fn is_symptom(check: &Check) -> bool {
@@ -72,7 +72,7 @@ fn is_symptom(check: &Check) -> bool {
 
 /// The role of a node, which may be down.
 fn role_of(observed: &Observations, name: &str) -> Option<Role> {
-    let is_it = |address: &str| same_node(&label(observed, address), name);
+    let is_it = |address: &str| same_node(&node_id_or_address(observed, address), name);
     let lists = |node: &&NodeObservation| node.peers().iter().any(|peer| is_it(peer));
     // Prefer the role of the nodes that list it as a peer, because it may run with the wrong role.
     let known = observed.nodes.iter().find(lists);
@@ -93,7 +93,7 @@ fn role_depends_on(observed: &Observations, role: Role, cause: &Check) -> bool {
         }
         Subject::Store(store) => {
             let mut nodes = observed.nodes.iter();
-            nodes.any(|node| node.role == role && node.store().as_ref() == Some(store))
+            nodes.any(|node| node.role == role && node.redis_address().as_ref() == Some(store))
         }
         Subject::Group(its) => *its == role,
         Subject::Queue(_) | Subject::Lock(_) | Subject::Whole => false,
@@ -110,7 +110,7 @@ pub(super) fn explains(observed: &Observations, cause: &Check, symptom: &Check) 
         return false;
     }
     match &symptom.subject {
-        subject if subject.is(&cause.subject) => true,
+        subject if subject.is_same_as(&cause.subject) => true,
         Subject::Group(role) => role_depends_on(observed, *role, cause),
         Subject::Node(name) => {
             role_of(observed, name).is_some_and(|its| role_depends_on(observed, its, cause))

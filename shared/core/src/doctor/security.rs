@@ -2,11 +2,11 @@
 
 use super::Check;
 use super::dial::{Dial, DialClass};
-use super::network::label;
+use super::network::node_id_or_address;
 use super::observations::{NodeObservation, Observations};
 use crate::access::TOKENS_FAILURE;
 use crate::access::any_token_hint;
-use crate::config::{OLD_REDIS_PASSWORD, is_exposed, is_writable};
+use crate::config::{OLD_REDIS_PASSWORD, is_accessible_to_others, is_writable_by_others};
 use crate::problem::Fix;
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
@@ -28,7 +28,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 pub(super) fn access_failure_finding(name: &str, dial: &Dial) -> Option<Check> {
     let check = match dial.class {
         DialClass::Secret => {
-            Check::fail("DS-SEC-001", format!("{name} has a different CLUSTER_SECRET")).fix(
+            Check::fail("DS-SEC-001", format!("{name} has a different CLUSTER_SECRET")).with_fix(
                 Fix::restart(format!(
                     "set CLUSTER_SECRET_FILE of {name} to the secret of the other nodes"
                 )),
@@ -36,17 +36,19 @@ pub(super) fn access_failure_finding(name: &str, dial: &Dial) -> Option<Check> {
         }
         DialClass::Denied => {
             Check::fail("DS-SEC-002", format!("{name} does not accept the token of dsctl"))
-                .fix(any_token_hint())
+                .with_fix(any_token_hint())
         }
         DialClass::Plain => {
             Check::fail("DS-SEC-003", format!("{name} does not use TLS, but the other nodes do"))
-                .fix(Fix::restart(format!(
+                .with_fix(Fix::restart(format!(
                     "set CLUSTER_SECRET_FILE on {name}, as on the other nodes"
                 )))
         }
         DialClass::Clock => {
             Check::fail("DS-SEC-004", format!("cannot connect to {name}: {}", dial.detail))
-                .fix("compare the clocks; if they are right, renew the certificate in TLS_CERT")
+                .with_fix(
+                    "compare the clocks; if they are right, renew the certificate in TLS_CERT",
+                )
         }
         DialClass::Parse
         | DialClass::Dns
@@ -102,8 +104,9 @@ pub(super) fn node_at_fault<'a>(
     let troubles = |name: &str| {
         let dials =
             observed.nodes.iter().flat_map(|node| node.dials.iter().map(move |dial| (node, dial)));
-        let is_its =
-            |node: &NodeObservation, at: &str| node.node == name || label(observed, at) == name;
+        let is_its = |node: &NodeObservation, at: &str| {
+            node.node == name || node_id_or_address(observed, at) == name
+        };
         dials.filter(|(node, (at, dial))| dial.class == class && is_its(node, at)).count()
     };
     let off = |name: &str| {
@@ -127,8 +130,10 @@ fn check_open_access(node: &NodeObservation) -> Option<Check> {
     (bare && node.settings.contains_key("DSYNC_INSECURE")).then(|| {
         Check::warn("DS-SEC-005", format!("{} serves anyone who can reach it", node.node))
             .at(&node.node)
-            .because(format!("NODE_HOST={host}, DSYNC_INSECURE=true and no CLUSTER_SECRET"))
-            .fix("create a secret with dsctl init, and set it as CLUSTER_SECRET_FILE on every node")
+            .with_evidence(format!("NODE_HOST={host}, DSYNC_INSECURE=true and no CLUSTER_SECRET"))
+            .with_fix(
+                "create a secret with dsctl init, and set it as CLUSTER_SECRET_FILE on every node",
+            )
     })
 }
 
@@ -141,8 +146,8 @@ fn check_redis_password(node: &NodeObservation) -> Option<Check> {
     (closed && bare && used).then(|| {
         Check::warn("DS-SEC-006", format!("the Redis of {} requires no password", node.node))
             .at(&node.node)
-            .because(format!("{} can connect to {host} without REDIS_PASSWORD", node.node))
-            .fix(
+            .with_evidence(format!("{} can connect to {host} without REDIS_PASSWORD", node.node))
+            .with_fix(
                 "create its users with dsctl init --redis-acl, then set REDIS_USERNAME and \
                  REDIS_PASSWORD_FILE",
             )
@@ -152,7 +157,7 @@ fn check_redis_password(node: &NodeObservation) -> Option<Check> {
 /// Reports a secret file that all users of the machine can access.
 fn check_secret_file_mode(node: &NodeObservation) -> Option<Check> {
     let mode = node.settings.get("CLUSTER_SECRET_FILE mode")?;
-    let others = u32::from_str_radix(mode, 8).is_ok_and(is_exposed);
+    let others = u32::from_str_radix(mode, 8).is_ok_and(is_accessible_to_others);
     others.then(|| {
         let file = node.setting("CLUSTER_SECRET_FILE");
         Check::warn(
@@ -160,22 +165,22 @@ fn check_secret_file_mode(node: &NodeObservation) -> Option<Check> {
             format!("all users of its machine can read the secret of {}", node.node),
         )
         .at(&node.node)
-        .because(format!("{file} has mode {mode}"))
-        .fix(format!("chmod 600 {file}"))
+        .with_evidence(format!("{file} has mode {mode}"))
+        .with_fix(format!("chmod 600 {file}"))
     })
 }
 
 /// Reports a token file that other users can modify.
 fn check_tokens_file_mode(node: &NodeObservation) -> Option<Check> {
     let mode = node.settings.get("TOKENS_FILE mode")?;
-    let others = u32::from_str_radix(mode, 8).is_ok_and(is_writable);
+    let others = u32::from_str_radix(mode, 8).is_ok_and(is_writable_by_others);
     others.then(|| {
         let file = node.setting("TOKENS_FILE");
         let text = format!("other users of its machine can add tokens for {}", node.node);
         Check::warn("DS-SEC-007", text)
             .at(&node.node)
-            .because(format!("{file} has mode {mode}"))
-            .fix(format!("chmod go-w {file}"))
+            .with_evidence(format!("{file} has mode {mode}"))
+            .with_fix(format!("chmod go-w {file}"))
     })
 }
 
@@ -187,9 +192,11 @@ fn check_tokens_file_readable(node: &NodeObservation) -> Option<Check> {
     Some(
         Check::warn("DS-SEC-008", text)
             .at(&node.node)
-            .because(why)
-            .because("tokens revoked since then are still accepted, and new tokens are rejected")
-            .fix(format!("dsctl token list --file {file}")),
+            .with_evidence(why)
+            .with_evidence(
+                "tokens revoked since then are still accepted, and new tokens are rejected",
+            )
+            .with_fix(format!("dsctl token list --file {file}")),
     )
 }
 
@@ -199,21 +206,21 @@ fn check_old_redis_password(node: &NodeObservation) -> Option<Check> {
     Some(
         Check::warn("DS-SEC-010", format!("{} uses an old password for Redis", node.node))
             .at(&node.node)
-            .because(format!(
+            .with_evidence(format!(
                 "it is derived from {secret}: anyone who has that secret can use Redis"
             ))
-            .fix("create the new one with dsctl init --redis-acl: docs/operate/secrets.md has the steps"),
+            .with_fix("create the new one with dsctl init --redis-acl: docs/operate/secrets.md has the steps"),
     )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::healthy;
+    use super::super::tests::healthy_cluster;
     use super::*;
     use crate::access::TOKENS_LISTED;
 
     fn finding_ids(change: impl Fn(&mut NodeObservation)) -> Vec<&'static str> {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         change(observed.nodes.first_mut().unwrap());
         checks(&observed).iter().map(|check| check.id).collect()
     }
@@ -252,7 +259,7 @@ mod tests {
             all.into_iter().filter(Check::is_finding).collect::<Vec<_>>()
         };
         let lists = |all: [&str; 3]| {
-            let mut observed = healthy();
+            let mut observed = healthy_cluster();
             for (node, marks) in observed.nodes.iter_mut().zip(all) {
                 set(node, &[("TOKENS_FILE", "tokens"), (TOKENS_LISTED, marks)]);
             }

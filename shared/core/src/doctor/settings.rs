@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::observations::{NodeObservation, Observations};
-use super::{Check, Status, Subject, list};
+use super::{Check, Status, Subject, format_list};
 use crate::access::{TOKENS_FAILURE, TOKENS_LISTED, TOKENS_NAMED};
 use crate::config::{Agreement, Key};
 use crate::node::Role;
@@ -57,11 +57,12 @@ impl<'a> Settings<'a> {
     }
 
     /// The keys that one of the two nodes sets, and in which they differ.
-    fn differences(&self, other: &Self) -> impl Iterator<Item = Key> {
+    fn differing_keys(&self, other: &Self) -> impl Iterator<Item = Key> {
         Key::ALL.into_iter().filter(|key| {
             let value = |of: &Self| of.values.get(key.name()).cloned().unwrap_or_default();
             let is_set = self.source(*key).or_else(|| other.source(*key)).is_some();
-            // A secret from a file comes with the key of that file.
+            // Skip a secret that was read from a file, because the key that names the file is
+            // compared too.
             let is_read = other.source(*key).is_some_and(|source| Key::find(source).is_some());
             key.agreement() != Agreement::Own && !is_read && is_set && value(self) != value(other)
         })
@@ -76,7 +77,7 @@ impl<'a> Settings<'a> {
         check: Check,
     ) -> Check {
         let counts = |key: &Key| prefixes.iter().any(|prefix| key.name().starts_with(prefix));
-        let keys: Vec<Key> = self.differences(works).filter(counts).collect();
+        let keys: Vec<Key> = self.differing_keys(works).filter(counts).collect();
         if keys.is_empty() {
             return check;
         }
@@ -84,7 +85,7 @@ impl<'a> Settings<'a> {
         let said = keys.iter().map(|key| {
             format!("{}; {}", self.describe_setting(*key), works.describe_setting(*key))
         });
-        let mut check = check.fix(Fix::restart(fixes.join("; ")));
+        let mut check = check.with_fix(Fix::restart(fixes.join("; ")));
         check.evidence.splice(..0, said);
         check
     }
@@ -106,7 +107,7 @@ fn find_outliers<T, V: PartialEq>(
 }
 
 /// Compares the settings that the nodes of a role must share.
-pub(super) fn compare(all: &[Settings<'_>]) -> Vec<Check> {
+pub(super) fn check_settings_agree(all: &[Settings<'_>]) -> Vec<Check> {
     let mut found = Vec::new();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let nodes: Vec<Settings<'_>> = all.iter().filter(|one| one.role == role).copied().collect();
@@ -137,8 +138,8 @@ fn difference_finding(key: Key, odd: &Settings<'_>, usual: &Settings<'_>) -> Che
         if splits_data { ("DS-REDIS-013", Status::Fail) } else { ("DS-CONF-008", Status::Warn) };
     let check = Check::new(id, status, text)
         .at(odd.node)
-        .because(format!("{}; {}", odd.describe_setting(key), usual.describe_setting(key)))
-        .fix(Fix::restart(odd.fix(key, usual)));
+        .with_evidence(format!("{}; {}", odd.describe_setting(key), usual.describe_setting(key)))
+        .with_fix(Fix::restart(odd.fix(key, usual)));
     // STORE follows from REDIS_HOST unless it is set.
     let is_derived = key == Key::Store && odd.source(key).or_else(|| usual.source(key)).is_none();
     let check =
@@ -155,15 +156,15 @@ fn with_data_caveat(check: Check) -> Check {
     Check { fix: check.fix.map(|fix| Fix { caveat, ..fix }), ..check }
 }
 
-/// Compares the running nodes.
+/// Compares the settings of the running nodes, and reports the differences.
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let all: Vec<Settings<'_>> = observed.nodes.iter().map(Settings::of).collect();
-    let mut found = compare(&all);
+    let mut found = check_settings_agree(&all);
     for check in [Role::Queue, Role::Cache]
         .into_iter()
         .flat_map(|role| check_same_redis_server(observed, role))
     {
-        super::merge(&mut found, check);
+        super::add_or_merge_check(&mut found, check);
     }
     found.extend(check_versions(&observed.nodes));
     found.extend(check_token_lists(&observed.nodes));
@@ -173,8 +174,8 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     found
 }
 
-fn names(nodes: &[&NodeObservation]) -> String {
-    list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
+fn format_node_names(nodes: &[&NodeObservation]) -> String {
+    format_list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
 }
 
 /// Checks that the nodes of a role use the same Redis. Compares run ids, because different
@@ -188,7 +189,7 @@ fn check_same_redis_server(observed: &Observations, role: Role) -> Vec<Check> {
         return Vec::new();
     };
     let said = |node: &NodeObservation| {
-        let at = node.store().unwrap_or_default();
+        let at = node.redis_address().unwrap_or_default();
         format!("{}: {at}, run_id {}", node.node, run(node).unwrap_or_default())
     };
     let finding = |node: &NodeObservation| {
@@ -197,8 +198,8 @@ fn check_same_redis_server(observed: &Observations, role: Role) -> Vec<Check> {
         let check =
             Check::fail("DS-REDIS-013", format!("{name} uses a different Redis than {other}"))
                 .at(name)
-                .because(format!("{}; {}", said(node), said(usual)))
-                .fix(Fix::restart(format!(
+                .with_evidence(format!("{}; {}", said(node), said(usual)))
+                .with_fix(Fix::restart(format!(
                     "REDIS_HOST of {name} must lead to the same server as that of {other}"
                 )));
         with_data_caveat(Settings::of(node).add_differing_settings(
@@ -212,13 +213,14 @@ fn check_same_redis_server(observed: &Observations, role: Role) -> Vec<Check> {
 
 fn check_versions(nodes: &[NodeObservation]) -> Option<Check> {
     let (odd, usual) = find_outliers(nodes, |node| Some(node.version.clone()), |_| false)?;
-    let text = format!("most nodes run version {}, but not {}", usual.version, names(&odd));
+    let text =
+        format!("most nodes run version {}, but not {}", usual.version, format_node_names(&odd));
     let said = odd.iter().chain([&usual]).map(|node| format!("{}: {}", node.node, node.version));
-    let check = Check::warn("DS-NET-015", text).at(&odd.first()?.node).about(Subject::Whole);
+    let check = Check::warn("DS-NET-015", text).at(&odd.first()?.node).with_subject(Subject::Whole);
     Some(
-        check
-            .evidence(said)
-            .fix("start the later version on every node: docs/operate/upgrade.md, \"Upgrade\""),
+        check.with_evidence_lines(said).with_fix(
+            "start the later version on every node: docs/operate/upgrade.md, \"Upgrade\"",
+        ),
     )
 }
 
@@ -244,7 +246,12 @@ fn check_token_lists(nodes: &[NodeObservation]) -> Option<Check> {
         nodes.iter().filter(|node| !by.contains(node)).copied().collect()
     };
     let said = accepted.iter().map(|(mark, by)| {
-        format!("{} is accepted by {}, but not by {}", name(*mark), names(by), names(&refusing(by)))
+        format!(
+            "{} is accepted by {}, but not by {}",
+            name(*mark),
+            format_node_names(by),
+            format_node_names(&refusing(by))
+        )
     });
     let (mark, by) = accepted.iter().next()?;
     let first = name(*mark);
@@ -256,7 +263,7 @@ fn check_token_lists(nodes: &[NodeObservation]) -> Option<Check> {
         String::new()
     };
     let text = format!("only some nodes accept the token {first}{more}");
-    Some(Check::warn("DS-SEC-009", text).at(&odd.node).evidence(said).fix(format!(
+    Some(Check::warn("DS-SEC-009", text).at(&odd.node).with_evidence_lines(said).with_fix(format!(
         "if {first} must not be valid: {}; otherwise add its line to the TOKENS_FILE of the others",
         crate::text::dsctl_command("token revoke", &[first], "")
     )))

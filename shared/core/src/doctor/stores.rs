@@ -1,7 +1,7 @@
 //! Checks that no other cluster uses the Redis of this one.
 
 use super::observations::{NodeObservation, Observations};
-use super::{Check, list};
+use super::{Check, format_list};
 use crate::collections::vec_map::{VecMap, VecSet};
 use crate::node::Role;
 
@@ -11,11 +11,11 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     roles.iter().flat_map(|nodes| check_shared_databases(nodes)).collect()
 }
 
-fn names(nodes: &[&NodeObservation]) -> String {
-    list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
+fn format_node_names(nodes: &[&NodeObservation]) -> String {
+    format_list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
 }
 
-/// Nodes that share a Redis database although their lists do not connect them.
+/// Reports nodes that share a Redis database although their peer lists do not connect them.
 fn check_shared_databases(nodes: &[&NodeObservation]) -> Vec<Check> {
     // Skip a node whose peers all answer but have another role: its own role is the mistake.
     let has_peers = |node: &NodeObservation| {
@@ -56,21 +56,24 @@ fn check_disconnected_groups(users: &[&NodeObservation]) -> Option<Check> {
         users.iter().copied().partition(|node| together.contains(node.node.as_str()));
     let other = others.first()?;
     let at = first.redis.as_ref().map_or("", |redis| &redis.address);
-    let text =
-        format!("two clusters use the Redis at {at}: {}, and {}", names(&ours), names(&others));
+    let text = format!(
+        "two clusters use the Redis at {at}: {}, and {}",
+        format_node_names(&ours),
+        format_node_names(&others)
+    );
     let fix = format!(
         "give {} their own REDIS_DB or their own Redis; if all belong to one cluster, list all \
          nodes in PEER_ADDRESSES",
-        names(&others)
+        format_node_names(&others)
     );
     let said = |node: &NodeObservation| {
-        format!("PEER_ADDRESSES of {}: {}", node.node, list(&node.peers()))
+        format!("PEER_ADDRESSES of {}: {}", node.node, format_list(&node.peers()))
     };
     Some(
         Check::warn("DS-REDIS-015", text)
             .at(&other.node)
-            .because(said(first))
-            .because(said(other))
-            .fix(fix),
+            .with_evidence(said(first))
+            .with_evidence(said(other))
+            .with_fix(fix),
     )
 }

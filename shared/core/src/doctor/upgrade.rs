@@ -9,11 +9,11 @@ pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> {
         let in_force = one.in_force;
         let check =
             Check::fail("DS-NET-016", format!("a node has missed the upgrade of the {role} nodes"))
-                .because(format!(
+                .with_evidence(format!(
                     "format {in_force} is active, and a running node does not support it"
                 ))
-                .evidence(behind)
-                .fix("start this version on that node, or stop it");
+                .with_evidence_lines(behind)
+                .with_fix("start this version on that node, or stop it");
         Some(check)
     });
     let open = observed.upgrades.iter().filter(|one| one.is_left_open()).map(|one| {
@@ -24,9 +24,9 @@ pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> {
         let first =
             if missing.is_empty() { "" } else { "start this version on every node, then: " };
         Check::warn("DS-NET-016", format!("the upgrade of the {role} nodes is not finished"))
-            .because(format!("format {in_force} is active, and {latest} is available"))
-            .evidence(missing)
-            .fix(format!("{first}dsctl cluster upgrade --finish"))
+            .with_evidence(format!("format {in_force} is active, and {latest} is available"))
+            .with_evidence_lines(missing)
+            .with_fix(format!("{first}dsctl cluster upgrade --finish"))
     });
     missed.chain(open)
 }

@@ -4,7 +4,7 @@
 use super::observations::Observations;
 use super::{Check, Subject};
 use crate::protocol::name::Name;
-use crate::text::counted;
+use crate::text::count_with_noun;
 use crate::work::Survey;
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
@@ -36,12 +36,12 @@ fn stuck_work_checks(
             obstacle.name_and_check_id().1,
             format!("{noun} {name}: {}", obstacle.summary()),
         )
-        .about(subject(name.clone()))
-        .fix(obstacle.fix(name))
+        .with_subject(subject(name.clone()))
+        .with_fix(obstacle.fix(name))
     });
     let mut checks: Vec<Check> = found.collect();
     if *unchecked > 0 {
-        let rest = counted(*unchecked, &format!("more {noun}"));
+        let rest = count_with_noun(*unchecked, &format!("more {noun}"));
         checks.push(Check::unknown(
             id,
             format!("the report omits {rest}: see dsctl {noun} show NAME"),

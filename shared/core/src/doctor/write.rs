@@ -37,12 +37,13 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     };
     if !write.failures.is_empty() {
         let leads = |raft: &RaftObservation| raft.state == "leader";
-        let text = if observed.nodes.iter().filter_map(NodeObservation::raft_now).any(leads) {
-            "a write did not finish"
-        } else {
-            "no write was tried: there is no leader"
-        };
-        found.push(Check::fail("DS-WRITE-001", text).evidence(write.failures.iter().cloned()).fix(
+        let text =
+            if observed.nodes.iter().filter_map(NodeObservation::latest_raft_state).any(leads) {
+                "a write did not finish"
+            } else {
+                "no write was tried: there is no leader"
+            };
+        found.push(Check::fail("DS-WRITE-001", text).with_evidence_lines(write.failures.iter().cloned()).with_fix(
             "restart the leader (dsctl raft leader); repeat a write whose outcome is unknown with its \
              --request-id",
         ));
@@ -71,8 +72,8 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
                 "DS-WRITE-005",
                 format!("writes take longer than the client's timeout of {} ms", write.timeout_ms),
             )
-            .because(format_stages(slowest))
-            .fix(format!("--timeout {needs}ms, or DSCTL_TIMEOUT={needs}ms")),
+            .with_evidence(format_stages(slowest))
+            .with_fix(format!("--timeout {needs}ms, or DSCTL_TIMEOUT={needs}ms")),
         );
     }
     found
@@ -100,9 +101,9 @@ fn check_forwarding(write: &WriteObservation) -> Vec<Check> {
         Some(
             Check::warn("DS-WRITE-006", text)
                 .at(&one.by)
-                .because(format!("through {}: {said}", one.by))
-                .because(format!("directly at {}: after {}", one.leader, format_ms(direct)))
-                .fix(format!(
+                .with_evidence(format!("through {}: {said}", one.by))
+                .with_evidence(format!("directly at {}: after {}", one.leader, format_ms(direct)))
+                .with_fix(format!(
                     "check the CPU load of {}, and the network between it and {}",
                     one.by, one.leader
                 )),
@@ -141,7 +142,7 @@ fn check_slow_stage(probe: &ProbeObservation) -> Option<Check> {
     let leader = &probe.leader;
     if probe.flushed_us >= half {
         let text = format!("the disk of {leader} is slow");
-        return Some(Check::warn("DS-WRITE-002", text).at(leader).because(format_stages(probe)).fix(
+        return Some(Check::warn("DS-WRITE-002", text).at(leader).with_evidence(format_stages(probe)).with_fix(
             Fix::restart(format!(
                 "while the other nodes are up, stop {leader} and move its DATA_DIR to its own disk"
             )),
@@ -156,16 +157,16 @@ fn check_slow_stage(probe: &ProbeObservation) -> Option<Check> {
                 format!("followers are slow to acknowledge writes: the fastest is {who}"),
             )
             .at(who)
-            .because(format_stages(probe))
-            .fix(format!("check the disk, CPU and network of {who}")),
+            .with_evidence(format_stages(probe))
+            .with_fix(format!("check the disk, CPU and network of {who}")),
         );
     }
     if probe.applied_us.saturating_sub(probe.committed_us) >= half {
         return Some(
             Check::fail("DS-WRITE-004", format!("{leader} applies entries slowly"))
                 .at(leader)
-                .because(format_stages(probe))
-                .fix(format!("restart {leader}; nothing is lost")),
+                .with_evidence(format_stages(probe))
+                .with_fix(format!("restart {leader}; nothing is lost")),
         );
     }
     None
@@ -183,12 +184,12 @@ fn check_apply_progress(observed: &Observations) -> Vec<Check> {
     let stalled = observed.nodes.iter().filter(is_stalled);
     stalled
         .map(|node| {
-            let raft = node.raft_now();
+            let raft = node.latest_raft_state();
             let (committed, applied) = raft.map_or((0, 0), |raft| (raft.committed, raft.applied));
             Check::fail("DS-WRITE-004", format!("{} does not apply committed entries", node.node))
                 .at(&node.node)
-                .because(format!("committed index {committed}, applied index {applied}; the node did not catch up between two samples"))
-                .fix(format!("restart {}; nothing is lost", node.node))
+                .with_evidence(format!("committed index {committed}, applied index {applied}; the node did not catch up between two samples"))
+                .with_fix(format!("restart {}; nothing is lost", node.node))
         })
         .collect()
 }

@@ -19,7 +19,7 @@ const EVICTION_PERCENT: u64 = 85;
 
 /// Returns the size of the allocation for `bytes` bytes, assuming four size classes per power of
 /// two. The cache uses this to decide which writes fit, so changing it requires a new format.
-pub(crate) fn allocated(bytes: usize) -> u64 {
+pub(crate) fn allocation_size(bytes: usize) -> u64 {
     let bytes = u64::try_from(bytes).unwrap_or(u64::MAX >> 1).max(1);
     bytes.next_multiple_of((1_u64 << bytes.ilog2() >> 2).max(16))
 }
@@ -29,20 +29,20 @@ pub(crate) fn records_size(count: usize, each: u64) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX).saturating_mul(each)
 }
 
-pub(crate) fn percent(of: u64, percent: u64) -> u64 {
+pub(crate) fn percent_of(of: u64, percent: u64) -> u64 {
     of / 100 * percent
 }
 
 /// Returns the default `MAX_MEMORY_BYTES` for a process that the system limits to `allowed` bytes.
 pub fn default_budget(allowed: u64) -> u64 {
-    percent(allowed, 90)
+    percent_of(allowed, 90)
 }
 
 /// Returns how much of `budget` is available for data. The remainder is the reserve, plus 25% of
 /// the data size for changes made while a snapshot is written and for memory that the allocator
 /// retains.
 fn data_budget(budget: u64) -> u64 {
-    percent(budget - RESERVE.min(budget / 2), 80)
+    percent_of(budget - RESERVE.min(budget / 2), 80)
 }
 
 /// The part of a node's memory budget that is assigned to one role.
@@ -56,14 +56,14 @@ pub struct Share {
 
 impl Share {
     /// Computes the memory share of the role in `config`.
-    pub fn of(config: &NodeConfig) -> Self {
+    pub fn for_role(config: &NodeConfig) -> Self {
         let Some(all) = config.limits.memory_bytes.map(data_budget) else {
             return Self { state: None, cache: config.cache };
         };
         let own = match config.role {
             _ if !config.has_all_roles => all,
-            Role::Lock => percent(all, 20),
-            Role::Queue | Role::Cache => percent(all, 40),
+            Role::Lock => percent_of(all, 20),
+            Role::Queue | Role::Cache => percent_of(all, 40),
         };
         if config.role == Role::Cache {
             Self::scale_cache_to_budget(own, config.cache, config.store)
@@ -76,7 +76,7 @@ impl Share {
     /// before format 6. The keys stay within it until then, so that they still fit after a rollback.
     pub fn key_limit_beside_copies(config: &NodeConfig) -> u64 {
         let cache = CacheConfig { write: WritePolicy::Back, ..config.cache };
-        Self::of(&NodeConfig { cache, ..config.clone() }).cache.memory_bytes
+        Self::for_role(&NodeConfig { cache, ..config.clone() }).cache.memory_bytes
     }
 
     fn scale_cache_to_budget(budget: u64, configured: CacheConfig, store: Store) -> Self {
@@ -100,7 +100,7 @@ impl Share {
     /// Copies get the remainder, because the node uses the directory during an upgrade and while
     /// another node uses write-back.
     fn give_budget_to_keys(budget: u64, configured: CacheConfig) -> Self {
-        let memory_bytes = configured.memory_bytes.min(percent(budget, EVICTION_PERCENT).max(1));
+        let memory_bytes = configured.memory_bytes.min(percent_of(budget, EVICTION_PERCENT).max(1));
         let bytes = configured.bytes.min(budget.saturating_sub(memory_bytes).max(1));
         Self { state: Some(budget), cache: CacheConfig { bytes, memory_bytes, ..configured } }
     }
@@ -143,7 +143,7 @@ pub enum Reclaim {
 }
 
 /// Converts bytes to MiB, rounding up.
-pub const fn mib(bytes: u64) -> u64 {
+pub const fn bytes_to_mib(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 20)
 }
 
@@ -196,12 +196,12 @@ impl Usage {
     /// Returns the memory limit for cache keys: `configured`, capped at the eviction threshold of
     /// the majority's limit.
     pub fn cache_key_limit(self, configured: u64) -> u64 {
-        configured.min(percent(self.limit, EVICTION_PERCENT))
+        configured.min(percent_of(self.limit, EVICTION_PERCENT))
     }
 
     /// Returns the memory shortage to report to the operator, if any.
     pub fn shortage(self) -> Option<Shortage> {
-        let is_smaller = self.own < percent(self.limit, 90);
+        let is_smaller = self.own < percent_of(self.limit, 90);
         if is_smaller && self.used >= self.own {
             Some(Shortage::Outgrown)
         } else if self.is_full() {
@@ -209,7 +209,7 @@ impl Usage {
         } else if is_smaller && self.used >= self.own / 2 {
             Some(Shortage::Smaller)
         } else {
-            (self.used >= percent(self.limit, 90)).then_some(Shortage::NearlyFull)
+            (self.used >= percent_of(self.limit, 90)).then_some(Shortage::NearlyFull)
         }
     }
 }
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn sizes_are_rounded_as_an_allocator_does() {
         let sizes = [0, 16, 17, 100, 129, 1_024, 1_025, 300_000];
-        assert_eq!(sizes.map(allocated), [16, 16, 32, 112, 160, 1_024, 1_280, 327_680]);
+        assert_eq!(sizes.map(allocation_size), [16, 16, 32, 112, 160, 1_024, 1_280, 327_680]);
     }
 
     #[test]

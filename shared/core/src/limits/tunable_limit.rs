@@ -9,7 +9,7 @@
 mod drawn;
 
 #[cfg(feature = "testing")]
-pub use drawn::{LimitOverride, draw};
+pub use drawn::{LimitOverride, override_limits_from_seed};
 
 /// A limit that is constant in production, and that tests can lower.
 #[derive(Debug)]

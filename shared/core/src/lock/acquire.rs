@@ -75,7 +75,10 @@ impl LockMachine {
         if let Some(limit) = self.exceeded_limit(request, &wants) {
             return Outcome::LimitReached(limit);
         }
-        if wants.iter().all(|w| w.status == TicketStatus::Held || self.is_open(&w.want)) {
+        if wants
+            .iter()
+            .all(|w| w.status == TicketStatus::Held || self.is_grantable_without_waiting(&w.want))
+        {
             let to = Grantee {
                 session: request.session,
                 owner: request.owner,
@@ -86,13 +89,13 @@ impl LockMachine {
             let grants = self.grant_all(step, &wants, to);
             for grant in &grants {
                 if let Some(lock) = self.state.locks.get_mut(&grant.lock) {
-                    lock.refresh_run();
+                    lock.recompute_compatible_prefix();
                 }
             }
             return Outcome::Granted(grants);
         }
         if request.ask.wait_ms == 0 {
-            return self.would_block(request.session, request.owner, &wants);
+            return self.would_block_outcome(request.session, request.owner, &wants);
         }
         let ticket = Ticket {
             key: request.key,
@@ -136,7 +139,7 @@ impl LockMachine {
                 }
             };
             let lock = self.state.locks.get(&want.lock);
-            if let Some(of) = lock.and_then(|lock| lock.disagrees_on_permits(want.mode)) {
+            if let Some(of) = lock.and_then(|lock| lock.conflicting_permit_total(want.mode)) {
                 return Err(Outcome::Invalid(format!(
                     "lock {:?} is in use with {of} permits, not {}: all users must name one number",
                     want.lock.as_str(),
@@ -171,7 +174,7 @@ impl LockMachine {
     }
 
     /// Returns whether a new request can be granted this lock without waiting.
-    pub(super) fn is_open(&self, want: &LockSpec) -> bool {
+    pub(super) fn is_grantable_without_waiting(&self, want: &LockSpec) -> bool {
         self.state.locks.get(&want.lock).is_none_or(|lock| lock.open_to(want.mode))
     }
 
@@ -189,7 +192,7 @@ impl LockMachine {
                 .flatten()
                 .and_then(|token| self.enter(to.session, &want.lock, token));
             grants.push(held.unwrap_or_else(|| self.grant(step, want, to)));
-            self.level_changed(step, to.session, &want.lock);
+            self.schedule_recheck_for_level_change(step, to.session, &want.lock);
         }
         grants
     }

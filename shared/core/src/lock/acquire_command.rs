@@ -101,7 +101,7 @@ impl Acquire {
     }
 
     /// Returns the oldest format that can represent this request.
-    pub(super) fn first_format(&self) -> Format {
+    pub(super) fn required_format(&self) -> Format {
         let has_options = self.max_hold_ms > 0 || !self.note.is_empty();
         self.since().max(match &self.requester {
             Requester::Owner { .. } if self.waiting_ttl_ms == 0 => Format::FIRST,

@@ -12,7 +12,7 @@ use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::{Origin, Restore};
 use crate::raft::LogPosition;
-use crate::raft::moved;
+use crate::raft::timestamp_shifter;
 
 /// Number of tokens and session ids to skip after a restore if the clock does not help: more than
 /// can have been issued since the backup.
@@ -53,7 +53,7 @@ impl Snapshot {
         }
         let restore = Restore { format: running.format, clock: floor, gap: RESTORE_GAP };
         let skip = |counter: u64, what: &str| {
-            restore.after(counter).ok_or_else(|| {
+            restore.counter_after_restore(counter).ok_or_else(|| {
                 Fault::new(Code::LimitReached, format!("{what} {counter} is too large to restore"))
             })
         };
@@ -82,7 +82,7 @@ impl Snapshot {
 impl LockMachine {
     /// Raises the token and session counters to the base of `origin`, and names the cluster so that
     /// it can distinguish its own backups from those of other clusters. This is idempotent.
-    pub fn begin(&mut self, origin: Origin) {
+    pub fn initialize_from_origin(&mut self, origin: Origin) {
         let state = &mut self.state;
         state.last_token = state.last_token.max(Token(origin.base));
         state.last_session = state.last_session.max(SessionId(origin.base));
@@ -107,7 +107,7 @@ impl LockMachine {
         at: LogPosition,
         floor: u64,
     ) -> Result<Self, Fault> {
-        let mut running = self.outline();
+        let mut running = self.clone_without_indexes();
         if self.format.has(Rule::RestoreAgesLeases) {
             // The time since the last entry counts against the leases of the running cluster.
             // Advancing the clock here also leaves nothing for `start_clock_at` to shift.
@@ -136,7 +136,7 @@ impl LockMachine {
     /// Returns a copy without indexes, which is cheap even for a large state. It contains
     /// everything that [`restored_from_backup`](Snapshot::restored_from_backup) needs.
     #[must_use]
-    pub fn outline(&self) -> Self {
+    pub fn clone_without_indexes(&self) -> Self {
         Self { state: self.state.frozen(), format: self.format, ..Self::default() }
     }
 
@@ -146,7 +146,7 @@ impl LockMachine {
         if now_ms <= self.state.now_ms || self.state.sessions.len() + self.state.locks.len() == 0 {
             return;
         }
-        let mut state = self.state.canonical();
+        let mut state = self.state.without_derived_data();
         state.shift_time_to(now_ms);
         *self = Self { state, format: self.format, ..Self::default() };
         self.reindex();
@@ -157,7 +157,7 @@ impl State {
     /// Sets the cluster time to `now_ms`, and shifts all times by the same difference.
     pub(super) fn shift_time_to(&mut self, now_ms: u64) {
         let before_ms = self.now_ms;
-        let moved = moved(self.now_ms, now_ms);
+        let moved = timestamp_shifter(self.now_ms, now_ms);
         self.now_ms = now_ms;
         self.no_expiry_before_ms = moved(self.no_expiry_before_ms);
         for session in self.sessions.values_mut() {
@@ -166,7 +166,7 @@ impl State {
         for lock in self.locks.values_mut() {
             for held in lock.holders.values_mut() {
                 held.hold_until_ms = held.hold_until_ms.map(moved);
-                held.note.move_time(before_ms, now_ms);
+                held.note.shift_time(before_ms, now_ms);
                 if let Some(wound) = &mut held.wound {
                     wound.until_ms = moved(wound.until_ms);
                 }
@@ -182,13 +182,13 @@ impl State {
         for lease in self.waiting_leases.values_mut() {
             lease.until_ms = moved(lease.until_ms);
         }
-        self.remembered.move_times(moved);
+        self.remembered.shift_times(moved);
     }
 
     /// Temporarily blocks the locks that are held or in their lock delay in `running`. Both states
     /// must have the same cluster time.
     fn block_running_grants(&mut self, running: &LockMachine) {
-        let permits = self.permits_waited_for();
+        let permits = self.total_permits_of_awaited_semaphores();
         for (name, lock) in &running.state.locks {
             let mut out = Vec::new();
             let here = self.locks.get(name);
@@ -212,7 +212,7 @@ impl State {
     }
 
     /// Returns, for each semaphore with waiters, the total number of permits that they agree on.
-    pub(super) fn permits_waited_for(&self) -> BTreeMap<Name, u32> {
+    pub(super) fn total_permits_of_awaited_semaphores(&self) -> BTreeMap<Name, u32> {
         let wants = self.tickets.values().flat_map(|ticket| &ticket.wants);
         wants.filter_map(|w| Some((w.want.lock.clone(), w.want.mode.permits_of()?))).collect()
     }
@@ -226,7 +226,7 @@ impl State {
         waited_for: Option<u32>,
     ) {
         let last_token = &mut self.last_token;
-        self.locks.change(name.clone(), |lock| {
+        self.locks.update_or_default(name.clone(), |lock| {
             if let Some(known) = lock.lost.get_mut(&token)
                 && known.mode == lost.mode
             {

@@ -68,7 +68,7 @@ impl Cluster {
         self.request(RequestKey::Session { session, seq }, acquire)
     }
 
-    fn take(&mut self, who: (SessionId, u64), lock: &str, mode: Mode) -> Outcome {
+    fn try_acquire(&mut self, who: (SessionId, u64), lock: &str, mode: Mode) -> Outcome {
         self.acquire(who, lock, mode, (0, 0))
     }
 
@@ -81,7 +81,7 @@ impl Cluster {
         self.index = 0;
     }
 
-    fn pause(&mut self, ms: u64) {
+    fn advance_time(&mut self, ms: u64) {
         self.t_ms += ms;
         self.apply(Vec::new());
     }
@@ -98,7 +98,7 @@ fn clusters_restored_from_the_same_backup_do_not_reuse_tokens() {
         let restored = backup.clone().restored_from_backup(&cluster.machine, floor).unwrap();
         cluster.machine = LockMachine::restore(restored).unwrap();
         let session = cluster.open(1);
-        let granted = cluster.take((session, 1), "x", Mode::Exclusive);
+        let granted = cluster.try_acquire((session, 1), "x", Mode::Exclusive);
         let Outcome::Granted(grants) = granted else { panic!("{granted:?}") };
         assert!(grants[0].token > last, "{grants:?} after {last:?}");
         last = grants[0].token;
@@ -111,19 +111,22 @@ fn lock_acquired_after_backup_stays_blocked_until_its_lease_expires() {
     cluster.open(1);
     let backup = cluster.machine.snapshot();
     let late = cluster.open(2);
-    assert!(matches!(cluster.take((late, 1), "x", Mode::Exclusive), Outcome::Granted(_)));
-    cluster.pause(5_000);
+    assert!(matches!(cluster.try_acquire((late, 1), "x", Mode::Exclusive), Outcome::Granted(_)));
+    cluster.advance_time(5_000);
     cluster.restore(backup);
 
     let other = cluster.open(3);
-    let refused = cluster.take((other, 1), "x", Mode::Exclusive);
+    let refused = cluster.try_acquire((other, 1), "x", Mode::Exclusive);
     let Outcome::WouldBlock { delay: Some(delay), .. } = refused else { panic!("{refused:?}") };
     assert_eq!(delay.remaining_ms, TTL - 5_000);
     assert_eq!(delay.reason, "held by w1 when a backup was restored");
-    cluster.pause(TTL - 5_001);
-    assert!(matches!(cluster.take((other, 2), "x", Mode::Exclusive), Outcome::WouldBlock { .. }));
-    cluster.pause(1);
-    assert!(matches!(cluster.take((other, 3), "x", Mode::Exclusive), Outcome::Granted(_)));
+    cluster.advance_time(TTL - 5_001);
+    assert!(matches!(
+        cluster.try_acquire((other, 2), "x", Mode::Exclusive),
+        Outcome::WouldBlock { .. }
+    ));
+    cluster.advance_time(1);
+    assert!(matches!(cluster.try_acquire((other, 3), "x", Mode::Exclusive), Outcome::Granted(_)));
 }
 
 #[test]
@@ -132,17 +135,20 @@ fn restore_keeps_expiring_and_delayed_locks_blocked_for_the_lock_delay() {
     let backup = cluster.machine.snapshot();
     let first = cluster.open(1);
     let second = cluster.open(2);
-    cluster.take((first, 1), "x", Mode::Shared);
+    cluster.try_acquire((first, 1), "x", Mode::Shared);
     cluster.acquire((second, 1), "y", Mode::Exclusive, (0, TTL - 1));
-    cluster.pause(TTL - 1);
+    cluster.advance_time(TTL - 1);
     cluster.restore(backup);
     let left = |lock: &str| cluster.machine.get(lock).unwrap().delay.unwrap().remaining_ms;
     assert_eq!((left("x"), left("y")), (DEFAULT_LOCK_DELAY_MS, DEFAULT_LOCK_DELAY_MS));
     let other = cluster.open(3);
-    assert!(matches!(cluster.take((other, 1), "x", Mode::Shared), Outcome::Granted(_)));
-    assert!(matches!(cluster.take((other, 2), "y", Mode::Shared), Outcome::WouldBlock { .. }));
-    cluster.pause(DEFAULT_LOCK_DELAY_MS);
-    assert!(matches!(cluster.take((other, 3), "y", Mode::Shared), Outcome::Granted(_)));
+    assert!(matches!(cluster.try_acquire((other, 1), "x", Mode::Shared), Outcome::Granted(_)));
+    assert!(matches!(
+        cluster.try_acquire((other, 2), "y", Mode::Shared),
+        Outcome::WouldBlock { .. }
+    ));
+    cluster.advance_time(DEFAULT_LOCK_DELAY_MS);
+    assert!(matches!(cluster.try_acquire((other, 3), "y", Mode::Shared), Outcome::Granted(_)));
 }
 
 /// Returns a cluster with a holder that has a maximum hold time, and one waiter. 9 s of their
@@ -151,7 +157,7 @@ fn cluster_with_waiter(t_ms: u64) -> (Cluster, SessionId) {
     let mut cluster = Cluster::starting_at(t_ms);
     let session = cluster.open(1);
     cluster.acquire((session, 1), "x", Mode::Exclusive, (0, 20_000));
-    cluster.pause(9_000);
+    cluster.advance_time(9_000);
     cluster.acquire((session, 2), "x", Mode::Exclusive, (30_000, 0));
     (cluster, session)
 }
@@ -161,21 +167,21 @@ fn restored_sessions_get_a_full_lease_regardless_of_the_backup_clock() {
     for (backed_up_at, runs_at) in [(0, 5_000_000), (5_000_000, 40), (700, 700)] {
         let (source, session) = cluster_with_waiter(backed_up_at);
         let mut cluster = Cluster::starting_at(runs_at);
-        cluster.pause(0);
+        cluster.advance_time(0);
         cluster.restore(source.machine.snapshot());
         assert_eq!(cluster.machine.now_ms(), runs_at);
         // The last entry before the restore may be long ago.
-        cluster.pause(2 * REMEMBER_MS);
+        cluster.advance_time(2 * REMEMBER_MS);
         assert_eq!(cluster.machine.now_ms(), runs_at + 2 * REMEMBER_MS);
         let view = cluster.machine.sessions(SessionId(0), 9).0.remove(0);
         assert_eq!((view.session, view.expires_in_ms), (session, TTL));
         let lock = cluster.machine.get("x").unwrap();
         assert_eq!((lock.holders[0].expires_in_ms, lock.waiters.len()), (11_000, 1));
-        cluster.pause(11_000);
+        cluster.advance_time(11_000);
         assert!(cluster.machine.get("x").unwrap().holders.is_empty(), "held longest");
-        cluster.pause(3_999);
+        cluster.advance_time(3_999);
         assert_eq!(cluster.machine.counts().sessions, 1);
-        cluster.pause(1);
+        cluster.advance_time(1);
         assert_eq!(cluster.machine.counts().sessions, 0);
     }
 }
@@ -201,16 +207,16 @@ fn holder_in_the_backup_keeps_its_lock_without_a_lock_delay() {
 fn restore_blocks_a_semaphore_whose_token_and_permit_count_conflict() {
     let mut source = Cluster::starting_at(0);
     let theirs = source.open(1);
-    source.take((theirs, 1), "x", Mode::Permits { take: 1, of: 3 });
+    source.try_acquire((theirs, 1), "x", Mode::Permits { take: 1, of: 3 });
     let mut cluster = Cluster::starting_at(0);
     let ours = cluster.open(1);
-    cluster.take((ours, 2), "x", Mode::Permits { take: 1, of: 5 });
+    cluster.try_acquire((ours, 2), "x", Mode::Permits { take: 1, of: 5 });
     cluster.restore(source.machine.snapshot());
 
     let more = Mode::Permits { take: 1, of: 3 };
-    assert!(matches!(cluster.take((theirs, 5), "x", more), Outcome::WouldBlock { .. }));
-    cluster.pause(TTL);
-    cluster.pause(DEFAULT_LOCK_DELAY_MS);
+    assert!(matches!(cluster.try_acquire((theirs, 5), "x", more), Outcome::WouldBlock { .. }));
+    cluster.advance_time(TTL);
+    cluster.advance_time(DEFAULT_LOCK_DELAY_MS);
     assert_eq!(cluster.machine.get("x"), None, "nothing is left of a free lock");
 }
 
@@ -221,7 +227,7 @@ fn locks_with_waiters_are_indexed() {
     let holder = cluster.open(1);
     let waiter = cluster.open(2);
     for n in 0..100 {
-        cluster.take((holder, n), &format!("lock-{n:02}"), Mode::Exclusive);
+        cluster.try_acquire((holder, n), &format!("lock-{n:02}"), Mode::Exclusive);
     }
     for (seq, lock) in [(1, "lock-07"), (2, "lock-70")] {
         let queued = cluster.acquire((waiter, seq), lock, Mode::Exclusive, (10_000, 0));
@@ -237,7 +243,7 @@ fn locks_with_waiters_are_indexed() {
     assert!(cluster.machine.awaited.iter().eq(&both), "no more is looked at");
     let restored = LockMachine::restore(cluster.machine.snapshot()).unwrap();
     assert_eq!(restored.awaited, cluster.machine.awaited);
-    cluster.pause(10_000);
+    cluster.advance_time(10_000);
     assert_eq!(listed(&cluster), []);
     assert!(cluster.machine.awaited.is_empty());
 }
@@ -285,8 +291,8 @@ fn restore_keeps_live_leases_and_gives_restored_sessions_a_full_lease() {
         let mut cluster = Cluster::with_format(format, 500);
         let old = lost.open(2);
         let new = cluster.open(4);
-        lost.take((old, 1), "old", Mode::Exclusive);
-        cluster.take((new, 1), "new", Mode::Exclusive);
+        lost.try_acquire((old, 1), "old", Mode::Exclusive);
+        cluster.try_acquire((new, 1), "new", Mode::Exclusive);
         cluster.t_ms += 9_000;
         cluster.merge(&lost.machine.snapshot(), 0);
         let left_of = |lock| cluster.machine.get(lock).unwrap().holders[0].expires_in_ms;
@@ -304,15 +310,15 @@ fn dropped_grant_does_not_invalidate_another_lock_with_the_same_token() {
         let [mut first, mut second, mut third] =
             [0; 3].map(|t_ms| Cluster::with_format(format, t_ms));
         let sessions = [first.open(2), second.open(4), third.open(6)];
-        first.take((sessions[0], 1), "x", Mode::Exclusive);
-        let granted = second.take((sessions[1], 1), "y", Mode::Exclusive);
-        third.take((sessions[2], 1), "x", Mode::Exclusive);
+        first.try_acquire((sessions[0], 1), "x", Mode::Exclusive);
+        let granted = second.try_acquire((sessions[1], 1), "y", Mode::Exclusive);
+        third.try_acquire((sessions[2], 1), "x", Mode::Exclusive);
         second.merge(&first.machine.snapshot(), 0);
-        let before = third.machine.outline();
+        let before = third.machine.clone_without_indexes();
         third.merge(&second.machine.snapshot(), 0);
         assert_eq!(third.machine.locks_granted_since(&before), 1);
         let holder = third.machine.get("y").unwrap().holders[0].session;
-        let repeated = third.take((holder, 1), "y", Mode::Exclusive);
+        let repeated = third.try_acquire((holder, 1), "y", Mode::Exclusive);
         assert_eq!(repeated, if is_kept { granted } else { Outcome::SessionExpired }, "{format}");
     }
 }
@@ -321,12 +327,12 @@ fn dropped_grant_does_not_invalidate_another_lock_with_the_same_token() {
 fn unnamed_backup_is_foreign_to_a_cluster_formed_with_a_name() {
     let mut lost = Cluster::starting_at(0);
     let session = lost.open(2);
-    lost.take((session, 1), "x", Mode::Exclusive);
+    lost.try_acquire((session, 1), "x", Mode::Exclusive);
     for (formed_at, comes_back) in [(1, false), (2, true), (3, true)] {
         let mut cluster = Cluster::with_format(Rule::Origin.since(), 0);
         let id = crate::node::ClusterId::formed_at(Format(formed_at), 0x700);
-        cluster.machine.begin(Origin { cluster: id, base: 100 });
-        (0..10).for_each(|_| cluster.pause(1));
+        cluster.machine.initialize_from_origin(Origin { cluster: id, base: 100 });
+        (0..10).for_each(|_| cluster.advance_time(1));
         cluster.merge(&lost.machine.snapshot(), 0);
         assert_eq!(cluster.machine.get("x").is_some(), comes_back, "formed at {formed_at}");
     }

@@ -62,7 +62,7 @@ pub struct Token(pub u64);
 pub enum RequestKey {
     /// The `seq`-th request of a session.
     Session {
-        /// The session.
+        /// The session that sends the request.
         session: SessionId,
         /// Sequence number, chosen by the client, starting at 1.
         seq: u64,
@@ -116,7 +116,7 @@ pub struct Request {
     /// The client still waits for answers from this `seq` on; older saved outcomes are deleted. 0
     /// with a detached key.
     pub first_outstanding: u64,
-    /// The command.
+    /// The command to execute.
     pub command: Command,
 }
 
@@ -154,7 +154,7 @@ pub enum Command {
     },
     /// Cancels a waiting request, or releases what it was granted meanwhile.
     Cancel {
-        /// The request.
+        /// The key of the request to cancel.
         target: RequestKey,
     },
     /// Releases a grant, or one level of a re-entrant grant unless `all` is set.
@@ -163,7 +163,7 @@ pub enum Command {
     /// a detached key gives up the lease that ends first, excluding leases that their own client
     /// renews. If that lease has already expired, the outcome is `NotHolder`.
     Release {
-        /// The lock.
+        /// The name of the lock to release.
         lock: Name,
         /// The token of the grant; `None`: the grant held by (session of the key, `owner`).
         token: Option<Token>,
@@ -174,7 +174,7 @@ pub enum Command {
     },
     /// Renews the lease of the session that holds the grant.
     Renew {
-        /// The lock.
+        /// The name of the lock whose lease is renewed.
         lock: Name,
         /// The token of the grant.
         token: Token,
@@ -183,24 +183,24 @@ pub enum Command {
     },
     /// Converts a grant to another mode. An upgrade may have to wait, at the head of the queue.
     Convert {
-        /// The lock.
+        /// The name of the lock to convert.
         lock: Name,
         /// The token of the grant.
         token: Token,
-        /// Exclusive or shared.
+        /// The mode to convert to, which is exclusive or shared.
         to: Mode,
-        /// Maximum wait.
+        /// How long an upgrade may wait.
         wait_ms: u64,
     },
     /// Takes a grant away from its holder; the lock delay follows.
     ForceRelease {
-        /// The lock.
+        /// The name of the lock to take from its holder.
         lock: Name,
         /// The token of the grant, so that a later holder keeps the lock.
         token: Token,
         /// The user who forced the release.
         actor: Name,
-        /// The reason.
+        /// Why the release was forced.
         reason: String,
     },
     /// Confirms that the client has received the replies to all earlier requests of its session,
@@ -214,7 +214,8 @@ pub enum Command {
     /// Makes the tokens of all later grants larger than `to`. Used when a new cluster replaces a
     /// lost one. Since [`Rule::RaiseToken`].
     RaiseToken {
-        /// At most [`TOKEN_MAX`]; no effect if a larger token was already issued.
+        /// The new lower bound for tokens, at most [`TOKEN_MAX`]. It has no effect if a larger
+        /// token was already issued.
         to: Token,
     },
     /// Opens a dedicated session and requests one lock in it, or a group of which all or none are
@@ -248,7 +249,7 @@ pub enum Command {
     /// If other sessions share the grant, a request with only the token cannot release this
     /// session's hold on it. Since [`Rule::SelfRenewingTake`].
     TakeAndKeep {
-        /// The locks.
+        /// The locks to acquire.
         wants: Vec<LockSpec>,
         /// Name of the owner.
         owner: Name,
@@ -258,7 +259,7 @@ pub enum Command {
         ttl_ms: u64,
         /// Lease while the request waits.
         waiting_ttl_ms: u64,
-        /// Maximum wait.
+        /// How long the request may wait for the locks.
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
@@ -268,7 +269,7 @@ pub enum Command {
     /// Releases one session's hold on a grant, which other sessions may have re-entered. Since
     /// [`Rule::Levels`].
     ReleaseLevel {
-        /// The lock.
+        /// The name of the lock to release.
         lock: Name,
         /// The token of the grant.
         token: Token,
@@ -278,7 +279,7 @@ pub enum Command {
     /// Renews one session's lease on a grant, which other sessions may have re-entered. Since
     /// [`Rule::Levels`].
     RenewLevel {
-        /// The lock.
+        /// The name of the lock whose lease is renewed.
         lock: Name,
         /// The token of the grant.
         token: Token,
@@ -298,11 +299,11 @@ pub enum Command {
     /// An `Acquire` with a note, or with a short lease while it waits (session key). Since
     /// [`Rule::AcquireOptions`].
     AcquireWith {
-        /// The locks.
+        /// The locks to acquire.
         wants: Vec<LockSpec>,
-        /// Owner label.
+        /// The owner label, which identifies the holder together with its session.
         owner: Name,
-        /// Maximum wait.
+        /// How long the request may wait for the locks.
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
@@ -325,12 +326,12 @@ pub enum Command {
     /// It uses the session's owner, and the session's lease restarts when the locks are granted.
     /// Since [`Rule::AcquireOptions`].
     TakeInSession {
-        /// The locks.
+        /// The locks to acquire.
         wants: Vec<LockSpec>,
         /// Lease duration while the request waits. It replaces the session's lease if that is
         /// longer.
         waiting_ttl_ms: u64,
-        /// Maximum wait.
+        /// How long the request may wait for the locks.
         wait_ms: u64,
         /// What to do if the request would have to wait.
         policy: Policy,
@@ -362,7 +363,7 @@ pub struct Settings {
     pub lock_delay_ms: u64,
     /// Time for a wounded holder to release its lock.
     pub wound_grace_ms: u64,
-    /// Minimum lease.
+    /// The minimum lease duration of a session.
     pub min_ttl_ms: u64,
 }
 
@@ -415,7 +416,7 @@ pub enum Lookup {
 /// written.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Batch {
-    /// The durations to use.
+    /// The leader's timing settings, which all nodes use to apply this entry.
     pub settings: Settings,
     /// Sessions to renew, before anything expires.
     pub keep_alives: Vec<SessionId>,

@@ -29,7 +29,7 @@ impl Command {
                 spec("lock close-session", Writer, Kind::CloseSession, Rule::CloseLater.since())
                     .with_release_priority()
             }
-            Self::Lock(request) => acquire(request.first_format()),
+            Self::Lock(request) => acquire(request.required_format()),
             Self::Acquire { .. } => acquire(FIRST),
             Self::Take { .. } => acquire(Rule::Take.since()),
             Self::TakeAndKeep { .. } | Self::AcquireWith { .. } | Self::TakeInSession { .. } => {

@@ -19,15 +19,15 @@ impl LockMachine {
         to: Mode,
         wait_ms: u64,
     ) -> Outcome {
-        let token = self.own_grant(key, lock, token, None);
+        let token = self.authorized_token(key, lock, token, None);
         let Some((token, held)) = token.and_then(|token| Some((token, self.held(lock, token)?)))
         else {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         };
         // The request may come from a command whose lease has expired, which must not change the
         // mode for the other commands that share the grant.
         if !held.expired.is_empty() {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         }
         match (held.mode, to) {
             (Mode::Exclusive, Mode::Shared) => self.downgrade(step, lock, token),
@@ -84,7 +84,7 @@ impl LockMachine {
         // A second upgrade continues here even if it does not want to wait, because it must be told
         // about the deadlock.
         if ticket.until_ms <= step.now_ms && !second {
-            return self.would_block(ticket.session, &ticket.owner, &ticket.wants);
+            return self.would_block_outcome(ticket.session, &ticket.owner, &ticket.wants);
         }
         self.wait(step, ticket, Policy::Detect, false)
     }
@@ -103,7 +103,8 @@ impl LockMachine {
         let owner = held.owner.clone();
         let count = held.count;
         step.touched.insert(name.clone());
-        self.levels(name, token).for_each(|level| self.level_changed(step, level, name));
+        self.levels(name, token)
+            .for_each(|level| self.schedule_recheck_for_level_change(step, level, name));
         self.end_dependent_request(step, session, &owner, name, Some(Mode::Shared));
         Outcome::Converted(Grant { lock: name.clone(), mode: Mode::Shared, token, count })
     }

@@ -44,15 +44,15 @@ pub(super) struct Deadlines {
 impl Deadlines {
     /// Adds a deadline.
     pub(super) fn add(&mut self, at_ms: u64, due: Deadline) {
-        self.set_for(&due).insert((at_ms, due));
+        self.index_for_deadline(&due).insert((at_ms, due));
     }
 
     /// Removes a deadline, if it exists.
     pub(super) fn remove(&mut self, at_ms: u64, due: Deadline) {
-        self.set_for(&due).remove(&(at_ms, due));
+        self.index_for_deadline(&due).remove(&(at_ms, due));
     }
 
-    fn set_for(&mut self, due: &Deadline) -> &mut BTreeSet<(u64, Deadline)> {
+    fn index_for_deadline(&mut self, due: &Deadline) -> &mut BTreeSet<(u64, Deadline)> {
         if due.revokes_grant() { &mut self.takes } else { &mut self.other }
     }
 

@@ -28,11 +28,11 @@ use crate::protocol::name::Name;
 /// Maximum number of steps of a reported cycle.
 const CYCLE_SHOWN_MAX: usize = 64;
 
-/// Grants that are about to be revoked: nobody waits for them forever.
+/// The grants that are about to be revoked. Waiting for one of them cannot cause a deadlock.
 type Victims = BTreeSet<(Name, Token)>;
 
 /// Returns whether a ticket at this queue position could be granted with this occupancy.
-fn is_free(position: QueuePosition, mode: Mode, taken: Occupancy) -> bool {
+fn is_grantable_at_position(position: QueuePosition, mode: Mode, taken: Occupancy) -> bool {
     if position.ordinary { taken.fits(mode) } else { taken == Occupancy::ONE_SHARER }
 }
 
@@ -57,7 +57,7 @@ impl LockMachine {
     pub(super) fn find_cycle(&self, start: TicketId, victims: &Victims) -> Option<Vec<CycleStep>> {
         let search = Search { machine: self, victims };
         let ticket = self.state.tickets.get(&start)?;
-        if search.nobody_waits_for(ticket) {
+        if search.owner_has_no_waiters(ticket) {
             return None;
         }
         let (reached, back) = search.reachable_tickets(&[start], Some((start, ticket)));
@@ -115,7 +115,7 @@ impl<'a> Search<'a> {
 
     /// Returns true if no lock of the ticket's owner has waiters. Returns false without checking if
     /// the owner has many grants, because the full search is then cheaper.
-    fn nobody_waits_for(&self, ticket: &Ticket) -> bool {
+    fn owner_has_no_waiters(&self, ticket: &Ticket) -> bool {
         let state = &self.machine.state;
         self.machine.owner_and_enclosing_grants(ticket.session, &ticket.owner).all(|grants| {
             let is_free = |name| state.locks.get(name).is_none_or(|l: &Lock| l.queue.is_empty());
@@ -231,7 +231,7 @@ impl<'a> Search<'a> {
             if !tickets.contains(&position.ticket) {
                 continue;
             }
-            if is_free(*position, *mode, taken) {
+            if is_grantable_at_position(*position, *mode, taken) {
                 left.remove(name);
                 if left.is_empty() {
                     served.push(position.ticket);
@@ -277,7 +277,7 @@ impl<'a> Search<'a> {
                 if !tickets.contains(&position.ticket) {
                     continue;
                 }
-                if !is_free(*position, *mode, taken) {
+                if !is_grantable_at_position(*position, *mode, taken) {
                     stuck.insert((position.ticket, name));
                 } else if state.tickets.get(&position.ticket).is_some_and(|t| t.wants.len() == 1) {
                     // This ticket waits for no other lock, so it will be granted and then release

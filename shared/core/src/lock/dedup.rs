@@ -75,14 +75,14 @@ impl LockMachine {
     }
 
     /// Saves the outcome of a request, so that a retry gets the same answer.
-    pub(super) fn save(&mut self, key: RequestKey, outcome: Outcome) {
+    pub(super) fn save_outcome(&mut self, key: RequestKey, outcome: Outcome) {
         if let RequestKey::Session { session, seq } = key
             && let Some(live) = self.state.sessions.get_mut(&session)
         {
             live.saved.store(seq, outcome);
             live.saved.trim_to_capacity(self.format);
         } else {
-            self.remember(self.state.now_ms, key, outcome);
+            self.save_detached_outcome(self.state.now_ms, key, outcome);
         }
     }
 
@@ -92,7 +92,12 @@ impl LockMachine {
 
     /// Stores the outcome of a request that has no live session, so that a retry is not executed
     /// again. A refusal may lose its list of holders; see [`FULL_REFUSALS_MAX`].
-    pub(super) fn remember(&mut self, now_ms: u64, key: RequestKey, mut outcome: Outcome) {
+    pub(super) fn save_detached_outcome(
+        &mut self,
+        now_ms: u64,
+        key: RequestKey,
+        mut outcome: Outcome,
+    ) {
         if self.omits_holders_from_stored_refusals()
             && let Some(holders) = lock_holders_in_refusal_mut(&mut outcome)
         {
@@ -151,18 +156,18 @@ impl LockMachine {
                 ));
             }
         }
-        self.withdraw(step, target, &EndReason::released())
+        self.cancel_without_owner_check(step, target, &EndReason::released())
     }
 
     /// Cancels a request without checking that the caller owns it.
-    pub(super) fn withdraw(
+    pub(super) fn cancel_without_owner_check(
         &mut self,
         step: &mut Step,
         target: RequestKey,
         end: &EndReason,
     ) -> Outcome {
         if let Some(ticket) = self.pending.get(&target) {
-            self.settle(step, *ticket, Outcome::Cancelled);
+            self.complete_ticket(step, *ticket, Outcome::Cancelled);
             return Outcome::Cancelled;
         }
         // Only an ephemeral session ends with the request, because any other session may have
@@ -171,19 +176,19 @@ impl LockMachine {
         match self.lookup(&target) {
             Lookup::Done(Outcome::Taken { session, .. }) if is_take => {
                 self.end_session(step, session);
-                self.save(target, Outcome::Cancelled);
+                self.save_outcome(target, Outcome::Cancelled);
                 Outcome::Cancelled
             }
             Lookup::Done(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => {
                 for grant in grants {
                     self.release_one_or_all(step, &grant.lock, grant.token, false, end);
                 }
-                self.save(target, Outcome::Cancelled);
+                self.save_outcome(target, Outcome::Cancelled);
                 Outcome::Cancelled
             }
             Lookup::Done(outcome) => outcome,
             Lookup::Unknown | Lookup::Pending { .. } => {
-                self.save(target, Outcome::Cancelled);
+                self.save_outcome(target, Outcome::Cancelled);
                 Outcome::Cancelled
             }
         }

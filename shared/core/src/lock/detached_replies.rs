@@ -73,7 +73,7 @@ impl DetachedReplies {
     }
 
     /// Returns a copy without the index by age.
-    pub(super) fn canonical(&self) -> Self {
+    pub(super) fn clone_without_index(&self) -> Self {
         Self { by_key: self.by_key.clone(), ..Self::default() }
     }
 
@@ -93,7 +93,7 @@ impl DetachedReplies {
     }
 
     /// Changes the time of every outcome. Call [`reindex`](Self::reindex) afterwards.
-    pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
+    pub(super) fn shift_times(&mut self, moved: impl Fn(u64) -> u64) {
         (self.by_age, self.memory) = (BTreeSet::new(), 0);
         for (since, _) in self.by_key.values_mut() {
             *since = moved(*since);
@@ -139,7 +139,7 @@ mod tests {
         kept.store(0, RequestKey::Detached(1), Outcome::Timeout);
         kept.store(0, RequestKey::Detached(1), Outcome::Granted(vec![grant; 64]));
         assert!(kept.memory() > 6_400);
-        let mut read = kept.canonical();
+        let mut read = kept.clone_without_index();
         read.reindex();
         assert_eq!(read, kept);
         kept.prune(REMEMBER_MS);

@@ -22,7 +22,7 @@ pub(super) struct Grantee<'a> {
 /// How a grant ends.
 #[derive(Debug)]
 pub(super) struct EndReason {
-    /// The reason, for watchers.
+    /// Why the grant ended, as reported to watchers.
     pub(super) why: String,
     /// The reason of the lock delay; `None`: there is no delay.
     pub(super) delay: Option<String>,
@@ -36,7 +36,7 @@ impl EndReason {
 }
 
 impl LockMachine {
-    /// Grants a free lock to `to`. The caller must then call `refresh_run` on the lock.
+    /// Grants a free lock to `to`. The caller must then call `recompute_compatible_prefix` on the lock.
     pub(super) fn grant(&mut self, step: &mut Step, want: &LockSpec, to: Grantee<'_>) -> Grant {
         let token = self.new_token();
         let hold_until_ms =
@@ -44,7 +44,7 @@ impl LockMachine {
         if let Some(until) = hold_until_ms {
             self.deadlines.add(until, Deadline::Hold(want.lock.clone(), token));
         }
-        self.state.locks.change(want.lock.clone(), |lock| {
+        self.state.locks.update_or_default(want.lock.clone(), |lock| {
             let held = HeldGrant {
                 session: to.session,
                 owner: to.owner.clone(),
@@ -60,14 +60,14 @@ impl LockMachine {
             held.note.publish_to_watchers(step, token);
             lock.holders.insert(token, held);
             lock.occupancy.add(want.mode);
-            lock.count_user(want.mode);
+            lock.add_permit_user(want.mode);
         });
         if let Some(session) = self.state.sessions.get_mut(&to.session) {
             session.record_grant(to.owner, &want.lock, token);
         }
         self.grants += 1;
         let grant = Grant { lock: want.lock.clone(), mode: want.mode, token, count: 1 };
-        step.event(EventKind::Granted {
+        step.emit_event(EventKind::Granted {
             grant: grant.clone(),
             owner: to.owner.clone(),
             session: to.session,
@@ -76,7 +76,7 @@ impl LockMachine {
     }
 
     /// Lets an owner re-enter a lock that it holds: the same token, one level deeper.
-    pub(super) fn enter_again(&mut self, lock: &Name, token: Token) -> Option<Grant> {
+    pub(super) fn reenter_grant(&mut self, lock: &Name, token: Token) -> Option<Grant> {
         let held = self.state.locks.get_mut(lock)?.holders.get_mut(&token)?;
         held.count = held.count.saturating_add(1);
         Some(Grant { lock: lock.clone(), mode: held.mode, token, count: held.count })
@@ -124,7 +124,7 @@ impl LockMachine {
             }
             Some(_) | None => {
                 lock.occupancy.remove(held.mode);
-                lock.uncount_user(held.mode);
+                lock.remove_permit_user(held.mode);
             }
         }
         self.grants = self.grants.saturating_sub(1);
@@ -137,9 +137,9 @@ impl LockMachine {
             self.deadlines.remove(wound.until_ms, Deadline::Wound(name.clone(), token));
         }
         self.drop_reentrants(step, name, token);
-        self.level_changed(step, held.session, name);
+        self.schedule_recheck_for_level_change(step, held.session, name);
         step.touched.insert(name.clone());
-        step.event(EventKind::Released {
+        step.emit_event(EventKind::Released {
             lock: name.clone(),
             token,
             owner: held.owner.clone(),
@@ -174,13 +174,13 @@ impl LockMachine {
             })
         });
         if depends_on_grant {
-            let outcome = self.not_holder(lock);
-            self.settle(step, ticket, outcome);
+            let outcome = self.not_holder_outcome(lock);
+            self.complete_ticket(step, ticket, outcome);
         }
     }
 
     /// Handles the end of the maximum hold time of a grant.
-    pub(super) fn end_hold(&mut self, step: &mut Step, lock: &Name, token: Token) {
+    pub(super) fn handle_max_hold_expiry(&mut self, step: &mut Step, lock: &Name, token: Token) {
         let Some(held) = self.held(lock, token) else { return };
         let end = EndReason {
             why: MAX_HOLD.to_owned(),
@@ -191,7 +191,7 @@ impl LockMachine {
 
     /// Handles the end of the grace period of a wounded grant. There is no further delay, because
     /// the holder had time to release it.
-    pub(super) fn end_wound(&mut self, step: &mut Step, lock: &Name, token: Token) {
+    pub(super) fn handle_wound_grace_expiry(&mut self, step: &mut Step, lock: &Name, token: Token) {
         if self.format.has(Rule::LiftWounds) && self.lift_wound(lock, token) {
             return;
         }
@@ -201,16 +201,16 @@ impl LockMachine {
     }
 
     /// Handles the end of the lock delay after a lost grant.
-    pub(super) fn end_delay(&mut self, step: &mut Step, name: Name, token: Token) {
+    pub(super) fn handle_lock_delay_expiry(&mut self, step: &mut Step, name: Name, token: Token) {
         let Some(lock) = self.state.locks.get_mut(&name) else { return };
         let Some(lost) = lock.lost.remove(&token) else { return };
         lock.occupancy.remove(lost.mode);
-        lock.uncount_user(lost.mode);
+        lock.remove_permit_user(lost.mode);
         step.touched.insert(name);
     }
 
     /// Returns a mutable reference to the grant with this token.
-    pub(super) fn held_mut(&mut self, lock: &Name, token: Token) -> Option<&mut HeldGrant> {
+    pub(super) fn held_grant_mut(&mut self, lock: &Name, token: Token) -> Option<&mut HeldGrant> {
         self.state.locks.get_mut(lock)?.holders.get_mut(&token)
     }
 

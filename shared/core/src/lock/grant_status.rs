@@ -36,15 +36,15 @@ impl AdjustAge for GrantStatus {
 
 impl LockMachine {
     /// Caps `lease_ms` at the remaining grace period if an older request has wounded the grant.
-    pub fn within_grace(&self, lock: &str, token: Token, lease_ms: u64) -> u64 {
-        match self.holding(lock, token) {
+    pub fn cap_lease_to_wound_grace(&self, lock: &str, token: Token, lease_ms: u64) -> u64 {
+        match self.grant_status(lock, token) {
             GrantStatus::Revoked { grace_ms, .. } => lease_ms.min(grace_ms),
             GrantStatus::Held | GrantStatus::Gone => lease_ms,
         }
     }
 
     /// Returns the state of the grant with that token.
-    pub fn holding(&self, lock: &str, token: Token) -> GrantStatus {
+    pub fn grant_status(&self, lock: &str, token: Token) -> GrantStatus {
         let locks = &self.state.locks;
         let Some(held) = locks.get(lock).and_then(|lock| lock.holders.get(&token)) else {
             return GrantStatus::Gone;

@@ -29,7 +29,7 @@ impl Lease {
     }
 
     /// Returns the time remaining until the deadline.
-    pub fn left(self, now: Duration) -> Duration {
+    pub fn time_remaining(self, now: Duration) -> Duration {
         self.deadline().saturating_sub(now)
     }
 
@@ -46,7 +46,7 @@ impl Lease {
 
     /// Returns the timeout of one keep-alive. If a node or its leader does not answer, there must
     /// be time to try other nodes before `lock run` has to stop its child process.
-    pub fn attempt(self) -> Duration {
+    pub fn keep_alive_timeout(self) -> Duration {
         (self.ttl / 8).max(Duration::from_millis(200))
     }
 
@@ -75,12 +75,12 @@ mod tests {
     #[test]
     fn deadline_counts_from_the_send_time_minus_a_margin() {
         let lease = Lease { confirmed: SECOND * 100, ttl: SECOND * 15 };
-        // 15 s / 50 + 50 ms = 350 ms.
+        // The safety margin is 15 s / 50 + 50 ms = 350 ms.
         assert_eq!(lease.deadline(), Duration::from_millis(114_650));
         assert_eq!(lease.renew_at(), SECOND * 105);
-        assert_eq!(lease.attempt(), Duration::from_millis(1_875));
-        assert_eq!(lease.left(SECOND * 114), Duration::from_millis(650));
-        assert_eq!(lease.left(SECOND * 200), Duration::ZERO);
+        assert_eq!(lease.keep_alive_timeout(), Duration::from_millis(1_875));
+        assert_eq!(lease.time_remaining(SECOND * 114), Duration::from_millis(650));
+        assert_eq!(lease.time_remaining(SECOND * 200), Duration::ZERO);
         let tiny = Lease { confirmed: SECOND, ttl: Duration::from_millis(1) };
         assert_eq!(tiny.deadline(), SECOND, "never after the cluster's");
     }

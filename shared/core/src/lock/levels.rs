@@ -24,10 +24,10 @@ use crate::protocol::name::Name;
 /// Which party renews and closes a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) enum Renewer {
-    /// Any caller that has the token of its grant.
+    /// The session is renewed by any caller that has the token of its grant.
     #[default]
     Token,
-    /// Its client, which keeps running until it closes the session.
+    /// The session is renewed by its own client, which keeps running until it closes the session.
     Client,
     /// The client has exited, and the cluster closes the session at its deadline.
     Cluster,
@@ -104,7 +104,8 @@ impl LockMachine {
         let levels = self.levels_renewed_by_token(lock, token);
         let end = |id: &SessionId| (self.state.sessions.get(id).map(|s| s.expires_at_ms), *id);
         let last = levels.iter().copied().max_by_key(end);
-        if let Some(held) = self.held_mut(lock, token).filter(|held| !held.expired.is_empty()) {
+        if let Some(held) = self.held_grant_mut(lock, token).filter(|held| !held.expired.is_empty())
+        {
             let was_renewed = held.expired.renewed;
             let first = held.expired.sessions.first().copied().unwrap_or_default();
             held.expired.forget(first);
@@ -115,14 +116,15 @@ impl LockMachine {
                     self.extend_lease(level, last);
                 }
             }
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         }
         // The release most likely comes from the innermost command, and the other commands need
         // their sessions, which carry their ids and labels. So end the youngest session, and extend
         // the others to last at least as long as it would have.
-        let held_on = || self.levels(lock, token).filter(|id| self.closes_later(*id)).max();
+        let held_on =
+            || self.levels(lock, token).filter(|id| self.is_scheduled_to_close(*id)).max();
         let Some(youngest) = levels.iter().max().copied().or_else(held_on) else {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         };
         for level in levels {
             self.extend_lease(level, youngest);
@@ -176,10 +178,12 @@ impl LockMachine {
         let token = self.token_of_level(lock, token, session);
         let is_live = self.levels(lock, token).any(|level| level == session);
         let is_by_token = self.is_renewed_by_token(session);
-        let Some(held) = self.held_mut(lock, token) else { return self.not_holder(lock) };
+        let Some(held) = self.held_grant_mut(lock, token) else {
+            return self.not_holder_outcome(lock);
+        };
         if !is_live {
             held.expired.forget(session);
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         }
         if held.expired.renewed && is_by_token {
             // The longest lease must remain, regardless of which level has it.
@@ -207,13 +211,13 @@ impl LockMachine {
 
     /// Decrements the level count of a grant after a re-entrant session has left it.
     pub(super) fn decrement_level_count(&mut self, lock: &Name, token: Token) {
-        if let Some(held) = self.held_mut(lock, token) {
+        if let Some(held) = self.held_grant_mut(lock, token) {
             held.count = held.count.saturating_sub(1).max(1);
         }
     }
 
     /// Renews all levels of a grant that are renewed by token.
-    pub(super) fn renew_all(
+    pub(super) fn renew_levels_by_token(
         &mut self,
         step: &Step,
         lock: &Name,
@@ -221,13 +225,15 @@ impl LockMachine {
         ttl_ms: Option<u64>,
     ) -> Outcome {
         let mut levels = self.levels_renewed_by_token(lock, token);
-        let Some(held) = self.held_mut(lock, token) else { return self.not_holder(lock) };
+        let Some(held) = self.held_grant_mut(lock, token) else {
+            return self.not_holder_outcome(lock);
+        };
         let has_expired = !held.expired.is_empty();
         if levels.is_empty() {
             // The remaining levels can end at any time, so no lease can be promised to the client
             // of the expired level.
             if has_expired {
-                return self.not_holder(lock);
+                return self.not_holder_outcome(lock);
             }
             levels.push(held.session);
         }
@@ -253,7 +259,7 @@ impl LockMachine {
     ) -> Outcome {
         let token = self.token_of_level(lock, token, session);
         if !self.levels(lock, token).any(|level| level == session) {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         }
         match self.renew_session(step, session, ttl_ms, true) {
             Some(expires_in_ms) => Outcome::Renewed { expires_in_ms, session },
@@ -268,7 +274,7 @@ impl LockMachine {
             return;
         }
         for (lock, token) in self.levels_of(id) {
-            let Some(held) = self.held_mut(&lock, token) else { continue };
+            let Some(held) = self.held_grant_mut(&lock, token) else { continue };
             if held.expired.sessions.len() >= EXPIRED_MAX {
                 held.expired.sessions.remove(0);
             }
@@ -298,13 +304,13 @@ impl LockMachine {
         self.tracked_bytes += session.memory();
         self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
         let expires_in_ms = session.ttl_ms;
-        self.state.nesting.change(id, Nesting::mark_closed_by_cluster);
+        self.state.nesting.update_or_default(id, Nesting::mark_closed_by_cluster);
         Outcome::Renewed { expires_in_ms, session: id }
     }
 
     /// Returns whether the session's deadline is a scheduled close instead of a lease expiry.
     #[doc(hidden)]
-    pub fn closes_later(&self, id: SessionId) -> bool {
+    pub fn is_scheduled_to_close(&self, id: SessionId) -> bool {
         self.state.nesting.get(&id).is_some_and(|nesting| nesting.renewer == Renewer::Cluster)
     }
 
@@ -314,7 +320,7 @@ impl LockMachine {
             self.state.nesting.keys().flat_map(|id| self.levels_of(*id)).collect();
         for (lock, token) in grants {
             let count = u32::try_from(self.levels(&lock, token).count()).unwrap_or(u32::MAX);
-            if let Some(held) = self.held_mut(&lock, token) {
+            if let Some(held) = self.held_grant_mut(&lock, token) {
                 held.count = count;
             }
         }

@@ -60,7 +60,7 @@ pub(super) struct Step {
 
 impl Step {
     /// Adds an event for watchers.
-    pub(super) fn event(&mut self, kind: EventKind) {
+    pub(super) fn emit_event(&mut self, kind: EventKind) {
         self.applied.events.push(Event { index: self.index, at_ms: self.now_ms, kind });
     }
 }
@@ -113,7 +113,7 @@ impl LockMachine {
             batch.keep_alives.iter().map(|s| self.keep_alive_with_levels(*s)).collect();
         self.end_what_is_due(&mut step);
         for request in &batch.requests {
-            let outcome = self.request(&mut step, request);
+            let outcome = self.handle_request(&mut step, request);
             step.applied.outcomes.push(outcome);
         }
         self.state.remembered.prune(self.state.now_ms);
@@ -162,22 +162,22 @@ impl LockMachine {
         {
             ended += 1;
             match due {
-                Deadline::Session(session) if self.closes_later(session) => {
+                Deadline::Session(session) if self.is_scheduled_to_close(session) => {
                     self.end_session(step, session);
                 }
                 Deadline::Session(session) => self.expire_session(step, session),
-                Deadline::Hold(lock, token) => self.end_hold(step, &lock, token),
-                Deadline::Wound(lock, token) => self.end_wound(step, &lock, token),
+                Deadline::Hold(lock, token) => self.handle_max_hold_expiry(step, &lock, token),
+                Deadline::Wound(lock, token) => self.handle_wound_grace_expiry(step, &lock, token),
                 Deadline::WaitingLease(session) => self.end_waiting_lease(step, session),
-                Deadline::Delay(lock, token) => self.end_delay(step, lock, token),
-                Deadline::Wait(ticket) => self.settle(step, ticket, Outcome::Timeout),
+                Deadline::Delay(lock, token) => self.handle_lock_delay_expiry(step, lock, token),
+                Deadline::Wait(ticket) => self.complete_ticket(step, ticket, Outcome::Timeout),
             }
         }
         self.finish(step);
     }
 
     /// Executes a request once (L8).
-    fn request(&mut self, step: &mut Step, request: &Request) -> Outcome {
+    fn handle_request(&mut self, step: &mut Step, request: &Request) -> Outcome {
         let command = request.command.current();
         if let Err(fault) = check_key(request, &command) {
             return refusal_outcome(fault);
@@ -190,7 +190,7 @@ impl LockMachine {
             Err(fault) => refusal_outcome(fault),
         };
         if !matches!(outcome, Outcome::Queued { .. } | Outcome::Waits { .. }) {
-            self.save(request.key, outcome.clone());
+            self.save_outcome(request.key, outcome.clone());
         }
         self.finish(step);
         outcome
@@ -202,13 +202,13 @@ impl LockMachine {
         while self.recheck_next_request(step) {
             self.serve(step);
         }
-        self.end_idle(step);
+        self.end_idle_sessions(step);
     }
 
     fn execute(&mut self, step: &mut Step, key: RequestKey, command: &Command) -> Outcome {
         match command {
             Command::OpenSession { ttl_ms, owner, meta, ephemeral } => {
-                self.name_history(key);
+                self.initialize_history_name(key);
                 self.open_session(step, *ttl_ms, owner, meta, *ephemeral)
             }
             Command::CloseSession => self.close_session(step, key),
@@ -235,15 +235,17 @@ impl LockMachine {
             Command::CloseLater { after_ms, meta } => self.close_later(step, key, *after_ms, meta),
             Command::RaiseToken { to } => {
                 self.state.last_token = self.state.last_token.max(*to);
-                // This also avoids mistaking clients of the lost cluster for those of this one.
+                // Raise the session counter too, so that clients of the lost cluster are not
+                // mistaken for clients of this one.
                 self.state.last_session = self.state.last_session.max(SessionId(to.0));
                 Outcome::TokenRaised { last: self.state.last_token }
             }
         }
     }
 
-    /// Names the history of the cluster after its first session.
-    pub(super) fn name_history(&mut self, key: RequestKey) {
+    /// Derives the name that identifies this cluster's history from the request key of its first
+    /// session.
+    pub(super) fn initialize_history_name(&mut self, key: RequestKey) {
         if let RequestKey::Detached(id) = key
             && self.state.history.name == 0
             && self.format.has(Rule::LockHistory)

@@ -4,17 +4,17 @@
 use super::machine::LockMachine;
 use super::state::{HeldGrant, Session, Ticket};
 use super::{CycleStep, Outcome};
-use crate::limits::memory::{LargestUse, SHARED, allocated, mib, records_size};
+use crate::limits::memory::{LargestUse, SHARED, allocation_size, bytes_to_mib, records_size};
 use crate::protocol::name::Name;
 
 fn name_bytes(name: &Name) -> u64 {
-    allocated(SHARED + name.as_str().len())
+    allocation_size(SHARED + name.as_str().len())
 }
 
 impl Session {
     /// Estimates the session's memory use in bytes, including one stored outcome.
     pub(super) fn memory(&self) -> u64 {
-        1_800 + name_bytes(&self.owner) + allocated(self.meta.len())
+        1_800 + name_bytes(&self.owner) + allocation_size(self.meta.len())
     }
 }
 
@@ -22,21 +22,21 @@ impl HeldGrant {
     /// Estimates the grant's memory use in bytes. The note counts twice, because it is copied while
     /// a snapshot is written or read.
     pub(super) fn memory(&self, lock: &Name) -> u64 {
-        480 + name_bytes(lock) + name_bytes(&self.owner) + 2 * allocated(self.note.bytes())
+        480 + name_bytes(lock) + name_bytes(&self.owner) + 2 * allocation_size(self.note.bytes())
     }
 }
 
 impl Ticket {
     pub(super) fn memory(&self) -> u64 {
         let wants: u64 = self.wants.iter().map(|one| 320 + name_bytes(&one.want.lock)).sum();
-        600 + wants + name_bytes(&self.owner) + allocated(self.options.note.len())
+        600 + wants + name_bytes(&self.owner) + allocation_size(self.options.note.len())
     }
 }
 
 /// Estimates the memory use of a list and the names in its items. Each name counts in full, because
 /// names are not shared after the state is loaded from a snapshot.
 fn estimate_list_memory<T>(items: &[T], names: impl Fn(&T) -> u64) -> u64 {
-    allocated(size_of_val(items)) + items.iter().map(names).sum::<u64>()
+    allocation_size(size_of_val(items)) + items.iter().map(names).sum::<u64>()
 }
 
 /// Estimates the memory use of a stored outcome in bytes.
@@ -82,6 +82,6 @@ impl LockMachine {
                 "find their holders with `dsctl lock list`, and release the locks or stop those programs",
             )
         };
-        LargestUse { what: format!("{part} take {} MiB", mib(bytes)), fix: fix.to_owned() }
+        LargestUse { what: format!("{part} take {} MiB", bytes_to_mib(bytes)), fix: fix.to_owned() }
     }
 }

@@ -61,7 +61,7 @@ impl State {
     /// - Requests that were waiting at the time of the backup are dropped: nobody waits for their
     ///   answers.
     pub(super) fn merge_with(mut self, running: &LockMachine, last: (Token, SessionId)) -> Self {
-        let mut state = running.state.canonical();
+        let mut state = running.state.without_derived_data();
         (state.last_token, state.last_session) = last;
         let source = self.source_cluster(running.format);
         let known = self.last_session_known_in(&running.state, source);
@@ -87,7 +87,7 @@ impl State {
             state.sessions.insert(now, Session { expires_at_ms, ..session });
             restored_from.insert(id, now);
         }
-        let waiting = state.permits_waited_for();
+        let waiting = state.total_permits_of_awaited_semaphores();
         let mut gone = LostGrants { locks: BTreeMap::new(), format: running.format };
         for (name, lock) in self.locks {
             let waited_for = waiting.get(&name).copied();
@@ -295,7 +295,7 @@ impl Lock {
             let fits = taken.fits(held.mode) && held.mode.permits_of().is_none_or(agrees);
             let is_free = !self.lost.contains_key(&token) && !self.holders.contains_key(&token);
             if fits && is_free {
-                // The older request that wanted the lock no longer exists.
+                // Clear the wound, because the older request that wanted the lock no longer exists.
                 self.holders.insert(token, HeldGrant { session, wound: None, ..held });
             } else {
                 gone.push(token);

@@ -11,9 +11,9 @@ pub(super) struct Occupancy {
 }
 
 impl Occupancy {
-    /// Occupied by one exclusive holder.
+    /// The occupancy of a lock that has one exclusive holder.
     pub(super) const EXCLUSIVE: Self = Self { exclusive: 1, shared: 0, permits: 0 };
-    /// Occupied by one shared holder.
+    /// The occupancy of a lock that has one shared holder.
     pub(super) const ONE_SHARER: Self = Self { exclusive: 0, shared: 1, permits: 0 };
 
     /// Returns whether another holder with `mode` is compatible.

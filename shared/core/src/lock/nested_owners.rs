@@ -77,7 +77,7 @@ impl NestingIndex {
         (token, (!self.by_token_alone).then(|| lock.clone()))
     }
 
-    /// Returns false if the session has entered the grant before.
+    /// Records that a session has re-entered a grant. Returns false if it had already done so.
     fn add_reentrant(&mut self, lock: &Name, token: Token, session: SessionId) -> bool {
         let key = self.key(lock, token);
         self.reentrants.entry(key).or_default().insert(session)
@@ -171,7 +171,7 @@ impl LockMachine {
     pub(super) fn register_nesting(&mut self, session: SessionId, nesting: Nesting) -> u64 {
         self.nested.add(session, &nesting);
         self.state.nesting.insert(session, nesting);
-        self.enclosing(session).min().map_or(session, |oldest| oldest.min(session)).0
+        self.enclosing_sessions(session).min().map_or(session, |oldest| oldest.min(session)).0
     }
 
     /// Starts the lease that a `Take` requested. This waits for the first keep-alive after the
@@ -196,7 +196,7 @@ impl LockMachine {
     }
 
     /// Returns the sessions of the commands that enclose this session's command.
-    fn enclosing(&self, session: SessionId) -> impl Iterator<Item = SessionId> {
+    fn enclosing_sessions(&self, session: SessionId) -> impl Iterator<Item = SessionId> {
         let ancestors = self
             .state
             .nesting
@@ -216,7 +216,7 @@ impl LockMachine {
     ) -> impl Iterator<Item = &'a Tree<Name, Token>> {
         let entered = move |id| self.state.nesting.get(&id).map(|nesting| &nesting.entered);
         let own = self.state.sessions.get(&session).and_then(|session| session.grants.get(owner));
-        let others = self.enclosing(session).flat_map(move |id| {
+        let others = self.enclosing_sessions(session).flat_map(move |id| {
             let grants = self.state.sessions.get(&id).into_iter();
             grants.flat_map(|session| session.grants.values()).chain(entered(id))
         });
@@ -240,7 +240,7 @@ impl LockMachine {
         let mode = held.mode;
         let count = held.count;
         if holder == session {
-            return self.enter_again(lock, token);
+            return self.reenter_grant(lock, token);
         }
         if !self.nested.add_reentrant(lock, token, session) {
             return Some(Grant { lock: lock.clone(), mode, token, count });
@@ -248,7 +248,7 @@ impl LockMachine {
         self.change_nesting(session, |nesting| {
             nesting.entered.insert(lock.clone(), token);
         });
-        self.enter_again(lock, token)
+        self.reenter_grant(lock, token)
     }
 
     /// Returns the waiting requests of commands nested in the levels of a grant, excluding the
@@ -295,10 +295,15 @@ impl LockMachine {
     }
 
     /// Leaves the grants that an ended session had entered.
-    pub(super) fn leave_entered(&mut self, step: &mut Step, session: SessionId, ended: &Session) {
+    pub(super) fn leave_reentered_grants(
+        &mut self,
+        step: &mut Step,
+        session: SessionId,
+        ended: &Session,
+    ) {
         let Some(nesting) = self.state.nesting.get(&session) else { return };
         for lock in nesting.levels(ended).map(|(lock, _)| lock) {
-            self.level_changed(step, session, lock);
+            self.schedule_recheck_for_level_change(step, session, lock);
         }
         let Some(nesting) = self.state.nesting.remove(&session) else { return };
         self.nested.remove(session, &nesting);
@@ -322,7 +327,7 @@ impl LockMachine {
             session.forget_grant(&owner, lock);
             step.maybe_idle.insert(holder);
             self.end_dependent_request(step, holder, &owner, lock, None);
-            self.level_changed(step, holder, lock);
+            self.schedule_recheck_for_level_change(step, holder, lock);
         }
         passed
     }
@@ -343,7 +348,7 @@ impl LockMachine {
         reentrant: SessionId,
     ) {
         self.nested.remove_reentrant(lock, token, reentrant);
-        self.level_changed(step, reentrant, lock);
+        self.schedule_recheck_for_level_change(step, reentrant, lock);
         self.change_nesting(reentrant, |nesting| {
             nesting.entered.remove(lock);
         });
@@ -360,7 +365,7 @@ impl LockMachine {
         let Some((heir, owner)) = heir.map(|(id, session)| (id, session.owner.clone())) else {
             return false;
         };
-        let Some(held) = self.held_mut(lock, token) else { return false };
+        let Some(held) = self.held_grant_mut(lock, token) else { return false };
         held.session = heir;
         held.owner = owner.clone();
         held.count = u32::try_from(count).unwrap_or(u32::MAX);

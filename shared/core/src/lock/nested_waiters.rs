@@ -35,7 +35,12 @@ impl Rechecks {
 
 impl LockMachine {
     /// Schedules a recheck after a session has gained, lost or converted a level of this lock.
-    pub(super) fn level_changed(&self, step: &mut Step, session: SessionId, lock: &Name) {
+    pub(super) fn schedule_recheck_for_level_change(
+        &self,
+        step: &mut Step,
+        session: SessionId,
+        lock: &Name,
+    ) {
         if self.format.has(Rule::NestedWaiters)
             && let Some(id) = self.state.nesting.get(&session).and_then(Nesting::own_id)
         {
@@ -73,8 +78,8 @@ impl LockMachine {
             if stuck.contains(&id)
                 && let Some(cycle) = self.cycle_through(id)
             {
-                step.event(EventKind::Deadlock(cycle.clone()));
-                self.settle(step, id, Outcome::Deadlock(cycle));
+                step.emit_event(EventKind::Deadlock(cycle.clone()));
+                self.complete_ticket(step, id, Outcome::Deadlock(cycle));
                 return true;
             }
         }
@@ -89,7 +94,7 @@ impl LockMachine {
         }
         let wants = ticket.wants.iter();
         let enters: Vec<bool> =
-            wants.map(|w| w.status.is_ordinary() && self.can_enter(ticket, &w.want)).collect();
+            wants.map(|w| w.status.is_ordinary() && self.can_reenter(ticket, &w.want)).collect();
         for (want, _) in ticket.wants.iter_mut().zip(&enters).filter(|(_, enters)| **enters) {
             want.status = TicketStatus::Held;
         }
@@ -101,8 +106,8 @@ impl LockMachine {
     fn update_lock_statuses(&mut self, step: &mut Step, id: TicketId) -> bool {
         let Some(ticket) = self.state.tickets.get(&id) else { return false };
         if let Some(lock) = self.lost_reentrant_lock(ticket) {
-            let outcome = self.not_holder(lock);
-            self.settle(step, id, outcome);
+            let outcome = self.not_holder_outcome(lock);
+            self.complete_ticket(step, id, outcome);
             return true;
         }
         let mut ticket = ticket.clone();

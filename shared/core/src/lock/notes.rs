@@ -44,7 +44,7 @@ impl GrantNote {
     }
 
     /// Preserves the grant's age when cluster time is shifted from `from_ms` to `to_ms`.
-    pub(super) fn move_time(&mut self, from_ms: u64, to_ms: u64) {
+    pub(super) fn shift_time(&mut self, from_ms: u64, to_ms: u64) {
         let by = to_ms.cast_signed().saturating_sub(from_ms.cast_signed());
         self.since_ms = self.since_ms.map(|since| since.saturating_add(by));
     }
@@ -53,7 +53,7 @@ impl GrantNote {
 /// A holder, with the note and the age of its grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderDetails {
-    /// The lock.
+    /// The name of the lock.
     pub lock: Name,
     /// The holder of the lock.
     pub holder: Holder,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{MIN_TTL_MS, Mode, SessionId, Token};
 use crate::protocol::name::Name;
 
-/// The reason if a lock was released at its maximum hold time.
+/// The reason that is reported when a lock is released because it reached its maximum hold time.
 pub const MAX_HOLD: &str = "max hold reached";
 
 /// A granted lock.
@@ -27,13 +27,13 @@ pub struct Grant {
 /// A holder, as shown to others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// Owner label.
+    /// The owner label of the holder.
     pub owner: Name,
-    /// Session.
+    /// The session of the holder.
     pub session: SessionId,
-    /// Mode.
+    /// The mode in which the lock is held.
     pub mode: Mode,
-    /// Fencing token.
+    /// The fencing token of the grant.
     pub token: Token,
     /// How many times the holder has entered the lock.
     pub count: u32,
@@ -57,9 +57,9 @@ impl Holder {
 /// A waiter, as shown to others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiter {
-    /// Owner label.
+    /// The owner label of the waiter.
     pub owner: Name,
-    /// Session.
+    /// The session of the waiter.
     pub session: SessionId,
     /// Requested mode.
     pub mode: Mode,
@@ -89,7 +89,7 @@ pub struct CycleStep {
 /// Why a free lock is not granted yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delay {
-    /// Remaining time.
+    /// The time until the lock delay ends.
     pub remaining_ms: u64,
     /// The cause of the delay, such as "lease of ci@build7 expired" or "force-released by root@ops:
     /// …".
@@ -122,7 +122,7 @@ pub enum Outcome {
     },
     /// The lock is not available, and the request does not allow waiting.
     WouldBlock {
-        /// The holders.
+        /// The current holders of the lock.
         holders: Vec<Holder>,
         /// The running lock delay, if there is no holder.
         delay: Option<Delay>,
@@ -133,7 +133,7 @@ pub enum Outcome {
     Deadlock(Vec<CycleStep>),
     /// An older request has or gets the lock (wound-wait, wait-die).
     Wounded {
-        /// The lock.
+        /// The lock that the older request holds or is about to get.
         lock: Name,
         /// Owner of the older request.
         by: Name,
@@ -154,7 +154,7 @@ pub enum Outcome {
         /// The session that holds the grant.
         session: SessionId,
     },
-    /// The grant in its new mode.
+    /// The grant was converted. Contains the grant in its new mode.
     Converted(Grant),
     /// The session has ended, or never existed.
     SessionExpired,
@@ -184,7 +184,7 @@ pub enum Outcome {
         /// The lease duration. If the request had to wait, this is the waiting lease, which applies
         /// until the first keep-alive.
         ttl_ms: u64,
-        /// The grants.
+        /// The grants of the requested locks.
         grants: Vec<Grant>,
     },
     /// A `Take` is waiting; use its key to wait for the outcome.
@@ -206,9 +206,9 @@ pub struct Event {
     /// The index of the event's log entry, plus the base of the cluster. Several events can share
     /// an index.
     pub index: u64,
-    /// Cluster time.
+    /// The cluster time at which the event happened.
     pub at_ms: u64,
-    /// The event.
+    /// The kind of the event, with its details.
     pub kind: EventKind,
 }
 
@@ -219,26 +219,26 @@ pub enum EventKind {
     Granted {
         /// The new grant.
         grant: Grant,
-        /// Owner label.
+        /// The owner label of the new holder.
         owner: Name,
         /// The session of the holder.
         session: SessionId,
     },
     /// A lock was released.
     Released {
-        /// The lock.
+        /// The name of the released lock.
         lock: Name,
         /// The token of the grant.
         token: Token,
         /// The previous holder.
         owner: Name,
-        /// "released", "lease expired", "force-released by …", "wounded by …", "max hold reached",
-        /// "not confirmed by its waiter".
+        /// Why the grant ended: "released", "lease expired", "force-released by …", "wounded by …",
+        /// "max hold reached" or "not confirmed by its waiter".
         why: String,
     },
     /// An older request wants a lock that this session holds: release it within the grace period.
     Revoke {
-        /// The lock.
+        /// The name of the lock that must be released.
         lock: Name,
         /// The token of the grant.
         token: Token,
@@ -251,7 +251,7 @@ pub enum EventKind {
     },
     /// A session expired without a keep-alive.
     SessionExpired {
-        /// The session.
+        /// The id of the expired session.
         session: SessionId,
         /// The owner of the session.
         owner: Name,
@@ -267,7 +267,7 @@ pub struct LockView {
     pub name: Name,
     /// The mode in which the lock is held; `None` if it is free (but waited for or delayed).
     pub mode: Option<Mode>,
-    /// The holders.
+    /// The current holders of the lock.
     pub holders: Vec<Holder>,
     /// The waiters, in order.
     pub waiters: Vec<Waiter>,

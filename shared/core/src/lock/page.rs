@@ -29,7 +29,7 @@ impl PageBudget {
 
     /// Reserves space for another item; `false`: there is not enough. The first item always fits,
     /// so that every page makes progress.
-    pub fn take(&mut self, item: &impl Weight) -> bool {
+    pub fn try_reserve(&mut self, item: &impl Weight) -> bool {
         let weight = item.weight();
         let fits = weight <= self.bytes || !self.begun;
         self.bytes = self.bytes.saturating_sub(weight);
@@ -41,7 +41,7 @@ impl PageBudget {
 /// Returns the leading items that fit into a page of `bytes`.
 pub(super) fn take_fitting<T: Weight>(items: impl Iterator<Item = T>, bytes: usize) -> Vec<T> {
     let mut budget = PageBudget::new(bytes);
-    items.take_while(|item| budget.take(item)).collect()
+    items.take_while(|item| budget.try_reserve(item)).collect()
 }
 
 impl Weight for Name {

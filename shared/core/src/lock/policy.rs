@@ -101,7 +101,7 @@ impl LockMachine {
         if !self.is_on_a_cycle(name, token) {
             return true;
         }
-        if let Some(held) = self.held_mut(name, token) {
+        if let Some(held) = self.held_grant_mut(name, token) {
             held.wound = wound;
         }
         false
@@ -130,11 +130,11 @@ impl LockMachine {
         let grace_ms = step.settings.wound_grace_ms;
         let until_ms = step.now_ms.saturating_add(grace_ms);
         for (name, token) in victims {
-            let Some(held) = self.held_mut(&name, token) else { continue };
+            let Some(held) = self.held_grant_mut(&name, token) else { continue };
             held.wound = Some(Wound { by: by.clone(), until_ms });
             let session = held.session;
             self.deadlines.add(until_ms, Deadline::Wound(name.clone(), token));
-            step.event(EventKind::Revoke {
+            step.emit_event(EventKind::Revoke {
                 lock: name.clone(),
                 token,
                 session,
@@ -148,7 +148,11 @@ impl LockMachine {
                 self.ticket_of(held).into_iter().collect()
             };
             for ticket in waiting {
-                self.settle(step, ticket, Outcome::Wounded { lock: name.clone(), by: by.clone() });
+                self.complete_ticket(
+                    step,
+                    ticket,
+                    Outcome::Wounded { lock: name.clone(), by: by.clone() },
+                );
             }
         }
     }

@@ -49,12 +49,12 @@ impl LockMachine {
         let id = self.insert_ticket(ticket);
         if let Some(cycle) = self.find_cycle(id, &victims) {
             self.remove_ticket(step, id);
-            step.event(EventKind::Deadlock(cycle.clone()));
+            step.emit_event(EventKind::Deadlock(cycle.clone()));
             return Outcome::Deadlock(cycle);
         }
         let no_wait = self.state.tickets.get(&id).is_some_and(|t| t.until_ms <= step.now_ms);
         if no_wait && let Some(ticket) = self.remove_ticket(step, id) {
-            return self.would_block(ticket.session, &ticket.owner, &ticket.wants);
+            return self.would_block_outcome(ticket.session, &ticket.owner, &ticket.wants);
         }
         self.wound(step, victims, id, &by);
         self.queued(id)
@@ -110,8 +110,8 @@ impl LockMachine {
                 if !self.awaited.contains(name) {
                     self.awaited.insert(name.clone());
                 }
-                lock.count_user(mode);
-                lock.refresh_run();
+                lock.add_permit_user(mode);
+                lock.recompute_compatible_prefix();
                 positions += 1;
             }
         }
@@ -135,7 +135,7 @@ impl LockMachine {
                 if lock.queue.is_empty() {
                     self.awaited.remove(name);
                 }
-                lock.uncount_user(mode);
+                lock.remove_permit_user(mode);
             }
             step.touched.insert(name.clone());
             positions += 1;
@@ -153,7 +153,7 @@ impl LockMachine {
     }
 
     /// Completes a waiting request.
-    pub(super) fn settle(&mut self, step: &mut Step, id: TicketId, outcome: Outcome) {
+    pub(super) fn complete_ticket(&mut self, step: &mut Step, id: TicketId, outcome: Outcome) {
         if let Some(ticket) = self.remove_ticket(step, id) {
             step.applied.waited_ms.push(step.now_ms.saturating_sub(ticket.since_ms));
             self.record_outcome(step, ticket.key, outcome);
@@ -169,7 +169,7 @@ impl LockMachine {
         // There is no need to save the outcome if the session has ended, because retries then get
         // `SessionExpired`.
         if !ended {
-            self.save(key, outcome);
+            self.save_outcome(key, outcome);
         }
     }
 
@@ -179,13 +179,13 @@ impl LockMachine {
     /// grantable ticket as a holder. But a ticket that is refused, or that re-enters a grant, frees
     /// its queue positions for the tickets behind it.
     pub(super) fn serve(&mut self, step: &mut Step) {
-        while !step.touched.is_empty() && self.serve_once(step) {}
+        while !step.touched.is_empty() && self.serve_queues_once(step) {}
         step.touched.clear();
     }
 
     /// Serves the touched locks once. Returns whether a request left a queue position unused, in
     /// which case its locks remain touched.
-    fn serve_once(&mut self, step: &mut Step) -> bool {
+    fn serve_queues_once(&mut self, step: &mut Step) -> bool {
         let mut candidates = BTreeSet::new();
         for name in &std::mem::take(&mut step.touched) {
             let Some(lock) = self.state.locks.get_mut(name) else { continue };
@@ -193,7 +193,7 @@ impl LockMachine {
                 self.state.locks.remove(name);
                 continue;
             }
-            lock.refresh_run();
+            lock.recompute_compatible_prefix();
             if let Some(end) = lock.run.end {
                 candidates.extend(lock.queue.range(..=end).map(|(position, _)| position.ticket));
             }
@@ -206,7 +206,7 @@ impl LockMachine {
         }
         for name in &step.touched {
             if let Some(lock) = self.state.locks.get_mut(name) {
-                lock.refresh_run();
+                lock.recompute_compatible_prefix();
             }
         }
         unused
@@ -238,7 +238,7 @@ impl LockMachine {
         let outcome = if ticket.is_upgrade() {
             self.finish_upgrade(step, &ticket)
         } else if let Some(lock) = self.lost_reentrant_lock(&ticket) {
-            self.not_holder(lock)
+            self.not_holder_outcome(lock)
         } else {
             let to = Grantee {
                 session: ticket.session,
@@ -262,7 +262,7 @@ impl LockMachine {
 
     /// Returns whether the ticket's owner, or an enclosing command, holds the lock in a mode that
     /// covers `want`.
-    pub(super) fn can_enter(&self, ticket: &Ticket, want: &LockSpec) -> bool {
+    pub(super) fn can_reenter(&self, ticket: &Ticket, want: &LockSpec) -> bool {
         let token = self.held_token(ticket.session, &ticket.owner, &want.lock);
         let held = token.and_then(|token| self.held(&want.lock, token));
         held.is_some_and(|held| held.mode.covers(want.mode))
@@ -271,7 +271,7 @@ impl LockMachine {
     /// Returns a lock that the ticket expected to re-enter but no longer can, if any.
     pub(super) fn lost_reentrant_lock<'a>(&self, ticket: &'a Ticket) -> Option<&'a Name> {
         let entered = ticket.wants.iter().filter(|w| w.status == TicketStatus::Held);
-        entered.map(|w| &w.want).find(|want| !self.can_enter(ticket, want)).map(|want| &want.lock)
+        entered.map(|w| &w.want).find(|want| !self.can_reenter(ticket, want)).map(|want| &want.lock)
     }
 
     fn finish_upgrade(&mut self, step: &mut Step, ticket: &Ticket) -> Outcome {
@@ -307,16 +307,17 @@ impl LockMachine {
             session.record_grant(&held.owner, name, token);
         }
         let grant = Grant { lock: name.clone(), mode: held.mode, token, count: held.count };
-        step.event(EventKind::Granted {
+        step.emit_event(EventKind::Granted {
             grant: grant.clone(),
             owner: held.owner.clone(),
             session: held.session,
         });
         held.note.publish_to_watchers(step, token);
         lock.holders.insert(token, held);
-        lock.refresh_run();
+        lock.recompute_compatible_prefix();
         self.update_reentrant_tokens(name, old, token);
-        self.levels(name, token).for_each(|level| self.level_changed(step, level, name));
+        self.levels(name, token)
+            .for_each(|level| self.schedule_recheck_for_level_change(step, level, name));
         Some(grant)
     }
 }

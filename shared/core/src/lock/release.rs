@@ -18,7 +18,7 @@ impl LockMachine {
         all: bool,
     ) -> Outcome {
         let token = match token {
-            Some(token) => self.own_grant(key, lock, token, owner),
+            Some(token) => self.authorized_token(key, lock, token, owner),
             None => match (session_of(key), owner) {
                 (Some(session), Some(owner)) => {
                     self.state.sessions.get(&session).and_then(|s| s.token(owner, lock))
@@ -26,7 +26,7 @@ impl LockMachine {
                 _ => None,
             },
         };
-        let Some(token) = token else { return self.not_holder(lock) };
+        let Some(token) = token else { return self.not_holder_outcome(lock) };
         if !all && self.format.has(Rule::Levels) && self.has_levels(lock, token) {
             return match session_of(key) {
                 Some(own) => self.end_level(step, lock, token, own),
@@ -34,17 +34,17 @@ impl LockMachine {
             };
         }
         if !all && !self.format.has(Rule::Levels) && self.all_levels_self_renew(lock, token) {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         }
         match self.release_one_or_all(step, lock, token, all, &EndReason::released()) {
             Some(remaining) => Outcome::Released { token, remaining },
-            None => self.not_holder(lock),
+            None => self.not_holder_outcome(lock),
         }
     }
 
     /// Returns the token if it holds the lock and the caller may use it. A session can use only its
     /// own grants, but a request without a session can use any grant whose token it knows.
-    pub(super) fn own_grant(
+    pub(super) fn authorized_token(
         &self,
         key: RequestKey,
         lock: &Name,
@@ -66,17 +66,17 @@ impl LockMachine {
         token: Token,
         ttl_ms: Option<u64>,
     ) -> Outcome {
-        let token = self.own_grant(key, lock, token, None);
+        let token = self.authorized_token(key, lock, token, None);
         let Some((token, held)) = token.and_then(|token| Some((token, self.held(lock, token)?)))
         else {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         };
         if !self.format.has(Rule::Levels) {
             return self.renew_with_reentrants(step, lock, token, held.session, ttl_ms);
         }
         match session_of(key) {
             Some(own) => self.renew_level(step, lock, token, own, ttl_ms),
-            None => self.renew_all(step, lock, token, ttl_ms),
+            None => self.renew_levels_by_token(step, lock, token, ttl_ms),
         }
     }
 
@@ -90,7 +90,7 @@ impl LockMachine {
         reason: &str,
     ) -> Outcome {
         if self.held(lock, token).is_none() {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         }
         let why = format!("force-released by {actor}: {reason}");
         self.end_grant(step, lock, token, &EndReason { why: why.clone(), delay: Some(why) });

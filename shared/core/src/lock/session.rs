@@ -62,7 +62,7 @@ impl LockMachine {
         session.expires_at_ms = session.expires_at_ms.max(anew);
         self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
         let left_ms = session.expires_at_ms.saturating_sub(self.state.now_ms);
-        Some(self.within_max_hold(id, left_ms))
+        Some(self.cap_lease_at_max_hold(id, left_ms))
     }
 
     /// Returns whether a session ends with its last grant or waiting request.
@@ -97,7 +97,7 @@ impl LockMachine {
             self.record_expired_levels(id);
         }
         let Some(session) = self.remove_session(step, id, &Outcome::SessionExpired) else { return };
-        step.event(EventKind::SessionExpired { session: id, owner: session.owner });
+        step.emit_event(EventKind::SessionExpired { session: id, owner: session.owner });
         for (owner, locks) in session.grants {
             let end = EndReason {
                 why: "lease expired".to_owned(),
@@ -136,7 +136,7 @@ impl LockMachine {
 
     /// Ends ephemeral sessions without grants and tickets. Their outcomes are saved, because their
     /// clients may still ask.
-    pub(super) fn end_idle(&mut self, step: &mut Step) {
+    pub(super) fn end_idle_sessions(&mut self, step: &mut Step) {
         while let Some(id) = step.maybe_idle.pop_first() {
             let is_idle = |s: &Session| s.ephemeral && s.is_idle() && !self.is_reentrant(id);
             if !self.state.sessions.get(&id).is_some_and(is_idle) {
@@ -147,7 +147,7 @@ impl LockMachine {
             };
             for (seq, outcome) in session.saved.into_outcomes() {
                 let key = RequestKey::Session { session: id, seq };
-                self.remember(step.now_ms, key, outcome);
+                self.save_detached_outcome(step.now_ms, key, outcome);
             }
         }
     }
@@ -165,9 +165,9 @@ impl LockMachine {
         self.remove_waiting_lease(id);
         self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
         for ticket in session.tickets.values() {
-            self.settle(step, *ticket, outcome.clone());
+            self.complete_ticket(step, *ticket, outcome.clone());
         }
-        self.leave_entered(step, id, &session);
+        self.leave_reentered_grants(step, id, &session);
         Some(session)
     }
 }

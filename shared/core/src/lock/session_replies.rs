@@ -15,11 +15,11 @@ pub static SAVED_MAX: TunableLimit = TunableLimit::new("lock: saved outcomes", 6
 /// Maximum number of saved outcomes of a session under the rules of format 1.
 const SAVED_MAX_FIRST: usize = 1_024;
 
-/// Replaces the decision order in the placeholder for a request below the floor that the client
-/// still awaits and that has not arrived yet.
+/// The decision order that marks a placeholder. A placeholder stands for a request below the floor
+/// that the client still awaits, but that has not arrived yet.
 const OPEN: u64 = 0;
 
-/// Outcomes, by `seq`.
+/// The saved outcomes of one session's requests, indexed by sequence number.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct SessionReplies {
     /// Each outcome, with the order in which it was decided, starting at 1.
@@ -171,9 +171,9 @@ pub(super) fn invalidate_lost_grants(outcome: &mut Outcome, is_gone: &impl Fn(&G
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::tunable_limit::draw;
+    use crate::limits::tunable_limit::override_limits_from_seed;
 
-    fn saved(seqs: impl IntoIterator<Item = u64>) -> SessionReplies {
+    fn replies_with_outcomes_for(seqs: impl IntoIterator<Item = u64>) -> SessionReplies {
         let mut saved = SessionReplies::default();
         seqs.into_iter().for_each(|seq| saved.store(seq, Outcome::Timeout));
         saved
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn raising_the_floor_drops_earlier_outcomes() {
-        let mut saved = saved(1..=4);
+        let mut saved = replies_with_outcomes_for(1..=4);
         saved.raise_floor(3);
         saved.raise_floor(2);
         assert_eq!((saved.get(2), saved.get(3)), (None, Some(&Outcome::Timeout)));
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn format_1_keeps_the_latest_outcome_even_with_a_low_sequence_number() {
-        let mut saved = saved(2..=1_025);
+        let mut saved = replies_with_outcomes_for(2..=1_025);
         saved.store(1, Outcome::Cancelled);
         saved.trim_to_capacity(Format::FIRST);
         assert_eq!(saved.get(1), Some(&Outcome::Cancelled));
@@ -200,8 +200,8 @@ mod tests {
 
     #[test]
     fn acknowledgement_drops_all_earlier_outcomes_except_awaited_ones() {
-        let mut saved = saved((1..100).filter(|seq| *seq != 7));
-        // 3 was decided, 7 was not seen yet.
+        let mut saved = replies_with_outcomes_for((1..100).filter(|seq| *seq != 7));
+        // Request 3 has been decided, and request 7 has not arrived yet.
         saved.acknowledge(90, &[3, 7]);
         assert_eq!((saved.get(3), saved.get(4)), (Some(&Outcome::Timeout), None));
         assert!(
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn recent_unseen_requests_never_become_stale_at_any_capacity() {
         for seed in 1..200 {
-            let _drawn = draw(seed);
+            let _drawn = override_limits_from_seed(seed);
             let mut saved = SessionReplies::default();
             for seq in (1..400).filter(|seq| seq % 10 != 0) {
                 saved.store(seq, Outcome::Timeout);

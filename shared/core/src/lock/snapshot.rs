@@ -101,7 +101,7 @@ impl<'de> Visitor<'de> for Parts {
         }
         if version == 4 {
             let additions: Format3 = parts.next_element()?.ok_or_else(|| missing(5))?;
-            additions.add_to(&mut state);
+            additions.restore_fields_into(&mut state);
         } else if version == 5 {
             let appendices = parts.next_element()?.ok_or_else(|| missing(5))?;
             restore_optional_fields(&mut state, appendices).map_err(de::Error::custom)?;
@@ -114,21 +114,21 @@ impl<'de> Visitor<'de> for Parts {
 
 fn encode_optional_fields(state: &State) -> record::Result<[Appendix; 5]> {
     Ok([
-        Appendix::of([state])?,
-        Appendix::of(state.sessions.values())?,
-        Appendix::of(state.nesting.values())?,
-        Appendix::of(state.locks.values().flat_map(|lock| lock.holders.values()))?,
-        Appendix::of(state.tickets.values())?,
+        Appendix::from_records([state])?,
+        Appendix::from_records(state.sessions.values())?,
+        Appendix::from_records(state.nesting.values())?,
+        Appendix::from_records(state.locks.values().flat_map(|lock| lock.holders.values()))?,
+        Appendix::from_records(state.tickets.values())?,
     ])
 }
 
 fn restore_optional_fields(state: &mut State, appendices: [Appendix; 5]) -> record::Result<()> {
     let [own, sessions, nesting, grants, tickets] = appendices;
-    own.add_to([&mut *state])?;
-    sessions.add_to(state.sessions.values_mut())?;
-    nesting.add_to(state.nesting.values_mut())?;
-    grants.add_to(state.locks.values_mut().flat_map(|lock| lock.holders.values_mut()))?;
-    tickets.add_to(state.tickets.values_mut())
+    own.restore_into([&mut *state])?;
+    sessions.restore_into(state.sessions.values_mut())?;
+    nesting.restore_into(state.nesting.values_mut())?;
+    grants.restore_into(state.locks.values_mut().flat_map(|lock| lock.holders.values_mut()))?;
+    tickets.restore_into(state.tickets.values_mut())
 }
 
 /// Returns the highest snapshot version that `format` supports.
@@ -151,7 +151,7 @@ impl Snapshot {
 impl LockMachine {
     /// Returns a snapshot of the current state. Equal states give equal snapshots.
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot::from_state(self.format, self.state.canonical())
+        Snapshot::from_state(self.format, self.state.without_derived_data())
     }
 
     /// Freezes the current state for serialisation, with the same bytes as a
@@ -193,7 +193,7 @@ impl LockMachine {
         Ok(machine)
     }
 
-    /// Rebuilds the derived data.
+    /// Rebuilds the indexes, deadlines and counters that snapshots do not contain.
     pub(super) fn reindex(&mut self) {
         let mut deadlines = Deadlines::default();
         self.awaited.clear();
@@ -226,10 +226,10 @@ impl LockMachine {
             let users = lock.holders.values().map(|h| h.mode);
             let users: Vec<_> = users.chain(lock.lost.values().map(|l| l.mode)).collect();
             for mode in users {
-                lock.count_user(mode);
+                lock.add_permit_user(mode);
             }
             self.grants += lock.holders.len();
-            lock.refresh_run();
+            lock.recompute_compatible_prefix();
         }
         self.deadlines = deadlines;
         self.nested = NestingIndex::from_sessions(&self.state.nesting, self.format);
@@ -241,7 +241,7 @@ impl LockMachine {
     }
 }
 
-/// Checks that all references are valid.
+/// Checks that all references between the objects in a restored state are valid.
 fn check_consistency(state: &State) -> Result<(), Fault> {
     let wrong = |what: String| {
         Fault::new(Code::Internal, format!("the lock snapshot is inconsistent: {what}"))
@@ -297,7 +297,7 @@ mod tests {
     use crate::raft::LogPosition;
 
     /// Returns a machine with one session, in which one owner holds `x` and another waits for it.
-    fn machine() -> LockMachine {
+    fn machine_with_holder_and_waiter() -> LockMachine {
         let name = |text| Name::parse("name", text).unwrap();
         let acquire = |owner| Command::Acquire {
             wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
@@ -326,7 +326,7 @@ mod tests {
 
     #[test]
     fn freezing_shares_the_state_without_copying() {
-        let machine = machine();
+        let machine = machine_with_holder_and_waiter();
         let here = &machine.state;
         let Frozen(frozen) = machine.frozen();
         assert!(frozen.state.locks.is_shared_with(&here.locks));
@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn unsupported_snapshot_version_is_refused() {
-        let mut snapshot = machine().snapshot();
+        let mut snapshot = machine_with_holder_and_waiter().snapshot();
         snapshot.version = SNAPSHOT_VERSION + 1;
         let fault = LockMachine::restore(snapshot).unwrap_err();
         assert_eq!(fault.code, Code::Incompatible);
@@ -360,12 +360,15 @@ mod tests {
             ),
         ];
         for (harm, what) in harms {
-            let mut snapshot = machine().snapshot();
+            let mut snapshot = machine_with_holder_and_waiter().snapshot();
             harm(&mut snapshot.state);
             let fault = LockMachine::restore(snapshot).unwrap_err();
             assert!(fault.code == Code::Internal && fault.message.contains(what), "{fault}");
         }
-        assert_eq!(LockMachine::restore(machine().snapshot()), Ok(machine()));
+        assert_eq!(
+            LockMachine::restore(machine_with_holder_and_waiter().snapshot()),
+            Ok(machine_with_holder_and_waiter())
+        );
     }
 
     /// Opens a session and acquires a lock in it. Returns the session and the token.

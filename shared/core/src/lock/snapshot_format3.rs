@@ -44,7 +44,7 @@ impl Format3 {
         }
     }
 
-    pub(super) fn add_to(self, state: &mut State) {
+    pub(super) fn restore_fields_into(self, state: &mut State) {
         for (id, renewer) in self.renewers {
             if let Some(nesting) = state.nesting.get_mut(&id) {
                 nesting.renewer = renewer;

@@ -25,9 +25,10 @@ pub(super) struct State {
     pub(super) index: u64,
     /// Term of the last entry applied.
     pub(super) term: u64,
-    /// Cluster time.
+    /// The cluster time of the last entry applied, in milliseconds.
     pub(super) now_ms: u64,
-    /// Until this time, no grant is taken away by a deadline (T2).
+    /// Until this time, no grant expires, even if its deadline has passed (rule T2 in
+    /// `lock/mod.rs`).
     pub(super) no_expiry_before_ms: u64,
     /// The largest token issued so far.
     pub(super) last_token: Token,
@@ -39,10 +40,11 @@ pub(super) struct State {
     pub(super) locks: Tree<Name, Lock>,
     pub(super) tickets: Tree<TicketId, Ticket>,
     pub(super) remembered: DetachedReplies,
-    /// Added in format 2, and serialized after the other fields.
+    /// Records which cluster each session came from. Added in format 2, and serialized after the
+    /// other fields.
     #[serde(skip)]
     pub(super) history: History,
-    /// Added in format 2, and serialized after `history`.
+    /// The nesting state of each session. Added in format 2, and serialized after `history`.
     #[serde(skip)]
     pub(super) nesting: Tree<SessionId, Nesting>,
     #[serde(skip)]
@@ -103,7 +105,7 @@ pub(super) struct Session {
     /// Waiting requests, by owner label.
     #[serde(skip)]
     pub(super) tickets: Tree<Name, TicketId>,
-    /// Number of places in queues.
+    /// The number of positions that the session's requests occupy in lock queues.
     #[serde(skip)]
     pub(super) positions: usize,
 }
@@ -117,13 +119,14 @@ pub(super) struct Lock {
     /// The waiters, in order.
     #[serde(skip)]
     pub(super) queue: BTreeMap<QueuePosition, Mode>,
-    /// The occupancy by holders and lost grants.
+    /// How much of the lock its holders and lost grants occupy.
     #[serde(skip)]
     pub(super) occupancy: Occupancy,
     /// The waiters at the head of the queue that could be granted.
     #[serde(skip)]
     pub(super) run: CompatiblePrefix,
-    /// Number of users (holding, lost, waiting) with permits, and the total that they agree on.
+    /// The number of holders, lost grants and waiters that use permits. They all agree on the total
+    /// in `permits_of`.
     #[serde(skip)]
     pub(super) permit_users: usize,
     #[serde(skip)]
@@ -150,7 +153,7 @@ pub(super) struct HeldGrant {
     pub(super) note: GrantNote,
 }
 
-/// A grant that an older request wants to take.
+/// Marks a grant that an older request will preempt under the wound-wait policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Wound {
     pub(super) by: Name,
@@ -190,7 +193,7 @@ pub(super) struct TicketOptions {
     pub(super) lease: TicketLease,
 }
 
-/// Which lease a request with a session's key has while it waits.
+/// The lease that keeps a waiting request alive, if the request's key belongs to a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) enum TicketLease {
     /// The request uses the lease of its session.
@@ -249,7 +252,7 @@ impl State {
             sessions: self.sessions.clone(),
             locks: self.locks.clone(),
             tickets: self.tickets.clone(),
-            remembered: self.remembered.canonical(),
+            remembered: self.remembered.clone_without_index(),
             history: self.history.clone(),
             nesting: self.nesting.clone(),
             waiting_leases: self.waiting_leases.clone(),
@@ -258,7 +261,7 @@ impl State {
     }
 
     /// Returns a copy without derived data.
-    pub(super) fn canonical(&self) -> Self {
+    pub(super) fn without_derived_data(&self) -> Self {
         let session = |s: &Session| Session {
             owner: s.owner.clone(),
             meta: s.meta.clone(),
@@ -285,9 +288,10 @@ impl Session {
         self.grants.get(owner)?.get(lock).copied()
     }
 
-    /// Records a grant, or its new token.
+    /// Records that `owner` holds `lock` with `token`, replacing any earlier token.
     pub(super) fn record_grant(&mut self, owner: &Name, lock: &Name, token: Token) {
-        let known = self.grants.change(owner.clone(), |locks| locks.insert(lock.clone(), token));
+        let known =
+            self.grants.update_or_default(owner.clone(), |locks| locks.insert(lock.clone(), token));
         if known.is_none() {
             self.held += 1;
         }
@@ -316,7 +320,8 @@ impl TicketStatus {
         matches!(self, Self::Queued | Self::Wounding)
     }
 
-    /// Returns the place in the queue, if there is one.
+    /// Returns the ticket's position in the lock's queue, or `None` if it does not queue for the
+    /// lock.
     pub(super) fn position(self, ticket: TicketId) -> Option<QueuePosition> {
         match self {
             Self::Queued | Self::Wounding => Some(QueuePosition { ordinary: true, ticket }),
@@ -375,7 +380,7 @@ impl Lock {
     }
 
     /// Recalculates the compatible prefix of the queue.
-    pub(super) fn refresh_run(&mut self) {
+    pub(super) fn recompute_compatible_prefix(&mut self) {
         let mut run = CompatiblePrefix { end: None, occupancy: self.occupancy };
         for (position, mode) in &self.queue {
             if position.ordinary && run.occupancy.fits(*mode) {
@@ -392,7 +397,7 @@ impl Lock {
 
     /// Counts a holder or waiter that uses permits, so that later requests can be checked against
     /// its total.
-    pub(super) fn count_user(&mut self, mode: Mode) {
+    pub(super) fn add_permit_user(&mut self, mode: Mode) {
         if let Some(of) = mode.permits_of() {
             self.permit_users += 1;
             self.permits_of = of;
@@ -400,7 +405,7 @@ impl Lock {
     }
 
     /// Removes a holder or waiter from the count of permit users.
-    pub(super) fn uncount_user(&mut self, mode: Mode) {
+    pub(super) fn remove_permit_user(&mut self, mode: Mode) {
         if mode.permits_of().is_some() {
             self.permit_users = self.permit_users.saturating_sub(1);
             if self.permit_users == 0 {
@@ -410,7 +415,7 @@ impl Lock {
     }
 
     /// Returns the lock's total number of permits if `mode` specifies a different total.
-    pub(super) fn disagrees_on_permits(&self, mode: Mode) -> Option<u32> {
+    pub(super) fn conflicting_permit_total(&self, mode: Mode) -> Option<u32> {
         let of = mode.permits_of()?;
         (self.permit_users > 0 && self.permits_of != of).then_some(self.permits_of)
     }

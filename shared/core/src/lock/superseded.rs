@@ -98,7 +98,8 @@ impl Command {
     pub fn encoded_for(self, format: Format) -> Self {
         match self {
             Self::Lock(request)
-                if !format.has(Rule::Records) && request.first_format() < Rule::Records.since() =>
+                if !format.has(Rule::Records)
+                    && request.required_format() < Rule::Records.since() =>
             {
                 to_legacy_acquire_command(*request)
             }

@@ -60,7 +60,7 @@ impl LockMachine {
     ) -> Result<(SessionId, Name, u64), Outcome> {
         let min_ttl_ms = step.settings.min_ttl_ms;
         if let Some(new) = ask.new_session() {
-            self.name_history(key);
+            self.initialize_history_name(key);
             let opened = self.open_session(step, ask.waiting_ttl_ms, &new.owner, &new.meta, true);
             let Outcome::SessionOpened { session, .. } = opened else { return Err(opened) };
             return Ok((session, new.owner.clone(), new.ttl_ms.max(min_ttl_ms).min(DAY_MS)));
@@ -86,12 +86,12 @@ impl LockMachine {
     /// Returns the outcome of a granted `Take`.
     pub(super) fn taken_outcome(&self, session: SessionId, grants: Vec<Grant>) -> Outcome {
         let ttl_ms = self.state.sessions.get(&session).map_or(0, |session| session.ttl_ms);
-        Outcome::Taken { session, ttl_ms: self.within_max_hold(session, ttl_ms), grants }
+        Outcome::Taken { session, ttl_ms: self.cap_lease_at_max_hold(session, ttl_ms), grants }
     }
 
     /// Caps the lease reported to a `Take` at the maximum hold time of its grants. The client
     /// relies only on the lease, and may not know that a re-entered grant has such a limit.
-    pub(super) fn within_max_hold(&self, id: SessionId, lease_ms: u64) -> u64 {
+    pub(super) fn cap_lease_at_max_hold(&self, id: SessionId, lease_ms: u64) -> u64 {
         let nesting =
             self.state.nesting.get(&id).filter(|_| self.format.has(Rule::LeaseWithinMaxHold));
         let nesting = nesting.filter(|nesting| nesting.has_max_hold || nesting.has_ancestors());

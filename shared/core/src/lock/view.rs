@@ -1,4 +1,4 @@
-//! Read access: views of the state after the last entry.
+//! Read-only views of the locks and sessions, as of the last applied log entry.
 
 use std::ops::Bound;
 
@@ -15,11 +15,11 @@ use crate::protocol::name::Name;
 pub const HOLDERS_SHOWN_MAX: usize = 16;
 /// Maximum number of holders in the view of one lock.
 const VIEW_HOLDERS_MAX: usize = 1_000;
-/// Maximum size of the holders, and of the waiters, in the view of one lock: together they fill a
-/// page.
+/// Byte limit for each of the holder and waiter lists in the view of one lock. Together, the two
+/// lists fill a page.
 const VIEW_BYTES: usize = PAGE_BYTES / 2;
-/// Maximum size of the holders, and of the waiters, of one lock in a list, where a single lock must
-/// not fill the page.
+/// Byte limit for each of a lock's holder and waiter lists when many locks are listed, so that a
+/// single lock cannot fill the page.
 const LISTED_BYTES: usize = PAGE_BYTES / 16;
 /// Maximum number of steps in the wait-for graph.
 pub const WAIT_GRAPH_MAX: usize = 10_000;
@@ -93,7 +93,7 @@ impl LockMachine {
                 return (items, true);
             }
             let view = self.lock_view(name, lock, LISTED_BYTES);
-            if !budget.take(&view) {
+            if !budget.try_reserve(&view) {
                 return (items, true);
             }
             items.push(view);
@@ -106,7 +106,8 @@ impl LockMachine {
     pub fn validate(&self, lock: &str, token: Token) -> Option<Holder> {
         let (name, lock) = self.state.locks.get_key_value(lock)?;
         let holder = self.holder_view(name, token, lock.holders.get(&token)?);
-        let expires_in_ms = self.within_grace(name.as_str(), token, holder.expires_in_ms);
+        let expires_in_ms =
+            self.cap_lease_to_wound_grace(name.as_str(), token, holder.expires_in_ms);
         Some(Holder { expires_in_ms, ..holder })
     }
 
@@ -127,7 +128,7 @@ impl LockMachine {
                 if self.is_grantable_at(name, position) {
                     continue;
                 }
-                let ahead = self.nearest_ahead(lock, position, mode, &mut looks);
+                let ahead = self.nearest_conflicting_waiter(lock, position, mode, &mut looks);
                 if looks > SCAN_MAX {
                     return (steps, true);
                 }
@@ -147,7 +148,7 @@ impl LockMachine {
                         lock: name.clone(),
                         holder: holder.clone(),
                     };
-                    if steps.len() >= WAIT_GRAPH_MAX || !budget.take(&step) {
+                    if steps.len() >= WAIT_GRAPH_MAX || !budget.try_reserve(&step) {
                         return (steps, true);
                     }
                     steps.push(step);
@@ -190,7 +191,7 @@ impl LockMachine {
         }
     }
 
-    /// Returns the view of a lock, with this size limit for holders and for waiters.
+    /// Returns the view of a lock, whose holder and waiter lists are each limited to `bytes`.
     fn lock_view(&self, name: &Name, lock: &Lock, bytes: usize) -> LockView {
         let holders = lock.holders.iter().map(|(token, held)| self.holder_view(name, *token, held));
         let holders = take_fitting(holders.take(VIEW_HOLDERS_MAX), bytes);
@@ -261,7 +262,7 @@ impl LockMachine {
 
     /// Returns the nearest waiter ahead in the queue that is incompatible with `mode`; counts the
     /// scanned positions.
-    fn nearest_ahead(
+    fn nearest_conflicting_waiter(
         &self,
         lock: &Lock,
         position: QueuePosition,
@@ -273,9 +274,9 @@ impl LockMachine {
         self.state.tickets.get(&ahead.ticket).map(|ticket| &ticket.owner)
     }
 
-    /// Returns the outcome of a request for a grant that is not the caller's, with the first
-    /// holders.
-    pub(super) fn not_holder(&self, name: &Name) -> Outcome {
+    /// Builds the `NotHolder` outcome for a caller that does not hold the grant it named. The
+    /// outcome lists the lock's first few holders.
+    pub(super) fn not_holder_outcome(&self, name: &Name) -> Outcome {
         Outcome::NotHolder { current: self.truncated_holder_list(name) }
     }
 
@@ -300,8 +301,9 @@ impl LockMachine {
         Outcome::Queued { position, blockers }
     }
 
-    /// Returns the outcome of a request that would have to wait but may not.
-    pub(super) fn would_block(
+    /// Builds the `WouldBlock` outcome for a request that cannot be granted now and is not allowed
+    /// to wait.
+    pub(super) fn would_block_outcome(
         &self,
         session: SessionId,
         owner: &Name,

@@ -19,7 +19,8 @@ use super::{RequestKey, SessionId};
 pub(super) struct WaitingLease {
     ttl_ms: u64,
     pub(super) until_ms: u64,
-    /// Numbers of the requests that have waited since the last keep-alive.
+    /// The request numbers of the session's requests that have been queued at any time since the
+    /// last keep-alive.
     requests: BTreeSet<u64>,
 }
 
@@ -61,7 +62,7 @@ impl LockMachine {
         let Some(lease) = self.remove_waiting_lease(session) else { return };
         let end = EndReason { why: "not confirmed by its waiter".to_owned(), delay: None };
         for seq in lease.requests {
-            self.withdraw(step, RequestKey::Session { session, seq }, &end);
+            self.cancel_without_owner_check(step, RequestKey::Session { session, seq }, &end);
         }
     }
 

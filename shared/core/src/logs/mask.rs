@@ -6,7 +6,7 @@
 /// The text that replaces a secret.
 pub const MASKED: &str = "****";
 
-/// Parts of names of secrets, in lower case and without `-` and `_`.
+/// Substrings that mark a name as that of a secret. They are in lower case, without `-` and `_`.
 const SECRETS: [&str; 12] = [
     "password",
     "passwd",
@@ -21,7 +21,7 @@ const SECRETS: [&str; 12] = [
     "masterauth",
     "cookie",
 ];
-/// Short names of secrets, which must match completely.
+/// Short names that indicate a secret only if they match the whole name.
 const SHORT: [&str; 4] = ["pass", "pwd", "pw", "auth"];
 
 /// Returns whether `name` suggests that its value is a secret.

@@ -134,7 +134,7 @@ impl Clusters {
     }
 
     /// Returns the running nodes of a role.
-    pub fn running(&self, now_ms: u64, role: Role) -> impl Iterator<Item = &Greeted> + Clone {
+    pub fn running_nodes(&self, now_ms: u64, role: Role) -> impl Iterator<Item = &Greeted> + Clone {
         let runs =
             move |one: &&Greeted| !one.is_silent && now_ms.saturating_sub(one.at_ms) < RUNNING_MS;
         self.heard.values().filter(move |one| one.role == role).filter(runs)
@@ -149,7 +149,7 @@ impl Clusters {
                 || one.standing == Standing::OnRedis && self.served.contains_key(&role)
         };
         let mut all: VecMap<_, Vec<_>> = VecMap::new();
-        for one in self.running(now_ms, role).filter(counts) {
+        for one in self.running_nodes(now_ms, role).filter(counts) {
             one.cluster.into_iter().for_each(|cluster| all.get_or_default(cluster).push(one));
         }
         all
@@ -161,14 +161,14 @@ impl Clusters {
         let counts = |one: &&Greeted| {
             one.standing == Standing::Voter && (cluster.is_none() || one.cluster == cluster)
         };
-        self.running(now_ms, role)
+        self.running_nodes(now_ms, role)
             .filter(counts)
             .flat_map(|one| one.voters.iter().cloned())
             .collect()
     }
 
     /// Returns the cluster to which this node forwards requests for `role`.
-    pub fn served(&self, role: Role) -> Option<ClusterId> {
+    pub fn chosen_cluster(&self, role: Role) -> Option<ClusterId> {
         self.served.get(&role).map(|served| served.cluster)
     }
 
@@ -176,7 +176,7 @@ impl Clusters {
     /// voter of the cluster chosen for the role or, if none is chosen, a running node that uses
     /// Redis.
     pub fn is_reachable(&self, now_ms: u64, role: Role) -> bool {
-        self.running(now_ms, role).any(|one| match self.served(role) {
+        self.running_nodes(now_ms, role).any(|one| match self.chosen_cluster(role) {
             Some(served) => one.standing == Standing::Voter && one.cluster == Some(served),
             None => one.standing == Standing::OnRedis,
         })
@@ -190,7 +190,7 @@ impl Clusters {
         let voter = self
             .at(&entry.address)
             .filter(is_voter)
-            .or_else(|| self.running(now_ms, entry.role).find(is_voter));
+            .or_else(|| self.running_nodes(now_ms, entry.role).find(is_voter));
         voter.map_or(&entry.address, |one| &one.address).clone()
     }
 
@@ -207,7 +207,7 @@ impl Clusters {
         self.heard.retain(|_, one| now_ms.saturating_sub(one.at_ms) <= FORGET_MS);
         let met: Vec<ClusterId> = self.voters_by_cluster(now_ms, role).keys().copied().collect();
         let only = if let [only] = met[..] { may_choose.then_some(only) } else { None };
-        let Some(cluster) = self.served(role).or(only) else { return };
+        let Some(cluster) = self.chosen_cluster(role).or(only) else { return };
         let voters = self.voters(now_ms, role, Some(cluster));
         if !voters.is_empty() {
             self.served.insert(role, Served { cluster, voters });
@@ -216,7 +216,7 @@ impl Clusters {
 
     /// Returns where to forward requests for `role`. Call [`refresh`](Self::refresh) first.
     pub fn route_for(&self, now_ms: u64, role: Role, may_choose: bool) -> Route {
-        let served = self.served(role);
+        let served = self.chosen_cluster(role);
         let is_voter = |one: &&Greeted| {
             one.role == role
                 && one.standing == Standing::Voter
@@ -225,7 +225,7 @@ impl Clusters {
         if served.is_none() && may_choose && self.voters_by_cluster(now_ms, role).len() > 1 {
             return Route::Voters(Vec::new());
         }
-        if served.is_none() && !self.running(now_ms, role).any(|one| is_voter(&one)) {
+        if served.is_none() && !self.running_nodes(now_ms, role).any(|one| is_voter(&one)) {
             return Route::Anyone;
         }
         let mut voters: Vec<&Greeted> = self.heard.values().filter(is_voter).collect();
@@ -240,10 +240,15 @@ impl Clusters {
     ///
     /// # Errors
     /// Returns `Unavailable` if no cluster is running, and `Conflict` if several are.
-    pub fn accept(&mut self, now_ms: u64, role: Role) -> Result<(ClusterId, bool), Fault> {
+    pub fn accept_running_cluster(
+        &mut self,
+        now_ms: u64,
+        role: Role,
+    ) -> Result<(ClusterId, bool), Fault> {
         let all = self.voters_by_cluster(now_ms, role);
-        let on_redis =
-            || self.running(now_ms, role).find(|one| one.standing == Standing::OnRedis)?.cluster;
+        let on_redis = || {
+            self.running_nodes(now_ms, role).find(|one| one.standing == Standing::OnRedis)?.cluster
+        };
         let Some(cluster) = all.keys().next().copied().or_else(on_redis) else {
             let fault = Fault::unavailable(format!("this node cannot reach any {role} cluster"));
             return Err(Fault {
@@ -260,7 +265,7 @@ impl Clusters {
             return Err(Fault::new(Code::Conflict, text)
                 .hint("stop the nodes of all but one cluster, and try again"));
         }
-        let is_new = self.served(role).is_some_and(|served| served != cluster);
+        let is_new = self.chosen_cluster(role).is_some_and(|served| served != cluster);
         if is_new {
             self.served.remove(&role);
         }
@@ -276,7 +281,7 @@ impl Clusters {
         own: Option<ClusterId>,
     ) -> Option<Problem> {
         let mut all = self.voters_by_cluster(now_ms, role);
-        let ours = own.or(self.served(role));
+        let ours = own.or(self.chosen_cluster(role));
         let our_nodes = ours.and_then(|ours| all.remove(&ours));
         let accept = format!("dsctl cluster accept --role {role}");
         let stop =
@@ -307,8 +312,11 @@ impl Clusters {
             "this node has found more than one cluster of {role} nodes: {what}"
         ));
         Some(
-            Problem::failure("DS-NET-008", what.of(Condition::TwoClusters).advise(fix))
-                .about(About::Group),
+            Problem::failure(
+                "DS-NET-008",
+                what.with_condition(Condition::TwoClusters).with_fix_in_message(fix),
+            )
+            .about(About::Group),
         )
     }
 
@@ -435,12 +443,12 @@ mod tests {
     #[test]
     fn replacement_cluster_is_accepted_once_the_old_one_has_stopped() {
         let mut clusters = with_chosen_cluster();
-        assert_eq!(clusters.accept(100, LOCK), Ok((ClusterId(8), false)));
+        assert_eq!(clusters.accept_running_cluster(100, LOCK), Ok((ClusterId(8), false)));
         clusters.record_greeting(2, &hello("c", 6, &["c"]));
-        assert_eq!(clusters.accept(100, LOCK).unwrap_err().code, Code::Conflict);
+        assert_eq!(clusters.accept_running_cluster(100, LOCK).unwrap_err().code, Code::Conflict);
         clusters.record_no_response("a:1");
         assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1 b:1"));
-        assert_eq!(clusters.accept(100, LOCK), Ok((ClusterId(6), true)));
+        assert_eq!(clusters.accept_running_cluster(100, LOCK), Ok((ClusterId(6), true)));
         assert_eq!(route_for(&mut clusters, true).as_deref(), Some("c:1"));
     }
 
@@ -449,7 +457,7 @@ mod tests {
         let mut clusters = with_chosen_cluster();
         clusters.record_greeting(2, &Hello { raft_id: 0, ..hello("a", 5, &[]) });
         assert_eq!(route_for(&mut clusters, true).as_deref(), Some("b:1"));
-        assert_eq!(clusters.accept(100, LOCK), Ok((ClusterId(5), true)));
+        assert_eq!(clusters.accept_running_cluster(100, LOCK), Ok((ClusterId(5), true)));
         assert_eq!(route_for(&mut clusters, true), None);
     }
 

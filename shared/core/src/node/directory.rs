@@ -19,14 +19,15 @@ const CLOCK_OFFSET_MS: u64 = 1 << 48;
 
 /// The known nodes, by name.
 ///
-/// Nodes marked by [`Directory::keep`] are never forgotten. Others are forgotten if nobody has
+/// Nodes marked by [`Directory::set_permanent_nodes_and_prune`] are never forgotten. Others are forgotten if nobody has
 /// heard from them for [`FORGET_MS`], and are not learned again from nodes that still remember
 /// them. A node that shuts down cleanly is forgotten immediately.
 #[derive(Debug, Clone, Default)]
 pub struct Directory {
     entries: VecMap<Name, (DirectoryEntry, u64)>,
     kept: BTreeSet<String>,
-    /// Processes that shut down cleanly, and when: other nodes may still report them.
+    /// The processes that shut down cleanly, each with its shutdown time. They are remembered
+    /// because other nodes may still report them.
     left: VecMap<Name, (DirectoryEntry, u64)>,
 }
 
@@ -49,7 +50,7 @@ impl Directory {
         if entry.heard_ms_ago > FORGET_MS && !self.is_kept(&entry) {
             return;
         }
-        let heard = offset_time(now_ms).saturating_sub(entry.heard_ms_ago);
+        let heard = add_clock_offset(now_ms).saturating_sub(entry.heard_ms_ago);
         if self.is_address_taken_over(&entry, heard) {
             return;
         }
@@ -74,12 +75,16 @@ impl Directory {
     }
 
     /// Sets the nodes that are never forgotten: names of members, and configured addresses. Removes
-    /// others whose time has expired.
-    pub fn keep(&mut self, now_ms: u64, names_and_addresses: BTreeSet<String>) {
+    /// other nodes that have been silent for longer than `FORGET_MS`.
+    pub fn set_permanent_nodes_and_prune(
+        &mut self,
+        now_ms: u64,
+        names_and_addresses: BTreeSet<String>,
+    ) {
         self.kept = names_and_addresses;
         let kept = &self.kept;
         self.entries.retain(|_, (entry, heard)| {
-            offset_time(now_ms).saturating_sub(*heard) <= FORGET_MS
+            add_clock_offset(now_ms).saturating_sub(*heard) <= FORGET_MS
                 || contains_name_or_address(kept, entry)
         });
         let entries = self.entries.values();
@@ -93,7 +98,7 @@ impl Directory {
 
     /// Forgets the process with this name and address after a clean shutdown, unless it is a member
     /// or a configured peer.
-    pub fn leave(&mut self, now_ms: u64, node: &str, address: &str) {
+    pub fn record_clean_shutdown(&mut self, now_ms: u64, node: &str, address: &str) {
         let leaves = self.get(node).is_some_and(|one| one.address == address && !self.is_kept(one));
         if leaves
             && self.left.len() < DIRECTORY_MAX
@@ -131,7 +136,7 @@ impl Directory {
         self.entries
             .values()
             .map(|(entry, heard)| DirectoryEntry {
-                heard_ms_ago: offset_time(now_ms).saturating_sub(*heard),
+                heard_ms_ago: add_clock_offset(now_ms).saturating_sub(*heard),
                 ..entry.clone()
             })
             .collect()
@@ -143,14 +148,14 @@ impl Directory {
     }
 
     /// Returns the nodes of a role, most recently heard first.
-    pub fn of_role(&self, role: Role) -> Vec<DirectoryEntry> {
+    pub fn nodes_with_role(&self, role: Role) -> Vec<DirectoryEntry> {
         let mut found: Vec<_> = self.entries.values().filter(|(e, _)| e.role == role).collect();
         found.sort_by_key(|(_, heard)| std::cmp::Reverse(*heard));
         found.into_iter().map(|(entry, _)| entry.clone()).collect()
     }
 }
 
-const fn offset_time(now_ms: u64) -> u64 {
+const fn add_clock_offset(now_ms: u64) -> u64 {
     CLOCK_OFFSET_MS.saturating_add(now_ms)
 }
 
@@ -177,7 +182,7 @@ mod tests {
         directory.list(now_ms).into_iter().map(|e| (e.node.to_string(), e.heard_ms_ago)).collect()
     }
 
-    fn kept() -> BTreeSet<String> {
+    fn permanent_nodes() -> BTreeSet<String> {
         BTreeSet::from(["member".to_owned(), "peer:8001".to_owned()])
     }
 
@@ -187,9 +192,9 @@ mod tests {
         for node in ["member", "peer", "stranger"] {
             directory.merge(1_000, entry(node, 0));
         }
-        directory.keep(61_000, kept());
+        directory.set_permanent_nodes_and_prune(61_000, permanent_nodes());
         assert_eq!(names(&directory, 61_000).len(), 3, "heard exactly a minute ago");
-        directory.keep(61_001, kept());
+        directory.set_permanent_nodes_and_prune(61_001, permanent_nodes());
         let left = [("member".to_owned(), 60_001), ("peer".to_owned(), 60_001)];
         assert_eq!(names(&directory, 61_001), left);
     }
@@ -197,7 +202,7 @@ mod tests {
     #[test]
     fn forgotten_node_is_relearned_from_fresh_contact_but_not_from_stale_gossip() {
         let mut directory = Directory::default();
-        directory.keep(100_000, kept());
+        directory.set_permanent_nodes_and_prune(100_000, permanent_nodes());
         for node in ["member", "peer", "stranger"] {
             directory.merge(100_000, entry(node, 60_001));
         }
@@ -219,8 +224,8 @@ mod tests {
             for entry in from_a {
                 b.merge(now, entry);
             }
-            a.keep(now, kept());
-            b.keep(now, kept());
+            a.set_permanent_nodes_and_prune(now, permanent_nodes());
+            b.set_permanent_nodes_and_prune(now, permanent_nodes());
         }
         assert!(a.list(70_000).is_empty() && b.list(70_000).is_empty());
     }
@@ -228,10 +233,14 @@ mod tests {
     #[test]
     fn cleanly_stopped_node_is_forgotten_until_it_restarts() {
         let mut directory = Directory::default();
-        directory.keep(0, kept());
+        directory.set_permanent_nodes_and_prune(0, permanent_nodes());
         for node in ["member", "peer", "stranger", "twin"] {
             directory.merge(0, entry(node, 0));
-            directory.leave(0, node, &format!("{}:8001", node.replace("twin", "elsewhere")));
+            directory.record_clean_shutdown(
+                0,
+                node,
+                &format!("{}:8001", node.replace("twin", "elsewhere")),
+            );
         }
         directory.merge(1_000, entry("stranger", 0));
         assert_eq!(names(&directory, 1_000).len(), 3, "others still tell of it");

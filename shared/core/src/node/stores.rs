@@ -14,8 +14,8 @@ impl Hello {
     /// Describes the problem if this node and another one of its role store their state in
     /// different places, so that data written at one is missing at the other.
     ///
-    /// `mine` describes this node's store. `None` if one of them has not reached its store.
-    pub fn other_store(&self, peer: &Self, mine: &str) -> Option<Explanation> {
+    /// `mine` describes this node's store. Returns `None` if either node has not reached its store.
+    pub fn detect_store_mismatch(&self, peer: &Self, mine: &str) -> Option<Explanation> {
         let ours = self.cluster?;
         let theirs = peer.cluster?;
         if self.role != peer.role {
@@ -29,14 +29,14 @@ impl Hello {
                      than this node ({mine}), and data written at one is missing at the other",
                     peer.node, peer.address
                 ))
-                .advise(Fix::restart(
+                .with_fix_in_message(Fix::restart(
                     "REDIS_HOST must point all nodes to the same server, with the same REDIS_DB",
                 ))
             });
         }
         Some(Explanation::new(format!(
             "{} at {} uses {OTHER_STORE}, {theirs}; this node's is {ours} ({mine}): data written \
-             at one is missing at the other", peer.node, peer.address)).advise("give both the same REDIS_HOST, REDIS_PORT, REDIS_DB and STORE"))
+             at one is missing at the other", peer.node, peer.address)).with_fix_in_message("give both the same REDIS_HOST, REDIS_PORT, REDIS_DB and STORE"))
     }
 }
 
@@ -66,8 +66,10 @@ mod tests {
     #[test]
     fn store_mismatch_message_names_both_stores() {
         let me = hello("a", Role::Queue, Some(0x11));
-        let said =
-            me.other_store(&hello("b", Role::Queue, Some(0x22)), "Redis at r:1").unwrap().message;
+        let said = me
+            .detect_store_mismatch(&hello("b", Role::Queue, Some(0x22)), "Redis at r:1")
+            .unwrap()
+            .message;
         for part in ["b at b:9001", "0000000000000022", "0000000000000011 (Redis at r:1)"] {
             assert!(said.contains(part), "{part}: {said}");
         }
@@ -76,7 +78,8 @@ mod tests {
     #[test]
     fn same_store_id_on_another_server_or_database_is_a_mismatch() {
         let at = |node, raft_id| Hello { raft_id, ..hello(node, Role::Cache, Some(1)) };
-        let differs = |id| at("a", data_id("run", 0)).other_store(&at("b", id), "").is_some();
+        let differs =
+            |id| at("a", data_id("run", 0)).detect_store_mismatch(&at("b", id), "").is_some();
         let ids = [data_id("run", 0), data_id("run", 3), data_id("other", 0), 0];
         assert_eq!(ids.map(differs), [false, true, true, false]);
     }
@@ -86,9 +89,9 @@ mod tests {
         let me = hello("a", Role::Queue, Some(1));
         for (role, cluster) in [(Role::Queue, Some(1)), (Role::Queue, None), (Role::Lock, Some(2))]
         {
-            assert_eq!(me.other_store(&hello("b", role, cluster), ""), None);
+            assert_eq!(me.detect_store_mismatch(&hello("b", role, cluster), ""), None);
         }
         let nowhere = hello("a", Role::Queue, None);
-        assert_eq!(nowhere.other_store(&hello("b", Role::Queue, Some(2)), ""), None);
+        assert_eq!(nowhere.detect_store_mismatch(&hello("b", Role::Queue, Some(2)), ""), None);
     }
 }

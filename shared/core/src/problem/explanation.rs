@@ -175,9 +175,9 @@ impl Explanation {
         Self { message: summary.clone(), summary, condition: Condition::Other, fix: None }
     }
 
-    /// Sets the condition.
+    /// Sets the machine-readable condition that the doctor's rules match on.
     #[must_use]
-    pub fn of(self, condition: Condition) -> Self {
+    pub fn with_condition(self, condition: Condition) -> Self {
         Self { condition, ..self }
     }
 
@@ -195,7 +195,7 @@ impl Explanation {
 
     /// Sets the fix, and appends its action to the message.
     #[must_use]
-    pub fn advise(self, fix: impl Into<Fix>) -> Self {
+    pub fn with_fix_in_message(self, fix: impl Into<Fix>) -> Self {
         let fix = fix.into();
         let message = format!("{}{BEFORE_FIX}{}", self.message, fix.action);
         Self { message, fix: Some(fix), ..self }

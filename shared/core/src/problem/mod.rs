@@ -12,7 +12,7 @@ use crate::compat::released_texts::doctor::UNIQUE_NODE_ID;
 /// The fallback check id for a node that is not serving, used if no specific check applies.
 pub const NOT_SERVING: &str = "DS-NET-014";
 
-/// What a problem is about, seen from the node that has it.
+/// The component that a problem concerns, relative to the node that reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum About {
     /// The node itself.
@@ -67,7 +67,9 @@ impl Problem {
     pub fn name_taken(node: &str, address: &str) -> Self {
         let what =
             Explanation::new(format!("NODE_ID {node} is in use by a running node at {address}"));
-        Self::duplicate_node_id(what.advise(format!("give each node a {UNIQUE_NODE_ID}")))
+        Self::duplicate_node_id(
+            what.with_fix_in_message(format!("give each node a {UNIQUE_NODE_ID}")),
+        )
     }
 
     /// Creates the problem reported when two running nodes have the same NODE_ID.

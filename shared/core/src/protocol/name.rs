@@ -22,7 +22,7 @@ impl Name {
     /// # Errors
     /// Returns `InvalidArgument` if `text` is empty, too long, or contains a control character.
     pub fn parse(what: &str, text: &str) -> Result<Self, Fault> {
-        checked(what, text, "name", NAME_MAX).map(Self)
+        validate_text(what, text, "name", NAME_MAX).map(Self)
     }
 
     /// Creates a name from text that has passed all checks except the length. Returns `None` if it
@@ -38,7 +38,12 @@ impl Name {
 
 /// Checks that `text` has 1 to `most` bytes and no control characters. `what` and `kind` describe
 /// the value in the error.
-pub(crate) fn checked(what: &str, text: &str, kind: &str, most: usize) -> Result<Arc<str>, Fault> {
+pub(crate) fn validate_text(
+    what: &str,
+    text: &str,
+    kind: &str,
+    most: usize,
+) -> Result<Arc<str>, Fault> {
     let bad = |why: &str| {
         Fault::new(Code::InvalidArgument, format!("{what} {:?} {why}", Shortened(text)))
             .hint(format!("a {kind} is 1 to {most} bytes of UTF-8 without control characters"))

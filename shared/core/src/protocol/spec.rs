@@ -10,7 +10,7 @@ use crate::access::Right;
 use crate::collections::priority_queue::Priority;
 use crate::compat::format::Format;
 
-/// The description of a request.
+/// The properties of a request that govern access control, retries, auditing and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Spec {
     /// The name of the request in the audit log and in error messages.
@@ -102,7 +102,7 @@ impl Spec {
     /// lower priority.
     #[doc(hidden)]
     #[must_use]
-    pub const fn prioritized_if_small(self, bytes: usize) -> Self {
+    pub const fn with_release_priority_for_size(self, bytes: usize) -> Self {
         if bytes > 4_096 {
             Self { priority: Priority::LargeRelease, ..self }
         } else {
@@ -111,7 +111,7 @@ impl Spec {
     }
 }
 
-/// What happens if a request is sent again under its id.
+/// Describes whether a request can be retried safely with the same request id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Idempotency {
     /// The request changes nothing.
@@ -146,8 +146,8 @@ impl Idempotency {
 
 macro_rules! request_kinds {
     ($($(#[$doc:meta])* $variant:ident = $text:literal,)*) => {
-        /// The label `kind` of the metrics of requests. Similar requests share one, which keeps the
-        /// number of time series small.
+        /// The value of the `kind` label in request metrics. Similar requests share a value, which
+        /// keeps the number of time series small.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum RequestKind {
             $($(#[$doc])* $variant,)*

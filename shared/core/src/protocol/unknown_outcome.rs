@@ -26,19 +26,20 @@ impl UnknownOutcome {
     }
 
     /// Records a failed attempt.
-    pub fn add(&mut self, sent: Duration, fault: &CausedFault) {
+    pub fn record_failed_attempt(&mut self, sent: Duration, fault: &CausedFault) {
         if fault.effect == Effect::Unknown {
             self.first.get_or_insert_with(|| (sent, fault.clone()));
         }
     }
 
     /// True if an attempt may have been executed.
-    pub const fn is_there(&self) -> bool {
+    pub const fn may_have_executed(&self) -> bool {
         self.first.is_some()
     }
 
-    /// The deadline for further attempts, at most `wanted`. It is not enough that a retry starts in
-    /// time: the receiving node may wait for a leader or a store until the deadline.
+    /// Returns the deadline for further attempts, which is at most `wanted`. It is not enough that
+    /// a retry starts in time: the receiving node may wait for a leader or a store until the
+    /// deadline.
     pub fn deadline(&self, wanted: Duration) -> Duration {
         let forgotten = self.first.as_ref().map(|(sent, _)| sent.saturating_add(self.known_for));
         forgotten.map_or(wanted, |forgotten| forgotten.min(wanted))
@@ -49,9 +50,9 @@ impl UnknownOutcome {
         now < self.deadline(Duration::MAX)
     }
 
-    /// Of the last error and the first uncertain one, returns the one that says more about the
-    /// outcome.
-    pub fn worst(self, last: CausedFault) -> CausedFault {
+    /// Returns the error to report. That is `last`, unless it claims that the command had no effect
+    /// although an earlier attempt may have been executed.
+    pub fn most_informative_error(self, last: CausedFault) -> CausedFault {
         match self.first {
             Some((_, doubt)) if last.effect == Effect::None => doubt,
             _ => last,
@@ -69,15 +70,15 @@ mod tests {
         let away = CausedFault::unavailable("it is away");
         let at = Duration::from_secs;
         let mut doubt = UnknownOutcome::new(at(5) + MARGIN);
-        doubt.add(at(1), &away);
+        doubt.record_failed_attempt(at(1), &away);
         assert!(doubt.may_repeat(at(100)), "nothing was done");
-        doubt.add(at(100), &unknown);
-        doubt.add(at(102), &unknown);
+        doubt.record_failed_attempt(at(100), &unknown);
+        doubt.record_failed_attempt(at(102), &unknown);
         assert!(doubt.may_repeat(at(104)) && !doubt.may_repeat(at(105)));
         assert_eq!([103, 200].map(|wanted| doubt.deadline(at(wanted))), [at(103), at(105)]);
-        assert_eq!(doubt.worst(away), unknown, "it may have been done");
+        assert_eq!(doubt.most_informative_error(away), unknown, "it may have been done");
         let mut never = UnknownOutcome::new(Duration::ZERO);
-        never.add(at(1), &unknown);
+        never.record_failed_attempt(at(1), &unknown);
         assert!(!never.may_repeat(at(1)));
     }
 }

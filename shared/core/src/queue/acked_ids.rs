@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::id::JobId;
 use crate::collections::tree::Slot;
-use crate::limits::memory::{SHARED, allocated};
+use crate::limits::memory::{SHARED, allocation_size};
 
 /// Estimated bytes that one id uses in the tree and in the expiry index.
 const BASE_BYTES: u64 = 100;
@@ -61,7 +61,7 @@ impl DoneId {
     pub(super) fn memory(&self) -> u64 {
         match self {
             Self::Random(..) => BASE_BYTES,
-            Self::Chosen(id) => BASE_BYTES + allocated(SHARED + id.as_str().len()),
+            Self::Chosen(id) => BASE_BYTES + allocation_size(SHARED + id.as_str().len()),
         }
     }
 }

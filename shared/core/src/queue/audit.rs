@@ -17,8 +17,8 @@ pub struct Audit {
     queue: Name,
     after: Option<JobNo>,
     found: Vec<String>,
-    /// Sums over the jobs so far. They are valid only if the queue has not changed since the audit
-    /// started.
+    /// Running totals over the jobs checked so far. They are valid only if the queue has not
+    /// changed since the audit started.
     bytes: u64,
     expiries: usize,
     index: u64,

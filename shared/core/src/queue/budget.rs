@@ -18,10 +18,10 @@
 //! approximates the first two rules.
 
 use super::memory::Charge;
-use super::query::count;
+use super::query::count_as_u64;
 use super::{QueueMachine, QueueMemory, Trim};
 use crate::compat::format::{Format, Rule};
-use crate::limits::memory::{RESERVE, Reclaim, percent};
+use crate::limits::memory::{RESERVE, Reclaim, percent_of};
 use crate::protocol::name::Name;
 
 /// The memory limit of the queues, in bytes.
@@ -31,8 +31,8 @@ pub struct Budget(pub u64);
 
 impl Budget {
     /// Returns whether `used` is above 85 % of the limit, where trimming of job history starts.
-    pub fn is_short(self, used: u64) -> bool {
-        used > percent(self.0, 85)
+    pub fn is_above_trim_threshold(self, used: u64) -> bool {
+        used > percent_of(self.0, 85)
     }
 
     /// Returns whether `used` exceeds the limit by more than a quarter, which means that trimming
@@ -44,14 +44,14 @@ impl Budget {
     /// Returns whether job history (results and error texts) should be trimmed now. A small history
     /// is left alone, so that recent results can be read while a backlog fills the memory.
     pub fn needs_trim(self, used: u64, history: u64) -> bool {
-        self.is_short(used) && history > self.0 / 16
+        self.is_above_trim_threshold(used) && history > self.0 / 16
     }
 
     /// Returns the commands that the leader of a Raft group must send now. Dead letters are deleted
     /// only if a push [has needed their room](Self::needs_deletions).
     pub fn plan(self, machine: &QueueMachine, needs_deletions: bool) -> Vec<(Name, Trim)> {
         let used = machine.memory();
-        let (history, deletable) = machine.freeable(machine.total_charge());
+        let (history, deletable) = machine.freeable_bytes(machine.total_charge());
         let trims = self.needs_trim(used, history);
         let deletes = needs_deletions && deletable > 0;
         let queues = if trims || deletes { machine.memory_by_queue() } else { Vec::new() };
@@ -76,7 +76,9 @@ impl Budget {
             let mut missing = used.saturating_sub(self.0 - self.0 / 16);
             for (name, memory) in self.deletion_candidates(queues) {
                 let bytes = missing.min(memory.deletable_bytes);
-                plan.extend((bytes > 0).then(|| (name.clone(), deletion_of(bytes, memory))));
+                plan.extend(
+                    (bytes > 0).then(|| (name.clone(), plan_dead_letter_deletion(bytes, memory))),
+                );
                 missing -= bytes;
             }
         }
@@ -91,8 +93,9 @@ impl Budget {
         }
     }
 
-    /// Returns the commands that bring the history within its share. The largest histories shrink
-    /// first, so one busy queue does not cost the others their results.
+    /// Returns the commands that trim job history (results and errors) to its share of the memory
+    /// limit. The largest histories shrink first, so one busy queue does not cost the others their
+    /// results.
     pub fn plan_trim(self, used: u64, queues: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
         let sizes = queues.iter().flat_map(|(_, it)| [it.bytes.results, it.bytes.errors]);
         let mut sizes: Vec<u64> = sizes.filter(|size| *size > 0).collect();
@@ -100,7 +103,7 @@ impl Budget {
         if !self.needs_trim(used, history) {
             return Vec::new();
         }
-        let share = history.saturating_sub(used - percent(self.0, 85)).max(self.0 / 16);
+        let share = history.saturating_sub(used - percent_of(self.0, 85)).max(self.0 / 16);
         // Trim a little more than necessary, so that the next result does not need another round.
         let cap = largest_cap_within_total(&mut sizes, share - self.0 / 64);
         let kept = |items: u64, bytes: u64| items.saturating_mul(cap) / bytes;
@@ -118,7 +121,7 @@ impl Budget {
         plan
     }
 
-    /// Returns the maximum size of a queue if everything else uses `others` bytes.
+    /// Returns how many bytes one queue may use while the other queues use `others` bytes.
     const fn allowance(self, others: u64) -> u64 {
         self.0.saturating_add(self.0 / 16).saturating_sub(others) / 17 * 16
     }
@@ -136,7 +139,7 @@ impl Budget {
             if excess > 0 {
                 // Delete a little more than necessary, so that the next push needs no new round.
                 let bytes = (excess + own / 64).min(memory.deletable_bytes);
-                plan.push((name.clone(), deletion_of(bytes, memory)));
+                plan.push((name.clone(), plan_dead_letter_deletion(bytes, memory)));
                 used = others + own.saturating_sub(bytes).min(self.0);
             }
         }
@@ -159,7 +162,7 @@ impl Budget {
 
     /// Returns whether there is enough memory to accept a push. `pending` is the size of the
     /// accepted pushes that are not applied yet.
-    pub fn admits(
+    pub fn can_accept_push(
         self,
         machine: &QueueMachine,
         queue: &Name,
@@ -167,7 +170,7 @@ impl Budget {
         pending: u64,
     ) -> bool {
         let work_of = |charge: &Charge| {
-            let (history, deletable) = machine.freeable(*charge);
+            let (history, deletable) = machine.freeable_bytes(*charge);
             charge.bytes.total() - history - deletable
         };
         self.has_room(machine, queue, is_follow_up, pending, work_of)
@@ -175,7 +178,7 @@ impl Budget {
 
     /// Returns whether a push would be refused if no dead letter could be deleted.
     pub fn needs_deletions(self, machine: &QueueMachine, queue: &Name, is_follow_up: bool) -> bool {
-        let work_of = |charge: &Charge| charge.bytes.total() - machine.freeable(*charge).0;
+        let work_of = |charge: &Charge| charge.bytes.total() - machine.freeable_bytes(*charge).0;
         !self.has_room(machine, queue, is_follow_up, 0, work_of)
     }
 
@@ -208,7 +211,7 @@ impl Budget {
     }
 
     /// Returns whether a failure in this queue may store its error, and not only its class.
-    pub fn keeps_errors(self, machine: &QueueMachine, queue: &Name) -> bool {
+    pub fn can_store_full_errors(self, machine: &QueueMachine, queue: &Name) -> bool {
         let all = machine.total_charge();
         // A queue with few errors keeps storing them, even if another queue has used up the share.
         all.bytes.total() <= self.0
@@ -216,13 +219,16 @@ impl Budget {
             || machine.ledger.queues.get(queue).is_none_or(|own| own.texts < self.0 / 1_024)
     }
 
-    /// Like [`Self::keeps_errors`], for a Redis that uses `used` bytes.
-    pub const fn redis_keeps_errors(self, used: u64) -> bool {
+    /// Like [`Self::can_store_full_errors`], for a Redis that uses `used` bytes.
+    pub const fn can_store_full_errors_in_redis(self, used: u64) -> bool {
         used.saturating_sub(self.0) < self.0 / 8
     }
 
-    /// Returns the queue that has filled a Redis, if all others together have not used their room.
-    /// They may then push as follow-ups do, however much the full queue has grown.
+    /// Returns the queue that uses over half of the Redis memory limit, if all other queues
+    /// together use less than a sixteenth.
+    ///
+    /// The other queues may then push as if their pushes were follow-ups, however much the full
+    /// queue has grown.
     pub fn only_full_queue(self, queues: &[(Name, QueueMemory)]) -> Option<&Name> {
         let (name, largest) = queues.iter().max_by_key(|(_, it)| it.bytes.work())?;
         let all: u64 = queues.iter().map(|(_, it)| it.bytes.work()).sum();
@@ -232,7 +238,7 @@ impl Budget {
 }
 
 /// Returns the command that deletes about `bytes` of a queue's dead letters.
-fn deletion_of(bytes: u64, memory: &QueueMemory) -> Trim {
+fn plan_dead_letter_deletion(bytes: u64, memory: &QueueMemory) -> Trim {
     let count = memory.deletable_count.saturating_mul(bytes).div_ceil(memory.deletable_bytes);
     Trim::DeadLetters { count }
 }
@@ -241,7 +247,7 @@ fn deletion_of(bytes: u64, memory: &QueueMemory) -> Trim {
 fn largest_cap_within_total(sizes: &mut [u64], mut total: u64) -> u64 {
     sizes.sort_unstable();
     for (smaller, size) in sizes.iter().enumerate() {
-        let cap = total / count(sizes.len() - smaller);
+        let cap = total / count_as_u64(sizes.len() - smaller);
         if *size > cap {
             return cap;
         }

@@ -6,7 +6,7 @@ use super::due::Clock;
 use super::export::{CensusPage, Counted, Exported, Fetched, JobKey};
 use super::extra::Place;
 use super::lookup::{SCAN_BYTES, SCAN_PAGE};
-use super::query::count;
+use super::query::count_as_u64;
 use super::state::{JobNo, JobState, Queue};
 use super::{JobId, PRIORITY_MAX, Standing};
 use crate::limits::tunable_limit::TunableLimit;
@@ -35,14 +35,14 @@ impl Queue {
         let (part, at) = cursor.split_first().unwrap_or((&BY_ID, &[]));
         if *part == READY {
             let skip = at.try_into().map_or(0, u64::from_be_bytes);
-            let page = self.order.ready.ranks_from(usize::try_from(skip).unwrap_or(usize::MAX));
+            let page = self.order.ready.iter_from_rank(usize::try_from(skip).unwrap_or(usize::MAX));
             let ready: Vec<_> = page
                 .take(most)
                 .filter_map(|((rank, _), no)| {
                     Some((PRIORITY_MAX - rank, key_from_id(&self.jobs.get(*no)?.id)))
                 })
                 .collect();
-            let seen = skip.saturating_add(count(most)).to_be_bytes();
+            let seen = skip.saturating_add(count_as_u64(most)).to_be_bytes();
             let next = (ready.len() == most).then(|| [&[READY][..], &seen].concat());
             return CensusPage { ready, next, ..CensusPage::default() };
         }

@@ -142,7 +142,7 @@ fn check_long_delay(what: &str, ms: u64) -> Result<(), Fault> {
     Err(invalid_argument(format!("{what} is {ms} ms"), "the limit is 10 years"))
 }
 
-fn check_instant(at_ms: Option<u64>) -> Result<(), Fault> {
+fn check_absolute_due_time(at_ms: Option<u64>) -> Result<(), Fault> {
     match at_ms {
         Some(at) if at > INSTANT_MAX_MS => Err(invalid_argument(
             format!("{at} ms since 1970 is after the year 9999"),
@@ -158,11 +158,11 @@ fn with_job_id(job: &NewJob, checked: Result<(), Fault>) -> Result<(), Fault> {
         .map_err(|fault| Fault { message: format!("job {}: {}", job.id, fault.message), ..fault })
 }
 
-fn check_short_times(job: &NewJob) -> Result<(), Fault> {
+fn check_basic_delay_and_ttl(job: &NewJob) -> Result<(), Fault> {
     check_delay("the delay", job.delay_ms).and(check_delay("the ttl", job.ttl_ms))
 }
 
-fn check_long_times(job: &NewJob) -> Result<(), Fault> {
+fn check_long_delay_and_ttl(job: &NewJob) -> Result<(), Fault> {
     check_long_delay("the delay", job.delay_ms).and(check_long_delay("the ttl", job.ttl_ms))
 }
 
@@ -255,7 +255,7 @@ fn check_push(push: &Push) -> Result<(), Fault> {
             "remove the options",
         ));
     }
-    check_jobs(push.submissions().map(|one| &one.job), check_short_times)
+    check_jobs(push.submissions().map(|one| &one.job), check_basic_delay_and_ttl)
 }
 
 fn check_ack(Ack { receipts, result, is_late }: &Ack) -> Result<(), Fault> {
@@ -276,12 +276,12 @@ fn check_ack(Ack { receipts, result, is_late }: &Ack) -> Result<(), Fault> {
 fn check_submissions<'a>(
     mut jobs: impl ExactSizeIterator<Item = &'a Submission> + Clone,
 ) -> Result<(), Fault> {
-    check_jobs(jobs.clone().map(|one| &one.job), check_long_times)?;
+    check_jobs(jobs.clone().map(|one| &one.job), check_long_delay_and_ttl)?;
     jobs.try_for_each(|one| with_job_id(&one.job, check_options(one)))
 }
 
 fn check_options(Submission { options, .. }: &Submission) -> Result<(), Fault> {
-    check_instant(options.at_ms)?;
+    check_absolute_due_time(options.at_ms)?;
     check_delay("the time limit", options.timeout_ms)?;
     check_delay("the retention", options.retention_ms.unwrap_or(0))?;
     let Some(history) = &options.history else {
@@ -298,7 +298,7 @@ fn check_change(change: &JobChange) -> Result<(), Fault> {
     match change {
         JobChange::Cancel => Ok(()),
         JobChange::Reschedule { delay_ms, at_ms } => {
-            check_long_delay("the delay", *delay_ms).and(check_instant(*at_ms))
+            check_long_delay("the delay", *delay_ms).and(check_absolute_due_time(*at_ms))
         }
         JobChange::ForceRelease { reason, .. } => check_text("the reason", reason),
     }
@@ -331,7 +331,7 @@ fn check_settings(settings: &Settings) -> Result<(), Fault> {
 fn check_swap(swap: &ScheduleSwap) -> Result<(), Fault> {
     if let Some(new) = &swap.new {
         check_size("the schedule", new.definition.len(), SCHEDULE_BYTES_MAX)?;
-        check_instant(new.next_ms)?;
+        check_absolute_due_time(new.next_ms)?;
     }
     check_submissions(swap.job.iter())
 }

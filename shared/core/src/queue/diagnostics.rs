@@ -2,7 +2,7 @@
 //! `redis/lua/lookup.lua` is the Redis equivalent.
 
 use super::due::Clock;
-use super::query::count;
+use super::query::count_as_u64;
 use super::state::{JobNo, Queue};
 use super::{JobDetails, QueueMemory, Settings, Stats};
 use crate::compat::record::Record;
@@ -46,7 +46,7 @@ pub struct QueueFacts {
     pub died_lately: u64,
     #[record(tag = 1, since = 5)]
     pub memory: QueueMemory,
-    /// Time since the oldest dead letter died; 0 if there is none.
+    /// Time since the oldest dead letter was added, or 0 if there is none.
     #[record(tag = 2, since = 5)]
     pub oldest_dead_ms: u64,
     /// Whether a job that has a group is ready, leased or waiting for a retry.
@@ -64,7 +64,8 @@ impl Queue {
     ) -> QueueFacts {
         let order = &self.order;
         let details = |no: JobNo| Some(self.jobs.get(no)?.details((now, clock), false));
-        let last = order.leases.ranks_from(order.leases.len().saturating_sub(LEASES_INSPECTED_MAX));
+        let last =
+            order.leases.iter_from_rank(order.leases.len().saturating_sub(LEASES_INSPECTED_MAX));
         let mut leases: Vec<_> = last.map(|((_, token, no), ())| (*token, *no)).collect();
         leases.sort_unstable();
         let leased = leases.iter().map(|(_, no)| *no);
@@ -76,7 +77,7 @@ impl Queue {
         let blocked =
             old.filter_map(|job| job.group.as_ref()).find(|it| order.groups.has_waiting(it));
         let blocked_by_retry = || {
-            let groups = order.groups.with_waiting_jobs().take(GROUPS_INSPECTED_MAX);
+            let groups = order.groups.groups_with_waiting_jobs().take(GROUPS_INSPECTED_MAX);
             let holders = groups.filter_map(|group| details(order.groups.first_admitted(group)?));
             let stalled = holders.filter(|job| is_stalled_in_retries(job, threshold));
             stalled.map(|job| (job.view.time_ms, job.group)).max()?.1
@@ -92,8 +93,8 @@ impl Queue {
         QueueFacts {
             stats: self.stats(name, now),
             settings: self.extra.settings,
-            waiting_for_group: count(order.waiting.len()),
-            schedules: count(self.extra.schedules.len()),
+            waiting_for_group: count_as_u64(order.waiting.len()),
+            schedules: count_as_u64(self.extra.schedules.len()),
             warn_after_ms: self.warn_after_ms,
             paused_by: self.paused_by.clone(),
             paused_for_ms: self.paused_ms.map(|since| now.saturating_sub(since)),
@@ -103,7 +104,7 @@ impl Queue {
             group,
             next_due: self.first_delayed(clock).and_then(|(_, no)| details(no)),
             last_dead: order.dead.last().and_then(|((_, no), ())| details(*no)),
-            died_lately: count(order.dead.len() - earlier),
+            died_lately: count_as_u64(order.dead.len() - earlier),
             memory: self.memory(),
             has_groups: order.groups.has_admitted(),
             oldest_dead_ms: order.dead.first().map_or(0, |((at, _), ())| now.saturating_sub(*at)),

@@ -20,13 +20,13 @@ impl Clock {
     /// Converts a stored due time to cluster time.
     pub(super) fn due_ms(self, stored: u64) -> u64 {
         let in_cluster_time = |at: u64| at.saturating_add_signed(self.offset_ms.saturating_neg());
-        instant_of(stored).map_or(stored, in_cluster_time)
+        decode_wall_clock_due_time(stored).map_or(stored, in_cluster_time)
     }
 }
 
 /// Returns the wall-clock instant that a stored due time encodes, or `None` if it is a cluster
 /// time.
-pub(super) const fn instant_of(stored: u64) -> Option<u64> {
+pub(super) const fn decode_wall_clock_due_time(stored: u64) -> Option<u64> {
     stored.checked_sub(INSTANTS)
 }
 
@@ -47,32 +47,37 @@ impl Queue {
         (is_overdue || clock.due_ms(stored) > now).then_some(stored)
     }
 
-    fn first_instant(&self) -> Option<(u64, JobNo)> {
+    fn earliest_wall_clock_job(&self) -> Option<(u64, JobNo)> {
         let delayed = &self.order.delayed;
         delayed.last().filter(|((due, _), ())| *due >= INSTANTS)?;
-        let (first, ()) = delayed.ranks_past(|(due, _)| *due < INSTANTS).next()?;
+        let (first, ()) = delayed.iter_skip_while(|(due, _)| *due < INSTANTS).next()?;
         Some(*first)
     }
 
     pub(super) fn has_instants(&self) -> bool {
-        self.first_instant().is_some()
+        self.earliest_wall_clock_job().is_some()
     }
 
     /// Returns the due time and number of the delayed job that is due first.
     pub(super) fn first_delayed(&self, clock: Clock) -> Option<(u64, JobNo)> {
         let first = self.order.delayed.first().map(|(key, ())| *key)?;
-        let both = std::iter::once(first).chain(self.first_instant());
+        let both = std::iter::once(first).chain(self.earliest_wall_clock_job());
         both.map(|(stored, no)| (clock.due_ms(stored), no)).min()
     }
 
     /// Iterates over the delayed jobs by due time, followed by the jobs that wait for their group.
     /// Skips the first `skip` jobs.
-    pub(super) fn delayed_from(&self, skip: usize, clock: Clock) -> impl Iterator<Item = JobNo> {
+    pub(super) fn delayed_jobs_from_offset(
+        &self,
+        skip: usize,
+        clock: Clock,
+    ) -> impl Iterator<Item = JobNo> {
         let all = &self.order.delayed;
         let delays = all.count_while(|(due, _)| *due < INSTANTS);
         let timed = all.len();
-        let from =
-            move |rank| all.ranks_from(rank).map(move |((due, no), ())| (clock.due_ms(*due), *no));
+        let from = move |rank| {
+            all.iter_from_rank(rank).map(move |((due, no), ())| (clock.due_ms(*due), *no))
+        };
         // Use a binary search to find how many of the skipped jobs have a delay rather than an
         // instant.
         let skipped = skip.min(timed);
@@ -94,7 +99,7 @@ impl Queue {
             (Some(_), _) => by_delay.next(),
             (None, _) => by_instant.next(),
         });
-        let waiting = self.order.waiting.ranks_from(skip - skipped).map(|(no, ())| *no);
+        let waiting = self.order.waiting.iter_from_rank(skip - skipped).map(|(no, ())| *no);
         merged.map(|(_, no)| no).chain(waiting)
     }
 }

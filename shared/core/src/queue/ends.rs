@@ -53,10 +53,10 @@ impl Queue {
     pub(super) fn discard(&mut self, step: &mut Step<'_>, no: JobNo, exit: Exit<'_>) {
         let Some(job) = self.remove(no) else { return };
         self.totals.purged += 1;
-        self.after_exit(step, job, exit);
+        self.handle_job_exit(step, job, exit);
     }
 
-    pub(super) fn after_exit(&mut self, step: &mut Step<'_>, job: Job, exit: Exit<'_>) {
+    pub(super) fn handle_job_exit(&mut self, step: &mut Step<'_>, job: Job, exit: Exit<'_>) {
         let Extra { group, place, retention_ms, successor, generation, is_superseded, .. } =
             job.extra.map(|extra| *extra).unwrap_or_default();
         if let Some(group) = group.filter(|_| place == Place::Admitted) {
@@ -196,7 +196,8 @@ impl Queue {
         Some(end)
     }
 
-    /// Removes the earliest final state if its retention has ended. Returns whether it had.
+    /// Removes the earliest final state if its retention has ended. Returns whether one was
+    /// removed.
     pub(super) fn expire_final_state(&mut self, step: &mut Step<'_>) -> bool {
         let first = self.order.ends.first().filter(|(until, _)| *until <= step.now_ms).copied();
         first.map(|(_, bits)| self.remove_final_state(bits)).is_some()

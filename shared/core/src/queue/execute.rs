@@ -77,7 +77,7 @@ impl Queue {
                 self.settle(step, receipts, |queue, step, r| queue.extend(step, r, *lease_ms))
             }
             Command::Progress { receipt, text } => {
-                Outcome::Settled(vec![self.progress(step, receipt, text)])
+                Outcome::Settled(vec![self.record_progress(step, receipt, text)])
             }
             Command::ChangeJob { id, change } => self.change_job(step, id, change),
             Command::Pause { reason } => self.pause(step, reason, None),

@@ -87,7 +87,7 @@ pub struct Fetched {
 }
 
 /// Lists all jobs of a queue. Send each [`query`](Self::query) and pass its result to
-/// [`read`](Self::read), until `query` returns `None`.
+/// [`add_page`](Self::add_page), until `query` returns `None`.
 #[derive(Debug)]
 pub struct Census {
     queue: Name,
@@ -120,7 +120,7 @@ impl Census {
     ///
     /// # Errors
     /// Returns `Conflict` if dead letters were redriven during every pass.
-    pub fn read(&mut self, page: CensusPage) -> Result<(), Fault> {
+    pub fn add_page(&mut self, page: CensusPage) -> Result<(), Fault> {
         for mut job in page.jobs {
             self.jobs.insert(JobKey(std::mem::take(&mut job.key.0)), (job, None));
         }
@@ -215,7 +215,7 @@ impl Exported {
     ///
     /// `elapsed_ms` is the time since the first page was fetched. Delays and TTLs are measured from
     /// that moment; otherwise jobs on later pages would have shorter delays and run first.
-    /// `is_limited` is whether the queue has a group limit.
+    /// `is_prefix_limited` is whether the queue has a group limit.
     pub fn into_item(mut self, elapsed_ms: u64, is_limited: bool) -> PushItem {
         if self.has_expired() {
             let view = &mut self.details.view;

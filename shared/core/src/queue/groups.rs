@@ -49,19 +49,20 @@ fn sort_key(limit: Option<u32>, (rank, no): Ticket) -> ((bool, u8), JobNo) {
 struct GroupIndex(RankMap<(Name, Ticket), ()>);
 
 impl GroupIndex {
-    fn count(&self, group: &Name, from: Ticket, to: Ticket) -> usize {
+    fn count_in_range(&self, group: &Name, from: Ticket, to: Ticket) -> usize {
         let before = |ticket| move |(of, other): &(Name, Ticket)| (of, *other) < (group, ticket);
         self.0.count_between(before(from), before(to))
     }
 
     fn len(&self, group: &Name) -> usize {
-        self.count(group, (0, 0), (u8::MAX, 0))
+        self.count_in_range(group, (0, 0), (u8::MAX, 0))
     }
 
     /// Iterates over the first job of each rank in `group`.
     fn first_of_each_rank<'a>(&'a self, group: &'a Name) -> impl Iterator<Item = Ticket> + 'a {
         let from = move |least: u8| {
-            let mut rest = self.0.ranks_past(move |(of, (rank, _))| (of, *rank) < (group, least));
+            let mut rest =
+                self.0.iter_skip_while(move |(of, (rank, _))| (of, *rank) < (group, least));
             rest.next().filter(|((of, _), ())| of == group).map(|((_, ticket), ())| *ticket)
         };
         std::iter::successors(from(0), move |(rank, _)| from(rank.checked_add(1)?))
@@ -81,7 +82,7 @@ impl GroupIndex {
                 Ordering::Equal if first.1 < no => no,
                 Ordering::Equal | Ordering::Greater => return 0,
             };
-            self.count(group, first, (first.0, end))
+            self.count_in_range(group, first, (first.0, end))
         };
         self.first_of_each_rank(group).map(of_rank).sum()
     }
@@ -116,7 +117,7 @@ impl Job {
 }
 
 impl Groups {
-    pub(super) fn enter(&mut self, no: JobNo, job: &Job) {
+    pub(super) fn index_job(&mut self, no: JobNo, job: &Job) {
         match (job.group(), &job.state) {
             (Some((group, Place::Admitted)), JobState::Leased { .. }) => self.add_lease(group),
             (Some((group, Place::Admitted)), _) => {
@@ -130,7 +131,7 @@ impl Groups {
         }
     }
 
-    pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
+    pub(super) fn unindex_job(&mut self, no: JobNo, job: &Job) {
         match (job.group(), &job.state) {
             (Some((group, Place::Admitted)), JobState::Leased { .. }) => self.end_lease(group),
             (Some((group, Place::Admitted)), _) => {
@@ -190,13 +191,13 @@ impl Groups {
     }
 
     /// Iterates over the groups that have waiting jobs.
-    pub(super) fn with_waiting_jobs(&self) -> impl Iterator<Item = &Name> {
+    pub(super) fn groups_with_waiting_jobs(&self) -> impl Iterator<Item = &Name> {
         std::iter::successors(self.group_after(None), |group| self.group_after(Some(group)))
     }
 
     /// Returns the next group after `after` that has waiting jobs.
     fn group_after(&self, after: Option<&Name>) -> Option<&Name> {
-        let first = self.waiting.0.ranks_past(move |(of, _)| Some(of) <= after).next();
+        let first = self.waiting.0.iter_skip_while(move |(of, _)| Some(of) <= after).next();
         first.map(|((group, _), ())| group)
     }
 }
@@ -386,8 +387,9 @@ impl Queue {
         }
     }
 
-    /// Frees the slot of the earliest purged lease if it has expired. Returns whether it had.
-    pub(super) fn end_purged_lease(&mut self, step: &mut Step<'_>) -> bool {
+    /// Frees the slot of the earliest purged lease if it has expired. Returns whether a slot was
+    /// freed.
+    pub(super) fn expire_next_purged_lease(&mut self, step: &mut Step<'_>) -> bool {
         let first =
             self.order.groups.earliest_purged_lease().filter(|(until, _)| *until <= step.now_ms);
         first.map(|(_, token)| self.free_slot_of_purged_lease(step, token)).is_some()

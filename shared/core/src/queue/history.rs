@@ -17,7 +17,8 @@ const PAUSE_MS: u64 = 5_000;
 /// The pause after a sample is this multiple of the time that the sample took, which keeps the load
 /// low with many queues.
 const PAUSE_FACTOR: u64 = 20;
-/// Caps that pause, per queue, because a sample may also be slow from waiting for an election.
+/// Limits the pause between samples to this many milliseconds per queue, because a sample may also
+/// be slow from waiting for an election.
 const PAUSE_PER_QUEUE_MS: u64 = 5;
 
 /// Returns how long to wait after a sample that covered `queues` queues and took `took_ms`.
@@ -88,7 +89,7 @@ pub struct Point {
 
 impl Selection<'_> {
     /// Returns the selected items of `all`, which must be sorted by name.
-    pub fn among<T>(self, all: &[T], name: fn(&T) -> &Name) -> Vec<&T> {
+    pub fn select_from<T>(self, all: &[T], name: fn(&T) -> &Name) -> Vec<&T> {
         match self {
             Self::One(one) => {
                 let at = all.binary_search_by(|item| name(item).cmp(one)).ok();
@@ -156,14 +157,14 @@ impl StatsHistory {
     }
 
     /// Records that a sample has failed.
-    pub const fn miss(&mut self) {
+    pub const fn record_failed_sample(&mut self) {
         self.has_gap = true;
     }
 
     /// Returns the selected queues' counts for each interval that ended within the last `span_ms`,
     /// oldest first.
     pub fn points(&self, of: Selection<'_>, now_ms: u64, span_ms: u64) -> Vec<Point> {
-        let queues = of.among(&self.queues, |stats| &stats.queue);
+        let queues = of.select_from(&self.queues, |stats| &stats.queue);
         let mut ready: u64 = queues.iter().map(|stats| stats.ready).sum();
         let mut points = Vec::new();
         for step in &self.steps {
@@ -174,7 +175,7 @@ impl StatsHistory {
             }
             let mut point = Point { ago_ms, length_ms, pushed: 0, done: 0, failed: 0, ready };
             let mut grown = 0;
-            for (_, change) in of.among(&step.changes, |(name, _)| name) {
+            for (_, change) in of.select_from(&step.changes, |(name, _)| name) {
                 point.pushed += u64::from(change.pushed);
                 point.done += u64::from(change.done);
                 point.failed += u64::from(change.failed);
@@ -234,7 +235,7 @@ mod tests {
         let mut history = StatsHistory::default();
         history.add(0, vec![queue("a", 0, 0)]);
         history.add(10, vec![queue("a", 1, 0)]);
-        history.miss();
+        history.record_failed_sample();
         history.add(50, vec![queue("a", 9, 0)]);
         history.add(60, vec![queue("a", 9, 2)]);
         assert_eq!(point_rows(&history, ALL), [[50, 1, 0, 1], [0, 0, 2, 7]]);

@@ -14,8 +14,8 @@ pub const ID_MAX: usize = 128;
 /// Id of a job: 1 to 128 bytes of UTF-8 without control characters or white space.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId {
-    /// The first eight bytes, padded with zeros, so that they sort like the text. A search among a
-    /// million ids compares these, and avoids loading each text from memory.
+    /// The first eight bytes of the id, padded with zeros so that they sort like its text. A search
+    /// among a million ids compares these, and avoids loading each text from memory.
     head: u64,
     /// The text is shared, because a queue stores each id in several indexes.
     text: Arc<str>,

@@ -12,7 +12,7 @@ use super::id::JobId;
 use super::job_state::JobState;
 use super::{Backoff, NewJob};
 use crate::compat::record::{self, OptionalFields, TaggedFields};
-use crate::limits::memory::{SHARED, allocated};
+use crate::limits::memory::{SHARED, allocation_size};
 use crate::protocol::name::Name;
 
 /// Bytes that a job uses in the tree and in the id and state indexes.
@@ -113,7 +113,7 @@ pub(super) enum SettleKind {
 }
 
 fn string_memory(text: &str) -> u64 {
-    allocated(text.len())
+    allocation_size(text.len())
 }
 
 /// Returns the bytes of memory that a job's headers use.
@@ -147,10 +147,10 @@ impl Job {
         let RareFields { headers, backoff, ttl_ms, .. } = &*self.rare;
         let shared = [self.id.as_str().len(), self.payload.len()];
         let mut size =
-            BASE_BYTES + shared.map(|bytes| allocated(SHARED + bytes)).iter().sum::<u64>();
+            BASE_BYTES + shared.map(|bytes| allocation_size(SHARED + bytes)).iter().sum::<u64>();
         size += headers_memory(headers) + if *ttl_ms > 0 { EXPIRY_BYTES } else { 0 };
         size += self.extra.as_deref().map_or(0, Extra::memory) - self.trimmable_progress_bytes();
-        let rare = allocated(size_of::<RareFields>());
+        let rare = allocation_size(size_of::<RareFields>());
         let has_rare_fields = !headers.is_empty() || *ttl_ms > 0 || *backoff != DEFAULTS.backoff;
         let pushed = size + if has_rare_fields { rare } else { 0 };
         pushed.max((size + rare + ERROR_LIST_BYTES) * 3 / 4)
@@ -171,7 +171,7 @@ impl Extra {
         let group = self.group.as_ref().map_or(0, |name| name.as_str().len());
         let successor = self.successor.as_ref().map_or(0, |next| next.size() + 256);
         OPTIONS_BYTES
-            + [size_of::<Self>(), group, successor].map(allocated).iter().sum::<u64>()
+            + [size_of::<Self>(), group, successor].map(allocation_size).iter().sum::<u64>()
             + self.successor.as_ref().map_or(0, |next| headers_memory(&next.job.headers))
             + self.progress.as_deref().map_or(0, string_memory)
     }

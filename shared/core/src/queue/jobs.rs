@@ -99,7 +99,7 @@ impl Jobs {
     }
 
     /// Returns the highest job number.
-    pub(super) fn last(&self) -> Option<JobNo> {
+    pub(super) fn highest_job_number(&self) -> Option<JobNo> {
         let last = |jobs: &Tree<JobNo, Job, Job>| jobs.last_key_value().map(|(no, _)| *no);
         last(&self.live).max(last(&self.dead))
     }

@@ -16,11 +16,12 @@ pub(super) struct JobsMemory {
     pub(super) texts: SharedTexts,
     /// The jobs whose errors can be shortened, and the memory that this would free.
     pub(super) long_errors: Selection<JobNo>,
-    /// The jobs that still have the progress of a delivery that has ended.
+    /// The jobs that still store a progress report from a delivery that has ended.
     pub(super) old_progress: Selection<JobNo>,
-    /// The dead letters that have expired, by the time of their death.
+    /// The dead letters whose TTL expired, ordered by when they became dead letters.
     pub(super) expired: Selection<(u64, JobNo)>,
-    /// The dead letters that were dropped, by the time of their death.
+    /// The dead letters that were dropped from a full queue, ordered by when they became dead
+    /// letters.
     pub(super) dropped: Selection<(u64, JobNo)>,
 }
 

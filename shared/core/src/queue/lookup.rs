@@ -1,9 +1,9 @@
 //! The queries that return the full details of jobs and queues.
 
-use super::due::{Clock, instant_of};
+use super::due::{Clock, decode_wall_clock_due_time};
 use super::ends::generation_key;
 use super::extra::{Extra, StoredEnd};
-use super::query::count;
+use super::query::count_as_u64;
 use super::state::{Job, JobState, Queue};
 use super::{
     BATCH_BYTES_MAX, Fence, JobDetails, JobEnd, JobId, JobLookup, QueryResult, QueueDetails, State,
@@ -12,7 +12,8 @@ use super::{
 
 /// Maximum number of jobs on one page of a scan.
 pub(super) const SCAN_PAGE: usize = 250;
-/// A page ends with the job that takes it to this many bytes, so that the page fits into a frame.
+/// Soft size limit of a scan page, chosen so that the page fits into a frame. The job that reaches
+/// it is the last on the page.
 pub(super) const SCAN_BYTES: usize = BATCH_BYTES_MAX / 3;
 
 impl Queue {
@@ -73,8 +74,11 @@ impl Queue {
                 break;
             }
         }
-        let seen = skip.saturating_add(count(items.len()));
-        QueryResult::Scan { items, next: (seen < count(all)).then(|| seen.to_be_bytes().to_vec()) }
+        let seen = skip.saturating_add(count_as_u64(items.len()));
+        QueryResult::Scan {
+            items,
+            next: (seen < count_as_u64(all)).then(|| seen.to_be_bytes().to_vec()),
+        }
     }
 
     pub(super) fn successor(&self, id: &JobId) -> Option<Box<Submission>> {
@@ -85,8 +89,8 @@ impl Queue {
         let fence = |(name, token): (&Option<_>, &u64)| Fence { name: name.clone(), token: *token };
         QueueDetails {
             settings: self.extra.settings,
-            waiting_for_group: count(self.order.waiting.len()),
-            schedules: count(self.extra.schedules.len()),
+            waiting_for_group: count_as_u64(self.order.waiting.len()),
+            schedules: count_as_u64(self.extra.schedules.len()),
             fences: self.extra.fences.iter().map(fence).collect(),
         }
     }
@@ -125,7 +129,7 @@ impl Job {
         }
         let (token, at_ms) = match self.state {
             JobState::Leased { token, .. } => (Some(token), None),
-            JobState::Delayed { due_ms, .. } => (None, instant_of(due_ms)),
+            JobState::Delayed { due_ms, .. } => (None, decode_wall_clock_due_time(due_ms)),
             JobState::Ready { .. } | JobState::Waiting | JobState::Dead { .. } => (None, None),
         };
         let Extra { group, timeout_ms, retention_ms, progress, is_cancelled, successor, .. } =

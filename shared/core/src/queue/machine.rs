@@ -16,9 +16,11 @@ use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
 
-/// How many jobs one log entry may process on the side, because they are due or because their groups
-/// have room. After that, a command processes about as many as it names, and leaves the rest to
-/// later entries.
+/// Maximum number of jobs that one log entry processes as background work, because they are due or
+/// their groups have free slots.
+///
+/// Once this budget is used up, a command processes only about as many jobs as it refers to, and
+/// leaves the rest to later entries.
 const ENTRY_BUDGET: usize = 10_000;
 
 /// A command for a queue.
@@ -80,8 +82,8 @@ pub struct QueueMachine {
     pub(super) queues: BTreeMap<Name, Queue>,
     pub(super) now_ms: u64,
     pub(super) index: u64,
-    /// The last token over all queues, so that a queue that is deleted and created again does not
-    /// reuse tokens.
+    /// The last token issued by any queue. The counter is shared, so that a queue that is deleted
+    /// and created again does not reuse tokens.
     pub(super) token: u64,
     /// The next time at which each queue has work to do without a command.
     pub(super) due: Deadlines,
@@ -129,8 +131,8 @@ struct Entry {
     budget: usize,
     /// The number of commands, each of which uses or removes at most one spare queue.
     commands: usize,
-    /// The spare queues that the entry may need, least recently used first. They are listed when it
-    /// needs the first one.
+    /// The queues that hold only counters and may be evicted to make room for new queues, least
+    /// recently used first. The list is built on first use.
     spare_queues: Option<BTreeSet<(u64, Name)>>,
 }
 
@@ -192,7 +194,7 @@ impl QueueMachine {
     }
 
     /// Raises the token counter to at least the base of `origin`. This is idempotent.
-    pub fn begin(&mut self, origin: Origin) {
+    pub fn raise_token_to_origin(&mut self, origin: Origin) {
         self.token = self.token.max(origin.base);
     }
 
@@ -216,7 +218,7 @@ impl QueueMachine {
     }
 
     /// Returns the approximate size of a snapshot, in bytes.
-    pub fn weight(&self) -> u64 {
+    pub fn estimated_snapshot_bytes(&self) -> u64 {
         let of = |queue: &Queue| {
             let known = queue.jobs.len() * 150 + queue.done.len() * 40 + queue.pops.len() * 50;
             let known = known + queue.extra.ends.len() * 40 + queue.extra.schedules.len() * 300;
@@ -234,7 +236,7 @@ impl QueueMachine {
 
     /// Returns when the earliest schedule of any queue must be processed, in milliseconds since
     /// 1970.
-    pub fn next_alarm(&self) -> Option<u64> {
+    pub fn next_schedule_due_ms(&self) -> Option<u64> {
         self.alarms().next().map(|(at, _)| at)
     }
 
@@ -254,7 +256,7 @@ impl QueueMachine {
         self.clock.offset_ms
     }
 
-    /// Applies one log entry. Time never goes backwards, whatever `at` says.
+    /// Applies one log entry. The machine's time never decreases, even if `at` has an earlier time.
     pub fn apply(&mut self, at: LogPosition, batch: &Batch) -> Applied {
         self.now_ms = self.now_ms.max(at.t_ms);
         self.index = at.index;
@@ -262,7 +264,7 @@ impl QueueMachine {
             if self.format.has(Rule::QueueEntryBudget) { ENTRY_BUDGET } else { usize::MAX };
         let commands = batch.requests.len();
         let mut entry = Entry { applied: Applied::default(), budget, commands, spare_queues: None };
-        let forgotten = self.answers.forget(self.now_ms);
+        let forgotten = self.answers.remove_expired_slices(self.now_ms);
         entry.applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
         self.sweep_due(&mut entry);
         for request in &batch.requests {
@@ -286,7 +288,7 @@ impl QueueMachine {
             (Some(Outcome::Pushed(before)), Command::Enqueue(push)) => {
                 let outcome = self.push_remaining_jobs(queue, push, before.clone(), entry);
                 if outcome == Outcome::Pushed(before) {
-                    // A stored reply expires on schedule, however often it is repeated.
+                    // Replaying a cached reply does not extend its lifetime.
                     return outcome;
                 }
                 outcome
@@ -294,7 +296,7 @@ impl QueueMachine {
             (Some(known), _) => return known,
             (None, command) => self.execute_command(queue, command, entry),
         };
-        self.answers.keep(self.now_ms, *key, &outcome, self.format);
+        self.answers.insert_if_effective(self.now_ms, *key, &outcome, self.format);
         outcome
     }
 
@@ -322,8 +324,8 @@ impl QueueMachine {
     fn sweep_due(&mut self, entry: &mut Entry) {
         let mut left = SWEEP_MAX.get();
         if self.format.has(Rule::FairSweep) {
-            // Each queue gets its share, even if another one has more to do than fits into an
-            // entry.
+            // Divide the sweep limit evenly, so that a queue with more due work than fits into one
+            // entry cannot starve the others.
             let due = self.due.by_time.iter().take_while(|(due, _)| *due <= self.now_ms);
             let names: Vec<Name> = due.take(left).map(|(_, name)| name.clone()).collect();
             let part = left / names.len().max(1);

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::QueueMachine;
-use super::query::count;
+use super::query::count_as_u64;
 use super::state::{Indexes, Queue};
 use crate::compat::format::Rule;
 use crate::compat::record::Record;
-use crate::limits::memory::{LargestUse, mib, records_size};
+use crate::limits::memory::{LargestUse, bytes_to_mib, records_size};
 use crate::protocol::name::Name;
 use crate::text::{dsctl_command, shell_word};
 
@@ -57,7 +57,7 @@ pub struct QueueMemory {
     /// Number of dead letters that may be deleted to free memory. For Redis, an upper bound.
     #[record(tag = 2, since = 6)]
     pub deletable_count: u64,
-    /// The memory of those dead letters.
+    /// The bytes used by the dead letters that may be deleted to free memory.
     #[record(tag = 3, since = 6)]
     pub deletable_bytes: u64,
     /// Number of dead letters that were deleted to free memory.
@@ -145,7 +145,10 @@ pub fn find_largest_memory_use<'a>(
                 .to_owned(),
         )
     };
-    Some(LargestUse { what: format!("the {part} of queue {queue} take {} MiB", mib(size)), fix })
+    Some(LargestUse {
+        what: format!("the {part} of queue {queue} take {} MiB", bytes_to_mib(size)),
+        fix,
+    })
 }
 
 /// The memory of one queue or of all, as [`Budget`](super::Budget) needs it.
@@ -154,9 +157,9 @@ pub(super) struct Charge {
     pub(super) bytes: Footprint,
     /// The part of the jobs and dead letters that is [shared texts](super::texts).
     pub(super) texts: u64,
-    /// The part of the dead letters that may be deleted.
+    /// The bytes used by dead letters that may be deleted to free memory.
     pub(super) deletable: u64,
-    /// The part of the history that is the progress of ended deliveries.
+    /// The bytes of job history that hold progress reports from deliveries that have ended.
     progress: u64,
 }
 
@@ -179,7 +182,7 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Records the charge of a queue, or its deletion.
+    /// Records the memory usage of a queue. `None` means that the queue was deleted.
     pub(super) fn update(&mut self, name: &Name, charge: Option<Charge>) {
         let before = match (self.queues.get_mut(name), charge) {
             (Some(known), Some(charge)) => Some(std::mem::replace(known, charge)),
@@ -208,8 +211,8 @@ impl Queue {
                 errors: live.trimmable() + letters.trimmable(),
                 other: done_memory + schedule_memory + records,
             },
-            result_count: count(self.extra.ends.len()),
-            long_error_count: count(live.trimmable_count() + letters.trimmable_count()),
+            result_count: count_as_u64(self.extra.ends.len()),
+            long_error_count: count_as_u64(live.trimmable_count() + letters.trimmable_count()),
             discarded: self.discarded,
             deletes_dead_letters: self.deletes_dead_letters,
             deletable_count,
@@ -247,9 +250,9 @@ impl QueueMachine {
         Charge { bytes: self.footprint(), ..self.ledger.total }
     }
 
-    /// Returns the part of a charge that nodes can free in the active format: history, and dead
-    /// letters.
-    pub(super) fn freeable(&self, charge: Charge) -> (u64, u64) {
+    /// Returns how many bytes of `charge` nodes can free in the active format, as a pair of job
+    /// history bytes and dead letter bytes.
+    pub(super) fn freeable_bytes(&self, charge: Charge) -> (u64, u64) {
         let since = |rule, bytes| if self.format.has(rule) { bytes } else { 0 };
         (
             since(Rule::TrimHistory, charge.bytes.history() - charge.progress)
@@ -260,7 +263,7 @@ impl QueueMachine {
 
     /// Returns the memory that nodes free by themselves before they refuse a push.
     pub fn trimmable_memory(&self) -> u64 {
-        let (history, dead_letters) = self.freeable(self.total_charge());
+        let (history, dead_letters) = self.freeable_bytes(self.total_charge());
         history + dead_letters
     }
 
@@ -268,7 +271,7 @@ impl QueueMachine {
     #[doc(hidden)]
     pub fn largest_memory_use(&self) -> Option<LargestUse> {
         let kept = self.ledger.queues.iter().map(|(name, charge)| {
-            let dead_letters = charge.bytes.dead_letters - self.freeable(*charge).1;
+            let dead_letters = charge.bytes.dead_letters - self.freeable_bytes(*charge).1;
             (name, Footprint { dead_letters, ..charge.bytes })
         });
         find_largest_memory_use(kept, self.format.has(Rule::TrimHistory))

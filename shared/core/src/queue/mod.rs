@@ -236,7 +236,8 @@ pub const PEEK_BYTES: usize = 4_096;
 pub const DEAD_MAX: usize = 100_000;
 /// Maximum age of a dead letter: 180 days. Since format 2.
 pub const DEAD_MS: u64 = 180 * DAY_MS;
-/// Maximum number of leases, delays and lifetimes of one queue that are processed before a command.
+/// Maximum number of expired leases, delays and TTLs that a queue processes before it executes a
+/// command.
 pub static SWEEP_MAX: TunableLimit = TunableLimit::new("queue: sweep", 1, 1_000);
 /// Maximum number of queues.
 pub const QUEUES_MAX: usize = 10_000;

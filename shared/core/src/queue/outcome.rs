@@ -218,7 +218,7 @@ pub struct Popped {
     pub jobs: Vec<Delivery>,
     /// The reason of the pause, if the queue is paused and nothing was delivered.
     pub paused: Option<String>,
-    /// If there are no jobs: milliseconds until another pop may get some without a new push.
+    /// If no job was delivered, the milliseconds until another pop may get one without a new push.
     pub next_ms: Option<u64>,
 }
 

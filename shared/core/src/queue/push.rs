@@ -1,4 +1,4 @@
-//! Push: adds a job, detects duplicates, or refuses it.
+//! Executes pushes. Each job is added, reported as a duplicate, or refused.
 
 use std::sync::Arc;
 
@@ -244,7 +244,7 @@ impl Queue {
         }
         let ready = &self.order.ready;
         let first = ready.last().and_then(|((lowest, _), _)| {
-            let (_, no) = ready.ranks_past(|(rank, _)| rank < lowest).next()?;
+            let (_, no) = ready.iter_skip_while(|(rank, _)| rank < lowest).next()?;
             Some((self.jobs.get(*no)?.priority, *no))
         });
         let waiting = self

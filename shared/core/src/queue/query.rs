@@ -15,7 +15,7 @@ pub(crate) const QUEUES_PAGE: u32 = 1_000;
 /// Maximum number of jobs on one page, chosen so that their payload prefixes fit into a frame.
 pub(crate) const JOBS_PAGE: u32 = 100;
 
-pub(super) fn count(len: usize) -> u64 {
+pub(super) fn count_as_u64(len: usize) -> u64 {
     u64::try_from(len).unwrap_or(u64::MAX)
 }
 
@@ -113,10 +113,10 @@ impl Queue {
         let order = &self.order;
         Stats {
             queue: name.clone(),
-            ready: count(order.ready.len()),
-            delayed: count(order.delayed.len() + order.waiting.len()),
-            leased: count(order.leases.len()),
-            dead: count(order.dead.len()),
+            ready: count_as_u64(order.ready.len()),
+            delayed: count_as_u64(order.delayed.len() + order.waiting.len()),
+            leased: count_as_u64(order.leases.len()),
+            dead: count_as_u64(order.dead.len()),
             oldest_ms: self.oldest_ready_push_ms().map(|pushed| now.saturating_sub(pushed)),
             bytes: order.bytes(),
             paused: self.paused.clone(),
@@ -133,7 +133,7 @@ impl Queue {
         while let Some(((found, _), no)) = first {
             let pushed = self.jobs.get(*no).map(|job| job.pushed_ms);
             oldest = [oldest, pushed].into_iter().flatten().min();
-            first = ready.ranks_past(|(rank, _)| rank <= found).next();
+            first = ready.iter_skip_while(|(rank, _)| rank <= found).next();
         }
         oldest
     }
@@ -149,19 +149,19 @@ impl Queue {
         let order = &self.order;
         match state {
             State::Ready => {
-                let page = order.ready.ranks_from(skip).take(limit).map(|(_, no)| *no);
+                let page = order.ready.iter_from_rank(skip).take(limit).map(|(_, no)| *no);
                 (page.collect(), order.ready.len())
             }
             State::Delayed => {
                 let all = order.delayed.len() + order.waiting.len();
-                (self.delayed_from(skip, clock).take(limit).collect(), all)
+                (self.delayed_jobs_from_offset(skip, clock).take(limit).collect(), all)
             }
             State::Leased => {
-                let page = order.leases.ranks_from(skip).take(limit).map(|((.., no), ())| *no);
+                let page = order.leases.iter_from_rank(skip).take(limit).map(|((.., no), ())| *no);
                 (page.collect(), order.leases.len())
             }
             State::Dead => {
-                let page = order.dead.ranks_from(skip).take(limit).map(|((_, no), ())| *no);
+                let page = order.dead.iter_from_rank(skip).take(limit).map(|((_, no), ())| *no);
                 (page.collect(), order.dead.len())
             }
             State::Done => (Vec::new(), 0),

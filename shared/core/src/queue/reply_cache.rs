@@ -8,7 +8,7 @@ use super::job::headers_memory;
 use super::{Delivery, Outcome, Pushed};
 use crate::collections::tree::Tree;
 use crate::compat::format::{Format, Rule};
-use crate::limits::memory::allocated;
+use crate::limits::memory::allocation_size;
 
 /// A reply is cached until the end of the following time slice, which is 8 to 16 s. By then,
 /// clients have given up, or were told that the outcome is unknown.
@@ -36,12 +36,14 @@ impl From<BTreeMap<u64, Slice>> for ReplyCache {
 fn memory(outcome: &Outcome) -> u64 {
     let of_job = |job: &Delivery| {
         let error = job.last_error.as_ref().map_or(0, String::len);
-        256 + allocated(job.payload.len()) + headers_memory(&job.headers) + allocated(error)
+        256 + allocation_size(job.payload.len())
+            + headers_memory(&job.headers)
+            + allocation_size(error)
     };
     if let Outcome::Popped(popped) = outcome {
         160 + popped.jobs.iter().map(of_job).sum::<u64>()
     } else if let Outcome::Pushed(jobs) = outcome {
-        160 + allocated(size_of_val(jobs.as_slice()))
+        160 + allocation_size(size_of_val(jobs.as_slice()))
     } else {
         160
     }
@@ -53,7 +55,7 @@ pub(super) type Slice = Tree<u128, (u64, Outcome)>;
 impl ReplyCache {
     /// Removes and returns the expired time slices. In a busy cluster, they hold hundreds of
     /// thousands of replies.
-    pub(super) fn forget(&mut self, now: u64) -> impl Iterator<Item = Slice> {
+    pub(super) fn remove_expired_slices(&mut self, now: u64) -> impl Iterator<Item = Slice> {
         let first = (now / SLICE_MS).saturating_sub(1);
         self.memory.retain(|slice, _| *slice >= first);
         let kept = self.slices.split_off(&first);
@@ -84,7 +86,13 @@ impl ReplyCache {
     }
 
     /// Caches a reply if the command had an effect. Otherwise executing it again does no harm.
-    pub(super) fn keep(&mut self, now: u64, key: u128, outcome: &Outcome, format: Format) {
+    pub(super) fn insert_if_effective(
+        &mut self,
+        now: u64,
+        key: u128,
+        outcome: &Outcome,
+        format: Format,
+    ) {
         let has_effect = match outcome {
             Outcome::Pushed(jobs) => jobs.iter().any(Pushed::is_accepted),
             Outcome::Awaited { pushed, .. } => pushed.is_accepted(),
@@ -101,8 +109,9 @@ impl ReplyCache {
         }
     }
 
-    /// Adjusts the times so that every answer keeps its age when the clock changes.
-    pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
+    /// Shifts the timestamps of the cached replies, so that each keeps its age when the clock
+    /// changes.
+    pub(super) fn shift_timestamps(&mut self, moved: impl Fn(u64) -> u64) {
         let all = std::mem::take(self).slices;
         for (key, (at, outcome)) in all.into_values().flatten() {
             self.insert(key, moved(at), outcome);

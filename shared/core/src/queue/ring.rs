@@ -19,7 +19,7 @@ use super::PARTITIONS;
 use crate::collections::vec_map::VecMap;
 use crate::protocol::name::Name;
 
-/// How many percent more partitions than the average a node may have.
+/// The percentage by which a node's partition count may exceed the average.
 const SLACK_PERCENT: usize = 5;
 
 /// The node in charge of each partition.
@@ -30,7 +30,7 @@ pub struct Assignment {
 
 impl Assignment {
     /// Assigns all partitions to these nodes. Without nodes, nothing is assigned.
-    pub fn of(nodes: &BTreeSet<Name>) -> Self {
+    pub fn for_nodes(nodes: &BTreeSet<Name>) -> Self {
         let partitions = usize::from(PARTITIONS);
         if nodes.is_empty() {
             return Self::default();
@@ -38,7 +38,9 @@ impl Assignment {
         let cap = (partitions * (100 + SLACK_PERCENT)).div_ceil(nodes.len() * 100);
         let mut pairs: Vec<(u64, u8, &Name)> = nodes
             .iter()
-            .flat_map(|node| (0..=u8::MAX).map(move |part| (weight(node, part), part, node)))
+            .flat_map(|node| {
+                (0..=u8::MAX).map(move |part| (rendezvous_weight(node, part), part, node))
+            })
             .collect();
         pairs.sort_unstable_by(|a, b| b.cmp(a));
         let mut owners: VecMap<u8, Name> = VecMap::new();
@@ -59,13 +61,13 @@ impl Assignment {
     }
 
     /// Returns the number of partitions that a node is in charge of.
-    pub fn load(&self, node: &Name) -> u16 {
+    pub fn partition_count(&self, node: &Name) -> u16 {
         let count = self.owners.values().filter(|owner| *owner == node).count();
         u16::try_from(count).unwrap_or(u16::MAX)
     }
 }
 
-fn weight(node: &Name, partition: u8) -> u64 {
+fn rendezvous_weight(node: &Name, partition: u8) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(node.as_str().as_bytes(), u64::from(partition))
 }
 
@@ -95,7 +97,7 @@ impl Heartbeat {
     ///
     /// That process has a different incarnation and a different address. A heartbeat with the same
     /// address must come from an earlier process that has ended, because only one can listen there.
-    pub fn forbids(&self, node: &Name, incarnation: u64, address: &str) -> bool {
+    pub fn is_name_conflict(&self, node: &Name, incarnation: u64, address: &str) -> bool {
         let other = self.incarnation != incarnation && self.address != address;
         self.node == *node && other && self.is_live()
     }
@@ -113,21 +115,25 @@ mod tests {
     fn every_partition_has_an_owner_and_none_has_more_than_its_share() {
         for count in 1..=40 {
             let nodes = nodes(count);
-            let all = Assignment::of(&nodes);
+            let all = Assignment::for_nodes(&nodes);
             assert_eq!(all.owners.len(), 256, "{count}");
             let cap = (256 * 105_usize).div_ceil(count * 100);
             for node in &nodes {
-                assert!(usize::from(all.load(node)) <= cap, "{count}: {}", all.load(node));
+                assert!(
+                    usize::from(all.partition_count(node)) <= cap,
+                    "{count}: {}",
+                    all.partition_count(node)
+                );
             }
         }
-        assert_eq!(Assignment::of(&BTreeSet::new()), Assignment::default());
+        assert_eq!(Assignment::for_nodes(&BTreeSet::new()), Assignment::default());
     }
 
     #[test]
     fn adding_a_node_moves_few_partitions_beyond_its_own_share() {
         for count in 2..=12 {
-            let fewer = Assignment::of(&nodes(count));
-            let more = Assignment::of(&nodes(count + 1));
+            let fewer = Assignment::for_nodes(&nodes(count));
+            let more = Assignment::for_nodes(&nodes(count + 1));
             let moved = (0..=u8::MAX).filter(|p| fewer.owner(*p) != more.owner(*p)).count();
             let needed = 256 / (count + 1);
             assert!(moved <= needed * 2 + 8, "{count}: {moved} moved, {needed} needed");
@@ -137,11 +143,11 @@ mod tests {
     /// The assignment must never change, because nodes of different versions must agree on it.
     #[test]
     fn partition_assignment_matches_golden_values() {
-        let three = Assignment::of(&nodes(3));
+        let three = Assignment::for_nodes(&nodes(3));
         let text: String =
             (0..48).map(|p| three.owner(p).unwrap().as_str().chars().last().unwrap()).collect();
         assert_eq!(text, "231133123122331121233111332113231221331332221122");
-        let loads: Vec<u16> = nodes(3).iter().map(|node| three.load(node)).collect();
+        let loads: Vec<u16> = nodes(3).iter().map(|node| three.partition_count(node)).collect();
         assert_eq!(loads, [86, 87, 83]);
         let queue = |text: &str| super::super::partition_of(&Name::parse("queue", text).unwrap());
         assert_eq!(["orders", "mails", "a"].map(queue), [251, 80, 31]);
@@ -156,9 +162,9 @@ mod tests {
             address: "a:1".into(),
             age_ms,
         };
-        assert!(beat(100).forbids(&node, 2, "b:1"));
-        assert!(!beat(100).forbids(&node, 2, "a:1"), "restarted at its address");
-        assert!(!beat(100).forbids(&node, 1, "b:1"), "itself");
-        assert!(!beat(4_000).forbids(&node, 2, "b:1"), "dead");
+        assert!(beat(100).is_name_conflict(&node, 2, "b:1"));
+        assert!(!beat(100).is_name_conflict(&node, 2, "a:1"), "restarted at its address");
+        assert!(!beat(100).is_name_conflict(&node, 1, "b:1"), "itself");
+        assert!(!beat(4_000).is_name_conflict(&node, 2, "b:1"), "dead");
     }
 }

@@ -9,11 +9,11 @@ use super::{
     BATCH_BYTES_MAX, JobId, Outcome, PushItem, Pushed, QueryResult, SCHEDULES_MAX, ScheduleFilter,
     ScheduleSwap, StoredSchedule,
 };
-use crate::limits::memory::allocated;
+use crate::limits::memory::allocation_size;
 
 /// Maximum number of schedules on one page.
 pub(super) const SCHEDULES_PAGE: usize = 100;
-/// A page ends with the schedule that takes it to this many bytes.
+/// Soft size limit of a page of schedules. The schedule that reaches it is the last on the page.
 pub(super) const SCHEDULES_PAGE_BYTES: usize = BATCH_BYTES_MAX / 3;
 
 /// The message with which both stores refuse the job of a schedule.
@@ -27,7 +27,7 @@ pub(super) fn too_many_schedules_message() -> String {
 impl StoredSchedule {
     /// Returns the bytes of memory used by the schedule. Its definition includes the job payload.
     pub(super) fn memory(&self) -> u64 {
-        2_048 + allocated(self.definition.len())
+        2_048 + allocation_size(self.definition.len())
     }
 }
 

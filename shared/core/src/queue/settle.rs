@@ -84,7 +84,7 @@ impl Queue {
             let until = step.now_ms.saturating_add(self.limits.dedup_ms);
             self.remember_acked_id(&job.id, token, until);
         }
-        self.after_exit(step, job, Exit::Done(result));
+        self.handle_job_exit(step, job, Exit::Done(result));
     }
 
     /// Removes a job whose lease is ending if it was cancelled. Returns whether it was.
@@ -181,7 +181,12 @@ impl Queue {
         Settled::Done
     }
 
-    pub(super) fn progress(&mut self, step: &Step<'_>, receipt: &Receipt, text: &str) -> Settled {
+    pub(super) fn record_progress(
+        &mut self,
+        step: &Step<'_>,
+        receipt: &Receipt,
+        text: &str,
+    ) -> Settled {
         let Some(no) = self.find_renewable_job(step.now_ms, receipt) else {
             return Settled::Stale;
         };
@@ -195,7 +200,7 @@ impl Queue {
         }
     }
 
-    /// Handles a failed delivery: a retry after a delay, or the dead letters.
+    /// Handles a failed delivery by scheduling a retry or moving the job to the dead letters.
     fn fail_delivery(
         &mut self,
         step: &mut Step<'_>,
@@ -260,17 +265,17 @@ impl Queue {
     /// Restores the original order of the jobs that were requeued at the head together.
     fn restore_head_order(&mut self, step: &mut Step<'_>) {
         let heads = std::mem::take(&mut step.heads);
-        // Every job must leave its position before others take it.
+        // Remove all jobs from the indexes first, because they are about to swap positions.
         let leave = |queue: &mut Self, no: JobNo| {
             let job = queue.jobs.get(no)?;
-            queue.order.leave(no, job);
+            queue.order.unindex_job(no, job);
             Some(job.state.clone())
         };
         let places: Vec<Option<JobState>> = heads.iter().rev().map(|no| leave(self, *no)).collect();
         for (no, state) in heads.into_iter().zip(places) {
             if let (Some(job), Some(state)) = (self.jobs.get_mut(no), state) {
                 job.state = state;
-                self.order.enter(no, job);
+                self.order.index_job(no, job);
             }
         }
     }
@@ -281,9 +286,9 @@ impl Queue {
         let mut count = 0;
         for end in [
             Self::end_lease,
-            Self::end_purged_lease,
+            Self::expire_next_purged_lease,
             Self::expire_job,
-            Self::end_delay,
+            Self::release_next_due_job,
             Self::expire_final_state,
         ] {
             while count < most && end(self, step) {
@@ -338,7 +343,7 @@ impl Queue {
         self.dead_letter(step, no, EXPIRED.to_owned());
     }
 
-    fn end_delay(&mut self, step: &mut Step<'_>) -> bool {
+    fn release_next_due_job(&mut self, step: &mut Step<'_>) -> bool {
         let Some((due, no)) = self.first_delayed(step.clock) else {
             return false;
         };

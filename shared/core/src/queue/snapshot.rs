@@ -18,13 +18,13 @@ use crate::compat::record::{self, Appendix, Record as _};
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Restore;
-use crate::raft::moved;
+use crate::raft::timestamp_shifter;
 
 /// The latest snapshot version. Version 2 added recent replies, version 3 the wall-clock offset and
 /// the fields in `extra.rs`, and version 4 the optional fields of jobs and queues.
 pub const SNAPSHOT_VERSION: u32 = 4;
-/// Restoring a backup adds this to the tokens if the clock does not help, so that tokens issued
-/// after the backup are never issued again.
+/// A restore adds this gap to the token counter if the wall clock is not known to be ahead of it,
+/// so that tokens issued after the backup are never issued again.
 const RESTORE_GAP: u64 = 1 << 32;
 /// Counters above this are invalid; they could overflow.
 const COUNTED_MAX: u64 = u64::MAX / 2;
@@ -110,11 +110,11 @@ impl<'de> Visitor<'de> for SnapshotVisitor {
 fn collect_optional_fields(queues: &BTreeMap<Name, Queue>) -> record::Result<[Appendix; 5]> {
     let jobs = || queues.values().flat_map(|queue| queue.jobs.values());
     Ok([
-        Appendix::of(queues.values())?,
-        Appendix::of(jobs())?,
-        Appendix::of(jobs().filter_map(|job| job.extra.as_deref()))?,
-        Appendix::of(queues.values().flat_map(|queue| queue.extra.ends.values()))?,
-        Appendix::of(queues.values().flat_map(|queue| queue.pops.values()))?,
+        Appendix::from_records(queues.values())?,
+        Appendix::from_records(jobs())?,
+        Appendix::from_records(jobs().filter_map(|job| job.extra.as_deref()))?,
+        Appendix::from_records(queues.values().flat_map(|queue| queue.extra.ends.values()))?,
+        Appendix::from_records(queues.values().flat_map(|queue| queue.pops.values()))?,
     ])
 }
 
@@ -122,12 +122,12 @@ fn restore_optional_fields(
     queues: &mut BTreeMap<Name, Queue>,
     [own, jobs, extras, ends, pops]: [Appendix; 5],
 ) -> record::Result<()> {
-    own.add_to(queues.values_mut())?;
-    jobs.add_to(queues.values_mut().flat_map(|queue| queue.jobs.values_mut()))?;
+    own.restore_into(queues.values_mut())?;
+    jobs.restore_into(queues.values_mut().flat_map(|queue| queue.jobs.values_mut()))?;
     let all = queues.values_mut().flat_map(|queue| queue.jobs.values_mut());
-    extras.add_to(all.filter_map(|job| job.extra.as_deref_mut()))?;
-    ends.add_to(queues.values_mut().flat_map(|queue| queue.extra.ends.values_mut()))?;
-    pops.add_to(queues.values_mut().flat_map(|queue| queue.pops.values_mut()))
+    extras.restore_into(all.filter_map(|job| job.extra.as_deref_mut()))?;
+    ends.restore_into(queues.values_mut().flat_map(|queue| queue.extra.ends.values_mut()))?;
+    pops.restore_into(queues.values_mut().flat_map(|queue| queue.pops.values_mut()))
 }
 
 impl QueueMachine {
@@ -181,7 +181,7 @@ impl QueueMachine {
     /// Returns a cheap copy without the queues, which is all that
     /// [`restore_backup`](Self::restore_backup) needs.
     #[must_use]
-    pub fn outline(&self) -> Self {
+    pub fn clone_without_queues(&self) -> Self {
         let Self { now_ms, index, token, format, clock, .. } = *self;
         Self { now_ms, index, token, clock, format, ..Self::default() }
     }
@@ -214,7 +214,7 @@ impl QueueMachine {
         let mut machine = Self::restore(backup)?;
         machine.check_consistency()?;
         let restore = Restore { format: self.format, clock: floor, gap: RESTORE_GAP };
-        machine.token = restore.after_both(machine.token, self.token);
+        machine.token = restore.counter_after_live_restore(machine.token, self.token);
         machine.index = self.index;
         machine.now_ms = machine.now_ms.max(self.now_ms);
         Ok(machine)
@@ -224,9 +224,9 @@ impl QueueMachine {
 impl Snapshot {
     /// Sets the time to `now_ms`, and keeps the remaining time of leases, delays and lifetimes.
     fn shift_to_time(&mut self, now_ms: u64) {
-        let moved = moved(std::mem::replace(&mut self.now_ms, now_ms), now_ms);
-        self.queues.values_mut().for_each(|queue| queue.move_times(moved));
-        self.answers.move_times(moved);
+        let moved = timestamp_shifter(std::mem::replace(&mut self.now_ms, now_ms), now_ms);
+        self.queues.values_mut().for_each(|queue| queue.shift_timestamps(moved));
+        self.answers.shift_timestamps(moved);
     }
 }
 
@@ -249,7 +249,7 @@ impl QueueMachine {
 }
 
 impl Queue {
-    fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
+    fn shift_timestamps(&mut self, moved: impl Fn(u64) -> u64) {
         for job in self.jobs.values_mut() {
             job.pushed_ms = moved(job.pushed_ms);
             let times = (moved(job.rare.expires_ms), job.rare.leased_ms.map(&moved));
@@ -306,7 +306,7 @@ impl Queue {
             Some("two jobs with the same id")
         } else if self.order.ready.len() != ready {
             Some("two jobs at the same position")
-        } else if self.jobs.last().is_some_and(|no| no >= self.next_no) {
+        } else if self.jobs.highest_job_number().is_some_and(|no| no >= self.next_no) {
             Some("a job that was never pushed")
         } else {
             None

@@ -59,7 +59,7 @@ pub(super) struct Queue {
     pub(super) totals: Totals,
     pub(super) bucket: Bucket,
     pub(super) next_no: JobNo,
-    /// The next positions at the tail and at the head.
+    /// The next free positions at the tail and at the head of the ready list.
     pub(super) tail: i64,
     pub(super) head: i64,
     /// When a command last used the queue.
@@ -183,7 +183,7 @@ impl Indexes {
         if job.is_dead() { &mut self.letters } else { &mut self.live }
     }
 
-    pub(super) fn enter(&mut self, no: JobNo, job: &Job) {
+    pub(super) fn index_job(&mut self, no: JobNo, job: &Job) {
         match &job.state {
             JobState::Ready { order } => {
                 self.ready.insert((rank(job.priority), *order), no);
@@ -202,11 +202,11 @@ impl Indexes {
         if job.may_expire() {
             self.expiries.insert((job.rare.expires_ms, no));
         }
-        self.groups.enter(no, job);
+        self.groups.index_job(no, job);
         self.id_index_for(job).memory.add(no, job);
     }
 
-    pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
+    pub(super) fn unindex_job(&mut self, no: JobNo, job: &Job) {
         match &job.state {
             JobState::Ready { order } => {
                 self.ready.remove(&(rank(job.priority), *order));
@@ -227,7 +227,7 @@ impl Indexes {
         if job.may_expire() {
             self.expiries.remove(&(job.rare.expires_ms, no));
         }
-        self.groups.leave(no, job);
+        self.groups.unindex_job(no, job);
         self.id_index_for(job).memory.remove(no, job);
     }
 }
@@ -265,7 +265,7 @@ impl Queue {
         let mut order = Indexes::default();
         for (no, job) in self.jobs.iter() {
             order.id_index_for(job).add(*no, job);
-            order.enter(*no, job);
+            order.index_job(*no, job);
         }
         let done = self.done.iter().map(|(id, done)| (done.until_ms, id.clone()));
         let mut done: Vec<_> = done.collect();
@@ -309,7 +309,7 @@ impl Queue {
         };
         let job = Job::new(new, now, state, extra);
         self.order.live.add(no, &job);
-        self.order.enter(no, &job);
+        self.order.index_job(no, &job);
         self.jobs.insert(no, job);
         no
     }
@@ -335,10 +335,10 @@ impl Queue {
             return;
         };
         let was_dead = job.is_dead();
-        self.order.leave(no, job);
+        self.order.unindex_job(no, job);
         change(job);
         self.order.id_index_for(job).memory.texts.share(job);
-        self.order.enter(no, job);
+        self.order.index_job(no, job);
         if job.is_dead() != was_dead {
             let Indexes { live, letters, .. } = &mut self.order;
             let (from, to) = if was_dead { (letters, live) } else { (live, letters) };
@@ -351,7 +351,7 @@ impl Queue {
     /// Removes a job.
     pub(super) fn remove(&mut self, no: JobNo) -> Option<Job> {
         let job = self.jobs.remove(no)?;
-        self.order.leave(no, &job);
+        self.order.unindex_job(no, &job);
         self.order.id_index_for(&job).remove(&job);
         Some(job)
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::state::{Job, JobState};
 use super::trim::SHORT_ERROR_BYTES;
-use crate::limits::memory::allocated;
+use crate::limits::memory::allocation_size;
 use crate::protocol::name::Name;
 
 /// Bytes that a text needs in addition to its characters: its header, and its entry in a table.
@@ -16,7 +16,7 @@ const ENTRY_BYTES: u64 = 80;
 
 /// Returns the memory that one copy of a text takes.
 pub(super) fn text_memory(text: &str) -> u64 {
-    ENTRY_BYTES + allocated(text.len())
+    ENTRY_BYTES + allocation_size(text.len())
 }
 
 /// The distinct texts of some jobs, each with the number of its uses.

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 
 use super::extra::Extra;
 use super::machine::Step;
-use super::query::count;
+use super::query::count_as_u64;
 use super::state::{Indexes, Job, JobNo, Queue};
 use super::texts::text_memory;
 use super::{BATCH_MAX, Overflow};
 use crate::compat::format::Rule;
-use crate::limits::memory::allocated;
-use crate::text::{abridged, abridged_after};
+use crate::limits::memory::allocation_size;
+use crate::text::{abridged, abridged_keeping_prefix};
 
 /// The length to which the last error of a job is shortened.
 pub(super) const SHORT_ERROR_BYTES: usize = 256;
@@ -58,7 +58,7 @@ impl Trim {
     }
 
     /// Returns the maximum number of items that one command trims.
-    pub(super) fn batch(self) -> usize {
+    pub(super) fn batch_size(self) -> usize {
         let (Self::Results { count, .. } | Self::Errors { count } | Self::DeadLetters { count }) =
             self;
         usize::try_from(count).map_or(BATCH_MAX, |count| count.min(BATCH_MAX))
@@ -78,7 +78,7 @@ impl Job {
     pub(super) fn trimmable_progress_bytes(&self) -> u64 {
         match self.extra.as_deref().filter(|_| !self.is_leased()) {
             Some(extra) if extra.has_only_progress() => extra.memory(),
-            Some(Extra { progress: Some(text), .. }) => allocated(text.len()),
+            Some(Extra { progress: Some(text), .. }) => allocation_size(text.len()),
             Some(_) | None => 0,
         }
     }
@@ -101,7 +101,7 @@ impl Extra {
 fn shorten_error(error: &str) -> String {
     let first_line = error.find('\n').filter(|end| error.as_bytes().get(end + 1) == Some(&b'\n'));
     let summary = first_line.map(|end| end + 2).filter(|bytes| *bytes <= SUMMARY_BYTES);
-    abridged_after(error, summary.unwrap_or(0), SHORT_ERROR_BYTES)
+    abridged_keeping_prefix(error, summary.unwrap_or(0), SHORT_ERROR_BYTES)
 }
 
 impl Queue {
@@ -112,18 +112,18 @@ impl Queue {
                 let keep = usize::try_from(keep).unwrap_or(usize::MAX);
                 self.trim_results(
                     step.now_ms,
-                    trim.batch().min(self.extra.ends.len().saturating_sub(keep)),
+                    trim.batch_size().min(self.extra.ends.len().saturating_sub(keep)),
                 )
             }
             Trim::Errors { .. } if step.format.has(Rule::TrimKeepsSummary) => {
-                let most = trim.batch();
-                let of_progress = self.trim_progress(trim.batch());
-                count(of_progress) + self.trim_errors(most - of_progress, shorten_error)
+                let most = trim.batch_size();
+                let of_progress = self.trim_progress(trim.batch_size());
+                count_as_u64(of_progress) + self.trim_errors(most - of_progress, shorten_error)
             }
             Trim::Errors { .. } => {
-                self.trim_errors(trim.batch(), |error| abridged(error, SHORT_ERROR_BYTES))
+                self.trim_errors(trim.batch_size(), |error| abridged(error, SHORT_ERROR_BYTES))
             }
-            Trim::DeadLetters { .. } => self.delete_dead_letters(trim.batch()),
+            Trim::DeadLetters { .. } => self.delete_dead_letters(trim.batch_size()),
         }
     }
 
@@ -143,8 +143,8 @@ impl Queue {
         for key in &keys {
             self.remove_final_state(*key);
         }
-        self.discarded.results += count(keys.len());
-        count(keys.len())
+        self.discarded.results += count_as_u64(keys.len());
+        count_as_u64(keys.len())
     }
 
     fn trim_errors(&mut self, most: usize, shorten: fn(&str) -> String) -> u64 {
@@ -154,8 +154,8 @@ impl Queue {
         for no in &jobs {
             self.change(*no, |job| job.set_errors(job.rare.errors.last().map(|it| shorten(it))));
         }
-        self.discarded.errors += count(jobs.len());
-        count(jobs.len())
+        self.discarded.errors += count_as_u64(jobs.len());
+        count_as_u64(jobs.len())
     }
 
     fn trim_progress(&mut self, most: usize) -> usize {
@@ -171,16 +171,16 @@ impl Queue {
     pub(super) fn deletable_dead_letters(&self) -> (u64, u64) {
         let Indexes { dead, letters, .. } = &self.order;
         if self.deletes_dead_letters {
-            (count(dead.len()), letters.memory.untrimmable())
+            (count_as_u64(dead.len()), letters.memory.untrimmable())
         } else if self.limits.overflow == Overflow::DropOldest {
-            (count(letters.memory.dropped.jobs.len()), letters.memory.dropped.bytes)
+            (count_as_u64(letters.memory.dropped.jobs.len()), letters.memory.dropped.bytes)
         } else {
             (0, 0)
         }
     }
 
     fn delete_dead_letters(&mut self, most: usize) -> u64 {
-        let deleted = count(most).min(self.deletable_dead_letters().0);
+        let deleted = count_as_u64(most).min(self.deletable_dead_letters().0);
         for _ in 0..deleted {
             let Indexes { dead, letters, .. } = &self.order;
             let expired = letters.memory.expired.jobs.first().filter(|_| self.deletes_dead_letters);

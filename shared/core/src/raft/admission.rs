@@ -185,7 +185,7 @@ impl Admission<'_> {
 
     /// Returns warnings for the operator after a request was added to the roster. `peers` holds the
     /// answers of the other members.
-    pub fn advice(&self, peers: &[PeerAnswer]) -> Vec<String> {
+    pub fn operator_warnings(&self, peers: &[PeerAnswer]) -> Vec<String> {
         let joining = self.roster.joining().iter();
         let mut voters: Vec<&String> =
             self.remaining_voters(&[]).into_iter().map(|seat| &seat.node).collect();
@@ -327,8 +327,9 @@ mod tests {
 
     #[test]
     fn advice_warns_of_an_even_voter_count_and_an_empty_peer_list() {
-        let counts = ["v", "vv", "vvv"]
-            .map(|letters| with_admission(letters, &[], |group| group.advice(&[]).len()));
+        let counts = ["v", "vv", "vvv"].map(|letters| {
+            with_admission(letters, &[], |group| group.operator_warnings(&[]).len())
+        });
         assert_eq!(counts, [0, 2, 1]);
     }
 }

@@ -5,7 +5,7 @@
 //! the same members.
 
 use super::formation::PeerAnswer;
-use crate::config::spelt;
+use crate::config::normalize_member_address;
 use crate::node::Hello;
 
 /// Returns the address that the peers use for this node, if it differs from the advertised one. A
@@ -35,8 +35,8 @@ pub fn is_itself(me: &Hello, hello: &Hello) -> bool {
 /// Returns the address that `peer` appears to use for this node: the only one in its list that this
 /// node does not list. Returns `None` if the peer lists this node's advertised address.
 pub fn address_used_by(me: &Hello, peer: &Hello) -> Option<String> {
-    let mine = spelt(&me.address);
-    let theirs = spelt(&peer.address);
+    let mine = normalize_member_address(&me.address);
+    let theirs = normalize_member_address(&peer.address);
     if peer.role != me.role || peer.members.contains(&mine) {
         return None;
     }

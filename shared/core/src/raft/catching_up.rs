@@ -27,13 +27,14 @@ pub enum Believed {
     Previous,
     /// The commit index of this append request.
     All,
-    /// The commit index of this append request, and of all later ones in this term.
+    /// The follower accepts the commit index of this append request, and of all later ones in this
+    /// term.
     AllFromNowOn,
 }
 
 impl CatchingUp {
     /// Returns which commit index the follower accepts.
-    pub fn believed(self) -> Believed {
+    pub fn accepted_commit_index(self) -> Believed {
         let previous = self.previous.filter(|previous| *previous <= self.last);
         match previous {
             None if self.committed > self.last => Believed::Nothing,
@@ -52,8 +53,9 @@ mod tests {
     #[test]
     fn commit_index_beyond_the_log_is_not_trusted() {
         let believed = |committed| {
-            [None, Some(20), Some(5), Some(12)]
-                .map(|previous| CatchingUp { last: 12, previous, committed }.believed())
+            [None, Some(20), Some(5), Some(12)].map(|previous| {
+                CatchingUp { last: 12, previous, committed }.accepted_commit_index()
+            })
         };
         assert_eq!(believed(13), [Nothing, Nothing, Previous, Previous]);
         assert_eq!(believed(12), [All, All, All, AllFromNowOn]);

@@ -12,7 +12,7 @@
 
 /// Returns a function that shifts a timestamp by the difference between `from_ms` and `to_ms`.
 /// `u64::MAX` means never, and is not shifted.
-pub fn moved(from_ms: u64, to_ms: u64) -> impl Fn(u64) -> u64 + Copy {
+pub fn timestamp_shifter(from_ms: u64, to_ms: u64) -> impl Fn(u64) -> u64 + Copy {
     move |at| match at {
         u64::MAX => at,
         _ if at >= from_ms => to_ms.saturating_add(at - from_ms),
@@ -30,7 +30,7 @@ pub struct LeaderClock {
 }
 
 impl LeaderClock {
-    /// Starts at `base_ms`, the largest cluster time seen so far.
+    /// Creates a clock that starts at `base_ms`, the largest cluster time seen so far.
     pub const fn new(base_ms: u64, local_ms: u64, election_timeout_ms: u64) -> Self {
         Self { t_ms: base_ms, local_ms, election_timeout_ms }
     }
@@ -48,8 +48,9 @@ impl LeaderClock {
         self.t_ms
     }
 
-    /// Continues from `t_ms` if that is later: a restored backup may have a later time.
-    pub const fn catch_up(&mut self, t_ms: u64) -> u64 {
+    /// Advances the cluster time to `t_ms` if that is later, as it may be after a backup is
+    /// restored. Returns the resulting cluster time.
+    pub const fn advance_to_at_least(&mut self, t_ms: u64) -> u64 {
         if t_ms > self.t_ms {
             self.t_ms = t_ms;
         }
@@ -71,14 +72,14 @@ pub struct ObservedTime {
 
 impl ObservedTime {
     /// Records the time of the last applied entry.
-    pub const fn applied(&mut self, t_ms: u64) {
+    pub const fn record_applied_time(&mut self, t_ms: u64) {
         if t_ms > self.applied_ms {
             self.applied_ms = t_ms;
         }
     }
 
     /// Records the time that the leader of a term announced; this may be the node itself.
-    pub const fn told(&mut self, term: u64, t_ms: u64) {
+    pub const fn record_announced_time(&mut self, term: u64, t_ms: u64) {
         if term > self.term || term == self.term && t_ms > self.told_ms {
             self.term = term;
             self.told_ms = t_ms;
@@ -98,15 +99,15 @@ mod tests {
     #[test]
     fn time_from_the_newest_term_wins_even_if_it_is_earlier() {
         let mut seen = ObservedTime::default();
-        seen.applied(1_000);
-        seen.told(3, 600_000);
-        seen.told(3, 599_000);
+        seen.record_applied_time(1_000);
+        seen.record_announced_time(3, 600_000);
+        seen.record_announced_time(3, 599_000);
         assert_eq!(seen.now_ms(), 600_000);
-        seen.told(4, 1_050);
-        seen.told(3, 600_100);
+        seen.record_announced_time(4, 1_050);
+        seen.record_announced_time(3, 600_100);
         assert_eq!(seen.now_ms(), 1_050);
-        seen.applied(2_000);
-        seen.told(4, 1_900);
+        seen.record_applied_time(2_000);
+        seen.record_announced_time(4, 1_900);
         assert_eq!(seen.now_ms(), 2_000);
     }
 
@@ -116,7 +117,7 @@ mod tests {
         assert_eq!(clock.read(50, None), 1_000, "no quorum has acknowledged yet");
         assert_eq!(clock.read(100, Some(90)), 1_050);
         assert_eq!(clock.read(200, Some(190)), 1_150);
-        // Contact lost at 190: trusted until 490.
+        // The last quorum acknowledgement was at 190, so the clock stops at local time 490.
         assert_eq!(clock.read(5_000, Some(190)), 1_440);
         assert_eq!(clock.read(6_000, Some(190)), 1_440);
         // Contact is restored, but the time without a quorum is not counted.
@@ -126,8 +127,8 @@ mod tests {
     #[test]
     fn catch_up_only_moves_the_clock_forward() {
         let mut clock = LeaderClock::new(1_000, 0, 300);
-        assert_eq!(clock.catch_up(900), 1_000);
-        assert_eq!(clock.catch_up(5_000), 5_000);
+        assert_eq!(clock.advance_to_at_least(900), 1_000);
+        assert_eq!(clock.advance_to_at_least(5_000), 5_000);
         assert_eq!(clock.read(100, Some(90)), 5_100);
     }
 

@@ -18,19 +18,19 @@ pub struct Space {
 
 impl Space {
     /// Returns the space that is reserved for the log.
-    pub fn spare(self) -> u64 {
+    pub fn log_reserve_bytes(self) -> u64 {
         SPARE.min(self.total / 8)
     }
 
     /// Returns whether a snapshot of this size can be written, with space left for the log.
-    pub fn takes(self, snapshot: u64) -> bool {
-        self.free >= snapshot.saturating_add(self.spare() / 4)
+    pub fn has_room_for_snapshot(self, snapshot: u64) -> bool {
+        self.free >= snapshot.saturating_add(self.log_reserve_bytes() / 4)
     }
 
     /// Returns whether new work would use the space that the next snapshot needs, for a state of
     /// this size.
-    pub fn is_short(self, state: u64) -> bool {
-        self.free < state.saturating_add(self.spare())
+    pub fn is_too_low_for_new_work(self, state: u64) -> bool {
+        self.free < state.saturating_add(self.log_reserve_bytes())
     }
 }
 
@@ -71,13 +71,13 @@ mod tests {
     fn new_work_is_refused_before_the_next_snapshot_stops_fitting() {
         let mb = 1 << 20;
         let disk = |free: u64| Space { free: free * mb, total: 250 * mb };
-        // A growing backlog, whose last snapshot and log are already on the disk.
-        assert!(!disk(200).is_short(20 * mb));
-        assert!(disk(130).is_short(100 * mb));
-        assert!(disk(130).takes(100 * mb), "and the log can be made short");
-        assert!(!disk(76).takes(163 * mb));
+        // These cases model a growing backlog, whose last snapshot and log are already on the disk.
+        assert!(!disk(200).is_too_low_for_new_work(20 * mb));
+        assert!(disk(130).is_too_low_for_new_work(100 * mb));
+        assert!(disk(130).has_room_for_snapshot(100 * mb), "and the log can be made short");
+        assert!(!disk(76).has_room_for_snapshot(163 * mb));
         let large = Space { free: 40 * mb, total: 1 << 40 };
-        assert!(!large.is_short(mb) && large.is_short(20 * mb));
+        assert!(!large.is_too_low_for_new_work(mb) && large.is_too_low_for_new_work(20 * mb));
     }
 
     #[test]

@@ -34,13 +34,14 @@ pub struct PeerAnswer {
 /// The next step of a node that is not yet a member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// Try again later; the text has the reason.
+    /// The node must try again later, for the given reason.
     Wait(String),
     /// Initialise the cluster with this node and all peers.
     Initialize,
-    /// A peer with a smaller name will initialise the cluster; the text has the name.
+    /// The named peer will initialise the cluster, because its name sorts before this node's.
     LeaveTo(String),
-    /// The cluster exists: wait to be admitted. The text has the name of a member.
+    /// The cluster already exists, so the node waits to be admitted. The string names one of the
+    /// members.
     Join(String),
 }
 
@@ -116,7 +117,7 @@ pub struct Members {
 /// The new instance is empty, or has already joined this cluster: then a leader died after adding
 /// it as a learner and before making it a voter, perhaps before anybody else knew about it. The
 /// next leader continues from there.
-pub fn wiped<'a>(
+pub fn find_wiped_voters<'a>(
     me: &Hello,
     members: &Members,
     peers: &'a [PeerAnswer],
@@ -195,7 +196,7 @@ pub fn stale_learners(members: &Members, node: &str, kept: RaftId) -> BTreeSet<R
 
 /// Returns the learners that are old instances of a node whose current instance is a voter. They
 /// remain if a leader died before removing them.
-pub fn left_over<'a>(
+pub fn find_leftover_learners<'a>(
     members: &Members,
     answered: impl IntoIterator<Item = &'a Hello>,
 ) -> BTreeSet<RaftId> {
@@ -384,7 +385,10 @@ mod tests {
         let me = Hello { cluster: ours, ..hello("a", &ALL) };
         let found = |members: &Members, hello: Hello| {
             let peers = [answer("b", hello)];
-            wiped(&me, members, &peers).into_iter().map(|(old, _)| old).collect::<Vec<_>>()
+            find_wiped_voters(&me, members, &peers)
+                .into_iter()
+                .map(|(old, _)| old)
+                .collect::<Vec<_>>()
         };
         let of = |raft_id, initialized| Hello { raft_id, initialized, ..b() };
         assert_eq!(found(&members, of(20, false)), [2], "empty");
@@ -403,9 +407,9 @@ mod tests {
         // A stale learner is removed only after the node's current instance has become a voter.
         let mut now = hello("b", &ALL);
         now.raft_id = 20;
-        assert_eq!(left_over(&members, [&now]), BTreeSet::new());
+        assert_eq!(find_leftover_learners(&members, [&now]), BTreeSet::new());
         members.voters = BTreeMap::from([(20, "b".to_owned())]);
-        assert_eq!(left_over(&members, [&now]), BTreeSet::from([21]));
+        assert_eq!(find_leftover_learners(&members, [&now]), BTreeSet::from([21]));
     }
 
     #[test]

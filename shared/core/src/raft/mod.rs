@@ -20,7 +20,7 @@ mod ticks;
 
 pub use backlog::Backlog;
 pub use catching_up::{Believed, CatchingUp};
-pub use clock::{LeaderClock, ObservedTime, moved};
+pub use clock::{LeaderClock, ObservedTime, timestamp_shifter};
 pub use pipeline::Pipeline;
 pub use position::LogPosition;
 pub use ticks::{Ticks, pause_ms};

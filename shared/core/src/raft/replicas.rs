@@ -14,8 +14,8 @@ use crate::node::RaftId;
 
 /// The minimum interval between two state hashes.
 const PERIOD_MS: u64 = 1 << 12;
-/// The interval between two hashes grows by one millisecond for this many bytes of state, so that
-/// hashing uses well under one percent of a core.
+/// The interval between two hashes is at least one millisecond for this many bytes of state, so
+/// that hashing uses well under one percent of a core.
 const BYTES_PER_MS: u64 = 100;
 /// The number of recent hashes that a node keeps. A member that lags by fewer hashes can still be
 /// compared.
@@ -23,7 +23,7 @@ const HASHES_KEPT: usize = 8;
 
 /// Returns whether both entries, each given as `(term, index)`, can be in the same log. Terms never
 /// decrease within a log.
-pub fn fit_one_log(one: (u64, u64), other: (u64, u64)) -> bool {
+pub fn can_be_in_same_log(one: (u64, u64), other: (u64, u64)) -> bool {
     match one.1.cmp(&other.1) {
         Ordering::Less => one.0 <= other.0,
         Ordering::Equal => one.0 == other.0,
@@ -51,7 +51,7 @@ impl Terms {
 
     /// Returns a recorded entry that cannot be in the same log as `entry`, if there is one.
     pub fn find_conflict(&self, entry: (u64, u64)) -> Option<(u64, u64)> {
-        self.0.iter().copied().find(|own| !fit_one_log(*own, entry))
+        self.0.iter().copied().find(|own| !can_be_in_same_log(*own, entry))
     }
 }
 
@@ -78,7 +78,8 @@ pub struct StateHash {
     pub hash: u64,
 }
 
-/// The latest hashes of a node, and how those of the other members compared with them.
+/// A node's latest state hashes, and the results of comparing them with the hashes of the other
+/// members.
 #[derive(Debug, Default)]
 pub struct Comparisons {
     own: VecDeque<StateHash>,
@@ -116,8 +117,9 @@ impl Comparisons {
         self.members.retain(|id, _| is_member(*id));
     }
 
-    /// Returns the members that had another state when they were last compared, and at which index.
-    pub fn differing(&self) -> impl Iterator<Item = (RaftId, u64)> {
+    /// Returns the members whose state differed from this node's at the last comparison, each with
+    /// the log index that was compared.
+    pub fn diverged_members(&self) -> impl Iterator<Item = (RaftId, u64)> {
         let other = self.members.iter().filter(|(_, (_, equal))| !equal);
         other.map(|(id, (theirs, _))| (*id, theirs.index))
     }
@@ -133,7 +135,7 @@ impl Comparisons {
     }
 
     /// Returns the last index at which any member was compared; 0 if there is none.
-    pub fn compared(&self) -> u64 {
+    pub fn last_compared_index(&self) -> u64 {
         self.members.values().map(|(theirs, _)| theirs.index).max().unwrap_or(0)
     }
 }
@@ -234,9 +236,12 @@ mod tests {
     #[test]
     fn entries_fit_one_log_only_if_terms_do_not_decrease() {
         for (other, fits) in [((3, 9), true), ((2, 9), true), ((4, 9), false), ((3, 10), true)] {
-            assert_eq!([fit_one_log((3, 10), other), fit_one_log(other, (3, 10))], [fits; 2]);
+            assert_eq!(
+                [can_be_in_same_log((3, 10), other), can_be_in_same_log(other, (3, 10))],
+                [fits; 2]
+            );
         }
-        assert!(!fit_one_log((3, 10), (2, 10)) && !fit_one_log((3, 10), (4, 10)));
+        assert!(!can_be_in_same_log((3, 10), (2, 10)) && !can_be_in_same_log((3, 10), (4, 10)));
     }
 
     #[test]
@@ -258,16 +263,22 @@ mod tests {
         let mut all = Comparisons::default();
         all.add(hash_at(5, 50));
         all.add(hash_at(9, 90));
-        assert_eq!((all.compare(1, &[hash_at(6, 1), hash_at(10, 2)]), all.compared()), (None, 0));
-        assert_eq!((all.compare(1, &[hash_at(5, 50), hash_at(10, 2)]), all.compared()), (None, 5));
+        assert_eq!(
+            (all.compare(1, &[hash_at(6, 1), hash_at(10, 2)]), all.last_compared_index()),
+            (None, 0)
+        );
+        assert_eq!(
+            (all.compare(1, &[hash_at(5, 50), hash_at(10, 2)]), all.last_compared_index()),
+            (None, 5)
+        );
         assert_eq!(all.compare(1, &[hash_at(5, 50), hash_at(9, 91)]), Some(9));
         assert_eq!(all.compare(1, &[hash_at(9, 91)]), None, "it is no news");
         assert_eq!(all.compare(2, &[hash_at(5, 51)]), Some(5));
         all.compare(1, &[]);
-        assert_eq!(all.differing().collect::<Vec<_>>(), [(1, 9), (2, 5)]);
+        assert_eq!(all.diverged_members().collect::<Vec<_>>(), [(1, 9), (2, 5)]);
         all.compare(1, &[hash_at(9, 90)]);
         all.keep_members(|id| id != 2);
-        assert_eq!(all.differing().count(), 0, "one is mended, and the other one replaced");
+        assert_eq!(all.diverged_members().count(), 0, "one is mended, and the other one replaced");
         (10..30).for_each(|index| all.add(hash_at(index, 0)));
         assert_eq!(
             all.own().map(|own| own.index).collect::<Vec<_>>(),

@@ -104,7 +104,7 @@ impl Roster {
     }
 
     /// Updates the roster from a committed membership, given as its members and its sets of voters.
-    pub fn note<'a>(
+    pub fn record_committed_membership<'a>(
         &mut self,
         members: impl Iterator<Item = (RaftId, &'a str)>,
         voters: &[std::collections::BTreeSet<RaftId>],
@@ -157,7 +157,7 @@ impl Roster {
 
     /// Returns the number of requests and voter changes so far. No node has a higher count than the
     /// leader.
-    pub const fn changes(&self) -> u64 {
+    pub const fn change_count(&self) -> u64 {
         self.changes
     }
 }
@@ -191,10 +191,10 @@ mod tests {
         assert!(roster.has_removed_id(2) && !roster.has_removed_node("b"), "its disk was lost");
         let old = BTreeSet::from([1]);
         let new = BTreeSet::from([1, 3]);
-        roster.note([(1, "a"), (3, "b")].into_iter(), &[old, new.clone()]);
-        assert_eq!((roster.joining().len(), roster.changes()), (1, 3));
-        roster.note([(1, "a"), (3, "b")].into_iter(), &[new]);
-        assert_eq!((roster.joining().len(), roster.changes()), (0, 3));
+        roster.record_committed_membership([(1, "a"), (3, "b")].into_iter(), &[old, new.clone()]);
+        assert_eq!((roster.joining().len(), roster.change_count()), (1, 3));
+        roster.record_committed_membership([(1, "a"), (3, "b")].into_iter(), &[new]);
+        assert_eq!((roster.joining().len(), roster.change_count()), (0, 3));
     }
 
     #[test]
@@ -202,7 +202,10 @@ mod tests {
         let mut roster = Roster::default();
         roster.apply(remove(2, "b"));
         // A replacement of `b`, with id 3, was already in progress.
-        roster.note([(1, "a"), (2, "b"), (3, "b")].into_iter(), &[BTreeSet::from([1, 2])]);
+        roster.record_committed_membership(
+            [(1, "a"), (2, "b"), (3, "b")].into_iter(),
+            &[BTreeSet::from([1, 2])],
+        );
         roster.apply(add(4, "b"));
         assert!(!roster.has_removed_node("b"));
         assert_eq!([1, 2, 3, 4].map(|id| roster.has_removed_id(id)), [false, true, true, false]);
@@ -212,7 +215,7 @@ mod tests {
     fn rival_is_not_an_edit_and_removed_address_is_kept_until_the_node_is_readded() {
         let mut roster = Roster::default();
         roster.apply(Intent::Rival(9));
-        assert!(roster.is_rival(9) && !roster.is_edited() && roster.changes() == 0);
+        assert!(roster.is_rival(9) && !roster.is_edited() && roster.change_count() == 0);
         roster.apply(remove(2, "b"));
         roster.apply(Intent::Retire(vec![Newcomer {
             id: 3,

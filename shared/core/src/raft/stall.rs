@@ -20,7 +20,7 @@ impl Stall {
     }
 
     /// Returns whether a majority answers heartbeats, but entries do not reach a majority.
-    pub fn is_by_network(self) -> bool {
+    pub fn is_caused_by_network(self) -> bool {
         let reached = self.answering.saturating_sub(self.cut);
         self.answering + 1 >= self.majority() && reached + 1 < self.majority()
     }
@@ -28,7 +28,7 @@ impl Stall {
     /// Returns whether the leader should resign. The followers must form a majority without it,
     /// because it has the longest log and so votes for none of them.
     pub fn needs_another_leader(self) -> bool {
-        self.is_by_network() && self.answering >= self.majority()
+        self.is_caused_by_network() && self.answering >= self.majority()
     }
 }
 
@@ -51,7 +51,7 @@ mod tests {
             (5, 2, 1, true, false),
         ] {
             let stall = Stall { voters, answering, cut };
-            let decided = (stall.is_by_network(), stall.needs_another_leader());
+            let decided = (stall.is_caused_by_network(), stall.needs_another_leader());
             assert_eq!(decided, (by_network, resigns), "{stall:?}");
         }
     }

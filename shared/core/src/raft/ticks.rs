@@ -7,8 +7,8 @@
 const RETRY_MS: u64 = 1_000;
 /// The longest pause before a deadline is checked again, because the cluster clock may stand still.
 const RECHECK_MS: u64 = 1_000;
-/// The time not yet recorded in the log may reach the time to the next deadline divided by this
-/// number, so that a cluster with long leases rarely writes.
+/// An empty entry is proposed once the time since the last entry reaches the time until the next
+/// deadline divided by this number. A cluster with long leases therefore rarely writes.
 const UNRECORDED_DIVISOR: u64 = 100;
 /// The lower and upper bounds on how much unrecorded time triggers an entry.
 const UNRECORDED_MIN_MS: u64 = 2_000;
@@ -39,28 +39,28 @@ impl Ticks {
 
     /// Returns whether to propose an entry just to record the time `t`, because a deadline is
     /// pending and the last entry is old. Without deadlines, an idle cluster writes nothing.
-    pub fn is_unnoted(&self, deadline: Option<u64>, t: u64) -> bool {
+    pub fn should_record_time(&self, deadline: Option<u64>, t: u64) -> bool {
         deadline.is_some_and(|deadline| {
             let part = deadline.saturating_sub(t) / UNRECORDED_DIVISOR;
-            // The clock of a later term may be behind.
+            // Use the absolute difference, because cluster time may be lower in a later term.
             t.abs_diff(self.noted) >= part.clamp(UNRECORDED_MIN_MS, UNRECORDED_MAX_MS)
         })
     }
 
-    /// Handles an entry that is proposed at cluster time `t`.
-    pub fn note(&mut self, t: u64) {
+    /// Records that a log entry of any kind was proposed at cluster time `t`.
+    pub fn record_proposal(&mut self, t: u64) {
         self.noted = t;
     }
 
     /// Returns the deadline of the last proposed entry.
-    pub fn last(&self) -> Option<u64> {
+    pub fn last_proposed_deadline(&self) -> Option<u64> {
         self.last.map(|(of, _)| of)
     }
 
-    /// Handles the commit of an entry for that deadline. If it did not process everything that has
-    /// expired, the next entry follows immediately.
+    /// Records that the entry proposed for `deadline` was committed. If that entry did not process
+    /// everything that has expired, the next entry follows immediately.
     pub fn on_commit(&mut self, deadline: Option<u64>) {
-        if self.last() == deadline {
+        if self.last_proposed_deadline() == deadline {
             self.last = None;
         }
     }
@@ -122,10 +122,10 @@ mod tests {
     fn time_is_logged_only_with_a_deadline_and_less_often_if_it_is_distant() {
         const HOUR: u64 = 3_600_000;
         let mut ticks = Ticks::default();
-        ticks.note(HOUR);
-        assert!(!ticks.is_unnoted(None, 9 * HOUR));
+        ticks.record_proposal(HOUR);
+        assert!(!ticks.should_record_time(None, 9 * HOUR));
         for (left, pause) in [(30_000, 2_000), (HOUR, 36_000), (23 * HOUR, 60_000)] {
-            let is_unnoted = |t| ticks.is_unnoted(Some(t + left), t);
+            let is_unnoted = |t| ticks.should_record_time(Some(t + left), t);
             assert!(!is_unnoted(HOUR + pause - 1) && is_unnoted(HOUR + pause), "{left}");
         }
     }

@@ -112,7 +112,7 @@ pub fn effective_error_code<'a>(outer: &'a str, detail: &'a str) -> &'a str {
 
 impl KnownError {
     /// Returns the kind of error that a Redis error code stands for.
-    pub fn of_code(code: &str) -> Option<Self> {
+    pub fn from_code(code: &str) -> Option<Self> {
         KNOWN.iter().find(|entry| entry.codes.contains(&code)).map(|entry| entry.kind)
     }
 
@@ -182,7 +182,7 @@ mod tests {
         let all = (0..).map_while(|number| postcard::from_bytes::<KnownError>(&[number]).ok());
         let checked = all.inspect(|kind| {
             assert_eq!(kind.entry().kind, *kind);
-            assert!(crate::doctor::entry(kind.check_id()).is_some(), "{kind:?}");
+            assert!(crate::doctor::find_catalog_entry(kind.check_id()).is_some(), "{kind:?}");
         });
         assert_eq!(checked.count(), KNOWN.len() + 1);
     }

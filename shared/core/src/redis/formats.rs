@@ -36,14 +36,14 @@ pub fn layout(format: Format) -> String {
 }
 
 /// Parses the format from a layout string. Returns `None` if dsync did not write the string.
-pub fn format_of(layout: &str) -> Option<Format> {
+pub fn parse_layout_format(layout: &str) -> Option<Format> {
     let number = layout.strip_suffix("/256")?.parse().ok()?;
     Some(Format(number)).filter(|format| *format >= Format::FIRST)
 }
 
 /// Returns the initial format of a new store: the highest one that all `members` support, or `None`
 /// while that is undecided. The last hellos of the configured `peers` count too.
-pub fn first_format(members: &[Member], peers: &[Member]) -> Option<Format> {
+pub fn initial_store_format(members: &[Member], peers: &[Member]) -> Option<Format> {
     let announced = members.iter().chain(peers).filter_map(|member| member.format);
     let lowest = announced.fold(Format::LATEST, Format::min);
     let is_known = members.iter().all(|member| member.format.is_some());
@@ -66,7 +66,7 @@ pub struct Announcement {
     pub version: String,
     /// The node's advertised address.
     pub address: String,
-    /// Configured nodes that have not announced the latest format.
+    /// The node's configured peers that have not announced the latest format.
     pub waits_for: Vec<String>,
 }
 
@@ -122,9 +122,9 @@ impl Users {
     /// Reads the complete hashes [`FORMATS`] and [`HEARTBEAT_KEYS`]. Invalid entries are skipped.
     pub fn read(formats: Reply, [of_queue, of_cache]: [Reply; 2]) -> Self {
         let text = |bytes| String::from_utf8(bytes).ok();
-        let announced = pairs(formats)
+        let announced = hash_field_value_pairs(formats)
             .filter_map(|(field, value)| Announcement::read(&text(field)?, &text(value)?));
-        let queue = pairs(of_queue).filter_map(|(node, value)| {
+        let queue = hash_field_value_pairs(of_queue).filter_map(|(node, value)| {
             let value = text(value)?;
             let (_, rest) = value.split_once(' ')?;
             let (incarnation, address) = rest.split_once(' ')?;
@@ -137,8 +137,8 @@ impl Users {
                 address,
             })
         });
-        let cache = pairs(of_cache).filter_map(|(_, value)| {
-            let member = cache::redis::sign(&value)?;
+        let cache = hash_field_value_pairs(of_cache).filter_map(|(_, value)| {
+            let member = cache::redis::decode_heartbeat_member(&value)?;
             let node = member.node.to_string();
             let address = member.address;
             Some(Heartbeat { role: Role::Cache, node, incarnation: member.incarnation, address })
@@ -191,7 +191,7 @@ impl Users {
     ///
     /// Such a node may have been downgraded. If the old announcement stayed, it would be taken as
     /// the node's format once the node is down.
-    pub fn outdated(&self) -> Vec<String> {
+    pub fn outdated_announcement_fields(&self) -> Vec<String> {
         let is_outdated = |one: &&Announcement| {
             let mut signs = self
                 .signs
@@ -205,7 +205,7 @@ impl Users {
 
     /// Returns the configured peers that have not announced the latest format, either in the store
     /// or in their hello.
-    pub fn waits_for(&self, peers: &[Member]) -> Vec<String> {
+    pub fn peers_without_latest_format(&self, peers: &[Member]) -> Vec<String> {
         let knows = |peer: &Member| {
             let said = || {
                 let mut of_role = self.announced.iter().filter(|one| one.role == peer.role);
@@ -218,7 +218,7 @@ impl Users {
 }
 
 /// Returns the fields and values in the reply to `HGETALL`.
-fn pairs(hash: Reply) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+fn hash_field_value_pairs(hash: Reply) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
     let mut parts = hash.list().unwrap_or_default().into_iter();
     std::iter::from_fn(move || Some((parts.next()?, parts.next()?)))
         .filter_map(|(field, value)| Some((field.bytes().ok()?, value.bytes().ok()?)))
@@ -269,10 +269,10 @@ mod tests {
     #[test]
     fn format_round_trips_through_the_layout_string() {
         for format in [Format::FIRST, Format(2), Format(300)] {
-            assert_eq!(format_of(&layout(format)), Some(format));
+            assert_eq!(parse_layout_format(&layout(format)), Some(format));
         }
         assert_eq!(layout(Format::FIRST), "1/256", "as nodes of the first format want it");
-        assert_eq!(["", "0/256", "1/128", "x/256"].map(format_of), [None; 4]);
+        assert_eq!(["", "0/256", "1/128", "x/256"].map(parse_layout_format), [None; 4]);
     }
 
     #[test]
@@ -300,7 +300,8 @@ mod tests {
     fn announcement_is_outdated_by_a_new_incarnation_but_not_by_downtime() {
         let said = ["same", "back", "down"].map(|node| announcement(Role::Queue, node, 1, &[]));
         assert_eq!(
-            users(&said, &[heartbeat("same", 1), heartbeat("back", 2)]).outdated(),
+            users(&said, &[heartbeat("same", 1), heartbeat("back", 2)])
+                .outdated_announcement_fields(),
             ["queue/back"]
         );
     }
@@ -336,7 +337,7 @@ mod tests {
         let first = Some(Format::FIRST);
         let peers =
             [peer("a", None), peer("b", None), peer("a", first), peer("c", Some(Format::LATEST))];
-        assert_eq!(users.waits_for(&peers), ["b:1", "a:1"]);
+        assert_eq!(users.peers_without_latest_format(&peers), ["b:1", "a:1"]);
     }
 
     #[test]
@@ -352,7 +353,7 @@ mod tests {
             };
             let [members, peers] =
                 [members, peers].map(|of| of.iter().map(member).collect::<Vec<_>>());
-            first_format(&members, &peers).map(|format| format.0)
+            initial_store_format(&members, &peers).map(|format| format.0)
         };
         assert_eq!(first(&[Some(300), Some(301)], &[None]), Some(Format::LATEST.0));
         assert_eq!(first(&[Some(3), Some(2)], &[]), Some(2));

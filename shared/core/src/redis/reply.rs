@@ -51,7 +51,7 @@ impl Reply {
     }
 
     /// Returns the reply, or `None` if it is nil.
-    pub(crate) fn option(self) -> Option<Self> {
+    pub(crate) fn non_nil(self) -> Option<Self> {
         (self != Self::Nil).then_some(self)
     }
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::plan::replaces;
+use super::plan::is_blind_write;
 use super::reply::{Failure, Reply};
 use super::step::{SetReply, Step, When};
 use crate::cache::op::Key;
@@ -19,7 +19,7 @@ pub enum Gather {
     Only,
     /// The replies form an array, as for `MGET`.
     List,
-    /// The keys that reply 1 are counted, as for `DEL` and `EXISTS`.
+    /// The reply is the number of keys whose step returned 1, as for `DEL` and `EXISTS`.
     Sum,
     /// The reply is `OK` if all keys reply `OK`, as for `MSET`.
     Status,
@@ -83,7 +83,7 @@ impl KeyCommand {
     }
 
     /// Returns whether the command removes a value unconditionally.
-    pub fn removes(&self) -> bool {
+    pub fn is_unconditional_removal(&self) -> bool {
         self.steps.iter().any(|(_, step)| step.is_removal())
     }
 
@@ -92,9 +92,9 @@ impl KeyCommand {
     ///
     /// # Errors
     /// Always.
-    pub fn failed(&self, failure: &Failure) -> Result<Reply, Failure> {
+    pub fn result_for_failure(&self, failure: &Failure) -> Result<Reply, Failure> {
         let failure = failure.clone();
-        Err(if self.class() == Class::Read { failure.of_read() } else { failure })
+        Err(if self.class() == Class::Read { failure.for_read_command() } else { failure })
     }
 
     /// Returns the keys of the command.
@@ -113,11 +113,11 @@ pub struct KeySteps {
 }
 
 impl KeySteps {
-    /// Returns whether the steps are cheaper as one change than one by one, and cannot lose a race
-    /// that way.
-    pub fn are_better_together(&self) -> bool {
-        let is_plain = |step: &Step| replaces(step) || matches!(step, Step::Expire(..));
-        (self.steps.first().is_some_and(replaces) && self.steps.iter().all(is_plain))
+    /// Returns whether the steps should be merged into one change, because that is cheaper and
+    /// cannot conflict with a concurrent write.
+    pub fn should_merge_into_one_change(&self) -> bool {
+        let is_plain = |step: &Step| is_blind_write(step) || matches!(step, Step::Expire(..));
+        (self.steps.first().is_some_and(is_blind_write) && self.steps.iter().all(is_plain))
             || self.steps.iter().all(|step| Class::from_step(step) == Class::Read)
     }
 }
@@ -142,7 +142,7 @@ impl Batch {
     }
 
     /// Returns the number of steps in the batch.
-    pub const fn steps(&self) -> usize {
+    pub const fn step_count(&self) -> usize {
         self.steps
     }
 
@@ -237,7 +237,7 @@ fn combine_step_results(
     }
     if let Some(failure) = failed {
         let is_untouched = class == Class::Read || replies.is_empty();
-        return Err(if is_untouched { failure } else { failure.in_part() });
+        return Err(if is_untouched { failure } else { failure.mark_partially_applied() });
     }
     let ones = replies.iter().filter(|reply| **reply == Reply::Integer(1)).count();
     Ok(match gather {

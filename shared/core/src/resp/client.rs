@@ -1,10 +1,10 @@
 //! The settings of a Redis client's connection, and the commands that change them.
 
 use super::info::REDIS_VERSION;
-use super::key_commands::is;
+use super::key_commands::is_keyword;
 use super::keys::DATABASES;
-use super::number::{integer, whole};
-use super::reply::{Reply, Version, shown};
+use super::number::{parse_integer_argument, parse_strict_integer};
+use super::reply::{Reply, Version, argument_excerpt};
 
 /// Maximum length of a name that a client gives itself.
 const NAME_MAX: usize = 1_024;
@@ -120,14 +120,14 @@ fn parse_client_name(text: &[u8]) -> Result<String, Reply> {
     Ok(String::from_utf8_lossy(text).into_owned())
 }
 
-pub(super) fn select(index: &[u8]) -> Result<ClientCommand, Reply> {
-    let db = u8::try_from(integer(index)?).ok().filter(|db| *db < DATABASES);
+pub(super) fn parse_select(index: &[u8]) -> Result<ClientCommand, Reply> {
+    let db = u8::try_from(parse_integer_argument(index)?).ok().filter(|db| *db < DATABASES);
     db.map(ClientCommand::Select).ok_or_else(|| Reply::error("DB index is out of range"))
 }
 
-pub(super) fn hello(arguments: &[&[u8]]) -> Result<Hello, Reply> {
+pub(super) fn parse_hello(arguments: &[&[u8]]) -> Result<Hello, Reply> {
     let Some((version, mut options)) = arguments.split_first() else { return Ok(Hello::default()) };
-    let version = match whole(version) {
+    let version = match parse_strict_integer(version) {
         Some(2) => Version::Resp2,
         Some(3) => Version::Resp3,
         Some(_) => return Err(Reply::Error("NOPROTO unsupported protocol version".to_owned())),
@@ -137,16 +137,16 @@ pub(super) fn hello(arguments: &[&[u8]]) -> Result<Hello, Reply> {
     loop {
         options = match options {
             [] => return Ok(hello),
-            [option, user, password, rest @ ..] if is(option, "auth") => {
+            [option, user, password, rest @ ..] if is_keyword(option, "auth") => {
                 hello.credentials = Some(Credentials(Some(user.to_vec()), password.to_vec()));
                 rest
             }
-            [option, text, rest @ ..] if is(option, "setname") => {
+            [option, text, rest @ ..] if is_keyword(option, "setname") => {
                 hello.name = Some(parse_client_name(text)?);
                 rest
             }
             [option, ..] => {
-                let text = format!("Syntax error in HELLO option '{}'", shown(option));
+                let text = format!("Syntax error in HELLO option '{}'", argument_excerpt(option));
                 return Err(Reply::error(text));
             }
         };
@@ -155,32 +155,34 @@ pub(super) fn hello(arguments: &[&[u8]]) -> Result<Hello, Reply> {
 
 /// Parses the arguments of `CLIENT`.
 pub(super) fn command(subcommand: &[u8], arguments: &[&[u8]]) -> Result<ClientCommand, Reply> {
-    let word = shown(subcommand).to_ascii_lowercase();
+    let word = argument_excerpt(subcommand).to_ascii_lowercase();
     Ok(match (word.as_str(), arguments) {
         ("id", []) => ClientCommand::Id,
         ("getname", []) => ClientCommand::Name,
         ("info", []) | ("list", _) => ClientCommand::Describe,
         ("setname", [text]) => ClientCommand::SetName(parse_client_name(text)?),
-        ("setinfo", [of, text]) if is(of, "lib-name") => {
+        ("setinfo", [of, text]) if is_keyword(of, "lib-name") => {
             ClientCommand::SetLibrary(parse_client_name(text)?)
         }
-        ("setinfo", [of, text]) if is(of, "lib-ver") => {
+        ("setinfo", [of, text]) if is_keyword(of, "lib-ver") => {
             ClientCommand::SetLibraryVersion(parse_client_name(text)?)
         }
-        ("no-evict" | "no-touch", [state]) if is(state, "on") || is(state, "off") => {
+        ("no-evict" | "no-touch", [state])
+            if is_keyword(state, "on") || is_keyword(state, "off") =>
+        {
             ClientCommand::Nothing
         }
-        ("reply", [state]) if is(state, "on") => ClientCommand::Nothing,
+        ("reply", [state]) if is_keyword(state, "on") => ClientCommand::Nothing,
         ("tracking" | "caching", _) => {
             return Err(Reply::error("dsync has no client-side caching"));
         }
         ("reply", [_]) => return Err(Reply::error("dsync supports only CLIENT REPLY ON")),
-        ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) => return Err(Reply::syntax()),
+        ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) => return Err(Reply::syntax_error()),
         (
             "id" | "getname" | "info" | "setname" | "setinfo" | "no-evict" | "no-touch" | "reply",
             _,
         ) => {
-            return Err(Reply::arity(&format!("client|{word}")));
+            return Err(Reply::arity_error(&format!("client|{word}")));
         }
         _ => return Err(Reply::unknown_subcommand("CLIENT", subcommand)),
     })

@@ -9,8 +9,8 @@
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use super::key_commands::is;
-use super::number::whole;
+use super::key_commands::is_keyword;
+use super::number::parse_strict_integer;
 use super::reply::Reply;
 
 /// Maximum number of arguments of a command.
@@ -47,7 +47,7 @@ pub enum Frame {
     Part(usize),
     /// A range of bytes that the caller must remove from the middle of the current command.
     Cut(Range<usize>),
-    /// This many bytes should be discarded.
+    /// The caller should discard this many bytes from the start of the buffer.
     Skip(usize),
     /// The number of bytes read of an oversized command, and the error reply to it. The rest of the
     /// command will be skipped.
@@ -177,8 +177,9 @@ impl Decoder {
     /// large placeholder does not count toward [`COMMAND_MAX`], so only commands that never copy it
     /// may have more than one.
     fn can_discard_argument(&self, bytes: &[u8]) -> bool {
-        let copies_none =
-            ["mset", "del", "unlink", "watch"].iter().any(|it| is(self.command_name(bytes), it));
+        let copies_none = ["mset", "del", "unlink", "watch"]
+            .iter()
+            .any(|it| is_keyword(self.command_name(bytes), it));
         !self.spans.is_empty() && (self.discarded_length.is_none() || copies_none)
     }
 
@@ -187,7 +188,9 @@ impl Decoder {
     fn can_split_here(&self, bytes: &[u8]) -> bool {
         let name = self.command_name(bytes);
         let is_between_pairs = self.left.is_multiple_of(2) && self.spans.len() % 2 == 1;
-        is(name, "del") || is(name, "unlink") || (is(name, "mset") && is_between_pairs)
+        is_keyword(name, "del")
+            || is_keyword(name, "unlink")
+            || (is_keyword(name, "mset") && is_between_pairs)
     }
 
     fn continue_discarding(&mut self, bytes: &[u8]) -> Frame {
@@ -216,7 +219,7 @@ impl Decoder {
                 self.is_after_part = true;
                 return Ok(Frame::Part(self.at));
             }
-            let Some((size, length)) = bulk_header(bytes.get(self.at..).unwrap_or_default())?
+            let Some((size, length)) = parse_bulk_header(bytes.get(self.at..).unwrap_or_default())?
             else {
                 return Ok(Frame::Partial(bytes.len() + 1));
             };
@@ -233,7 +236,7 @@ impl Decoder {
             }
             if size > ARGUMENT_MAX || end > COMMAND_MAX {
                 (self.left, self.at, self.skipping) = (self.left - 1, 0, Some(size + 2));
-                return Ok(Frame::TooLong(begin, too_long(size)));
+                return Ok(Frame::TooLong(begin, too_long_error(size)));
             }
             match bytes.get(end - 2..end) {
                 None => return Ok(Frame::Partial(end)),
@@ -248,7 +251,7 @@ impl Decoder {
 
     fn skip(&mut self, rest: usize, bytes: &[u8]) -> Result<Frame, ProtocolError> {
         if rest == 0 {
-            let Some((size, length)) = bulk_header(bytes)? else {
+            let Some((size, length)) = parse_bulk_header(bytes)? else {
                 return Ok(Frame::Partial(bytes.len() + 1));
             };
             (self.left, self.skipping) = (self.left - 1, Some(size + 2));
@@ -290,7 +293,8 @@ fn parse_header(bytes: &[u8], invalid: &str) -> Result<Option<(i64, usize)>, Pro
     let Some(end) = bytes.iter().take(HEADER_MAX).position(|byte| *byte == b'\n') else {
         return if bytes.len() < HEADER_MAX { Ok(None) } else { protocol_error(invalid) };
     };
-    let number = bytes.get(1..end).and_then(|line| line.strip_suffix(b"\r")).and_then(whole);
+    let number =
+        bytes.get(1..end).and_then(|line| line.strip_suffix(b"\r")).and_then(parse_strict_integer);
     number.map_or_else(|| protocol_error(invalid), |number| Ok(Some((number, end + 1))))
 }
 
@@ -301,7 +305,7 @@ fn argument_count(count: i64) -> Result<usize, ProtocolError> {
     Ok(usize::try_from(count).unwrap_or(0))
 }
 
-fn bulk_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
+fn parse_bulk_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
     const INVALID: &str = "invalid bulk length";
     match bytes.first() {
         None => return Ok(None),
@@ -315,7 +319,7 @@ fn bulk_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
     size.map_or_else(|| protocol_error(INVALID), |size| Ok(Some((size, length))))
 }
 
-fn too_long(size: usize) -> Reply {
+fn too_long_error(size: usize) -> Reply {
     if size > ARGUMENT_MAX {
         return Reply::value_too_long(size);
     }

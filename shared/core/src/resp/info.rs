@@ -1,7 +1,7 @@
 //! Builds the replies to `INFO` and `CONFIG GET`.
 
 use super::glob;
-use super::key_commands::is;
+use super::key_commands::is_keyword;
 use super::keys::DATABASES;
 use super::reply::Reply;
 use crate::cache::eviction::{Policy, Usage};
@@ -38,7 +38,7 @@ pub struct About<'a> {
 }
 
 /// Returns the Redis eviction policy that is closest to the store's.
-const fn policy(usage: &Usage) -> &'static str {
+const fn redis_eviction_policy(usage: &Usage) -> &'static str {
     match usage.policy {
         Policy::Evict => "allkeys-lfu",
         Policy::Refuse | Policy::Legacy => "noeviction",
@@ -46,8 +46,9 @@ const fn policy(usage: &Usage) -> &'static str {
 }
 
 fn is_wanted(section: &str, wanted: &[Vec<u8>]) -> bool {
-    let names =
-        |word: &Vec<u8>| [section, "all", "default", "everything"].iter().any(|it| is(word, it));
+    let names = |word: &Vec<u8>| {
+        [section, "all", "default", "everything"].iter().any(|it| is_keyword(word, it))
+    };
     wanted.is_empty() || wanted.iter().any(names)
 }
 
@@ -89,7 +90,7 @@ pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
     let memory = usage.map(|usage| {
         let used = usage.size.bytes;
         let most = usage.size.limit;
-        let policy = policy(usage);
+        let policy = redis_eviction_policy(usage);
         format!("used_memory:{used}\nmaxmemory:{most}\nmaxmemory_policy:{policy}\n")
     });
     let keys = usage.map(|usage| usage.size.keys).filter(|keys| *keys > 0);
@@ -129,7 +130,7 @@ pub fn config(usage: Option<&Usage>, patterns: &[Vec<u8>]) -> Reply {
         ("appendonly", Some("no".to_owned())),
         ("databases", Some(DATABASES.to_string())),
         ("maxmemory", usage.map(|usage| usage.size.limit.to_string())),
-        ("maxmemory-policy", usage.map(|usage| policy(usage).to_owned())),
+        ("maxmemory-policy", usage.map(|usage| redis_eviction_policy(usage).to_owned())),
         ("timeout", Some("0".to_owned())),
     ];
     let named = settings.into_iter().filter(|(name, _)| matches_any_pattern(name, patterns));

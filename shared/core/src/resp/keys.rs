@@ -23,13 +23,13 @@ const KEPT_BYTES: usize = 880;
 pub const ESCAPE: &str = "~";
 
 /// Returns the prefixes of all escaped cache keys of a database.
-pub fn escaped(db: u8) -> [String; 2] {
+pub fn escaped_key_prefixes(db: u8) -> [String; 2] {
     [format!("~{db}:"), format!("~{db}=")]
 }
 
 /// Returns the cache key for a Redis key that is text. The result is not validated, because an
 /// invalid name simply matches no key in the cache.
-pub fn name_of_text<'a>(db: u8, key: &'a str, buffer: &'a mut String) -> &'a str {
+pub fn cache_key_for_text<'a>(db: u8, key: &'a str, buffer: &'a mut String) -> &'a str {
     if db == 0 && !key.starts_with('~') {
         return key;
     }
@@ -38,7 +38,7 @@ pub fn name_of_text<'a>(db: u8, key: &'a str, buffer: &'a mut String) -> &'a str
     buffer
 }
 
-fn name_of_bytes(db: u8, key: &[u8]) -> String {
+fn cache_key_for_bytes(db: u8, key: &[u8]) -> String {
     let mut name = format!("~{db}=");
     name.reserve(2 * key.len());
     let digits = key.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
@@ -55,7 +55,7 @@ fn as_text(key: &[u8]) -> Option<&str> {
 ///
 /// # Errors
 /// Fails if the key is too long.
-pub fn stored(db: u8, key: &[u8]) -> Result<Key, Reply> {
+pub fn encode_cache_key(db: u8, key: &[u8]) -> Result<Key, Reply> {
     let too_long =
         || Reply::error(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"));
     if key.len() > LONG_KEY_MAX {
@@ -69,8 +69,8 @@ fn to_cache_key(db: u8, key: &[u8]) -> Option<Key> {
         return None;
     }
     match as_text(key) {
-        Some(text) => Key::parse("key", name_of_text(db, text, &mut String::new())).ok(),
-        None => Key::parse("key", &name_of_bytes(db, key)).ok(),
+        Some(text) => Key::parse("key", cache_key_for_text(db, text, &mut String::new())).ok(),
+        None => Key::parse("key", &cache_key_for_bytes(db, key)).ok(),
     }
 }
 
@@ -85,7 +85,7 @@ fn shorten_with_hash(key: &[u8]) -> Vec<u8> {
 
 /// Returns the database and the Redis key that a cache key stands for. Returns `None` if a
 /// non-Redis client chose a name with `~` that maps to no Redis key.
-pub fn original(name: &str) -> Option<(u8, Vec<u8>)> {
+pub fn decode_cache_key(name: &str) -> Option<(u8, Vec<u8>)> {
     let Some(rest) = name.strip_prefix('~') else { return Some((0, name.into())) };
     let (number, rest) = rest.split_at(rest.find([':', '='])?);
     let db = number.parse().ok().filter(|db| *db < DATABASES)?;
@@ -94,7 +94,7 @@ pub fn original(name: &str) -> Option<(u8, Vec<u8>)> {
         (b':', text) => text.into(),
         (_, digits) => digits.chunks(2).map(byte).collect::<Option<_>>()?,
     };
-    stored(db, &key).is_ok_and(|again| again.as_str() == name).then_some((db, key))
+    encode_cache_key(db, &key).is_ok_and(|again| again.as_str() == name).then_some((db, key))
 }
 
 /// Returns sorted, non-overlapping prefixes of cache keys that cover all Redis keys of database
@@ -102,8 +102,8 @@ pub fn original(name: &str) -> Option<(u8, Vec<u8>)> {
 pub fn prefixes(db: u8, begin: &[u8]) -> Vec<String> {
     // A prefix may end within a character.
     let text = begin.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    let of_texts = name_of_text(db, text, &mut String::new()).to_owned();
-    let mut all = vec![of_texts, name_of_bytes(db, begin)];
+    let of_texts = cache_key_for_text(db, text, &mut String::new()).to_owned();
+    let mut all = vec![of_texts, cache_key_for_bytes(db, begin)];
     all.retain(|prefix| prefix.len() <= KEY_MAX);
     all.sort_unstable();
     all.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));

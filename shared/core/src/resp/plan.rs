@@ -2,15 +2,15 @@
 //!
 //! With ordered writes, the state machine has the key and calls [`in_store`]. The other functions
 //! are for the directory. If the cache supports the change natively, or the steps do not depend on
-//! the key's value, the change is sent immediately ([`without_reading`]). Otherwise the key is
-//! read, and the result is written only if the version is unchanged ([`after_reading`]). The caller
+//! the key's value, the change is sent immediately ([`plan_without_read`]). Otherwise the key is
+//! read, and the result is written only if the version is unchanged ([`plan_after_read`]). The caller
 //! retries if another write came first.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::number::whole;
+use super::number::parse_strict_integer;
 use super::reply::{Failure, Reply};
 use super::script::{Increment, Meaning, ScriptCall};
 use super::step::{End, IfTtl, SetReply, Slot, Step, When, Written};
@@ -47,12 +47,13 @@ impl Held {
     }
 
     /// Returns the condition that the key has not changed since it was read.
-    pub const fn unchanged(&self) -> Condition {
+    pub const fn unchanged_condition(&self) -> Condition {
         if self.value.is_some() { Condition::Version(self.version) } else { Condition::Absent }
     }
 }
 
-/// The change that the steps on one key result in, and how to derive their replies.
+/// The single change that implements all steps on one key, and how to derive the reply to each
+/// step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// The change, if there is one.
@@ -126,7 +127,7 @@ impl Plan {
             (_, Some(Outcome::Deleted(existed))) => Reply::count(existed),
             (_, Some(Outcome::Number(sum))) => Reply::Integer(sum),
             (_, Some(Outcome::NotANumber)) => Reply::not_an_integer(),
-            (_, Some(Outcome::Overflow)) => Reply::overflow(),
+            (_, Some(Outcome::Overflow)) => Reply::overflow_error(),
             (_, Some(Outcome::Full { .. } | Outcome::NoRoom(_) | Outcome::PinsFull)) => {
                 return Err(Failure::Full);
             }
@@ -151,7 +152,7 @@ impl Plan {
 }
 
 /// Returns whether neither the result nor the reply of `step` depends on the key's previous state.
-pub(super) fn replaces(step: &Step) -> bool {
+pub(super) fn is_blind_write(step: &Step) -> bool {
     matches!(step, Step::Set(_, When::Always, end, SetReply::Status) if *end != End::Kept)
 }
 
@@ -161,11 +162,11 @@ pub fn is_full_overwrite(edit: &Edit) -> bool {
     matches!(edit.kind, EditKind::Set(_)) && edit.condition == Condition::Always && is_new_end
 }
 
-/// Returns the plan for steps that need no read, or `None` if they do. `now_ms` is the time since
-/// 1970.
-pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
+/// Plans the steps without reading the key. Returns `None` if the key must be read first. `now_ms`
+/// is the time since 1970.
+pub fn plan_without_read(steps: &[Step], now_ms: i64) -> Option<Plan> {
     match steps {
-        [first, ..] if replaces(first) || matches!(steps, [Step::TooLong(_)]) => {
+        [first, ..] if is_blind_write(first) || matches!(steps, [Step::TooLong(_)]) => {
             Some(evaluate(steps, Held::default(), Condition::Always, now_ms))
         }
         // This is a rate limiter. With a read and a conditional write, its clients would constantly
@@ -188,7 +189,7 @@ pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
 /// would constantly lose races between clients.
 fn plan_incr_script(call: &ScriptCall) -> Option<Plan> {
     let Meaning::Increment(must_exist) = call.meaning else { return None };
-    let by = whole(call.arguments.first()?.as_slice())?;
+    let by = parse_strict_integer(call.arguments.first()?.as_slice())?;
     let condition = if must_exist { Condition::Present } else { Condition::Always };
     let edit = Some(Edit { condition, ..Edit::new(EditKind::Increment(by)) });
     Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfSum })
@@ -222,13 +223,18 @@ fn plan_native_edit(step: &Step, now_ms: i64) -> Option<Plan> {
         None => Expiry::Never,
     };
     let edit = Some(Edit { kind, condition, expiry, fence: None });
-    let plan = Plan { edit, moment: end.moment(), computed: 0, replies: Replies::OfOutcome(reply) };
+    let plan = Plan {
+        edit,
+        moment: end.absolute_expiry_ms(),
+        computed: 0,
+        replies: Replies::OfOutcome(reply),
+    };
     (reply != SetReply::Previous).then_some(plan)
 }
 
 /// Returns the plan for steps on a key that was read. `now_ms` is the time since 1970.
-pub fn after_reading(steps: &[Step], held: Held, now_ms: i64) -> Plan {
-    let condition = held.unchanged();
+pub fn plan_after_read(steps: &[Step], held: Held, now_ms: i64) -> Plan {
+    let condition = held.unchanged_condition();
     evaluate(steps, held, condition, now_ms)
 }
 
@@ -245,13 +251,14 @@ pub struct Evaluation {
     pub computed: usize,
 }
 
-/// Evaluates steps on a key in the store. Returns `None` if they compute too much.
+/// Evaluates steps on a key in the store. Returns `None` if the values that they compute exceed
+/// `COMPUTED_MAX`.
 pub fn in_store(steps: &[Step], held: Held, now_ms: i64) -> Option<Evaluation> {
     let is_missing = held.value.is_none();
-    let plan = if steps.first().is_some_and(replaces) {
+    let plan = if steps.first().is_some_and(is_blind_write) {
         evaluate(steps, Held::default(), Condition::Always, now_ms)
     } else {
-        after_reading(steps, held, now_ms)
+        plan_after_read(steps, held, now_ms)
     };
     let Replies::Known(replies) = plan.replies else { return None };
     let exact =
@@ -265,20 +272,22 @@ pub fn in_store(steps: &[Step], held: Held, now_ms: i64) -> Option<Evaluation> {
     Some(Evaluation { edit, overwrites, replies, computed: plan.computed })
 }
 
-/// Like [`after_reading`], for a key that is not under `WATCH`. Where possible, a rate limiter's
+/// Like [`plan_after_read`], for a key that is not under `WATCH`. Where possible, a rate limiter's
 /// counter is then incremented without a version check, so that it cannot lose a race.
 pub fn plan_for_unwatched_key(steps: &[Step], held: Held, now_ms: i64) -> Plan {
-    plan_rate_limiter(steps, &held, now_ms).unwrap_or_else(|| after_reading(steps, held, now_ms))
+    plan_rate_limiter(steps, &held, now_ms).unwrap_or_else(|| plan_after_read(steps, held, now_ms))
 }
 
 fn plan_rate_limiter(steps: &[Step], held: &Held, now_ms: i64) -> Option<Plan> {
-    let number = || held.value.as_ref().map_or(Some(0), |value| whole(value.bytes.as_slice()));
+    let number = || {
+        held.value.as_ref().map_or(Some(0), |value| parse_strict_integer(value.bytes.as_slice()))
+    };
     match steps {
         [Step::Script(call)] => {
             let mut increment = Increment::from_call(call, now_ms)?;
             if held.value.is_some() {
                 // The scripts differ in how they treat a key without a TTL, so such a key falls
-                // back to `after_reading`.
+                // back to `plan_after_read`.
                 increment.seen = Some((number()?, held.ttl_ms?));
             }
             Some(plan_increment(increment))
@@ -309,7 +318,7 @@ fn plan_increment(increment: Increment) -> Plan {
 fn evaluate(steps: &[Step], held: Held, condition: Condition, now_ms: i64) -> Plan {
     let Held { value, ttl_ms, moment, .. } = held;
     let (bytes, tags) = value.map(|value| (value.bytes, value.tags)).unzip();
-    // A key that is read in its last millisecond is still there.
+    // A key that is read in the last millisecond of its TTL has not expired yet.
     let ttl_ms = ttl_ms.filter(|_| bytes.is_some()).map(|ms| ms.max(1));
     let mut slot = Slot { value: bytes, ttl_ms, moment, now_ms, ..Slot::default() };
     let mut replies = Vec::with_capacity(steps.len());
@@ -369,7 +378,7 @@ pub fn with_absolute_expiry(edit: &Edit, moment: i64) -> Option<Edit> {
 
 /// Returns the change that makes a key expire at `moment`, or deletes it if that time has passed.
 /// Both times are in milliseconds since 1970.
-pub fn ending_at(moment: i64, condition: Condition, now_ms: i64) -> Edit {
+pub fn expire_at_edit(moment: i64, condition: Condition, now_ms: i64) -> Edit {
     let edit = match End::At(moment).ttl_ms(now_ms) {
         Some(ms @ 1..) => Edit { expiry: Expiry::After(ms), ..Edit::new(EditKind::Touch) },
         Some(0) | None => Edit::new(EditKind::Delete),

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::number::count;
+use super::number::saturating_i64;
 use crate::cache::op::{Bytes, VALUE_MAX};
 use crate::{Code, Effect, Fault};
 
@@ -61,7 +61,7 @@ impl Reply {
 
     /// Creates an integer reply from a length or a count.
     pub fn count(number: impl TryInto<i64>) -> Self {
-        Self::Integer(count(number))
+        Self::Integer(saturating_i64(number))
     }
 
     /// Creates a bulk string, or nil if there is no value.
@@ -74,7 +74,7 @@ impl Reply {
         Self::Map(pairs.into_iter().flat_map(|(name, value)| [Self::bulk(name), value]).collect())
     }
 
-    pub(super) fn syntax() -> Self {
+    pub(super) fn syntax_error() -> Self {
         Self::error("syntax error")
     }
 
@@ -82,16 +82,19 @@ impl Reply {
         Self::error("value is not an integer or out of range")
     }
 
-    pub(super) fn overflow() -> Self {
+    pub(super) fn overflow_error() -> Self {
         Self::error("increment or decrement would overflow")
     }
 
-    pub(super) fn arity(command: &str) -> Self {
+    pub(super) fn arity_error(command: &str) -> Self {
         Self::error(format!("wrong number of arguments for '{command}' command"))
     }
 
     pub(super) fn unknown_subcommand(command: &str, given: &[u8]) -> Self {
-        Self::error(format!("unknown subcommand '{}'. Try {command} HELP.", shown(given)))
+        Self::error(format!(
+            "unknown subcommand '{}'. Try {command} HELP.",
+            argument_excerpt(given)
+        ))
     }
 
     pub(super) fn value_too_long(bytes: usize) -> Self {
@@ -182,14 +185,16 @@ impl ReplyCombiner {
     /// unknown outcome instead of claiming that nothing was done.
     pub fn reply(self) -> Reply {
         match self.sum {
-            Some(Reply::Error(why)) if self.differ => Failure::Unknown(why).in_part().reply(),
+            Some(Reply::Error(why)) if self.differ => {
+                Failure::Unknown(why).mark_partially_applied().reply()
+            }
             sum => sum.unwrap_or(Reply::Nil),
         }
     }
 }
 
 /// Returns the first 128 bytes of a client's argument as text, for use in an error message.
-pub(super) fn shown(word: &[u8]) -> String {
+pub(super) fn argument_excerpt(word: &[u8]) -> String {
     String::from_utf8_lossy(word.get(..128).unwrap_or(word)).into_owned()
 }
 
@@ -220,7 +225,7 @@ fn write_header(kind: u8, number: i64, out: &mut Vec<u8>) {
 }
 
 fn write_string(kind: u8, bytes: &[u8], out: &mut Vec<u8>) {
-    write_header(kind, count(bytes.len()), out);
+    write_header(kind, saturating_i64(bytes.len()), out);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }
@@ -231,7 +236,7 @@ fn write_list_header<'a>(
     all: &'a [Reply],
     out: &mut Vec<u8>,
 ) -> &'a [Reply] {
-    write_header(kind, count(length), out);
+    write_header(kind, saturating_i64(length), out);
     all
 }
 
@@ -288,7 +293,7 @@ impl Failure {
     /// Converts this to an unknown outcome, for a command that may have changed some of its other
     /// keys.
     #[must_use]
-    pub fn in_part(self) -> Self {
+    pub fn mark_partially_applied(self) -> Self {
         let why = if let Self::Unknown(why) = self { why } else { self.text() };
         Self::Unknown(format!("the command may have been applied to some of the keys: {why}"))
     }
@@ -296,7 +301,7 @@ impl Failure {
     /// Adapts this failure to a read, which has no effect, so that an unknown outcome becomes
     /// `Unavailable`.
     #[must_use]
-    pub fn of_read(self) -> Self {
+    pub fn for_read_command(self) -> Self {
         if let Self::Unknown(why) = self { Self::Unavailable(why) } else { self }
     }
 

@@ -3,11 +3,11 @@
 use super::batch::{Gather, KeyCommand};
 use super::client::{self, ClientCommand, Credentials, Hello};
 use super::glob;
-use super::key_commands::{is, key_command};
-use super::keys::stored;
-use super::number::integer;
-use super::reply::{Reply, shown};
-use super::script::{Script, ScriptCall, by_digest, recognise};
+use super::key_commands::{is_keyword, parse_key_command};
+use super::keys::encode_cache_key;
+use super::number::parse_integer_argument;
+use super::reply::{Reply, argument_excerpt};
+use super::script::{Script, ScriptCall, find_by_digest, recognise};
 use super::sentinel::{self, Question, Subscribe};
 use super::step::Step;
 use super::table::{self, COMMANDS, Command};
@@ -27,13 +27,13 @@ const SETTINGS_MAX: usize = 64;
 /// A parsed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// A command that only needs this reply, which may be an error.
+    /// A command whose reply is already known after parsing. The reply may be an error.
     Answer(Reply),
-    /// Steps on keys.
+    /// A command that reads or changes specific keys.
     Keys(KeyCommand),
     /// A command on all keys of the given database.
     Listing(u8, Listing),
-    /// A setting of the connection.
+    /// A command that reads or changes a setting of the connection.
     Client(ClientCommand),
     /// `AUTH`.
     Auth(Credentials),
@@ -120,7 +120,7 @@ impl Listing {
             Self::Flush { is_all: true } => Some("FLUSHALL".to_owned()),
             Self::Flush { .. } => Some(format!("FLUSHDB of database {db}")),
             Self::Clear(pattern) if glob::literal_prefix(pattern).is_empty() => {
-                Some(format!("clear {} of database {db}", shown(pattern)))
+                Some(format!("clear {} of database {db}", argument_excerpt(pattern)))
             }
             Self::Clear(_) | Self::Keys(_) | Self::Scan(..) | Self::Random | Self::Count => None,
         }
@@ -172,7 +172,9 @@ fn try_parse<S: LoadedScripts>(
         ("discard", _) => control(Control::Discard),
         ("reset", _) => control(Control::Reset),
         ("quit", _) => control(Control::Quit),
-        ("watch", keys) => control(Control::Watch(keys.iter().map(|it| stored(db, it)).collect())),
+        ("watch", keys) => {
+            control(Control::Watch(keys.iter().map(|it| encode_cache_key(db, it)).collect()))
+        }
         ("subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe", names) => {
             control(Control::Subscribe(Subscribe { command: name, names: owned(names) }))
         }
@@ -182,7 +184,7 @@ fn try_parse<S: LoadedScripts>(
             parse_listing(name, arguments).map(|listing| Request::Listing(db, listing))
         }
         ("eval" | "evalsha", [source, keys, rest @ ..]) => {
-            let keys = integer(keys)?;
+            let keys = parse_integer_argument(keys)?;
             let script = if name == "eval" {
                 load_script(source, context)?.0
             } else {
@@ -197,26 +199,26 @@ fn try_parse<S: LoadedScripts>(
         ("auth", [user, password]) => {
             Ok(Request::Auth(Credentials(Some(user.to_vec()), password.to_vec())))
         }
-        ("auth", _) => Err(Reply::syntax()),
-        ("hello", _) => client::hello(arguments).map(Request::Hello),
-        ("select", [index]) => client::select(index).map(Request::Client),
+        ("auth", _) => Err(Reply::syntax_error()),
+        ("hello", _) => client::parse_hello(arguments).map(Request::Hello),
+        ("select", [index]) => client::parse_select(index).map(Request::Client),
         ("client", [subcommand, rest @ ..]) => {
             client::command(subcommand, rest).map(Request::Client)
         }
         ("ping", [] | [_]) => Ok(Request::Ping(arguments.first().map(Reply::bulk))),
         ("info", sections) => Ok(Request::Info(owned(sections))),
         ("config", [get, patterns @ ..])
-            if is(get, "get") && (1..=SETTINGS_MAX).contains(&patterns.len()) =>
+            if is_keyword(get, "get") && (1..=SETTINGS_MAX).contains(&patterns.len()) =>
         {
             // Limit the combined length, because every pattern is matched against every setting.
             check_pattern(&patterns.concat()).map(|_| Request::Config(owned(patterns)))
         }
         ("sentinel", [subcommand, rest @ ..]) => {
-            sentinel::question(subcommand, rest).map(Request::Sentinel)
+            sentinel::parse_sentinel_subcommand(subcommand, rest).map(Request::Sentinel)
         }
         _ => match fixed_reply(name, arguments, now_us) {
             Some(reply) => Ok(Request::Answer(reply)),
-            None => key_command(name, arguments, db, now_us / 1_000).map(Request::Keys),
+            None => parse_key_command(name, arguments, db, now_us / 1_000).map(Request::Keys),
         },
     }
 }
@@ -225,27 +227,28 @@ fn try_parse<S: LoadedScripts>(
 fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
     let number = |number: i64| Reply::bulk(number.to_string());
     Some(match (name, arguments) {
-        ("ping", _) => Reply::arity(name),
+        ("ping", _) => Reply::arity_error(name),
         ("echo", [message]) => Reply::bulk(message),
         ("time", _) => Reply::Array(vec![number(now_us / 1_000_000), number(now_us % 1_000_000)]),
-        ("wait", [replicas, time]) => {
-            integer(replicas).and(integer(time)).err().unwrap_or(Reply::Integer(0))
-        }
+        ("wait", [replicas, time]) => parse_integer_argument(replicas)
+            .and(parse_integer_argument(time))
+            .err()
+            .unwrap_or(Reply::Integer(0)),
         ("cluster" | "readonly" | "readwrite", _) => {
             Reply::error("This instance has cluster support disabled")
         }
-        ("config", [get, ..]) if is(get, "get") => Reply::arity("config|get"),
-        ("config", [set, ..]) if is(set, "set") => {
+        ("config", [get, ..]) if is_keyword(get, "get") => Reply::arity_error("config|get"),
+        ("config", [set, ..]) if is_keyword(set, "set") => {
             Reply::error("dsync is configured by its .env file")
         }
-        ("function", [flush, ..]) if is(flush, "flush") => Reply::OK,
+        ("function", [flush, ..]) if is_keyword(flush, "flush") => Reply::OK,
         ("command", []) => Reply::Array(COMMANDS.iter().map(Command::description).collect()),
-        ("command", [count]) if is(count, "count") => Reply::count(COMMANDS.len()),
-        ("command", [list]) if is(list, "list") => {
+        ("command", [count]) if is_keyword(count, "count") => Reply::count(COMMANDS.len()),
+        ("command", [list]) if is_keyword(list, "list") => {
             Reply::Array(COMMANDS.iter().map(|command| Reply::bulk(command.name)).collect())
         }
-        ("command", [info]) if is(info, "info") => return fixed_reply(name, &[], now_us),
-        ("command", [info, names @ ..]) if is(info, "info") => {
+        ("command", [info]) if is_keyword(info, "info") => return fixed_reply(name, &[], now_us),
+        ("command", [info, names @ ..]) if is_keyword(info, "info") => {
             let of = |name: &&[u8]| table::find(name).map_or(Reply::Nil, Command::description);
             Reply::Array(names.iter().map(of).collect())
         }
@@ -267,7 +270,7 @@ fn check_pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
 
 fn parse_listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
     let is_flush_mode = match arguments {
-        [mode] => is(mode, "sync") || is(mode, "async"),
+        [mode] => is_keyword(mode, "sync") || is_keyword(mode, "async"),
         _ => arguments.is_empty(),
     };
     match (name, arguments) {
@@ -278,37 +281,37 @@ fn parse_listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
         ("flushdb" | "flushall", _) if is_flush_mode => {
             Ok(Listing::Flush { is_all: name == "flushall" })
         }
-        _ => Err(Reply::syntax()),
+        _ => Err(Reply::syntax_error()),
     }
 }
 
 /// Builds the reply to `SCAN`.
-pub fn scanned(cursor: u64, keys: Vec<Reply>) -> Reply {
+pub fn scan_reply(cursor: u64, keys: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(keys)])
 }
 
 /// Parses the arguments of `SCAN`. If no key can match, the empty result is returned as `Err`.
 fn parse_scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
-    let cursor = shown(cursor).parse().map_err(|_| Reply::error("invalid cursor"))?;
+    let cursor = argument_excerpt(cursor).parse().map_err(|_| Reply::error("invalid cursor"))?;
     let mut wanted = b"*".to_vec();
     let mut is_for_strings = true;
     let mut keys = SCAN_KEYS;
     for option in options.chunks(2) {
         match option {
-            [name, text] if is(name, "match") => wanted = check_pattern(text)?,
-            [name, count] if is(name, "count") && integer(count)? > 0 => {
-                keys = usize::try_from(integer(count)?)
+            [name, text] if is_keyword(name, "match") => wanted = check_pattern(text)?,
+            [name, count] if is_keyword(name, "count") && parse_integer_argument(count)? > 0 => {
+                keys = usize::try_from(parse_integer_argument(count)?)
                     .unwrap_or(SCAN_KEYS)
                     .clamp(SCAN_KEYS / 10, SCAN_KEYS);
             }
-            [name, kind] if is(name, "type") => is_for_strings = is(kind, "string"),
-            _ => return Err(Reply::syntax()),
+            [name, kind] if is_keyword(name, "type") => is_for_strings = is_keyword(kind, "string"),
+            _ => return Err(Reply::syntax_error()),
         }
     }
     if is_for_strings {
         Ok(Listing::Scan(cursor, wanted, keys))
     } else {
-        Err(scanned(0, Vec::new()))
+        Err(scan_reply(0, Vec::new()))
     }
 }
 
@@ -323,8 +326,8 @@ fn load_script<S: LoadedScripts>(
 }
 
 fn find_script<S: LoadedScripts>(digest: &[u8], context: &Context<'_, S>) -> Result<Script, Reply> {
-    let digest = shown(digest).to_ascii_lowercase();
-    let script = by_digest(&digest).or_else(|| context.scripts.find(&digest));
+    let digest = argument_excerpt(digest).to_ascii_lowercase();
+    let script = find_by_digest(&digest).or_else(|| context.scripts.find(&digest));
     script.ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned()))
 }
 
@@ -333,7 +336,7 @@ fn run_script_subcommand<S: LoadedScripts>(
     arguments: &[&[u8]],
     context: &Context<'_, S>,
 ) -> Result<Reply, Reply> {
-    let word = shown(subcommand).to_ascii_lowercase();
+    let word = argument_excerpt(subcommand).to_ascii_lowercase();
     match (word.as_str(), arguments) {
         ("load", [text]) => Ok(Reply::bulk(load_script(text, context)?.1)),
         ("exists", [_, ..]) => {
@@ -344,7 +347,7 @@ fn run_script_subcommand<S: LoadedScripts>(
             context.scripts.flush();
             Ok(Reply::OK)
         }
-        ("load" | "exists" | "flush", _) => Err(Reply::arity(&format!("script|{word}"))),
+        ("load" | "exists" | "flush", _) => Err(Reply::arity_error(&format!("script|{word}"))),
         _ => Err(Reply::unknown_subcommand("SCRIPT", subcommand)),
     }
 }
@@ -357,7 +360,7 @@ fn parse_script_call(script: Script, keys: i64, words: &[&[u8]], db: u8) -> Resu
         (Script::OnKey(meaning), ([key], arguments)) => {
             let arguments = arguments.iter().map(|argument| (*argument).into()).collect();
             let step = Step::Script(ScriptCall { meaning, arguments });
-            let steps = vec![(stored(db, key)?, step)];
+            let steps = vec![(encode_cache_key(db, key)?, step)];
             Ok(Request::Keys(KeyCommand { steps, gather: Gather::Only }))
         }
         (Script::OnKey(_), _) => Err(Reply::error("this script needs exactly one key")),

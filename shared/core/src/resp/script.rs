@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::counter::Counter;
 pub(super) use self::counter::Increment;
-pub use self::known::{by_digest, recognise};
-use super::key_commands::step;
-use super::number::{count, integer};
+pub use self::known::{find_by_digest, recognise};
+use super::key_commands::parse_step;
+use super::number::{parse_integer_argument, saturating_i64};
 use super::reply::Reply;
 use super::step::Slot;
 use crate::cache::op::Bytes;
@@ -247,11 +247,11 @@ impl<'a> Run<'a> {
     }
 
     fn has_positive_ttl(&self) -> Result<bool, Reply> {
-        Ok(integer(self.argument(2)?)? > 0)
+        Ok(parse_integer_argument(self.argument(2)?)? > 0)
     }
 
     fn call(&mut self, name: &str, arguments: &[&[u8]]) -> Result<Reply, Reply> {
-        self.slot.apply(&step(name, arguments, self.slot.now_ms)?)
+        self.slot.apply(&parse_step(name, arguments, self.slot.now_ms)?)
     }
 
     fn call_with_ttl(&mut self, name: &str) -> Result<Reply, Reply> {
@@ -270,13 +270,17 @@ impl<'a> Run<'a> {
     /// Emulates a `SET` of the same value as a renewal of the key's TTL. The TTL argument is
     /// validated as `SET` would validate it.
     fn renew_ttl_with_set_validation(&mut self) -> Result<Reply, Reply> {
-        step("set", &[b"", b"px", self.argument(2)?], self.slot.now_ms)?;
+        parse_step("set", &[b"", b"px", self.argument(2)?], self.slot.now_ms)?;
         self.call_with_ttl("pexpire")
     }
 
     fn extend(&mut self, adds: bool, if_positive: bool) -> Result<Reply, Reply> {
         let Some(left) = self.slot.ttl_ms else { return Ok(Reply::Integer(0)) };
-        let ms = integer(self.argument(2)?)?.saturating_add(if adds { count(left) } else { 0 });
+        let ms = parse_integer_argument(self.argument(2)?)?.saturating_add(if adds {
+            saturating_i64(left)
+        } else {
+            0
+        });
         if if_positive && ms <= 0 {
             return Ok(Reply::Integer(1));
         }
@@ -284,7 +288,7 @@ impl<'a> Run<'a> {
     }
 
     fn take_or_reenter(&mut self, value: &[u8]) -> Result<Reply, Reply> {
-        let length = usize::try_from(integer(self.argument(2)?)?).unwrap_or(0);
+        let length = usize::try_from(parse_integer_argument(self.argument(2)?)?).unwrap_or(0);
         let is_same = self.slot.bytes().iter().take(length).eq(value.iter().take(length));
         if self.slot.value.is_some() && !(is_same && length > 0) {
             return Ok(Reply::Nil);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::glob;
-use super::reply::{Reply, shown};
+use super::reply::{Reply, argument_excerpt};
 
 /// The name of the master.
 pub const MASTER: &str = "dsync";
@@ -35,8 +35,11 @@ pub enum Question {
 
 /// Parses the arguments of `SENTINEL`. A reply that does not depend on the node is returned as
 /// `Err`, even if it is not an error.
-pub(super) fn question(subcommand: &[u8], arguments: &[&[u8]]) -> Result<Question, Reply> {
-    let word = shown(subcommand).to_ascii_lowercase();
+pub(super) fn parse_sentinel_subcommand(
+    subcommand: &[u8],
+    arguments: &[&[u8]],
+) -> Result<Question, Reply> {
+    let word = argument_excerpt(subcommand).to_ascii_lowercase();
     let is_ours = arguments == [MASTER.as_bytes()];
     match (word.as_str(), arguments) {
         ("masters", []) => Ok(Question::Masters),
@@ -51,7 +54,7 @@ pub(super) fn question(subcommand: &[u8], arguments: &[&[u8]]) -> Result<Questio
         (
             "masters" | "get-master-addr-by-name" | "master" | "sentinels" | "replicas" | "slaves",
             _,
-        ) => Err(Reply::arity(&format!("sentinel|{word}"))),
+        ) => Err(Reply::arity_error(&format!("sentinel|{word}"))),
         _ => Err(Reply::unknown_subcommand("SENTINEL", subcommand)),
     }
 }
@@ -186,7 +189,7 @@ impl Subscriptions {
     }
 
     /// Returns the `+switch-master` messages that tell the client to use `me` instead of `gone`.
-    pub fn switch(&self, gone: &Master, me: &Master) -> Vec<Reply> {
+    pub fn switch_master_messages(&self, gone: &Master, me: &Master) -> Vec<Reply> {
         let text = format!("{MASTER} {} {} {} {}", gone.host, gone.port, me.host, me.port);
         let message = |(is_pattern, name): &(bool, Vec<u8>)| {
             let mut all = match is_pattern {

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::number::{self, count};
+use super::number::{self, saturating_i64};
 use super::reply::Reply;
 use super::script::ScriptCall;
 use crate::cache::op::{Bytes, TTL_STORED_MAX_MS, VALUE_MAX};
@@ -21,7 +21,7 @@ pub enum End {
     Never,
     /// The key expires after this many milliseconds.
     In(i64),
-    /// At this time, in milliseconds since 1970.
+    /// The key expires at this time, in milliseconds since 1970.
     At(i64),
 }
 
@@ -37,7 +37,7 @@ impl End {
     }
 
     /// Returns the absolute expiry time, if the client has given one.
-    pub(super) const fn moment(self) -> Option<i64> {
+    pub(super) const fn absolute_expiry_ms(self) -> Option<i64> {
         if let Self::At(at) = self { Some(at) } else { None }
     }
 }
@@ -60,11 +60,11 @@ pub enum When {
 /// The form of the reply to a command that sets a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SetReply {
-    /// `OK`, or nil.
+    /// The reply is `OK` if the value was set, and nil otherwise.
     Status,
-    /// 1, or 0.
+    /// The reply is 1 if the value was set, and 0 otherwise.
     Number,
-    /// The value that the key had.
+    /// The reply is the key's previous value.
     Previous,
 }
 
@@ -125,7 +125,7 @@ pub enum Step {
     Script(ScriptCall),
 }
 
-/// What steps have done to a key so far; a later variant includes the earlier ones.
+/// How much the steps so far have modified a key. Each variant implies the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) enum Written {
     #[default]
@@ -143,7 +143,7 @@ pub(super) struct Slot {
     pub(super) ttl_ms: Option<u64>,
     /// When the key expires, if a client has set an absolute time.
     pub(super) moment: Option<i64>,
-    /// The time, in milliseconds since 1970.
+    /// The current time, in milliseconds since 1970.
     pub(super) now_ms: i64,
     pub(super) written: Written,
     pub(super) has_new_end: bool,
@@ -245,12 +245,14 @@ impl Slot {
             Step::Exists => Reply::count(previous.is_some()),
             Step::Length => Reply::count(self.bytes().len()),
             Step::Type => Reply::Status(if previous.is_some() { "string" } else { "none" }),
-            Step::Range(from, to) => {
-                Reply::Part(previous.unwrap_or_default(), range(self.bytes().len(), *from, *to))
-            }
-            Step::TimeLeft(unit) => self.ttl_reply(*unit, self.ttl_ms.map(count)),
+            Step::Range(from, to) => Reply::Part(
+                previous.unwrap_or_default(),
+                resolve_byte_range(self.bytes().len(), *from, *to),
+            ),
+            Step::TimeLeft(unit) => self.ttl_reply(*unit, self.ttl_ms.map(saturating_i64)),
             Step::EndTime(unit) => {
-                let end = |ttl| self.moment.unwrap_or(self.now_ms.saturating_add(count(ttl)));
+                let end =
+                    |ttl| self.moment.unwrap_or(self.now_ms.saturating_add(saturating_i64(ttl)));
                 self.ttl_reply(*unit, self.ttl_ms.map(end))
             }
             Step::Set(value, when, end, reply) => {
@@ -272,14 +274,18 @@ impl Slot {
                 Reply::value(previous)
             }
             Step::Add(by) => {
-                let now = previous.map_or(Ok(0), |value| number::integer(value.as_slice()))?;
-                let sum = now.checked_add(*by).ok_or_else(Reply::overflow)?;
-                self.edit(sum.to_string().into_bytes())?;
+                let now = previous
+                    .map_or(Ok(0), |value| number::parse_integer_argument(value.as_slice()))?;
+                let sum = now.checked_add(*by).ok_or_else(Reply::overflow_error)?;
+                self.store_edited_value(sum.to_string().into_bytes())?;
                 Reply::Integer(sum)
             }
             Step::AddFloat(by) => {
-                let now = previous.map_or(Ok(0.0), |value| number::float(value.as_slice()))?;
-                self.edit(number::sum(now, f64::from_bits(*by))?.into_bytes())?;
+                let now = previous
+                    .map_or(Ok(0.0), |value| number::parse_float_argument(value.as_slice()))?;
+                self.store_edited_value(
+                    number::format_float_sum(now, f64::from_bits(*by))?.into_bytes(),
+                )?;
                 Reply::value(self.value.clone())
             }
             Step::Append(more) => self.append(more.as_slice())?,
@@ -346,16 +352,16 @@ impl Slot {
             return false;
         }
         if end != End::Kept && (ttl_ms.is_some() || self.ttl_ms.is_some()) {
-            (self.ttl_ms, self.moment, self.has_new_end) = (ttl_ms, end.moment(), true);
+            (self.ttl_ms, self.moment, self.has_new_end) = (ttl_ms, end.absolute_expiry_ms(), true);
         }
         true
     }
 
     /// Stores an edited value, and returns its length as a reply.
-    fn edit(&mut self, value: Vec<u8>) -> Result<Reply, Reply> {
+    fn store_edited_value(&mut self, value: Vec<u8>) -> Result<Reply, Reply> {
         let length = value.len();
         if length > VALUE_MAX {
-            return Err(too_long(length));
+            return Err(string_too_long_error(length));
         }
         self.computed += length;
         (self.value, self.written) = (Some(value.into()), self.written.max(Written::Edited));
@@ -366,9 +372,9 @@ impl Slot {
         // Check before copying, because a step that fails is not counted in `computed`.
         let length = self.bytes().len() + more.len();
         if length > VALUE_MAX {
-            return Err(too_long(length));
+            return Err(string_too_long_error(length));
         }
-        self.edit([self.bytes(), more].concat())
+        self.store_edited_value([self.bytes(), more].concat())
     }
 
     fn overwrite(&mut self, at: usize, part: &[u8]) -> Result<Reply, Reply> {
@@ -377,16 +383,16 @@ impl Slot {
         }
         let end = at.saturating_add(part.len());
         if end > VALUE_MAX {
-            return Err(too_long(end));
+            return Err(string_too_long_error(end));
         }
         let mut value = self.bytes().to_vec();
         value.resize(value.len().max(end), 0);
         value.splice(at..end, part.iter().copied());
-        self.edit(value)
+        self.store_edited_value(value)
     }
 }
 
-fn too_long(bytes: usize) -> Reply {
+fn string_too_long_error(bytes: usize) -> Reply {
     Reply::error(format!(
         "string exceeds maximum allowed size: {bytes} bytes, at most {VALUE_MAX} are allowed"
     ))
@@ -394,12 +400,12 @@ fn too_long(bytes: usize) -> Reply {
 
 /// Converts the offsets of `GETRANGE` to a range. Both offsets are inclusive, and a negative one
 /// counts from the last byte.
-fn range(length: usize, from: i64, to: i64) -> Range<usize> {
+fn resolve_byte_range(length: usize, from: i64, to: i64) -> Range<usize> {
     if to < from && from < 0 {
         return 0..0;
     }
     let place = |at: i64| {
-        let at = if at < 0 { at.saturating_add(count(length)) } else { at };
+        let at = if at < 0 { at.saturating_add(saturating_i64(length)) } else { at };
         usize::try_from(at).unwrap_or(0)
     };
     place(from)..length.min(place(to).saturating_add(1))

@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 use super::reply::Reply;
 use crate::cache::op::Bytes;
 
-/// The size that a result counts for, besides its value.
+/// The bytes that each result adds to the estimated size of a reply, excluding its value.
 const OVERHEAD: usize = 16;
-/// The size that an error counts for. It is fixed, so that no decision depends on a wording.
+/// The bytes that an error adds to the estimated size of a reply. It is fixed, so that no decision
+/// depends on the wording of a message.
 const ERROR_BYTES: usize = 160;
 
 /// The reply to one step. Append only: the variant's number is stored on disk.
@@ -30,7 +31,7 @@ pub enum StepResult {
 }
 
 impl StepResult {
-    /// Returns the size that the result counts for in a reply.
+    /// Returns the estimated size of this result in a reply, in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::Value(Some(value)) | Self::ValueAndTime(Some(value), _) => {
@@ -77,7 +78,7 @@ impl From<Reply> for StepResult {
                 _ => Self::Error(String::new()),
             },
             Reply::Nil => Self::Value(None),
-            // No step returns these.
+            // No step produces these kinds of reply.
             Reply::Text(_) | Reply::NilArray | Reply::Map(_) | Reply::Set(_) | Reply::Push(_) => {
                 Self::Error(String::new())
             }

@@ -1,6 +1,6 @@
 //! The commands, as `COMMAND` lists them.
 
-use super::reply::{Reply, shown};
+use super::reply::{Reply, argument_excerpt};
 use crate::access::Right;
 
 /// The category of a command, which determines the right that it needs.
@@ -94,7 +94,7 @@ pub fn is_redis(bytes: &[u8]) -> Option<bool> {
 ///
 /// # Errors
 /// Fails if the command is unknown, or has the wrong number of arguments.
-pub fn called(words: &[&[u8]]) -> Result<&'static Command, Reply> {
+pub fn resolve_command(words: &[&[u8]]) -> Result<&'static Command, Reply> {
     let (name, arguments) = words.split_first().map_or((&[][..], &[][..]), |(a, b)| (*a, b));
     let Some(command) = find(name) else {
         let mut first = String::new();
@@ -102,14 +102,17 @@ pub fn called(words: &[&[u8]]) -> Result<&'static Command, Reply> {
             if first.len() >= 128 {
                 break;
             }
-            first = format!("{first}'{}' ", shown(argument));
+            first = format!("{first}'{}' ", argument_excerpt(argument));
         }
-        let text = format!("unknown command '{}', with args beginning with: {first}", shown(name));
+        let text = format!(
+            "unknown command '{}', with args beginning with: {first}",
+            argument_excerpt(name)
+        );
         return Err(Reply::error(text));
     };
     let least = usize::from(command.arity.unsigned_abs());
     if words.len() < least || (command.arity > 0 && words.len() > least) {
-        return Err(Reply::arity(command.name));
+        return Err(Reply::arity_error(command.name));
     }
     if command.keys == NONE && words.len() > WORDS_MAX {
         let name = command.name;
@@ -148,7 +151,8 @@ impl Command {
         };
         let mut all = vec![Reply::bulk(self.name), Reply::count(self.arity), Reply::Set(flags)];
         all.extend(self.keys.map(Reply::count));
-        // Categories, tips, specifications of keys, subcommands.
+        // Leave the last four fields empty: ACL categories, tips, key specifications and
+        // subcommands.
         all.extend(std::iter::repeat_n(Reply::Set(Vec::new()), 4));
         Reply::Array(all)
     }

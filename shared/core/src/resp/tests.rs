@@ -5,8 +5,8 @@ use proptest::prelude::*;
 
 use super::batch::{Batch, KeyCommand};
 use super::frame::{ARGUMENT_MAX, Decoder, Frame};
-use super::key_commands::key_command;
-use super::plan::{Held, after_reading, ending_at, without_reading};
+use super::key_commands::parse_key_command;
+use super::plan::{Held, expire_at_edit, plan_after_read, plan_without_read};
 use super::reply::{Failure, Reply};
 use super::script::{Meaning, Script, ScriptCall, Word, recognise};
 use super::sentinel::is_neighbour;
@@ -20,7 +20,7 @@ use crate::cache::op::{Condition, Value};
 fn command(line: &str) -> KeyCommand {
     let words: Vec<&str> = line.split(' ').collect();
     let arguments: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
-    key_command(words[0], &arguments, 0, 0).unwrap()
+    parse_key_command(words[0], &arguments, 0, 0).unwrap()
 }
 
 fn batch(lines: &[&str]) -> Batch {
@@ -46,7 +46,7 @@ fn transaction_sets_a_value_and_its_ttl_in_one_write() {
     assert!(!batch(&["mset a 1 b 1"]).admits_in_order(&command("set a 2")));
     assert!(batch(&["mset a 1 b 1"]).admits_in_order(&command("expire a 5")));
     let (mut keys, _) = batch(&["mset a 1 b 1", "expire a 5"]).split();
-    let edit = without_reading(&keys.pop_first().unwrap().1.steps, 0).unwrap().edit.unwrap();
+    let edit = plan_without_read(&keys.pop_first().unwrap().1.steps, 0).unwrap().edit.unwrap();
     assert_eq!((edit.condition, edit.expiry), (Condition::Always, Expiry::After(5_000)));
 }
 
@@ -86,7 +86,9 @@ fn lock_script_changes_a_key_only_for_its_owner() {
     let edit = |meaning, owner: &str| {
         let arguments = [owner, "50", "0"].map(|word| word.as_bytes().into()).into();
         let step = Step::Script(ScriptCall { meaning, arguments });
-        after_reading(&[step], held(), 0).edit.map(|edit| (edit.kind, edit.condition, edit.expiry))
+        plan_after_read(&[step], held(), 0)
+            .edit
+            .map(|edit| (edit.kind, edit.condition, edit.expiry))
     };
     let renewed = |ms| Some((EditKind::Touch, Condition::Version(7), Expiry::After(ms)));
     for (meaning, ms) in [
@@ -106,7 +108,7 @@ fn lock_script_changes_a_key_only_for_its_owner() {
 
 #[test]
 fn delayed_write_keeps_its_absolute_expiry_time() {
-    let at = |now| ending_at(8_000, Condition::Version(7), now);
+    let at = |now| expire_at_edit(8_000, Condition::Version(7), now);
     assert_eq!((at(3_000).kind, at(3_000).expiry), (EditKind::Touch, Expiry::After(5_000)));
     assert_eq!((at(9_000).kind, at(9_000).condition), (EditKind::Delete, Condition::Version(7)));
 }
@@ -116,7 +118,7 @@ fn floats_add_up_as_decimals() {
     for (one, other, sum) in
         [(0.1, 0.2, "0.3"), (1.0, -1.1, "-0.1"), (5e3, 2e2, "5200"), (-0.5, 0.5, "0")]
     {
-        assert_eq!(number::sum(one, other).unwrap(), sum);
+        assert_eq!(number::format_float_sum(one, other).unwrap(), sum);
     }
 }
 
@@ -188,9 +190,9 @@ proptest! {
         key in prop_oneof![any::<Vec<u8>>(), "[~0:=aü\n]{0,6}".prop_map(String::into_bytes)],
         cut in any::<prop::sample::Index>(),
     ) {
-        let name = keys::stored(db, &key).unwrap();
+        let name = keys::encode_cache_key(db, &key).unwrap();
         let prefixes = keys::prefixes(db, &key[..cut.index(key.len() + 1)]);
         prop_assert_eq!(prefixes.iter().filter(|it| name.as_str().starts_with(*it)).count(), 1);
-        prop_assert_eq!(keys::original(name.as_str()), Some((db, key)));
+        prop_assert_eq!(keys::decode_cache_key(name.as_str()), Some((db, key)));
     }
 }

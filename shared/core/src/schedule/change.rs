@@ -23,7 +23,7 @@ pub struct Changed {
 /// # Errors
 /// `NotFound` if the change needs an existing schedule and there is none. `InvalidArgument` if a
 /// new schedule would never run.
-pub fn change(
+pub fn apply_schedule_change(
     name: &JobId,
     old: Option<&Record>,
     change: &ScheduleChange,

@@ -10,7 +10,7 @@ const AGREE_MS: u64 = 50;
 /// than an early one. The upper one is used instead if it is closer to `before`, the previous
 /// result advanced by a monotonic clock. This keeps a slow clock from taking over when a third
 /// stops answering.
-pub fn time_of_day(readings: &[u64], expected: usize, before: Option<u64>) -> Option<u64> {
+pub fn median_wall_clock_ms(readings: &[u64], expected: usize, before: Option<u64>) -> Option<u64> {
     if readings.len() < expected.min(2) {
         return None;
     }
@@ -22,7 +22,7 @@ pub fn time_of_day(readings: &[u64], expected: usize, before: Option<u64>) -> Op
 }
 
 /// Returns whether a majority of the clocks agree, so that the others cannot move the median.
-pub fn is_settled(readings: &[u64], expected: usize) -> bool {
+pub fn has_majority_agreement(readings: &[u64], expected: usize) -> bool {
     let agree =
         |some: &[u64]| some.first().zip(some.last()).is_some_and(|(a, z)| z - a <= AGREE_MS);
     sorted(readings).windows(expected / 2 + 1).any(agree)

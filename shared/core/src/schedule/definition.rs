@@ -31,14 +31,14 @@ pub struct Schedule {
 pub enum Timing {
     /// Runs at the times that match a cron expression.
     Cron {
-        /// Five fields, or a word such as `@daily`.
+        /// The cron expression, which has five fields or is an alias such as `@daily`.
         expression: String,
         /// Name of a time zone, such as `Europe/Berlin` or `UTC`.
         zone: String,
     },
     /// Runs at every multiple of an interval since 1970.
     Every {
-        /// Whole seconds, up to 366 days.
+        /// The interval between runs, which must be a whole number of seconds and at most 366 days.
         interval_ms: u64,
     },
 }

@@ -21,8 +21,8 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-pub use change::{Changed, change};
-pub use clock::{is_settled, time_of_day};
+pub use change::{Changed, apply_schedule_change};
+pub use clock::{has_majority_agreement, median_wall_clock_ms};
 pub use definition::{Missed, Schedule, Timing, check_name, deduct_lateness_from_ttl};
 pub use message::{
     NewSchedule, ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleStatus, ScheduleView,

@@ -48,7 +48,7 @@ pub struct Firing {
 impl Firing {
     /// Counts the scheduled times that were missed, up to [`CATCH_UP_MAX`]. Each one costs a call
     /// to `calendar`.
-    pub fn missed(&self, calendar: Calendar<'_>) -> usize {
+    pub fn count_missed_runs(&self, calendar: Calendar<'_>) -> usize {
         let (first, last) = self.span;
         let passed = successors(Some(first), |time| (*time < last).then(|| calendar(*time))?);
         let handled = self.time_ms.or(self.skipped_ms);
@@ -69,7 +69,7 @@ impl Record {
     pub fn fire(&self, now_ms: u64, calendar: Calendar<'_>) -> Option<Firing> {
         let pending = self.next_ms.filter(|pending| *pending <= now_ms)?;
         let is_missed = |time: u64| now_ms - time > GRACE_MS;
-        let first_of_latest = |count| first_of_latest(count, pending, now_ms, calendar);
+        let first_of_latest = |count| earliest_of_last_runs(count, pending, now_ms, calendar);
         let time = match self.schedule.missed {
             _ if !is_missed(pending) => pending,
             Missed::RunOnce | Missed::Skip => first_of_latest(1),
@@ -126,7 +126,7 @@ fn run_times(first: Option<u64>, calendar: Calendar<'_>) -> impl Iterator<Item =
 
 /// Returns the earliest of the last `count` run times between `pending` and `now_ms`. The search
 /// window doubles each round, because iterating from `pending` could take millions of steps.
-fn first_of_latest(count: usize, pending: u64, now_ms: u64, calendar: Calendar<'_>) -> u64 {
+fn earliest_of_last_runs(count: usize, pending: u64, now_ms: u64, calendar: Calendar<'_>) -> u64 {
     let mut back = GRACE_MS;
     loop {
         let is_all = now_ms - pending <= back;

@@ -39,7 +39,8 @@ fn apply_change(
     asked: &ScheduleChange,
     now_ms: u64,
 ) -> (Record, ScheduleStatus) {
-    let done = change(&name(), old, asked, now_ms.into(), now_ms, &calendar(HOUR)).unwrap();
+    let done =
+        apply_schedule_change(&name(), old, asked, now_ms.into(), now_ms, &calendar(HOUR)).unwrap();
     (done.record.unwrap(), done.status)
 }
 
@@ -52,7 +53,7 @@ fn fire_until_caught_up(interval_ms: u64, missed: Missed, now_ms: u64) -> (Vec<u
     let mut missed = 0;
     while let Some(step) = record.fire(now_ms, &calendar(interval_ms)) {
         times.extend(step.time_ms);
-        missed += step.missed(&calendar(interval_ms));
+        missed += step.count_missed_runs(&calendar(interval_ms));
         record = step.record;
     }
     assert_eq!(
@@ -149,14 +150,14 @@ fn invalid_intervals_and_oversized_payloads_are_rejected() {
 
 #[test]
 fn time_of_day_ignores_a_single_wrong_clock() {
-    assert_eq!(time_of_day(&[HOUR + 1, 9 * HOUR, HOUR], 3, None), Some(HOUR + 1));
-    assert_eq!(time_of_day(&[HOUR + 1, 0, HOUR], 3, None), Some(HOUR));
-    assert_eq!(time_of_day(&[9 * HOUR, HOUR], 3, None), Some(HOUR));
-    assert_eq!(time_of_day(&[0, HOUR], 3, Some(HOUR - 5)), Some(HOUR));
-    assert_eq!(time_of_day(&[HOUR], 3, Some(HOUR)), None);
-    assert_eq!(time_of_day(&[HOUR], 1, None), Some(HOUR));
-    assert!(is_settled(&[HOUR + 9, HOUR], 3));
-    assert!(!is_settled(&[0, HOUR], 3) && !is_settled(&[HOUR, HOUR], 4));
+    assert_eq!(median_wall_clock_ms(&[HOUR + 1, 9 * HOUR, HOUR], 3, None), Some(HOUR + 1));
+    assert_eq!(median_wall_clock_ms(&[HOUR + 1, 0, HOUR], 3, None), Some(HOUR));
+    assert_eq!(median_wall_clock_ms(&[9 * HOUR, HOUR], 3, None), Some(HOUR));
+    assert_eq!(median_wall_clock_ms(&[0, HOUR], 3, Some(HOUR - 5)), Some(HOUR));
+    assert_eq!(median_wall_clock_ms(&[HOUR], 3, Some(HOUR)), None);
+    assert_eq!(median_wall_clock_ms(&[HOUR], 1, None), Some(HOUR));
+    assert!(has_majority_agreement(&[HOUR + 9, HOUR], 3));
+    assert!(!has_majority_agreement(&[0, HOUR], 3) && !has_majority_agreement(&[HOUR, HOUR], 4));
 }
 
 #[test]
@@ -168,7 +169,7 @@ fn catching_up_calls_the_calendar_once_per_job() {
     steps.set(0);
     let all: Vec<_> = std::iter::successors(first, |step| step.next(24 * HOUR, &counted)).collect();
     assert_eq!((all.len(), all.last().unwrap().time_ms), (CATCH_UP_MAX, Some(24 * HOUR)));
-    assert!(all.iter().skip(1).all(|step| step.missed(&counted) == 0));
+    assert!(all.iter().skip(1).all(|step| step.count_missed_runs(&counted) == 0));
     assert_eq!(steps.get(), CATCH_UP_MAX - 1);
 }
 

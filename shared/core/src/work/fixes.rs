@@ -61,7 +61,8 @@ impl Obstacle {
             ),
             Self::NoConsumer { .. } => {
                 let start = "start its workers, or check their queue name, address and token";
-                // `queue work` uses `--` for the command, so it cannot take such a name.
+                // `queue work` uses `--` to introduce the command, so it cannot accept a queue name
+                // that starts with a dash.
                 if name.starts_with('-') {
                     return start.to_owned();
                 }

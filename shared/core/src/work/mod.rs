@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 pub use self::activity::{Activity, ActivityLog, ActivityReport, Consumer, Timing};
 pub use self::locks::explain_lock;
 pub(crate) use self::queues::is_stalled_in_retries;
-pub use self::queues::{explain, explain_job, explain_schedule};
+pub use self::queues::{explain_job, explain_queue, explain_schedule};
 pub use self::skipped::SkippedLocks;
 pub use self::turnover::Turnover;
 pub use self::workers::Worker;
@@ -251,7 +251,9 @@ impl QueueReport {
     #[must_use]
     pub fn split_off_newer_findings(mut self) -> Self {
         for (format, list) in [(5, &mut self.newer_findings), (6, &mut self.format_6_findings)] {
-            list.extend(self.findings.extract_if(.., |it| it.obstacle.first_format() == format));
+            list.extend(
+                self.findings.extract_if(.., |it| it.obstacle.min_client_format() == format),
+            );
         }
         self
     }
@@ -286,7 +288,7 @@ pub struct Survey {
 impl Survey {
     /// Adds a warning.
     pub fn warn(&mut self, name: Name, obstacle: Obstacle) {
-        let list = match obstacle.first_format() {
+        let list = match obstacle.min_client_format() {
             6 => &mut self.format_6_warnings,
             5 => &mut self.newer_warnings,
             _ => &mut self.warnings,
@@ -303,7 +305,7 @@ impl Survey {
 impl Obstacle {
     /// Returns the first format whose clients can decode this variant.
     #[expect(clippy::wildcard_enum_match_arm, reason = "all other variants are in format 4")]
-    const fn first_format(&self) -> u8 {
+    const fn min_client_format(&self) -> u8 {
         match self {
             Self::WorkerFails { .. } | Self::LongJob { .. } | Self::NoProgress { .. } => 6,
             Self::DeadLetterLimit { .. }

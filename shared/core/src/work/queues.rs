@@ -38,7 +38,7 @@ pub(crate) fn is_stalled_in_retries(job: &JobDetails, threshold_ms: u64) -> bool
 }
 
 /// Builds the report for a queue, including the given findings for its schedules.
-pub fn explain(
+pub fn explain_queue(
     facts: &QueueFacts,
     activity: &Activity,
     mut schedule_findings: Vec<Finding>,

@@ -5,17 +5,17 @@ use std::fmt;
 use super::{Holder, Obstacle};
 use crate::protocol::name::Name;
 use crate::queue::{DEAD_MAX, DEAD_MS};
-use crate::text::{counted, duration};
+use crate::text::{count_with_noun, duration};
 
 /// Formats a count with its noun and verb, such as "1 job waits" or "2 jobs wait".
 fn format_waiting_count(count: u64, noun: &str) -> String {
-    format!("{} wait{}", counted(count, noun), if count == 1 { "s" } else { "" })
+    format!("{} wait{}", count_with_noun(count, noun), if count == 1 { "s" } else { "" })
 }
 
 fn describe_dead_letter_limit(dead: u64, oldest_ms: u64, dropped: u64) -> String {
     let loss = match dropped {
         0 => "its oldest dead letters will be deleted when more jobs die".to_owned(),
-        _ => format!("the queue has lost {}", counted(dropped, "dead letter")),
+        _ => format!("the queue has lost {}", count_with_noun(dropped, "dead letter")),
     };
     format!(
         "{loss}: a queue keeps at most {DEAD_MAX} dead letters for {}; this one has {dead}, and \
@@ -123,11 +123,11 @@ impl Obstacle {
             }
             Self::Full { limit, refused, .. } => format!(
                 "the queue is full (max jobs {limit}), and has refused {} recently",
-                counted(*refused, "job")
+                count_with_noun(*refused, "job")
             ),
             Self::JobsDie { dead, last_ms_ago, cause, error } => format!(
                 "the queue has {}; the last one died {} ago ({cause}){}",
-                counted(*dead, "dead job"),
+                count_with_noun(*dead, "dead job"),
                 time(last_ms_ago),
                 prefix_if_some(": ", error.as_ref())
             ),
@@ -163,17 +163,17 @@ impl Obstacle {
             ),
             Self::Duplicates { in_a_row, id } => format!(
                 "{} had no effect, because the id was already in use; the last id was {id}",
-                counted(*in_a_row, "pushed job")
+                count_with_noun(*in_a_row, "pushed job")
             ),
             Self::DeadDuplicates { count, id } => format!(
                 "dead letter {id} has blocked {} with the same id",
-                counted(*count, "new job")
+                count_with_noun(*count, "new job")
             ),
             Self::LockSkipped { owner, held_ms, tries, last_ms_ago, .. } => format!(
                 "{owner} has held the lock for {}, and {} failed to acquire it, the last one {} \
                  ago",
                 time(held_ms),
-                counted(*tries, "request"),
+                count_with_noun(*tries, "request"),
                 time(last_ms_ago)
             ),
             Self::NotDue { id, due_ms, attempts: 0 } => {
@@ -182,7 +182,7 @@ impl Obstacle {
             Self::NotDue { id, due_ms, attempts } => format!(
                 "job {id} will be retried in {}, after {}",
                 time(due_ms),
-                counted((*attempts).into(), "attempt")
+                count_with_noun((*attempts).into(), "attempt")
             ),
             Self::SchedulePaused { schedule } => format!("schedule {schedule} is paused"),
             Self::ScheduleOverdue { schedule, for_ms, problem } => {

@@ -104,7 +104,7 @@ impl Work {
         let QueryResult::Facts(Some(facts)) = self.machine.query(self.now, &query) else {
             return vec!["no queue"];
         };
-        let mut report = explain(&facts, &activity, Vec::new());
+        let mut report = explain_queue(&facts, &activity, Vec::new());
         report.point_to_unused_queues(&self.unused_queues);
         let findings = report.findings;
         findings

@@ -49,7 +49,8 @@ pub(super) struct Results {
 }
 
 impl Results {
-    /// Limits the size of a reply, which has up to 100 consumers for each of 25 queues.
+    /// Maximum length of a stored error. It bounds the size of a reply, which has up to 100
+    /// consumers for each of 25 queues.
     const ERROR_BYTES_MAX: usize = 100;
 
     pub(super) fn record_success(&mut self) {

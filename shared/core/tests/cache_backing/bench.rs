@@ -4,7 +4,7 @@ use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, WritePayload, Writer,
 };
 use dsync_core::cache::machine::{BackingMachine, Batch};
-use dsync_core::cache::op::{Action, Bytes, Condition, Op, Value, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Condition, Op, Value, normalize_tags};
 use dsync_core::cache::view::View;
 use dsync_core::raft::LogPosition;
 
@@ -13,7 +13,7 @@ pub(crate) fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) ->
 }
 
 pub(crate) fn value(text: &str, tags: &[&str]) -> Value {
-    let tags = tags_of(tags.iter().map(|tag| name(tag)).collect());
+    let tags = normalize_tags(tags.iter().map(|tag| name(tag)).collect());
     Value { bytes: Bytes::from(text.as_bytes()), tags }
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Bench {
 
 impl Bench {
     /// Creates a machine that accepts writes in `epoch`.
-    pub(crate) fn serving(epoch: u64) -> Self {
+    pub(crate) fn with_writable_epoch(epoch: u64) -> Self {
         let mut bench = Self::default();
         let view = View { epoch, ..View::default() };
         assert_eq!(bench.run(Command::Replace { epoch: 0, view }), CommandResult::Is(true));
@@ -54,17 +54,17 @@ impl Bench {
         self.apply(vec![command]).pop().unwrap()
     }
 
-    pub(crate) fn look(&self, query: &Query) -> QueryResult {
-        self.machine.look(self.now, query)
+    pub(crate) fn run_query(&self, query: &Query) -> QueryResult {
+        self.machine.execute_query(self.now, query)
     }
 
     /// Returns the machine restored from its own snapshot, and checks that both encode to the same
     /// bytes.
-    pub(crate) fn restored(&self) -> BackingMachine {
-        let bytes = postcard::to_stdvec(&self.machine.frozen()).unwrap();
+    pub(crate) fn restore_from_own_snapshot(&self) -> BackingMachine {
+        let bytes = postcard::to_stdvec(&self.machine.take_snapshot()).unwrap();
         let mut machine = BackingMachine::restore(postcard::from_bytes(&bytes).unwrap()).unwrap();
         machine.set_format(self.machine.format());
-        let again = postcard::to_stdvec(&machine.frozen()).unwrap();
+        let again = postcard::to_stdvec(&machine.take_snapshot()).unwrap();
         assert_eq!(bytes, again, "canonical");
         machine
     }

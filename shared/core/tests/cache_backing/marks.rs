@@ -13,7 +13,7 @@ use dsync_core::compat::format::Format;
 use crate::bench::{Bench, name, value, write_command};
 
 fn evicting_bench() -> Bench {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     bench.run(Command::SetPolicy { policy: Policy::Evict, if_none: false });
     bench
 }
@@ -21,7 +21,7 @@ fn evicting_bench() -> Bench {
 fn edit(bench: &mut Bench, key: &str, edit: Edit) -> Outcome {
     let id = u128::from(bench.machine.index());
     let done = bench.run(write_command(key, Writer::Home(1), id, edit.into()));
-    assert_eq!(bench.restored(), bench.machine);
+    assert_eq!(bench.restore_from_own_snapshot(), bench.machine);
     let CommandResult::Written { outcome, .. } = done else { panic!("{done:?}") };
     outcome.unwrap()
 }
@@ -32,7 +32,9 @@ fn set(expiry: Expiry, fence: Option<u64>) -> Edit {
 
 /// Evicts all evictable keys. The result contains their number.
 fn evict_all(bench: &mut Bench) -> CommandResult {
-    let QueryResult::Sample(all) = bench.look(&Query::Sample(vec![(0, 100)])) else { panic!() };
+    let QueryResult::Sample(all) = bench.run_query(&Query::Sample(vec![(0, 100)])) else {
+        panic!()
+    };
     let keys = all.into_iter().map(|one| (one.key, one.version)).collect();
     bench.run(Command::Evict { by: Writer::Home(1), keys })
 }
@@ -67,7 +69,7 @@ fn fence_lasts_an_hour_after_its_key_is_deleted_expired_or_evicted() {
         assert_eq!(edit(&mut bench, "k", late.clone()), Outcome::StaleFence(7), "{end}");
         bench.now += 1;
         bench.apply(Vec::new());
-        assert_eq!(bench.machine.used(), 0, "{end}");
+        assert_eq!(bench.machine.used_bytes(), 0, "{end}");
         assert_eq!(edit(&mut bench, "k", late), Outcome::Set, "{end}");
     }
 }
@@ -91,11 +93,11 @@ fn renewed_lock_stays_pinned() {
 
 #[test]
 fn possible_lock_from_format_2_is_pinned_in_both_log_and_snapshot() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     bench.machine.set_format(Format(2));
     bench.run(write_command("lock", Writer::Home(1), 1, set(Expiry::After(9_000), None).into()));
     bench.run(write_command("plain", Writer::Home(1), 2, set(Expiry::Never, None).into()));
-    assert_eq!(bench.restored(), bench.machine);
+    assert_eq!(bench.restore_from_own_snapshot(), bench.machine);
     bench.machine.set_format(Format(3));
     assert_eq!(evict_all(&mut bench), CommandResult::Evicted(0), "nobody has asked for it");
     bench.run(Command::SetPolicy { policy: Policy::Evict, if_none: false });
@@ -106,10 +108,10 @@ fn possible_lock_from_format_2_is_pinned_in_both_log_and_snapshot() {
 fn restore_uses_the_eviction_policy_of_the_backup() {
     let mut old = BackingMachine::new();
     old.set_format(Format(2));
-    let mut refusing = Bench::serving(1);
+    let mut refusing = Bench::with_writable_epoch(1);
     refusing.run(Command::SetPolicy { policy: Policy::Refuse, if_none: false });
     for (saved, policy) in [(old, Policy::Legacy), (refusing.machine, Policy::Refuse)] {
-        let restored = evicting_bench().machine.restore_backup(saved.frozen(), 0).unwrap();
+        let restored = evicting_bench().machine.restore_backup(saved.take_snapshot(), 0).unwrap();
         assert_eq!(restored.usage(0).policy, policy);
     }
 }
@@ -118,7 +120,7 @@ fn restore_uses_the_eviction_policy_of_the_backup() {
 fn a_restore_ends_the_loads_of_its_backup() {
     let mut bench = evicting_bench();
     let ticket = claim(&mut bench, 1).unwrap();
-    bench.machine = bench.machine.restore_backup(bench.machine.frozen(), 0).unwrap();
+    bench.machine = bench.machine.restore_backup(bench.machine.take_snapshot(), 0).unwrap();
     bench.run(Command::TakeOver { epoch: 2, skip: 0 });
     let done = bench.run(write_command("k", Writer::Home(2), 9, fill(ticket).into()));
     let is_refused =
@@ -147,9 +149,12 @@ fn stale_value_is_visible_only_to_load_waiters_until_deleted_or_too_old() {
         if deletes {
             assert_eq!(edit(&mut bench, "k", Edit::new(EditKind::Delete)), Outcome::Deleted(false));
         }
-        let QueryResult::Item { item, .. } = bench.look(&Query::Get(name("k"))) else { panic!() };
+        let QueryResult::Item { item, .. } = bench.run_query(&Query::Get(name("k"))) else {
+            panic!()
+        };
         assert_eq!(item.value, None);
-        let QueryResult::Loading { expired, .. } = bench.look(&Query::Loading(name("k"))) else {
+        let QueryResult::Loading { expired, .. } = bench.run_query(&Query::Loading(name("k")))
+        else {
             panic!()
         };
         assert_eq!(expired.map(|(_, age)| age), age);

@@ -137,8 +137,8 @@ fn run(acts: &[Act]) -> Result<(), String> {
                 continue;
             }
             Act::Look(query) => {
-                let result = without_byte_counts(bench.look(query));
-                let expected = reference.look(bench.now, query);
+                let result = without_byte_counts(bench.run_query(query));
+                let expected = reference.run_query(bench.now, query);
                 if result != expected {
                     return Err(format!("{query:?}: {result:?}, the reference says {expected:?}"));
                 }
@@ -163,7 +163,7 @@ fn run(acts: &[Act]) -> Result<(), String> {
             return Err(format!("{command:?}: {done:?}, the reference says {expected:?}"));
         }
     }
-    if bench.restored() != bench.machine {
+    if bench.restore_from_own_snapshot() != bench.machine {
         return Err("the machine of a snapshot is another one".to_owned());
     }
     Ok(())
@@ -188,7 +188,8 @@ fn batched_commands_give_the_same_results_as_single_commands() {
                 *id = serial;
             }
         }
-        let (mut together, mut apart) = (Bench::serving(2), Bench::serving(2));
+        let (mut together, mut apart) =
+            (Bench::with_writable_epoch(2), Bench::with_writable_epoch(2));
         let all = together.apply(commands.clone());
         let each: Vec<CommandResult> =
             commands.into_iter().map(|command| apart.run(command)).collect();

@@ -148,7 +148,7 @@ impl Reference {
         outcome
     }
 
-    pub(crate) fn look(&self, now: u64, query: &Query) -> QueryResult {
+    pub(crate) fn run_query(&self, now: u64, query: &Query) -> QueryResult {
         match query {
             Query::Get(key) => {
                 let (item, ttl_ms) = self.item(now, key);

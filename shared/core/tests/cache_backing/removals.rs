@@ -1,7 +1,7 @@
 //! Tests of what format 4 adds: version-bounded deletes, bulk removals, absolute expiry times and
 //! unpinning.
 
-use dsync_core::cache::abandoned::{WriteStep, next_write_step, removal};
+use dsync_core::cache::abandoned::{WriteStep, next_write_step, outdated_value_removal};
 use dsync_core::cache::command::{Command, CommandResult, Selector, Writer};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
@@ -16,7 +16,7 @@ use crate::bench::{Bench, name, set, value, write_command};
 fn change(bench: &mut Bench, action: impl Into<Action>) -> Outcome {
     let done =
         bench.run(write_command("k", Writer::Home(1), bench.machine.index().into(), action.into()));
-    assert_eq!(bench.restored(), bench.machine);
+    assert_eq!(bench.restore_from_own_snapshot(), bench.machine);
     let CommandResult::Written { outcome: Some(outcome), .. } = done else { panic!("{done:?}") };
     outcome
 }
@@ -27,7 +27,7 @@ fn unconditional_set() -> Action {
 
 #[test]
 fn late_delete_removes_edits_of_its_value_but_not_an_overwrite() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     let late = || Edit::new(EditKind::Remove { up_to: 1, if_evictable: false });
     change(&mut bench, unconditional_set());
     change(&mut bench, Edit::new(EditKind::Touch));
@@ -39,7 +39,7 @@ fn late_delete_removes_edits_of_its_value_but_not_an_overwrite() {
 
 #[test]
 fn increment_of_a_value_under_removal_is_refused() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     let add = || Action::Increment { by: 1 };
     let scope = Scope::new(vec![Selector::Prefix("k".to_owned())], None);
     let begin = Command::BeginRemoval { id: 1, by: name("n"), scope };
@@ -53,7 +53,7 @@ fn increment_of_a_value_under_removal_is_refused() {
 
 #[test]
 fn absolute_expiry_follows_the_wall_clock_after_a_restore() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     assert_eq!(bench.machine.clock_correction(0, 50_000, false), None);
     bench.run(bench.machine.clock_correction(0, 50_000, true).unwrap());
     change(&mut bench, Edit { expiry: Expiry::At(53_000), ..unconditional_set().edit() });
@@ -69,7 +69,7 @@ fn unconditional_write_unpins_a_key_from_format_4_on() {
     for (format, condition, stays) in
         [(3, Condition::Always, true), (4, Condition::Always, false), (4, Condition::Present, true)]
     {
-        let mut bench = Bench::serving(1);
+        let mut bench = Bench::with_writable_epoch(1);
         bench.machine.set_format(Format(format));
         for condition in [Condition::Absent, condition] {
             change(&mut bench, set(value("1", &[]), condition, Some(9_000)));
@@ -88,7 +88,7 @@ fn locks_are_pinned_for_any_ttl_but_django_sessions_are_not() {
         (4, session, 30_000, true),
         (3, session, day, true),
     ] {
-        let mut bench = Bench::serving(1);
+        let mut bench = Bench::with_writable_epoch(1);
         bench.machine.set_format(Format(format));
         let take = set(value("1", &[]), Condition::Absent, Some(ttl_ms));
         bench.run(write_command(key, Writer::Home(1), 1, take));
@@ -109,14 +109,17 @@ fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts(
         (&write, 5, Policy::Refuse, None, 1, 1),
         (&write, 4, Policy::Evict, None, 1, 1),
     ] {
-        let mut bench = Bench::serving(1);
+        let mut bench = Bench::with_writable_epoch(1);
         bench.machine.set_format(Format(format));
         bench.run(Command::SetPolicy { policy, if_none: false });
         change(
             &mut bench,
             Edit { fence, condition: Condition::Absent, ..unconditional_set().edit() },
         );
-        change(&mut bench, removal(&Op { request: 1, action: action.clone() }, bound).action);
+        change(
+            &mut bench,
+            outdated_value_removal(&Op { request: 1, action: action.clone() }, bound).action,
+        );
         assert_eq!(
             bench.machine.keys(),
             keys_left,

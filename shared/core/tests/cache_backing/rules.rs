@@ -21,7 +21,7 @@ fn delete(key: &str, id: u128) -> Command {
 }
 
 fn size(bench: &Bench) -> (u64, u64) {
-    match bench.look(&Query::Size) {
+    match bench.run_query(&Query::Size) {
         QueryResult::Size(size) => (size.keys, size.bytes),
         other => panic!("{other:?}"),
     }
@@ -29,7 +29,7 @@ fn size(bench: &Bench) -> (u64, u64) {
 
 #[test]
 fn write_beyond_the_limit_is_refused_and_can_be_retried() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     bench.limit = 1_000;
     put(&mut bench, "a", 1, &"x".repeat(300), None);
     let (_, used) = size(&bench);
@@ -66,7 +66,7 @@ fn write_beyond_the_limit_is_refused_and_can_be_retried() {
 /// to be refused.
 #[test]
 fn expired_keys_are_removed_to_make_room_for_a_write() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     for id in 0..2_000 {
         put(&mut bench, &format!("k{id}"), id + 1, "x", Some(1_000));
     }
@@ -81,7 +81,7 @@ fn expired_keys_are_removed_to_make_room_for_a_write() {
 
 #[test]
 fn retry_is_deduplicated_until_another_write_changes_the_key() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     let add = || write_command("n", Writer::Home(1), 1, Action::Increment { by: 5 });
     let sum = |done| match done {
         CommandResult::Written { outcome: Some(Outcome::Number(sum)), .. } => sum,
@@ -101,7 +101,7 @@ fn retry_is_deduplicated_until_another_write_changes_the_key() {
 
 #[test]
 fn expired_keys_are_swept_256_per_log_entry() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     for n in 0..600_u128 {
         put(&mut bench, &format!("k{n:03}"), n + 1, "x", Some(1_000));
     }
@@ -115,14 +115,14 @@ fn expired_keys_are_swept_256_per_log_entry() {
     }
     assert_eq!(steps, 3, "256 at a time");
     let all = Query::Keys { of: Selector::Tag(name("t")), after: None, limit: 10 };
-    let QueryResult::Keys { keys, more } = bench.look(&all) else { panic!() };
+    let QueryResult::Keys { keys, more } = bench.run_query(&all) else { panic!() };
     assert_eq!((keys.len(), more), (1, false));
 }
 
 /// A query must be short, because no other request is served while it runs.
 #[test]
 fn listing_skips_a_bounded_number_of_expired_keys_per_call() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     for n in 0..10_000_u128 {
         put(&mut bench, &format!("k{n:05}"), n + 1, "x", Some(1_000));
     }
@@ -131,7 +131,7 @@ fn listing_skips_a_bounded_number_of_expired_keys_per_call() {
     let mut looks = 1;
     let mut last = None;
     let found = loop {
-        match bench.machine.look_at_some(1_000, &query) {
+        match bench.machine.execute_query_bounded(1_000, &query) {
             Ok(found) => break found,
             Err(rest) => query = rest,
         }
@@ -147,7 +147,7 @@ fn listing_skips_a_bounded_number_of_expired_keys_per_call() {
 
 #[test]
 fn listing_pages_respect_the_byte_limit() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     let long: Vec<String> = (0..16).map(|n| format!("{n:02}{}", "t".repeat(250))).collect();
     let tags: Vec<&str> = long.iter().map(String::as_str).collect();
     for n in 0..1_000_u128 {
@@ -160,7 +160,7 @@ fn listing_pages_respect_the_byte_limit() {
     loop {
         let of = Selector::Prefix("k".to_owned());
         let query = Query::Keys { of, after: after.clone(), limit: 1_000 };
-        let QueryResult::Keys { keys, more } = bench.look(&query) else { panic!() };
+        let QueryResult::Keys { keys, more } = bench.run_query(&query) else { panic!() };
         result += keys.len();
         pages += 1;
         after = keys.last().map(|one| one.key.clone());
@@ -173,7 +173,7 @@ fn listing_pages_respect_the_byte_limit() {
 
 #[test]
 fn retried_delete_is_deduplicated_for_a_minute() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     put(&mut bench, "a", 1, "x", None);
     let done = |done: CommandResult| match done {
         CommandResult::Written { item, outcome, .. } => (item.version, outcome.unwrap()),
@@ -194,9 +194,9 @@ fn member(node: &str, incarnation: u64) -> Member {
 
 #[test]
 fn restored_store_refuses_writes_from_earlier_epochs() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     put(&mut bench, "a", 1, "old", None);
-    let bytes = postcard::to_stdvec(&bench.machine.frozen()).unwrap();
+    let bytes = postcard::to_stdvec(&bench.machine.take_snapshot()).unwrap();
     let members = vec![member("n1", 1), member("n2", 1)];
     let silent = vec![member("n3", 1)];
     let view =
@@ -211,7 +211,7 @@ fn restored_store_refuses_writes_from_earlier_epochs() {
     assert_eq!((view.epoch, view.run.as_str(), &view.members), (6, "raft", &members));
     assert_eq!(view.silent, [member("n1", 1), member("n2", 1), member("n3", 1)]);
     assert!(view.back, "as before");
-    assert_eq!(bench.machine.serving(), 0);
+    assert_eq!(bench.machine.serving_epoch(), 0);
     assert_eq!(bench.run(write_command("a", Writer::Home(5), 3, action())), CommandResult::Fenced);
     assert_eq!(bench.run(Command::TakeOver { epoch: 5, skip: 0 }), CommandResult::Is(false));
     assert_eq!(bench.run(Command::TakeOver { epoch: 6, skip: 0 }), CommandResult::Is(true));
@@ -227,11 +227,11 @@ fn restored_store_refuses_writes_from_earlier_epochs() {
 /// it assigned.
 #[test]
 fn a_backup_that_is_restored_in_two_clusters_gives_no_version_twice() {
-    let mut bench = Bench::serving(1);
+    let mut bench = Bench::with_writable_epoch(1);
     put(&mut bench, "a", 1, "old", None);
-    let bytes = postcard::to_stdvec(&bench.machine.frozen()).unwrap();
+    let bytes = postcard::to_stdvec(&bench.machine.take_snapshot()).unwrap();
     let version_after = |floor| {
-        let mut cluster = Bench::serving(1);
+        let mut cluster = Bench::with_writable_epoch(1);
         let backup = postcard::from_bytes(&bytes).unwrap();
         cluster.machine = cluster.machine.restore_backup(backup, floor).unwrap();
         let epoch = cluster.machine.view().epoch;
@@ -248,7 +248,7 @@ fn a_backup_that_is_restored_in_two_clusters_gives_no_version_twice() {
 
 #[test]
 fn snapshot_with_an_unknown_version_is_refused() {
-    let mut bytes = postcard::to_stdvec(&BackingMachine::new().frozen()).unwrap();
+    let mut bytes = postcard::to_stdvec(&BackingMachine::new().take_snapshot()).unwrap();
     if let Some(version) = bytes.first_mut() {
         *version = 9;
     }

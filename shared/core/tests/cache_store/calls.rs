@@ -3,13 +3,13 @@
 use crate::api::{Config, Counters, Limits, Page, Policy, Refused, Segment, Shard};
 use crate::support::{Small, drain};
 
-fn unlimited<K, V>(policy: Policy) -> Shard<K, V> {
+fn unlimited_shard<K, V>(policy: Policy) -> Shard<K, V> {
     Shard::new(Config { policy, limits: Limits::default(), seed: 1 })
 }
 
 #[test]
 fn owned_keys_can_be_looked_up_by_borrowed_keys() {
-    let mut shard: Shard<Box<str>, Vec<u8>> = unlimited(Policy::TinyLfu);
+    let mut shard: Shard<Box<str>, Vec<u8>> = unlimited_shard(Policy::TinyLfu);
     assert_eq!(shard.insert("key".into(), vec![1], 4), Ok(None));
     assert_eq!(shard.insert("key".into(), vec![2], 5), Ok(Some(vec![1])));
     assert_eq!(shard.get("key"), Some(&vec![2]));
@@ -42,7 +42,7 @@ fn entry_larger_than_the_shard_is_refused_and_changes_nothing() {
 
 #[test]
 fn lookups_are_counted() {
-    let mut shard: Small = unlimited(Policy::TinyLfu);
+    let mut shard: Small = unlimited_shard(Policy::TinyLfu);
     shard.insert(1, 10, 0).unwrap();
     shard.insert(1, 11, 0).unwrap();
     shard.get(&1);
@@ -66,7 +66,7 @@ fn lookups_are_counted() {
 #[test]
 fn shard_without_limits_proposes_no_eviction() {
     for policy in [Policy::Lru, Policy::TinyLfu] {
-        let mut shard: Small = unlimited(policy);
+        let mut shard: Small = unlimited_shard(policy);
         for key in 0..10_000 {
             shard.insert(key, key, key).unwrap();
             assert_eq!(drain(&mut shard), []);
@@ -78,7 +78,7 @@ fn shard_without_limits_proposes_no_eviction() {
 
 #[test]
 fn paging_lists_each_surviving_entry_exactly_once() {
-    let mut shard: Small = unlimited(Policy::Lru);
+    let mut shard: Small = unlimited_shard(Policy::Lru);
     for key in 0..100 {
         shard.insert(key, key, 0).unwrap();
     }

@@ -1,7 +1,7 @@
 //! Tests of entries that the shard's owner declines to evict.
 
 use crate::api::{Cause, Config, Limits, Policy, Proposed, Segment, Verdict};
-use crate::support::{Small, drain, drain_but};
+use crate::support::{Small, drain, evict_unpinned};
 
 fn shard(policy: Policy, entries: u64) -> Small {
     let limits = Limits { entries: Some(entries), bytes: None };
@@ -38,9 +38,9 @@ fn decline_all_proposals(shard: &mut Small) -> Vec<u64> {
 fn declined_entry_stays_and_the_next_one_is_proposed() {
     let mut shard = full_shard(Policy::Lru, 4);
     shard.insert(4, 0, 0).unwrap();
-    assert_eq!(drain_but(&mut shard, |key| key < 2), [2]);
-    assert_eq!((shard.len(), shard.is_over()), (4, false));
-    // 0 and 1 became the most recently used.
+    assert_eq!(evict_unpinned(&mut shard, |key| key < 2), [2]);
+    assert_eq!((shard.len(), shard.is_over_limit()), (4, false));
+    // Declining keys 0 and 1 made them the most recently used.
     shard.insert(5, 0, 0).unwrap();
     assert_eq!(drain(&mut shard), [3]);
     assert_eq!(shard.counters().evictions, 2);
@@ -62,11 +62,11 @@ fn each_entry_is_proposed_once_per_round_if_all_are_declined() {
             let mut seen = decline_all_proposals(&mut shard);
             seen.sort_unstable();
             assert_eq!(seen, (0..53).collect::<Vec<_>>(), "{policy:?}");
-            assert!(shard.is_over());
+            assert!(shard.is_over_limit());
             shard.audit().unwrap();
         }
         assert_eq!(drain(&mut shard).len(), 3);
-        assert!(!shard.is_over());
+        assert!(!shard.is_over_limit());
         shard.audit().unwrap();
     }
 }
@@ -93,7 +93,8 @@ fn next_candidate_is_proposed_if_the_first_is_pinned() {
     // The window has one slot, which holds key 99. No key has been looked up yet.
     let mut shard = full_shard(Policy::TinyLfu, 100);
     shard.insert(100, 0, 0).unwrap();
-    // 99 is the candidate and loses the tie. It is pinned, so 100 is next, and loses too.
+    // Key 99 is the admission candidate and loses the frequency tie. It is pinned, so key 100
+    // becomes the candidate, and loses too.
     let mut seen = Vec::new();
     let mut judge = |key: u64| {
         seen.push(key);
@@ -119,7 +120,7 @@ fn candidate_is_compared_with_the_next_victim_if_the_first_is_pinned() {
     assert_eq!(drain(&mut shard), [99]);
     // Key 100 was used, so it beats key 0, which is pinned, and then key 2. Key 1 is protected.
     shard.insert(101, 0, 0).unwrap();
-    assert_eq!(drain_but(&mut shard, |key| key == 0), [2]);
+    assert_eq!(evict_unpinned(&mut shard, |key| key == 0), [2]);
     assert_eq!(segment(&shard, 100), Segment::Probation);
     assert_eq!(shard.counters().rejections, 1);
 }
@@ -131,7 +132,7 @@ fn the_only_unpinned_entry_is_evicted() {
             let mut shard = full_shard(policy, 100);
             shard.get(&7);
             shard.insert(100, 0, 0).unwrap();
-            assert_eq!(drain_but(&mut shard, |key| key != free), [free], "{policy:?}");
+            assert_eq!(evict_unpinned(&mut shard, |key| key != free), [free], "{policy:?}");
         }
     }
 }

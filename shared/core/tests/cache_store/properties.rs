@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use crate::api::{Config, Limits, Policy, Proposed, Refused, Verdict};
 use crate::support::slow_lru::SlowLru;
-use crate::support::{Small, drain_but};
+use crate::support::{Small, evict_unpinned};
 
 #[derive(Debug, Clone)]
 enum Call {
@@ -134,7 +134,7 @@ impl Pair {
         assert_eq!(ours, theirs.collect());
         let sums = (self.shard.len(), self.shard.bytes());
         assert_eq!(sums, (self.model.entries.len() as u64, self.model.bytes()));
-        assert_eq!(self.shard.is_over(), self.model.is_over());
+        assert_eq!(self.shard.is_over_limit(), self.model.is_over_limit());
         for key in 0..KEYS {
             let value = ours.get(&key).map(|(value, _)| value);
             assert_eq!(self.shard.peek(&key), value);
@@ -146,13 +146,13 @@ impl Pair {
 /// its limits afterwards only if all remaining entries are pinned.
 fn run_eviction_round(pair: &mut Pair) {
     let pinned = pair.is_pinned();
-    let gone = drain_but(&mut pair.shard, &pinned);
+    let gone = evict_unpinned(&mut pair.shard, &pinned);
     for key in gone {
-        assert!(pair.model.is_over(), "nothing is proposed while there is room");
+        assert!(pair.model.is_over_limit(), "nothing is proposed while there is room");
         assert!(!pinned(key), "what is declined stays");
         pair.model.remove(key).unwrap();
     }
-    if pair.model.is_over() {
+    if pair.model.is_over_limit() {
         assert!(pair.model.entries.iter().all(|entry| pinned(entry.0)), "someone was not asked");
     }
 }
@@ -169,8 +169,8 @@ proptest! {
         for call in &calls {
             pair.call(call);
             let pinned = pair.is_pinned();
-            let gone = drain_but(&mut pair.shard, &pinned);
-            prop_assert_eq!(gone, pair.model.drain_but(&pinned));
+            let gone = evict_unpinned(&mut pair.shard, &pinned);
+            prop_assert_eq!(gone, pair.model.evict_unpinned(&pinned));
             pair.compare();
         }
     }
@@ -193,11 +193,11 @@ proptest! {
             }
         }
         pair.pins = 0;
-        while pair.model.is_over() {
+        while pair.model.is_over_limit() {
             run_eviction_round(&mut pair);
         }
         pair.compare();
-        prop_assert!(!pair.shard.is_over());
+        prop_assert!(!pair.shard.is_over_limit());
     }
 
     /// The owner interrupts eviction rounds, and makes other calls between two proposals.
@@ -213,7 +213,7 @@ proptest! {
             if let Some(Proposed::Gone { key, value, weight, .. }) =
                 pair.shard.propose(|_, _| verdict)
             {
-                prop_assert!(pair.model.is_over());
+                prop_assert!(pair.model.is_over_limit());
                 prop_assert_eq!(pair.model.find(key), Some(&mut (key, value, weight)));
                 pair.model.remove(key);
             }
@@ -227,7 +227,7 @@ proptest! {
         pair.pins = 0;
         run_eviction_round(&mut pair);
         pair.compare();
-        prop_assert!(!pair.shard.is_over());
+        prop_assert!(!pair.shard.is_over_limit());
     }
 
     #[test]
@@ -243,7 +243,7 @@ proptest! {
                     // Here the shard alone decides what is evicted, and the model only follows it.
                     pair.call(call);
                     let pinned = pair.is_pinned();
-                    let gone = drain_but(&mut pair.shard, pinned);
+                    let gone = evict_unpinned(&mut pair.shard, pinned);
                     for key in &gone {
                         pair.model.remove(*key);
                     }

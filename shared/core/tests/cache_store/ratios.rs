@@ -5,7 +5,7 @@
 
 use crate::api::{Config, Limits, Policy};
 use crate::support::slow_lfu::{LongLru, SlowLfu};
-use crate::support::trace::{rounds, scans, shifting, zipf};
+use crate::support::trace::{looping_trace, shifting_trace, trace_with_scans, zipf_trace};
 use crate::support::{Small, drain};
 
 const KEYS: u64 = 100_000;
@@ -30,7 +30,7 @@ fn shard_ratio(trace: &[u64], policy: Policy, limits: Limits) -> f64 {
         hit
     });
     shard.audit().unwrap();
-    assert!(!shard.is_over());
+    assert!(!shard.is_over_limit());
     let counters = shard.counters();
     assert_eq!(counters.hits + counters.misses, trace.len() as u64);
     let left = counters.insertions - counters.evictions - counters.rejections;
@@ -69,17 +69,17 @@ fn hit_ratios_match_the_reference_implementations() {
     eprintln!("trace                entries  entries bytes  slow   entries  bytes  slow");
     for capacity in [500, 5_000] {
         for exponent in [0.9, 1.0, 1.1] {
-            let trace = zipf(KEYS, exponent, LENGTH);
+            let trace = zipf_trace(KEYS, exponent, LENGTH);
             let (lru, lfu) = compare(&format!("Zipf {exponent}"), &trace, capacity);
             assert!(lfu > lru, "Zipf {exponent}: {lfu} % is not above LRU's {lru} %");
         }
         let scan = capacity as u64 * 2;
-        let trace = scans(KEYS, capacity * 4, scan, LENGTH);
+        let trace = trace_with_scans(KEYS, capacity * 4, scan, LENGTH);
         let (lru, lfu) = compare("Zipf 1 with scans", &trace, capacity);
         assert!(lfu > lru, "scans: {lfu} % is not above LRU's {lru} %");
-        let (lru, lfu) = compare("loop of 1.5 x", &rounds(scan * 3 / 4, LENGTH), capacity);
+        let (lru, lfu) = compare("loop of 1.5 x", &looping_trace(scan * 3 / 4, LENGTH), capacity);
         assert!(lru == 0.0 && lfu > 40.0, "loop: {lru} %, {lfu} %");
-        compare("loop of 0.9 x", &rounds(scan * 9 / 20, LENGTH), capacity);
-        compare("Zipf 1, all shift", &shifting(KEYS, 30_000, LENGTH), capacity);
+        compare("loop of 0.9 x", &looping_trace(scan * 9 / 20, LENGTH), capacity);
+        compare("Zipf 1, all shift", &shifting_trace(KEYS, 30_000, LENGTH), capacity);
     }
 }

@@ -17,7 +17,7 @@ use crate::support::history::name;
 
 const SESSION: SessionId = SessionId(300);
 
-fn want(mode: Mode) -> LockSpec {
+fn sample_lock_spec(mode: Mode) -> LockSpec {
     LockSpec { lock: name("lock"), mode }
 }
 
@@ -25,25 +25,25 @@ fn grant() -> Grant {
     Grant { lock: name("lock"), mode: Mode::Shared, token: Token(7), count: 2 }
 }
 
-fn holder() -> Holder {
+fn sample_holder() -> Holder {
     let owner = name("owner");
     let mode = Mode::Exclusive;
     let token = Token(7);
     Holder { owner, session: SESSION, mode, token, count: 1, expires_in_ms: 15_000 }
 }
 
-fn step() -> CycleStep {
+fn sample_cycle_step() -> CycleStep {
     let waiter = name("a");
     let lock = name("lock");
     let holder = name("b");
     CycleStep { waiter, session: SESSION, lock, holder }
 }
 
-fn delay() -> Delay {
+fn sample_delay() -> Delay {
     Delay { remaining_ms: 900, reason: "why".to_owned() }
 }
 
-fn commands() -> Vec<Command> {
+fn sample_commands() -> Vec<Command> {
     let lock = || name("lock");
     [
         Command::OpenSession {
@@ -55,9 +55,9 @@ fn commands() -> Vec<Command> {
         Command::CloseSession,
         Command::Acquire {
             wants: vec![
-                want(Mode::Exclusive),
-                want(Mode::Shared),
-                want(Mode::Permits { take: 1, of: 3 }),
+                sample_lock_spec(Mode::Exclusive),
+                sample_lock_spec(Mode::Shared),
+                sample_lock_spec(Mode::Permits { take: 1, of: 3 }),
             ],
             owner: name("o"),
             wait_ms: 5_000,
@@ -78,7 +78,7 @@ fn commands() -> Vec<Command> {
         Command::Acknowledge { awaited: vec![3, 300] },
         Command::RaiseToken { to: Token(300) },
         Command::Take {
-            wants: vec![want(Mode::Exclusive)],
+            wants: vec![sample_lock_spec(Mode::Exclusive)],
             owner: name("o"),
             meta: "m".into(),
             ttl_ms: 60_000,
@@ -88,7 +88,7 @@ fn commands() -> Vec<Command> {
             line: vec![1, 300],
         },
         Command::TakeAndKeep {
-            wants: vec![want(Mode::Exclusive)],
+            wants: vec![sample_lock_spec(Mode::Exclusive)],
             owner: name("o"),
             meta: "m".into(),
             ttl_ms: 60_000,
@@ -115,7 +115,7 @@ fn commands() -> Vec<Command> {
 fn commands_with_notes() -> [Command; 2] {
     [
         Command::AcquireWith {
-            wants: vec![want(Mode::Exclusive)],
+            wants: vec![sample_lock_spec(Mode::Exclusive)],
             owner: name("o"),
             wait_ms: 1_000,
             policy: Policy::Detect,
@@ -125,7 +125,7 @@ fn commands_with_notes() -> [Command; 2] {
             waiting_ttl_ms: 5_000,
         },
         Command::TakeInSession {
-            wants: vec![want(Mode::Exclusive)],
+            wants: vec![sample_lock_spec(Mode::Exclusive)],
             waiting_ttl_ms: 5_000,
             wait_ms: 1_000,
             policy: Policy::Detect,
@@ -137,33 +137,38 @@ fn commands_with_notes() -> [Command; 2] {
     ]
 }
 
-fn outcomes() -> Vec<Outcome> {
+fn sample_outcomes() -> Vec<Outcome> {
     vec![
         Outcome::SessionOpened { session: SESSION, ttl_ms: 15_000 },
         Outcome::SessionClosed,
         Outcome::Granted(vec![grant()]),
-        Outcome::Queued { position: 2, blockers: vec![holder()] },
-        Outcome::WouldBlock { holders: vec![holder()], delay: Some(delay()) },
+        Outcome::Queued { position: 2, blockers: vec![sample_holder()] },
+        Outcome::WouldBlock { holders: vec![sample_holder()], delay: Some(sample_delay()) },
         Outcome::Timeout,
-        Outcome::Deadlock(vec![step()]),
+        Outcome::Deadlock(vec![sample_cycle_step()]),
         Outcome::Wounded { lock: name("lock"), by: name("old") },
         Outcome::Cancelled,
         Outcome::Released { token: Token(7), remaining: 1 },
         Outcome::Renewed { expires_in_ms: 15_000, session: SESSION },
         Outcome::Converted(grant()),
         Outcome::SessionExpired,
-        Outcome::NotHolder { current: vec![holder()] },
+        Outcome::NotHolder { current: vec![sample_holder()] },
         Outcome::LimitReached("l".to_owned()),
         Outcome::StaleSeq,
         Outcome::Invalid("i".to_owned()),
         Outcome::Acknowledged,
         Outcome::TokenRaised { last: Token(300) },
         Outcome::Taken { session: SESSION, ttl_ms: 60_000, grants: vec![grant()] },
-        Outcome::Waits { session: SESSION, ttl_ms: 5_000, position: 1, blockers: vec![holder()] },
+        Outcome::Waits {
+            session: SESSION,
+            ttl_ms: 5_000,
+            position: 1,
+            blockers: vec![sample_holder()],
+        },
     ]
 }
 
-fn events() -> Vec<EventKind> {
+fn sample_events() -> Vec<EventKind> {
     let lock = || name("lock");
     vec![
         EventKind::Granted { grant: grant(), owner: name("o"), session: SESSION },
@@ -181,11 +186,11 @@ fn events() -> Vec<EventKind> {
             grace_ms: 2_000,
         },
         EventKind::SessionExpired { session: SESSION, owner: name("o") },
-        EventKind::Deadlock(vec![step()]),
+        EventKind::Deadlock(vec![sample_cycle_step()]),
     ]
 }
 
-fn views() -> (LockView, SessionView) {
+fn sample_views() -> (LockView, SessionView) {
     let waiter = Waiter {
         owner: name("w"),
         session: SESSION,
@@ -198,9 +203,9 @@ fn views() -> (LockView, SessionView) {
     let lock = LockView {
         name: name("lock"),
         mode: Some(Mode::Exclusive),
-        holders: vec![holder()],
+        holders: vec![sample_holder()],
         waiters: vec![waiter],
-        delay: Some(delay()),
+        delay: Some(sample_delay()),
         more_holders: 3,
         more_waiters: 4,
     };
@@ -234,13 +239,13 @@ where
 
 fn encode_all() -> String {
     let mut out = String::new();
-    for command in commands() {
+    for command in sample_commands() {
         append_encoding(&mut out, "command", &command);
     }
-    for outcome in outcomes() {
+    for outcome in sample_outcomes() {
         append_encoding(&mut out, "outcome", &outcome);
     }
-    for kind in events() {
+    for kind in sample_events() {
         append_encoding(&mut out, "event", &kind);
     }
     for policy in [Policy::Detect, Policy::WoundWait, Policy::WaitDie] {
@@ -255,8 +260,12 @@ fn encode_all() -> String {
         append_encoding(&mut out, "lookup", &lookup);
     }
     append_encoding(&mut out, "settings", &Settings::default());
-    append_encoding(&mut out, "event", &Event { index: 1, at_ms: 2, kind: events().remove(3) });
-    let (lock, session) = views();
+    append_encoding(
+        &mut out,
+        "event",
+        &Event { index: 1, at_ms: 2, kind: sample_events().remove(3) },
+    );
+    let (lock, session) = sample_views();
     append_encoding(&mut out, "view", &lock);
     append_encoding(&mut out, "view", &session);
     let key = RequestKey::Detached(5);
@@ -320,15 +329,18 @@ fn disk_and_wire_encodings_match_the_golden_file() {
 #[test]
 fn every_variant_has_its_golden_bytes() {
     let number = |bytes: Vec<u8>| usize::from(bytes[0]);
-    for (place, command) in commands().iter().enumerate() {
+    for (place, command) in sample_commands().iter().enumerate() {
         assert_eq!(number(postcard::to_stdvec(command).unwrap()), place);
         assert_eq!(command_number(command), place);
     }
-    for (place, outcome) in outcomes().iter().enumerate() {
+    for (place, outcome) in sample_outcomes().iter().enumerate() {
         assert_eq!(number(postcard::to_stdvec(outcome).unwrap()), place);
         assert_eq!(outcome_number(outcome), place);
     }
-    assert_eq!((commands().len(), outcomes().len(), events().len()), (18, 21, 5));
+    assert_eq!(
+        (sample_commands().len(), sample_outcomes().len(), sample_events().len()),
+        (18, 21, 5)
+    );
 }
 
 fn command_number(command: &Command) -> usize {

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use crate::support::history::name;
 
-/// An action of a client command. Durations are in seconds.
+/// An action of a client command. Its durations are in seconds.
 #[derive(Debug, Clone, Copy)]
 enum Act {
     Acquire {
@@ -80,7 +80,7 @@ impl World {
         self.clients.push(Client { session, token, stays, has_left: false, promised_ms });
     }
 
-    fn act(&mut self, who: usize, act: Act, by_session: bool) {
+    fn perform_action(&mut self, who: usize, act: Act, by_session: bool) {
         if let Act::Acquire { ttl, stays } = act {
             return self.acquire(ttl * 1_000, stays);
         }
@@ -121,7 +121,7 @@ impl World {
     }
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn action_strategy() -> impl Strategy<Value = Act> {
     let time = || prop_oneof![1..5_u64, 1..60_u64];
     prop_oneof![
         3 => (time(), prop::bool::weighted(0.25))
@@ -141,13 +141,13 @@ proptest! {
 
     #[test]
     fn a_grant_lasts_for_every_level_and_ends_with_the_last_release(
-        steps in prop::collection::vec((0..4_000_u64, 0..8_usize, act(), any::<bool>()), 1..30),
+        steps in prop::collection::vec((0..4_000_u64, 0..8_usize, action_strategy(), any::<bool>()), 1..30),
         all_by_session in any::<Option<bool>>(),
     ) {
         let mut world = World::default();
         for (pause_ms, who, act, by_session) in steps {
             world.now_ms += pause_ms;
-            world.act(who, act, all_by_session.unwrap_or(by_session));
+            world.perform_action(who, act, all_by_session.unwrap_or(by_session));
             for client in world.clients.iter().filter(|client| client.promised_ms > world.now_ms) {
                 let holder = world.machine.validate("x", client.token);
                 let until = holder.map(|holder| world.machine.now_ms() + holder.expires_in_ms);

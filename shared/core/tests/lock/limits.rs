@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use crate::support::history::name;
 
-/// A machine and the next log index.
+/// A lock machine, together with the index of its next log entry.
 #[derive(Debug, Default)]
 pub(crate) struct Node {
     pub(crate) machine: LockMachine,
@@ -46,7 +46,7 @@ impl Node {
     }
 }
 
-fn acquire(lock: &str, owner: &str, wait_ms: u64) -> Command {
+fn acquire_command(lock: &str, owner: &str, wait_ms: u64) -> Command {
     Command::Acquire {
         wants: vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
         owner: name(owner),
@@ -76,22 +76,22 @@ fn detached_outcomes_expire_after_ten_minutes_of_cluster_time() {
 fn waiter_grant_and_session_limits_are_enforced() {
     let mut node = Node::default();
     let holder = node.open(0);
-    node.execute(key(holder, 1), acquire("x", "o", 0));
+    node.execute(key(holder, 1), acquire_command("x", "o", 0));
     for (seq, n) in (2..).zip(0..WAITERS_MAX) {
-        let waits = node.execute(key(holder, seq), acquire("x", &format!("w{n}"), 1_000));
+        let waits = node.execute(key(holder, seq), acquire_command("x", &format!("w{n}"), 1_000));
         assert!(matches!(waits, Outcome::Queued { .. }), "{waits:?}");
     }
-    let full = node.execute(key(holder, 5_000), acquire("x", "late", 1_000));
+    let full = node.execute(key(holder, 5_000), acquire_command("x", "late", 1_000));
     assert!(matches!(&full, Outcome::LimitReached(text) if text.contains("1024")), "{full:?}");
 
     let many = node.open(1);
     for (seq, n) in (1..).zip(0..GRANTS_MAX) {
-        let granted = node.execute(key(many, seq), acquire(&format!("y{n}"), "o", 0));
+        let granted = node.execute(key(many, seq), acquire_command(&format!("y{n}"), "o", 0));
         assert!(matches!(granted, Outcome::Granted(_)), "{granted:?}");
     }
-    let full = node.execute(key(many, 20_000), acquire("z", "o", 0));
+    let full = node.execute(key(many, 20_000), acquire_command("z", "o", 0));
     assert!(matches!(&full, Outcome::LimitReached(text) if text.contains("10000")), "{full:?}");
-    let again = node.execute(key(many, 20_001), acquire("y7", "o", 0));
+    let again = node.execute(key(many, 20_001), acquire_command("y7", "o", 0));
     assert!(matches!(again, Outcome::Granted(_)), "entering again is no new grant: {again:?}");
 
     for (nonce, _) in (2..).zip(2..SESSIONS_MAX) {
@@ -137,7 +137,7 @@ fn validation_errors_name_the_bad_value_and_suggest_a_fix() {
         ephemeral: false,
     };
     let detached = RequestKey::Detached(1);
-    for good in [group(1), group(64), pool(3, 3), acquire("x", "o", DAY_MS)] {
+    for good in [group(1), group(64), pool(3, 3), acquire_command("x", "o", DAY_MS)] {
         assert_eq!(check_request(own, good), Ok(()));
     }
     assert_eq!(check_request(detached, open(DAY_MS, META_MAX)), Ok(()));
@@ -146,7 +146,7 @@ fn validation_errors_name_the_bad_value_and_suggest_a_fix() {
         (own, group(65), Code::LimitReached, "65 locks"),
         (own, pool(0, 3), Code::InvalidArgument, "0 of 3"),
         (own, pool(4, 3), Code::InvalidArgument, "4 of 3"),
-        (own, acquire("x", "o", DAY_MS + 1), Code::InvalidArgument, "86400001"),
+        (own, acquire_command("x", "o", DAY_MS + 1), Code::InvalidArgument, "86400001"),
         (detached, open(0, 0), Code::InvalidArgument, "a lease of 0 ms"),
         (detached, open(u64::MAX, 0), Code::InvalidArgument, "18446744073709551615"),
         (detached, open(15_000, META_MAX + 1), Code::LimitReached, "4097 bytes"),

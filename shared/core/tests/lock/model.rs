@@ -19,7 +19,7 @@ use crate::support::history::name;
 const CLIENTS: usize = 3;
 const TTL_MS: u64 = 1_000;
 const STEP_MS: u64 = 500;
-/// Acquire and release, twice; then the client is done.
+/// Maximum number of requests per client: it acquires and releases the lock twice.
 const REQUESTS_MAX: u64 = 4;
 const STEPS_MAX: u64 = 4;
 const DEPTH: usize = 9;
@@ -34,7 +34,7 @@ impl Hash for Hashed {
     }
 }
 
-/// What a client knows.
+/// The state of one client, limited to what that client can know.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Client {
     session: SessionId,
@@ -54,7 +54,7 @@ struct World {
     term: u64,
     /// The largest token that the resource has seen: it refuses smaller ones (L3).
     resource: Token,
-    /// The broken property, if any.
+    /// The name of the property that this state violates, if any.
     broken: Option<&'static str>,
     expired: bool,
     handed_on: bool,
@@ -84,7 +84,7 @@ fn settings() -> Settings {
     }
 }
 
-fn acquire() -> Command {
+fn acquire_command() -> Command {
     Command::Acquire {
         wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
         owner: name("me"),
@@ -95,7 +95,7 @@ fn acquire() -> Command {
     }
 }
 
-fn release() -> Command {
+fn release_command() -> Command {
     Command::Release { lock: name("x"), token: None, owner: Some(name("me")), all: true }
 }
 
@@ -137,7 +137,7 @@ impl World {
         let before = self.machine.0.counts().last_token;
         let batch = Batch { settings: settings(), keep_alives, requests };
         let applied = self.machine.0.apply(at, &batch);
-        // A repetition at the same time has no second effect.
+        // A request that is repeated at the same time must not be granted a second token.
         if repeated
             && applied.events.iter().any(|_| true)
             && self.machine.0.counts().last_token > before
@@ -242,8 +242,8 @@ impl Model for Locks {
                 // A client gives up its token before it sends the release. A client that is still
                 // waiting cancels instead.
                 let command = match (seq % 2, client.token.take_if(|_| seq % 2 == 0)) {
-                    (1, _) => acquire(),
-                    (_, Some(_)) => release(),
+                    (1, _) => acquire_command(),
+                    (_, Some(_)) => release_command(),
                     (_, None) => {
                         Command::Cancel { target: RequestKey::Session { session, seq: seq - 1 } }
                     }

@@ -2,7 +2,7 @@
 //! restores take no locks away.
 
 use dsync_core::compat::format::Format;
-use dsync_core::limits::tunable_limit::draw;
+use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, LockSpec, Lookup, Mode, Outcome, Policy, Request,
     RequestKey, SessionId, Settings, Snapshot, Token,
@@ -13,7 +13,7 @@ use crate::support::history::name;
 
 const TTL_MS: u64 = 15_000;
 
-/// A machine whose time the test moves.
+/// A lock machine with a clock that the test controls.
 struct Cluster {
     machine: LockMachine,
     index: u64,
@@ -32,7 +32,7 @@ impl Cluster {
         self.machine.apply(at, &Batch { settings, requests, ..Batch::default() })
     }
 
-    fn pause(&mut self, ms: u64) {
+    fn advance_time(&mut self, ms: u64) {
         self.t_ms += ms;
         self.apply(Vec::new());
     }
@@ -61,16 +61,16 @@ impl Cluster {
         session
     }
 
-    fn take(&mut self, session: SessionId, seq: u64, lock: &str, wait_ms: u64) -> Outcome {
+    fn acquire_lock(&mut self, session: SessionId, seq: u64, lock: &str, wait_ms: u64) -> Outcome {
         self.request(
             key(session, seq),
             1,
-            acquire(lock, &format!("o{seq}"), wait_ms, Policy::Detect),
+            acquire_command(lock, &format!("o{seq}"), wait_ms, Policy::Detect),
         )
     }
 
     fn release_token(&mut self, session: SessionId, seq: u64, lock: &str, token: Token) -> Outcome {
-        self.request(key(session, seq), 1, release(lock, token))
+        self.request(key(session, seq), 1, release_command(lock, token))
     }
 
     fn restore(&mut self, backup: &Snapshot) {
@@ -87,12 +87,12 @@ fn key(session: SessionId, seq: u64) -> RequestKey {
     RequestKey::Session { session, seq }
 }
 
-fn acquire(lock: &str, owner: &str, wait_ms: u64, policy: Policy) -> Command {
+fn acquire_command(lock: &str, owner: &str, wait_ms: u64, policy: Policy) -> Command {
     let wants = vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }];
     Command::Acquire { wants, owner: name(owner), wait_ms, policy, age: 0, max_hold_ms: 0 }
 }
 
-fn release(lock: &str, token: Token) -> Command {
+fn release_command(lock: &str, token: Token) -> Command {
     Command::Release { lock: name(lock), token: Some(token), owner: None, all: false }
 }
 
@@ -109,12 +109,12 @@ fn late_release_is_executed_after_thousands_of_later_requests() {
         let mut cluster = Cluster::new();
         let other = cluster.open("other");
         let busy = cluster.open("busy");
-        cluster.take(other, 1, "far", 0);
-        assert!(matches!(cluster.take(busy, 1, "far", 86_400_000), Outcome::Queued { .. }));
-        let held = token(&cluster.take(busy, 2, "late", 0));
+        cluster.acquire_lock(other, 1, "far", 0);
+        assert!(matches!(cluster.acquire_lock(busy, 1, "far", 86_400_000), Outcome::Queued { .. }));
+        let held = token(&cluster.acquire_lock(busy, 2, "late", 0));
         let (late, mut seq) = (3, 3);
         for _ in 0..1_500 {
-            let taken = token(&cluster.take(busy, seq + 1, "x", 0));
+            let taken = token(&cluster.acquire_lock(busy, seq + 1, "x", 0));
             cluster.release_token(busy, seq + 2, "x", taken);
             seq += 2;
             if acknowledges && seq.is_multiple_of(101) {
@@ -141,9 +141,9 @@ fn format_1_refuses_a_late_request_as_stale() {
     cluster.machine.set_format(Format::FIRST);
     let busy = cluster.open("busy");
     for seq in 3..1_100 {
-        cluster.take(busy, seq, "x", 0);
+        cluster.acquire_lock(busy, seq, "x", 0);
     }
-    assert_eq!(cluster.take(busy, 2, "late", 0), Outcome::StaleSeq);
+    assert_eq!(cluster.acquire_lock(busy, 2, "late", 0), Outcome::StaleSeq);
 }
 
 #[test]
@@ -151,18 +151,18 @@ fn wound_is_lifted_if_the_wounding_request_times_out() {
     let mut cluster = Cluster::new();
     let older = cluster.open("older");
     let younger = cluster.open("younger");
-    let held = token(&cluster.take(younger, 1, "x", 0));
-    let wound = |wait_ms| acquire("x", "o", wait_ms, Policy::WoundWait);
+    let held = token(&cluster.acquire_lock(younger, 1, "x", 0));
+    let wound = |wait_ms| acquire_command("x", "o", wait_ms, Policy::WoundWait);
     let asked = cluster.request(key(older, 1), 1, wound(500));
     assert!(matches!(asked, Outcome::Queued { .. }), "{asked:?}");
-    cluster.pause(600);
+    cluster.advance_time(600);
     assert_eq!(cluster.machine.lookup(&key(older, 1)), Lookup::Done(Outcome::Timeout));
-    cluster.pause(5_000);
+    cluster.advance_time(5_000);
     assert!(cluster.machine.validate("x", held).is_some(), "who gave up takes nothing");
 
     // A request that waits for longer than the grace period gets the lock.
     cluster.request(key(older, 2), 1, wound(10_000));
-    cluster.pause(Settings::default().wound_grace_ms);
+    cluster.advance_time(Settings::default().wound_grace_ms);
     assert!(cluster.machine.validate("x", held).is_none());
     assert!(matches!(cluster.machine.lookup(&key(older, 2)), Lookup::Done(Outcome::Granted(_))));
 }
@@ -175,7 +175,7 @@ fn wound_is_not_lifted_if_that_would_leave_a_deadlock() {
     let sessions = ["oldest", "middle", "youngest"].map(|who| cluster.open(who));
     let [oldest, middle, youngest] = sessions;
     let of = |session, seq, lock, wait_ms, policy| {
-        (key(session, seq), acquire(lock, "o", wait_ms, policy))
+        (key(session, seq), acquire_command(lock, "o", wait_ms, policy))
     };
     let mut ask = |(key, command)| cluster.request(key, 1, command);
     ask(of(youngest, 1, "x", 0, Policy::Detect));
@@ -185,7 +185,7 @@ fn wound_is_not_lifted_if_that_would_leave_a_deadlock() {
     let waits = ask(of(youngest, 2, "y", 60_000, Policy::Detect));
     assert!(matches!(waits, Outcome::Queued { .. }), "{waits:?}");
     for _ in 0..3 {
-        cluster.pause(1_000);
+        cluster.advance_time(1_000);
         for session in &sessions {
             cluster.keep_alive(*session);
         }
@@ -201,9 +201,9 @@ fn restore_does_not_take_a_lock_from_a_live_session() {
     let mut cluster = Cluster::new();
     let a = cluster.open("a");
     let b = cluster.open("b");
-    let first = token(&cluster.take(a, 1, "x", 0));
-    assert!(matches!(cluster.take(b, 1, "x", 60_000), Outcome::Queued { .. }));
-    assert!(matches!(cluster.take(b, 2, "x", 60_000), Outcome::Queued { .. }));
+    let first = token(&cluster.acquire_lock(a, 1, "x", 0));
+    assert!(matches!(cluster.acquire_lock(b, 1, "x", 60_000), Outcome::Queued { .. }));
+    assert!(matches!(cluster.acquire_lock(b, 2, "x", 60_000), Outcome::Queued { .. }));
     let backup = cluster.machine.snapshot();
     cluster.request(key(b, 3), 1, Command::Cancel { target: key(b, 2) });
     cluster.release_token(a, 2, "x", first);
@@ -212,10 +212,10 @@ fn restore_does_not_take_a_lock_from_a_live_session() {
 
     (0..2).for_each(|_| cluster.restore(&backup));
     assert!(cluster.machine.validate("x", second).is_some(), "b keeps it");
-    assert!(matches!(cluster.take(a, 3, "x", 0), Outcome::WouldBlock { .. }));
+    assert!(matches!(cluster.acquire_lock(a, 3, "x", 0), Outcome::WouldBlock { .. }));
     cluster.release_token(b, 4, "x", second);
     assert!(cluster.is_free("x"), "and what b has withdrawn stays so");
-    let third = token(&cluster.take(a, 4, "x", 0));
+    let third = token(&cluster.acquire_lock(a, 4, "x", 0));
     assert!(third > second, "{third:?} after {second:?}");
     cluster.release_token(a, 5, "x", third);
     assert_eq!(cluster.machine.get("x"), None);
@@ -226,23 +226,23 @@ fn restore_does_not_take_a_lock_from_a_live_session() {
 #[test]
 fn restore_into_a_new_cluster_recovers_only_non_conflicting_grants() {
     let mut lost = Cluster::new();
-    (0..10).for_each(|_| lost.pause(1));
+    (0..10).for_each(|_| lost.advance_time(1));
     let old = lost.open("old");
-    let x = token(&lost.take(old, 1, "x", 0));
-    lost.take(old, 2, "y", 0);
+    let x = token(&lost.acquire_lock(old, 1, "x", 0));
+    lost.acquire_lock(old, 2, "y", 0);
     let mut cluster = Cluster::new();
     let new = cluster.open("new");
-    let y = token(&cluster.take(new, 1, "y", 0));
+    let y = token(&cluster.acquire_lock(new, 1, "y", 0));
     let restored = lost.machine.snapshot().restored_from_backup(&cluster.machine, 7).unwrap();
     cluster.machine = LockMachine::restore(restored).unwrap();
-    cluster.pause(0);
+    cluster.advance_time(0);
     let holds = |cluster: &Cluster, lock, token| cluster.machine.validate(lock, token).is_some();
     assert!(holds(&cluster, "x", x) && holds(&cluster, "y", y));
-    cluster.pause(TTL_MS - 1);
+    cluster.advance_time(TTL_MS - 1);
     cluster.keep_alive(new);
     assert!(holds(&cluster, "x", x), "a full lease, for its client may be alive");
-    cluster.pause(1);
-    cluster.pause(Settings::default().lock_delay_ms);
+    cluster.advance_time(1);
+    cluster.advance_time(Settings::default().lock_delay_ms);
     assert!(holds(&cluster, "y", y));
     assert_eq!(cluster.machine.get("x"), None, "nothing stays stuck");
 }
@@ -254,24 +254,24 @@ fn restored_session_gets_a_new_id_if_its_id_is_in_use() {
     let old = lost.open_with_key(500, "old");
     let new = cluster.open_with_key(600, "new");
     assert_eq!(old, new);
-    let x = token(&lost.take(old, 1, "x", 0));
-    lost.take(old, 2, "y", 0);
+    let x = token(&lost.acquire_lock(old, 1, "x", 0));
+    lost.acquire_lock(old, 2, "y", 0);
     let backup = lost.machine.snapshot();
-    let y = token(&cluster.take(new, 1, "y", 0));
+    let y = token(&cluster.acquire_lock(new, 1, "y", 0));
     cluster.restore(&backup);
     assert!(cluster.machine.validate("x", x).is_some(), "it comes back");
     assert!(cluster.machine.validate("y", y).is_some(), "and takes nothing");
 
     let again = cluster.open_with_key(500, "old");
     assert!(again > new, "{again:?} is not {new:?}");
-    assert_eq!(token(&cluster.take(again, 1, "x", 0)), x);
-    assert_eq!(cluster.take(again, 2, "y", 0), Outcome::SessionExpired, "another has it");
+    assert_eq!(token(&cluster.acquire_lock(again, 1, "x", 0)), x);
+    assert_eq!(cluster.acquire_lock(again, 2, "y", 0), Outcome::SessionExpired, "another has it");
     cluster.release_token(again, 3, "x", x);
     cluster.restore(&backup);
     assert!(cluster.is_free("x"), "what was given back stays so, restored once more");
     // A later backup of the lost cluster contains a session that is new to this cluster.
     let late = lost.open_with_key(501, "late");
-    let z = token(&lost.take(late, 1, "z", 0));
+    let z = token(&lost.acquire_lock(late, 1, "z", 0));
     cluster.restore(&lost.machine.snapshot());
     assert!(cluster.machine.validate("z", z).is_some() && cluster.is_free("x"));
 }
@@ -284,22 +284,22 @@ fn later_backup_replaces_unused_sessions_from_an_earlier_restore() {
         lost.machine.set_format(format);
         let ann = lost.open_with_key(500, "a");
         let bob = lost.open_with_key(501, "b");
-        let x = token(&lost.take(ann, 1, "x", 0));
-        let y = token(&lost.take(bob, 1, "y", 0));
-        let z = token(&lost.take(bob, 2, "z", 0));
+        let x = token(&lost.acquire_lock(ann, 1, "x", 0));
+        let y = token(&lost.acquire_lock(bob, 1, "y", 0));
+        let z = token(&lost.acquire_lock(bob, 2, "z", 0));
         let earlier = lost.machine.snapshot();
         lost.release_token(ann, 2, "x", x);
-        let x = token(&lost.take(bob, 3, "x", 0));
+        let x = token(&lost.acquire_lock(bob, 3, "x", 0));
         lost.release_token(bob, 4, "y", y);
         let later = lost.machine.snapshot();
 
         let mut cluster = Cluster::new();
         let new = cluster.open_with_key(600, "new");
         cluster.restore(&earlier);
-        assert!(matches!(cluster.take(new, 1, "x", 60_000), Outcome::Queued { .. }));
-        assert!(matches!(cluster.take(new, 2, "y", 60_000), Outcome::Queued { .. }));
+        assert!(matches!(cluster.acquire_lock(new, 1, "x", 60_000), Outcome::Queued { .. }));
+        assert!(matches!(cluster.acquire_lock(new, 2, "y", 60_000), Outcome::Queued { .. }));
         cluster.restore(&later);
-        cluster.pause(0);
+        cluster.advance_time(0);
         let holds = |cluster: &Cluster, lock, token| cluster.machine.validate(lock, token);
         assert!(holds(&cluster, "x", x).is_some(), "{format}: bob has it since");
         assert!(holds(&cluster, "z", z).is_some(), "{format}: as in both");
@@ -309,7 +309,7 @@ fn later_backup_replaces_unused_sessions_from_an_earlier_restore() {
         // Changes made in this cluster since the restore take precedence over any backup.
         let session = cluster.machine.get("z").unwrap().holders[0].session;
         cluster.release_token(session, 9, "z", z);
-        lost.take(ann, 3, "late", 0);
+        lost.acquire_lock(ann, 3, "late", 0);
         cluster.restore(&lost.machine.snapshot());
         assert!(cluster.is_free("z") && !cluster.is_free("x"), "{format}");
         cluster.restore(&earlier);
@@ -323,7 +323,7 @@ fn format_1_backup_is_attributed_to_this_cluster_when_plausible() {
     let mut cluster = Cluster::new();
     cluster.machine.set_format(Format::FIRST);
     let a = cluster.open("a");
-    let x = token(&cluster.take(a, 1, "x", 0));
+    let x = token(&cluster.acquire_lock(a, 1, "x", 0));
     let backup = cluster.machine.snapshot();
     cluster.machine.set_format(Format::LATEST);
     cluster.request(key(a, 2), 1, Command::CloseSession);
@@ -338,14 +338,18 @@ fn format_1_backup_is_attributed_to_this_cluster_when_plausible() {
 fn tokens_continue_above_a_raised_counter() {
     let mut cluster = Cluster::new();
     let session = cluster.open("a");
-    assert_eq!(token(&cluster.take(session, 1, "x", 0)), Token(1), "a new cluster begins with 1");
+    assert_eq!(
+        token(&cluster.acquire_lock(session, 1, "x", 0)),
+        Token(1),
+        "a new cluster begins with 1"
+    );
     let mut raise = |id, to| {
         cluster.request(RequestKey::Detached(id), 0, Command::RaiseToken { to: Token(to) })
     };
     assert_eq!(raise(90, 5_000), Outcome::TokenRaised { last: Token(5_000) });
     assert_eq!(raise(91, 20), Outcome::TokenRaised { last: Token(5_000) });
     assert!(matches!(raise(92, u64::MAX), Outcome::Invalid(_)));
-    assert_eq!(token(&cluster.take(session, 2, "y", 0)), Token(5_001));
+    assert_eq!(token(&cluster.acquire_lock(session, 2, "y", 0)), Token(5_001));
 }
 
 /// For any limits, a client that lists its awaited requests gets every answer, and each request
@@ -353,7 +357,7 @@ fn tokens_continue_above_a_raised_counter() {
 #[test]
 fn acknowledging_session_keeps_awaited_outcomes_at_every_limit() {
     for seed in 1..60 {
-        let _drawn = draw(seed);
+        let _drawn = override_limits_from_seed(seed);
         let mut cluster = Cluster::new();
         let session = cluster.open("a");
         let mut seq = 0;
@@ -365,7 +369,7 @@ fn acknowledging_session_keeps_awaited_outcomes_at_every_limit() {
         for round in 1..400 {
             let lock = format!("l{}", round % 7);
             let asked = next();
-            let taken = token(&cluster.take(session, asked, &lock, 0));
+            let taken = token(&cluster.acquire_lock(session, asked, &lock, 0));
             if round % 7 == 6 {
                 // The answer to this request is lost, and the client retries after other requests
                 // have completed.
@@ -380,7 +384,11 @@ fn acknowledging_session_keeps_awaited_outcomes_at_every_limit() {
             if round % 7 == 5
                 && let Some((asked, lock, taken)) = lost.pop()
             {
-                assert_eq!(token(&cluster.take(session, asked, &lock, 0)), taken, "seed {seed}");
+                assert_eq!(
+                    token(&cluster.acquire_lock(session, asked, &lock, 0)),
+                    taken,
+                    "seed {seed}"
+                );
                 cluster.release_token(session, next(), &lock, taken);
                 assert!(cluster.is_free(&lock));
             }

@@ -67,7 +67,7 @@ impl Node {
     }
 }
 
-fn acquire(lock: &str, wait_ms: u64) -> Command {
+fn acquire_command(lock: &str, wait_ms: u64) -> Command {
     Command::Acquire {
         wants: vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
         owner: name("bench"),
@@ -78,11 +78,11 @@ fn acquire(lock: &str, wait_ms: u64) -> Command {
     }
 }
 
-fn release(lock: &str) -> Command {
+fn release_command(lock: &str) -> Command {
     Command::Release { lock: name(lock), token: None, owner: Some(name("bench")), all: false }
 }
 
-fn report(what: &str, number: u64, since: Instant) {
+fn print_throughput(what: &str, number: u64, since: Instant) {
     let per_second = u128::from(number) * 1_000_000 / since.elapsed().as_micros().max(1);
     eprintln!("{what}: {number} in {:?}, {per_second}/s", since.elapsed());
 }
@@ -95,11 +95,11 @@ fn speed_of_acquire_release_cycles_without_leaking_state() {
     let since = Instant::now();
     for round in 0..rounds {
         for who in 0..64 {
-            node.push_for_session(who, acquire(&format!("lock-{round}-{who}"), 0));
+            node.push_for_session(who, acquire_command(&format!("lock-{round}-{who}"), 0));
         }
         assert!(node.flush().iter().all(|o| matches!(o, Outcome::Granted(_))));
         for who in 0..64 {
-            node.push_for_session(who, release(&format!("lock-{round}-{who}")));
+            node.push_for_session(who, release_command(&format!("lock-{round}-{who}")));
         }
         assert!(node.flush().iter().all(|o| matches!(o, Outcome::Released { .. })));
         node.batch.keep_alives.extend(node.seqs.iter().map(|(session, _)| *session));
@@ -107,7 +107,7 @@ fn speed_of_acquire_release_cycles_without_leaking_state() {
             first = node.snapshot_size();
         }
     }
-    report("acquire and release, batches of 64", rounds * 128, since);
+    print_throughput("acquire and release, batches of 64", rounds * 128, since);
     let counts = node.machine.counts();
     assert_eq!((counts.locks, counts.grants, counts.tickets), (0, 0, 0));
     // The snapshot may grow slightly, because a few counters in each of the 64 sessions need more
@@ -124,16 +124,16 @@ fn speed_of_passing_one_lock_through_many_waiters() {
     let mut node = Node::with_sessions(1_000);
     let since = Instant::now();
     for who in 0..1_000 {
-        node.push_for_session(who, acquire("one", 60_000));
+        node.push_for_session(who, acquire_command("one", 60_000));
         node.flush();
     }
-    report("waiters queued at one lock", 1_000, since);
+    print_throughput("waiters queued at one lock", 1_000, since);
     let since = Instant::now();
     for who in 0..1_000 {
-        node.push_for_session(who, release("one"));
+        node.push_for_session(who, release_command("one"));
         assert!(matches!(node.flush().as_slice(), [Outcome::Released { .. }]));
     }
-    report("hand-overs of one lock", 1_000, since);
+    print_throughput("hand-overs of one lock", 1_000, since);
     assert_eq!(node.machine.counts().locks, 0);
 }
 
@@ -145,7 +145,7 @@ fn speed_of_keep_alives() {
         node.batch.keep_alives.extend(node.seqs.iter().map(|(session, _)| *session));
         node.flush();
     }
-    report("keep-alives of 10 000 sessions", 20_000 * SCALE, since);
+    print_throughput("keep-alives of 10 000 sessions", 20_000 * SCALE, since);
     assert_eq!(node.machine.counts().sessions, 10_000);
 }
 
@@ -155,19 +155,19 @@ fn speed_of_keep_alives() {
 fn speed_of_a_long_chain_of_waiters() {
     let mut node = Node::with_sessions(1_000);
     for who in 0..1_000 {
-        node.push_for_session(who, acquire(&format!("own-{who}"), 0));
+        node.push_for_session(who, acquire_command(&format!("own-{who}"), 0));
     }
     node.flush();
     let since = Instant::now();
     for who in (1..1_000).rev() {
-        node.push_for_session(who, acquire(&format!("own-{}", who - 1), 60_000));
+        node.push_for_session(who, acquire_command(&format!("own-{}", who - 1), 60_000));
     }
     assert!(node.flush().iter().all(|o| matches!(o, Outcome::Queued { .. })));
-    report("links of a chain of waiters", 999, since);
+    print_throughput("links of a chain of waiters", 999, since);
     let since = Instant::now();
-    node.push_for_session(0, acquire("own-999", 60_000));
+    node.push_for_session(0, acquire_command("own-999", 60_000));
     assert!(matches!(node.flush().as_slice(), [Outcome::Deadlock(_)]));
-    report("cycle of 1 000 found", 1, since);
+    print_throughput("cycle of 1 000 found", 1, since);
 }
 
 /// Each request waits for two locks, one of which the next owner holds. None is stuck, but that is
@@ -185,7 +185,7 @@ fn speed_of_a_long_chain_of_groups() {
         Command::Acquire { wants, owner, wait_ms: 60_000, policy, age: 0, max_hold_ms: 0 }
     };
     for who in 0..=start {
-        node.push_for_session(who, acquire(&format!("own-{who}"), 0));
+        node.push_for_session(who, acquire_command(&format!("own-{who}"), 0));
     }
     node.flush();
     for who in 0..count - 1 {
@@ -198,5 +198,5 @@ fn speed_of_a_long_chain_of_groups() {
     let since = Instant::now();
     node.push_for_session(start, both("own-0".to_owned(), "free".to_owned(), Mode::Shared));
     assert!(matches!(node.flush().as_slice(), [Outcome::Queued { .. }]));
-    report("chain of groups found to be none", 1, since);
+    print_throughput("chain of groups found to be none", 1, since);
 }

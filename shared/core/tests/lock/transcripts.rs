@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::script::Script;
 
-fn files() -> Vec<PathBuf> {
+fn transcript_files() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/lock/transcripts");
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -16,7 +16,7 @@ fn files() -> Vec<PathBuf> {
 fn transcripts_match_their_recorded_output() {
     let update = std::env::var_os("UPDATE_TRANSCRIPTS").is_some();
     let mut wrong = Vec::new();
-    for file in files() {
+    for file in transcript_files() {
         let text = std::fs::read_to_string(&file).unwrap();
         let now = Script::new().replay(&text);
         if update {
@@ -34,5 +34,5 @@ fn transcripts_match_their_recorded_output() {
         }
     }
     assert!(wrong.is_empty(), "UPDATE_TRANSCRIPTS=1 rewrites them:\n{}", wrong.join("\n"));
-    assert!(files().len() >= 12, "transcripts are missing");
+    assert!(transcript_files().len() >= 12, "transcripts are missing");
 }

@@ -6,11 +6,11 @@ use crate::api::queue::{
 };
 use crate::support::bench::{Bench, id, job, name};
 
-fn if_exists(if_exists: IfExists) -> JobOptions {
+fn options_with_if_exists(if_exists: IfExists) -> JobOptions {
     JobOptions { if_exists, ..JobOptions::default() }
 }
 
-fn with_payload(text: &str, payload: &str) -> NewJob {
+fn job_with_payload(text: &str, payload: &str) -> NewJob {
     NewJob { payload: payload.into(), ..job(text) }
 }
 
@@ -19,8 +19,8 @@ fn replacing_a_job_restarts_its_delay() {
     let mut bench = Bench::default();
     for (now, payload, pushed) in [(0, "one", Pushed::Created), (900, "two", Pushed::Replaced)] {
         bench.now = now;
-        let job = NewJob { delay_ms: 1_000, ..with_payload("a", payload) };
-        assert_eq!(bench.submit(job, if_exists(IfExists::Replace)), pushed);
+        let job = NewJob { delay_ms: 1_000, ..job_with_payload("a", payload) };
+        assert_eq!(bench.submit(job, options_with_if_exists(IfExists::Replace)), pushed);
     }
     bench.now = 1_899;
     assert_eq!(bench.pop(9), []);
@@ -35,7 +35,10 @@ fn the_last_successor_runs_once_after_the_job_that_is_running() {
     bench.push_all(&["a"]);
     let first = bench.pop(1).remove(0).receipt;
     for (payload, how) in [("two", IfExists::Again), ("three", IfExists::Replace)] {
-        assert_eq!(bench.submit(with_payload("a", payload), if_exists(how)), Pushed::Follows);
+        assert_eq!(
+            bench.submit(job_with_payload("a", payload), options_with_if_exists(how)),
+            Pushed::Follows
+        );
     }
     assert_eq!(bench.pop(1), []);
     assert_eq!([bench.ack(&first), bench.ack(&first)], [Settled::Done; 2]);
@@ -69,7 +72,7 @@ fn a_late_ack_cancels_its_job_and_no_later_one_with_that_id() {
     };
     bench.push_all(&["a"]);
     let earlier = expired_receipt(&mut bench);
-    assert_eq!(bench.submit(job("a"), if_exists(IfExists::Replace)), Pushed::Replaced);
+    assert_eq!(bench.submit(job("a"), options_with_if_exists(IfExists::Replace)), Pushed::Replaced);
     assert_eq!(bench.settle(Command::late_ack(earlier.clone())), Settled::Stale);
     let first = expired_receipt(&mut bench);
     expired_receipt(&mut bench);
@@ -84,8 +87,8 @@ fn push_with_the_id_of_a_cancelled_leased_job_becomes_its_successor() {
     bench.push_all(&["a"]);
     let receipts = vec![bench.pop(1).remove(0).receipt];
     bench.change("a", JobChange::Cancel);
-    let pushed =
-        ["two", "three"].map(|text| bench.submit(with_payload("a", text), JobOptions::default()));
+    let pushed = ["two", "three"]
+        .map(|text| bench.submit(job_with_payload("a", text), JobOptions::default()));
     assert_eq!(pushed, [Pushed::Follows, Pushed::Duplicate { state: State::Leased }]);
     bench.settle(Command::Release { receipts });
     assert_eq!(bench.pop(1).remove(0).payload, b"two");
@@ -223,7 +226,7 @@ fn snapshots_and_backups_preserve_job_options_and_settings() {
         retention_ms: Some(9_000),
         ..Settings::default()
     });
-    let grouped = JobOptions { group: Some(name("g")), ..if_exists(IfExists::Again) };
+    let grouped = JobOptions { group: Some(name("g")), ..options_with_if_exists(IfExists::Again) };
     for text in ["a", "b", "c", "b"] {
         bench.submit(job(text), grouped.clone());
     }

@@ -39,7 +39,7 @@ impl Operation for Del {
         if if_version.is_none() {
             let delete = |key| (key, fence.apply_to(Edit::new(EditKind::Delete)));
             let changes = keys.into_iter().map(delete).collect();
-            let results = KeyResults::change(backend, changes, "deleted").await?;
+            let results = KeyResults::apply_changes(backend, changes, "deleted").await?;
             return Ok(CacheDeletionList { results });
         }
         let Ok([key]) = <[Key; 1]>::try_from(keys) else {
@@ -80,7 +80,7 @@ impl Operation for DeleteKey {
             if let Outcome::Deleted(existed) = outcome { Some(*existed) } else { None }
         };
         let (existed, _) = change_one(backend, &self.key, action, read).await?.reply;
-        Ok(CacheDeletion { result: KeyResult::deleted(&self.key, existed) })
+        Ok(CacheDeletion { result: KeyResult::from_deletion(&self.key, existed) })
     }
 }
 
@@ -95,7 +95,9 @@ impl Answer for CacheDeletion {
     const KIND: &'static str = "CacheDeletion";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("KEY:key,RESULT:result").named("key")
+        View::from(self.document())
+            .with_column_table("KEY:key,RESULT:result")
+            .with_name_field("key")
     }
 }
 

@@ -1,4 +1,4 @@
-//! `cache expire`, `cache persist` and `cache touch`: changes that keep the value.
+//! Implements `cache expire`, `cache persist` and `cache touch`, which keep the value of a key.
 
 use std::time::Duration;
 

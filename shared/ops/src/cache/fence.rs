@@ -6,7 +6,7 @@ use dsync::cache::LongKey as Key;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{extract_found, request};
+use super::service::{extract_found, send_request};
 use crate::view::{Look, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, parse};
 
@@ -27,8 +27,9 @@ impl Operation for ClearFence {
     type Answer = CacheFence;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheFence> {
-        let had = request(backend, KeyRequest::ClearFence { key: self.key.clone() }, extract_found)
-            .await?;
+        let had =
+            send_request(backend, KeyRequest::ClearFence { key: self.key.clone() }, extract_found)
+                .await?;
         Ok(CacheFence { key: self.key.into(), result: if had.reply { "cleared" } else { "none" } })
     }
 }
@@ -46,8 +47,8 @@ impl Answer for CacheFence {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns("KEY:key,RESULT:result")
+            .with_column_table("KEY:key,RESULT:result")
             .style_columns("RESULT", Look::Worded(&[("none", "there was no fence")]))
-            .named("key")
+            .with_name_field("key")
     }
 }

@@ -9,7 +9,7 @@ use dsync_core::Code;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{check_key_count, request};
+use super::service::{check_key_count, send_request};
 use crate::documents::text_or_base64;
 use crate::view::{Cell, Look, Severity, Table, View};
 use crate::{
@@ -36,7 +36,7 @@ pub struct Get {
     #[param(path)]
     pub key: Key,
     /// If the current value cannot be read, accept one that was current at most this long ago
-    #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::positive_duration, allow_hyphen_values = true)]
     pub max_stale: Option<Duration>,
 }
 
@@ -58,7 +58,7 @@ impl Operation for Get {
     type Answer = CacheValue;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheValue> {
-        Ok(CacheValue::of(&self.key, &self.fetch(backend).await?))
+        Ok(CacheValue::from_read(&self.key, &self.fetch(backend).await?))
     }
 }
 
@@ -87,12 +87,12 @@ impl Operation for Mget {
             bytes += some.iter().filter_map(Read::as_bytes).map(<[u8]>::len).sum::<usize>();
             if backend.is_paged() && bytes > TOTAL_BYTES_MAX {
                 let text = format!("the requested values total more than {TOTAL_BYTES_MAX} bytes");
-                let error = Error::new(Code::LimitReached, text).because(Reason::TooLarge);
+                let error = Error::new(Code::LimitReached, text).with_reason(Reason::TooLarge);
                 return Err(error.hint("ask for fewer keys at once"));
             }
             all.extend(some);
         }
-        Ok(CacheValueList::of(&self.keys, &all))
+        Ok(CacheValueList::from_reads(&self.keys, &all))
     }
 }
 
@@ -104,9 +104,9 @@ async fn read_batch(
 ) -> Result<Vec<Read>> {
     let get = KeyRequest::Get { keys: keys.to_vec(), max_stale_ms: max_stale.map(human::millis) };
     let read = |reply| if let CacheReply::Read(all) = reply { Some(all) } else { None };
-    let Served { reply, by } = request(backend, get, read).await?;
+    let Served { reply, by } = send_request(backend, get, read).await?;
     if reply.is_empty() || reply.len() > keys.len() {
-        return Err(Error::unexpected(&by));
+        return Err(Error::unexpected_reply(&by));
     }
     Ok(reply.into_iter().map(|one| Read::of(one, &by)).collect())
 }
@@ -126,7 +126,7 @@ pub struct CacheValue {
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     /// The source of the value: `shared`, `exclusive`, `modified`, `fetched`, `memory` or `stale`,
-    /// or `loaded` with `--or-load`.
+    /// or `from_loaded_value` with `--or-load`.
     state: Option<&'static str>,
     /// The node that answered.
     served_by: String,
@@ -141,7 +141,7 @@ pub struct CacheValue {
 
 impl CacheValue {
     /// Builds the answer from the result of reading `key`.
-    pub fn of(key: &Key, read: &Read) -> Self {
+    pub fn from_read(key: &Key, read: &Read) -> Self {
         let exists = read.value.is_some();
         let (value, value_base64) = match read.as_bytes().map(|bytes| text_or_base64(bytes, false))
         {
@@ -165,8 +165,8 @@ impl CacheValue {
 
     /// Builds the answer for a value that the caller has just loaded. The version is included only
     /// if the value was stored.
-    pub fn loaded(key: &Key, read: &Read, is_stored: bool) -> Self {
-        let document = Self::of(key, read);
+    pub fn from_loaded_value(key: &Key, read: &Read, is_stored: bool) -> Self {
+        let document = Self::from_read(key, read);
         Self { state: Some("loaded"), version: document.version.filter(|_| is_stored), ..document }
     }
 
@@ -199,13 +199,13 @@ impl Answer for CacheValue {
     fn view(&self) -> View {
         let document = self.document();
         let columns = "KEY:key,VALUE,VERSION:version,STATE,TTL:ttl_ms,SERVED BY:served_by";
-        let table = Table::of(document.records(), columns)
+        let table = Table::from_documents(document.records(), columns)
             .fill("VALUE", [Cell::text_or_base64(self.text(), self.value_base64.as_deref())])
             .fill("STATE", [self.state_cell()])
             .style_columns("STATE", Look::Headed("READ FROM"))
             .style_columns("STATE", Look::Worded(SOURCE_LABELS))
             .style_columns("SERVED BY,STATE", Look::Spare);
-        View::from(document).table(table).named("key")
+        View::from(document).table(table).with_name_field("key")
     }
 }
 
@@ -217,9 +217,13 @@ pub struct CacheValueList {
 
 impl CacheValueList {
     /// Builds the answer from the keys and their read results.
-    pub fn of(keys: &[Key], reads: &[Read]) -> Self {
+    pub fn from_reads(keys: &[Key], reads: &[Read]) -> Self {
         Self {
-            items: keys.iter().zip(reads).map(|(key, read)| CacheValue::of(key, read)).collect(),
+            items: keys
+                .iter()
+                .zip(reads)
+                .map(|(key, read)| CacheValue::from_read(key, read))
+                .collect(),
         }
     }
 }
@@ -229,7 +233,7 @@ impl Answer for CacheValueList {
     const ITEM_KIND: Option<&'static str> = Some(CacheValue::KIND);
 
     fn view(&self) -> View {
-        self.view_with(|one| match (one.text(), &one.value_base64) {
+        self.view_with_value_cells(|one| match (one.text(), &one.value_base64) {
             (Some(text), _) => Cell::shortened(text, false),
             (None, Some(_)) => Cell::text(format!("({} bytes)", one.bytes)),
             (None, None) => Cell::None,
@@ -239,15 +243,20 @@ impl Answer for CacheValueList {
 
 impl CacheValueList {
     /// Returns a view with untruncated values, for output that programs read.
-    pub fn whole_view(&self) -> View {
-        self.view_with(|one| Cell::text_or_base64(one.text(), one.value_base64.as_deref()))
+    pub fn untruncated_view(&self) -> View {
+        self.view_with_value_cells(|one| {
+            Cell::text_or_base64(one.text(), one.value_base64.as_deref())
+        })
     }
 
-    fn view_with(&self, value: impl Fn(&CacheValue) -> Cell) -> View {
+    fn view_with_value_cells(&self, value: impl Fn(&CacheValue) -> Cell) -> View {
         let document = self.document();
-        let table = Table::of(document.records(), "KEY:key,VALUE,VERSION:version,STATE,TTL:ttl_ms")
-            .fill("VALUE", self.items.iter().map(value))
-            .fill("STATE", self.items.iter().map(CacheValue::state_cell));
+        let table = Table::from_documents(
+            document.records(),
+            "KEY:key,VALUE,VERSION:version,STATE,TTL:ttl_ms",
+        )
+        .fill("VALUE", self.items.iter().map(value))
+        .fill("STATE", self.items.iter().map(CacheValue::state_cell));
         let existing = self.items.iter().filter(|one| one.version.is_some());
         View::from(document).table(table).names(existing.map(|one| one.key.clone()))
     }

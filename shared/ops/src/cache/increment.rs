@@ -27,7 +27,7 @@ pub struct Incr {
     #[param(path)]
     pub key: Key,
     /// Number to add; may be negative
-    #[arg(value_name = "N", default_value = "1", value_parser = parse::signed, allow_negative_numbers = true)]
+    #[arg(value_name = "N", default_value = "1", value_parser = parse::signed_integer, allow_negative_numbers = true)]
     by: i64,
     /// Time to live for a key that has none, such as a new one
     #[arg(long, value_name = "DURATION", value_parser = parse::ttl_of_key, allow_hyphen_values = true)]
@@ -73,7 +73,7 @@ impl Answer for CacheSum {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns("KEY:key,NUMBER:number,VERSION:version,SERVED BY:served_by")
-            .named("number")
+            .with_column_table("KEY:key,NUMBER:number,VERSION:version,SERVED BY:served_by")
+            .with_name_field("number")
     }
 }

@@ -6,8 +6,8 @@ use dsync::cache::{Inspected, LineView, LongKey as Key};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::request;
-use crate::view::{Cell, Look, Severity, Table, View, listed};
+use super::service::send_request;
+use crate::view::{Cell, Look, Severity, Table, View, join_with_commas};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
 /// Show a key's version, and which nodes can read it by themselves
@@ -30,8 +30,9 @@ impl Operation for Inspect {
     async fn run(self, backend: &dyn Backend) -> Result<CacheInspection> {
         let read =
             |reply| if let CacheReply::Inspected(found) = reply { Some(found) } else { None };
-        let found = request(backend, KeyRequest::Inspect { key: self.key.clone() }, read).await?;
-        Ok(CacheInspection::of(&self.key, found.reply))
+        let found =
+            send_request(backend, KeyRequest::Inspect { key: self.key.clone() }, read).await?;
+        Ok(CacheInspection::from_inspected(&self.key, found.reply))
     }
 }
 
@@ -101,7 +102,7 @@ impl CacheLine {
 
 impl CacheInspection {
     /// Builds the answer from the state of `key` that the nodes reported.
-    pub fn of(key: &Key, found: Inspected) -> Self {
+    pub fn from_inspected(key: &Key, found: Inspected) -> Self {
         Self {
             key: key.to_string(),
             version: found.memory.map(|(version, _)| Long(version)),
@@ -127,7 +128,7 @@ impl CacheInspection {
             self.ttl_ms.map(|ms| format!(", expires in {}", human::ms(ms))).unwrap_or_default();
         let tags = match self.tags.as_slice() {
             [] => String::new(),
-            tags => format!(", tags {}", listed(tags.iter().map(String::as_str))),
+            tags => format!(", tags {}", join_with_commas(tags.iter().map(String::as_str))),
         };
         format!("{key}: version {version}, {}{ttl}{tags}", human::bytes(bytes))
     }
@@ -175,7 +176,7 @@ impl Answer for CacheInspection {
         };
         let document = self.document();
         let columns = "NODE:node,PART,STATE,VERSION:version,LEASE:lease_ms";
-        let table = Table::of(document.each("lines"), columns)
+        let table = Table::from_documents(document.array_field("lines"), columns)
             .fill("PART", self.lines.iter().map(part))
             .fill("STATE", self.lines.iter().map(CacheLine::state_cell))
             .style_columns("PART", Look::Headed("HOME"))

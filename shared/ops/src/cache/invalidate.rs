@@ -7,7 +7,7 @@ use dsync_core::protocol::error::Cause;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::request;
+use super::service::send_request;
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, parse};
 
@@ -66,11 +66,16 @@ impl Operation for Invalidate {
         let mut before = 0;
         let mut has_advanced = false;
         loop {
-            let error =
-                match request(backend, CacheRequest::Invalidate { of: of.clone() }, read).await {
-                    Ok(deleted) => return Ok(CacheInvalidation::of(of, deleted.reply)),
-                    Err(error) => error,
-                };
+            let error = match send_request(
+                backend,
+                CacheRequest::Invalidate { of: of.clone() },
+                read,
+            )
+            .await
+            {
+                Ok(deleted) => return Ok(CacheInvalidation::from_selector(of, deleted.reply)),
+                Err(error) => error,
+            };
             // A retry with the same request id resumes the deletion where the node stopped.
             match error.cause.as_deref() {
                 Some(&Cause::PartlyInvalidated { deleted })
@@ -100,7 +105,7 @@ pub struct CacheInvalidation {
 
 impl CacheInvalidation {
     /// Builds the answer from the selector and the number of deleted keys.
-    pub fn of(selector: Selector, deleted: u64) -> Self {
+    pub fn from_selector(selector: Selector, deleted: u64) -> Self {
         match selector {
             Selector::Prefix(prefix) => Self { prefix: Some(prefix), tag: None, deleted },
             Selector::Tag(tag) => Self { prefix: None, tag: Some(tag.into()), deleted },
@@ -118,8 +123,8 @@ impl Answer for CacheInvalidation {
             (None, Some(prefix)) => format!("prefix {prefix}"),
         };
         let document = self.document();
-        let table =
-            Table::of(document.records(), "KEYS,DELETED:deleted").fill("KEYS", [Cell::text(keys)]);
+        let table = Table::from_documents(document.records(), "KEYS,DELETED:deleted")
+            .fill("KEYS", [Cell::text(keys)]);
         View::from(document).table(table).names([self.deleted.to_string()])
     }
 }

@@ -6,7 +6,7 @@ use dsync::cache::{LongKey as Key, LongKeyView as KeyView, Selector, Tag};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::request;
+use super::service::send_request;
 use crate::view::View;
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, parse};
 
@@ -36,14 +36,14 @@ pub struct Keys {
 
 impl Keys {
     /// Fetches one page of keys, and returns whether more follow.
-    pub async fn page(&self, backend: &dyn Backend) -> Result<(Vec<KeyView>, bool)> {
+    pub async fn fetch_page(&self, backend: &dyn Backend) -> Result<(Vec<KeyView>, bool)> {
         let of = match &self.tag {
             None => Selector::Prefix(self.prefix.clone()),
             Some(tag) if self.prefix.is_empty() => Selector::Tag(tag.clone()),
             Some(_) => return Err(Error::usage("give prefix or tag, not both")),
         };
         let page = KeyRequest::Keys { of, after: self.after.clone(), limit: self.page_size };
-        Ok(request(backend, page, CacheReply::into_page).await?.reply)
+        Ok(send_request(backend, page, CacheReply::into_page).await?.reply)
     }
 }
 
@@ -52,8 +52,8 @@ impl Operation for Keys {
     type Answer = CacheKeyList;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheKeyList> {
-        let (keys, more) = self.page(backend).await?;
-        Ok(CacheKeyList::of(&keys, more))
+        let (keys, more) = self.fetch_page(backend).await?;
+        Ok(CacheKeyList::from_page(&keys, more))
     }
 }
 
@@ -78,7 +78,7 @@ struct CacheKey {
 
 impl CacheKeyList {
     /// Builds the answer from one page of keys.
-    pub fn of(keys: &[KeyView], more: bool) -> Self {
+    pub fn from_page(keys: &[KeyView], more: bool) -> Self {
         let item = |one: &KeyView| CacheKey {
             key: one.key.to_string(),
             version: Long(one.version),
@@ -96,7 +96,7 @@ impl Answer for CacheKeyList {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns("KEY:key,VERSION:version,BYTES:bytes,TTL:ttl_ms,TAGS:tags")
-            .named("key")
+            .with_column_table("KEY:key,VERSION:version,BYTES:bytes,TTL:ttl_ms,TAGS:tags")
+            .with_name_field("key")
     }
 }

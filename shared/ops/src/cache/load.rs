@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::get::CacheValue;
-use super::service::{extract_found, request};
+use super::service::{extract_found, send_request};
 use crate::parse::Version;
 use crate::view::View;
 use crate::{
@@ -60,11 +60,11 @@ impl Operation for Load {
             stale_ms: self.stale_while_loading.map_or(0, human::millis),
         };
         let read = |reply| if let CacheReply::Load(turn) = reply { Some(turn) } else { None };
-        let Served { reply, by } = request(backend, load, read).await?;
+        let Served { reply, by } = send_request(backend, load, read).await?;
         let (result, ticket, item) = match reply {
             LoadTurn::Value(got) => {
                 let result = if matches!(got.from, Source::Stale(_)) { "stale" } else { "hit" };
-                (result, None, Some(CacheValue::of(&self.key, &Read::of(got, &by))))
+                (result, None, Some(CacheValue::from_read(&self.key, &Read::of(got, &by))))
             }
             LoadTurn::Yours(ticket) => ("load", Some(Long(ticket)), None),
             LoadTurn::Busy => ("busy", None, None),
@@ -94,9 +94,9 @@ impl Operation for RenewLoad {
         let Version(ticket) = self.ticket;
         let lease_ms = human::millis(self.lease);
         let renewal = KeyRequest::RenewLoad { key: self.key.clone(), ticket, lease_ms };
-        if !request(backend, renewal, extract_found).await?.reply {
+        if !send_request(backend, renewal, extract_found).await?.reply {
             let text = format!("this load of {} has ended", self.key);
-            return Err(Error::new(Code::Conflict, text).because(Reason::Superseded).hint(
+            return Err(Error::new(Code::Conflict, text).with_reason(Reason::Superseded).hint(
                 "the key was changed, or the lease has expired: the value cannot be stored",
             ));
         }
@@ -122,6 +122,8 @@ impl Answer for CacheLoad {
     const KIND: &'static str = "CacheLoad";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("KEY:key,RESULT:result,TICKET:ticket").named("key")
+        View::from(self.document())
+            .with_column_table("KEY:key,RESULT:result,TICKET:ticket")
+            .with_name_field("key")
     }
 }

@@ -7,7 +7,9 @@ use dsync::api::{CacheReply, CacheRequest, LostKey};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{no_cache_node_error, request_at, survey, unreachable};
+use super::service::{
+    no_cache_node_error, query_all_nodes, send_request_to_node, unreachable_nodes,
+};
 use crate::node::{NodeRef, NodeReply, UnreachableNode};
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, Verdict, human};
@@ -38,7 +40,7 @@ async fn fetch_remaining_pages(
         let from = u64::try_from(all.len()).unwrap_or(u64::MAX);
         let items;
         (items, more) =
-            request_at(backend, node, CacheRequest::Lost { from }, extract_page).await?;
+            send_request_to_node(backend, node, CacheRequest::Lost { from }, extract_page).await?;
         all.extend(items);
     }
     Ok(all)
@@ -51,7 +53,7 @@ impl Operation for Lost {
     async fn run(self, backend: &dyn Backend) -> Result<CacheLostList> {
         // The list can contain any key, so the caller needs access to all keys.
         backend.check_names(vec![""])?;
-        let first = survey(backend, CacheRequest::Lost { from: 0 }, extract_page).await?;
+        let first = query_all_nodes(backend, CacheRequest::Lost { from: 0 }, extract_page).await?;
         let mut replies = Vec::new();
         for NodeReply { known, answer } in first {
             let answer = match answer {
@@ -62,7 +64,7 @@ impl Operation for Lost {
             };
             replies.push(NodeReply { known, answer });
         }
-        Ok(CacheLostList::of(&replies, human::millis(human::since_1970())))
+        Ok(CacheLostList::from_replies(&replies, human::millis(human::since_1970())))
     }
 }
 
@@ -92,7 +94,7 @@ struct CacheLost {
 
 impl CacheLostList {
     /// Builds the answer from the replies of the nodes. `now_ms` is the current Unix time.
-    pub fn of(replies: &[NodeReply<Vec<LostKey>>], now_ms: u64) -> Self {
+    pub fn from_replies(replies: &[NodeReply<Vec<LostKey>>], now_ms: u64) -> Self {
         let item = |one: &LostKey| CacheLost {
             key: one.key.to_string(),
             version: Long(one.version),
@@ -103,7 +105,7 @@ impl CacheLostList {
         let items = merge_lost_keys(replies).into_iter().map(item).collect();
         Self {
             items,
-            unreachable: UnreachableNode::all(unreachable(replies)),
+            unreachable: UnreachableNode::all(unreachable_nodes(replies)),
             now_ms,
             has_nodes: !replies.is_empty(),
         }
@@ -137,9 +139,9 @@ impl Answer for CacheLostList {
         let document = self.document();
         let ago = self.items.iter().map(|one| Cell::Ms(self.now_ms.saturating_sub(one.at_ms)));
         let columns = "KEY:key,VERSION:version,NODE:node,CERTAIN:certain,AGO";
-        let table = Table::of(document.records(), columns).fill("AGO", ago);
+        let table = Table::from_documents(document.records(), columns).fill("AGO", ago);
         let notes = self.unreachable.iter().map(|one| format!("{}: {}", one.node, one.error));
-        notes.fold(View::from(document).table(table).named("key"), View::note)
+        notes.fold(View::from(document).table(table).with_name_field("key"), View::note)
     }
 
     fn verdict(&self) -> Verdict {

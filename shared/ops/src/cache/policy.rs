@@ -7,7 +7,7 @@ use dsync_core::cache::eviction;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::request;
+use super::service::send_request;
 use crate::parameters::word_parameters;
 use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route};
@@ -20,12 +20,12 @@ pub struct Policy;
 impl Policy {
     /// Fetches the usage of the backing store from a cache node.
     pub async fn fetch(backend: &dyn Backend) -> Result<Usage> {
-        Ok(request(backend, CacheRequest::Usage, usage).await?.reply)
+        Ok(send_request(backend, CacheRequest::Usage, extract_usage).await?.reply)
     }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is a reader for `request`")]
-pub(super) fn usage(reply: CacheReply) -> Option<Usage> {
+pub(super) fn extract_usage(reply: CacheReply) -> Option<Usage> {
     if let CacheReply::Usage(usage) = reply { Some(usage) } else { None }
 }
 
@@ -34,7 +34,7 @@ impl Operation for Policy {
     type Answer = CacheUsage;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheUsage> {
-        Ok(CacheUsage::of(&Self::fetch(backend).await?))
+        Ok(CacheUsage::from_usage(&Self::fetch(backend).await?))
     }
 }
 
@@ -74,7 +74,7 @@ impl Operation for SetPolicy {
             Choice::Legacy => {
                 let usage = Policy::fetch(backend).await?;
                 if usage.policy == eviction::Policy::Legacy {
-                    return Ok(CacheUsage::of(&usage));
+                    return Ok(CacheUsage::from_usage(&usage));
                 }
                 let error = Error::usage(
                     "cannot set the policy to legacy: it is only the initial policy of an upgraded cache",
@@ -82,7 +82,9 @@ impl Operation for SetPolicy {
                 return Err(error.hint("to keep all keys, choose refuse"));
             }
         };
-        Ok(CacheUsage::of(&request(backend, CacheRequest::SetPolicy(policy), usage).await?.reply))
+        Ok(CacheUsage::from_usage(
+            &send_request(backend, CacheRequest::SetPolicy(policy), extract_usage).await?.reply,
+        ))
     }
 }
 
@@ -111,7 +113,7 @@ pub struct CacheUsage {
 
 impl CacheUsage {
     /// Builds the answer from the usage that a node reported.
-    pub fn of(usage: &Usage) -> Self {
+    pub fn from_usage(usage: &Usage) -> Self {
         Self {
             policy: usage.policy.as_str(),
             keys: usage.size.keys,
@@ -131,6 +133,6 @@ impl Answer for CacheUsage {
     fn view(&self) -> View {
         let columns = "POLICY:policy,KEYS:keys,BYTES:bytes,LIMIT:bytes_max,FULL %:percent,\
                        COUNTED:counted_bytes,PINNED:pinned_bytes,EVICTED:evicted";
-        View::from(self.document()).columns(columns).named("policy")
+        View::from(self.document()).with_column_table(columns).with_name_field("policy")
     }
 }

@@ -7,7 +7,7 @@ use dsync_core::cache::op::{Action, Condition, Outcome};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{change, error};
+use super::service::{change_keys, convert_change_error};
 use crate::documents::Document;
 use crate::view::{Cell, Severity, Table, View};
 use crate::{Backend, Error, Long, Result, Verdict, batch};
@@ -17,7 +17,7 @@ use crate::{Backend, Error, Long, Result, Verdict, batch};
 pub struct KeyResult {
     /// The key.
     pub key: String,
-    /// `set`, `deleted`, `missing`, `failed`, `unknown` or `not-tried`.
+    /// `set`, `from_deletion`, `missing`, `failed`, `unknown` or `not-tried`.
     pub result: &'static str,
     /// The new version of the key, if it was set.
     pub version: Option<Long>,
@@ -27,7 +27,7 @@ pub struct KeyResult {
 
 impl KeyResult {
     /// Creates the result for a key that was deleted or did not exist.
-    pub(super) fn deleted(key: &Key, existed: bool) -> Self {
+    pub(super) fn from_deletion(key: &Key, existed: bool) -> Self {
         let result = if existed { "deleted" } else { "missing" };
         Self { key: key.to_string(), result, version: None, error: None }
     }
@@ -43,7 +43,7 @@ impl KeyResult {
             }
             Ok((changed, _)) => {
                 if let Outcome::Deleted(existed) = changed.outcome {
-                    return (Self::deleted(key, existed), None);
+                    return (Self::from_deletion(key, existed), None);
                 }
                 CacheError::of(key, changed.outcome)
             }
@@ -88,20 +88,22 @@ impl From<Vec<KeyResult>> for KeyResults {
 impl KeyResults {
     /// Applies the changes and collects the results. `done` is the word for a successful change in
     /// error messages, such as "deleted".
-    pub(super) async fn change(
+    pub(super) async fn apply_changes(
         backend: &dyn Backend,
         changes: Vec<(Key, Action)>,
         done: &str,
     ) -> Result<Self> {
         let keys: Vec<Key> = changes.iter().map(|(key, _)| key.clone()).collect();
-        let results = keys.into_iter().zip(change(backend, changes).await?);
+        let results = keys.into_iter().zip(change_keys(backend, changes).await?);
         let (items, errors): (Vec<_>, Vec<_>) =
             results.map(|(key, change)| KeyResult::from_change(&key, change)).unzip();
         let failed = errors.iter().flatten().count();
         let all = items.len();
         let mut causes = errors.into_iter().flatten();
         let first = causes.find(|why| !matches!(why, CacheError::NotTried { .. }));
-        let verdict = match first.map(|why| error(why, Condition::Always, backend.request_id())) {
+        let verdict = match first
+            .map(|why| convert_change_error(why, Condition::Always, backend.request_id()))
+        {
             None => Verdict::Done,
             Some(mut error) if failed == all => {
                 if items.iter().any(|one| one.result == "unknown") {
@@ -113,7 +115,7 @@ impl KeyResults {
                 let why = &error.fault.message;
                 error.fault.message = format!("{failed} of {all} keys were not {done}: {why}");
                 error.is_partial = true;
-                Verdict::Partly(error.done())
+                Verdict::Partly(error.with_effect_done())
             }
         };
         Ok(Self { items, failed, verdict })
@@ -135,7 +137,7 @@ impl KeyResults {
             (true, true) => "KEY:key,RESULT,VERSION:version,ERROR:error",
         };
         let results = items().map(|one| Cell::State(one.result.to_owned(), one.severity()));
-        let table = Table::of(document.records(), columns).fill("RESULT", results);
+        let table = Table::from_documents(document.records(), columns).fill("RESULT", results);
         let done = items().filter(|one| one.severity() != Severity::Bad);
         View::from(document).table(table).names(done.map(|one| one.key.clone()))
     }

@@ -6,7 +6,7 @@ use dsync::api::{CacheReply, CacheRequest, KEYS_MAX};
 use dsync::cache::batch::{ChangeResult, change_all};
 use dsync::cache::{CacheError, LongKey as Key};
 use dsync_core::Code;
-use dsync_core::cache::op::{Action, Condition, Outcome, check, no_room};
+use dsync_core::cache::op::{Action, Condition, Outcome, cache_full_message, check};
 use dsync_core::node::Role;
 use futures::future::join_all;
 
@@ -15,13 +15,13 @@ use crate::{Backend, Call, Error, Reason, Result, Served};
 
 /// Sends a cache request with the request id of this run. `read` extracts the result from the
 /// expected reply variant.
-pub(super) async fn request<T>(
+pub(super) async fn send_request<T>(
     backend: &dyn Backend,
     request: impl Into<CacheRequest>,
     read: fn(CacheReply) -> Option<T>,
 ) -> Result<Served<T>> {
-    let Served { reply, by } = backend.cache(request.into(), Call::of(backend)).await?;
-    let reply = read(reply).ok_or_else(|| Error::unexpected(&by))?;
+    let Served { reply, by } = backend.cache(request.into(), Call::for_backend(backend)).await?;
+    let reply = read(reply).ok_or_else(|| Error::unexpected_reply(&by))?;
     Ok(Served { reply, by })
 }
 
@@ -43,12 +43,15 @@ pub(super) fn check_key_count(backend: &dyn Backend, count: usize) -> Result<()>
 
 /// Changes the keys one by one, and returns a result for each. Fails as a whole only if no node
 /// answered or nothing was sent.
-pub(super) async fn change(
+pub(super) async fn change_keys(
     backend: &dyn Backend,
     changes: Vec<(Key, Action)>,
 ) -> Result<Vec<ChangeResult>> {
     check_key_count(backend, changes.len())?;
-    changes.iter().try_for_each(|(_, action)| check(action)).map_err(Error::unsent)?;
+    changes
+        .iter()
+        .try_for_each(|(_, action)| check(action))
+        .map_err(Error::from_validation_fault)?;
     backend.check_names(changes.iter().map(|(key, _)| key.as_str()).collect())?;
     let was_answered = &AtomicBool::new(false);
     let send = |id, request| async move {
@@ -60,7 +63,7 @@ pub(super) async fn change(
     let results = change_all(backend.request_id(), changes, send).await;
     match results.first() {
         Some(Err(first)) if !was_answered.load(Ordering::Relaxed) => {
-            Err(error(first.clone(), Condition::Always, backend.request_id()))
+            Err(convert_change_error(first.clone(), Condition::Always, backend.request_id()))
         }
         Some(_) | None => Ok(results),
     }
@@ -75,9 +78,9 @@ pub(super) async fn change_one<T>(
     read: fn(&Outcome) -> Option<T>,
 ) -> Result<Served<(T, u64)>> {
     let condition = action.edit().condition;
-    let failed = |why| error(why, condition, backend.request_id());
-    let result = change(backend, vec![(key.clone(), action)]).await?.pop();
-    let (changed, by) = result.ok_or_else(|| Error::unexpected("a node"))?.map_err(failed)?;
+    let failed = |why| convert_change_error(why, condition, backend.request_id());
+    let result = change_keys(backend, vec![(key.clone(), action)]).await?.pop();
+    let (changed, by) = result.ok_or_else(|| Error::unexpected_reply("a node"))?.map_err(failed)?;
     match read(&changed.outcome) {
         Some(value) => Ok(Served { reply: (value, changed.version), by }),
         None => Err(failed(CacheError::of(key, changed.outcome))),
@@ -86,14 +89,14 @@ pub(super) async fn change_one<T>(
 
 /// Converts the failure of a change into an error with hints. `condition` is the condition that the
 /// change had.
-pub fn error(error: CacheError, condition: Condition, request_id: u128) -> Error {
+pub fn convert_change_error(error: CacheError, condition: Condition, request_id: u128) -> Error {
     let unchanged = |text: String, reason| {
-        Error::new(Code::Conflict, format!("{text}; nothing was changed")).because(reason)
+        Error::new(Code::Conflict, format!("{text}; nothing was changed")).with_reason(reason)
     };
     match error {
         CacheError::Unmet { key, version } => {
             unchanged(unmet_condition_message(key.as_str(), version, condition), Reason::ConditionUnmet)
-                .with("version", version.map(|version| version.to_string()).into())
+                .with_field("version", version.map(|version| version.to_string()).into())
                 .hint("`dsctl cache get KEY` shows the value and its version")
                 .http_hint("GET /v1/cache/get/KEY shows the value and its version")
         }
@@ -104,19 +107,19 @@ pub fn error(error: CacheError, condition: Condition, request_id: u128) -> Error
             .hint("`dsctl cache get KEY` shows the number")
             .http_hint("GET /v1/cache/get/KEY shows the number"),
         CacheError::Full { key, used, limit } => {
-            Error::new(Code::LimitReached, format!("{key}: {}", no_room(used, limit)))
-                .because(Reason::MemoryFull)
+            Error::new(Code::LimitReached, format!("{key}: {}", cache_full_message(used, limit)))
+                .with_reason(Reason::MemoryFull)
                 .hint("delete keys, or give them a --ttl; `dsctl cache policy` shows the usage, and whether keys are evicted")
                 .http_hint("delete keys, or give them a ttl")
                 .retryable()
         }
-        CacheError::NoRoom(fault) => Error::from(fault).because(Reason::MemoryFull),
+        CacheError::NoRoom(fault) => Error::from(fault).with_reason(Reason::MemoryFull),
         CacheError::StaleFence { largest, .. } => unchanged(error.to_string(), Reason::StaleFence)
-            .with("largest_token", largest.to_string().into())
+            .with_field("largest_token", largest.to_string().into())
             .hint("the lock has passed to somebody else: stop, or acquire it again"),
         CacheError::Superseded { .. } => unchanged(error.to_string(), Reason::Superseded)
             .hint("the loaded value may be outdated: use it for this request, but do not cache it"),
-        CacheError::TooLarge(fault) => Error::from(fault).because(Reason::TooLarge),
+        CacheError::TooLarge(fault) => Error::from(fault).with_reason(Reason::TooLarge),
         // A node recognises a retry only until the key is changed again.
         CacheError::Unknown { fault, .. } => Error::from(fault)
             .hint(
@@ -127,10 +130,10 @@ pub fn error(error: CacheError, condition: Condition, request_id: u128) -> Error
                 "a retry with the same Idempotency-Key is safe if nobody else has changed the key \
                  since; otherwise read the key first",
             )
-            .of_request(request_id),
+            .with_request_id(request_id),
         CacheError::NotTried { .. } => Error::new(Code::Unavailable, error.to_string()),
         CacheError::Unavailable(fault) | CacheError::Fault(fault) => {
-            Error::from(fault).of_request(request_id)
+            Error::from(fault).with_request_id(request_id)
         }
     }
 }
@@ -151,7 +154,7 @@ fn unmet_condition_message(key: &str, version: Option<u64>, condition: Condition
 
 /// Sends a request to all cache nodes concurrently. The result is sorted by node name, and includes
 /// the nodes that did not answer.
-pub async fn survey<T>(
+pub async fn query_all_nodes<T>(
     backend: &dyn Backend,
     request: CacheRequest,
     read: fn(CacheReply) -> Option<T>,
@@ -160,7 +163,7 @@ pub async fn survey<T>(
     nodes.retain(|node| node.role == Some(Role::Cache));
     nodes.sort_by(|a, b| a.label().cmp(b.label()));
     let ask = |known: NodeRef| async {
-        let answer = request_at(backend, &known, request.clone(), read).await;
+        let answer = send_request_to_node(backend, &known, request.clone(), read).await;
         NodeReply { known, answer: answer.map_err(Error::into_fault) }
     };
     Ok(join_all(nodes.into_iter().map(ask)).await)
@@ -174,18 +177,18 @@ pub(super) fn no_cache_node_error() -> Error {
 }
 
 /// Sends a request to one node.
-pub(super) async fn request_at<T>(
+pub(super) async fn send_request_to_node<T>(
     backend: &dyn Backend,
     node: &NodeRef,
     request: CacheRequest,
     read: fn(CacheReply) -> Option<T>,
 ) -> Result<T> {
     let Served { reply, by } = backend.cache_at(node, request).await?;
-    read(reply).ok_or_else(|| Error::unexpected(&by))
+    read(reply).ok_or_else(|| Error::unexpected_reply(&by))
 }
 
 /// Returns the name and error message of each node that did not answer.
-pub fn unreachable<T>(replies: &[NodeReply<T>]) -> impl Iterator<Item = (&str, String)> {
+pub fn unreachable_nodes<T>(replies: &[NodeReply<T>]) -> impl Iterator<Item = (&str, String)> {
     replies.iter().filter_map(|one| Some((one.known.label(), one.error()?)))
 }
 
@@ -202,7 +205,8 @@ mod tests {
             (Condition::Version(2), Some(3), "user/17 has version 3, not 2"),
             (Condition::Version(2), None, "there is no key user/17, so it has no version 2"),
         ] {
-            let error = error(CacheError::Unmet { key: key.clone(), version }, condition, 1);
+            let error =
+                convert_change_error(CacheError::Unmet { key: key.clone(), version }, condition, 1);
             assert_eq!(error.fault.message, format!("{text}; nothing was changed"));
             assert_eq!(error.fault.code, Code::Conflict);
         }

@@ -6,7 +6,7 @@ use clap::Args;
 use dsync::cache::{Bytes, LongKey as Key, Tag};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::item::Expiry;
-use dsync_core::cache::op::{Action, Condition, Outcome, Value, tags_of};
+use dsync_core::cache::op::{Action, Condition, Outcome, Value, normalize_tags};
 use dsync_core::lock::Token;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -120,7 +120,7 @@ pub struct ValueFields {
 
 impl ValueFields {
     fn into_edit(self, bytes: Vec<u8>, kind: impl FnOnce(Value) -> EditKind) -> Edit {
-        let value = Value { bytes: Bytes::from(bytes), tags: tags_of(self.tags) };
+        let value = Value { bytes: Bytes::from(bytes), tags: normalize_tags(self.tags) };
         let expiry = self.ttl.map(human::millis).map_or(Expiry::Never, Expiry::After);
         Edit { expiry, ..Edit::new(kind(value)) }
     }
@@ -172,8 +172,8 @@ impl Answer for CacheSet {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns("KEY:key,VERSION:version,SERVED BY:served_by")
-            .named("key")
+            .with_column_table("KEY:key,VERSION:version,SERVED BY:served_by")
+            .with_name_field("key")
     }
 }
 
@@ -202,7 +202,7 @@ struct NewValue {
 
 impl Mset {
     /// Creates a request that sets these key-value pairs, all with the same options.
-    pub fn of(pairs: Vec<(Key, Vec<u8>)>, fields: &ValueFields) -> Self {
+    pub fn from_pairs(pairs: Vec<(Key, Vec<u8>)>, fields: &ValueFields) -> Self {
         let item = |(key, value)| {
             let ValueFields { ttl, tags } = fields.clone();
             Object(NewValue { key, value: None, value_base64: Some(Base64(value)), ttl, tags })
@@ -217,11 +217,11 @@ impl Operation for Mset {
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheSetList> {
         let change = |Object(NewValue { key, value, value_base64, ttl, tags })| {
-            let bytes = Base64::or_text(value_base64, value, "value")?;
+            let bytes = Base64::decode_or_use_text(value_base64, value, "value")?;
             Ok((key, ValueFields { ttl, tags }.into_edit(bytes, EditKind::Set).into()))
         };
         let changes = self.items.into_iter().map(change).collect::<Result<_>>()?;
-        Ok(CacheSetList { results: KeyResults::change(backend, changes, "set").await? })
+        Ok(CacheSetList { results: KeyResults::apply_changes(backend, changes, "set").await? })
     }
 }
 

@@ -11,9 +11,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::policy::{CacheUsage, usage};
-use super::service::{no_cache_node_error, request_at, survey, unreachable};
-use crate::documents::tenths;
+use super::policy::{CacheUsage, extract_usage};
+use super::service::{
+    no_cache_node_error, query_all_nodes, send_request_to_node, unreachable_nodes,
+};
+use crate::documents::round_to_tenths;
 use crate::node::NodeReply;
 use crate::view::{Cell, Look, Severity, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
@@ -25,29 +27,36 @@ pub struct Stats;
 impl Stats {
     /// Fetches the statistics of every cache node. Fails if there is no cache node.
     pub async fn fetch(backend: &dyn Backend) -> Result<Vec<NodeReply<CacheStats>>> {
-        let replies = survey(backend, CacheRequest::Stats, extract_stats).await?;
+        let replies = query_all_nodes(backend, CacheRequest::Stats, extract_stats).await?;
         if replies.is_empty() { Err(no_cache_node_error()) } else { Ok(replies) }
     }
 
     /// Fetches the usage of the backing store from a node that has just reached the store. Returns
     /// `None` if that fails, as it does before format 3.
-    pub async fn usage(backend: &dyn Backend, replies: &[NodeReply<CacheStats>]) -> Option<Usage> {
+    pub async fn fetch_usage(
+        backend: &dyn Backend,
+        replies: &[NodeReply<CacheStats>],
+    ) -> Option<Usage> {
         let reaches = |one: &&NodeReply<CacheStats>| {
             one.answer.as_ref().is_ok_and(|stats| stats.memory.is_some())
         };
         let node = &replies.iter().find(reaches)?.known;
-        request_at(backend, node, CacheRequest::Usage, usage).await.ok()
+        send_request_to_node(backend, node, CacheRequest::Usage, extract_usage).await.ok()
     }
 
     /// Fetches from each reachable node how many reads found their key and how many did not. Nodes
     /// that use the directory or run an earlier release do not have these counters.
-    pub async fn lookups(backend: &dyn Backend, replies: &[NodeReply<CacheStats>]) -> Lookups {
+    pub async fn fetch_lookup_counts(
+        backend: &dyn Backend,
+        replies: &[NodeReply<CacheStats>],
+    ) -> Lookups {
         let read = |reply| if let CacheReply::Lookups(counts) = reply { counts } else { None };
         let on_raft = |one: &&NodeReply<CacheStats>| {
             one.answer.as_ref().is_ok_and(|stats| stats.store == Store::Raft.as_str())
         };
         let asked = replies.iter().filter(on_raft).map(|one| async move {
-            let counts = request_at(backend, &one.known, KeyRequest::Lookups.into(), read).await;
+            let counts =
+                send_request_to_node(backend, &one.known, KeyRequest::Lookups.into(), read).await;
             Some((one.known.label().to_owned(), counts.ok()?))
         });
         join_all(asked).await.into_iter().flatten().collect()
@@ -63,10 +72,10 @@ impl Operation for Stats {
     type Answer = CacheStatsList;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheStatsList> {
-        let replies = survey(backend, CacheRequest::Stats, extract_stats).await?;
-        let usage = Self::usage(backend, &replies).await;
-        let lookups = Self::lookups(backend, &replies).await;
-        Ok(CacheStatsList::of(&replies, None).with_usage(usage).with_lookups(&lookups))
+        let replies = query_all_nodes(backend, CacheRequest::Stats, extract_stats).await?;
+        let usage = Self::fetch_usage(backend, &replies).await;
+        let lookups = Self::fetch_lookup_counts(backend, &replies).await;
+        Ok(CacheStatsList::from_replies(&replies, None).with_usage(usage).with_lookups(&lookups))
     }
 }
 
@@ -85,7 +94,7 @@ pub type Rates = BTreeMap<String, Rate>;
 /// For each node, the number of reads that found their key and the number that did not.
 pub type Lookups = BTreeMap<String, (u64, u64)>;
 
-/// The fields that `--watch` adds.
+/// The per-second rates that `--watch` adds to the statistics of a node.
 #[derive(Debug, Serialize)]
 struct RateFields {
     reads_per_s: Option<f64>,
@@ -170,8 +179,8 @@ impl NodeStats {
         let state = |(state, copies): &(String, u64)| (state.clone(), Value::from(*copies));
         let usage = |Size { keys, bytes, limit }| StoreUsage { keys, bytes, bytes_max: limit };
         let rate = |rate: Option<&Rate>| RateFields {
-            reads_per_s: rate.map(|rate| tenths(rate.reads)),
-            writes_per_s: rate.map(|rate| tenths(rate.writes)),
+            reads_per_s: rate.map(|rate| round_to_tenths(rate.reads)),
+            writes_per_s: rate.map(|rate| round_to_tenths(rate.writes)),
         };
         Self {
             node: one.known.node.clone(),
@@ -237,11 +246,11 @@ pub struct CacheStatsList {
 impl CacheStatsList {
     /// Builds the answer from the replies of the nodes. `rates` is given when the statistics are
     /// printed repeatedly.
-    pub fn of(replies: &[NodeReply<CacheStats>], rates: Option<&Rates>) -> Self {
+    pub fn from_replies(replies: &[NodeReply<CacheStats>], rates: Option<&Rates>) -> Self {
         Self {
             items: replies.iter().map(|one| NodeStats::from_reply(one, rates)).collect(),
             usage: None,
-            notes: unreachable(replies).map(|(node, why)| format!("{node}: {why}")).collect(),
+            notes: unreachable_nodes(replies).map(|(node, why)| format!("{node}: {why}")).collect(),
         }
     }
 
@@ -249,7 +258,7 @@ impl CacheStatsList {
     #[must_use]
     pub fn with_usage(mut self, usage: Option<Usage>) -> Self {
         self.notes.extend(usage.map(|usage| format!("backing store: {usage}")));
-        Self { usage: usage.as_ref().map(CacheUsage::of), ..self }
+        Self { usage: usage.as_ref().map(CacheUsage::from_usage), ..self }
     }
 
     /// Adds each node's counts of found and missing keys to the answer.
@@ -274,16 +283,18 @@ impl Answer for CacheStatsList {
         let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HITS:hits,MISSES:misses,\
                        HIT %:hit_percent,WRITES:writes,EVICTED:evictions,REJECTED:rejections,\
                        REVOKED:revoked,HOME OF:partitions,UNSAVED:dirty,LOST:lost,STORE:store";
-        let mut table = Table::of(document.records(), columns)
+        let mut table = Table::from_documents(document.records(), columns)
             .fill("NODE", self.items.iter().map(|one| Cell::text(one.label())))
             .fill("STATE", self.items.iter().map(|one| up_cell(one.reachable)));
         if self.items.iter().any(|one| one.rate.is_some()) {
             let columns = "READS/S:reads_per_s,WRITES/S:writes_per_s";
-            table = table.beside(Table::of(document.records(), columns));
+            table = table.with_columns_from(Table::from_documents(document.records(), columns));
         }
         if self.items.iter().any(|one| one.found.is_some()) {
             let columns = "FOUND:found,MISSING:missing,FOUND %:found_percent";
-            table = style_for_replicas(table.beside(Table::of(document.records(), columns)));
+            table = style_for_replicas(
+                table.with_columns_from(Table::from_documents(document.records(), columns)),
+            );
         }
         let table = table
             .style_columns("STORE,HOME OF,REVOKED,REJECTED,MISSES,UNSAVED,WRITES", Look::Spare);

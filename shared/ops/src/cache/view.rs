@@ -7,7 +7,7 @@ use dsync_core::config::Store;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::request;
+use super::service::send_request;
 use crate::view::{self, Cell, Look, Severity, Table};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
 
@@ -22,12 +22,13 @@ impl Operation for View {
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheView> {
         let read = |reply| if let CacheReply::View(view) = reply { Some(view) } else { None };
-        let view = CacheView::of(request(backend, CacheRequest::View, read).await?.reply);
+        let view =
+            CacheView::from_report(send_request(backend, CacheRequest::View, read).await?.reply);
         // Only nodes that read from their replica count lookups, so a successful request identifies
         // them. Nodes of earlier releases reject the request.
         let counts = |reply| if let CacheReply::Lookups(counts) = reply { counts } else { None };
         let reads_replicas = view.store == Store::Raft.as_str()
-            && request(backend, KeyRequest::Lookups, counts).await.is_ok();
+            && send_request(backend, KeyRequest::Lookups, counts).await.is_ok();
         Ok(CacheView { reads_replicas, ..view })
     }
 }
@@ -64,7 +65,7 @@ struct CacheViewMember {
 
 impl CacheView {
     /// Builds the answer from a node's report of the cache membership.
-    pub fn of(report: ViewReport) -> Self {
+    pub fn from_report(report: ViewReport) -> Self {
         let ViewReport { epoch, members, silent, store, serving, lease_ms } = report;
         let member = |ViewMember { node, address, incarnation, partitions, live }| {
             CacheViewMember { node, address, incarnation: Long(incarnation), partitions, live }
@@ -94,7 +95,7 @@ impl Answer for CacheView {
         let document = self.document();
         let columns =
             "NODE:node,ADDRESS:address,INCARNATION:incarnation,HOME OF:partitions,LIVE:live";
-        let mut table = Table::of(document.records(), columns);
+        let mut table = Table::from_documents(document.records(), columns);
         for node in &self.silent {
             // If an excluded node is also a member, it has restarted, and only its previous run is
             // excluded.
@@ -103,11 +104,11 @@ impl Answer for CacheView {
             } else {
                 Cell::State("excluded".to_owned(), Severity::Bad)
             };
-            table.row([Cell::text(node), Cell::None, Cell::None, Cell::Number(0), state]);
+            table.push_row([Cell::text(node), Cell::None, Cell::None, Cell::Number(0), state]);
         }
         if self.reads_replicas {
             table = table.style_columns("HOME OF", Look::Hidden);
         }
-        view::View::from(document).table(table).note(self.summary()).named("node")
+        view::View::from(document).table(table).note(self.summary()).with_name_field("node")
     }
 }

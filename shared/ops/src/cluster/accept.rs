@@ -70,7 +70,7 @@ async fn ask_node_to_accept_cluster(
     let request = AdminRequest::Accept(RoleRequest { role });
     match backend.admin_within(&route, request, NODE_TIMEOUT).await.map(|served| served.reply) {
         Ok(AdminReply::Done(message)) => Ok(message),
-        Ok(_) => Err(Error::unexpected(one.known.label())),
+        Ok(_) => Err(Error::unexpected_reply(one.known.label())),
         Err(error) if error.fault.code == Code::Incompatible => {
             Ok("runs an earlier version, which forwards requests to any cluster".to_owned())
         }
@@ -105,8 +105,9 @@ impl Answer for ClusterAcceptance {
 
     fn view(&self) -> View {
         let document = self.document();
-        let table = Table::of(document.records(), "NODE:node,ACCEPTED:accepted,RESULT:message");
-        View::from(document).table(table).named("node")
+        let table =
+            Table::from_documents(document.records(), "NODE:node,ACCEPTED:accepted,RESULT:message");
+        View::from(document).table(table).with_name_field("node")
     }
 
     fn verdict(&self) -> Verdict {

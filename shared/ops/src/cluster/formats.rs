@@ -1,4 +1,4 @@
-//! The progress of an upgrade for each role.
+//! Fetches the upgrade progress of each role from the nodes.
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::compat::format::Upgrade;
@@ -6,7 +6,7 @@ use dsync_core::node::Role;
 use dsync_core::{Code, Fault};
 use futures::future::join_all;
 
-use super::survey::ask;
+use super::survey::send_admin_request;
 use crate::Backend;
 use crate::node::{NodeRef, NodeReply};
 
@@ -23,7 +23,7 @@ pub(super) struct UpgradeReport {
 ///
 /// Nodes of the first release cannot, so a role that has only such nodes is omitted. If the other
 /// nodes of a role all fail, the result for that role is the first fault.
-pub(super) async fn upgrades(
+pub(super) async fn fetch_upgrade_reports(
     backend: &dyn Backend,
     replies: &[NodeReply<NodeInfo>],
     only: Option<Role>,
@@ -43,7 +43,7 @@ async fn fetch_role_upgrade(
     let its: Vec<_> = replies.iter().filter(has_role).collect();
     let mut failed = None;
     for one in its {
-        match ask(backend, &one.known, AdminRequest::Formats).await {
+        match send_admin_request(backend, &one.known, AdminRequest::Formats).await {
             Ok(AdminReply::Formats(upgrade)) => {
                 let latest = upgrade.goal();
                 let upgrade = Upgrade { latest, ..*upgrade };

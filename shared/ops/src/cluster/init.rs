@@ -25,7 +25,7 @@ impl Operation for Init {
     async fn run(self, backend: &dyn Backend) -> Result<ClusterInit> {
         let Served { reply, by } =
             backend.admin_at(&NodeRoute::default(), AdminRequest::Init).await?;
-        let AdminReply::Done(message) = reply else { return Err(Error::unexpected(&by)) };
+        let AdminReply::Done(message) = reply else { return Err(Error::unexpected_reply(&by)) };
         Ok(ClusterInit { message, served_by: by })
     }
 }
@@ -45,7 +45,7 @@ impl Answer for ClusterInit {
     fn view(&self) -> View {
         View::from(self.document())
             .with_terminal_sections(vec![Section::Note(self.message.clone())])
-            .columns("RESULT:message,SERVED BY:served_by")
-            .named("served_by")
+            .with_column_table("RESULT:message,SERVED BY:served_by")
+            .with_name_field("served_by")
     }
 }

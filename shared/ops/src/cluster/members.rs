@@ -27,7 +27,7 @@ impl Operation for Members {
     type Answer = ClusterMembers;
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterMembers> {
-        ClusterMembers::of(self.of.role(), backend).await
+        ClusterMembers::fetch(self.of.role(), backend).await
     }
 }
 
@@ -84,7 +84,7 @@ async fn role_of_nodes(
     for given in nodes {
         let is_it = |one: &&NodeRef| one.address == *given || same_node(one.label(), given);
         let its = known.iter().filter(is_it).find_map(|one| one.role);
-        role = role.or(group_route::agreed(
+        role = role.or(group_route::resolve_role(
             &format!("{given} is"),
             its,
             of.role(),
@@ -102,7 +102,8 @@ async fn change_members(
 ) -> Result<ClusterMembers> {
     let all = group_route::all_groups_if_colocated(backend).await?;
     if all.is_empty() {
-        let group = group_route::of(role_of_nodes(nodes, of, backend).await?, backend).await?;
+        let group =
+            group_route::route_for_role(role_of_nodes(nodes, of, backend).await?, backend).await?;
         return send_member_request(&group, request, backend).await;
     }
     if of.role().is_some() {
@@ -151,7 +152,7 @@ async fn send_to_all_groups(
         }
     }
     merge_member_lists(answers)
-        .ok_or_else(|| unknown.unwrap_or_else(|| Error::unexpected("the cluster")))
+        .ok_or_else(|| unknown.unwrap_or_else(|| Error::unexpected_reply("the cluster")))
 }
 
 /// Removes `nodes` from `group`, skipping any that are not members of it.
@@ -221,7 +222,7 @@ async fn send_member_request(
 ) -> Result<ClusterMembers> {
     let Served { reply, by } =
         backend.admin_at(&group.route, AdminRequest::Members(request)).await?;
-    let AdminReply::Members(list) = reply else { return Err(Error::unexpected(&by)) };
+    let AdminReply::Members(list) = reply else { return Err(Error::unexpected_reply(&by)) };
     let last_index = list.last_index;
     let item = |MemberView { node, address, state, is_live, matched }| ClusterMember {
         node,
@@ -287,7 +288,7 @@ struct ClusterMember {
 impl ClusterMembers {
     /// Fetches the members of the Raft group of `role`. Without a role, merges all groups if any
     /// node has all roles, and otherwise uses the default group, normally that of the lock nodes.
-    pub async fn of(role: Option<Role>, backend: &dyn Backend) -> Result<Self> {
+    pub async fn fetch(role: Option<Role>, backend: &dyn Backend) -> Result<Self> {
         let all = if role.is_none() {
             group_route::all_groups_if_colocated(backend).await?
         } else {
@@ -296,12 +297,16 @@ impl ClusterMembers {
         if !all.is_empty() {
             return send_to_all_groups(&all, MemberRequest::Show, backend).await;
         }
-        send_member_request(&group_route::of(role, backend).await?, MemberRequest::Show, backend)
-            .await
+        send_member_request(
+            &group_route::route_for_role(role, backend).await?,
+            MemberRequest::Show,
+            backend,
+        )
+        .await
     }
 
     /// Returns the addresses of the members that are not being removed.
-    pub fn staying(&self) -> Vec<String> {
+    pub fn remaining_addresses(&self) -> Vec<String> {
         self.items
             .iter()
             .filter(|one| one.state != "leaving")
@@ -310,7 +315,7 @@ impl ClusterMembers {
     }
 
     /// Returns the largest number of log entries by which a joining member is behind the leader.
-    pub fn behind(&self) -> u64 {
+    pub fn max_joining_lag(&self) -> u64 {
         let joining = self.items.iter().filter(|one| one.state == "joining");
         joining.map(|one| one.behind).max().unwrap_or(0)
     }
@@ -323,9 +328,9 @@ impl Answer for ClusterMembers {
     fn view(&self) -> View {
         let document = self.document();
         let columns = "NODE:node,ADDRESS:address,STATE:state,ANSWERS:answers,BEHIND:behind";
-        let table = Table::of(document.records(), columns);
+        let table = Table::from_documents(document.records(), columns);
         let notes = self.pending.iter().chain(&self.stuck).chain(&self.advice);
-        notes.fold(View::from(document).table(table).named("node"), |view, note| {
+        notes.fold(View::from(document).table(table).with_name_field("node"), |view, note| {
             view.note(note.clone())
         })
     }

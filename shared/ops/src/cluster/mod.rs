@@ -17,7 +17,9 @@ pub use accept::Accept;
 pub use init::Init;
 pub use members::{Add, ClusterMembers, Members, Remove};
 pub use processes::NodeProcess;
-pub use status::{ClusterStatus, Status, advice, problems_cell, state_cell, summary};
+pub use status::{
+    ClusterStatus, Status, problems_cell, state_cell, summary, unreachable_node_advice,
+};
 pub use topology::{ClusterTopology, Topology};
 pub use upgrade::{FinishUpgrade, Upgrade};
 pub use upgrade_progress::ClusterUpgrade;

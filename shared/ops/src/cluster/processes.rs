@@ -2,7 +2,7 @@
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, RaftStatus};
 use dsync_core::doctor::NodeLoad;
-use dsync_core::limits::memory::mib;
+use dsync_core::limits::memory::bytes_to_mib;
 use dsync_core::node::Role;
 use futures::future::join_all;
 use schemars::JsonSchema;
@@ -131,17 +131,17 @@ impl NodeProcess {
         ]);
         for one in all {
             let memory = one.memory_bytes.zip(one.memory_budget_bytes);
-            table.row([
+            table.push_row([
                 Cell::text(&one.node),
                 Cell::text(&one.address),
                 state_cell(&one.state),
                 if one.leads.is_empty() { Cell::None } else { Cell::text(one.leads.join(",")) },
-                Cell::or_none(one.lag, Cell::Number),
-                Cell::or_none(memory, |(used, budget)| {
-                    Cell::text(format!("{}/{} MiB", mib(used), mib(budget)))
+                Cell::from_option(one.lag, Cell::Number),
+                Cell::from_option(memory, |(used, budget)| {
+                    Cell::text(format!("{}/{} MiB", bytes_to_mib(used), bytes_to_mib(budget)))
                 }),
-                Cell::or_none(one.disk_free_bytes, |free| Cell::text(human::bytes(free))),
-                Cell::or_none(one.version.as_ref(), Cell::text),
+                Cell::from_option(one.disk_free_bytes, |free| Cell::text(human::bytes(free))),
+                Cell::from_option(one.version.as_ref(), Cell::text),
             ]);
         }
         let problems = all
@@ -158,7 +158,7 @@ async fn fetch_load_and_raft_status(
     if one.answer.is_err() {
         return (NodeLoad::default(), None);
     }
-    let ask = |request| survey::ask(backend, &one.known, request);
+    let ask = |request| survey::send_admin_request(backend, &one.known, request);
     let (report, raft) = futures::join!(ask(AdminRequest::Report), ask(AdminRequest::RaftStatus));
     let mut load =
         if let Ok(AdminReply::Report(report)) = report { report.load } else { NodeLoad::default() };

@@ -7,7 +7,7 @@ use dsync_core::node::{ClusterId, Role};
 use crate::node::{NodeRef, NodeReply};
 
 /// Returns a sample `NodeInfo` for lock node number `n`.
-pub fn info(n: u16) -> NodeInfo {
+pub fn sample_node_info(n: u16) -> NodeInfo {
     NodeInfo {
         node: format!("node-lock-{n}"),
         role: Role::Lock,
@@ -44,16 +44,19 @@ pub fn info(n: u16) -> NodeInfo {
 }
 
 /// Returns the replies of the three sample nodes.
-pub fn replies() -> Vec<NodeReply<NodeInfo>> {
+pub fn sample_replies() -> Vec<NodeReply<NodeInfo>> {
     let known = |n: u16| NodeRef {
         node: Some(format!("node-lock-{n}")),
         role: Some(Role::Lock),
         address: format!("127.0.0.1:800{n}"),
     };
-    let second = NodeInfo { problems: vec!["node-lock-3 does not answer".to_owned()], ..info(2) };
+    let second = NodeInfo {
+        problems: vec!["node-lock-3 does not answer".to_owned()],
+        ..sample_node_info(2)
+    };
     let refused = Fault::unavailable("127.0.0.1:8003: connection refused");
     vec![
-        NodeReply { known: known(1), answer: Ok(info(1)) },
+        NodeReply { known: known(1), answer: Ok(sample_node_info(1)) },
         NodeReply { known: known(2), answer: Ok(second) },
         NodeReply { known: known(3), answer: Err(refused) },
     ]

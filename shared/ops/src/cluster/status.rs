@@ -28,13 +28,13 @@ impl Operation for Status {
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterStatus> {
         let replies = survey::node_infos(backend).await?;
-        let told = formats::upgrades(backend, &replies, None).await;
+        let told = formats::fetch_upgrade_reports(backend, &replies, None).await;
         let upgrades: Vec<_> = told.into_iter().flatten().map(|one| one.upgrade).collect();
         let splits = join_all(replies.iter().map(|one| reports_two_clusters(backend, one))).await;
         Ok(ClusterStatus {
             processes: NodeProcess::fetch(backend, &replies).await,
             is_split: splits.contains(&true),
-            ..ClusterStatus::of(&replies, &upgrades)
+            ..ClusterStatus::from_replies(&replies, &upgrades)
         })
     }
 }
@@ -42,7 +42,7 @@ impl Operation for Status {
 async fn reports_two_clusters(backend: &dyn Backend, one: &NodeReply<NodeInfo>) -> bool {
     if one.answer.as_ref().is_ok_and(|info| !info.problems.is_empty())
         && let Ok(AdminReply::Report(report)) =
-            survey::ask(backend, &one.known, AdminRequest::Report).await
+            survey::send_admin_request(backend, &one.known, AdminRequest::Report).await
     {
         return report
             .problems
@@ -108,7 +108,7 @@ struct NodeStatus {
 
 impl ClusterStatus {
     /// Builds the answer from the replies of the nodes and the upgrade progress that they reported.
-    pub fn of(replies: &[NodeReply<NodeInfo>], upgrades: &[Upgrade]) -> Self {
+    pub fn from_replies(replies: &[NodeReply<NodeInfo>], upgrades: &[Upgrade]) -> Self {
         let item = |one: &NodeReply<NodeInfo>| {
             let info = one.answer.as_ref().ok();
             NodeStatus {
@@ -124,11 +124,11 @@ impl ClusterStatus {
         let open = upgrades.iter().filter(|one| one.is_left_open());
         Self {
             items: replies.iter().map(item).collect(),
-            unfinished_upgrades: open.map(|one| RoleUpgrade::of(one, None)).collect(),
+            unfinished_upgrades: open.map(|one| RoleUpgrade::from_upgrade(one, None)).collect(),
             labels: replies.iter().map(|one| one.known.label().to_owned()).collect(),
             summary: summary(replies),
             is_split: false,
-            advice: advice(replies),
+            advice: unreachable_node_advice(replies),
             processes: Vec::new(),
         }
     }
@@ -141,7 +141,7 @@ impl Answer for ClusterStatus {
     fn view(&self) -> View {
         let document = self.document();
         let columns = "NODE:node,ROLE:role,ADDRESS:address,STATE,VERSION:version,PROBLEMS";
-        let table = Table::of(document.records(), columns)
+        let table = Table::from_documents(document.records(), columns)
             .fill("STATE", self.items.iter().map(|one| state_cell(&one.state)))
             .fill("PROBLEMS", self.items.iter().map(|one| problems_cell(&one.problems)));
         let (terminal_table, problems) = if self.processes.is_empty() {
@@ -176,7 +176,7 @@ impl Answer for ClusterStatus {
 }
 
 /// Returns what to do about the first node that did not answer.
-pub fn advice(replies: &[NodeReply<NodeInfo>]) -> Option<String> {
+pub fn unreachable_node_advice(replies: &[NodeReply<NodeInfo>]) -> Option<String> {
     let is_any_up = replies.iter().any(|one| one.answer.is_ok());
     replies.iter().find_map(|one| {
         let fault = one.answer.as_ref().err()?;

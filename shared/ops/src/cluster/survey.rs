@@ -10,15 +10,15 @@ use futures::future::join_all;
 use crate::node::{NodeRef, NodeReply, NodeRoute};
 use crate::{Backend, Error, Result};
 
-/// Timeout for the request to each node.
+/// Timeout for the request to each node of a survey.
 pub const EACH: Duration = Duration::from_secs(1);
 /// Maximum number of query rounds. Each round queries the nodes that were discovered in the
 /// previous one.
 pub(crate) const ROUNDS: usize = 3;
 
 /// Adds a node to `all`. If the node is already listed, fills in its missing name and role instead.
-pub fn learn(all: &mut Vec<NodeRef>, news: NodeRef) {
-    match all.iter_mut().find(|old| old.same(&news)) {
+pub fn add_or_merge_node(all: &mut Vec<NodeRef>, news: NodeRef) {
+    match all.iter_mut().find(|old| old.is_same_node(&news)) {
         Some(old) => {
             old.node = old.node.take().or(news.node);
             old.role = old.role.take().or(news.role);
@@ -31,12 +31,12 @@ pub fn learn(all: &mut Vec<NodeRef>, news: NodeRef) {
 /// others.
 pub async fn node_infos(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>> {
     let known = backend.nodes().await?;
-    Ok(node_infos_of(backend, known).await)
+    Ok(fetch_node_infos_from(backend, known).await)
 }
 
 /// Like [`node_infos`], but returns one reply per process instead of one per role. Use this for
 /// data that the roles of a process share, such as its log.
-pub async fn processes(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>> {
+pub async fn fetch_process_infos(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>> {
     let mut all = node_infos(backend).await?;
     let mut met = BTreeSet::new();
     all.retain(|one| met.insert((one.known.node.clone(), one.known.address.clone())));
@@ -45,7 +45,10 @@ pub async fn processes(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>
 
 /// Fetches the `NodeInfo` of the `known` nodes, of their peers, and of all other endpoints that
 /// answer. Such endpoints may belong to another cluster that the known nodes are unaware of.
-pub async fn node_infos_of(backend: &dyn Backend, known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
+pub async fn fetch_node_infos_from(
+    backend: &dyn Backend,
+    known: Vec<NodeRef>,
+) -> Vec<NodeReply<NodeInfo>> {
     let others = unknown_endpoints(backend, &known);
     let others = join_all(others.into_iter().map(|one| node_info(backend, one)));
     let (mut replies, others) = futures::join!(discover_node_infos(backend, known), others);
@@ -66,7 +69,7 @@ pub(crate) fn unknown_endpoints(backend: &dyn Backend, known: &[NodeRef]) -> Vec
 
 /// Returns the caller's endpoints that are missing from `replies` and do not answer. Each may be a
 /// node that is down and that no other node lists.
-pub async fn silent_endpoints(
+pub async fn find_unreachable_endpoints(
     backend: &dyn Backend,
     replies: &[NodeReply<NodeInfo>],
 ) -> Vec<String> {
@@ -88,7 +91,7 @@ async fn query_peers_through(
     let mut asking = Vec::new();
     for NodeReply { known: through, answer } in strangers {
         for known in answer.iter().flat_map(configured_nodes).filter(is_peer_or_has_answered) {
-            if met.iter().any(|one| one.same(&known)) {
+            if met.iter().any(|one| one.is_same_node(&known)) {
                 continue;
             }
             met.push(known.clone());
@@ -98,7 +101,7 @@ async fn query_peers_through(
                 let served = backend.admin_within(&route, AdminRequest::NodeInfo, EACH).await;
                 let info = served.and_then(|served| {
                     let AdminReply::Node(info) = served.reply else {
-                        return Err(Error::unexpected(known.label()));
+                        return Err(Error::unexpected_reply(known.label()));
                     };
                     Ok(*info)
                 });
@@ -124,7 +127,7 @@ async fn discover_node_infos(
         for one in answers {
             if let Ok(info) = &one.answer {
                 for peer in configured_nodes(info).filter(is_peer_or_has_answered) {
-                    learn(&mut known, peer);
+                    add_or_merge_node(&mut known, peer);
                 }
             }
             replies.push(one);
@@ -137,7 +140,7 @@ async fn discover_node_infos(
 pub(crate) fn deduplicate_replies<T>(replies: Vec<NodeReply<T>>) -> Vec<NodeReply<T>> {
     let mut kept: Vec<NodeReply<T>> = Vec::new();
     for one in replies {
-        match kept.iter_mut().find(|old| old.known.same(&one.known)) {
+        match kept.iter_mut().find(|old| old.known.is_same_node(&one.known)) {
             Some(old) if old.answer.is_err() && one.answer.is_ok() => *old = one,
             Some(_) => {}
             None => kept.push(one),
@@ -188,7 +191,7 @@ fn is_peer_or_has_answered(one: &NodeRef) -> bool {
 }
 
 /// Returns the configured addresses of other roles at which no node has ever answered.
-pub fn unheard(replies: &[NodeReply<NodeInfo>]) -> Vec<String> {
+pub fn never_reached_addresses(replies: &[NodeReply<NodeInfo>]) -> Vec<String> {
     let infos = replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let planned = infos.flat_map(configured_nodes).filter(|one| !is_peer_or_has_answered(one));
     let is_known = |one: &NodeRef| replies.iter().any(|met| met.known.address == one.address);
@@ -207,7 +210,7 @@ pub(super) async fn known_and_planned_nodes(backend: &dyn Backend) -> Result<Vec
         && let AdminReply::Node(info) = answer.reply
     {
         for one in configured_nodes(&info) {
-            learn(&mut all, one);
+            add_or_merge_node(&mut all, one);
         }
     }
     Ok(all)
@@ -221,9 +224,10 @@ pub(crate) async fn query_node_about_itself<T>(
     request: AdminRequest,
     of: fn(AdminReply) -> Option<(String, T)>,
 ) -> std::result::Result<T, Fault> {
-    let read =
-        |reply: AdminReply| of(reply).ok_or_else(|| Error::unexpected(known.label()).into_fault());
-    let replies = ask(backend, known, request.clone()).await.and_then(read);
+    let read = |reply: AdminReply| {
+        of(reply).ok_or_else(|| Error::unexpected_reply(known.label()).into_fault())
+    };
+    let replies = send_admin_request(backend, known, request.clone()).await.and_then(read);
     let is_it = match &replies {
         Ok((address, _)) => *address == known.address,
         Err(fault) => fault.code != Code::WrongRole,
@@ -233,12 +237,12 @@ pub(crate) async fn query_node_about_itself<T>(
         return replies.map(|(_, answer)| answer);
     }
     let there = NodeRef { node: None, ..known.clone() };
-    let there = ask(backend, &there, request).await.and_then(read);
+    let there = send_admin_request(backend, &there, request).await.and_then(read);
     there.or(replies).map(|(_, answer)| answer)
 }
 
 /// Sends an admin request to one node, with a timeout of one second.
-pub(super) async fn ask(
+pub(super) async fn send_admin_request(
     backend: &dyn Backend,
     known: &NodeRef,
     request: AdminRequest,
@@ -263,11 +267,11 @@ mod tests {
     #[test]
     fn learn_merges_references_to_the_same_node() {
         let mut all = Vec::new();
-        learn(&mut all, node_ref(Some("a"), "h:1"));
-        learn(&mut all, node_ref(None, "h:1"));
-        learn(&mut all, node_ref(Some("a"), "other:1"));
-        learn(&mut all, node_ref(None, "h:2"));
-        learn(&mut all, node_ref(Some("b"), "h:2"));
+        add_or_merge_node(&mut all, node_ref(Some("a"), "h:1"));
+        add_or_merge_node(&mut all, node_ref(None, "h:1"));
+        add_or_merge_node(&mut all, node_ref(Some("a"), "other:1"));
+        add_or_merge_node(&mut all, node_ref(None, "h:2"));
+        add_or_merge_node(&mut all, node_ref(Some("b"), "h:2"));
         assert_eq!(all, [node_ref(Some("a"), "h:1"), node_ref(Some("b"), "h:2")]);
     }
 
@@ -303,7 +307,7 @@ mod tests {
                 setting("PEER_ADDRESSES", "h:8002"),
                 setting("CLUSTER_ADDRESSES", "h:9001, h:7001"),
             ],
-            ..sample::info(1)
+            ..sample::sample_node_info(1)
         }
     }
 
@@ -317,6 +321,6 @@ mod tests {
         let there: Vec<NodeRef> = all.into_iter().filter(is_peer_or_has_answered).collect();
         assert_eq!(there, [peer.clone(), cache]);
         let replies = [NodeReply { known: peer, answer: Ok(lock_node_info()) }];
-        assert_eq!(unheard(&replies), ["h:9001"]);
+        assert_eq!(never_reached_addresses(&replies), ["h:9001"]);
     }
 }

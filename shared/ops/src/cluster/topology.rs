@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::survey;
 use crate::node::NodeRef;
 use crate::raft::group::{self, Group, no_raft_text};
-use crate::raft::verdict::led;
+use crate::raft::verdict::leader_or_reason;
 use crate::view::{Table, View};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
 
@@ -24,11 +24,11 @@ impl Operation for Topology {
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterTopology> {
         let mut known = survey::known_and_planned_nodes(backend).await?;
-        let groups = group::groups(backend, None).await?;
+        let groups = group::fetch_groups(backend, None).await?;
         for one in groups.iter().flat_map(|group| &group.replies) {
-            survey::learn(&mut known, one.known.clone());
+            survey::add_or_merge_node(&mut known, one.known.clone());
         }
-        Ok(ClusterTopology::of(&known, &groups, &backend.expected()))
+        Ok(ClusterTopology::from_groups(&known, &groups, &backend.expected()))
     }
 }
 
@@ -43,7 +43,7 @@ struct RoleState<'a> {
 }
 
 fn role_state(group: &Group) -> RoleState<'_> {
-    let leader = led(group).ok();
+    let leader = leader_or_reason(group).ok();
     let answers = group.replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let newest = leader.or_else(|| answers.max_by_key(|status| status.term));
     RoleState { role: group.role, raft: !group.elsewhere, leader, newest }
@@ -136,7 +136,7 @@ struct TopologyNode {
 impl ClusterTopology {
     /// Builds the answer from the known nodes and their Raft groups. `expected` lists the nodes in
     /// the caller's node files.
-    pub fn of(known: &[NodeRef], groups: &[Group], expected: &[NodeRef]) -> Self {
+    pub fn from_groups(known: &[NodeRef], groups: &[Group], expected: &[NodeRef]) -> Self {
         let parts: Vec<RoleState<'_>> = groups.iter().map(role_state).collect();
         let planned = |one: &NodeRef| {
             expected.is_empty()
@@ -178,7 +178,7 @@ impl Answer for ClusterTopology {
     fn view(&self) -> View {
         let document = self.document();
         let columns = "NODE:node,ROLE:role,ADDRESS:address,IN GROUP:part,EXPECTED:expected";
-        let table = Table::of(document.each("nodes"), columns);
+        let table = Table::from_documents(document.array_field("nodes"), columns);
         let view = View::from(document).table(table).names(self.labels.clone());
         self.notes.iter().fold(view, View::note)
     }

@@ -1,4 +1,4 @@
-//! `cluster upgrade`, and finishing it.
+//! Implements `cluster upgrade`, which shows the progress of an upgrade or finishes it.
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
@@ -8,7 +8,7 @@ use dsync_core::node::Role;
 use dsync_core::protocol::error::Cause;
 use serde_json::Value;
 
-use super::formats::{UpgradeReport, upgrades};
+use super::formats::{UpgradeReport, fetch_upgrade_reports};
 use super::survey;
 use super::upgrade_progress::{ClusterUpgrade, Pending};
 use crate::node::NodeReply;
@@ -79,7 +79,7 @@ impl Operation for FinishUpgrade {
 async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
     let replies = survey::node_infos(backend).await?;
     let (mut told, mut refused) = (Vec::new(), Vec::new());
-    for answer in upgrades(backend, &replies, args.only.role).await {
+    for answer in fetch_upgrade_reports(backend, &replies, args.only.role).await {
         match answer {
             Ok(one) => told.push(one),
             Err(fault) => refused.push(Error::from(fault)),
@@ -118,7 +118,7 @@ async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<Clust
         return Err(first);
     }
     let upgrades: Vec<_> = told.into_iter().map(|one| one.upgrade).collect();
-    Ok(ClusterUpgrade::of(upgrades, &pending_upgrades(&replies)))
+    Ok(ClusterUpgrade::from_upgrades(upgrades, &pending_upgrades(&replies)))
 }
 
 /// Returns the format upgrades that are in the logs of the reachable nodes, but not yet committed.
@@ -148,7 +148,7 @@ async fn finish_role_upgrade(told: &mut UpgradeReport, backend: &dyn Backend) ->
         if is_lost { mark_upgrade_outcome_unknown(error) } else { error }
     };
     let Served { reply, by } = answer.map_err(explain)?;
-    let AdminReply::Formats(upgrade) = reply else { return Err(Error::unexpected(&by)) };
+    let AdminReply::Formats(upgrade) = reply else { return Err(Error::unexpected_reply(&by)) };
     told.upgrade = *upgrade;
     Ok(())
 }

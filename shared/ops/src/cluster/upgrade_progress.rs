@@ -1,4 +1,4 @@
-//! The progress of an upgrade.
+//! Formats the progress of a cluster upgrade as JSON and as a table.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,7 @@ struct UpgradeMember {
 }
 
 impl RoleUpgrade {
-    pub(super) fn of(upgrade: &Upgrade, pending: Option<Format>) -> Self {
+    pub(super) fn from_upgrade(upgrade: &Upgrade, pending: Option<Format>) -> Self {
         let member = |member: &Member| UpgradeMember {
             node: member.node.clone(),
             role: member.role.as_str(),
@@ -94,11 +94,13 @@ impl RoleUpgrade {
 }
 
 impl ClusterUpgrade {
-    pub(super) fn of(upgrades: Vec<Upgrade>, pending: &[Pending<'_>]) -> Self {
+    pub(super) fn from_upgrades(upgrades: Vec<Upgrade>, pending: &[Pending<'_>]) -> Self {
         let pending_of = |one: &Upgrade| {
             pending.iter().find(|raise| raise.role == one.role && raise.format > one.in_force)
         };
-        let item = |one: &Upgrade| RoleUpgrade::of(one, pending_of(one).map(|raise| raise.format));
+        let item = |one: &Upgrade| {
+            RoleUpgrade::from_upgrade(one, pending_of(one).map(|raise| raise.format))
+        };
         let note = |one: &Upgrade| match pending_of(one) {
             Some(Pending { role, node, format }) => {
                 format!("{role}: at {node}, {}.", pending_upgrade_message(*format))
@@ -126,7 +128,7 @@ impl Answer for ClusterUpgrade {
 
     fn view(&self) -> View {
         let view = View::from(self.document()).table(node_table(&self.upgrades));
-        self.notes.iter().fold(view, View::note).named("role")
+        self.notes.iter().fold(view, View::note).with_name_field("role")
     }
 }
 
@@ -147,13 +149,13 @@ fn node_table(upgrades: &[Upgrade]) -> Table {
     for (member, of) in nodes.values() {
         let (state, severity) =
             if member.up { ("up", Severity::Good) } else { ("down", Severity::Bad) };
-        table.row([
+        table.push_row([
             Cell::text(&member.node),
             Cell::text(member.role.as_str()),
             Cell::text(&member.address),
             Cell::State(state.to_owned(), severity),
-            Cell::or_none(member.version.as_deref(), Cell::text),
-            Cell::or_none(member.format, |format| Cell::text(format!("format {format}"))),
+            Cell::from_option(member.version.as_deref(), Cell::text),
+            Cell::from_option(member.format, |format| Cell::text(format!("format {format}"))),
             Cell::text(format!("format {}", of.in_force)),
         ]);
     }

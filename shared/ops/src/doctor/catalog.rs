@@ -4,7 +4,7 @@ use std::future::ready;
 
 use clap::Args;
 use dsync_core::Code;
-use dsync_core::doctor::{Category, Entry, catalog, entry};
+use dsync_core::doctor::{Category, Entry, catalog, find_catalog_entry};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -21,7 +21,7 @@ impl Operation for List {
     type Answer = DoctorCheckList;
 
     fn run(self, _: &dyn Backend) -> impl Future<Output = Result<DoctorCheckList>> + Send {
-        ready(Ok(DoctorCheckList { items: catalog().map(DoctorCheck::of).collect() }))
+        ready(Ok(DoctorCheckList { items: catalog().map(DoctorCheck::from_entry).collect() }))
     }
 }
 
@@ -39,7 +39,7 @@ impl Operation for Explain {
     type Answer = DoctorCheck;
 
     fn run(self, _: &dyn Backend) -> impl Future<Output = Result<DoctorCheck>> + Send {
-        ready(entry(self.id.trim()).map(DoctorCheck::of).ok_or_else(|| {
+        ready(find_catalog_entry(self.id.trim()).map(DoctorCheck::from_entry).ok_or_else(|| {
             Error::new(Code::NotFound, format!("there is no check {:?}", self.id))
                 .hint("`dsctl doctor list` lists all of them")
                 .http_hint("GET /v1/doctor/list lists all of them")
@@ -59,7 +59,9 @@ impl Answer for DoctorCheckList {
     const ITEM_KIND: Option<&'static str> = Some(DoctorCheck::KIND);
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("ID:id,ABOUT:category,CHECKS THAT:title").named("id")
+        View::from(self.document())
+            .with_column_table("ID:id,ABOUT:category,CHECKS THAT:title")
+            .with_name_field("id")
     }
 }
 
@@ -79,7 +81,7 @@ pub struct DoctorCheck {
 }
 
 impl DoctorCheck {
-    const fn of(entry: &Entry) -> Self {
+    const fn from_entry(entry: &Entry) -> Self {
         Self { id: entry.id, category: entry.category, title: entry.title, page: entry.page }
     }
 }
@@ -92,6 +94,6 @@ impl Answer for DoctorCheck {
             .note(format!("{}: {}", self.id, self.title))
             .note(String::new())
             .note(self.page)
-            .named("id")
+            .with_name_field("id")
     }
 }

@@ -54,7 +54,7 @@ pub struct NodeSamples {
 
 impl NodeSamples {
     /// Observes all nodes in parallel. With `writes`, they also test a write to their Redis.
-    pub async fn take(examinees: &[impl Examinee], writes: bool) -> Self {
+    pub async fn observe_nodes(examinees: &[impl Examinee], writes: bool) -> Self {
         let taken = Instant::now();
         let views = join_all(examinees.iter().map(|one| observe(one, writes))).await;
         let (mut nodes, reports): (Vec<_>, Vec<_>) = views.into_iter().unzip();
@@ -69,7 +69,10 @@ impl NodeSamples {
 
     /// Samples the Raft state of each node again, if a second sample is needed to tell whether a
     /// node is stuck. Pass the result to [`Self::add_second_sample`].
-    pub async fn second_sample(&self, examinees: &[impl Examinee]) -> Vec<Option<RaftObservation>> {
+    pub async fn take_second_sample(
+        &self,
+        examinees: &[impl Examinee],
+    ) -> Vec<Option<RaftObservation>> {
         if !self.nodes.iter().any(NodeObservation::needs_second_sample) {
             return Vec::new();
         }
@@ -77,7 +80,7 @@ impl NodeSamples {
         join_all(examinees.iter().map(|one| sample_raft(one))).await
     }
 
-    /// Adds the result of [`Self::second_sample`].
+    /// Adds the result of [`Self::take_second_sample`].
     pub fn add_second_sample(&mut self, sample: Vec<Option<RaftObservation>>) {
         for (node, raft) in self.nodes.iter_mut().zip(sample) {
             node.raft.extend(raft);
@@ -110,7 +113,7 @@ async fn check_connection(examinee: &dyn Examinee, address: &str) -> Option<(Str
     let AdminReply::Dial(report) = examinee.ask(request, FORWARDED_TIMEOUT).await.ok()? else {
         return None;
     };
-    Some((address.to_owned(), observations::dial(report)?))
+    Some((address.to_owned(), observations::convert_dial_report(report)?))
 }
 
 async fn sample_raft(examinee: &dyn Examinee) -> Option<RaftObservation> {
@@ -129,7 +132,7 @@ async fn fetch_environment(examinee: &dyn Examinee, writes: bool) -> Option<Node
 }
 
 /// Returns the progress of the upgrade for each role. Nodes of the first version cannot answer.
-pub async fn upgrades(examinees: &[impl Examinee]) -> Vec<Upgrade> {
+pub async fn fetch_upgrades(examinees: &[impl Examinee]) -> Vec<Upgrade> {
     let all = join_all(Role::ALL.map(|role| fetch_role_upgrade(examinees, role))).await;
     all.into_iter().flatten().collect()
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 struct ExitNote {
     #[serde(flatten)]
     departure: Departure,
-    /// An encoded [`Explanation`].
+    /// Why the node exited, as an encoded [`Explanation`].
     #[serde(default)]
     reason: Vec<u8>,
 }
@@ -30,25 +30,25 @@ fn current_uid() -> u32 {
 }
 
 /// Returns the path of this user's folder for notes, which may not exist yet.
-pub fn folder() -> PathBuf {
+pub fn notes_directory() -> PathBuf {
     std::env::temp_dir().join(format!("dsync-{}", current_uid()))
 }
 
 /// Returns the path of the exit report of the node that used `port`.
-pub fn file(port: u16) -> Option<PathBuf> {
-    path(&format!("ended-{port}.json"))
+pub fn exit_report_path(port: u16) -> Option<PathBuf> {
+    private_note_path(&format!("ended-{port}.json"))
 }
 
 /// Returns the path of a note. Returns `None` unless the folder is private to this user, because
 /// any user could have created a folder with that name.
-pub fn path(name: &str) -> Option<PathBuf> {
-    let folder = folder();
+pub fn private_note_path(name: &str) -> Option<PathBuf> {
+    let folder = notes_directory();
     let found = fs::symlink_metadata(&folder).ok()?;
     let is_own = found.is_dir() && found.uid() == current_uid() && found.mode() & 0o777 == 0o700;
     is_own.then(|| folder.join(name))
 }
 
-/// Serializes an exit report for storing in [`file()`].
+/// Serializes an exit report for storing in the file at `exit_report_path`.
 pub fn encode(exit: ExitReport) -> Option<Vec<u8>> {
     serde_json::to_vec(&ExitNote { reason: exit.reason.encode(), departure: exit.into() }).ok()
 }
@@ -63,8 +63,8 @@ fn decode(bytes: &[u8]) -> Option<ExitReport> {
 }
 
 /// Returns the exit report of the node that used `port`, if the node exited within the last hour.
-pub fn read(port: u16) -> Option<ExitReport> {
-    let file = file(port)?;
+pub fn read_exit_report(port: u16) -> Option<ExitReport> {
+    let file = exit_report_path(port)?;
     let age = fs::metadata(&file).ok()?.modified().ok()?.elapsed().unwrap_or_default();
     let exit = decode(&fs::read(file).ok()?)?;
     (age < EXIT_REPORT_MAX_AGE).then(|| ExitReport { ms_ago: crate::human::millis(age), ..exit })
@@ -79,8 +79,9 @@ mod tests {
 
     #[test]
     fn exit_notes_are_read_across_versions() {
-        let reason =
-            Explanation::new("taken").of(Condition::DataDirInUse).advise(Fix::start("wait"));
+        let reason = Explanation::new("taken")
+            .with_condition(Condition::DataDirInUse)
+            .with_fix_in_message(Fix::start("wait"));
         let node = "a".to_owned();
         let address = "h:1".to_owned();
         let exit = ExitReport { node, role: Role::Lock, address, ms_ago: 0, reason };

@@ -10,7 +10,7 @@ use dsync_core::doctor::{
 use dsync_core::problem::{About, Condition, Problem};
 
 /// Converts the result of a connection test. Returns `None` if its class is unknown.
-pub fn dial(report: DialReport) -> Option<Dial> {
+pub fn convert_dial_report(report: DialReport) -> Option<Dial> {
     let class = DialClass::parse(&report.class)?;
     Some(Dial { class, detail: report.detail, node: report.node })
 }
@@ -140,7 +140,7 @@ fn infer_missing_connection_results(
 
 /// Returns whether a node belongs to a different cluster than the nodes in `met` and is in none of
 /// their peer lists, which means that it only sent them a hello.
-pub fn is_stranger(met: &[&NodeInfo], info: &NodeInfo) -> bool {
+pub fn is_foreign_node(met: &[&NodeInfo], info: &NodeInfo) -> bool {
     let has_raft = info.settings.iter().any(|one| one.key == "STORE" && one.value == "raft");
     let lists = |one: &&NodeInfo| one.peers.iter().any(|peer| peer.address == info.address);
     let is_apart = |one: &&NodeInfo| {

@@ -62,7 +62,7 @@ struct DoctorResult {
 
 impl DoctorReport {
     /// Builds the answer from the doctor's report.
-    pub fn of(report: &Report) -> Self {
+    pub fn from_report(report: &Report) -> Self {
         let cause = |RootCause { id, node, summary, fix, evidence, effects }| DoctorRootCause {
             id,
             node,
@@ -105,7 +105,7 @@ impl DoctorReport {
 
     /// Returns the short human-readable report, wrapped at `width` columns: the root cause and its
     /// fix, the other findings, and a summary line.
-    pub fn brief(&self, width: usize) -> View {
+    pub fn brief_view(&self, width: usize) -> View {
         let mut lines = self.root_cause_lines(width);
         let root = self.root_cause.as_ref();
         let is_told = |check: &&DoctorResult| {
@@ -156,10 +156,13 @@ impl DoctorReport {
 
     /// Returns the full human-readable report: the root cause, a row for each check, and all
     /// findings with their evidence.
-    pub fn full(&self, width: usize) -> View {
+    pub fn full_view(&self, width: usize) -> View {
         let document = self.document();
-        let table = Table::of(document.each("checks"), "STATUS,ID:id,NODE:node,SUMMARY:summary")
-            .fill("STATUS", self.checks.iter().map(|check| status_cell(check.status)));
+        let table = Table::from_documents(
+            document.array_field("checks"),
+            "STATUS,ID:id,NODE:node,SUMMARY:summary",
+        )
+        .fill("STATUS", self.checks.iter().map(|check| status_cell(check.status)));
         let view = self
             .root_cause_lines(width)
             .into_iter()
@@ -179,7 +182,7 @@ impl Answer for DoctorReport {
     const KIND: &'static str = "DoctorReport";
 
     fn view(&self) -> View {
-        self.full(usize::MAX)
+        self.full_view(usize::MAX)
     }
 }
 

@@ -9,7 +9,7 @@ use dsync_core::work::Survey;
 
 use crate::lock::holders::fetch_failed_acquire_findings;
 use crate::lock::{Holders, List};
-use crate::queue::service::{explain, if_supported};
+use crate::queue::service::{explain, none_if_unsupported};
 use crate::{Backend, Error, Result};
 
 /// Timeout for the queue survey and for the lock survey. It is short because the doctor aims to
@@ -19,7 +19,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCKS_MAX: usize = 20;
 
 /// Searches for stuck queues and locks, skipping a role if none of `nodes` serves it.
-pub async fn observe(backend: &dyn Backend, nodes: &[&NodeInfo]) -> WorkObservation {
+pub async fn find_stuck_work(backend: &dyn Backend, nodes: &[&NodeInfo]) -> WorkObservation {
     backend.renew_time();
     let serves = |role| nodes.iter().any(|node| node.role == role && node.state == "serving");
     let (queues, locks) = tokio::join!(
@@ -37,7 +37,7 @@ async fn run_survey_with_timeout(
     let Ok(found) = tokio::time::timeout(SURVEY_TIMEOUT, survey).await else {
         return Some(Err("the request timed out".to_owned()));
     };
-    if_supported(found).map_err(|error| error.into_fault().message).transpose()
+    none_if_unsupported(found).map_err(|error| error.into_fault().message).transpose()
 }
 
 async fn find_stuck_queues(backend: &dyn Backend) -> Result<Survey> {
@@ -45,20 +45,20 @@ async fn find_stuck_queues(backend: &dyn Backend) -> Result<Survey> {
     if let Explained::All(survey) = found.reply {
         Ok(survey)
     } else {
-        Err(Error::unexpected(&found.by))
+        Err(Error::unexpected_reply(&found.by))
     }
 }
 
 async fn find_stuck_locks(backend: &dyn Backend) -> Result<Survey> {
     let (mut awaited, _) = List { waiting: true, ..List::default() }.fetch_pages(backend).await?;
     awaited.sort_by_key(|lock| std::cmp::Reverse(lock.waiters.len()));
-    let holders = Holders::first_of(backend, &awaited).await;
+    let holders = Holders::fetch_first_holders(backend, &awaited).await;
     let mut survey = Survey::default();
     let skipped = fetch_failed_acquire_findings(backend, None)
         .await?
         .into_iter()
         .map(|(name, it)| (name, Some(it)));
-    let awaited = awaited.iter().map(|lock| (lock.name.clone(), holders.finding(lock)));
+    let awaited = awaited.iter().map(|lock| (lock.name.clone(), holders.blocking_finding(lock)));
     for (name, finding) in awaited.chain(skipped) {
         survey.checked += 1;
         match finding.filter(|finding| finding.is_warning) {

@@ -8,12 +8,12 @@ pub fn hex_id(id: u128) -> String {
 }
 
 /// Formats a 64-bit number as a string for JSON.
-pub fn long(number: u64) -> String {
+pub fn format_u64(number: u64) -> String {
     number.to_string()
 }
 
 /// Formats a lock mode: `exclusive`, `shared` or, for example, `permits 2/5`.
-pub fn mode(mode: Mode) -> String {
+pub fn format_mode(mode: Mode) -> String {
     match mode {
         Mode::Exclusive => "exclusive".to_owned(),
         Mode::Shared => "shared".to_owned(),

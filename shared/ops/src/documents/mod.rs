@@ -39,13 +39,13 @@ impl Document {
 
     /// Appends the fields of the object `more` to the document.
     #[must_use]
-    pub fn and(mut self, more: Value) -> Self {
-        self.fields = joined(self.fields, more);
+    pub fn with_fields(mut self, more: Value) -> Self {
+        self.fields = merge_objects(self.fields, more);
         self
     }
 
     /// Returns the elements of an array field, or an empty slice if there is no such field.
-    pub fn each(&self, field: &str) -> &[Value] {
+    pub fn array_field(&self, field: &str) -> &[Value] {
         self.fields.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
     }
 
@@ -53,34 +53,34 @@ impl Document {
     /// record.
     pub fn records(&self) -> &[Value] {
         match self.item_kind {
-            Some(_) => self.each("items"),
+            Some(_) => self.array_field("items"),
             None => std::slice::from_ref(&self.fields),
         }
     }
 
     /// Returns the complete JSON value, including `apiVersion` and `kind`.
-    pub fn whole(&self) -> Value {
+    pub fn complete_json(&self) -> Value {
         with_version_and_kind(self.kind, self.fields.clone())
     }
 
-    /// Like [`Self::whole`], but consumes the document to avoid cloning its fields.
+    /// Like [`Self::complete_json`], but consumes the document to avoid cloning its fields.
     pub fn into_json(self) -> Value {
         with_version_and_kind(self.kind, self.fields)
     }
 
     /// Returns a complete JSON document for each record, as `-o jsonl` prints them.
-    pub fn lines(&self) -> Vec<Value> {
+    pub fn record_documents(&self) -> Vec<Value> {
         let kind = self.item_kind.unwrap_or(self.kind);
         self.records().iter().map(|fields| with_version_and_kind(kind, fields.clone())).collect()
     }
 }
 
 fn with_version_and_kind(kind: &str, fields: Value) -> Value {
-    joined(json!({"apiVersion": API_VERSION, "kind": kind}), fields)
+    merge_objects(json!({"apiVersion": API_VERSION, "kind": kind}), fields)
 }
 
 /// Appends the fields of the JSON object `more` to `object`.
-pub fn joined(mut object: Value, more: Value) -> Value {
+pub fn merge_objects(mut object: Value, more: Value) -> Value {
     if let (Value::Object(fields), Value::Object(more)) = (&mut object, more) {
         fields.extend(more);
     }
@@ -88,7 +88,7 @@ pub fn joined(mut object: Value, more: Value) -> Value {
 }
 
 /// Rounds a rate to one decimal place.
-pub(crate) fn tenths(rate: f64) -> f64 {
+pub(crate) fn round_to_tenths(rate: f64) -> f64 {
     (rate * 10.0).round() / 10.0
 }
 

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::PreemptedHolder;
-use crate::documents::ids::mode;
+use crate::documents::ids::format_mode;
 use crate::parameters::word_parameters;
 use crate::view::View;
 use crate::{Answer, Backend, Error, Long, Parameters, Result, human, parse};
@@ -80,13 +80,13 @@ pub struct GrantArgs {
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     note: Option<String>,
     /// The lock is taken away this long after its grant, however often it is renewed; at least 1s
-    #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::positive_duration, allow_hyphen_values = true)]
     max_hold: Option<Duration>,
 }
 
 impl GrantArgs {
     /// Validates and returns the note and the maximum hold time.
-    pub fn checked(self, backend: &dyn Backend) -> Result<(String, Option<Duration>)> {
+    pub fn validate(self, backend: &dyn Backend) -> Result<(String, Option<Duration>)> {
         let note = self.note.unwrap_or_default();
         check_note(&note)?;
         if self.max_hold.is_some_and(|hold| human::millis(hold) < MIN_TTL_MS) {
@@ -100,7 +100,7 @@ impl GrantArgs {
 impl AcquireOptions {
     /// Validates the options and builds the request for `locks`. `meta` describes the session that
     /// the request opens.
-    pub fn request(
+    pub fn build_request(
         self,
         backend: &dyn Backend,
         locks: Vec<Name>,
@@ -120,7 +120,7 @@ impl AcquireOptions {
         if human::millis(wait) > DAY_MS {
             return Err(Error::usage("wait is longer than 24h, the longest wait"));
         }
-        let (note, max_hold) = self.grant.checked(backend)?;
+        let (note, max_hold) = self.grant.validate(backend)?;
         Ok(AcquireRequest {
             wants: locks.into_iter().map(|lock| LockSpec { lock, mode }).collect(),
             owner: self.owner.map_or_else(|| backend.default_owner(), Ok)?,
@@ -213,7 +213,7 @@ pub struct LockGrant {
 impl LockGrant {
     /// Builds the answer from a grant. `ttl` is the length of the lease, and `left` its remaining
     /// time.
-    pub fn of(
+    pub fn from_grant(
         grant: &Grant,
         owner: &Name,
         session: SessionId,
@@ -223,7 +223,7 @@ impl LockGrant {
     ) -> Self {
         Self {
             name: grant.lock.to_string(),
-            mode: mode(grant.mode),
+            mode: format_mode(grant.mode),
             owner: owner.to_string(),
             session: Long(session.0),
             token: Long(grant.token.0),
@@ -250,7 +250,7 @@ impl Answer for LockGrant {
     const IS_FREQUENT: bool = true;
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).named("name")
+        View::from(self.document()).with_column_table(COLUMNS).with_name_field("name")
     }
 }
 
@@ -266,6 +266,6 @@ impl Answer for LockGrantList {
     const ITEM_KIND: Option<&'static str> = Some(LockGrant::KIND);
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).named("name")
+        View::from(self.document()).with_column_table(COLUMNS).with_name_field("name")
     }
 }

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{Validate, refusal};
-use crate::documents::ids::mode;
+use crate::documents::ids::format_mode;
 use crate::parameters::word_parameters;
 use crate::view::View;
 use crate::{Answer, Backend, Long, Parameters, Result, human, parse};
@@ -71,21 +71,26 @@ impl Convert {
         backend: &dyn Backend,
         now: Duration,
     ) -> Result<Option<(SessionId, Lease)>> {
-        let own = Validate { name: self.name.clone(), token: self.token }.holder(backend).await?;
+        let own =
+            Validate { name: self.name.clone(), token: self.token }.fetch_holder(backend).await?;
         let lease = |ms| Lease { confirmed: now, ttl: Duration::from_millis(ms) };
         Ok(own.map(|own| (own.session, lease(own.shortest_lease_ms()))))
     }
 
     /// Converts the final outcome of the conversion into an answer or an error.
-    pub async fn answer(&self, backend: &dyn Backend, outcome: &Outcome) -> Result<LockConversion> {
+    pub async fn answer_from_outcome(
+        &self,
+        backend: &dyn Backend,
+        outcome: &Outcome,
+    ) -> Result<LockConversion> {
         if let Outcome::Converted(grant) = outcome
             && grant.lock == self.name
         {
-            return Ok(LockConversion::of(grant));
+            return Ok(LockConversion::from_grant(grant));
         }
         let outcome = refusal::with_current_holders(backend, outcome, &self.name).await;
         Err(refusal::token_refusal_error(&outcome, &self.name, self.token, None)
-            .of_request(backend.request_id()))
+            .with_request_id(backend.request_id()))
     }
 }
 
@@ -102,8 +107,12 @@ pub struct LockConversion {
 
 impl LockConversion {
     /// Builds the answer from the converted grant.
-    pub fn of(grant: &Grant) -> Self {
-        Self { name: grant.lock.to_string(), mode: mode(grant.mode), token: Long(grant.token.0) }
+    pub fn from_grant(grant: &Grant) -> Self {
+        Self {
+            name: grant.lock.to_string(),
+            mode: format_mode(grant.mode),
+            token: Long(grant.token.0),
+        }
     }
 }
 
@@ -111,6 +120,8 @@ impl Answer for LockConversion {
     const KIND: &'static str = "LockConversion";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("NAME:name,MODE:mode,TOKEN:token").named("name")
+        View::from(self.document())
+            .with_column_table("NAME:name,MODE:mode,TOKEN:token")
+            .with_name_field("name")
     }
 }

@@ -22,7 +22,7 @@ impl Operation for Deadlocks {
     async fn run(self, backend: &dyn Backend) -> Result<LockWaitGraph> {
         let read = |reply| {
             let LockReply::WaitGraph { steps, more } = reply else { return None };
-            Some(LockWaitGraph::of(&steps, more))
+            Some(LockWaitGraph::from_steps(&steps, more))
         };
         query(backend, LockRequest::WaitGraph, read).await
     }
@@ -41,7 +41,7 @@ pub(super) struct LockWait {
 }
 
 impl LockWait {
-    pub(super) fn of(step: &CycleStep) -> Self {
+    pub(super) fn from_step(step: &CycleStep) -> Self {
         Self {
             waiter: step.waiter.to_string(),
             session: Long(step.session.0),
@@ -61,8 +61,8 @@ pub struct LockWaitGraph {
 
 impl LockWaitGraph {
     /// Builds the answer from the edges of the wait-for graph.
-    pub fn of(steps: &[CycleStep], more: bool) -> Self {
-        Self { items: steps.iter().map(LockWait::of).collect(), more }
+    pub fn from_steps(steps: &[CycleStep], more: bool) -> Self {
+        Self { items: steps.iter().map(LockWait::from_step).collect(), more }
     }
 }
 
@@ -79,9 +79,9 @@ impl Answer for LockWaitGraph {
             }
         };
         let view = View::from(self.document())
-            .columns("WAITER:waiter,SESSION:session,WAITS FOR:lock,BEHIND:holder")
+            .with_column_table("WAITER:waiter,SESSION:session,WAITS FOR:lock,BEHIND:holder")
             .note(note)
-            .named("waiter");
+            .with_name_field("waiter");
         if self.more {
             view.note("not all waiters are shown, only those that have waited longest")
         } else {

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::deadlocks::LockWait;
-use crate::documents::ids::mode;
+use crate::documents::ids::format_mode;
 use crate::view::{Cell, View};
 use crate::{Answer, Long, Parameters, human};
 
@@ -88,13 +88,13 @@ enum Details {
 
 impl LockEvent {
     /// Builds the JSON representation of an event.
-    pub fn of(EventDetails { event, note, time_ms }: &EventDetails) -> Self {
+    pub fn from_details(EventDetails { event, note, time_ms }: &EventDetails) -> Self {
         let name = lock_of(event).unwrap_or_default().to_owned();
         let (what, details) = match event.kind.clone() {
             EventKind::Granted { grant, owner, session } => {
                 let session = Long(session.0);
                 let token = Long(grant.token.0);
-                let mode = mode(grant.mode);
+                let mode = format_mode(grant.mode);
                 let owner = owner.into();
                 ("granted", Details::Granted { name, mode, owner, session, token })
             }
@@ -115,11 +115,11 @@ impl LockEvent {
                 ("session-expired", Details::SessionExpired { session, owner })
             }
             EventKind::Deadlock(steps) => {
-                let cycle = steps.iter().map(LockWait::of).collect();
+                let cycle = steps.iter().map(LockWait::from_step).collect();
                 ("deadlock", Details::Deadlock { cycle, text: describe_cycle(&steps) })
             }
         };
-        let time = time_ms.map(human::utc);
+        let time = time_ms.map(human::format_utc);
         let note = note.clone();
         Self { event: what, index: Long(event.index), at_ms: event.at_ms, time, note, details }
     }
@@ -148,6 +148,6 @@ impl Answer for LockEvent {
         let mut cells = vec![Cell::text(format!("{:<15}", self.event)), Cell::text(line)];
         // The time and note come last, so that the other fields of `-o plain` keep their positions.
         cells.extend(self.time.iter().chain(&self.note).map(Cell::text));
-        View::from(self.document()).line(cells).named("name")
+        View::from(self.document()).line(cells).with_name_field("name")
     }
 }

@@ -55,7 +55,8 @@ impl Operation for ForceRelease {
         let holder = lock.and_then(|lock| lock.holders.into_iter().find(|it| it.token == token));
         let outcome = execute(backend, command).await?;
         if !matches!(outcome, Outcome::Released { token: taken, .. } if taken == token) {
-            return Err(refusal::of(&outcome, name.as_str()).of_request(backend.request_id()));
+            return Err(refusal::error_from_outcome(&outcome, name.as_str())
+                .with_request_id(backend.request_id()));
         }
         if let Some(holder) = holder {
             backend.note(&format!(
@@ -86,7 +87,7 @@ impl Answer for LockForceRelease {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns("NAME:name,RELEASED:released,TOKEN:token,REASON:reason")
-            .named("name")
+            .with_column_table("NAME:name,RELEASED:released,TOKEN:token,REASON:reason")
+            .with_name_field("name")
     }
 }

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::query;
-use crate::queue::service::if_supported;
+use crate::queue::service::none_if_unsupported;
 use crate::{Backend, Result};
 
 /// Maximum number of locks per request, chosen so that their first holders fit into one reply even
@@ -31,7 +31,7 @@ pub(super) struct NoteFields {
 impl Holders {
     /// Fetches at most `each` holders of each lock. The data is optional, so a failed request only
     /// shortens the result. Nodes of earlier versions return no holders.
-    pub async fn read(backend: &dyn Backend, locks: &[Name], each: u32) -> Self {
+    pub async fn fetch(backend: &dyn Backend, locks: &[Name], each: u32) -> Self {
         let mut all = Vec::new();
         for locks in locks.chunks(LOCKS_AT_ONCE) {
             let read = |reply| if let LockReply::Holders(some) = reply { Some(some) } else { None };
@@ -44,9 +44,9 @@ impl Holders {
     }
 
     /// Fetches the first holder of each lock.
-    pub async fn first_of(backend: &dyn Backend, locks: &[LockView]) -> Self {
+    pub async fn fetch_first_holders(backend: &dyn Backend, locks: &[LockView]) -> Self {
         let names: Vec<_> = locks.iter().map(|lock| lock.name.clone()).collect();
-        Self::read(backend, &names, 1).await
+        Self::fetch(backend, &names, 1).await
     }
 
     fn find(&self, lock: &Name, token: Token) -> Option<&HolderDetails> {
@@ -57,17 +57,17 @@ impl Holders {
 
     /// Returns the holder's note and how long the lock has been held with `token`, if known.
     pub(super) fn note(&self, lock: &Name, token: Token) -> NoteFields {
-        self.find(lock, token).map(NoteFields::of).unwrap_or_default()
+        self.find(lock, token).map(NoteFields::from_holder).unwrap_or_default()
     }
 
     /// Returns the finding that explains why the waiters of `lock` are blocked, if any.
-    pub(crate) fn finding(&self, lock: &LockView) -> Option<Finding> {
+    pub(crate) fn blocking_finding(&self, lock: &LockView) -> Option<Finding> {
         explain_lock(lock, self.find(&lock.name, lock.holders.first()?.token))
     }
 }
 
 impl NoteFields {
-    pub(super) fn of(holder: &HolderDetails) -> Self {
+    pub(super) fn from_holder(holder: &HolderDetails) -> Self {
         Self { note: holder.note.clone(), held_ms: holder.held_ms }
     }
 }
@@ -78,5 +78,6 @@ pub(crate) async fn fetch_failed_acquire_findings(
     lock: Option<Name>,
 ) -> Result<Vec<(Name, Finding)>> {
     let read = |reply| if let LockReply::Skipped(all) = reply { Some(all) } else { None };
-    Ok(if_supported(query(backend, LockRequest::Skipped { lock }, read).await)?.unwrap_or_default())
+    Ok(none_if_unsupported(query(backend, LockRequest::Skipped { lock }, read).await)?
+        .unwrap_or_default())
 }

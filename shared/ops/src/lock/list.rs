@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::holders::{Holders, NoteFields};
 use super::service::query;
-use crate::documents::ids::mode;
+use crate::documents::ids::format_mode;
 use crate::parameters::word_parameters;
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
@@ -63,7 +63,7 @@ impl List {
         let mut all = Vec::new();
         self.limit = None;
         for _ in 0..PAGES_MAX {
-            let (items, more) = self.page(backend).await?;
+            let (items, more) = self.fetch_page(backend).await?;
             self.after = items.last().map(|lock| lock.name.clone());
             all.extend(items);
             if !more || self.after.is_none() {
@@ -81,7 +81,8 @@ impl List {
             all.sort_by_key(|lock| Reverse(waiter_count(lock)));
             all.truncate(limit);
         }
-        let mut list = LockList::of(&all, more, &Holders::first_of(backend, &all).await);
+        let mut list =
+            LockList::from_locks(&all, more, &Holders::fetch_first_holders(backend, &all).await);
         if order == LockOrder::Held {
             list.items.sort_by_key(|lock| Reverse(lock.note.held_ms));
             list.items.truncate(limit);
@@ -90,7 +91,7 @@ impl List {
     }
 
     /// Fetches one page of locks, sorted by name, and returns whether more follow.
-    pub async fn page(&self, backend: &dyn Backend) -> Result<(Vec<LockView>, bool)> {
+    pub async fn fetch_page(&self, backend: &dyn Backend) -> Result<(Vec<LockView>, bool)> {
         let Self { prefix, waiting, after, limit, .. } = self.clone();
         let request = LockRequest::List { prefix, waiting, after, limit: limit.unwrap_or(PAGE) };
         let read = |reply| {
@@ -110,11 +111,15 @@ impl Operation for List {
         }
         let mut all = Vec::new();
         loop {
-            let (items, more) = self.page(backend).await?;
+            let (items, more) = self.fetch_page(backend).await?;
             self.after = items.last().map(|lock| lock.name.clone());
             all.extend(items);
             if !more || self.after.is_none() || backend.is_paged() {
-                return Ok(LockList::of(&all, more, &Holders::first_of(backend, &all).await));
+                return Ok(LockList::from_locks(
+                    &all,
+                    more,
+                    &Holders::fetch_first_holders(backend, &all).await,
+                ));
             }
         }
     }
@@ -132,7 +137,7 @@ pub fn waiter_count(lock: &LockView) -> u64 {
 
 /// Returns a table cell with the mode of the lock, or `free`.
 pub fn mode_cell(lock: &LockView) -> Cell {
-    Cell::text(lock.mode.map_or_else(|| "free".to_owned(), mode))
+    Cell::text(lock.mode.map_or_else(|| "free".to_owned(), format_mode))
 }
 
 /// Returns a table cell with the first holder and the number of other holders.
@@ -179,10 +184,10 @@ struct LockSummary {
 
 impl LockList {
     /// Builds the answer from the locks and the details of their first holders.
-    pub fn of(locks: &[LockView], more: bool, holders: &Holders) -> Self {
+    pub fn from_locks(locks: &[LockView], more: bool, holders: &Holders) -> Self {
         let item = |lock: &LockView| LockSummary {
             name: lock.name.to_string(),
-            mode: lock.mode.map(mode),
+            mode: lock.mode.map(format_mode),
             holders: holder_count(lock),
             waiters: waiter_count(lock),
             owners: lock.holders.iter().map(|holder| holder.owner.to_string()).collect(),
@@ -206,12 +211,12 @@ impl Answer for LockList {
     fn view(&self) -> View {
         let document = self.document();
         let note = |lock: &LockSummary| {
-            Cell::or_none(lock.note.note.as_deref(), |note| Cell::shortened(note, false))
+            Cell::from_option(lock.note.note.as_deref(), |note| Cell::shortened(note, false))
         };
-        let table = Table::of(document.records(), COLUMNS)
+        let table = Table::from_documents(document.records(), COLUMNS)
             .fill("MODE", self.items.iter().map(|lock| lock.cells.0.clone()))
             .fill("OWNER", self.items.iter().map(|lock| lock.cells.1.clone()))
             .fill("NOTE", self.items.iter().map(note));
-        View::from(document).table(table).named("name")
+        View::from(document).table(table).with_name_field("name")
     }
 }

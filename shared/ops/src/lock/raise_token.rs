@@ -32,11 +32,13 @@ impl Operation for RaiseToken {
     async fn run(self, backend: &dyn Backend) -> Result<LockToken> {
         // The default allows a million tokens per second since 1970, more than any cluster can have
         // issued.
-        let by_clock = || Token(unique_numbers::of_clock(human::millis(human::since_1970())));
+        let by_clock =
+            || Token(unique_numbers::clock_value_from_wall_ms(human::millis(human::since_1970())));
         let command = Command::RaiseToken { to: self.to.unwrap_or_else(by_clock) };
         let outcome = execute(backend, command).await?;
         let Outcome::TokenRaised { last } = outcome else {
-            return Err(refusal::of(&outcome, "the token").of_request(backend.request_id()));
+            return Err(refusal::error_from_outcome(&outcome, "the token")
+                .with_request_id(backend.request_id()));
         };
         Ok(LockToken { last_token: Long(last.0) })
     }
@@ -53,6 +55,6 @@ impl Answer for LockToken {
     const KIND: &'static str = "LockToken";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("LATER TOKENS ABOVE:last_token")
+        View::from(self.document()).with_column_table("LATER TOKENS ABOVE:last_token")
     }
 }

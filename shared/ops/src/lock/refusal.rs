@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::deadlocks::LockWait;
 use super::holders::{Holders, NoteFields};
 use super::service::find;
-use crate::documents::ids::mode;
+use crate::documents::ids::format_mode;
 use crate::{Backend, Error, Long, Reason, human};
 
 /// Maximum number of holders that a message names.
@@ -21,11 +21,11 @@ const NAMED_HOLDERS_MAX: usize = 3;
 const LISTED_HOLDERS_MAX: u16 = 16;
 
 /// Converts an unsuccessful outcome into an error. `what` names the lock or locks in the message.
-pub fn of(outcome: &Outcome, what: &str) -> Error {
+pub fn error_from_outcome(outcome: &Outcome, what: &str) -> Error {
     match outcome {
         Outcome::WouldBlock { holders, delay } => would_block_error(what, holders, delay.as_ref()),
         Outcome::Timeout => Error::new(Code::Timeout, format!("{what} was not granted in time"))
-            .because(Reason::NotGranted)
+            .with_reason(Reason::NotGranted)
             .hint("`dsctl lock show NAME` shows who holds it and who waits")
             .http_hint("GET /v1/lock/show/NAME shows who holds it and who waits"),
         Outcome::Deadlock(steps) => deadlock_error(what, steps),
@@ -40,7 +40,7 @@ pub fn of(outcome: &Outcome, what: &str) -> Error {
             };
             Error::new(Code::Conflict, format!("that token does not hold {what}: {now}"))
                 .hint("the lease expired, or the lock was taken away; acquire it again")
-                .with("holders", holders_to_json(current))
+                .with_field("holders", holders_to_json(current))
         }
         Outcome::SessionExpired => {
             let text = format!("{what}: the session has ended, and its locks were released");
@@ -64,19 +64,19 @@ pub fn of(outcome: &Outcome, what: &str) -> Error {
         | Outcome::Acknowledged
         | Outcome::TokenRaised { .. }
         | Outcome::Taken { .. }
-        | Outcome::Waits { .. } => id_reused(what),
+        | Outcome::Waits { .. } => reused_id_error(what),
     }
 }
 
 /// Returns the error for an acquire request that was not granted. If others hold the locks, the
 /// error includes their notes and how long they have held the locks.
-pub async fn not_granted(
+pub async fn not_granted_error(
     backend: &dyn Backend,
     outcome: &Outcome,
     request: &AcquireRequest,
 ) -> Error {
     let what = request.what();
-    let mut error = of(outcome, &what).of_request(backend.request_id());
+    let mut error = error_from_outcome(outcome, &what).with_request_id(backend.request_id());
     if *outcome == (Outcome::WouldBlock { holders: Vec::new(), delay: None }) {
         return explain_without_holders(backend, error, request).await;
     }
@@ -86,9 +86,10 @@ pub async fn not_granted(
         return error;
     }
     let locks: Vec<_> = request.wants.iter().map(|want| want.lock.clone()).collect();
-    let Holders(now) = Holders::read(backend, &locks, LISTED_HOLDERS_MAX.into()).await;
+    let Holders(now) = Holders::fetch(backend, &locks, LISTED_HOLDERS_MAX.into()).await;
     let holders: Vec<_> = if let Some(blockers) = blockers {
-        let note = |token| now.iter().find(|one| one.holder.token == token).map(NoteFields::of);
+        let note =
+            |token| now.iter().find(|one| one.holder.token == token).map(NoteFields::from_holder);
         blockers.iter().map(|one| (one, note(one.token).unwrap_or_default())).collect()
     } else {
         let blocks = |one: &&HolderDetails| {
@@ -96,14 +97,17 @@ pub async fn not_granted(
             wants.any(|want| want.lock == one.lock && want.mode.conflicts(one.holder.mode))
         };
         let blockers = now.iter().filter(blocks).take(LISTED_HOLDERS_MAX.into());
-        blockers.map(|one| (&one.holder, NoteFields::of(one))).collect()
+        blockers.map(|one| (&one.holder, NoteFields::from_holder(one))).collect()
     };
     if !holders.is_empty() {
         let begin = if blockers.is_some() { "is" } else { "was not granted in time: it is" };
         error.fault.message =
             format!("{what} {begin} held by {}", holder_list_with_notes(&holders));
     }
-    error.with("holders", holders.iter().map(|(one, note)| holder_to_json(one, note)).collect())
+    error.with_field(
+        "holders",
+        holders.iter().map(|(one, note)| holder_to_json(one, note)).collect(),
+    )
 }
 
 /// Explains a refusal that lists no holders, using the current state of the locks.
@@ -122,7 +126,7 @@ async fn explain_without_holders(
         if !lock.holders.is_empty() && lock.waiters.is_empty() {
             lock.holders.truncate(LISTED_HOLDERS_MAX.into());
             return would_block_error(&request.what(), &lock.holders, None)
-                .of_request(backend.request_id());
+                .with_request_id(backend.request_id());
         }
         has_waiters |= !lock.waiters.is_empty();
     }
@@ -161,7 +165,7 @@ pub(super) fn token_refusal_error(
 ) -> Error {
     let (Outcome::NotHolder { current }, Some(_)) = (outcome, remaining_holder(outcome, token))
     else {
-        return of(outcome, name.as_str());
+        return error_from_outcome(outcome, name.as_str());
     };
     let what = match session {
         Some(session) => format!("session {} does not hold {name}", session.0),
@@ -171,7 +175,7 @@ pub(super) fn token_refusal_error(
         Code::Conflict,
         format!("{what}; other commands still hold it with token {}", token.0),
     )
-    .with("holders", holders_to_json(current))
+    .with_field("holders", holders_to_json(current))
     .hint(
         "each command that acquires the lock has a lease of its own: give it a longer --ttl, or \
              renew it; use --session to select one of the leases",
@@ -187,10 +191,10 @@ pub(super) fn remaining_holder(outcome: &Outcome, token: Token) -> Option<&Holde
 }
 
 /// Returns the error for a request id that was already used for a different request.
-pub fn id_reused(what: &str) -> Error {
+pub fn reused_id_error(what: &str) -> Error {
     let text = format!("{what}: this request id was already used for another request");
     Error::new(Code::Conflict, text)
-        .because(Reason::RequestIdReused)
+        .with_reason(Reason::RequestIdReused)
         .hint("use a request id again only to repeat the same command")
         .http_hint("use an Idempotency-Key again only to repeat the same request")
 }
@@ -207,7 +211,7 @@ fn would_block_error(what: &str, holders: &[Holder], delay: Option<&Delay>) -> E
         (some, _) => format!("{what} is held by {}", holder_list(some)),
     };
     Error::new(Code::WouldBlock, message)
-        .with("holders", holders_to_json(holders))
+        .with_field("holders", holders_to_json(holders))
         .hint("wait for it with --wait 30s")
         .http_hint("wait for it with wait=20s")
 }
@@ -216,7 +220,7 @@ fn deadlock_error(what: &str, steps: &[CycleStep]) -> Error {
     let cycle =
         if steps.is_empty() { String::new() } else { format!(": {}", describe_cycle(steps)) };
     Error::new(Code::Deadlock, format!("waiting for {what} would cause a deadlock{cycle}"))
-        .with("cycle", json!(steps.iter().map(LockWait::of).collect::<Vec<_>>()))
+        .with_field("cycle", json!(steps.iter().map(LockWait::from_step).collect::<Vec<_>>()))
         .hint("release what you hold and try again, or always take locks in the same order")
 }
 
@@ -251,7 +255,7 @@ fn holder_to_json(holder: &Holder, note: &NoteFields) -> Value {
     json!({
         "owner": holder.owner,
         "token": Long(holder.token.0),
-        "mode": mode(holder.mode),
+        "mode": format_mode(holder.mode),
         "expires_in_ms": holder.expires_in_ms,
         "note": note.note,
         "held_ms": note.held_ms,

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::refusal;
-use super::service::{execute, session};
+use super::service::{execute, find_session};
 use crate::view::{Look, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, parse};
 
@@ -41,7 +41,7 @@ impl Operation for Release {
             Some(session) => Command::ReleaseLevel { lock, token, session },
             None => Command::Release { lock, token: Some(token), owner: None, all: false },
         };
-        self.answer(backend, &execute(backend, command).await?).await
+        self.answer_from_outcome(backend, &execute(backend, command).await?).await
     }
 }
 
@@ -52,34 +52,39 @@ impl Release {
         [SELF_RENEWING_LABELS[0], SELF_RENEWING_LABELS[1], "dsctl lock run --hold-at-least"];
 
     /// Returns the label of the session if it is one of `HELD_BY_DSCTL`.
-    pub async fn dsctl_command(
+    pub async fn fetch_dsctl_session_label(
         backend: &dyn Backend,
         id: SessionId,
     ) -> Result<Option<&'static str>> {
-        let found = session(backend, id).await?;
+        let found = find_session(backend, id).await?;
         Ok(found.and_then(|view| Self::HELD_BY_DSCTL.into_iter().find(|by| *by == view.meta)))
     }
 
     /// Converts the outcome of this request into an answer or an error. The outcome may be a stored
     /// one from an earlier run with the same request id.
-    pub async fn answer(&self, backend: &dyn Backend, outcome: &Outcome) -> Result<LockRelease> {
+    pub async fn answer_from_outcome(
+        &self,
+        backend: &dyn Backend,
+        outcome: &Outcome,
+    ) -> Result<LockRelease> {
         let name = &self.name;
         // A different token means that the outcome belongs to another request with the same id. The
         // exception is a release by session, because converting a grant can change its token.
         if let Outcome::Released { token, remaining } = *outcome
             && self.token.is_none_or(|asked| asked == token || self.session.is_some())
         {
-            return Ok(LockRelease::of(name, token, remaining));
+            return Ok(LockRelease::new(name, token, remaining));
         }
         let outcome = &*refusal::with_current_holders(backend, outcome, name).await;
         let Some(grant) = self.token.and_then(|token| refusal::remaining_holder(outcome, token))
         else {
-            return Err(refusal::of(outcome, name.as_str()).of_request(backend.request_id()));
+            return Err(refusal::error_from_outcome(outcome, name.as_str())
+                .with_request_id(backend.request_id()));
         };
         let mut error = refusal::token_refusal_error(outcome, name, grant.token, self.session);
         if self.session.is_none()
             && grant.count > 1
-            && Self::dsctl_command(backend, grant.session).await?.is_some()
+            && Self::fetch_dsctl_session_label(backend, grant.session).await?.is_some()
         {
             let count = grant.count;
             error.fault.message =
@@ -106,7 +111,7 @@ pub struct LockRelease {
 
 impl LockRelease {
     /// Builds the answer for a released grant.
-    pub fn of(name: &Name, token: Token, remaining: u32) -> Self {
+    pub fn new(name: &Name, token: Token, remaining: u32) -> Self {
         Self { name: name.to_string(), released: true, token: Long(token.0), remaining }
     }
 }
@@ -117,8 +122,8 @@ impl Answer for LockRelease {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns("NAME:name,RELEASED:released,TOKEN:token,LEVELS LEFT:remaining")
+            .with_column_table("NAME:name,RELEASED:released,TOKEN:token,LEVELS LEFT:remaining")
             .style_columns("LEVELS LEFT", Look::IfAny)
-            .named("name")
+            .with_name_field("name")
     }
 }

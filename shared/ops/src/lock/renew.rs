@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::refusal;
-use super::service::execute_as;
+use super::service::execute_with_key;
 use crate::view::View;
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
@@ -51,10 +51,10 @@ impl Operation for Renew {
         // Use a fresh key. With the caller's request id, the cluster could return the stored
         // outcome of an earlier renewal, which says nothing about the current lease. Renewing twice
         // is harmless.
-        let outcome = execute_as(backend, new_key(), command).await?;
+        let outcome = execute_with_key(backend, new_key(), command).await?;
         let Outcome::Renewed { expires_in_ms, session } = outcome else {
             let error = refusal::token_refusal_error(&outcome, &self.name, token, self.session);
-            return Err(error.of_request(backend.request_id()));
+            return Err(error.with_request_id(backend.request_id()));
         };
         let token = Long(token.0);
         let session = Long(session.0);
@@ -80,7 +80,7 @@ impl Answer for LockRenewal {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns("NAME:name,TOKEN:token,SESSION:session,EXPIRES:expires_in_ms")
-            .named("name")
+            .with_column_table("NAME:name,TOKEN:token,SESSION:session,EXPIRES:expires_in_ms")
+            .with_name_field("name")
     }
 }

@@ -8,12 +8,12 @@ use dsync::oneshot_acquire::AcquireRequest;
 use dsync_core::Code;
 use dsync_core::lock::{Grant, HolderDetails};
 
-use super::refusal::id_reused;
+use super::refusal::reused_id_error;
 use crate::{Backend, Result, Served, human};
 
 /// Fails if the request id was already used to acquire the locks with a different owner, note or
 /// maximum hold time.
-pub async fn check(
+pub async fn check_request_id_not_reused(
     backend: &dyn Backend,
     request: &AcquireRequest,
     grants: &[Grant],
@@ -32,7 +32,7 @@ pub async fn check(
         Ok(_) | Err(_) => return Ok(()),
     };
     match holders.iter().find(|one| one.holder.token == grant.token) {
-        Some(held) if !matches_request(held, request) => Err(id_reused(&request.what())),
+        Some(held) if !matches_request(held, request) => Err(reused_id_error(&request.what())),
         Some(_) | None => Ok(()),
     }
 }

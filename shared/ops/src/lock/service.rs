@@ -22,25 +22,25 @@ impl Service for Locks<'_> {
     }
 
     fn refusal(&self, outcome: &Outcome, what: &str) -> Error {
-        refusal::of(outcome, what).of_request(self.0.request_id())
+        refusal::error_from_outcome(outcome, what).with_request_id(self.0.request_id())
     }
 
     async fn not_granted(&self, outcome: &Outcome, request: &AcquireRequest) -> Error {
-        refusal::not_granted(self.0, outcome, request).await
+        refusal::not_granted_error(self.0, outcome, request).await
     }
 
     fn unexpected(&self, served_by: &str) -> Error {
-        Error::unexpected(served_by)
+        Error::unexpected_reply(served_by)
     }
 }
 
 /// Sends a command under the request id of this run.
 pub async fn execute(backend: &dyn Backend, command: Command) -> Result<Outcome> {
-    execute_as(backend, RequestKey::Detached(backend.request_id()), command).await
+    execute_with_key(backend, RequestKey::Detached(backend.request_id()), command).await
 }
 
 /// Sends a command with the given request key.
-pub async fn execute_as(
+pub async fn execute_with_key(
     backend: &dyn Backend,
     key: RequestKey,
     command: Command,
@@ -58,11 +58,11 @@ pub async fn query<T>(
     read: fn(LockReply) -> Option<T>,
 ) -> Result<T> {
     let Served { reply, by } = backend.lock(request).await?;
-    read(reply).ok_or_else(|| Error::unexpected(&by))
+    read(reply).ok_or_else(|| Error::unexpected_reply(&by))
 }
 
 /// Fetches the outcome of a request, or `None` if it has not been decided.
-pub async fn decided(backend: &dyn Backend, key: RequestKey) -> Result<Option<Outcome>> {
+pub async fn fetch_outcome(backend: &dyn Backend, key: RequestKey) -> Result<Option<Outcome>> {
     let reply = backend.lock(LockRequest::Await { key, wait_ms: 0 }).await?.reply;
     let LockReply::Lookup(Lookup::Done(outcome)) = reply else { return Ok(None) };
     Ok(Some(outcome))
@@ -75,7 +75,7 @@ pub async fn find(backend: &dyn Backend, lock: &Name) -> Result<Option<LockView>
 }
 
 /// Fetches a session. Returns `None` if it has ended.
-pub async fn session(backend: &dyn Backend, id: SessionId) -> Result<Option<SessionView>> {
+pub async fn find_session(backend: &dyn Backend, id: SessionId) -> Result<Option<SessionView>> {
     let request = LockRequest::Sessions { after: SessionId(id.0.saturating_sub(1)), limit: 1 };
     let read =
         |reply| if let LockReply::Sessions { items, .. } = reply { Some(items) } else { None };

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::holders::{Holders, NoteFields, fetch_failed_acquire_findings};
 use super::service::find;
 use crate::documents::Document;
-use crate::documents::ids::mode;
+use crate::documents::ids::format_mode;
 use crate::documents::obstacles::Obstacle;
 use crate::view::{Cell, Look, Table, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, human, parse};
@@ -36,7 +36,7 @@ impl Operation for Show {
                 format!("{} is free: nobody holds it or waits for it", self.name),
             )
         })?;
-        Ok(Lock::read(backend, &lock).await)
+        Ok(Lock::fetch_details(backend, &lock).await)
     }
 }
 
@@ -53,11 +53,11 @@ pub(super) struct HolderFields {
 }
 
 impl HolderFields {
-    pub(super) fn of(holder: &Holder) -> Self {
+    pub(super) fn from_holder(holder: &Holder) -> Self {
         Self {
             owner: holder.owner.to_string(),
             session: Long(holder.session.0),
-            mode: mode(holder.mode),
+            mode: format_mode(holder.mode),
             token: Long(holder.token.0),
             expires_in_ms: holder.expires_in_ms,
         }
@@ -113,9 +113,9 @@ pub struct Lock {
 
 impl Lock {
     /// Fetches the notes of the holders and the findings about `lock`, and builds the answer.
-    pub async fn read(backend: &dyn Backend, lock: &LockView) -> Self {
-        let holders = Holders::read(backend, std::slice::from_ref(&lock.name), u32::MAX).await;
-        let mut document = Self::of(lock, &holders);
+    pub async fn fetch_details(backend: &dyn Backend, lock: &LockView) -> Self {
+        let holders = Holders::fetch(backend, std::slice::from_ref(&lock.name), u32::MAX).await;
+        let mut document = Self::from_view(lock, &holders);
         let findings = fetch_failed_acquire_findings(backend, Some(lock.name.clone())).await;
         // The findings only supplement the reply, so an error is ignored.
         for (name, finding) in findings.unwrap_or_default() {
@@ -125,16 +125,16 @@ impl Lock {
     }
 
     /// Builds the answer from a lock and the details of its holders.
-    pub fn of(lock: &LockView, holders: &Holders) -> Self {
+    pub fn from_view(lock: &LockView, holders: &Holders) -> Self {
         let holder = |one: &Holder| LockHolder {
-            fields: HolderFields::of(one),
+            fields: HolderFields::from_holder(one),
             count: one.count,
             note: holders.note(&lock.name, one.token),
         };
         let waiter = |one: &Waiter| LockWaiter {
             owner: one.owner.to_string(),
             session: Long(one.session.0),
-            mode: mode(one.mode),
+            mode: format_mode(one.mode),
             position: one.position,
             waiting_ms: one.waiting_ms,
             upgrade: one.upgrade,
@@ -142,14 +142,17 @@ impl Lock {
         };
         Self {
             name: lock.name.to_string(),
-            mode: lock.mode.map(mode),
+            mode: lock.mode.map(format_mode),
             holders: lock.holders.iter().map(holder).collect(),
             waiters: lock.waiters.iter().map(waiter).collect(),
             delayed_until_ms: lock.delay.as_ref().map(|delay| delay.remaining_ms),
             delay_reason: lock.delay.as_ref().map(|delay| delay.reason.clone()),
             more_holders: lock.more_holders,
             more_waiters: lock.more_waiters,
-            obstacles: Obstacle::from_findings(&lock.name, holders.finding(lock).as_slice()),
+            obstacles: Obstacle::from_findings(
+                &lock.name,
+                holders.blocking_finding(lock).as_slice(),
+            ),
         }
     }
 
@@ -162,13 +165,13 @@ impl Lock {
         let states = states.chain(self.waiters.iter().map(waits));
         let columns = "NAME,STATE,MODE:mode,OWNER:owner,SESSION:session,TOKEN:token,LEVELS:count,\
                        EXPIRES:expires_in_ms,WAITING:waiting_ms,HELD:held_ms,NOTE:note";
-        let rows = document.each("holders").iter().chain(document.each("waiters"));
+        let rows = document.array_field("holders").iter().chain(document.array_field("waiters"));
         let name = Cell::text(&self.name);
-        let mut table = Table::of(rows, columns)
+        let mut table = Table::from_documents(rows, columns)
             .fill("NAME", std::iter::repeat(name.clone()))
             .fill("STATE", states.map(Cell::text));
         if table.rows.is_empty() {
-            table.row([name, Cell::text("free")]);
+            table.push_row([name, Cell::text("free")]);
         }
         table
             .style_columns("WAITING,NOTE", Look::IfAny)
@@ -182,7 +185,7 @@ impl Answer for Lock {
     fn view(&self) -> View {
         let document = self.document();
         let table = self.table(&document);
-        let mut view = View::from(document).table(table).named("name");
+        let mut view = View::from(document).table(table).with_name_field("name");
         let holders = self.more_holders;
         let waiters = self.more_waiters;
         if holders + waiters > 0 {

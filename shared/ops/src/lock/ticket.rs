@@ -45,7 +45,9 @@ impl Answer for LockTicket {
     const KIND: &'static str = "LockTicket";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("SESSION:session,POSITION:position").named("session")
+        View::from(self.document())
+            .with_column_table("SESSION:session,POSITION:position")
+            .with_name_field("session")
     }
 }
 
@@ -70,6 +72,8 @@ impl Answer for LockCancellation {
     const KIND: &'static str = "LockCancellation";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("SESSION:session,CANCELLED:cancelled").named("session")
+        View::from(self.document())
+            .with_column_table("SESSION:session,CANCELLED:cancelled")
+            .with_name_field("session")
     }
 }

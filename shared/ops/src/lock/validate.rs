@@ -28,7 +28,7 @@ pub struct Validate {
 
 impl Validate {
     /// Fetches the holder with this token, or `None` if the token does not hold the lock.
-    pub async fn holder(&self, backend: &dyn Backend) -> Result<Option<Holder>> {
+    pub async fn fetch_holder(&self, backend: &dyn Backend) -> Result<Option<Holder>> {
         let request = LockRequest::Validate { lock: self.name.clone(), token: self.token };
         let read = |reply| if let LockReply::Valid(holder) = reply { Some(holder) } else { None };
         query(backend, request, read).await
@@ -40,7 +40,7 @@ impl Operation for Validate {
     type Answer = LockValidation;
 
     async fn run(self, backend: &dyn Backend) -> Result<LockValidation> {
-        let holder = self.holder(backend).await?.ok_or_else(|| {
+        let holder = self.fetch_holder(backend).await?.ok_or_else(|| {
             Error::new(
                 Code::Conflict,
                 format!("token {} does not hold {}", self.token.0, self.name),
@@ -48,7 +48,7 @@ impl Operation for Validate {
             .hint("`dsctl lock show NAME` shows the current holders")
             .http_hint("GET /v1/lock/show/NAME shows the current holders")
         })?;
-        Ok(LockValidation::of(&self.name, &holder))
+        Ok(LockValidation::from_holder(&self.name, &holder))
     }
 }
 
@@ -65,8 +65,8 @@ pub struct LockValidation {
 
 impl LockValidation {
     /// Builds the answer for a token that still holds its lock.
-    pub fn of(name: &Name, holder: &Holder) -> Self {
-        Self { name: name.to_string(), valid: true, holder: HolderFields::of(holder) }
+    pub fn from_holder(name: &Name, holder: &Holder) -> Self {
+        Self { name: name.to_string(), valid: true, holder: HolderFields::from_holder(holder) }
     }
 }
 
@@ -75,9 +75,9 @@ impl Answer for LockValidation {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns(
+            .with_column_table(
                 "NAME:name,VALID:valid,OWNER:owner,MODE:mode,TOKEN:token,EXPIRES:expires_in_ms",
             )
-            .named("name")
+            .with_name_field("name")
     }
 }

@@ -13,7 +13,7 @@ use crate::node::UnreachableNode;
 use crate::parameters::word_parameters;
 use crate::{Backend, Error, Operation, Parameters, Result, Route, parse};
 
-/// Default number of lines.
+/// Number of log lines to show if the caller sets no limit.
 const LINES: usize = 100;
 /// Maximum number of nodes that an HTTP request may name. Each node adds a page of log lines.
 const NAMED_MAX: usize = 64;
@@ -49,8 +49,8 @@ impl Operation for Logs {
 
     async fn run(self, backend: &dyn Backend) -> Result<LogLineList> {
         let Latest { lines, sources, unreachable } =
-            self.tail.latest(self.filter(), backend).await?;
-        Ok(LogLineList { items: lines, unreachable, width: source::width(&sources) })
+            self.tail.fetch_latest(self.filter(), backend).await?;
+        Ok(LogLineList { items: lines, unreachable, width: source::max_label_width(&sources) })
     }
 }
 
@@ -73,8 +73,8 @@ impl Operation for Events {
 
     async fn run(self, backend: &dyn Backend) -> Result<NodeEventList> {
         let Latest { lines, sources, unreachable } =
-            self.tail.latest(Self::FILTER, backend).await?;
-        Ok(NodeEventList { items: lines, unreachable, width: source::width(&sources) })
+            self.tail.fetch_latest(Self::FILTER, backend).await?;
+        Ok(NodeEventList { items: lines, unreachable, width: source::max_label_width(&sources) })
     }
 }
 
@@ -90,7 +90,7 @@ pub struct Tail {
     #[param(skip)]
     pub follow: bool,
     /// Only lines that are not older than this
-    #[arg(long, value_name = "DURATION", value_parser = parse::positive, allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::positive_duration, allow_hyphen_values = true)]
     since: Option<Duration>,
     /// Maximum number of lines, over all nodes [default: 100; with --since: all]
     #[arg(short = 'n', long, value_name = "LINES", allow_negative_numbers = true)]
@@ -128,12 +128,14 @@ pub struct Latest {
 impl Tail {
     /// Fetches the most recent log lines of the nodes. Unreachable nodes cause an error only if no
     /// node answers.
-    pub async fn latest(&self, filter: LogFilter, backend: &dyn Backend) -> Result<Latest> {
+    pub async fn fetch_latest(&self, filter: LogFilter, backend: &dyn Backend) -> Result<Latest> {
         if backend.is_paged() && self.nodes.len() > NAMED_MAX {
             return Err(Error::usage(format!("a request cannot name more than {NAMED_MAX} nodes")));
         }
         let mut sources = source::all(&self.nodes, backend).await?;
-        let asked = join_all(sources.iter_mut().map(|one| self.read(one, filter, backend))).await;
+        let asked =
+            join_all(sources.iter_mut().map(|one| self.fetch_node_lines(one, filter, backend)))
+                .await;
         let mut lines = Vec::new();
         let mut failures = Vec::new();
         for (source, answer) in sources.iter_mut().zip(asked) {
@@ -158,15 +160,15 @@ impl Tail {
         Ok(Latest { lines: last_lines(lines, line_limit(self)), sources, unreachable })
     }
 
-    async fn read(
+    async fn fetch_node_lines(
         &self,
         source: &mut Source,
         filter: LogFilter,
         backend: &dyn Backend,
     ) -> std::result::Result<Vec<Logged>, Fault> {
         match self.since {
-            Some(age) => source.lines_of_last(age, filter, backend).await,
-            None => source.lines(filter, Duration::ZERO, backend).await,
+            Some(age) => source.fetch_recent_lines(age, filter, backend).await,
+            None => source.fetch_new_lines(filter, Duration::ZERO, backend).await,
         }
     }
 }
@@ -180,13 +182,13 @@ fn line_limit(args: &Tail) -> usize {
 /// Sorts the lines by time and returns the last `most` of them. Lines with the same time keep their
 /// order.
 fn last_lines(mut lines: Vec<Logged>, most: usize) -> Vec<Logged> {
-    in_order(&mut lines);
+    sort_by_time(&mut lines);
     let left_out = lines.len().saturating_sub(most);
     lines.split_off(left_out)
 }
 
 /// Sorts log lines by time. Lines with the same time keep their order.
-pub fn in_order(lines: &mut [Logged]) {
+pub fn sort_by_time(lines: &mut [Logged]) {
     lines.sort_by_key(|one| one.line.at_ms);
 }
 

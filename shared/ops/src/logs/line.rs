@@ -1,4 +1,4 @@
-//! Log lines and events as documents.
+//! Formats log lines and events as JSON documents and as table rows.
 
 use dsync::api::LogLine;
 use schemars::JsonSchema;
@@ -62,7 +62,7 @@ impl Logged {
         let fields = line.fields.iter().map(|(name, value)| (name.clone(), value.as_str().into()));
         LogEntry {
             node: &self.node,
-            at: human::utc(line.at_ms),
+            at: human::format_utc(line.at_ms),
             at_ms: line.at_ms,
             seq: Long(line.seq),
             level: line.level.as_str(),
@@ -202,7 +202,7 @@ fn line_cells(kind: Kind, one: &Logged, width: usize) -> Vec<Cell> {
     let text =
         fields.fold(line.message.clone(), |text, (name, value)| format!("{text} {name}={value}"));
     vec![
-        Cell::text(human::utc(line.at_ms)),
+        Cell::text(human::format_utc(line.at_ms)),
         Cell::Padded(one.node.clone(), width),
         what,
         Cell::Text(text),

@@ -4,5 +4,5 @@ mod latest;
 mod line;
 pub mod source;
 
-pub use latest::{Events, Latest, Logs, Tail, in_order};
+pub use latest::{Events, Latest, Logs, Tail, sort_by_time};
 pub use line::{Kind, LogLineList, Logged, NodeEventList};

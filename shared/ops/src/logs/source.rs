@@ -6,7 +6,7 @@ use dsync::api::{AdminReply, AdminRequest, LOGS_MAX, LogLevel, LogPage};
 use dsync_core::Fault;
 
 use super::{Kind, Logged};
-use crate::cluster::survey::processes;
+use crate::cluster::survey::fetch_process_infos;
 use crate::doctor::observations::clock_offset_ms;
 use crate::node::{NodeRef, NodeRoute};
 use crate::{Backend, Error, Result, Served, human};
@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// request.
 const CLOCK_TIMEOUT: Duration = Duration::from_millis(1_300);
 
-/// The user is told if a node's clock differs from the local one by more than this.
+/// Maximum difference between a node's clock and the local clock before the user is warned.
 const SKEW_MS: u64 = 1_000;
 
 /// Selects which log lines to fetch.
@@ -26,7 +26,7 @@ const SKEW_MS: u64 = 1_000;
 pub struct LogFilter {
     /// Minimum level.
     pub level: LogLevel,
-    /// All lines, or only events.
+    /// Whether to fetch all lines, or only those that report an event.
     pub kind: Kind,
 }
 
@@ -78,11 +78,11 @@ impl LogPosition {
 /// named.
 pub async fn all(named: &[String], backend: &dyn Backend) -> Result<Vec<Source>> {
     if named.is_empty() {
-        let said = processes(backend).await?.into_iter();
+        let said = fetch_process_infos(backend).await?.into_iter();
         let sources = said.map(|one| Source {
             // A node that has just failed to identify itself is not asked again immediately.
             refusal: one.answer.err(),
-            ..Source::of(&one.known, backend)
+            ..Source::from_node(&one.known, backend)
         });
         return Ok(sources.collect());
     }
@@ -90,7 +90,7 @@ pub async fn all(named: &[String], backend: &dyn Backend) -> Result<Vec<Source>>
 }
 
 /// Returns the length of the longest node label, in characters.
-pub fn width(sources: &[Source]) -> usize {
+pub fn max_label_width(sources: &[Source]) -> usize {
     sources.iter().map(|one| one.label.chars().count()).max().unwrap_or_default()
 }
 
@@ -101,7 +101,7 @@ impl Source {
     }
 
     /// Creates a log source for a known node.
-    pub fn of(known: &NodeRef, backend: &dyn Backend) -> Self {
+    pub fn from_node(known: &NodeRef, backend: &dyn Backend) -> Self {
         let address = known.address.clone();
         Self { address, ..Self::new(known.label().to_owned(), backend.route_to(known)) }
     }
@@ -112,7 +112,7 @@ impl Source {
     }
 
     /// Returns whether the node answered when it was looked up.
-    pub const fn answered(&self) -> bool {
+    pub const fn was_reachable(&self) -> bool {
         self.refusal.is_none()
     }
 
@@ -125,7 +125,7 @@ impl Source {
     ///
     /// # Cancel safety
     /// Cancel safe: lines that were not returned are returned by the next call.
-    pub async fn lines(
+    pub async fn fetch_new_lines(
         &mut self,
         filter: LogFilter,
         wait: Duration,
@@ -156,13 +156,13 @@ impl Source {
     /// Fetches the lines logged since the last request that are not older than `age`. Age is
     /// measured on the node's clock, because the timestamps come from that clock even if it is
     /// wrong.
-    pub async fn lines_of_last(
+    pub async fn fetch_recent_lines(
         &mut self,
         age: Duration,
         filter: LogFilter,
         backend: &dyn Backend,
     ) -> std::result::Result<Vec<Logged>, Fault> {
-        let mut lines = self.lines(filter, Duration::ZERO, backend).await?;
+        let mut lines = self.fetch_new_lines(filter, Duration::ZERO, backend).await?;
         let ahead_ms = self.clock_ahead_ms(backend).await;
         let off = ahead_ms.unsigned_abs();
         if off > SKEW_MS {
@@ -205,7 +205,7 @@ impl Source {
         let Served { reply, by } = served.map_err(Error::into_fault)?;
         self.label = by;
         let AdminReply::Logs(page) = reply else {
-            return Err(Error::unexpected(&self.label).into_fault());
+            return Err(Error::unexpected_reply(&self.label).into_fault());
         };
         Ok(page)
     }

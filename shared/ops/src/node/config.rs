@@ -22,7 +22,7 @@ impl Operation for Config {
     type Answer = NodeConfig;
 
     async fn run(self, backend: &dyn Backend) -> Result<NodeConfig> {
-        Ok(NodeConfig::of(&self.node.info(backend).await?))
+        Ok(NodeConfig::from_info(&self.node.fetch_info(backend).await?))
     }
 }
 
@@ -44,7 +44,7 @@ pub(super) struct NodeSetting {
 }
 
 impl NodeSetting {
-    pub(super) fn of(setting: &Setting) -> Self {
+    pub(super) fn from_setting(setting: &Setting) -> Self {
         let Setting { key, value, source } = setting.clone();
         Self { key, value, source }
     }
@@ -52,8 +52,8 @@ impl NodeSetting {
 
 impl NodeConfig {
     /// Builds the answer from the settings that a node reported.
-    pub fn of(info: &NodeInfo) -> Self {
-        Self { items: info.settings.iter().map(NodeSetting::of).collect() }
+    pub fn from_info(info: &NodeInfo) -> Self {
+        Self { items: info.settings.iter().map(NodeSetting::from_setting).collect() }
     }
 }
 
@@ -62,6 +62,8 @@ impl Answer for NodeConfig {
     const ITEM_KIND: Option<&'static str> = Some("NodeSetting");
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("KEY:key,VALUE:value,SOURCE:source").named("key")
+        View::from(self.document())
+            .with_column_table("KEY:key,VALUE:value,SOURCE:source")
+            .with_name_field("key")
     }
 }

@@ -25,7 +25,7 @@ pub struct WhichNode {
 
 impl WhichNode {
     /// Fetches the `NodeInfo` of the selected node.
-    pub async fn info(&self, backend: &dyn Backend) -> Result<NodeInfo> {
+    pub async fn fetch_info(&self, backend: &dyn Backend) -> Result<NodeInfo> {
         let route = match self.addr.as_ref().or(self.node.as_ref()) {
             Some(node) => backend.route_to_named(node)?,
             None => NodeRoute::default(),
@@ -33,7 +33,11 @@ impl WhichNode {
         let ask = async |role| {
             let route = route.clone().with_role(role);
             let Served { reply, by } = backend.admin_at(&route, AdminRequest::NodeInfo).await?;
-            if let AdminReply::Node(info) = reply { Ok(*info) } else { Err(Error::unexpected(&by)) }
+            if let AdminReply::Node(info) = reply {
+                Ok(*info)
+            } else {
+                Err(Error::unexpected_reply(&by))
+            }
         };
         let mut info = ask(None).await?;
         // A forwarded request reports on only one role, so query each role and merge the replies.
@@ -60,9 +64,9 @@ impl Operation for Info {
     type Answer = NodeDetails;
 
     async fn run(self, backend: &dyn Backend) -> Result<NodeDetails> {
-        let info = self.node.info(backend).await?;
+        let info = self.node.fetch_info(backend).await?;
         let role = if info.has_all_roles() { ALL_ROLES } else { info.role.as_str() };
-        Ok(NodeDetails { role, ..NodeDetails::of(&info) })
+        Ok(NodeDetails { role, ..NodeDetails::from_info(&info) })
     }
 }
 
@@ -115,7 +119,7 @@ struct NodePeer {
 
 impl NodeDetails {
     /// Builds the answer from the information that a node reported.
-    pub fn of(info: &NodeInfo) -> Self {
+    pub fn from_info(info: &NodeInfo) -> Self {
         let peer = |peer: &PeerView| NodePeer {
             node: peer.node.clone(),
             address: peer.address.clone(),
@@ -137,7 +141,7 @@ impl NodeDetails {
             problems: info.problems.clone(),
             warnings: info.warnings.clone(),
             peers: info.peers.iter().map(peer).collect(),
-            settings: info.settings.iter().map(NodeSetting::of).collect(),
+            settings: info.settings.iter().map(NodeSetting::from_setting).collect(),
         }
     }
 }
@@ -150,9 +154,9 @@ impl Answer for NodeDetails {
         let columns = "node:node,role:role,state:state,address:address,listens on:listen,version:version,\
                    cluster:cluster,incarnation:incarnation,uptime:uptime_ms,connections:connections,pid:pid";
         let peers = "PEER:node,ADDRESS:address,LAST HELLO:last_hello_age_ms,LAST ERROR:last_error";
-        let peers = Table::of(document.each("peers"), peers);
-        let fields = Table::of(document.records(), columns);
-        let mut view = View::from(document).upright(fields).named("node");
+        let peers = Table::from_documents(document.array_field("peers"), peers);
+        let fields = Table::from_documents(document.records(), columns);
+        let mut view = View::from(document).with_vertical_table(fields).with_name_field("node");
         if !self.peers.is_empty() {
             view = view.note("").table(peers);
         }

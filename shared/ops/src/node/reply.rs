@@ -54,7 +54,7 @@ impl NodeRef {
 
     /// Returns whether both refer to the same node, as far as is known. Roles are compared too,
     /// because nodes of different roles may have the same name by mistake.
-    pub fn same(&self, other: &Self) -> bool {
+    pub fn is_same_node(&self, other: &Self) -> bool {
         let is_role = self.role.is_none() || other.role.is_none() || self.role == other.role;
         match (&self.node, &other.node) {
             (Some(a), Some(b)) => a == b && is_role,

@@ -1,4 +1,4 @@
-//! How a request reaches one node.
+//! Describes how a request reaches one node: directly, or forwarded by another node.
 
 use dsync::Client;
 use dsync::api::request_target;
@@ -7,9 +7,9 @@ use dsync_core::node::Role;
 /// The route to one node. The default leads to whichever node the backend asks first.
 #[derive(Debug, Clone, Default)]
 pub struct NodeRoute {
-    /// A connection to the node itself; `None`: the request goes through any node.
+    /// A direct connection to the node, or `None` if any node may forward the request.
     pub direct: Option<Client>,
-    /// The node that must answer; `None`: the first that gets the request.
+    /// The node that must answer, or `None` for whichever node receives the request.
     pub target: Option<String>,
     /// The role that should handle the request, if the node has all roles.
     pub role: Option<Role>,

@@ -22,7 +22,7 @@ impl Operation for Version {
     type Answer = NodeVersion;
 
     async fn run(self, backend: &dyn Backend) -> Result<NodeVersion> {
-        Ok(NodeVersion::of(&self.node.info(backend).await?))
+        Ok(NodeVersion::from_info(&self.node.fetch_info(backend).await?))
     }
 }
 
@@ -37,7 +37,7 @@ pub struct NodeVersion {
 
 impl NodeVersion {
     /// Builds the answer from the information that a node reported.
-    pub fn of(info: &NodeInfo) -> Self {
+    pub fn from_info(info: &NodeInfo) -> Self {
         Self { node: info.node.clone(), version: info.version.clone() }
     }
 }
@@ -46,6 +46,8 @@ impl Answer for NodeVersion {
     const KIND: &'static str = "NodeVersion";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("NODE:node,VERSION:version").named("version")
+        View::from(self.document())
+            .with_column_table("NODE:node,VERSION:version")
+            .with_name_field("version")
     }
 }

@@ -6,7 +6,7 @@ use std::hash::{Hash as _, Hasher};
 
 use dsync_core::Code;
 use dsync_core::protocol::error::Cause;
-use dsync_core::text::utf8;
+use dsync_core::text::convert_to_utf8;
 use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
@@ -23,7 +23,7 @@ const FIELD: &str = "field";
 #[derive(Debug, Default)]
 pub struct Given {
     values: BTreeMap<&'static str, Value>,
-    /// The name in the path.
+    /// The resource name from the URL path, such as that of a lock or a queue.
     name: Value,
     body: Vec<u8>,
 }
@@ -34,7 +34,7 @@ impl Given {
     ///
     /// An unknown parameter is an error. Otherwise a typo such as `tll=30s` would silently acquire
     /// a lock with the wrong lease.
-    pub fn of_request(specs: &[Spec], name: String, query: &str, body: &[u8]) -> Result<Self> {
+    pub fn from_request(specs: &[Spec], name: String, query: &str, body: &[u8]) -> Result<Self> {
         // Reject invalid UTF-8, because lossy decoding would map different Latin-1 names to the
         // same name.
         if percent_decode_str(query).decode_utf8().is_err() {
@@ -52,8 +52,8 @@ impl Given {
         if specs.iter().any(|spec| spec.location == Location::Body) {
             given.body = body.to_vec();
         } else {
-            let body = utf8(body);
-            given.add_raw(specs, parse_body_object(&body)?)?;
+            let body = convert_to_utf8(body);
+            given.add_raw_fields(specs, parse_body_object(&body)?)?;
         }
         Ok(given)
     }
@@ -61,7 +61,7 @@ impl Given {
     /// Collects the parameters of one object in a list of objects.
     pub(super) fn from_object(specs: &[Spec], fields: Map<String, Value>) -> Result<Self> {
         let mut given = Self::default();
-        given.add_all(specs, fields)?;
+        given.add_fields(specs, fields)?;
         Ok(given)
     }
 
@@ -72,7 +72,7 @@ impl Given {
         let added = if fields.has(FIELD) {
             Err(unknown_parameter_error(FIELD, specs))
         } else {
-            given.add_raw(specs, fields)
+            given.add_raw_fields(specs, fields)
         };
         added.map(|()| given).map_err(|mut error| {
             // Drop the cause: the unknown name is an object field, not a route parameter.
@@ -131,11 +131,11 @@ impl Given {
         self.text(FIELD)
     }
 
-    fn add_all(&mut self, specs: &[Spec], fields: Map<String, Value>) -> Result<()> {
+    fn add_fields(&mut self, specs: &[Spec], fields: Map<String, Value>) -> Result<()> {
         fields.into_iter().try_for_each(|(name, value)| self.add(specs, &name, value, false))
     }
 
-    fn add_raw(&mut self, specs: &[Spec], fields: RawObject<'_>) -> Result<()> {
+    fn add_raw_fields(&mut self, specs: &[Spec], fields: RawObject<'_>) -> Result<()> {
         fields.0.into_iter().try_for_each(|(name, json)| {
             let value = decode_json_value(specs, &name, json.get())
                 .map_err(|want| Error::usage(format!("{name} is not {want}")))?;

@@ -76,14 +76,15 @@ pub trait Parameter: Sized {
     }
 }
 
-/// How a parameter is written.
+/// The syntax in which a parameter is written in an HTTP request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// One string, number or flag.
+    /// The parameter is a single string, number or flag.
     Scalar,
-    /// A string such as `1m30s`, or a number of milliseconds under the name with `_ms`.
+    /// The parameter is a string such as `1m30s`, or a number of milliseconds if `_ms` is appended
+    /// to its name.
     Duration,
-    /// A list; in a query, the name is repeated.
+    /// The parameter is a list. A query string repeats its name for each item.
     List,
     /// Name-value pairs: `header.lang=en`, `header=lang=en`, or an object.
     Pairs,
@@ -94,11 +95,11 @@ pub enum Shape {
 /// The part of a request that contains a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Location {
-    /// In the query, or in a JSON object as the body.
+    /// The parameter is in the query string, or is a field of the JSON request body.
     Query,
-    /// At the end of the path.
+    /// The parameter is the last part of the URL path.
     Path,
-    /// The whole request body.
+    /// The parameter is the whole request body.
     Body,
 }
 
@@ -146,13 +147,13 @@ impl Spec {
         }
     }
 
-    /// Sets the default.
+    /// Sets the value that is used if a request omits the parameter.
     #[must_use]
     pub fn with_default(self, default: String) -> Self {
         Self { default: Some(default.into()), is_required: false, ..self }
     }
 
-    /// Sets the range that the schema states.
+    /// Sets the range of valid values that the parameter's JSON schema declares.
     #[must_use]
     pub fn with_range(self, range: RangeInclusive<i64>) -> Self {
         Self { range: Some(range), ..self }
@@ -172,7 +173,7 @@ impl Spec {
             fields.insert("maximum".to_owned(), json!(range.end()));
         }
         if self.is_required && matches!(self.shape, Shape::List | Shape::Objects) {
-            return crate::documents::joined(schema, json!({"minItems": 1}));
+            return crate::documents::merge_objects(schema, json!({"minItems": 1}));
         }
         schema
     }
@@ -205,7 +206,7 @@ pub fn object_schema(specs: &[Spec]) -> Value {
             Shape::Scalar | Shape::Duration | Shape::List | Shape::Objects => spec.schema(),
         };
         let about = json!({"description": spec.description()});
-        (spec.name.to_owned(), crate::documents::joined(schema, about))
+        (spec.name.to_owned(), crate::documents::merge_objects(schema, about))
     };
     let properties: Map<_, _> = own().map(property).collect();
     let required: Vec<_> = own().filter(|spec| spec.is_required).map(|spec| spec.name).collect();

@@ -1,4 +1,4 @@
-//! JSON that is kept as it is written: parsing it would round numbers and change spacing.
+//! Keeps JSON values as unparsed text, because parsing would round numbers and change spacing.
 
 use std::fmt;
 

@@ -43,7 +43,7 @@ struct Job {
 }
 
 fn parse_request(query: &str, body: &str) -> Result<Verb> {
-    Verb::read(&Given::of_request(Verb::specs(), "a/b".to_owned(), query, body.as_bytes())?)
+    Verb::read(&Given::from_request(Verb::specs(), "a/b".to_owned(), query, body.as_bytes())?)
 }
 
 #[test]

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::limits::VALUES_MAX;
 use super::{Given, Parameter, Parameters, Shape, object_schema};
-use crate::documents::joined;
+use crate::documents::merge_objects;
 use crate::{Error, Result, human, parse};
 
 /// The longest duration, in milliseconds. Most parameters have a lower limit, which the core checks.
@@ -134,7 +134,11 @@ pub struct Base64(pub Vec<u8>);
 impl Base64 {
     /// Returns the bytes of a parameter that is given either as text in `name`, or encoded in
     /// `name_base64`.
-    pub fn or_text(encoded: Option<Self>, text: Option<String>, name: &str) -> Result<Vec<u8>> {
+    pub fn decode_or_use_text(
+        encoded: Option<Self>,
+        text: Option<String>,
+        name: &str,
+    ) -> Result<Vec<u8>> {
         match (text, encoded) {
             (Some(text), None) => Ok(text.into_bytes()),
             (None, Some(Self(bytes))) => Ok(bytes),
@@ -143,7 +147,7 @@ impl Base64 {
     }
 }
 
-/// The body of a request.
+/// A byte vector parameter receives the raw body of a request.
 impl Parameter for Vec<u8> {
     fn schema() -> Value {
         json!({"type": "string", "format": "binary"})
@@ -246,7 +250,7 @@ impl<T: Parameter> Parameter for Vec<T> {
     }
 }
 
-/// A header: its name and its value.
+/// A pair of strings is parsed as the name and the value of a header.
 impl Parameter for (String, String) {
     const SHAPE: Shape = Shape::Pairs;
 
@@ -270,7 +274,7 @@ impl<T: Parameters> Parameter for Object<T> {
     const SHAPE: Shape = Shape::Objects;
 
     fn schema() -> Value {
-        joined(json!({"description": T::ABOUT}), object_schema(T::specs()))
+        merge_objects(json!({"description": T::ABOUT}), object_schema(T::specs()))
     }
 
     fn parse(name: &str, value: &Value) -> Result<Self> {

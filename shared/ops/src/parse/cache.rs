@@ -44,7 +44,7 @@ pub fn version(text: &str) -> Result<Version, String> {
 }
 
 /// Parses the signed 64-bit increment of `incr`.
-pub fn signed(text: &str) -> Result<i64, String> {
+pub fn signed_integer(text: &str) -> Result<i64, String> {
     text.parse().map_err(|_| format!("{text:?} is not a 64-bit integer; write 1 or -3"))
 }
 
@@ -68,8 +68,8 @@ mod tests {
         }
         assert_eq!(version("18446744073709551615"), Ok(Version(u64::MAX)));
         assert!(version("x").is_err() && version("-1").is_err() && version("").is_err());
-        assert_eq!(signed("-9223372036854775808"), Ok(i64::MIN));
-        assert!(signed("1.5").is_err() && signed("9223372036854775808").is_err());
+        assert_eq!(signed_integer("-9223372036854775808"), Ok(i64::MIN));
+        assert!(signed_integer("1.5").is_err() && signed_integer("9223372036854775808").is_err());
         let (key, value) = key_value("a=b=c").unwrap();
         assert_eq!((key.as_str(), value.as_str()), ("a", "b=c"));
         assert_eq!(key_value("a=").unwrap().1, "");

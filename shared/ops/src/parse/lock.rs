@@ -3,7 +3,7 @@
 use dsync_core::lock::{SessionId, Token};
 use dsync_core::protocol::name::Name;
 
-use super::no_flag;
+use super::reject_flag_like_value;
 
 /// Parses a fencing token, which is a positive integer.
 pub fn token(text: &str) -> Result<Token, String> {
@@ -21,6 +21,6 @@ pub fn session(text: &str) -> Result<SessionId, String> {
 
 /// Parses a reason, which is a single line of at most 255 bytes.
 pub fn reason(text: &str) -> Result<Name, String> {
-    no_flag(text)?;
+    reject_flag_like_value(text)?;
     Name::parse("reason", text.trim()).map_err(|fault| fault.message)
 }

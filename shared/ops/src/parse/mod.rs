@@ -11,12 +11,12 @@ use std::time::Duration;
 use dsync_core::lock::Mode;
 use dsync_core::protocol::name::Name;
 
-pub use cache::{Version, key, key_value, signed, ttl_of_key, version};
+pub use cache::{Version, key, key_value, signed_integer, ttl_of_key, version};
 pub use dsync::client::{endpoint, endpoints};
 pub use lock::{reason, session, token};
 pub use queue::{
-    Priority, Time, delay, error_text, header, job_id, lease, long_delay, no_flag, priority,
-    receipt, some, time, ttl_of_job, whole,
+    Priority, Time, delay, error_text, header, job_id, lease, long_delay, non_negative_integer,
+    positive_integer, priority, receipt, reject_flag_like_value, time, ttl_of_job,
 };
 pub use rate::{RateLimit, rate};
 
@@ -66,7 +66,7 @@ fn unbounded_duration(text: &str) -> Result<Duration, String> {
 const ZERO: &str = "must be more than 0";
 
 /// Parses a duration that must be greater than 0.
-pub fn positive(text: &str) -> Result<Duration, String> {
+pub fn positive_duration(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err(ZERO.to_owned()),
         some => Ok(some),
@@ -76,7 +76,7 @@ pub fn positive(text: &str) -> Result<Duration, String> {
 /// Parses a lease, which must be greater than 0 and at most 24 h. The lock service enforces its own
 /// minimum.
 pub fn ttl(text: &str) -> Result<Duration, String> {
-    match positive(text)? {
+    match positive_duration(text)? {
         long if long > Duration::from_millis(dsync_core::lock::DAY_MS) => {
             Err(format!("{text:?} is longer than 24h, the longest lease"))
         }
@@ -165,7 +165,7 @@ mod tests {
             assert!(duration(bad).is_err(), "{bad}");
         }
         assert!(duration("400d").is_err());
-        assert!(positive("0").is_err());
+        assert!(positive_duration("0").is_err());
         assert!(ttl("25h").is_err() && ttl("24h").is_ok() && wait("25h").is_err());
     }
 

@@ -62,12 +62,12 @@ pub fn receipt(text: &str) -> Result<Receipt, String> {
 }
 
 /// Parses a non-negative integer.
-pub fn whole(text: &str) -> Result<u64, String> {
+pub fn non_negative_integer(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("{text:?} is not a whole number of 0 or more"))
 }
 
 /// Parses a positive integer.
-pub fn some(text: &str) -> Result<u64, String> {
+pub fn positive_integer(text: &str) -> Result<u64, String> {
     match text.parse() {
         Ok(number @ 1..) => Ok(number),
         _ => Err(format!("{text:?} is not a whole number of 1 or more")),
@@ -86,7 +86,7 @@ pub fn header(text: &str) -> Result<(String, String), String> {
 
 /// Parses an error message or a reason, of at most 8 KiB.
 pub fn error_text(text: &str) -> Result<String, String> {
-    no_flag(text)?;
+    reject_flag_like_value(text)?;
     if text.len() > TEXT_MAX {
         return Err(format!("the text has {} bytes, the limit is {TEXT_MAX}", text.len()));
     }
@@ -95,7 +95,7 @@ pub fn error_text(text: &str) -> Result<String, String> {
 
 /// Refuses a value that looks like a flag, because the real value is probably missing: `--reason
 /// $WHY --yes`.
-pub fn no_flag(text: &str) -> Result<(), String> {
+pub fn reject_flag_like_value(text: &str) -> Result<(), String> {
     let name = text.trim_start_matches('-');
     let flag = name.len() < text.len()
         && name.starts_with(|c: char| c.is_ascii_alphabetic())

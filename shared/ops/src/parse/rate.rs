@@ -24,7 +24,7 @@ impl RateLimit {
     }
 
     /// Returns the exact rate if it is not a whole number of jobs per second.
-    pub fn fraction(self) -> Option<Rate> {
+    pub fn fractional_rate(self) -> Option<Rate> {
         self.0.filter(|rate| !(u64::from(rate.jobs) * 1_000).is_multiple_of(rate.per_ms))
     }
 }
@@ -89,7 +89,7 @@ mod tests {
         ] {
             let limit = rate(text).unwrap();
             assert_eq!((limit.to_string().as_str(), limit.per_second()), (shown, per_second));
-            assert_eq!((limit.fraction().is_some(), rate(shown)), (is_fraction, Ok(limit)));
+            assert_eq!((limit.fractional_rate().is_some(), rate(shown)), (is_fraction, Ok(limit)));
         }
         for bad in
             ["", "-1", "x", "1/", "/s", "1/0s", "1/31d", "1000001", "2000/ms", "1.2.3", "1e3"]

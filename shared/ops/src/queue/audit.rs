@@ -31,7 +31,7 @@ impl Operation for Audit {
         let read =
             |result| if let QueryResult::Audit(findings) = result { Some(findings) } else { None };
         let reply = query(backend, Query::Audit { queue: self.queue.clone() }, read).await?;
-        Ok(QueueAudit::of(&self.queue, reply.found))
+        Ok(QueueAudit::from_findings(&self.queue, reply.found))
     }
 }
 
@@ -48,7 +48,7 @@ pub struct QueueAudit {
 
 impl QueueAudit {
     /// Builds the answer from the inconsistencies that the audit found.
-    pub fn of(queue: &Name, findings: Vec<String>) -> Self {
+    pub fn from_findings(queue: &Name, findings: Vec<String>) -> Self {
         let verdict = if findings.is_empty() { "healthy" } else { "failed" };
         Self { queue: queue.to_string(), verdict, findings }
     }
@@ -61,7 +61,7 @@ impl Answer for QueueAudit {
         let severity = if self.findings.is_empty() { Severity::Good } else { Severity::Bad };
         let count = u64::try_from(self.findings.len()).unwrap_or(u64::MAX);
         let document = self.document();
-        let table = Table::of(document.records(), "QUEUE:queue,VERDICT,FINDINGS")
+        let table = Table::from_documents(document.records(), "QUEUE:queue,VERDICT,FINDINGS")
             .fill("VERDICT", [Cell::State(self.verdict.to_owned(), severity)])
             .fill("FINDINGS", [Cell::Number(count)]);
         let view = View::from(document).table(table).names(self.findings.iter().cloned());

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::job::backoff_from;
-use super::service::{details, update_settings};
+use super::service::{fetch_details, update_settings};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
 use crate::view::{Table, View};
@@ -119,21 +119,22 @@ impl NewDefaults {
         unset: &[DefaultArg],
         creates: bool,
     ) -> Result<QueueDefaults> {
-        let found = details(backend, &self.queue).await?;
+        let found = fetch_details(backend, &self.queue).await?;
         let now = found.as_ref().and_then(|found| found.settings);
         let change = self.to_settings_change(unset, creates)?;
         let mut settings = now.unwrap_or_default();
         let changes = change.settings(now) != now;
         if changes {
             update_settings(backend, &self.queue, change, (&Limits::default(), now)).await?;
-            let found = details(backend, &self.queue).await.map_err(Error::done)?;
+            let found =
+                fetch_details(backend, &self.queue).await.map_err(Error::with_effect_done)?;
             settings = found.and_then(|found| found.settings).unwrap_or_default();
         }
         let created = changes && found.is_none();
         Ok(QueueDefaults {
             queue: self.queue.into(),
             created,
-            defaults: DefaultFields::of(&settings),
+            defaults: DefaultFields::from_settings(&settings),
         })
     }
 }
@@ -152,7 +153,7 @@ pub(super) struct DefaultFields {
 }
 
 impl DefaultFields {
-    pub(super) fn of(settings: &Settings) -> Self {
+    pub(super) fn from_settings(settings: &Settings) -> Self {
         let Settings { lease_ms, max_attempts, backoff, retention_ms, .. } = *settings;
         Self { lease_ms, max_attempts, backoff_ms: backoff.map(|all| all.base_ms), retention_ms }
     }
@@ -162,7 +163,7 @@ impl DefaultFields {
 pub(super) fn default_table(document: &Document) -> Table {
     let columns = "lease:defaults.lease_ms,max attempts:defaults.max_attempts,\
                    backoff:defaults.backoff_ms,retention:defaults.retention_ms";
-    Table::of(document.records(), columns)
+    Table::from_documents(document.records(), columns)
 }
 
 /// The defaults that a queue has now.
@@ -181,7 +182,8 @@ impl Answer for QueueDefaults {
     fn view(&self) -> View {
         let document = self.document();
         let columns = if self.created { "queue:queue,created:created" } else { "queue:queue" };
-        let fields = Table::of(document.records(), columns).beside(default_table(&document));
-        View::from(document).upright(fields).named("queue")
+        let fields = Table::from_documents(document.records(), columns)
+            .with_columns_from(default_table(&document));
+        View::from(document).with_vertical_table(fields).with_name_field("queue")
     }
 }

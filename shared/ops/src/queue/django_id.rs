@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::jobs::send_lookup;
 use super::kind::DJANGO_PAYLOAD_PREFIX;
-use super::service::if_supported;
+use super::service::none_if_unsupported;
 use crate::{Backend, Result};
 
 /// The number of hexadecimal digits in `HASH`.
@@ -24,7 +24,7 @@ pub(super) async fn resolve(backend: &dyn Backend, queue: &Name, id: &JobId) -> 
     if backend.is_paged() {
         return Ok(id.clone());
     }
-    let task = if_supported(find_job_id_for_result_id(backend, queue, id).await)?;
+    let task = none_if_unsupported(find_job_id_for_result_id(backend, queue, id).await)?;
     Ok(task.flatten().unwrap_or_else(|| id.clone()))
 }
 

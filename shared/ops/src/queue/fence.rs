@@ -1,4 +1,4 @@
-//! The fence of a push, and `queue clear-fence`.
+//! The fencing token flags of a push, and the verb `queue clear-fence`.
 
 use clap::Args;
 use dsync_core::lock::Token;
@@ -54,7 +54,7 @@ impl Operation for ClearFence {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueFence> {
         let command = Command::ClearFence { name: self.fence_name.clone() };
-        let had = execute(backend, &self.queue, command).await?.moved()? > 0;
+        let had = execute(backend, &self.queue, command).await?.moved_count()? > 0;
         let result = if had { "cleared" } else { "none" };
         Ok(QueueFence {
             queue: self.queue.into(),
@@ -81,8 +81,8 @@ impl Answer for QueueFence {
     fn view(&self) -> View {
         let columns = "QUEUE:queue,FENCE:fence_name,RESULT:result";
         View::from(self.document())
-            .columns(columns)
+            .with_column_table(columns)
             .style_columns("RESULT", Look::Worded(&[("none", "there was no fence")]))
-            .named("queue")
+            .with_name_field("queue")
     }
 }

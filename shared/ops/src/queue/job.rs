@@ -21,7 +21,7 @@ use crate::{Backend, Error, Parameters, Result, human, parse};
 
 /// Returns a job with a placeholder id and no payload, which uses the queue's defaults wherever
 /// possible.
-pub fn blank() -> Submission {
+pub fn blank_submission() -> Submission {
     let mut new = dsync::queue::Job::new(Vec::new()).into_submission();
     new.job.id = JobId::random(0);
     new
@@ -29,7 +29,7 @@ pub fn blank() -> Submission {
 
 /// Validates the job against all rules that do not depend on a queue, and returns it.
 pub(super) fn validate_job(job: PushItem) -> Result<PushItem> {
-    check(&Command::push_items(vec![job.clone()])).map_err(Error::unsent)?;
+    check(&Command::push_items(vec![job.clone()])).map_err(Error::from_validation_fault)?;
     Ok(job)
 }
 
@@ -155,7 +155,7 @@ impl JobFlags {
         if let Some((twice, _)) = names.iter().zip(names.iter().skip(1)).find(|(a, b)| a == b) {
             return Err(Error::usage(format!("header {twice} is given twice")));
         }
-        let mut new = blank();
+        let mut new = blank_submission();
         new.job.headers.clone_from(&self.headers);
         self.properties.apply(&mut new);
         Ok(new)
@@ -258,7 +258,7 @@ pub struct Payload {
 impl Payload {
     /// Encodes a payload as text if it is UTF-8, and otherwise as base64. A truncated payload may
     /// end in the middle of a character.
-    pub fn of(bytes: &[u8], is_truncated: bool) -> Self {
+    pub fn from_bytes(bytes: &[u8], is_truncated: bool) -> Self {
         match text_or_base64(bytes, is_truncated) {
             Ok(text) => Self { payload: Some(text.to_owned()), payload_base64: None },
             Err(base64) => Self { payload: None, payload_base64: Some(base64) },
@@ -271,6 +271,6 @@ impl Payload {
 }
 
 /// Converts headers to a JSON object.
-pub fn headers(headers: &[(String, String)]) -> Map<String, Value> {
+pub fn headers_to_json(headers: &[(String, String)]) -> Map<String, Value> {
     headers.iter().map(|(name, value)| (name.clone(), Value::from(value.as_str()))).collect()
 }

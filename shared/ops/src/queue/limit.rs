@@ -9,7 +9,7 @@ use dsync_core::work::{QueueReport, WARN_AFTER_MS};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{details, find, if_supported, report, update_settings};
+use super::service::{fetch_details, fetch_report, find, none_if_unsupported, update_settings};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
 use crate::parse::RateLimit;
@@ -29,7 +29,7 @@ pub struct Limit {
     #[param(path)]
     pub queue: Name,
     /// Maximum number of ready, delayed and leased jobs; 0: no limit
-    #[arg(long, value_name = "N", value_parser = parse::whole, allow_negative_numbers = true)]
+    #[arg(long, value_name = "N", value_parser = parse::non_negative_integer, allow_negative_numbers = true)]
     max_jobs: Option<u64>,
     /// What a push to a full queue does
     #[arg(long, value_enum, value_name = "HOW")]
@@ -88,7 +88,7 @@ impl Limit {
                 OverflowArg::DropOldest => Overflow::DropOldest,
             }),
             max_in_flight: self.max_in_flight,
-            rate: self.rate.map(|rate| (rate.per_second(), rate.fraction())),
+            rate: self.rate.map(|rate| (rate.per_second(), rate.fractional_rate())),
             burst: self.burst,
             dedup_ms: self.dedup.map(human::millis),
             max_per_group: self.max_per_group,
@@ -118,11 +118,13 @@ impl Operation for Limit {
         {
             update_settings(backend, queue, change, (&limits, settings)).await?;
             (limits, settings) =
-                fetch_limits_and_settings(backend, queue).await.map_err(Error::done)?;
+                fetch_limits_and_settings(backend, queue).await.map_err(Error::with_effect_done)?;
         }
-        let mut answer = QueueLimits::of(queue, &limits, settings.as_ref());
-        if let Some(report) = report(backend, queue, None).await.map_err(Error::done)? {
-            answer.limits.add_reported(&report);
+        let mut answer = QueueLimits::from_limits(queue, &limits, settings.as_ref());
+        if let Some(report) =
+            fetch_report(backend, queue, None).await.map_err(Error::with_effect_done)?
+        {
+            answer.limits.add_settings_from_report(&report);
         }
         Ok(answer)
     }
@@ -135,13 +137,13 @@ async fn fetch_limits_and_settings(
     queue: &Name,
 ) -> Result<(Limits, Option<Settings>)> {
     let limits = find(backend, queue).await?.map(|reply| reply.found.limits).unwrap_or_default();
-    let details = if_supported(details(backend, queue).await)?;
+    let details = none_if_unsupported(fetch_details(backend, queue).await)?;
     Ok((limits, details.map(|found| found.and_then(|all| all.settings).unwrap_or_default())))
 }
 
 /// Returns the effective rate limit: the exact rate from the settings, or else the per-second rate
 /// from the limits.
-pub fn rate_of(limits: &Limits, settings: &Settings) -> RateLimit {
+pub fn effective_rate_limit(limits: &Limits, settings: &Settings) -> RateLimit {
     let whole = Rate { jobs: limits.rate_per_s, per_ms: 1_000 };
     RateLimit(settings.rate.or((whole.jobs > 0).then_some(whole)))
 }
@@ -182,9 +184,9 @@ struct FurtherLimits {
 }
 
 impl LimitFields {
-    pub(super) fn of(limits: &Limits, settings: Option<&Settings>) -> Self {
+    pub(super) fn from_limits(limits: &Limits, settings: Option<&Settings>) -> Self {
         let further = settings.map(|settings| {
-            let rate = rate_of(limits, settings);
+            let rate = effective_rate_limit(limits, settings);
             FurtherLimits {
                 max_per_group: settings.max_per_group,
                 rate: rate.0.map(|_| rate.to_string()),
@@ -208,8 +210,8 @@ impl LimitFields {
         }
     }
 
-    /// Adds the settings that only a queue's report has.
-    pub(super) fn add_reported(&mut self, report: &QueueReport) {
+    /// Copies the settings that are available only in the queue's diagnostic report.
+    pub(super) fn add_settings_from_report(&mut self, report: &QueueReport) {
         self.warn_after_ms = report.warn_after_ms;
         self.dead_letters = report.memory.deletes_dead_letters.then_some("delete-oldest");
     }
@@ -220,24 +222,30 @@ pub(super) fn limit_table(document: &Document) -> Table {
     let columns = "max jobs:limits.max_jobs,overflow:limits.overflow,\
                    max in flight:limits.max_in_flight,rate per second:limits.rate_per_s,\
                    burst:limits.burst,dedup window:limits.dedup_ms";
-    let mut table = Table::of(document.records(), columns);
+    let mut table = Table::from_documents(document.records(), columns);
     let field = |name| document.fields.get("limits")?.get(name);
     if let Some(rate) = field("rate").and_then(|rate| parse::rate(rate.as_str()?).ok())
-        && let Some(Rate { jobs, per_ms }) = rate.fraction()
+        && let Some(Rate { jobs, per_ms }) = rate.fractional_rate()
     {
         let per_second = f64::from(jobs) / Duration::from_millis(per_ms).as_secs_f64();
         table = table.fill("rate per second", [Cell::text(format!("{per_second:.3} ({rate})"))]);
     }
     if field("max_per_group").is_some() {
-        table = table.beside(Table::of(document.records(), "max per group:limits.max_per_group"));
+        table = table.with_columns_from(Table::from_documents(
+            document.records(),
+            "max per group:limits.max_per_group",
+        ));
     }
     if let Some(ms) = field("warn_after_ms").and_then(serde_json::Value::as_u64) {
         let mut own = Table::new(&["warn after"]);
-        own.row([if ms == 0 { Cell::text("never") } else { Cell::Ms(ms) }]);
-        table = table.beside(own);
+        own.push_row([if ms == 0 { Cell::text("never") } else { Cell::Ms(ms) }]);
+        table = table.with_columns_from(own);
     }
     if field("dead_letters").is_some() {
-        table = table.beside(Table::of(document.records(), "dead letters:limits.dead_letters"));
+        table = table.with_columns_from(Table::from_documents(
+            document.records(),
+            "dead letters:limits.dead_letters",
+        ));
     }
     for (name, cell) in table.columns.iter().zip(table.rows.iter_mut().flatten()) {
         if *cell == Cell::Number(0) && *name != "burst" {
@@ -257,8 +265,8 @@ pub struct QueueLimits {
 
 impl QueueLimits {
     /// Builds the answer from the limits and settings of a queue.
-    pub fn of(queue: &Name, limits: &Limits, settings: Option<&Settings>) -> Self {
-        Self { queue: queue.to_string(), limits: LimitFields::of(limits, settings) }
+    pub fn from_limits(queue: &Name, limits: &Limits, settings: Option<&Settings>) -> Self {
+        Self { queue: queue.to_string(), limits: LimitFields::from_limits(limits, settings) }
     }
 }
 
@@ -267,8 +275,9 @@ impl Answer for QueueLimits {
 
     fn view(&self) -> View {
         let document = self.document();
-        let fields = Table::of(document.records(), "queue:queue").beside(limit_table(&document));
-        View::from(document).upright(fields).named("queue")
+        let fields = Table::from_documents(document.records(), "queue:queue")
+            .with_columns_from(limit_table(&document));
+        View::from(document).with_vertical_table(fields).with_name_field("queue")
     }
 }
 
@@ -280,7 +289,7 @@ mod tests {
     #[test]
     fn omitted_limits_keep_their_values() {
         let query = "max_jobs=0&overflow=drop-oldest";
-        let given = Given::of_request(Limit::specs(), "q".to_owned(), query, b"").unwrap();
+        let given = Given::from_request(Limit::specs(), "q".to_owned(), query, b"").unwrap();
         let now = Limits { max_jobs: 5, rate_per_s: 7, dedup_ms: 9, ..Limits::default() };
         let wanted = Limits { max_jobs: 0, overflow: Overflow::DropOldest, ..now };
         assert_eq!(Limit::read(&given).unwrap().to_settings_change().limits(&now), wanted);

@@ -8,7 +8,9 @@ use serde::Serialize;
 
 use super::memory::{fill_in_memory_usage, with_memory_columns};
 use super::service::{QueryReply, query};
-use super::stats::{Counts, DEFAULT_PAUSE_LABELS, RateFields, Rates, state_cell, with_rates};
+use super::stats::{
+    Counts, DEFAULT_PAUSE_LABELS, RateFields, Rates, state_cell, with_rate_columns,
+};
 use crate::view::{Look, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route};
 
@@ -33,7 +35,10 @@ pub struct List {
 
 impl List {
     /// Fetches one page of queues, sorted by name, and returns whether more follow.
-    pub async fn page(&self, backend: &dyn Backend) -> Result<QueryReply<(Vec<Stats>, bool)>> {
+    pub async fn fetch_page(
+        &self,
+        backend: &dyn Backend,
+    ) -> Result<QueryReply<(Vec<Stats>, bool)>> {
         let prefix = self.prefix.clone();
         let after = self.after.clone();
         let page = Query::Queues { prefix, after, limit: self.limit.unwrap_or(PAGE) };
@@ -51,7 +56,7 @@ impl List {
     pub async fn fetch(mut self, backend: &dyn Backend) -> Result<(Vec<Stats>, bool)> {
         let mut all = Vec::new();
         loop {
-            let (items, more) = self.page(backend).await?.found;
+            let (items, more) = self.fetch_page(backend).await?.found;
             self.after = items.last().map(|stats| stats.queue.clone());
             all.extend(items);
             if !more || self.after.is_none() || backend.is_paged() {
@@ -67,7 +72,7 @@ impl Operation for List {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueList> {
         let (queues, more) = self.fetch(backend).await?;
-        Ok(QueueList::of(&queues, more, None))
+        Ok(QueueList::from_stats(&queues, more, None))
     }
 }
 
@@ -100,9 +105,11 @@ impl QueueList {
 
     /// Builds the answer from the statistics of the queues. `rates` is given when the list is
     /// printed repeatedly.
-    pub fn of(queues: &[Stats], more: bool, rates: Option<&Rates>) -> Self {
-        let item =
-            |stats| QueueSummary { counts: Counts::of(stats), rate: RateFields::of(stats, rates) };
+    pub fn from_stats(queues: &[Stats], more: bool, rates: Option<&Rates>) -> Self {
+        let item = |stats| QueueSummary {
+            counts: Counts::from_stats(stats),
+            rate: RateFields::from_rates(stats, rates),
+        };
         Self { items: queues.iter().map(item).collect(), more, has_rates: rates.is_some() }
     }
 }
@@ -116,11 +123,11 @@ impl Answer for QueueList {
         let columns = "QUEUE:queue,READY:ready,DELAYED:delayed,LEASED:leased,DEAD:dead,\
                        OLDEST:oldest_ms,BYTES:bytes,STATE";
         let states = self.items.iter().map(|one| state_cell(one.counts.paused.as_deref()));
-        let table = Table::of(document.records(), columns).fill("STATE", states);
-        let table = with_rates(table, &document, self.has_rates)
+        let table = Table::from_documents(document.records(), columns).fill("STATE", states);
+        let table = with_rate_columns(table, &document, self.has_rates)
             .style_columns("STATE", Look::Worded(DEFAULT_PAUSE_LABELS))
             .style_columns("BYTES", Look::Spare);
         let wider = with_memory_columns(table.clone(), self.items.iter().map(|item| &item.counts));
-        View::from(document).table(table).with_terminal_sections(wider).named("queue")
+        View::from(document).table(table).with_terminal_sections(wider).with_name_field("queue")
     }
 }

@@ -5,7 +5,7 @@ use dsync_core::queue::{self as core, Discarded, Footprint, Query, QueryResult};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{if_supported, query};
+use super::service::{none_if_unsupported, query};
 use super::stats::Counts;
 use crate::view::{Cell, Look, Section, Table};
 use crate::{Backend, Result, human};
@@ -79,7 +79,8 @@ pub async fn fill_in_memory_usage(
         let names = names.collect::<std::result::Result<_, _>>()?;
         let read = |result| if let QueryResult::Memory(all) = result { Some(all) } else { None };
         backend.renew_time();
-        let Some(reply) = if_supported(query(backend, Query::Memory(names), read).await)? else {
+        let Some(reply) = none_if_unsupported(query(backend, Query::Memory(names), read).await)?
+        else {
             break;
         };
         for (counts, memory) in page.iter_mut().zip(reply.found) {
@@ -96,14 +97,16 @@ pub(super) fn with_memory_columns<'a>(
 ) -> Vec<Section> {
     let mut columns = Table::new(&["MEMORY", "TRIMMED"]);
     for Counts { memory, .. } in queues {
-        columns.row([
-            Cell::or_none(*memory, |memory| Cell::text(human::bytes(memory.total_bytes))),
-            Cell::or_none(*memory, |memory| {
+        columns.push_row([
+            Cell::from_option(*memory, |memory| Cell::text(human::bytes(memory.total_bytes))),
+            Cell::from_option(*memory, |memory| {
                 Cell::Number(
                     memory.trimmed_results + memory.trimmed_errors + memory.deleted_dead_letters,
                 )
             }),
         ]);
     }
-    vec![Section::Table(table.beside(columns).style_columns("MEMORY,TRIMMED", Look::IfAny))]
+    vec![Section::Table(
+        table.with_columns_from(columns).style_columns("MEMORY,TRIMMED", Look::IfAny),
+    )]
 }

@@ -30,9 +30,11 @@ pub use self::memory::fill_in_memory_usage;
 pub use audit::{Audit, QueueAudit};
 pub use defaults::{Create, Defaults, QueueDefaults};
 pub use fence::{ClearFence, QueueFence};
-pub use job::{IfExistsArg, JobFields, JobFlags, Payload, blank, delay_until, headers};
+pub use job::{
+    IfExistsArg, JobFields, JobFlags, Payload, blank_submission, delay_until, headers_to_json,
+};
 pub use kind::is_celery_follow_up;
-pub use limit::{Limit, QueueLimits, rate_of};
+pub use limit::{Limit, QueueLimits, effective_rate_limit};
 pub use list::{List, QueueList};
 pub use pause::{Pause, QueuePause, Resume};
 pub use peek::{JobSummary, Peek, QueueJobView, QueueJobViewList, is_truncated};
@@ -40,7 +42,7 @@ pub use pop::{Pop, QueueJobList};
 pub use purge::{Delete, Purge, QueueChange};
 pub use push::{Push, PushBatch};
 pub use pushed::{
-    QueuePush, QueuePushItem, QueuePushList, SentJob, durability_not_reached, queue_full,
+    QueuePush, QueuePushItem, QueuePushList, SentJob, durability_error, queue_full_error,
 };
 pub use reader::read_job;
 pub use ring::{QueueRing, Ring};

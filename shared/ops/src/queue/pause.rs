@@ -72,7 +72,7 @@ impl Answer for QueuePause {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .columns("QUEUE:queue,PAUSED:paused,REASON:reason")
-            .named("queue")
+            .with_column_table("QUEUE:queue,PAUSED:paused,REASON:reason")
+            .with_name_field("queue")
     }
 }

@@ -13,9 +13,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::job::{Payload, headers};
+use super::job::{Payload, headers_to_json};
 use super::search::fetch_payload_for_kind;
-use super::service::{get, if_supported, query};
+use super::service::{get, none_if_unsupported, query};
 use crate::parameters::word_parameters;
 use crate::view::{Cell, Look, Section, Table, View};
 use crate::{Answer, Backend, Either, Error, Operation, Parameters, Result, Route, parse};
@@ -79,12 +79,12 @@ impl Operation for Peek {
 
     async fn run(self, backend: &dyn Backend) -> Result<Self::Answer> {
         if let Some(id) = &self.id {
-            let job = job(backend, &self.queue, id).await?;
-            return Ok(Either::Second(QueueJobView::of(&self.queue, &job)));
+            let job = fetch_job(backend, &self.queue, id).await?;
+            return Ok(Either::Second(QueueJobView::from_view(&self.queue, &job)));
         }
         let state = State::from(self.state);
         if state == State::Leased
-            && let Some(list) = if_supported(self.list_leased_jobs(backend).await)?
+            && let Some(list) = none_if_unsupported(self.list_leased_jobs(backend).await)?
         {
             return Ok(Either::First(list));
         }
@@ -110,7 +110,7 @@ impl Peek {
             let page;
             (page, next) = query(backend, scan, read).await?.found;
             let summary =
-                |job: &JobDetails| JobSummary::with_facts(&job.view, JobFacts::detailed(job));
+                |job: &JobDetails| JobSummary::with_facts(&job.view, JobFacts::from_details(job));
             items.extend(page.iter().skip(skip).map(summary));
             skip = skip.saturating_sub(page.len());
         }
@@ -123,7 +123,7 @@ impl Peek {
     }
 
     /// Fetches one page of the jobs in `state`, and returns whether more follow.
-    pub async fn page(
+    pub async fn fetch_page(
         backend: &dyn Backend,
         queue: &Name,
         state: State,
@@ -139,7 +139,7 @@ impl Peek {
 }
 
 /// Fetches one job. Fails if it does not exist.
-pub(super) async fn job(backend: &dyn Backend, queue: &Name, id: &JobId) -> Result<JobView> {
+pub(super) async fn fetch_job(backend: &dyn Backend, queue: &Name, id: &JobId) -> Result<JobView> {
     let id = super::django_id::resolve(backend, queue, id).await?;
     let read = |result| if let QueryResult::Job(job) = result { Some(job) } else { None };
     let reply = query(backend, Query::Job { queue: queue.clone(), id: id.clone() }, read).await?;
@@ -163,7 +163,7 @@ pub(super) async fn jobs(
     let more = loop {
         let skip = skip.saturating_add(count);
         let limit = size.min(max - count);
-        let (items, more) = Peek::page(backend, queue, state, skip, limit).await?;
+        let (items, more) = Peek::fetch_page(backend, queue, state, skip, limit).await?;
         let is_last = !more || items.is_empty() || backend.is_paged();
         all.extend(items);
         count = u32::try_from(all.len()).unwrap_or(u32::MAX);
@@ -175,7 +175,7 @@ pub(super) async fn jobs(
         // No jobs were found. Report an error if that is because the queue does not exist.
         get(backend, queue).await?;
     }
-    let mut list = QueueJobViewList::of(queue, &all, more);
+    let mut list = QueueJobViewList::from_jobs(queue, &all, more);
     if state == State::Dead {
         list.add_missing_kinds(backend, queue, all).await?;
     }
@@ -199,8 +199,8 @@ pub struct JobSummary {
 }
 
 impl JobSummary {
-    pub(super) fn of(job: &JobView) -> Self {
-        Self::with_facts(job, JobFacts::of(job))
+    pub(super) fn from_view(job: &JobView) -> Self {
+        Self::with_facts(job, JobFacts::from_view(job))
     }
 
     fn with_facts(job: &JobView, facts: JobFacts) -> Self {
@@ -264,10 +264,10 @@ fn delay_reason(job: &JobView, waits_for_group: bool) -> Option<&'static str> {
 }
 
 impl JobFacts {
-    pub(super) fn detailed(job: &JobDetails) -> Self {
+    pub(super) fn from_details(job: &JobDetails) -> Self {
         let receipt = job.token.map(|token| Receipt { id: job.view.id.clone(), token }.to_string());
         let waits_for = delay_reason(&job.view, job.waits_for_group);
-        Self { receipt, leased_for_ms: job.leased_for_ms, waits_for, ..Self::of(&job.view) }
+        Self { receipt, leased_for_ms: job.leased_for_ms, waits_for, ..Self::from_view(&job.view) }
     }
 
     /// Returns the cause of a dead letter, followed by its last error.
@@ -291,10 +291,10 @@ impl JobFacts {
             ("dead for", self.died_ms_ago),
         ];
         fields.extend(times.into_iter().filter_map(|(name, ms)| Some((name, Cell::Ms(ms?)))));
-        fields.push(("consumer", Cell::or_none(self.consumer.as_ref(), Cell::text)));
+        fields.push(("consumer", Cell::from_option(self.consumer.as_ref(), Cell::text)));
         fields.extend(self.receipt.iter().map(|receipt| ("receipt", Cell::text(receipt))));
         fields.extend(more);
-        fields.push(("cause", Cell::or_none(self.cause.as_ref(), Cell::text)));
+        fields.push(("cause", Cell::from_option(self.cause.as_ref(), Cell::text)));
         fields.extend(self.errors.iter().map(|error| ("error", Cell::text(error))));
         let header = |(name, value): (&String, &Value)| {
             ("header", Cell::text(format!("{name}={}", value.as_str().unwrap_or_default())))
@@ -305,7 +305,7 @@ impl JobFacts {
         fields
     }
 
-    fn of(job: &JobView) -> Self {
+    fn from_view(job: &JobView) -> Self {
         let time_if = |state| (job.state == state).then_some(job.time_ms);
         Self {
             priority: job.priority,
@@ -328,10 +328,10 @@ impl JobFacts {
             error_summary: failure::last_error_summary(job),
             job_kind: super::kind::job_kind(job),
             cause: job.cause.clone(),
-            headers: headers(&job.headers),
+            headers: headers_to_json(&job.headers),
             payload_bytes: job.payload_bytes,
             truncated: is_truncated(job),
-            payload: Payload::of(&job.payload, is_truncated(job)),
+            payload: Payload::from_bytes(&job.payload, is_truncated(job)),
         }
     }
 
@@ -362,11 +362,15 @@ pub struct QueueJobViewList {
 
 impl QueueJobViewList {
     /// Builds the answer from a list of jobs.
-    pub fn of(queue: &Name, jobs: &[JobView], more: bool) -> Self {
-        Self { items: jobs.iter().map(JobSummary::of).collect(), queue: queue.to_string(), more }
+    pub fn from_jobs(queue: &Name, jobs: &[JobView], more: bool) -> Self {
+        Self {
+            items: jobs.iter().map(JobSummary::from_view).collect(),
+            queue: queue.to_string(),
+            more,
+        }
     }
 
-    /// Adds the kinds that the truncated payloads of `jobs` do not show.
+    /// Fills in the kind of each job whose payload was truncated before its task name.
     pub(super) async fn add_missing_kinds(
         &mut self,
         backend: &dyn Backend,
@@ -375,18 +379,19 @@ impl QueueJobViewList {
     ) -> Result<()> {
         for (item, mut job) in self.items.iter_mut().zip(jobs) {
             if item.facts.job_kind.is_none() {
-                if_supported(fetch_payload_for_kind(backend, queue, &mut job).await)?;
+                none_if_unsupported(fetch_payload_for_kind(backend, queue, &mut job).await)?;
                 item.facts.job_kind = super::kind::job_kind(&job);
             }
         }
         Ok(())
     }
 
-    /// Fills the columns of a table that are not plain fields.
-    pub(super) fn fill(&self, table: Table, time_column: &str) -> Table {
+    /// Fills the time, `ATTEMPTS` and `PAYLOAD` columns, which are computed instead of being copied
+    /// from a field.
+    pub(super) fn fill_computed_columns(&self, table: Table, time_column: &str) -> Table {
         let jobs = || self.items.iter().map(|job| &job.facts);
         let time = |job: &JobFacts| {
-            Cell::or_none(job.due_ms.or(job.expires_in_ms).or(job.died_ms_ago), Cell::Ms)
+            Cell::from_option(job.due_ms.or(job.expires_in_ms).or(job.died_ms_ago), Cell::Ms)
         };
         table
             .fill(time_column, jobs().map(time))
@@ -403,13 +408,14 @@ impl Answer for QueueJobViewList {
         let document = self.document();
         let columns = "ID:id,STATE:state,PRIORITY:priority,ATTEMPTS,AGE:age_ms,TIME,\
                        BYTES:payload_bytes,PAYLOAD";
-        let table = self.fill(Table::of(document.records(), columns), "TIME");
+        let table =
+            self.fill_computed_columns(Table::from_documents(document.records(), columns), "TIME");
         // The delivery columns come last, so that the other columns of `-o plain` keep their
         // positions.
         let delivery = "RECEIPT:receipt,CONSUMER:consumer,LEASED FOR:leased_for_ms";
         let has_receipts = self.items.iter().any(|job| job.facts.receipt.is_some());
         let table = if has_receipts {
-            table.beside(Table::of(document.records(), delivery))
+            table.with_columns_from(Table::from_documents(document.records(), delivery))
         } else {
             table
         };
@@ -426,9 +432,12 @@ impl Answer for QueueJobViewList {
             "BYTES,STATE,PRIORITY"
         };
         let table = table.style_columns(spare, Look::Spare);
-        let wider = table.clone().beside(Table::of(document.records(), "LAST ERROR:error_summary"));
+        let wider = table.clone().with_columns_from(Table::from_documents(
+            document.records(),
+            "LAST ERROR:error_summary",
+        ));
         let wider = vec![Section::Table(wider.style_columns("LAST ERROR", Look::IfAny))];
-        View::from(document).table(table).with_terminal_sections(wider).named("id")
+        View::from(document).table(table).with_terminal_sections(wider).with_name_field("id")
     }
 }
 
@@ -443,8 +452,8 @@ pub struct QueueJobView {
 
 impl QueueJobView {
     /// Builds the answer for a single job.
-    pub fn of(queue: &Name, job: &JobView) -> Self {
-        Self { job: JobSummary::of(job), queue: queue.to_string() }
+    pub fn from_view(queue: &Name, job: &JobView) -> Self {
+        Self { job: JobSummary::from_view(job), queue: queue.to_string() }
     }
 }
 
@@ -459,6 +468,6 @@ impl Answer for QueueJobView {
             ("state", Cell::text(job.state)),
         ];
         fields.extend(job.facts.fields(Vec::new()));
-        View::from(self.document()).fields(fields).named("id")
+        View::from(self.document()).fields(fields).with_name_field("id")
     }
 }

@@ -11,9 +11,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::job::{Payload, headers};
+use super::job::{Payload, headers_to_json};
 use super::repetition;
-use super::service::execute_as;
+use super::service::execute_with_options;
 use super::settle::{JobWithResult, QueueReceipt, acknowledge};
 use crate::parameters::Object;
 use crate::view::{Table, View};
@@ -85,11 +85,14 @@ impl Operation for Pop {
             return Err(Error::usage(format!("results has more than {RESULTS_MAX} jobs")));
         }
         let acks = acknowledge(backend, &self.queue, self.done, self.results);
-        let (done, reply) = join(acks, execute_as(backend, &self.queue, command, call, None)).await;
+        let (done, reply) =
+            join(acks, execute_with_options(backend, &self.queue, command, call, None)).await;
         let reply = reply?;
-        let Outcome::Popped(popped) = &reply.outcome else { return Err(reply.unexpected()) };
+        let Outcome::Popped(popped) = &reply.outcome else {
+            return Err(reply.unexpected_outcome_error());
+        };
         repetition::check_pop(&self.queue, self.max, self.ack, popped)?;
-        Ok(QueueJobList { done, ..QueueJobList::of(&self.queue, popped) })
+        Ok(QueueJobList { done, ..QueueJobList::from_popped(&self.queue, popped) })
     }
 }
 
@@ -139,17 +142,17 @@ struct QueueJob {
 
 impl QueueJobList {
     /// Builds the answer from the outcome of a pop.
-    pub fn of(queue: &Name, popped: &Popped) -> Self {
+    pub fn from_popped(queue: &Name, popped: &Popped) -> Self {
         let item = |job: &Delivery| QueueJob {
             id: job.receipt.id.to_string(),
             receipt: job.receipt.to_string(),
-            payload: Payload::of(&job.payload, false),
+            payload: Payload::from_bytes(&job.payload, false),
             priority: job.priority,
             attempt: job.attempt,
             max_attempts: job.max_attempts,
             lease_ms: job.lease_ms,
             age_ms: job.age_ms,
-            headers: headers(&job.headers),
+            headers: headers_to_json(&job.headers),
             last_error: job.last_error.clone(),
         };
         Self {
@@ -171,8 +174,8 @@ impl Answer for QueueJobList {
     fn view(&self) -> View {
         let document = self.document();
         let columns = "RECEIPT:receipt,PRIORITY:priority,ATTEMPT:attempt,LEASE:lease_ms,PAYLOAD";
-        let table = Table::of(document.records(), columns)
+        let table = Table::from_documents(document.records(), columns)
             .fill("PAYLOAD", self.items.iter().map(|job| job.payload.cell()));
-        View::from(document).table(table).named("receipt")
+        View::from(document).table(table).with_name_field("receipt")
     }
 }

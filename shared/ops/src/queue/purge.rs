@@ -77,9 +77,9 @@ impl Confirmed {
         if !exists && !backend.has_chosen_id() {
             return Err(no_queue_error(&queue));
         }
-        match execute(backend, &queue, command).await?.moved()? {
+        match execute(backend, &queue, command).await?.moved_count()? {
             0 if !exists => Err(no_queue_error(&queue)),
-            jobs => Ok(QueueChange::of(&queue, action, jobs)),
+            jobs => Ok(QueueChange::new(&queue, action, jobs)),
         }
     }
 }
@@ -106,7 +106,7 @@ pub struct QueueChange {
 
 impl QueueChange {
     /// Builds the answer for an action that affected `jobs` jobs.
-    pub fn of(queue: &Name, action: &'static str, jobs: u64) -> Self {
+    pub fn new(queue: &Name, action: &'static str, jobs: u64) -> Self {
         Self { queue: queue.to_string(), action, jobs, failed: None, next: None, missing: None }
     }
 }
@@ -115,7 +115,9 @@ impl Answer for QueueChange {
     const KIND: &'static str = "QueueChange";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("QUEUE:queue,ACTION:action,JOBS:jobs").named("queue")
+        View::from(self.document())
+            .with_column_table("QUEUE:queue,ACTION:action,JOBS:jobs")
+            .with_name_field("queue")
     }
 
     fn verdict(&self) -> Verdict {
@@ -124,6 +126,6 @@ impl Answer for QueueChange {
 
     fn batch_error(&self) -> Option<Error> {
         let error = self.missing.clone().filter(|_| self.jobs == 0)?;
-        Some(error.with("failed", self.failed.into()))
+        Some(error.with_field("failed", self.failed.into()))
     }
 }

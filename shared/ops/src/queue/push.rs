@@ -10,13 +10,13 @@ use dsync_core::queue::{
 };
 
 use super::fence::FenceFlags;
-use super::job::{DurabilityArg, JobFields, blank};
+use super::job::{DurabilityArg, JobFields, blank_submission};
 use super::jobs::{Generation, wait_until_ended};
-use super::pushed::{QueuePush, QueuePushList, SentJob, durability_not_reached};
+use super::pushed::{QueuePush, QueuePushList, SentJob, durability_error};
 use super::reader::{JobText, read_job};
 use super::repetition;
-use super::service::{details, execute_as};
-use crate::lock::refusal::id_reused;
+use super::service::{execute_with_options, fetch_details};
+use crate::lock::refusal::reused_id_error;
 use crate::{Backend, Call, Error, Operation, Parameters, Reason, Result, Route, batch, parse};
 
 /// Push a job
@@ -75,27 +75,27 @@ impl Operation for Push {
         if wait.is_some() && new.options.retention_ms.is_none() {
             new.options.retention_ms = retention_for_awaited_job(backend, &queue).await?;
         }
-        let sent = SentJob::of(&new);
+        let sent = SentJob::from_submission(&new);
         let wanted = fields.durability.map(Into::into);
         let PushOutcome { mut pushed, reached, mistaken, generation } =
             push(backend, &queue, vec![new.into()], wait.is_some(), wanted).await?;
         if !mistaken.is_empty() {
-            return Err(id_reused(queue.as_str()));
+            return Err(reused_id_error(queue.as_str()));
         }
-        let pushed = pushed.pop().ok_or_else(|| Error::unexpected("a node"))?;
-        if let Some(error) = sent.refusal(&queue, &pushed) {
-            return Err(error.of_request(request_id));
+        let pushed = pushed.pop().ok_or_else(|| Error::unexpected_reply("a node"))?;
+        if let Some(error) = sent.refusal_error(&queue, &pushed) {
+            return Err(error.with_request_id(request_id));
         }
-        let mut answer = QueuePush::of(&queue, &sent.id, &pushed, reached);
-        answer.shortfall = durability_not_reached(wanted, reached, "the job is", request_id);
-        answer.note = sent.note(&pushed).inspect(|note| backend.note(note));
+        let mut answer = QueuePush::from_outcome(&queue, &sent.id, &pushed, reached);
+        answer.shortfall = durability_error(wanted, reached, "the job is", request_id);
+        answer.note = sent.will_not_run_warning(&pushed).inspect(|note| backend.note(note));
         answer.generation = generation.map(|generation| generation.to_string());
         if let Some(wait) = wait {
             let job = wait_until_ended(backend, &queue, &sent.id, generation, wait).await.map_err(
                 |mut error| {
                     error.fault.message =
                         format!("job {} is pushed; {}", sent.id, error.fault.message);
-                    error.of_request(request_id).done()
+                    error.with_request_id(request_id).with_effect_done()
                 },
             )?;
             answer.job = Some(Box::new(job));
@@ -107,7 +107,7 @@ impl Operation for Push {
 /// Returns the retention that a job needs so that a waiting producer can see its result, or `None`
 /// if the queue already has a retention.
 async fn retention_for_awaited_job(backend: &dyn Backend, queue: &Name) -> Result<Option<u64>> {
-    let own = details(backend, queue).await?.and_then(|found| found.settings?.retention_ms);
+    let own = fetch_details(backend, queue).await?.and_then(|found| found.settings?.retention_ms);
     Ok(own.is_none_or(|ms| ms == 0).then_some(DEFAULT_RETENTION_MS))
 }
 
@@ -133,7 +133,7 @@ impl Operation for PushBatch {
     type Answer = QueuePushList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueuePushList> {
-        let mut template = blank();
+        let mut template = blank_submission();
         template.options.fence = self.fence.fence(backend)?;
         let read = |(JobText(json), at): (&JobText, u128)| {
             read_job(json, &template, backend.request_id().wrapping_add(at)).map_err(|mut error| {
@@ -142,14 +142,15 @@ impl Operation for PushBatch {
             })
         };
         let jobs = self.jobs.iter().zip(0..).map(read).collect::<Result<Vec<_>>>()?;
-        let sent: Vec<_> = jobs.iter().map(|item| SentJob::of(&item.submission)).collect();
+        let sent: Vec<_> =
+            jobs.iter().map(|item| SentJob::from_submission(&item.submission)).collect();
         let wanted = self.durability.map(Into::into);
         let PushOutcome { mut pushed, reached, mistaken, generation } =
             push(backend, &self.queue, jobs, self.awaited, wanted).await?;
         for (_, one) in pushed.iter_mut().enumerate().filter(|(at, _)| mistaken.contains(at)) {
             *one = Pushed::Refused("the request id was already used for another job".to_owned());
         }
-        let mut list = QueuePushList::of(&self.queue, &sent, &pushed, reached);
+        let mut list = QueuePushList::from_outcomes(&self.queue, &sent, &pushed, reached);
         if let Some(item) = list.items.first_mut() {
             item.push.generation = generation.map(|generation| generation.to_string());
         }
@@ -159,8 +160,8 @@ impl Operation for PushBatch {
         for (_, item) in list.items.iter_mut().enumerate().filter(|(at, _)| mistaken.contains(at)) {
             item.code = Some(Reason::RequestIdReused.as_str());
         }
-        let error = repetition::mark_done_if_pushed(&pushed, id_reused(self.queue.as_str()));
-        Err(batch::with_items(error, &list.items).with("failed", list.failed.into()))
+        let error = repetition::mark_done_if_pushed(&pushed, reused_id_error(self.queue.as_str()));
+        Err(batch::with_items(error, &list.items).with_field("failed", list.failed.into()))
     }
 }
 
@@ -189,7 +190,9 @@ async fn push(
         [job] => Command::awaited_push(job.clone(), backend.request_id()),
         _ => return Err(Error::usage("awaited requires a batch of exactly one job")),
     };
-    let reply = execute_as(backend, queue, command, Call::of(backend), durability).await?;
+    let reply =
+        execute_with_options(backend, queue, command, Call::for_backend(backend), durability)
+            .await?;
     if let (Outcome::Pushed(pushed), generation) = reply.outcome.with_generation()
         && pushed.len() == count
     {
@@ -198,5 +201,5 @@ async fn push(
         let generation = (generation > 0).then_some(Generation(generation));
         return Ok(PushOutcome { pushed, reached: reply.durability, mistaken, generation });
     }
-    Err(Error::unexpected(&reply.served_by))
+    Err(Error::unexpected_reply(&reply.served_by))
 }

@@ -22,7 +22,7 @@ pub struct SentJob {
 
 impl SentJob {
     /// Copies the relevant properties from a submission.
-    pub fn of(Submission { job, options }: &Submission) -> Self {
+    pub fn from_submission(Submission { job, options }: &Submission) -> Self {
         Self {
             id: job.id.clone(),
             refuses_duplicate: options.if_exists == IfExists::Refuse,
@@ -31,21 +31,21 @@ impl SentJob {
     }
 
     /// Returns an error if the outcome means that the job was refused.
-    pub fn refusal(&self, queue: &Name, pushed: &Pushed) -> Option<Error> {
+    pub fn refusal_error(&self, queue: &Name, pushed: &Pushed) -> Option<Error> {
         match pushed {
-            Pushed::Refused(limit) => Some(queue_full(queue, limit)),
+            Pushed::Refused(limit) => Some(queue_full_error(queue, limit)),
             Pushed::StaleFence(largest) => Some(stale_fence_error(queue, *largest)),
             Pushed::Duplicate { state } if self.refuses_duplicate => {
                 let text = format!("{queue}: job {} exists: it is {}", self.id, state.as_str());
-                let error = Error::new(Code::Conflict, text).because(Reason::JobExists);
-                Some(error.with("state", state.as_str().into()))
+                let error = Error::new(Code::Conflict, text).with_reason(Reason::JobExists);
+                Some(error.with_field("state", state.as_str().into()))
             }
             Pushed::Created | Pushed::Duplicate { .. } | Pushed::Replaced | Pushed::Follows => None,
         }
     }
 
     /// Returns a warning if the push succeeded but the job will not run.
-    pub fn note(&self, pushed: &Pushed) -> Option<&'static str> {
+    pub fn will_not_run_warning(&self, pushed: &Pushed) -> Option<&'static str> {
         if *pushed == (Pushed::Duplicate { state: State::Dead }) && !self.refuses_duplicate {
             return Some(
                 "a dead letter has this id, so nothing was added: redrive, purge or replace it",
@@ -59,9 +59,9 @@ impl SentJob {
 }
 
 /// Returns the error for a push to a full queue.
-pub fn queue_full(queue: &Name, limit: &str) -> Error {
+pub fn queue_full_error(queue: &Name, limit: &str) -> Error {
     Error::new(Code::LimitReached, format!("{queue}: {limit}"))
-        .because(Reason::QueueFull)
+        .with_reason(Reason::QueueFull)
         .hint(
             "push again when there is room, or raise the limit: `dsctl queue limit QUEUE \
              --max-jobs N`",
@@ -72,15 +72,15 @@ pub fn queue_full(queue: &Name, limit: &str) -> Error {
 
 fn stale_fence_error(queue: &Name, largest: u64) -> Error {
     Error::new(Code::Conflict, format!("{queue} has seen the larger fencing token {largest}"))
-        .because(Reason::StaleFence)
-        .with("fence", largest.to_string().into())
+        .with_reason(Reason::StaleFence)
+        .with_field("fence", largest.to_string().into())
         .hint("the lock was lost; if that token is wrong, run `dsctl queue clear-fence QUEUE`")
         .http_hint("the lock was lost; if that token is wrong, POST /v1/queue/clear-fence/QUEUE")
 }
 
 /// Returns an error if a push did not reach the requested durability. The jobs are in the queue
 /// nevertheless.
-pub fn durability_not_reached(
+pub fn durability_error(
     wanted: Option<Durability>,
     reached: Durability,
     what: &str,
@@ -94,8 +94,8 @@ pub fn durability_not_reached(
     let hint = format!(
         "repeat the command with --request-id {id} to wait for it again without pushing a second job"
     );
-    let error = Error::new(Code::Unavailable, why).because(Reason::DurabilityNotReached);
-    Some(error.hint(hint).of_request(request_id).done())
+    let error = Error::new(Code::Unavailable, why).with_reason(Reason::DurabilityNotReached);
+    Some(error.hint(hint).with_request_id(request_id).with_effect_done())
 }
 
 /// A job that was pushed.
@@ -128,7 +128,7 @@ pub struct QueuePush {
 
 impl QueuePush {
     /// Builds the answer from the outcome of pushing one job.
-    pub fn of(queue: &Name, id: &JobId, pushed: &Pushed, durability: Durability) -> Self {
+    pub fn from_outcome(queue: &Name, id: &JobId, pushed: &Pushed, durability: Durability) -> Self {
         let (status, state) = match pushed {
             Pushed::Created => ("created", None),
             Pushed::Duplicate { state } => ("duplicate", Some(state.as_str())),
@@ -160,7 +160,10 @@ impl Answer for QueuePush {
     const IS_FREQUENT: bool = true;
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).style_columns("STATE", Look::IfAny).named("id")
+        View::from(self.document())
+            .with_column_table(COLUMNS)
+            .style_columns("STATE", Look::IfAny)
+            .with_name_field("id")
     }
 
     fn verdict(&self) -> Verdict {
@@ -181,11 +184,16 @@ pub struct QueuePushList {
 
 impl QueuePushList {
     /// Builds the answer from the outcome of each job in a batch.
-    pub(super) fn of(queue: &Name, jobs: &[SentJob], all: &[Pushed], reached: Durability) -> Self {
+    pub(super) fn from_outcomes(
+        queue: &Name,
+        jobs: &[SentJob],
+        all: &[Pushed],
+        reached: Durability,
+    ) -> Self {
         let item = |(job, pushed): (&SentJob, &Pushed)| {
-            let refusal = job.refusal(queue, pushed);
-            let mut push = QueuePush::of(queue, &job.id, pushed, reached);
-            push.note = job.note(pushed);
+            let refusal = job.refusal_error(queue, pushed);
+            let mut push = QueuePush::from_outcome(queue, &job.id, pushed, reached);
+            push.note = job.will_not_run_warning(pushed);
             if refusal.is_some() {
                 push.status = "refused";
             }
@@ -215,7 +223,7 @@ pub struct QueuePushItem {
     pub(super) push: QueuePush,
     /// Why the job was refused.
     error: Option<String>,
-    /// If it was refused: `queue_full`, `job_exists`, `stale_fence` or `request_id_reused`.
+    /// If it was refused: `queue_full_error`, `job_exists`, `stale_fence` or `request_id_reused`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) code: Option<&'static str>,
     #[serde(skip)]
@@ -228,7 +236,10 @@ impl Answer for QueuePushList {
     const ITEM_KIND: Option<&'static str> = Some(QueuePush::KIND);
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).style_columns("STATE", Look::IfAny).named("id")
+        View::from(self.document())
+            .with_column_table(COLUMNS)
+            .style_columns("STATE", Look::IfAny)
+            .with_name_field("id")
     }
 
     fn batch_error(&self) -> Option<Error> {
@@ -248,7 +259,7 @@ mod tests {
     fn insufficient_durability_is_an_error_that_reports_the_push_as_done() {
         let memory = Durability::Memory;
         let replica = Durability::Replica;
-        let shortfall = |wanted, reached| durability_not_reached(wanted, reached, "the job is", 1);
+        let shortfall = |wanted, reached| durability_error(wanted, reached, "the job is", 1);
         assert_eq!(shortfall(None, memory), None);
         assert_eq!(shortfall(Some(memory), replica), None);
         assert_eq!(shortfall(Some(replica), replica), None);

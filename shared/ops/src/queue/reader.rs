@@ -75,7 +75,7 @@ impl Parameter for JobText {
 }
 
 /// Parses a job. Omitted fields are taken from `template`, and a missing id is generated from
-/// `id_bits`.
+/// `derive_job_id_bits`.
 ///
 /// The job is fully validated here, so that one invalid job cannot make a node refuse a whole
 /// batch.
@@ -155,7 +155,7 @@ mod tests {
     fn parse_with_template(line: &str) -> Result<Submission> {
         let query = "priority=3&header.from=flags";
         let flags =
-            JobFlags::read(&Given::of_request(JobFlags::specs(), String::new(), query, b"")?)?;
+            JobFlags::read(&Given::from_request(JobFlags::specs(), String::new(), query, b"")?)?;
         let mut template = flags.template()?;
         (template.options.at_ms, template.options.if_exists) = (Some(7), IfExists::Replace);
         Ok(read_job(line, &template, 0xff)?.submission)

@@ -8,7 +8,7 @@ use dsync_core::queue::{
 use futures::future::try_join_all;
 
 use super::service::query;
-use crate::lock::refusal::id_reused;
+use crate::lock::refusal::reused_id_error;
 use crate::{Backend, Error, Result};
 
 /// Maximum number of jobs that are looked up at the same time.
@@ -57,7 +57,7 @@ pub(super) async fn find_false_duplicates(
 
 /// Marks `error` as having had an effect if the preceding push added any job.
 pub(super) fn mark_done_if_pushed(pushed: &[Pushed], error: Error) -> Error {
-    if pushed.iter().any(Pushed::is_accepted) { error.done() } else { error }
+    if pushed.iter().any(Pushed::is_accepted) { error.with_effect_done() } else { error }
 }
 
 /// Returns whether the queue holds a different job with the same id as `new`.
@@ -93,5 +93,5 @@ fn is_same_job(stored: &JobView, Submission { job, options }: &Submission) -> bo
 pub(super) fn check_pop(queue: &Name, max: u32, ack: bool, popped: &Popped) -> Result<()> {
     let are_too_many = u32::try_from(popped.jobs.len()).is_ok_and(|count| count > max);
     let are_leased = popped.jobs.iter().any(|job| job.lease_ms > 0);
-    if are_too_many || ack && are_leased { Err(id_reused(queue.as_str())) } else { Ok(()) }
+    if are_too_many || ack && are_leased { Err(reused_id_error(queue.as_str())) } else { Ok(()) }
 }

@@ -22,8 +22,8 @@ impl Ring {
     /// Fetches the partition ring from a queue node.
     pub async fn fetch(&self, backend: &dyn Backend) -> Result<api::Ring> {
         let request = QueueRequest::Ring { queue: self.key.clone() };
-        let Served { reply, by } = backend.queue(request, Call::of(backend)).await?;
-        let QueueReply::Ring(ring) = reply else { return Err(Error::unexpected(&by)) };
+        let Served { reply, by } = backend.queue(request, Call::for_backend(backend)).await?;
+        let QueueReply::Ring(ring) = reply else { return Err(Error::unexpected_reply(&by)) };
         Ok(ring)
     }
 }
@@ -33,7 +33,7 @@ impl Operation for Ring {
     type Answer = QueueRing;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueRing> {
-        Ok(QueueRing::of(self.fetch(backend).await?, self.key))
+        Ok(QueueRing::from_ring(self.fetch(backend).await?, self.key))
     }
 }
 
@@ -64,7 +64,7 @@ struct QueueRingMember {
 
 impl QueueRing {
     /// Builds the answer from the ring that a node reported.
-    pub fn of(ring: api::Ring, queue: Option<Name>) -> Self {
+    pub fn from_ring(ring: api::Ring, queue: Option<Name>) -> Self {
         let api::Ring { store, mut members, partition, owner } = ring;
         members.sort_by(|a, b| a.node.cmp(&b.node));
         let member = |api::RingMember { node, address, partitions, live }| QueueRingMember {
@@ -91,8 +91,8 @@ impl Answer for QueueRing {
 
     fn view(&self) -> View {
         let view = View::from(self.document())
-            .columns("NODE:node,ADDRESS:address,PARTITIONS:partitions,LIVE:live");
-        let Some(queue) = &self.queue else { return view.named("node") };
+            .with_column_table("NODE:node,ADDRESS:address,PARTITIONS:partitions,LIVE:live");
+        let Some(queue) = &self.queue else { return view.with_name_field("node") };
         let owner = self.owner.as_deref().unwrap_or("nobody");
         let partition = self.partition.map_or_else(String::new, |p| format!(" (partition {p})"));
         view.note(format!("{queue}{partition}: {owner} is in charge, store {}", self.store))

@@ -67,7 +67,8 @@ pub(super) async fn scan_jobs(
 ) -> Result<Option<u32>> {
     let end = skip.saturating_add(SCANNED_MAX);
     while skip < end {
-        let (jobs, more) = Peek::page(backend, queue, state, skip, PAGE.min(end - skip)).await?;
+        let (jobs, more) =
+            Peek::fetch_page(backend, queue, state, skip, PAGE.min(end - skip)).await?;
         if jobs.is_empty() {
             // No jobs were found. Report an error if that is because the queue does not exist.
             return get(backend, queue).await.map(|_| None);
@@ -115,7 +116,7 @@ impl Operation for Search {
         let look = |job: &JobView| {
             let has_room = items.len() < MATCHES;
             if has_room && job_contains_any(job, &texts) {
-                items.push(JobSummary::of(job));
+                items.push(JobSummary::from_view(job));
             }
             has_room
         };

@@ -24,18 +24,22 @@ pub struct CommandReply {
 
 impl CommandReply {
     /// Returns the error for an outcome that does not match the command.
-    pub fn unexpected(&self) -> Error {
-        Error::unexpected(&self.served_by)
+    pub fn unexpected_outcome_error(&self) -> Error {
+        Error::unexpected_reply(&self.served_by)
     }
 
     /// Checks that the outcome is `Set`, which confirms a change of a setting.
     pub fn set(&self) -> Result<()> {
-        if self.outcome == Outcome::Set { Ok(()) } else { Err(self.unexpected()) }
+        if self.outcome == Outcome::Set { Ok(()) } else { Err(self.unexpected_outcome_error()) }
     }
 
     /// Returns the number of jobs that the command moved or removed.
-    pub fn moved(&self) -> Result<u64> {
-        if let Outcome::Moved(jobs) = self.outcome { Ok(jobs) } else { Err(self.unexpected()) }
+    pub fn moved_count(&self) -> Result<u64> {
+        if let Outcome::Moved(jobs) = self.outcome {
+            Ok(jobs)
+        } else {
+            Err(self.unexpected_outcome_error())
+        }
     }
 }
 
@@ -45,26 +49,27 @@ pub async fn execute(
     queue: &Name,
     command: Command,
 ) -> Result<CommandReply> {
-    execute_as(backend, queue, command, Call::of(backend), None).await
+    execute_with_options(backend, queue, command, Call::for_backend(backend), None).await
 }
 
 /// Validates and sends a command. If the queue refuses the command, the refusal is returned as an
 /// error.
-pub async fn execute_as(
+pub async fn execute_with_options(
     backend: &dyn Backend,
     queue: &Name,
     command: Command,
     call: Call,
     durability: Option<Durability>,
 ) -> Result<CommandReply> {
-    check(&command).map_err(Error::unsent)?;
+    check(&command).map_err(Error::from_validation_fault)?;
     let wait_ms = human::millis(call.wait);
     let request = QueueRequest::Do { queue: queue.clone(), command, wait_ms, durability };
     let Served { reply, by } = backend.queue(request, call).await?;
     let QueueReply::Outcome { outcome, durability } = reply else {
-        return Err(Error::unexpected(&by));
+        return Err(Error::unexpected_reply(&by));
     };
-    let outcome = outcome.into_result().map_err(|fault| Error::from(fault).of_request(call.id))?;
+    let outcome =
+        outcome.into_result().map_err(|fault| Error::from(fault).with_request_id(call.id))?;
     Ok(CommandReply { outcome, durability, served_by: by })
 }
 
@@ -85,14 +90,14 @@ pub async fn update_settings(
     if has_no_fallback {
         return execute(backend, queue, command).await?.set();
     }
-    if let Some(reply) = if_supported(execute(backend, queue, command).await)? {
+    if let Some(reply) = none_if_unsupported(execute(backend, queue, command).await)? {
         return reply.set();
     }
     let limits_change = limits != *current.0;
     let settings = settings.filter(|_| settings != current.1);
     if limits_change && settings.is_some() {
         // Settings need format 3. On an older cluster, fail here before the limits are changed.
-        details(backend, queue).await?;
+        fetch_details(backend, queue).await?;
     }
     // Set the limits first, because changing the integer rate clears a fractional rate setting.
     if limits_change {
@@ -100,7 +105,7 @@ pub async fn update_settings(
     }
     let Some(settings) = settings else { return Ok(()) };
     let reply = execute(backend, queue, Command::Configure { settings }).await;
-    reply.map_err(|error| if limits_change { error.done() } else { error })?.set()
+    reply.map_err(|error| if limits_change { error.with_effect_done() } else { error })?.set()
 }
 
 /// The reply to a query.
@@ -108,9 +113,10 @@ pub async fn update_settings(
 pub struct QueryReply<T> {
     /// The result of the query.
     pub found: T,
-    /// The node in charge of the queue, or of all queues if there is one.
+    /// The node in charge of the queried queue, or the node in charge of all queues if there is
+    /// one.
     pub owner: Option<String>,
-    /// `raft` or `redis`.
+    /// The store that holds the queues: `raft` or `redis`.
     pub store: String,
 }
 
@@ -120,9 +126,12 @@ pub async fn query<T>(
     query: Query,
     read: fn(QueryResult) -> Option<T>,
 ) -> Result<QueryReply<T>> {
-    let Served { reply, by } = backend.queue(QueueRequest::Read(query), Call::of(backend)).await?;
-    let QueueReply::Seen { seen, owner, store } = reply else { return Err(Error::unexpected(&by)) };
-    let found = read(seen).ok_or_else(|| Error::unexpected(&by))?;
+    let Served { reply, by } =
+        backend.queue(QueueRequest::Read(query), Call::for_backend(backend)).await?;
+    let QueueReply::Seen { seen, owner, store } = reply else {
+        return Err(Error::unexpected_reply(&by));
+    };
+    let found = read(seen).ok_or_else(|| Error::unexpected_reply(&by))?;
     Ok(QueryReply { found, owner, store })
 }
 
@@ -141,34 +150,35 @@ pub async fn get(backend: &dyn Backend, queue: &Name) -> Result<QueryReply<Stats
 
 /// Fetches the settings, fences and additional counts of a queue. Returns `None` if the queue does
 /// not exist.
-pub async fn details(backend: &dyn Backend, queue: &Name) -> Result<Option<QueueDetails>> {
+pub async fn fetch_details(backend: &dyn Backend, queue: &Name) -> Result<Option<QueueDetails>> {
     let read = |result| if let QueryResult::Details(all) = result { Some(all) } else { None };
     Ok(query(backend, Query::Details { queue: queue.clone() }, read).await?.found)
 }
 
 pub(crate) async fn explain(backend: &dyn Backend, what: Explain) -> Result<Served<Explained>> {
     let Served { reply, by } =
-        backend.queue(QueueRequest::Explain(what), Call::of(backend)).await?;
-    let QueueReply::Explained(reply) = reply else { return Err(Error::unexpected(&by)) };
+        backend.queue(QueueRequest::Explain(what), Call::for_backend(backend)).await?;
+    let QueueReply::Explained(reply) = reply else { return Err(Error::unexpected_reply(&by)) };
     Ok(Served { reply, by })
 }
 
 /// Fetches the diagnostic report of a queue, including `group` if given. Returns `None` if the
 /// queue does not exist or its nodes do not support reports yet.
-pub async fn report(
+pub async fn fetch_report(
     backend: &dyn Backend,
     queue: &Name,
     group: Option<Name>,
 ) -> Result<Option<QueueReport>> {
-    let found =
-        if_supported(explain(backend, Explain::Queue { queue: queue.clone(), group }).await)?;
+    let found = none_if_unsupported(
+        explain(backend, Explain::Queue { queue: queue.clone(), group }).await,
+    )?;
     let Some(Served { reply: Explained::Queue(report), .. }) = found else { return Ok(None) };
     Ok(report.map(|report| report.merge_newer_findings()))
 }
 
 /// Maps an `Incompatible` error, which means that the cluster does not support the request yet, to
 /// `None`.
-pub fn if_supported<T>(result: Result<T>) -> Result<Option<T>> {
+pub fn none_if_unsupported<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.fault.code == Code::Incompatible => Ok(None),
         other => other.map(Some),

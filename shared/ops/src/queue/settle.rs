@@ -45,7 +45,8 @@ impl Operation for Ack {
         if self.result.is_none() && self.result_base64.is_none() {
             return self.of.settle(backend, "ack", &Command::ack).await;
         }
-        let result = JobResult(Base64::or_text(self.result_base64, self.result, "result")?);
+        let result =
+            JobResult(Base64::decode_or_use_text(self.result_base64, self.result, "result")?);
         let [receipt] = self.of.receipts.as_slice() else {
             return Err(Error::usage("a result belongs to one job: give one receipt"));
         };
@@ -216,14 +217,16 @@ impl Receipts {
         // order.
         for batch in self.receipts.chunks(size).rev() {
             let reply = execute(backend, &self.queue, command(batch.to_vec())).await?;
-            let Outcome::Settled(results) = &reply.outcome else { return Err(reply.unexpected()) };
+            let Outcome::Settled(results) = &reply.outcome else {
+                return Err(reply.unexpected_outcome_error());
+            };
             if results.len() != batch.len() {
-                return Err(reply.unexpected());
+                return Err(reply.unexpected_outcome_error());
             }
             batches.push(batch.iter().zip(results.clone()));
         }
         let results: Vec<_> = batches.into_iter().rev().flatten().collect();
-        Ok(QueueReceiptList::of(&self.queue, verb, &results))
+        Ok(QueueReceiptList::from_results(&self.queue, verb, &results))
     }
 }
 
@@ -283,7 +286,7 @@ pub struct QueueReceipt {
 
 impl QueueReceiptList {
     /// Builds the answer from the result for each receipt.
-    pub fn of(queue: &Name, verb: &'static str, results: &[(&Receipt, Settled)]) -> Self {
+    pub fn from_results(queue: &Name, verb: &'static str, results: &[(&Receipt, Settled)]) -> Self {
         let item = |(receipt, settled): &(&Receipt, Settled)| {
             let result = match settled {
                 Settled::Done => "done",
@@ -322,8 +325,9 @@ impl QueueReceiptList {
         } else {
             "the lease expired and the job went to another consumer, or the job no longer exists"
         };
-        let error = Error::new(Code::Conflict, message).because(Reason::StaleReceipt).hint(hint);
-        Some(if done > 0 { error.done() } else { error })
+        let error =
+            Error::new(Code::Conflict, message).with_reason(Reason::StaleReceipt).hint(hint);
+        Some(if done > 0 { error.with_effect_done() } else { error })
     }
 }
 
@@ -338,10 +342,10 @@ impl Answer for QueueReceiptList {
             Cell::State(one.result.to_owned(), severity)
         };
         let document = self.document();
-        let table = Table::of(document.records(), "RECEIPT:receipt,VERB,RESULT")
+        let table = Table::from_documents(document.records(), "RECEIPT:receipt,VERB,RESULT")
             .fill("VERB", std::iter::repeat(Cell::text(self.verb)))
             .fill("RESULT", self.items.iter().map(result));
-        View::from(document).table(table).named("receipt")
+        View::from(document).table(table).with_name_field("receipt")
     }
 
     fn verdict(&self) -> Verdict {
@@ -368,7 +372,7 @@ mod tests {
         let fault = |verb, stale: usize, done: usize| {
             let result = |at| if at < stale { Settled::Stale } else { Settled::Done };
             let results: Vec<_> = receipts.iter().zip((0..stale + done).map(result)).collect();
-            QueueReceiptList::of(&queue, verb, &results)
+            QueueReceiptList::from_results(&queue, verb, &results)
                 .stale_receipts_error()
                 .map(Error::into_fault)
         };

@@ -12,9 +12,9 @@ use serde::Serialize;
 use super::defaults::{DefaultFields, default_table};
 use super::limit::{LimitFields, limit_table};
 use super::memory::{QueueMemory, fill_in_memory_usage, with_memory_columns};
-use super::service::{QueryReply, details, get, if_supported, report};
+use super::service::{QueryReply, fetch_details, fetch_report, get, none_if_unsupported};
 use crate::documents::obstacles::Obstacle;
-use crate::documents::{Document, tenths};
+use crate::documents::{Document, round_to_tenths};
 use crate::view::{Cell, Look, Severity, Table, View};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
@@ -31,7 +31,9 @@ impl Operation for Stats {
     type Answer = QueueStats;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueStats> {
-        QueueStats::of(&get(backend, &self.queue).await?, None).with_memory_usage(backend).await
+        QueueStats::from_reply(&get(backend, &self.queue).await?, None)
+            .with_memory_usage(backend)
+            .await
     }
 }
 
@@ -51,13 +53,13 @@ impl Operation for Show {
 
     async fn run(self, backend: &dyn Backend) -> Result<Queue> {
         let stats = get(backend, &self.queue).await?;
-        let details = if_supported(details(backend, &self.queue).await)?;
-        let mut queue = Queue::of(&stats, details.map(Option::unwrap_or_default).as_ref());
-        if let Some(report) = report(backend, &self.queue, None).await? {
-            queue.stats.limits.add_reported(&report);
+        let details = none_if_unsupported(fetch_details(backend, &self.queue).await)?;
+        let mut queue = Queue::from_reply(&stats, details.map(Option::unwrap_or_default).as_ref());
+        if let Some(report) = fetch_report(backend, &self.queue, None).await? {
+            queue.stats.limits.add_settings_from_report(&report);
             queue.stats.counts.memory =
                 (report.memory != core::QueueMemory::default()).then(|| report.memory.into());
-            queue.diagnostics = Some(Diagnostics::of(report));
+            queue.diagnostics = Some(Diagnostics::from_report(report));
         }
         Ok(queue)
     }
@@ -89,7 +91,7 @@ pub struct Counts {
 
 impl Counts {
     /// Extracts the job counts from the statistics of a queue.
-    pub fn of(stats: &core::Stats) -> Self {
+    pub fn from_stats(stats: &core::Stats) -> Self {
         let core::Stats { ready, delayed, leased, dead, oldest_ms, bytes, .. } = *stats;
         let queue = stats.queue.to_string();
         let paused = stats.paused.clone();
@@ -125,7 +127,7 @@ pub struct Rate {
 /// The rates of the queues that were in the previous sample.
 pub type Rates = BTreeMap<Name, Rate>;
 
-/// The fields that `--watch` adds.
+/// The per-second rates that `--watch` adds to the statistics of a queue.
 #[derive(Debug, Serialize)]
 pub(super) struct RateFields {
     pushed_per_s: Option<f64>,
@@ -133,19 +135,23 @@ pub(super) struct RateFields {
 }
 
 impl RateFields {
-    pub(super) fn of(stats: &core::Stats, rates: Option<&Rates>) -> Option<Self> {
+    pub(super) fn from_rates(stats: &core::Stats, rates: Option<&Rates>) -> Option<Self> {
         let rate = rates?.get(&stats.queue);
         Some(Self {
-            pushed_per_s: rate.map(|rate| tenths(rate.pushed)),
-            acked_per_s: rate.map(|rate| tenths(rate.acked)),
+            pushed_per_s: rate.map(|rate| round_to_tenths(rate.pushed)),
+            acked_per_s: rate.map(|rate| round_to_tenths(rate.acked)),
         })
     }
 }
 
-/// Adds the columns of the rates, if there are any.
-pub(super) fn with_rates(table: Table, document: &Document, has_rates: bool) -> Table {
+/// Appends the push and acknowledgement rate columns to `table` if `has_rates` is set.
+pub(super) fn with_rate_columns(table: Table, document: &Document, has_rates: bool) -> Table {
     let columns = "PUSHED/S:pushed_per_s,ACKED/S:acked_per_s";
-    if has_rates { table.beside(Table::of(document.records(), columns)) } else { table }
+    if has_rates {
+        table.with_columns_from(Table::from_documents(document.records(), columns))
+    } else {
+        table
+    }
 }
 
 /// Returns a table cell that shows whether a queue is open or paused, and the reason for a pause.
@@ -188,15 +194,15 @@ impl QueueStats {
 
     /// Builds the answer from the statistics of a queue. `rates` is given when the statistics are
     /// printed repeatedly.
-    pub fn of(reply: &QueryReply<core::Stats>, rates: Option<&Rates>) -> Self {
+    pub fn from_reply(reply: &QueryReply<core::Stats>, rates: Option<&Rates>) -> Self {
         let QueryReply { found: stats, owner, store } = reply;
         Self {
-            counts: Counts::of(stats),
+            counts: Counts::from_stats(stats),
             owner: owner.clone(),
             store: store.clone(),
-            limits: LimitFields::of(&stats.limits, None),
+            limits: LimitFields::from_limits(&stats.limits, None),
             totals: stats.totals,
-            rate: RateFields::of(stats, rates),
+            rate: RateFields::from_rates(stats, rates),
         }
     }
 }
@@ -208,15 +214,15 @@ impl Answer for QueueStats {
         let document = self.document();
         let columns = "QUEUE:queue,READY:ready,DELAYED:delayed,LEASED:leased,DEAD:dead,\
                        OLDEST:oldest_ms,STATE,OWNER:owner,STORE:store";
-        let table = Table::of(document.records(), columns)
+        let table = Table::from_documents(document.records(), columns)
             .fill("STATE", [state_cell(self.counts.paused.as_deref())]);
-        let table = with_rates(table, &document, self.rate.is_some())
+        let table = with_rate_columns(table, &document, self.rate.is_some())
             .style_columns("STATE", Look::Worded(DEFAULT_PAUSE_LABELS));
         let wider = with_memory_columns(
             table.clone().style_columns("STORE,OWNER", Look::Spare),
             [&self.counts],
         );
-        View::from(document).table(table).with_terminal_sections(wider).named("queue")
+        View::from(document).table(table).with_terminal_sections(wider).with_name_field("queue")
     }
 }
 
@@ -285,7 +291,7 @@ impl Diagnostics {
     /// Maximum number of consumers listed in human-readable output.
     const CONSUMERS_SHOWN: usize = 5;
 
-    fn of(report: QueueReport) -> Self {
+    fn from_report(report: QueueReport) -> Self {
         let consumer = |Consumer { name, seen_ms_ago, is_waiting }| {
             let worker = report.workers.iter().find(|worker| worker.name == name);
             QueueConsumer {
@@ -362,21 +368,24 @@ struct SeenFence {
 impl Queue {
     /// Builds the answer from the statistics and details of a queue. `details` is `None` if the
     /// cluster's format does not support them.
-    pub fn of(reply: &QueryReply<core::Stats>, details: Option<&core::QueueDetails>) -> Self {
+    pub fn from_reply(
+        reply: &QueryReply<core::Stats>,
+        details: Option<&core::QueueDetails>,
+    ) -> Self {
         let settings = details.map(|details| details.settings.unwrap_or_default());
-        let limits = LimitFields::of(&reply.found.limits, settings.as_ref());
+        let limits = LimitFields::from_limits(&reply.found.limits, settings.as_ref());
         let fence = |fence: &core::Fence| SeenFence {
             name: fence.name.as_ref().map(Name::to_string),
             token: Long(fence.token),
         };
         let details = details.map(|details| Details {
-            defaults: DefaultFields::of(&settings.unwrap_or_default()),
+            defaults: DefaultFields::from_settings(&settings.unwrap_or_default()),
             waiting_for_group: details.waiting_for_group,
             schedules: details.schedules,
             fences: details.fences.iter().map(fence).collect(),
         });
         Self {
-            stats: QueueStats { limits, ..QueueStats::of(reply, None) },
+            stats: QueueStats { limits, ..QueueStats::from_reply(reply, None) },
             details,
             diagnostics: None,
         }
@@ -391,9 +400,11 @@ impl Details {
             )
         };
         let mut fences = Table::new(&vec!["fence"; self.fences.len()]);
-        fences.row(self.fences.iter().map(fence));
+        fences.push_row(self.fences.iter().map(fence));
         let counts = "wait for group:waiting_for_group,schedules:schedules";
-        default_table(document).beside(Table::of(document.records(), counts)).beside(fences)
+        default_table(document)
+            .with_columns_from(Table::from_documents(document.records(), counts))
+            .with_columns_from(fences)
     }
 }
 
@@ -409,13 +420,15 @@ impl Answer for Queue {
                       delivered:totals.delivered,acked:totals.acked,failed:totals.failed,\
                       expired:totals.expired,died:totals.died,redriven:totals.redriven,\
                       purged:totals.purged";
-        let fields = Table::of(document.records(), columns)
+        let fields = Table::from_documents(document.records(), columns)
             .fill("state", [state_cell(counts.paused.as_deref())])
             .fill("payloads", [Cell::text(human::bytes(counts.bytes))])
-            .beside(limit_table(&document))
-            .beside(Table::of(document.records(), totals))
-            .beside(self.details.as_ref().map(|all| all.table(&document)).unwrap_or_default());
-        let view = View::from(document).upright(fields).named("queue");
+            .with_columns_from(limit_table(&document))
+            .with_columns_from(Table::from_documents(document.records(), totals))
+            .with_columns_from(
+                self.details.as_ref().map(|all| all.table(&document)).unwrap_or_default(),
+            );
+        let view = View::from(document).with_vertical_table(fields).with_name_field("queue");
         let view =
             counts.memory.iter().fold(view, |view, memory| view.note("").note(memory.summary()));
         self.diagnostics.iter().fold(view, |view, diagnostics| diagnostics.append_notes(view))

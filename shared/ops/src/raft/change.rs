@@ -48,7 +48,7 @@ impl Answer for RaftTransfer {
     const KIND: &'static str = "RaftTransfer";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).named("node")
+        View::from(self.document()).with_column_table(COLUMNS).with_name_field("node")
     }
 }
 
@@ -85,7 +85,7 @@ impl Answer for RaftReplacement {
     const KIND: &'static str = "RaftReplacement";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns(COLUMNS).named("node")
+        View::from(self.document()).with_column_table(COLUMNS).with_name_field("node")
     }
 }
 
@@ -105,7 +105,7 @@ pub struct Change {
 /// Refuses a transfer to the only node with a slow disk. It would stop all writes for an election
 /// that another node wins.
 async fn refuse_slow_target(backend: &dyn Backend, role: Role, node: &str) -> Result<()> {
-    let Ok(group) = group::group(backend, Some(role)).await else { return Ok(()) };
+    let Ok(group) = group::fetch_raft_group(backend, Some(role)).await else { return Ok(()) };
     let statuses = group.replies.iter().filter_map(|reply| reply.answer.as_ref().ok());
     let (targets, others): (Vec<_>, Vec<_>) = statuses.partition(|status| status.node == node);
     let Some(target) = targets.first().filter(|it| it.leader.as_deref() != Some(node)) else {
@@ -155,7 +155,7 @@ async fn apply_to_groups(
                 done.push(format!("{label}{message}"));
                 served_by = by;
             }
-            Ok(Served { by, .. }) => return Err(Error::unexpected(&by)),
+            Ok(Served { by, .. }) => return Err(Error::unexpected_reply(&by)),
             Err(mut error) => {
                 error.fault.message.insert_str(0, &label);
                 failure.get_or_insert(error);
@@ -171,7 +171,7 @@ async fn apply_to_groups(
             error.fault.message =
                 format!("{}; the change succeeded for other roles: {message}", error.fault.message);
             error.is_partial = true;
-            Err(error.done())
+            Err(error.with_effect_done())
         }
     }
 }

@@ -7,8 +7,8 @@ use dsync_core::node::{RaftId, Role};
 use futures::future::join_all;
 
 use crate::cluster::survey::{
-    ROUNDS, configured_nodes, deduplicate_replies, learn, node_info, query_node_about_itself,
-    unknown_endpoints,
+    ROUNDS, add_or_merge_node, configured_nodes, deduplicate_replies, node_info,
+    query_node_about_itself, unknown_endpoints,
 };
 use crate::node::{NodeRef, NodeReply};
 use crate::{Backend, Error, Reason, Result};
@@ -36,7 +36,7 @@ impl Group {
         Self { role, replies, elsewhere }
     }
 
-    /// Whether a node belongs to the group.
+    /// Returns whether the node with this name belongs to the group.
     pub(super) fn has(&self, node: &str) -> bool {
         self.replies.iter().any(|one| one.known.node.as_deref() == Some(node))
     }
@@ -56,7 +56,7 @@ impl Group {
 /// Returns the error for a Raft command that is sent to nodes without a Raft group.
 fn no_raft_error(role: Role) -> Error {
     Error::new(Code::WrongRole, no_raft_text(role))
-        .because(Reason::NoRaftGroup)
+        .with_reason(Reason::NoRaftGroup)
         .hint("lock nodes have a Raft group, and so do queue and cache nodes with STORE=raft")
 }
 
@@ -74,8 +74,8 @@ pub fn no_raft_text(role: Role) -> String {
 ///
 /// # Errors
 /// `WrongRole`: the nodes have no Raft group.
-pub(super) async fn group(backend: &dyn Backend, role: Option<Role>) -> Result<Group> {
-    first_raft_group(&groups(backend, role).await?).cloned()
+pub(super) async fn fetch_raft_group(backend: &dyn Backend, role: Option<Role>) -> Result<Group> {
+    first_raft_group(&fetch_groups(backend, role).await?).cloned()
 }
 
 /// Returns the first group that uses Raft. Fails if there is none.
@@ -86,7 +86,7 @@ pub(super) fn first_raft_group(groups: &[Group]) -> Result<&Group> {
 
 /// Fetches the groups of all roles, or only that of `only`. The result has at least one group,
 /// which may be empty.
-pub async fn groups(backend: &dyn Backend, only: Option<Role>) -> Result<Vec<Group>> {
+pub async fn fetch_groups(backend: &dyn Backend, only: Option<Role>) -> Result<Vec<Group>> {
     let known = discover_all_nodes(backend).await?;
     let roles = ROLES.into_iter().filter(|role| only.is_none_or(|only| only == *role));
     let mut groups = join_all(roles.map(|role| fetch_group(backend, role, &known))).await;
@@ -110,7 +110,7 @@ async fn discover_all_nodes(backend: &dyn Backend) -> Result<Vec<NodeRef>> {
     unclear.extend(all.iter().filter(|one| one.role.is_none()).cloned());
     for one in join_all(unclear.into_iter().map(|one| node_info(backend, one))).await {
         if one.answer.is_ok() {
-            learn(&mut all, one.known);
+            add_or_merge_node(&mut all, one.known);
         }
     }
     Ok(all)
@@ -132,11 +132,11 @@ async fn fetch_group(backend: &dyn Backend, role: Role, known: &[NodeRef]) -> Gr
         let first = replies.len();
         replies.extend(answers);
         for one in listed_members(role, replies.get(first..).unwrap_or_default()) {
-            learn(&mut known, one);
+            add_or_merge_node(&mut known, one);
         }
         if replies.iter().all(|one| one.answer.as_ref().map_or(true, |s| s.voters.is_empty())) {
             for one in configured_peers(backend, role, &replies).await {
-                learn(&mut known, one);
+                add_or_merge_node(&mut known, one);
             }
         }
     }
@@ -183,7 +183,7 @@ fn shadowed_voters(replies: &[NodeReply<RaftStatus>]) -> Vec<(RaftId, String)> {
 /// Returns whether a node is a member or a configured peer. A node that only sent a hello to the
 /// cluster, under a name of its own choice, is not part of the Raft group.
 fn is_member_or_peer(one: &NodeRef, members_and_peers: &[NodeRef]) -> bool {
-    members_and_peers.iter().any(|other| other.same(one) || other.address == one.address)
+    members_and_peers.iter().any(|other| other.is_same_node(one) || other.address == one.address)
 }
 
 /// Returns the voters and learners that the replies list.
@@ -265,7 +265,7 @@ mod tests {
         assert!(redis.elsewhere);
         let mixed = Group::from_replies(
             Role::Queue,
-            vec![redis_node_reply(), reply(None, Ok(sample::status("b")))],
+            vec![redis_node_reply(), reply(None, Ok(sample::sample_status("b")))],
         );
         assert!(!mixed.elsewhere);
         assert_eq!(mixed.replies.len(), 1);

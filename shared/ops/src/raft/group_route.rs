@@ -25,8 +25,8 @@ pub struct GroupRoute {
 ///
 /// # Errors
 /// `WrongRole`: the nodes have no Raft group. `Unavailable`: none of its nodes answers.
-pub async fn of(role: Option<Role>, backend: &dyn Backend) -> Result<GroupRoute> {
-    route_to_group(&group::group(backend, role).await?, backend)
+pub async fn route_for_role(role: Option<Role>, backend: &dyn Backend) -> Result<GroupRoute> {
+    route_to_group(&group::fetch_raft_group(backend, role).await?, backend)
 }
 
 /// Returns a route to every Raft group if any node has all roles, because a change to such a node
@@ -40,7 +40,7 @@ pub async fn all_groups_if_colocated(backend: &dyn Backend) -> Result<Vec<GroupR
     if !known.iter().any(|node| Role::ALL.into_iter().all(|role| has(node, role))) {
         return Ok(Vec::new());
     }
-    let groups = group::groups(backend, None).await?;
+    let groups = group::fetch_groups(backend, None).await?;
     groups
         .iter()
         .filter(|group| !group.elsewhere)
@@ -51,14 +51,14 @@ pub async fn all_groups_if_colocated(backend: &dyn Backend) -> Result<Vec<GroupR
 /// Returns the route to the Raft group that `node` belongs to.
 ///
 /// # Errors
-/// Those of [`of`]. `InvalidArgument`: `named` is another role.
+/// Fails like `route_for_role`, and with `InvalidArgument` if the node's role is not `named`.
 pub(super) async fn route_to_group_of_node(
     node: &str,
     named: Option<Role>,
     backend: &dyn Backend,
 ) -> Result<GroupRoute> {
-    let groups = group::groups(backend, None).await?;
-    let role = agreed(
+    let groups = group::fetch_groups(backend, None).await?;
+    let role = resolve_role(
         &format!("{node} is"),
         role_of_node(&groups, node, named),
         named,
@@ -69,22 +69,22 @@ pub(super) async fn route_to_group_of_node(
     };
     match groups.into_iter().find(|group| group.role == role) {
         Some(found) => route_to_group(group::first_raft_group(&[found])?, backend),
-        None => of(Some(role), backend).await,
+        None => route_for_role(Some(role), backend).await,
     }
 }
 
 /// Checks that a node has the role that the user named.
 ///
 /// # Errors
-/// `InvalidArgument`: it has another one.
+/// Returns `InvalidArgument` if the node has a different role.
 pub(super) async fn check_node_role(
     node: &str,
     named: Option<Role>,
     backend: &dyn Backend,
 ) -> Result<()> {
     if named.is_some() {
-        let groups = group::groups(backend, None).await?;
-        agreed(
+        let groups = group::fetch_groups(backend, None).await?;
+        resolve_role(
             &format!("{node} is"),
             role_of_node(&groups, node, named),
             named,
@@ -107,7 +107,7 @@ fn route_to_group(group: &Group, backend: &dyn Backend) -> Result<GroupRoute> {
 /// Chooses the node to send a request to: the leader, or else any reachable node, which will then
 /// report that there is no leader.
 fn choose_target_node(group: &Group) -> Result<&NodeRef> {
-    let leader = verdict::leader(group);
+    let leader = verdict::find_leader(group);
     let name = leader.as_ref().ok().map(|status| status.node.as_str());
     let answering = || group.replies.iter().filter(|one| one.answer.is_ok());
     // Prefer nodes that know a leader. This skips a node that is still waiting to be added, even if
@@ -131,7 +131,7 @@ fn choose_target_node(group: &Group) -> Result<&NodeRef> {
 
 /// Returns the node's known role, or else the role that the caller named in `parameter`. Fails if
 /// the two differ.
-pub fn agreed(
+pub fn resolve_role(
     what: &str,
     known: Option<Role>,
     named: Option<Role>,
@@ -152,13 +152,14 @@ mod tests {
     use dsync_core::Fault;
 
     use crate::node::NodeReply;
-    use crate::raft::sample::status;
+    use crate::raft::sample::sample_status;
 
     use super::*;
 
     fn reply(node: &str, leads: bool) -> NodeReply<RaftStatus> {
         let (state, ack) = if leads { ("leader", Some(5)) } else { ("follower", None) };
-        let status = RaftStatus { state: state.to_owned(), quorum_ack_age_ms: ack, ..status(node) };
+        let status =
+            RaftStatus { state: state.to_owned(), quorum_ack_age_ms: ack, ..sample_status(node) };
         NodeReply { known: node_ref(node), answer: Ok(status) }
     }
 
@@ -191,10 +192,10 @@ mod tests {
     fn role_parameter_that_contradicts_the_node_is_rejected() {
         let lock = Some(Role::Lock);
         let queue = Some(Role::Queue);
-        assert_eq!(agreed("a is", queue, None, "--role").unwrap(), queue);
-        assert_eq!(agreed("a is", queue, queue, "--role").unwrap(), queue);
-        assert_eq!(agreed("a is", None, lock, "--role").unwrap(), lock);
-        let failure = agreed("a is", queue, lock, "--role").unwrap_err();
+        assert_eq!(resolve_role("a is", queue, None, "--role").unwrap(), queue);
+        assert_eq!(resolve_role("a is", queue, queue, "--role").unwrap(), queue);
+        assert_eq!(resolve_role("a is", None, lock, "--role").unwrap(), lock);
+        let failure = resolve_role("a is", queue, lock, "--role").unwrap_err();
         assert_eq!(failure.fault.message, "a is a queue node, but --role is lock");
     }
 }

@@ -29,7 +29,7 @@ impl Operation for Leader {
     type Answer = RaftLeader;
 
     async fn run(self, backend: &dyn Backend) -> Result<RaftLeader> {
-        RaftLeader::of(&group::groups(backend, self.of.role()).await?)
+        RaftLeader::from_groups(&group::fetch_groups(backend, self.of.role()).await?)
     }
 }
 
@@ -95,9 +95,9 @@ impl RaftLeadership {
 
 impl RaftLeader {
     /// Builds the answer from the groups. Fails if the first group that uses Raft has no leader.
-    pub fn of(groups: &[Group]) -> Result<Self> {
+    pub fn from_groups(groups: &[Group]) -> Result<Self> {
         let first = group::first_raft_group(groups)?;
-        let leader = verdict::leader(first).map_err(|why| {
+        let leader = verdict::find_leader(first).map_err(|why| {
             Error::new(Code::Unavailable, why)
                 .hint(
                     "`dsctl raft peers` shows every voter; `dsctl cluster wait --for leader` waits",
@@ -105,7 +105,7 @@ impl RaftLeader {
                 .http_hint("GET /v1/raft/peers shows every voter")
                 .retryable()
         })?;
-        let of_group = |group: &Group| match verdict::led(group) {
+        let of_group = |group: &Group| match verdict::leader_or_reason(group) {
             Ok(leader) => RaftGroupLeader::Led(RaftLeadership::from_status(group.role, leader)),
             Err(error) => {
                 RaftGroupLeader::Leaderless { role: group.role.as_str(), leader: (), error }
@@ -121,11 +121,11 @@ impl Answer for RaftLeader {
 
     fn view(&self) -> View {
         let document = self.document();
-        let groups = document.each("groups").iter();
+        let groups = document.array_field("groups").iter();
         let led = groups.filter(|group| group.get("leader").is_some_and(Value::is_object));
         let columns = "NODE:leader.node,ADDRESS:leader.address,TERM:term,\
                    LAST QUORUM ACK:quorum_ack_age_ms,ROLE:role";
-        let table = Table::of(led, columns);
+        let table = Table::from_documents(led, columns);
         let view = View::from(document).table(table);
         let notes = self.groups.iter().filter_map(|group| match group {
             RaftGroupLeader::Led(_) => None,

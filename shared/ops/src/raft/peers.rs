@@ -30,7 +30,7 @@ impl Operation for Peers {
     type Answer = RaftPeers;
 
     async fn run(self, backend: &dyn Backend) -> Result<RaftPeers> {
-        RaftPeers::of(&group::groups(backend, self.role.map(Role::from)).await?)
+        RaftPeers::from_groups(&group::fetch_groups(backend, self.role.map(Role::from)).await?)
     }
 }
 
@@ -125,12 +125,12 @@ fn describe_group_health(group: &Group, one_of_several: bool) -> String {
     }
     let rows = peers_of(group);
     let voters = rows.iter().filter(|row| row.voter).count();
-    let led = verdict::leader(group).is_ok();
+    let led = verdict::find_leader(group).is_ok();
     let counts = |row: &&Peer<'_>| {
         row.up && (!led || row.status.is_some_and(verdict::is_in_contact_with_leader))
     };
     let up = rows.iter().filter(|row| row.voter).filter(counts).count();
-    let summary = verdict::summary(voters, voters - up, led);
+    let summary = verdict::fault_tolerance_summary(voters, voters - up, led);
     if one_of_several { format!("{}: {summary}", group.role) } else { summary }
 }
 
@@ -222,7 +222,7 @@ impl RaftPeer {
 
 impl RaftPeers {
     /// Builds the answer from the groups. Fails if none of them uses Raft.
-    pub fn of(groups: &[Group]) -> Result<Self> {
+    pub fn from_groups(groups: &[Group]) -> Result<Self> {
         group::first_raft_group(groups)?;
         let rows: Vec<_> = groups.iter().flat_map(peers_of).collect();
         let lines = groups.iter().map(|group| describe_group_health(group, groups.len() > 1));
@@ -239,11 +239,14 @@ impl Answer for RaftPeers {
         let document = self.document();
         let columns = "NODE:node,ADDRESS:address,STATE,TERM:term,LOG:last_log_index,\
                        COMMITTED:committed,APPLIED:applied,LAG:lag,LAST CONTACT,ROLE:role";
-        let table = Table::of(document.records(), columns)
+        let table = Table::from_documents(document.records(), columns)
             .fill("STATE", self.items.iter().map(RaftPeer::state_cell))
             .fill("LAST CONTACT", self.items.iter().map(|one| Cell::text(one.last_contact_text())))
             .style_columns("COMMITTED,APPLIED,ADDRESS", Look::Spare);
-        self.notes.iter().fold(View::from(document).table(table), View::note).named("node")
+        self.notes
+            .iter()
+            .fold(View::from(document).table(table), View::note)
+            .with_name_field("node")
     }
 
     fn verdict(&self) -> Verdict {

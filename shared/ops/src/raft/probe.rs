@@ -35,7 +35,7 @@ impl Probe {
         count: u32,
         progress: &(dyn Fn() + Sync),
     ) -> Result<RaftProbes> {
-        let group = group_route::of(self.of.role(), backend).await?;
+        let group = group_route::route_for_role(self.of.role(), backend).await?;
         let mut items = Vec::new();
         for _ in 0..count {
             // Each write gets the full time limit, so that a hundred of them do not exceed it.
@@ -43,8 +43,8 @@ impl Probe {
             let sent = Instant::now();
             let Served { reply, by } =
                 backend.admin_at(&group.route, AdminRequest::RaftProbe).await?;
-            let AdminReply::Probe(probe) = reply else { return Err(Error::unexpected(&by)) };
-            items.push(RaftProbe::of(group.role, probe, by, human::micros(sent.elapsed())));
+            let AdminReply::Probe(probe) = reply else { return Err(Error::unexpected_reply(&by)) };
+            items.push(RaftProbe::from_reply(group.role, probe, by, human::micros(sent.elapsed())));
             progress();
         }
         Ok(RaftProbes { items })
@@ -106,7 +106,7 @@ struct RaftAcknowledgement {
 
 impl RaftProbe {
     /// Builds the timings of one write from the leader's reply, which arrived after `replied_us`.
-    pub fn of(role: Role, probe: api::Probe, leader: String, replied_us: u64) -> Self {
+    pub fn from_reply(role: Role, probe: api::Probe, leader: String, replied_us: u64) -> Self {
         let acked = probe.acked_us.into_iter().map(|(node, us)| RaftAcknowledgement { node, us });
         Self {
             index: Long(probe.index),
@@ -122,7 +122,8 @@ impl RaftProbe {
     }
 
     fn acked_cell(&self) -> Cell {
-        let text = |one: &RaftAcknowledgement| format!("{} {}", one.node, human::us(one.us));
+        let text =
+            |one: &RaftAcknowledgement| format!("{} {}", one.node, human::format_micros(one.us));
         let all: Vec<_> = self.acked.iter().map(text).collect();
         if all.is_empty() { Cell::None } else { Cell::text(all.join(", ")) }
     }
@@ -136,15 +137,15 @@ impl Answer for RaftProbes {
         let document = self.document();
         let columns = "INDEX:index,TERM:term,LEADER:leader,FLUSHED:flushed_us,ACKNOWLEDGED,\
                        COMMITTED:committed_us,APPLIED:applied_us,REPLIED:replied_us,ROLE:role";
-        let table = Table::of(document.records(), columns)
+        let table = Table::from_documents(document.records(), columns)
             .fill("ACKNOWLEDGED", self.items.iter().map(RaftProbe::acked_cell));
-        let view = View::from(document).table(table).named("index");
+        let view = View::from(document).table(table).with_name_field("index");
         let mut replied: Vec<_> = self.items.iter().map(|one| one.replied_us).collect();
         replied.sort_unstable();
         match (replied.get(replied.len() / 2), replied.as_slice()) {
             (Some(median), [_, .., slowest]) => {
-                let median = human::us(*median);
-                let slowest = human::us(*slowest);
+                let median = human::format_micros(*median);
+                let slowest = human::format_micros(*slowest);
                 view.note(format!("replied: median {median}, slowest {slowest}"))
             }
             _ => view,

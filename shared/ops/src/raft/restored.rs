@@ -17,14 +17,14 @@ pub struct Restored {
 impl Restored {
     /// Formats a node's reply for restoring the backup with log index `index`. The reply is plain
     /// text, so that clients of every release can read it.
-    pub fn report(self, index: u64) -> String {
+    pub fn format_report(self, index: u64) -> String {
         released_texts::format_restore_reply(index, self.count, &self.item_noun())
     }
 
-    /// Parses a [`report`](Self::report). Returns `None` if it comes from a release that does not
+    /// Parses the text of `format_report`. Returns `None` if it comes from a release that does not
     /// include the count.
-    pub fn in_report(role: Role, report: &str) -> Option<Self> {
-        Some(Self { role, count: released_texts::restored_count(report)? })
+    pub fn parse_report(role: Role, report: &str) -> Option<Self> {
+        Some(Self { role, count: released_texts::parse_restored_count(report)? })
     }
 
     fn item_noun(self) -> String {

@@ -4,7 +4,7 @@ use dsync::api::{RaftStatus, Replication};
 use dsync_core::node::ClusterId;
 
 /// Returns the status of a follower in a cluster of three nodes.
-pub fn status(node: &str) -> RaftStatus {
+pub fn sample_status(node: &str) -> RaftStatus {
     let voter = |n: u64| (format!("node-lock-{n}"), format!("127.0.0.1:800{n}"), n << 32 | 1);
     RaftStatus {
         node: node.to_owned(),

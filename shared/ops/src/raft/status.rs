@@ -33,7 +33,7 @@ impl Operation for Status {
             Some(node) => fetch_node_status(node, self.of.role(), backend).await?,
             None => fetch_leader_status(self.of.role(), backend).await?,
         };
-        Ok(RaftDetails::of(status))
+        Ok(RaftDetails::from_status(status))
     }
 }
 
@@ -47,15 +47,23 @@ async fn fetch_node_status(
     let route = backend.route_to_named(node)?.with_role(role);
     let served = backend.admin_at(&route, AdminRequest::RaftStatus).await;
     let Served { reply, by } = served.map_err(|error| {
-        if error.fault.code == Code::WrongRole { error.because(Reason::NoRaftGroup) } else { error }
+        if error.fault.code == Code::WrongRole {
+            error.with_reason(Reason::NoRaftGroup)
+        } else {
+            error
+        }
     })?;
-    if let AdminReply::Raft(status) = reply { Ok(*status) } else { Err(Error::unexpected(&by)) }
+    if let AdminReply::Raft(status) = reply {
+        Ok(*status)
+    } else {
+        Err(Error::unexpected_reply(&by))
+    }
 }
 
 /// Fetches the Raft status of the leader, or of any reachable node if there is no leader.
 async fn fetch_leader_status(role: Option<Role>, backend: &dyn Backend) -> Result<RaftStatus> {
-    let group = group::group(backend, role).await?;
-    let why = match verdict::leader(&group) {
+    let group = group::fetch_raft_group(backend, role).await?;
+    let why = match verdict::find_leader(&group) {
         Ok(leader) => return Ok(leader.clone()),
         Err(why) => why,
     };
@@ -157,7 +165,7 @@ struct RaftElectionTimeout {
 
 impl RaftDetails {
     /// Builds the answer from the Raft status that a node reported.
-    pub fn of(status: RaftStatus) -> Self {
+    pub fn from_status(status: RaftStatus) -> Self {
         let member = |(node, address, id): (String, String, RaftId)| RaftMember {
             id: Long(id),
             node,
@@ -217,19 +225,19 @@ impl Answer for RaftDetails {
                        elections last minute:elections_last_minute,last election:last_election,\
                        election timeout,member list:fingerprint,state hash:state_hash";
         let won = |won| if won { " (elected)" } else { "" };
-        let vote = Cell::or_none(self.vote.as_ref(), |vote| {
+        let vote = Cell::from_option(self.vote.as_ref(), |vote| {
             Cell::text(format!("{}{}", vote.id.0, won(vote.elected)))
         });
         let RaftElectionTimeout { shortest, longest } = self.election_timeout_ms;
         let timeout = format!("{}-{}", human::ms(shortest), human::ms(longest));
-        let fields = Table::of(document.records(), columns)
+        let fields = Table::from_documents(document.records(), columns)
             .fill("vote", [vote])
             .fill("voters", [member_names(&self.voters)])
             .fill("learners", [member_names(&self.learners)])
             .fill("election timeout", [Cell::text(timeout)]);
         let peers = "PEER:node,MATCHED:matched,LAG:lag,LAST ANSWER:heartbeat_age_ms";
-        let peers = Table::of(document.each("replication"), peers);
-        let mut view = View::from(document).upright(fields).named("node");
+        let peers = Table::from_documents(document.array_field("replication"), peers);
+        let mut view = View::from(document).with_vertical_table(fields).with_name_field("node");
         if !self.replication.is_empty() {
             view = view.note("").table(peers);
         }

@@ -10,7 +10,7 @@ use super::group::{Group, no_raft_text};
 use crate::human;
 
 /// Returns the status of the leader, or a sentence that explains why there is none.
-pub fn leader(group: &Group) -> Result<&RaftStatus, String> {
+pub fn find_leader(group: &Group) -> Result<&RaftStatus, String> {
     let replies = &group.replies;
     let answers: Vec<&RaftStatus> =
         replies.iter().filter_map(|one| one.answer.as_ref().ok()).collect();
@@ -43,8 +43,8 @@ pub fn leader(group: &Group) -> Result<&RaftStatus, String> {
 
 /// Returns the status of the leader, or the reason why there is none. Also handles groups that use
 /// Redis instead of Raft.
-pub fn led(group: &Group) -> Result<&RaftStatus, String> {
-    if group.elsewhere { Err(no_raft_text(group.role)) } else { leader(group) }
+pub fn leader_or_reason(group: &Group) -> Result<&RaftStatus, String> {
+    if group.elsewhere { Err(no_raft_text(group.role)) } else { find_leader(group) }
 }
 
 /// Returns the reason why a node that claims to be the leader is not counted as one, or `None` if
@@ -58,7 +58,7 @@ fn why_claim_is_invalid(claim: &RaftStatus, highest: u64) -> Option<String> {
     match claim.quorum_ack_age_ms {
         None => Some(format!("{name} claims to lead, but no quorum has acknowledged it yet")),
         Some(age) if age > claim.election_timeout_ms.1 => {
-            let age = human::spaced(age);
+            let age = human::spaced_duration(age);
             Some(format!("{name} claims to lead, but its last quorum acknowledgement is {age} old"))
         }
         Some(_) => None,
@@ -74,7 +74,7 @@ pub(super) fn is_in_contact_with_leader(status: &RaftStatus) -> bool {
 
 /// Returns the summary below the table of peers: how many voters are down, and how many more may
 /// fail.
-pub fn summary(voters: usize, down: usize, led: bool) -> String {
+pub fn fault_tolerance_summary(voters: usize, down: usize, led: bool) -> String {
     let quorum = voters / 2 + 1;
     let up = voters.saturating_sub(down);
     let head = match down {
@@ -102,13 +102,13 @@ mod tests {
     use dsync_core::node::Role;
 
     use crate::node::{NodeRef, NodeReply};
-    use crate::raft::sample::status;
+    use crate::raft::sample::sample_status;
 
     use super::*;
 
     fn leader(replies: &[NodeReply<RaftStatus>]) -> Result<RaftStatus, String> {
         let group = Group { role: Role::Lock, replies: replies.to_vec(), elsewhere: false };
-        super::leader(&group).cloned()
+        find_leader(&group).cloned()
     }
 
     fn node_ref(node: &str) -> NodeRef {
@@ -117,8 +117,12 @@ mod tests {
     }
 
     fn status_reply(node: &str, state: &str, term: u64, ack: Option<u64>) -> NodeReply<RaftStatus> {
-        let status =
-            RaftStatus { state: state.to_owned(), term, quorum_ack_age_ms: ack, ..status(node) };
+        let status = RaftStatus {
+            state: state.to_owned(),
+            term,
+            quorum_ack_age_ms: ack,
+            ..sample_status(node)
+        };
         NodeReply { known: node_ref(node), answer: Ok(status) }
     }
 
@@ -184,7 +188,7 @@ mod tests {
             (0, 0, false),
         ]
         .into_iter()
-        .map(|(voters, down, led)| summary(voters, down, led))
+        .map(|(voters, down, led)| fault_tolerance_summary(voters, down, led))
         .collect();
         let wanted = [
             "3 of 3 voters up: the cluster can lose 1.",

@@ -15,7 +15,7 @@ pub use self::keys::{KeyRequest, LoadTurn};
 /// Maximum number of keys in one request.
 pub const KEYS_MAX: usize = 256;
 
-/// How long a node keeps the answer to an invalidation.
+/// How long a node remembers the reply to an invalidation, so that a retry gets the same reply.
 pub const INVALIDATION_KNOWN: Duration = Duration::from_secs(30);
 
 /// Requests of the cache service. The variants that name a key accept only keys of up to 255 bytes,
@@ -58,9 +58,9 @@ pub enum CacheRequest {
     Keys {
         /// Selects the keys by prefix or tag.
         of: Selector,
-        /// Only keys after this one.
+        /// If set, the page starts after this key.
         after: Option<Key>,
-        /// Maximum number (up to 1 000).
+        /// Maximum number of keys to return (up to 1 000).
         limit: u32,
     },
     /// Returns statistics of the node that answers. The reply is [`CacheReply::Stats`].
@@ -154,15 +154,16 @@ pub struct GetResult {
 /// Where a value came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Source {
-    /// The node's own cache line, which other nodes share.
+    /// The value came from the node's own cache line, which other nodes share.
     Shared,
-    /// The node's own cache line, which no other node has.
+    /// The value came from the node's own cache line, which no other node has.
     Exclusive,
-    /// The node's own cache line, not yet written to the backing store (write-back only).
+    /// The value came from the node's own cache line, and is not in the backing store yet
+    /// (write-back only).
     Modified,
     /// Fetched from the home node for this request.
     Fetched,
-    /// The backing store, without using a cache line.
+    /// The value was read from the backing store, without using a cache line.
     Memory,
     /// A copy that was current this many milliseconds ago.
     Stale(u64),
@@ -220,7 +221,7 @@ pub struct Inspected {
 /// The cache line of a key at one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LineView {
-    /// `I`, `S`, `E`, `M`, `IS_D`, `IM_D`, `SM_D`, `E_W`, `M_F`.
+    /// The coherence state of the line: `I`, `S`, `E`, `M`, `IS_D`, `IM_D`, `SM_D`, `E_W` or `M_F`.
     pub state: String,
     /// Version of the cached value.
     pub version: Option<u64>,
@@ -233,7 +234,7 @@ pub struct LineView {
 /// Statistics of one node since its start.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CacheStats {
-    /// NODE_ID.
+    /// The node's `NODE_ID`.
     pub node: String,
     /// Number of cache lines in each state, in the order of [`LineView::state`].
     pub states: Vec<(String, u64)>,
@@ -245,7 +246,7 @@ pub struct CacheStats {
     pub bytes_max: u64,
     /// Maximum number of entries.
     pub entries_max: u64,
-    /// `lru` or `tinylfu`.
+    /// The eviction policy of the local store: `lru` or `tinylfu`.
     pub policy: String,
     /// Reads that were answered from the local store.
     pub hits: u64,
@@ -273,7 +274,7 @@ pub struct CacheStats {
     pub lost: u64,
     /// Size of the backing store.
     pub memory: Option<Size>,
-    /// `raft` or `redis`.
+    /// The kind of backing store: `raft` or `redis`.
     pub store: String,
 }
 
@@ -286,7 +287,7 @@ pub struct ViewReport {
     pub members: Vec<ViewMember>,
     /// The `NODE_ID`s of excluded nodes whose leases have not expired yet.
     pub silent: Vec<String>,
-    /// `raft` or `redis`.
+    /// The kind of backing store: `raft` or `redis`.
     pub store: String,
     /// Whether this node may serve as a home node in this epoch.
     pub serving: bool,
@@ -297,7 +298,7 @@ pub struct ViewReport {
 /// A member of the cache view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewMember {
-    /// NODE_ID.
+    /// The member's `NODE_ID`.
     pub node: String,
     /// The address at which other nodes reach this node.
     pub address: String,

@@ -21,7 +21,7 @@ pub enum LockRequest {
     Await {
         /// The key of the queued request.
         key: RequestKey,
-        /// Maximum wait.
+        /// How long to wait for the request's outcome.
         wait_ms: u64,
     },
     /// Returns the state of one lock.

@@ -49,7 +49,7 @@ pub struct LogLine {
     pub target: String,
     /// The message.
     pub message: String,
-    /// Names and values.
+    /// The structured fields of the line, as pairs of name and value.
     pub fields: Vec<(String, String)>,
 }
 

@@ -14,7 +14,7 @@ pub struct NodeEnvironment {
     pub disk: Option<(u64, u64)>,
     /// Maximum number of open files and sockets; `None`: no limit.
     pub open_files: Option<u64>,
-    /// Wall clock, ms since 1970.
+    /// The node's wall-clock time in milliseconds since 1970.
     pub wall_ms: u64,
     /// The state of the node's Redis, from a recent check over a separate connection, or `None` if
     /// the node does not use Redis.

@@ -177,14 +177,15 @@ impl QueueRequest {
 /// The durability of an acknowledged command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Durability {
-    /// In the memory of Redis: lost if Redis is killed before it writes to its disk.
+    /// The change is in the memory of Redis, and is lost if Redis is killed before writing it to
+    /// disk.
     Memory,
-    /// On the disk of Redis.
+    /// The change is on the disk of Redis.
     Fsync,
-    /// In the memory of Redis and of a replica. This is not consensus: after a failover, another
-    /// replica may be the new primary.
+    /// The change is in the memory of Redis and of a replica. This is not consensus: after a
+    /// failover, another replica may be the new primary.
     Replica,
-    /// On the disks of a majority of the nodes.
+    /// The change is on the disks of a majority of the nodes.
     Quorum,
 }
 
@@ -219,7 +220,7 @@ pub enum QueueReply {
         seen: queue::QueryResult,
         /// NODE_ID of the node in charge, if the request was about one queue.
         owner: Option<String>,
-        /// `raft` or `redis`.
+        /// The store that holds the queues: `raft` or `redis`.
         store: String,
     },
     /// Reply to `Ring`.
@@ -228,7 +229,7 @@ pub enum QueueReply {
     Schedule(ScheduleReply),
     /// Reply to `Clock`.
     Clock {
-        /// Milliseconds since 1970.
+        /// The node's wall-clock time in milliseconds since 1970.
         wall_ms: u64,
     },
     /// Reply to `AckAndPop`. If only the pop has succeeded, the reply is its `Outcome`.
@@ -279,7 +280,7 @@ pub struct Ring {
 /// A queue node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingMember {
-    /// NODE_ID.
+    /// The node's `NODE_ID`.
     pub node: String,
     /// The address at which other nodes reach this node.
     pub address: String,

@@ -119,7 +119,7 @@ pub struct RoleRequest {
 /// resource, and sends the next request there first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Affinity {
-    /// All locks.
+    /// All locks, which are served by the same node.
     Locks,
     /// The queues in the given partition.
     Queues(u8),

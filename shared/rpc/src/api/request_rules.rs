@@ -319,7 +319,8 @@ impl ServiceRequest for QueueRequest {
         Duration::from_millis(*wait_ms)
     }
 
-    /// Allows for the node to wait for an fsync or the replicas of Redis, and to probe Redis first.
+    /// Gives a request with a durability extra time, because the node probes Redis first and then
+    /// waits for an fsync or for the replicas.
     fn extra_time(&self) -> Duration {
         let waits = matches!(self, Self::Do { durability: Some(_), .. });
         if waits { Duration::from_secs(3) } else { Duration::ZERO }
@@ -353,7 +354,8 @@ impl ServiceRequest for QueueRequest {
 }
 
 const GET: Spec = read_only_spec("cache get", Kind::Get, FIRST);
-/// A retry could undo a change that another client has made since.
+/// Cache changes are not idempotent, because a retry could undo a change that another client has
+/// made since.
 const CHANGE: Spec = Spec::new("cache change", Writer, Kind::Change, NotIdempotent, FIRST);
 const INSPECT: Spec = read_only_spec("cache inspect", Kind::LookAtCache, FIRST);
 const LINE: Spec = read_only_spec("cache line", Kind::LookAtCache, FIRST);

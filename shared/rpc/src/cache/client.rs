@@ -102,7 +102,7 @@ impl CacheClient {
 
     async fn read(&self, key: &str, max_stale_ms: Option<u64>) -> Result<Read, CacheError> {
         let keys = vec![Key::parse("key", key)?];
-        let (reply, served_by) = self.ask(KeyRequest::Get { keys, max_stale_ms }).await?;
+        let (reply, served_by) = self.send_request(KeyRequest::Get { keys, max_stale_ms }).await?;
         let CacheReply::Read(mut all) = reply else { return Err(unexpected_reply(&served_by)) };
         match (all.pop(), all.is_empty()) {
             (Some(got), true) => Ok(Read::of(got, &served_by)),
@@ -129,7 +129,7 @@ impl CacheClient {
                 return Ok(read);
             }
             let request = KeyRequest::Get { keys: asked.to_vec(), max_stale_ms: None };
-            let (reply, served_by) = self.ask(request).await?;
+            let (reply, served_by) = self.send_request(request).await?;
             let CacheReply::Read(some) = reply else { return Err(unexpected_reply(&served_by)) };
             if some.is_empty() || some.len() > asked.len() {
                 return Err(unexpected_reply(&served_by));
@@ -326,13 +326,13 @@ impl CacheClient {
         Ok(each.collect())
     }
 
-    /// Checks all changes, then sends them.
+    /// Validates all changes first, and then sends them.
     async fn change_many<K: AsRef<str>>(
         &self,
         changes: impl Iterator<Item = (K, Action)>,
     ) -> Result<Vec<(Key, ChangeResult)>, CacheError> {
         let checked = changes.map(|(key, action)| {
-            check(&action).map_err(CacheError::unsent)?;
+            check(&action).map_err(CacheError::from_unsent_fault)?;
             Ok((Key::parse("key", key.as_ref())?, action))
         });
         let changes: Vec<_> = checked.collect::<Result<_, CacheError>>()?;
@@ -341,7 +341,7 @@ impl CacheClient {
     }
 
     pub(super) async fn change(&self, key: Key, action: Action) -> ChangeResult {
-        check(&action).map_err(CacheError::unsent)?;
+        check(&action).map_err(CacheError::from_unsent_fault)?;
         let mut ended = self.change_all(vec![(key, action)]).await;
         ended.pop().unwrap_or_else(|| Err(unexpected_reply("a node")))
     }
@@ -366,7 +366,8 @@ impl CacheClient {
         request: CacheRequest,
     ) -> Result<(CacheReply, String), CacheError> {
         let options = CallOptions { request_id: id, ..self.options.clone() };
-        let answer = self.client.cache(request, options).await.map_err(CacheError::unsent)?;
+        let answer =
+            self.client.cache(request, options).await.map_err(CacheError::from_unsent_fault)?;
         Ok((answer.result?, answer.served_by))
     }
 
@@ -396,14 +397,14 @@ impl CacheClient {
     }
 
     async fn invalidate(&self, of: Selector) -> Result<u64, CacheError> {
-        let (reply, served_by) = self.ask(CacheRequest::Invalidate { of }).await?;
+        let (reply, served_by) = self.send_request(CacheRequest::Invalidate { of }).await?;
         let CacheReply::Invalidated(count) = reply else {
             return Err(unexpected_reply(&served_by));
         };
         Ok(count)
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         &self,
         request: impl Into<CacheRequest>,
     ) -> Result<(CacheReply, String), CacheError> {

@@ -1,6 +1,6 @@
 //! Errors of the cache.
 
-use dsync_core::cache::op::{Outcome, no_room};
+use dsync_core::cache::op::{Outcome, cache_full_message};
 use dsync_core::public_api::cache::{Key, LongKey};
 use dsync_core::{Code, Effect, Fault};
 
@@ -28,7 +28,7 @@ pub enum CacheError {
         key: Key,
     },
     /// The backing store is full, and does not evict. Nothing was changed.
-    #[error("{key}: {}", no_room(*used, *limit))]
+    #[error("{key}: {}", cache_full_message(*used, *limit))]
     Full {
         /// The key.
         key: Key,
@@ -37,7 +37,7 @@ pub enum CacheError {
         /// Limit in bytes.
         limit: u64,
     },
-    /// The request is too large; the text has the limit. Nothing was sent.
+    /// The request is too large, and was not sent. The message states the limit.
     #[error(transparent)]
     TooLarge(Fault),
     /// No node, home or backing store could be reached. Nothing was changed; a retry may succeed.
@@ -115,11 +115,11 @@ impl CacheError {
     }
 
     /// Converts a fault that occurred before the request was sent.
-    pub(super) fn unsent(fault: Fault) -> Self {
+    pub(super) fn from_unsent_fault(fault: Fault) -> Self {
         if fault.code == Code::LimitReached { Self::TooLarge(fault) } else { fault.into() }
     }
 
-    /// Converts an unsuccessful or unexpected outcome.
+    /// Converts an unsuccessful or unexpected outcome of changing `key` into an error.
     #[doc(hidden)]
     pub fn of(key: &LongKey, outcome: Outcome) -> Self {
         let key = key.shortened();

@@ -20,7 +20,7 @@ impl CacheClient {
     /// Cancel safe.
     pub async fn inspect(&self, key: &str) -> Result<Inspected, CacheError> {
         let key = LongKey::parse("key", key)?;
-        let (reply, served_by) = self.ask(KeyRequest::Inspect { key }).await?;
+        let (reply, served_by) = self.send_request(KeyRequest::Inspect { key }).await?;
         let CacheReply::Inspected(inspected) = reply else {
             return Err(unexpected_reply(&served_by));
         };
@@ -36,7 +36,7 @@ impl CacheClient {
     /// Cancel safe.
     pub async fn line(&self, key: &str) -> Result<LineView, CacheError> {
         let key = LongKey::parse("key", key)?;
-        let (reply, served_by) = self.ask(KeyRequest::Line { key }).await?;
+        let (reply, served_by) = self.send_request(KeyRequest::Line { key }).await?;
         let CacheReply::Line(line) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(line)
     }
@@ -55,7 +55,7 @@ impl CacheClient {
         limit: u32,
     ) -> Result<Page, CacheError> {
         let request = CacheRequest::Keys { of: of.clone(), after: after.cloned(), limit };
-        let (reply, served_by) = self.ask(request).await?;
+        let (reply, served_by) = self.send_request(request).await?;
         let CacheReply::Keys { items, more } = reply else {
             return Err(unexpected_reply(&served_by));
         };
@@ -99,7 +99,7 @@ impl CacheClient {
         limit: u32,
     ) -> Result<LongPage, CacheError> {
         let request = KeyRequest::Keys { of: of.clone(), after: after.cloned(), limit };
-        let (reply, served_by) = self.ask(request).await?;
+        let (reply, served_by) = self.send_request(request).await?;
         let (items, more) = reply.into_page().ok_or_else(|| unexpected_reply(&served_by))?;
         Ok(LongPage { items, more })
     }
@@ -127,7 +127,7 @@ impl CacheClient {
     }
 
     async fn request_usage(&self, request: CacheRequest) -> Result<Usage, CacheError> {
-        let (reply, served_by) = self.ask(request).await?;
+        let (reply, served_by) = self.send_request(request).await?;
         let CacheReply::Usage(usage) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(usage)
     }
@@ -142,7 +142,7 @@ impl CacheClient {
     /// If the future is dropped, the fence may or may not be cleared.
     pub async fn clear_fence(&self, key: &str) -> Result<bool, CacheError> {
         let key = LongKey::parse("key", key)?;
-        let (reply, served_by) = self.ask(KeyRequest::ClearFence { key }).await?;
+        let (reply, served_by) = self.send_request(KeyRequest::ClearFence { key }).await?;
         let CacheReply::Found(had) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(had)
     }
@@ -155,7 +155,7 @@ impl CacheClient {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn stats(&self) -> Result<CacheStats, CacheError> {
-        let (reply, served_by) = self.ask(CacheRequest::Stats).await?;
+        let (reply, served_by) = self.send_request(CacheRequest::Stats).await?;
         let CacheReply::Stats(stats) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(*stats)
     }
@@ -173,7 +173,7 @@ impl CacheClient {
         let mut of = self.clone();
         loop {
             let from = u64::try_from(all.len()).unwrap_or(u64::MAX);
-            let (reply, served_by) = of.ask(CacheRequest::Lost { from }).await?;
+            let (reply, served_by) = of.send_request(CacheRequest::Lost { from }).await?;
             let CacheReply::Lost { items, more } = reply else {
                 return Err(unexpected_reply(&served_by));
             };
@@ -194,7 +194,7 @@ impl CacheClient {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn view(&self) -> Result<ViewReport, CacheError> {
-        let (reply, served_by) = self.ask(CacheRequest::View).await?;
+        let (reply, served_by) = self.send_request(CacheRequest::View).await?;
         let CacheReply::View(view) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(view)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::item::Expiry;
-use dsync_core::cache::op::{Action, Bytes, Key, Tag, Value, check, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Key, Tag, Value, check, normalize_tags};
 use dsync_core::{Code, Fault};
 use tokio::time::{Instant, sleep};
 
@@ -60,7 +60,7 @@ impl Load {
         self
     }
 
-    /// Waits at most this long for another loader.
+    /// Sets the maximum time to wait for another caller that is loading the value.
     #[must_use]
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = Some(wait);
@@ -68,7 +68,7 @@ impl Load {
     }
 
     fn fill_action(&self, bytes: Bytes, ticket: u64) -> Action {
-        let value = Value { bytes, tags: tags_of(self.tags.clone()) };
+        let value = Value { bytes, tags: normalize_tags(self.tags.clone()) };
         let fill = Edit::new(EditKind::Fill { value, ticket, stale_ms: millis(self.stale) });
         Edit { expiry: self.ttl.map(millis).map_or(Expiry::Never, Expiry::After), ..fill }.into()
     }
@@ -145,7 +145,7 @@ impl CacheClient {
         options: &Load,
         loader: impl FnOnce() -> F,
     ) -> Result<Loaded, LoadError<E>> {
-        check(&options.fill_action(Bytes::default(), 0)).map_err(CacheError::unsent)?;
+        check(&options.fill_action(Bytes::default(), 0)).map_err(CacheError::from_unsent_fault)?;
         let read = self.get(key).await?;
         if read.value.is_some() {
             return Ok(Loaded::Cached(read));
@@ -197,7 +197,7 @@ impl CacheClient {
                 wait_ms: millis(wait),
                 stale_ms: millis(options.stale),
             };
-            let (reply, served_by) = patient.ask(request).await?;
+            let (reply, served_by) = patient.send_request(request).await?;
             let CacheReply::Load(turn) = reply else { return Err(unexpected_reply(&served_by)) };
             match turn {
                 LoadTurn::Value(got) => return Ok(Ok(Read::of(got, &served_by))),
@@ -226,7 +226,7 @@ impl CacheClient {
     /// progress, or `None` if the request failed.
     async fn renew_load(&self, key: &Key, ticket: u64, lease: Duration) -> Option<bool> {
         let request = KeyRequest::RenewLoad { key: key.clone(), ticket, lease_ms: millis(lease) };
-        let (reply, _) = Box::pin(self.ask(request)).await.ok()?;
+        let (reply, _) = Box::pin(self.send_request(request)).await.ok()?;
         Some(reply == CacheReply::Found(true))
     }
 }

@@ -1,11 +1,11 @@
-//! Values to set.
+//! The value and options of a cache write.
 
 use std::time::Duration;
 
 use dsync_core::Fault;
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::item::Expiry;
-use dsync_core::cache::op::{Action, Bytes, Condition, Tag, Value, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Condition, Tag, Value, normalize_tags};
 
 use crate::dial::millis;
 
@@ -77,7 +77,7 @@ impl Set {
 
     /// Converts the value and its options to the action that is sent to the node.
     pub(super) fn action(self) -> Action {
-        let value = Value { bytes: self.bytes, tags: tags_of(self.tags) };
+        let value = Value { bytes: self.bytes, tags: normalize_tags(self.tags) };
         Edit { condition: self.condition, expiry: self.expiry, ..Edit::new(EditKind::Set(value)) }
             .into()
     }

@@ -30,7 +30,10 @@ impl Client {
     /// # Errors
     /// `InvalidArgument`: the list is empty, or a part of it is not `host:port`.
     pub fn connect(endpoints: &str) -> Result<Self, Fault> {
-        Ok(Self::for_application(config(endpoints).map_err(invalid)?, Arc::new(TcpNetwork)))
+        Ok(Self::for_application(
+            config(endpoints).map_err(invalid_argument)?,
+            Arc::new(TcpNetwork),
+        ))
     }
 
     /// Creates a client from the environment variables that `dsctl` reads. An empty variable counts
@@ -62,11 +65,11 @@ impl Client {
     pub fn from_vars(vars: &dyn Fn(&str) -> Option<String>) -> Result<Self, Fault> {
         let vars = |name: &str| vars(name).filter(|value| !value.trim().is_empty());
         let endpoints = vars("DSCTL_ENDPOINTS").ok_or_else(|| {
-            invalid("DSCTL_ENDPOINTS is not set")
+            invalid_argument("DSCTL_ENDPOINTS is not set")
                 .hint("set it to HOST:PORT of some nodes, such as 127.0.0.1:8001,127.0.0.1:8002")
         })?;
-        let config = config(&endpoints).map_err(invalid_in("DSCTL_ENDPOINTS"))?;
-        Ok(Self::for_application(config, network(&vars)?))
+        let config = config(&endpoints).map_err(invalid_variable_mapper("DSCTL_ENDPOINTS"))?;
+        Ok(Self::for_application(config, network_from_vars(&vars)?))
     }
 
     fn for_application(config: ClientConfig, net: Net) -> Self {
@@ -91,29 +94,30 @@ fn default_client_name() -> String {
     format!("{program}[{}]", std::process::id())
 }
 
-fn network(vars: &dyn Fn(&str) -> Option<String>) -> Result<Net, Fault> {
+fn network_from_vars(vars: &dyn Fn(&str) -> Option<String>) -> Result<Net, Fault> {
     let plain: Net = Arc::new(TcpNetwork);
     let (authorities, token) = match (vars("DSCTL_AUTHORITY"), vars("DSCTL_TOKEN")) {
         (None, None) => return Ok(plain),
         (Some(authorities), Some(token)) => (authorities, token),
         _ => {
-            return Err(invalid("DSCTL_AUTHORITY and DSCTL_TOKEN must be set together")
+            return Err(invalid_argument("DSCTL_AUTHORITY and DSCTL_TOKEN must be set together")
                 .hint(any_token_hint()));
         }
     };
     let keys = authorities.split(',').map(|one| Fingerprint::parse(one.trim()));
-    let keys = keys.collect::<Result<_, _>>().map_err(invalid_in("DSCTL_AUTHORITY"))?;
-    let token = Token::parse(&token).map_err(invalid_in("DSCTL_TOKEN"))?;
+    let keys =
+        keys.collect::<Result<_, _>>().map_err(invalid_variable_mapper("DSCTL_AUTHORITY"))?;
+    let token = Token::parse(&token).map_err(invalid_variable_mapper("DSCTL_TOKEN"))?;
     let trust = Trust { keys, cluster: vars("DSCTL_CLUSTER"), ..Trust::default() };
     Ok(Arc::new(SecureNetwork::for_client(plain, trust, token)))
 }
 
-fn invalid(why: impl Into<String>) -> Fault {
+fn invalid_argument(why: impl Into<String>) -> Fault {
     Fault::new(Code::InvalidArgument, why)
 }
 
-fn invalid_in(variable: &str) -> impl Fn(String) -> Fault {
-    move |why| invalid(format!("{variable}: {why}"))
+fn invalid_variable_mapper(variable: &str) -> impl Fn(String) -> Fault {
+    move |why| invalid_argument(format!("{variable}: {why}"))
 }
 
 /// Parses `host:port` addresses that are separated by commas, semicolons or spaces. A leading

@@ -1,4 +1,4 @@
-//! The connections to one address.
+//! Manages the pooled connections from a client to one address.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::route::Routes;
 use crate::connection::{IN_FLIGHT_CLIENT, IN_FLIGHT_PEER, NodeConnection};
-use crate::dial::{Class, ConnectError, whole_ms};
+use crate::dial::{Class, ConnectError, format_rounded_ms};
 use crate::preamble::Plane;
 
 /// Number of requests on one connection before another one is opened. It is below the node's limit,
@@ -128,12 +128,13 @@ impl Link {
         let Ok(mut last) = turn else {
             return Err(self.timeout_error(limit));
         };
-        // Another task may have opened one meanwhile.
+        // Another task may have opened a connection while this one waited for the dial lock.
         if let Some(lane) = lanes.find(load_max) {
             return Ok(lane);
         }
         let left = limit.saturating_sub(begun.elapsed());
-        // The previous task timed out with more time than this one has left, so do not dial again.
+        // Do not dial again if another task has just timed out with at least as much time as this
+        // one has left.
         let tried = last.as_ref().filter(|(at, error)| *at >= begun && error.elapsed >= left);
         if let Some((_, error)) = tried {
             return Err(error.clone());
@@ -142,7 +143,7 @@ impl Link {
         let is_late = |error: &&ConnectError| matches!(error.class, Class::Timeout | Class::Silent);
         *last = opened.as_ref().err().filter(is_late).map(|error| (Instant::now(), error.clone()));
         let connection = opened?;
-        routes.check(&connection)?;
+        routes.check_or_pin_cluster(&connection)?;
         let load = Arc::new(Load { connection, in_flight: AtomicUsize::new(0) });
         let lane = PooledConnection::new(&load);
         lanes.open.lock().push(load);
@@ -221,7 +222,7 @@ impl Link {
         ConnectError {
             address: self.address.clone(),
             class: Class::Timeout,
-            detail: format!("no connection within {}", whole_ms(limit)),
+            detail: format!("no connection within {}", format_rounded_ms(limit)),
             node: None,
             elapsed: limit,
         }

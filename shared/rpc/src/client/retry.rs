@@ -1,4 +1,4 @@
-//! One call with all of its attempts.
+//! Retries a call, and fails over to other nodes, until it gets an answer or times out.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::route::Routes;
 use super::{Client, DEFAULT_TIMEOUT, GivesUp};
 use crate::api::{Affinity, NodeAnswer, RequestHeader, Rules, ServiceRequest};
 use crate::connection::CallError;
-use crate::dial::{Class, ConnectError, millis, whole_ms};
+use crate::dial::{Class, ConnectError, format_rounded_ms, millis};
 
 /// Maximum timeout of a call.
 pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -26,7 +26,7 @@ pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the first retry; it doubles for each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// Maximum pause.
+/// Maximum pause between two attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Minimum remaining time that is needed to start another attempt.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ pub(super) enum AttemptError {
     Call(CallError),
 }
 
-/// How to continue after an answer.
+/// Whether a call returns a node's answer or tries again.
 pub(super) enum Verdict<T> {
     Final(NodeAnswer<T>),
     Again(NodeAnswer<T>),
@@ -50,7 +50,7 @@ pub(super) enum Verdict<T> {
     TryOtherEndpoint,
 }
 
-/// One call with all of its attempts.
+/// The retry state of one call, which is kept across its attempts.
 pub(super) struct CallInProgress<'a> {
     client: &'a Client,
     rules: Rules,
@@ -61,9 +61,9 @@ pub(super) struct CallInProgress<'a> {
     begun: Instant,
     /// When the last attempt was sent, counted from `begun`.
     sent: Duration,
-    /// Shortens the timeout, once an attempt may have been executed.
+    /// Tracks whether an attempt may have been executed, which shortens the call's timeout.
     unknown_outcome: UnknownOutcome,
-    /// Selects the next link: the number of failures so far.
+    /// The number of failed attempts so far, which selects the next link to try.
     pub(super) turn: usize,
     /// The pause before the next attempt after every link was tried.
     pause: Duration,
@@ -73,7 +73,7 @@ pub(super) struct CallInProgress<'a> {
     pub(super) excluded: Vec<String>,
     /// The last refusal by a node that was reached.
     refusal: Option<CausedFault>,
-    /// An attempt that may have been executed: the address and the error.
+    /// The address and the error of an attempt that may have been executed, if there was one.
     in_doubt: Option<String>,
     /// Addresses at which a connection broke once. It may have been an old connection, and the node
     /// may be running again.
@@ -118,13 +118,13 @@ impl<'a> CallInProgress<'a> {
     }
 
     fn time_left(&self) -> Duration {
-        // Longer timeouts have the same effect as a day.
+        // Timeouts longer than a day are capped at a day.
         self.unknown_outcome.deadline(self.timeout.min(DAY)).saturating_sub(self.begun.elapsed())
     }
 
     /// Records that the last attempt may have been executed.
     fn record_unknown_outcome(&mut self, why: String) {
-        self.unknown_outcome.add(self.sent, &CausedFault::unknown(why.as_str()));
+        self.unknown_outcome.record_failed_attempt(self.sent, &CausedFault::unknown(why.as_str()));
         self.in_doubt = Some(why);
     }
 
@@ -267,7 +267,7 @@ impl<'a> CallInProgress<'a> {
         Ok(())
     }
 
-    pub(super) fn classify<R: ServiceRequest>(
+    pub(super) fn classify_answer<R: ServiceRequest>(
         &mut self,
         link: &Link,
         answer: NodeAnswer<R::Reply>,
@@ -364,7 +364,7 @@ impl<'a> CallInProgress<'a> {
 
     /// Waits for the next attempt; returns false if there is no time for one. Another link is tried
     /// immediately; after all were tried, there is a pause.
-    pub(super) async fn pause(&mut self) -> bool {
+    pub(super) async fn wait_before_retry(&mut self) -> bool {
         self.turn += 1;
         // An attempt that cannot be answered in time would only make the outcome unknown.
         let left = self.time_left().saturating_sub(ATTEMPT_TIME_MIN);
@@ -381,7 +381,7 @@ impl<'a> CallInProgress<'a> {
         true
     }
 
-    pub(super) fn give_up(self) -> CausedFault {
+    pub(super) fn build_final_fault(self) -> CausedFault {
         if let Some(unknown_outcome) = self.in_doubt {
             let id = self.head.request_id;
             let hint = if self.unknown_outcome.may_repeat(self.begun.elapsed() + ATTEMPT_TIMEOUT) {
@@ -408,7 +408,7 @@ impl<'a> CallInProgress<'a> {
     }
 }
 
-pub(super) fn no_endpoints() -> CausedFault {
+pub(super) fn no_endpoints_fault() -> CausedFault {
     CausedFault::new(Code::InvalidArgument, "no endpoints given").hint("specify nodes as HOST:PORT")
 }
 
@@ -457,7 +457,7 @@ fn unreachable_hint(failures: &[ConnectError]) -> String {
     let absence = |failure: &ConnectError| {
         // This class also covers a request that was sent but not answered.
         let class = DialClass::parse(failure.class.as_str()).filter(|it| *it != DialClass::Timeout);
-        Absence::of(class?).filter(|it| *it != Absence::Refused)
+        Absence::from_dial_class(class?).filter(|it| *it != Absence::Refused)
     };
     let closest = failures.iter().filter_map(|one| Some((absence(one)?, &one.address))).min();
     match closest {
@@ -477,7 +477,7 @@ fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> CausedFaul
         return fault;
     }
     let mut text = match failures {
-        [] => format!("no connection within {}", whole_ms(timeout)),
+        [] => format!("no connection within {}", format_rounded_ms(timeout)),
         [only] => only.to_string(),
         [..] => "no node could be reached".to_owned(),
     };

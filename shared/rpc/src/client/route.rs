@@ -28,7 +28,7 @@ const CLUSTER_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 /// Maximum number of unreachable addresses that are remembered.
 const UNREACHABLE_ADDRESSES_MAX: usize = 256;
 
-/// All links of a client.
+/// A client's links to the nodes, and the state that selects one of them for each request.
 #[derive(Debug)]
 pub(super) struct Routes {
     pub(super) config: ClientConfig,
@@ -37,13 +37,13 @@ pub(super) struct Routes {
     endpoints: Vec<Arc<Link>>,
     /// The endpoint for the next request.
     current: AtomicUsize,
-    /// The nodes in charge whose own addresses are reachable.
+    /// Direct links to the node in charge of each resource, if that node's address is reachable.
     direct: RwLock<HashMap<Affinity, Arc<Link>>>,
-    /// Locked while the task of [`Self::prefer_direct_route`] runs. The lock is released even if that task's
-    /// runtime shuts down.
+    /// Locked while the task of [`Self::prefer_direct_route`] runs. The lock is released even if
+    /// that task's runtime shuts down.
     following: Arc<tokio::sync::Mutex<()>>,
     avoid: Mutex<HashMap<String, Instant>>,
-    /// The cluster of each role; 0: unknown.
+    /// The cluster id of each role, or 0 if it is not known yet.
     clusters: [AtomicU64; 3],
     /// How long a node took to commit the last write, or to report that it needed more time.
     pub(super) last_write_ms: AtomicU64,
@@ -80,7 +80,7 @@ impl Routes {
     /// Picks the link for an attempt. The first attempt goes to the node in charge, if that node is
     /// known and reachable. `turn` is the number of failures of this call, and `excluded` lists the
     /// endpoints that cannot reach the call's role.
-    pub(super) fn pick(
+    pub(super) fn pick_link(
         &self,
         affinity: Option<Affinity>,
         turn: usize,
@@ -94,7 +94,7 @@ impl Routes {
             return left.get(turn.checked_rem(left.len())?).copied().cloned();
         }
         if turn == 0
-            && let Some(direct) = self.direct_to(affinity)
+            && let Some(direct) = self.direct_link(affinity)
         {
             return Some(direct);
         }
@@ -102,13 +102,13 @@ impl Routes {
         self.endpoints.get(at).cloned()
     }
 
-    fn direct_to(&self, affinity: Option<Affinity>) -> Option<Arc<Link>> {
+    fn direct_link(&self, affinity: Option<Affinity>) -> Option<Arc<Link>> {
         self.direct.read().get(&affinity?).cloned()
     }
 
     /// Returns whether there may be another node to try.
     pub(super) fn has_alternative_node(&self, affinity: Option<Affinity>) -> bool {
-        self.endpoints.len() > 1 || self.may_be_balanced() || self.direct_to(affinity).is_some()
+        self.endpoints.len() > 1 || self.may_be_balanced() || self.direct_link(affinity).is_some()
     }
 
     /// Returns whether the only endpoint may be a load balancer, where each connection can lead to
@@ -139,7 +139,8 @@ impl Routes {
             let at = first.wrapping_add(turn).checked_rem(count)?;
             self.endpoints.get(at)
         };
-        if count < 2 || self.direct_to(affinity).is_some() || link(0).is_some_and(|l| l.is_open()) {
+        if count < 2 || self.direct_link(affinity).is_some() || link(0).is_some_and(|l| l.is_open())
+        {
             return Ok(());
         }
         let mut dialing = FuturesUnordered::new();
@@ -187,7 +188,10 @@ impl Routes {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn agree(&self, limit: Duration) -> Result<(), ConnectError> {
+    pub(super) async fn check_endpoints_share_cluster(
+        &self,
+        limit: Duration,
+    ) -> Result<(), ConnectError> {
         if self.endpoints.len() < 2 {
             return Ok(());
         }
@@ -300,7 +304,7 @@ impl Routes {
         }
     }
 
-    fn cluster_of(&self, role: Role) -> &AtomicU64 {
+    fn cluster_slot(&self, role: Role) -> &AtomicU64 {
         let [lock, queue, cache] = &self.clusters;
         match role {
             Role::Lock => lock,
@@ -311,21 +315,24 @@ impl Routes {
 
     /// Returns the cluster of a role, if known.
     pub(super) fn cluster(&self, role: Role) -> Option<ClusterId> {
-        let id = self.cluster_of(role).load(Ordering::Relaxed);
+        let id = self.cluster_slot(role).load(Ordering::Relaxed);
         (id != 0).then_some(ClusterId(id))
     }
 
-    /// Sets the cluster of a role.
-    pub(super) fn pin(&self, role: Role, cluster: ClusterId) {
-        self.cluster_of(role).store(cluster.0, Ordering::Relaxed);
+    /// Records the cluster that nodes of `role` must belong to.
+    pub(super) fn pin_cluster(&self, role: Role, cluster: ClusterId) {
+        self.cluster_slot(role).store(cluster.0, Ordering::Relaxed);
     }
 
     /// Rejects a node whose cluster differs from the one recorded for its role. If none is recorded
     /// yet, records the node's cluster.
-    pub(super) fn check(&self, connection: &NodeConnection) -> Result<(), ConnectError> {
+    pub(super) fn check_or_pin_cluster(
+        &self,
+        connection: &NodeConnection,
+    ) -> Result<(), ConnectError> {
         let greeting = connection.greeting();
         let Some(ClusterId(theirs)) = greeting.cluster else { return Ok(()) };
-        let slot = self.cluster_of(greeting.role);
+        let slot = self.cluster_slot(greeting.role);
         let ours = match slot.compare_exchange(0, theirs, Ordering::Relaxed, Ordering::Relaxed) {
             Ok(_) => theirs,
             Err(ours) => ours,

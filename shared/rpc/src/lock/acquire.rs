@@ -80,7 +80,7 @@ impl Session {
                         return Err(LockError::Timeout);
                     }
                 }
-                // The cluster has not finished its upgrade.
+                // The cluster has not finished its upgrade, so retry without the short lease.
                 Err(LockError::Fault(fault))
                     if fault.code == Code::Incompatible && is_short && self.note.is_empty() =>
                 {
@@ -128,7 +128,8 @@ impl Session {
             return None;
         }
         let Ok(all) = holders(&self.inner.client, guard.name().as_str()).await else {
-            // Count from now instead. The lock-delay covers the usual latency of the grant's reply.
+            // The holders could not be read, so count the hold time from now. The lock-delay covers
+            // the usual latency of the grant's reply.
             return own.map(|hold| asked.saturating_add(hold));
         };
         let found = all.iter().find(|one| one.holder.token == guard.token());

@@ -7,7 +7,7 @@ use dsync_core::lock::{Outcome, Request};
 use tokio::runtime::{Builder, Handle};
 
 use super::error::LockError;
-use super::inner::ask;
+use super::inner::send_lock_command;
 use crate::client::Client;
 
 /// Maximum time that a runtime shutdown waits for the cluster to close a session.
@@ -16,8 +16,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Set if the last close request during a shutdown failed, so that later ones are not waited for.
 static LAST_CLOSE_FAILED: AtomicBool = AtomicBool::new(false);
 
-/// The request that closes a session. If this is dropped before the answer, it is sent in the
-/// background. If the runtime ends meanwhile, it is sent from another thread.
+/// A request that closes a session. If this value is dropped before the reply arrives, the request
+/// is sent in the background, or from another thread if the runtime shuts down.
 pub(super) struct CloseOnDrop {
     pending: Option<(Client, Request)>,
     timeout: Duration,
@@ -38,7 +38,7 @@ impl CloseOnDrop {
         let Some((client, request)) = self.pending.clone() else {
             return Ok(Outcome::SessionExpired);
         };
-        let answer = ask(&client, request, self.timeout).await;
+        let answer = send_lock_command(&client, request, self.timeout).await;
         self.pending = None;
         answer
     }
@@ -76,7 +76,7 @@ fn send_from_thread(client: &Client, request: Request) {
     let client = client.with_new_connections().fail_fast();
     let sending = move || {
         let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
-        let sent = runtime.block_on(ask(&client, request, SHUTDOWN_TIMEOUT));
+        let sent = runtime.block_on(send_lock_command(&client, request, SHUTDOWN_TIMEOUT));
         LAST_CLOSE_FAILED.store(sent.is_err(), Ordering::Relaxed);
     };
     let waits = !LAST_CLOSE_FAILED.load(Ordering::Relaxed);

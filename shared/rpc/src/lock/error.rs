@@ -1,4 +1,4 @@
-//! Why a lock was not granted.
+//! The errors of lock requests.
 
 use super::cycle::describe_cycle;
 use dsync_core::lock::{CycleStep, Delay, Holder, Outcome};
@@ -15,7 +15,7 @@ pub enum LockError {
     /// Someone else holds the lock, and the request does not wait.
     #[error("the lock is held{}", held_by(.holders))]
     WouldBlock {
-        /// The holders.
+        /// The current holders of the lock.
         holders: Vec<Holder>,
         /// The delay that keeps the lock from being granted although nobody holds it, if any.
         delay: Option<Delay>,
@@ -29,7 +29,7 @@ pub enum LockError {
     /// An older request holds the lock, or gets it next.
     #[error("an older request from {by} has priority for the lock {lock}")]
     Wounded {
-        /// The lock.
+        /// The name of the contended lock.
         lock: Name,
         /// The owner of the older request.
         by: Name,

@@ -24,7 +24,8 @@ pub struct FencingGuard {
     largest: AtomicU64,
 }
 
-/// A token that is smaller than an earlier one: its holder has lost the lock.
+/// The error for a fencing token that is smaller than one seen earlier, which means that its holder
+/// has lost the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("token {} is stale: the resource has already seen {}", .token.0, .largest.0)]
 pub struct StaleToken {

@@ -8,7 +8,7 @@ use dsync_core::lock::{Command, Grant, GrantStatus, Mode, Outcome, Request, Toke
 use dsync_core::protocol::name::Name;
 
 use super::error::LockError;
-use super::inner::{Inner, ask};
+use super::inner::{Inner, send_lock_command};
 use super::pending::send_and_await_outcome;
 use crate::dial::millis;
 use crate::lease::{CLOCK_CHECK_INTERVAL, await_change};
@@ -107,7 +107,7 @@ impl LockGuard {
     /// Cancel safe.
     pub async fn lost(&self) -> Loss {
         tokio::select! {
-            () = self.session.lost() => Loss::Session,
+            () = self.session.wait_until_lost() => Loss::Session,
             () = self.wait_for_hold_expiry() => Loss::Taken,
             loss = self.wait_for_revocation() => loss,
         }
@@ -129,7 +129,8 @@ impl LockGuard {
             let token = self.session.current_token(self.grant.token);
             let client = &self.session.client;
             match await_change(client, &self.grant.lock, token, &GrantStatus::Held).await {
-                // Another guard of the same grant has converted it.
+                // The token is gone only because another guard of the same grant has converted the
+                // grant.
                 Some(GrantStatus::Gone)
                     if self.session.current_token(self.grant.token) != token => {}
                 Some(GrantStatus::Gone) => return Loss::Taken,
@@ -160,10 +161,14 @@ impl LockGuard {
         );
         let session = &self.session;
         let grant = &self.grant;
-        let release = || session.release(grant.lock.clone(), grant.token);
+        let release = || session.new_release_request(grant.lock.clone(), grant.token);
         let request = self.releasing.get_or_insert_with(release).clone();
-        let outcome =
-            ask(&self.session.client, request.clone(), self.session.client.call_timeout()).await?;
+        let outcome = send_lock_command(
+            &self.session.client,
+            request.clone(),
+            self.session.client.call_timeout(),
+        )
+        .await?;
         self.released = true;
         self.session.mark_answered(request.key);
         if let Outcome::Released { token, remaining: 0 } = outcome {

@@ -17,7 +17,7 @@ use super::error::LockError;
 use super::seqs::Seqs;
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
-use crate::lease::{CLOCK_CHECK_INTERVAL, unexpected};
+use crate::lease::{CLOCK_CHECK_INTERVAL, unexpected_reply_error};
 
 /// The state that a session's handles, guards and background tasks share.
 pub(super) struct Inner {
@@ -29,12 +29,12 @@ pub(super) struct Inner {
     pub(super) has_max_hold: AtomicBool,
     lease: Mutex<Lease>,
     seqs: Mutex<Seqs>,
-    /// Tokens that a conversion has replaced, with the new ones: guards may still have the old
-    /// ones.
+    /// Maps each token that a conversion has replaced to its new token, because guards may still
+    /// hold the old one.
     upgraded: Mutex<BTreeMap<Token, Token>>,
-    /// Number of unconfirmed withdrawals.
+    /// The number of request withdrawals that the cluster has not confirmed yet.
     withdrawals: watch::Sender<usize>,
-    /// Number of unconfirmed releases.
+    /// The number of lock releases that the cluster has not confirmed yet.
     releases: watch::Sender<usize>,
     /// Cancelled when the session is lost or closed.
     over: CancellationToken,
@@ -85,14 +85,14 @@ impl Inner {
         if self.over.is_cancelled() {
             return Duration::ZERO;
         }
-        self.lease().left(self.now())
+        self.lease().time_remaining(self.now())
     }
 
     pub(super) fn is_valid(&self) -> bool {
         !self.time_left().is_zero()
     }
 
-    pub(super) async fn lost(&self) {
+    pub(super) async fn wait_until_lost(&self) {
         loop {
             let left = self.time_left();
             if left.is_zero() {
@@ -116,20 +116,20 @@ impl Inner {
     }
 
     /// Returns a token that is cancelled when the session ends.
-    pub(super) fn over(&self) -> CancellationToken {
+    pub(super) fn cancellation_token(&self) -> CancellationToken {
         self.over.clone()
     }
 
     /// Records an acknowledged keep-alive that was sent at `sent` and extended the lease by
     /// `expires_in`.
-    pub(super) fn acknowledge(&self, sent: Duration, expires_in: Duration) {
+    pub(super) fn record_keep_alive(&self, sent: Duration, expires_in: Duration) {
         self.lease.lock().acknowledge(sent, expires_in);
     }
 
     /// Creates a request with the next sequence number. It is outstanding until [`Self::mark_answered`].
-    pub(super) fn request(&self, command: Command) -> Request {
+    pub(super) fn new_request(&self, command: Command) -> Request {
         let mut seqs = self.seqs.lock();
-        let key = RequestKey::Session { session: self.id, seq: seqs.begin() };
+        let key = RequestKey::Session { session: self.id, seq: seqs.next_outstanding() };
         Request { key, first_outstanding: seqs.first_outstanding(), command }
     }
 
@@ -138,7 +138,7 @@ impl Inner {
         let RequestKey::Session { seq, .. } = key else { return };
         let mut seqs = self.seqs.lock();
         seqs.end(seq);
-        if let Some(awaited) = seqs.backlog() {
+        if let Some(awaited) = seqs.poll_reply_backlog() {
             let key = RequestKey::Session { session: self.id, seq: seqs.next_untracked() };
             let first_outstanding = seqs.first_outstanding();
             drop(seqs);
@@ -156,7 +156,7 @@ impl Inner {
         let Some(runtime) = self.runtime() else { return };
         let client = self.client.clone();
         runtime.spawn(async move {
-            if let Err(error) = ask(&client, request, client.call_timeout()).await {
+            if let Err(error) = send_lock_command(&client, request, client.call_timeout()).await {
                 tracing::debug!(
                     %error,
                     "could not acknowledge lock replies, which the cluster keeps for retries"
@@ -192,10 +192,10 @@ impl Inner {
         }
     }
 
-    /// Creates a request that releases a grant once.
-    pub(super) fn release(&self, lock: Name, token: Token) -> Request {
+    /// Creates a request that releases one re-entry level of a grant.
+    pub(super) fn new_release_request(&self, lock: Name, token: Token) -> Request {
         let token = Some(self.current_token(token));
-        self.request(Command::Release { lock, token, owner: None, all: false })
+        self.new_request(Command::Release { lock, token, owner: None, all: false })
     }
 
     /// Releases a grant in the background, after pending withdrawals, which may have changed its
@@ -208,8 +208,9 @@ impl Inner {
     ) {
         let Some(runtime) = self.runtime() else { return };
         let inner = Arc::clone(self);
-        let at_once =
-            || (*self.withdrawals.borrow() == 0).then(|| self.release(lock.clone(), token));
+        let at_once = || {
+            (*self.withdrawals.borrow() == 0).then(|| self.new_release_request(lock.clone(), token))
+        };
         let request = begun.or_else(at_once);
         self.releases.send_modify(|count| *count += 1);
         runtime.spawn(async move {
@@ -217,7 +218,7 @@ impl Inner {
                 request
             } else {
                 inner.wait_for_withdrawals().await;
-                inner.release(lock, token)
+                inner.new_release_request(lock, token)
             };
             inner.send(request, None).await;
             inner.releases.send_modify(|count| *count -= 1);
@@ -243,7 +244,7 @@ impl Inner {
     /// token of the grant being converted.
     pub(super) fn withdraw(self: &Arc<Self>, target: RequestKey, converting: Option<Token>) {
         let Some(runtime) = self.runtime() else { return };
-        let request = self.request(Command::Cancel { target });
+        let request = self.new_request(Command::Cancel { target });
         let inner = Arc::clone(self);
         self.withdrawals.send_modify(|count| *count += 1);
         runtime.spawn(async move {
@@ -258,7 +259,8 @@ impl Inner {
     /// Sends a request until it is answered or the session ends.
     async fn send(&self, request: Request, converting: Option<Token>) {
         while self.is_valid() {
-            match ask(&self.client, request.clone(), self.client.call_timeout()).await {
+            match send_lock_command(&self.client, request.clone(), self.client.call_timeout()).await
+            {
                 Err(LockError::Fault(fault)) if fault.retryable => {
                     tracing::debug!(%fault, "a background lock request failed; retrying");
                     tokio::time::sleep(self.lease().retry_after()).await;
@@ -284,20 +286,22 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         if self.is_valid() {
-            let request = self.request(Command::CloseSession);
+            let request = self.new_request(Command::CloseSession);
             drop(CloseOnDrop::new(self.client.clone(), request, self.time_left()));
         }
     }
 }
 
 /// Sends one command. The client retries it if needed.
-pub(super) async fn ask(
+pub(super) async fn send_lock_command(
     client: &Client,
     request: Request,
     timeout: Duration,
 ) -> Result<Outcome, LockError> {
     let options = CallOptions { timeout, ..CallOptions::default() };
     let reply = client.lock(LockRequest::Do(request), options).await?.result?;
-    let LockReply::Outcome(outcome) = reply else { return Err(unexpected(&reply).into()) };
+    let LockReply::Outcome(outcome) = reply else {
+        return Err(unexpected_reply_error(&reply).into());
+    };
     Ok(outcome)
 }

@@ -14,7 +14,7 @@ pub(super) async fn keep_alive(session: Weak<Inner>) {
     loop {
         let Some(inner) = session.upgrade() else { return };
         let due = inner.lease().renew_in(inner.now(), not_before);
-        let over = inner.over();
+        let over = inner.cancellation_token();
         drop(inner);
         tokio::select! {
             () = over.cancelled() => return,
@@ -55,7 +55,7 @@ async fn renew(session: &Weak<Inner>) -> Option<Duration> {
             // Once the loss was reported, the program may have given up its locks, so a later
             // answer must be ignored.
             if inner.is_valid() {
-                inner.acknowledge(sent, expires_in);
+                inner.record_keep_alive(sent, expires_in);
             }
             Some(Duration::ZERO)
         }

@@ -62,22 +62,22 @@ pub(super) async fn send_and_await_outcome(
     // An owner can wait for only one thing at a time, so earlier requests must be withdrawn first.
     tokio::select! {
         () = session.wait_for_background_requests() => {}
-        () = session.lost() => return Err(LockError::SessionLost),
+        () = session.wait_until_lost() => return Err(LockError::SessionLost),
         () = tokio::time::sleep(time) => return Err(LockError::Timeout),
     }
     let converting = if let Command::Convert { token, .. } = command { Some(token) } else { None };
-    let request = session.request(command);
+    let request = session.new_request(command);
     let lease = waiting.map(|ttl| Lease { confirmed: session.now(), ttl });
     // `patience` is unlimited, because the session's lease already ends the wait if the cluster
     // stops answering.
     let limits = Limits { until, parks: false, deadline: until, patience: Duration::MAX };
     let key = request.key;
-    let wait = Wait::ask(request, session.id, lease, limits);
+    let wait = Wait::with_unsent_request(request, session.id, lease, limits);
     let mut pending = Pending { session, key, converting, wait };
     let waiter = SessionWaiter { session, until };
     let end = tokio::select! {
         end = drive(&waiter, &mut pending.wait) => end,
-        () = session.lost() => return Err(LockError::SessionLost),
+        () = session.wait_until_lost() => return Err(LockError::SessionLost),
     };
     if let Ok(End::Decided(Outcome::SessionExpired)) = end {
         session.end();
@@ -141,7 +141,7 @@ impl Waiter for SessionWaiter<'_> {
     /// Sends the command with one of the session's sequence numbers as its idempotency key. With a
     /// random key, the cluster would have to keep the reply for minutes.
     async fn execute(&self, command: Command) -> Result<LockReply, Failure> {
-        let request = self.session.request(command);
+        let request = self.session.new_request(command);
         let _answered = MarkAnsweredOnDrop(self.session, request.key);
         let reply = self.send(LockRequest::Do(request), None).await?;
         if reply == LockReply::Outcome(Outcome::SessionExpired) {

@@ -15,13 +15,13 @@ static UNACKNOWLEDGED_REPLIES_MAX: TunableLimit =
 pub(super) struct Seqs {
     last: u64,
     outstanding: BTreeSet<u64>,
-    /// Number of answers since the last check.
+    /// The number of requests answered since the reply backlog was last checked.
     answered: usize,
 }
 
 impl Seqs {
     /// Allocates the next sequence number, and marks it as outstanding.
-    pub(super) fn begin(&mut self) -> u64 {
+    pub(super) fn next_outstanding(&mut self) -> u64 {
         let seq = self.next_untracked();
         self.outstanding.insert(seq);
         seq
@@ -49,7 +49,7 @@ impl Seqs {
     /// lowest one that the cluster should delete them.
     ///
     /// The more requests are outstanding, the less often this is checked.
-    pub(super) fn backlog(&mut self) -> Option<Vec<u64>> {
+    pub(super) fn poll_reply_backlog(&mut self) -> Option<Vec<u64>> {
         let most = UNACKNOWLEDGED_REPLIES_MAX.get().max(self.outstanding.len());
         if self.answered < most {
             return None;
@@ -71,12 +71,15 @@ mod tests {
     #[test]
     fn first_outstanding_is_the_lowest_unanswered_sequence_number() {
         let mut seqs = Seqs::default();
-        let (one, two) = (seqs.begin(), seqs.begin());
+        let (one, two) = (seqs.next_outstanding(), seqs.next_outstanding());
         assert_eq!((one, two, seqs.first_outstanding()), (1, 2, 1));
         seqs.end(two);
         assert_eq!(seqs.first_outstanding(), 1);
         seqs.end(one);
-        assert_eq!((seqs.first_outstanding(), seqs.begin(), seqs.first_outstanding()), (3, 3, 3));
+        assert_eq!(
+            (seqs.first_outstanding(), seqs.next_outstanding(), seqs.first_outstanding()),
+            (3, 3, 3)
+        );
     }
 
     #[test]
@@ -84,12 +87,12 @@ mod tests {
         let mut seqs = Seqs::default();
         let mut told = Vec::new();
         let mut answer = |seqs: &mut Seqs| {
-            let seq = seqs.begin();
+            let seq = seqs.next_outstanding();
             seqs.end(seq);
-            told.extend(seqs.backlog());
+            told.extend(seqs.poll_reply_backlog());
         };
         (0..2_000).for_each(|_| answer(&mut seqs));
-        let waits = seqs.begin();
+        let waits = seqs.next_outstanding();
         (0..2_000).for_each(|_| answer(&mut seqs));
         assert!((2..=4).contains(&told.len()), "{told:?}");
         assert!(told.iter().all(|awaited| *awaited == [waits]), "{told:?}");

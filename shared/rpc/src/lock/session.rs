@@ -14,17 +14,18 @@ use dsync_core::{Code, Fault};
 use super::close_on_drop::CloseOnDrop;
 use super::error::LockError;
 use super::guard::LockGuard;
-use super::inner::{Inner, ask};
+use super::inner::{Inner, send_lock_command};
 use super::keepalive::keep_alive;
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
 use crate::dial::millis;
-use crate::lease::unexpected;
+use crate::lease::unexpected_reply_error;
 
 /// Options of a new session.
 #[derive(Debug, Clone)]
 pub struct SessionOptions {
-    /// Lease: the session ends if the cluster receives no keep-alive for this time. 1 s to 24 h.
+    /// The duration of the lease, from 1 s to 24 h. The session ends if the cluster receives no
+    /// keep-alive for this long.
     pub ttl: Duration,
     /// A human-readable label for the owner, such as `user@host`.
     pub owner: String,
@@ -57,7 +58,7 @@ impl SessionOptions {
 /// Options of a request for a lock. To attach a note to the grant, use [`Session::with_note`].
 #[derive(Debug, Clone)]
 pub struct Acquire {
-    /// The mode.
+    /// The mode in which the lock is requested.
     pub mode: Mode,
     /// The maximum wait, up to 24 h. Zero fails immediately if the lock is unavailable.
     pub wait: Duration,
@@ -68,8 +69,8 @@ pub struct Acquire {
     pub age: u64,
     /// The lock is released after this time, even if the session is still valid.
     pub max_hold: Option<Duration>,
-    /// Owner label within the session; `None`: the session's owner. A request with the same label
-    /// acquires the lock again.
+    /// The owner label within the session, or `None` for the session's owner. A request with the
+    /// same label as the holder re-enters the lock.
     pub owner: Option<String>,
 }
 
@@ -105,7 +106,7 @@ impl Acquire {
         self
     }
 
-    /// Sets the policy.
+    /// Sets the policy, which decides what happens if the lock is already held.
     #[must_use]
     pub const fn policy(mut self, policy: Policy) -> Self {
         self.policy = policy;
@@ -162,7 +163,7 @@ impl Session {
             },
         };
         let sent = client.net().boot_time();
-        let outcome = ask(client, request, client.call_timeout()).await?;
+        let outcome = send_lock_command(client, request, client.call_timeout()).await?;
         let Outcome::SessionOpened { session: id, ttl_ms } = outcome else {
             return Err(LockError::from_outcome(outcome));
         };
@@ -220,7 +221,7 @@ impl Session {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn lost(&self) {
-        self.inner.lost().await;
+        self.inner.wait_until_lost().await;
     }
 
     /// Closes the session: withdraws its requests and releases its locks, without the lock-delay
@@ -236,7 +237,7 @@ impl Session {
         if self.inner.is_over() {
             return Ok(());
         }
-        let request = self.inner.request(Command::CloseSession);
+        let request = self.inner.new_request(Command::CloseSession);
         self.inner.end();
         let close_on_drop =
             CloseOnDrop::new(self.inner.client.clone(), request, self.inner.client.call_timeout());
@@ -258,7 +259,7 @@ impl Session {
     /// Dropping the future withdraws the request in the background, or releases the lock if it was
     /// already granted.
     pub async fn acquire(&self, lock: &str, how: &Acquire) -> Result<LockGuard, LockError> {
-        self.acquire_many(&[(lock, how.mode)], how).await?.pop().ok_or_else(no_grant)
+        self.acquire_many(&[(lock, how.mode)], how).await?.pop().ok_or_else(missing_grant_error)
     }
 
     /// Acquires a lock without waiting. Returns `None` if the request would have to wait.
@@ -311,11 +312,13 @@ impl Session {
         let options =
             CallOptions { timeout: self.inner.client.call_timeout(), ..CallOptions::default() };
         let reply = self.inner.client.lock(request, options).await?.result?;
-        let LockReply::Valid(holder) = reply else { return Err(unexpected(&reply).into()) };
+        let LockReply::Valid(holder) = reply else {
+            return Err(unexpected_reply_error(&reply).into());
+        };
         Ok(holder)
     }
 }
 
-fn no_grant() -> LockError {
+fn missing_grant_error() -> LockError {
     Fault::new(Code::Internal, "the node reported success but returned no lock grant").into()
 }

@@ -11,7 +11,7 @@ use super::holders;
 use crate::api::{EventPage, LockRequest};
 use crate::client::{CallOptions, Client};
 
-/// Maximum wait of one long poll.
+/// How long one long poll for lock events may wait.
 const POLL_MS: u64 = 5_000;
 /// Pause before a retry during an outage.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -41,7 +41,7 @@ struct Resolution {
     since: Option<Instant>,
     /// The start times of the running lookups, oldest first.
     running: Vec<Instant>,
-    /// The newest lookup that has ended: its start, its duration, and why it failed.
+    /// The start time, duration and error (if any) of the most recent completed lookup.
     last: Option<(Instant, Duration, Option<String>)>,
 }
 
@@ -52,7 +52,7 @@ type CacheEntry = (Instant, Arc<watch::Sender<Resolution>>);
 #[derive(Debug, Default)]
 pub struct Resolver(Mutex<BTreeMap<String, CacheEntry>>);
 
-/// A running lookup. Dropping it ends it without a result.
+/// A DNS lookup in progress. Dropping this value ends the lookup without a result.
 #[derive(Debug)]
 pub struct Query {
     name: Arc<watch::Sender<Resolution>>,

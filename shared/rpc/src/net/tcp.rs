@@ -10,12 +10,12 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 
-use crate::dial::whole_ms;
+use crate::dial::format_rounded_ms;
 
 use super::resolver::{Query, Resolver};
 use super::{Listener, Network, Stream};
 
-/// The names that this process has looked up.
+/// The process-wide cache of DNS lookups.
 static RESOLVER: Resolver = Resolver::new();
 
 /// Maximum number of connections that the kernel queues for us.
@@ -50,7 +50,7 @@ impl Network for TcpNetwork {
     async fn connect(&self, address: &str, limit: Duration) -> io::Result<Stream> {
         let started = Instant::now();
         let late = || {
-            let why = format!("no answer within {}", whole_ms(limit));
+            let why = format!("no answer within {}", format_rounded_ms(limit));
             io::Error::new(io::ErrorKind::TimedOut, why)
         };
         let found = timeout(limit, resolve(address)).await.map_err(|_| late())??;

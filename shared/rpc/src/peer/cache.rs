@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// Identifies the sender of a call between cache nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheSender {
-    /// NODE_ID.
+    /// The sender's `NODE_ID`.
     pub node: Name,
     /// Identifies the current run of the sender's process.
     pub incarnation: u64,
@@ -32,7 +32,7 @@ pub enum CacheCall {
     Memory(StoreRequest),
     /// Asks whether the node uses this view.
     Prepare(View),
-    /// To a home node: opens a session.
+    /// Asks a home node to open a session.
     Open {
         /// Epoch of the sender's view.
         epoch: u64,
@@ -40,39 +40,39 @@ pub enum CacheCall {
         /// session.
         number: u64,
     },
-    /// To a home node: renews a session.
+    /// Asks a home node to renew a session.
     Renew {
-        /// The session.
+        /// The session to renew.
         session: Session,
         /// Cache lines that were evicted.
         evicted: Vec<(Key, GrantId)>,
     },
-    /// To a home node: requests a cache line.
+    /// Requests a cache line from the key's home node.
     Line {
-        /// The session that requests it.
+        /// The session that requests the cache line.
         session: Session,
-        /// The key.
+        /// The key of the requested cache line.
         key: Key,
         /// The requested access.
         right: Right,
     },
-    /// To a home node: executes a change.
+    /// Asks a key's home node to execute a write.
     Execute {
         /// Epoch of the sender's view.
         epoch: u64,
-        /// The key.
+        /// The key to write.
         key: Key,
-        /// The change.
+        /// The write operation to execute.
         op: Op,
     },
-    /// To a node: revokes a cache line.
+    /// Revokes a cache line from the node that holds it.
     Revoke {
-        /// The key.
+        /// The key of the revoked cache line.
         key: Key,
         /// The revocation.
         revocation: Revocation,
     },
-    /// To a home node: asks which nodes have a copy of the key.
+    /// Asks a key's home node which nodes have a copy of the key.
     Directory {
         /// The key.
         key: Key,
@@ -82,7 +82,7 @@ pub enum CacheCall {
     PassOn(StoreRequest),
     /// Asks how often the node has read these keys lately. Since format 3.
     Reads(Vec<Key>),
-    /// To a home node: evicts keys. Since format 3.
+    /// Asks a home node to evict keys. Since format 3.
     Evict {
         /// Epoch of the sender's view.
         epoch: u64,

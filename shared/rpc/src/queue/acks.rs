@@ -5,7 +5,7 @@ use dsync_core::queue::{Command, Outcome, Receipt, Settled};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::call::{CommandOptions, ask};
+use super::call::{CommandOptions, send_queue_command};
 use super::error::QueueError;
 use super::gather::{Answers, ListCall};
 use crate::client::Client;
@@ -35,6 +35,8 @@ impl ListCall for Acks {
             (Outcome::Settled(all), _) if all.len() == count => Ok(all),
             (other, _) => Err(QueueError::of(other)),
         };
-        ask(&self.client, &self.queue, command, CommandOptions::default()).map(answers).boxed()
+        send_queue_command(&self.client, &self.queue, command, CommandOptions::default())
+            .map(answers)
+            .boxed()
     }
 }

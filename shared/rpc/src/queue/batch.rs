@@ -7,7 +7,8 @@ use crate::codec::FRAME_MAX_CLIENT;
 /// Maximum size of the jobs in one command; the frame also has a header.
 const WIRE_MAX: usize = FRAME_MAX_CLIENT - 64 * 1024;
 
-/// The size of a batch or job: its payloads and headers in `bytes`, and its encoded size in `wire`.
+/// The size of a batch or job. `bytes` counts its payloads and headers, and `wire` is its encoded
+/// size.
 #[derive(Debug, Default)]
 struct Fill {
     bytes: usize,

@@ -25,7 +25,7 @@ pub(super) struct CommandOptions {
 
 /// Sends a command, and retries it within its timeout if this is safe. Invalid commands are refused
 /// here.
-pub(super) async fn ask(
+pub(super) async fn send_queue_command(
     client: &Client,
     queue: &Name,
     mut command: Command,
@@ -45,7 +45,7 @@ pub(super) async fn ask(
         | QueueReply::Explained(_)
         | QueueReply::Schedule(_)
         | QueueReply::Clock { .. }
-        | QueueReply::AckedAndPopped(..)) => Err(unexpected(&other)),
+        | QueueReply::AckedAndPopped(..)) => Err(unexpected_reply_error(&other)),
     }
 }
 
@@ -61,17 +61,17 @@ pub(super) async fn send(
 }
 
 /// Sends a query.
-pub(super) async fn read(client: &Client, query: Query) -> Result<QueryResult, QueueError> {
+pub(super) async fn send_query(client: &Client, query: Query) -> Result<QueryResult, QueueError> {
     let options = CallOptions { timeout: client.call_timeout(), ..CallOptions::default() };
     let reply = client.queue(QueueRequest::Read(query), options).await?.result?;
-    let QueueReply::Seen { seen, .. } = reply else { return Err(unexpected(&reply)) };
+    let QueueReply::Seen { seen, .. } = reply else { return Err(unexpected_reply_error(&reply)) };
     Ok(seen)
 }
 
 /// Returns the job counts of a queue, or `None` if the queue does not exist.
 pub(super) async fn stats(client: &Client, queue: &Name) -> Result<Option<Stats>, QueueError> {
-    let seen = read(client, Query::Stats { queue: queue.clone() }).await?;
-    let QueryResult::Stats(stats) = seen else { return Err(unexpected(&seen)) };
+    let seen = send_query(client, Query::Stats { queue: queue.clone() }).await?;
+    let QueryResult::Stats(stats) = seen else { return Err(unexpected_reply_error(&seen)) };
     Ok(stats)
 }
 
@@ -87,11 +87,11 @@ pub(super) async fn lookup(
 
 /// Sends a query for one job.
 pub(super) async fn find(client: &Client, query: Query) -> Result<JobLookup, QueueError> {
-    let seen = read(client, query).await?;
-    let QueryResult::Lookup(found) = seen else { return Err(unexpected(&seen)) };
+    let seen = send_query(client, query).await?;
+    let QueryResult::Lookup(found) = seen else { return Err(unexpected_reply_error(&seen)) };
     Ok(found)
 }
 
-pub(super) fn unexpected(reply: &impl std::fmt::Debug) -> QueueError {
+pub(super) fn unexpected_reply_error(reply: &impl std::fmt::Debug) -> QueueError {
     Fault::new(Code::Incompatible, format!("unexpected reply: {reply:?}")).into()
 }

@@ -1,4 +1,4 @@
-//! Popping jobs.
+//! The `Consumer`, which pops jobs from one or more queues.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,8 @@ use crate::client::Client;
 
 /// Maximum wait of a pop. Adding `Duration::MAX` to an `Instant` would overflow.
 const WAIT_MAX: Duration = Duration::from_millis(DELAY_MAX_MS);
-/// Maximum number of queues of a consumer: while it is idle, it has a request waiting at each.
+/// The maximum number of queues per consumer. It is limited because an idle consumer keeps a
+/// request waiting at each queue.
 const QUEUES_MAX: usize = 100;
 /// When waiting on several queues, stop this long before one of them is expected to have a job.
 const BEFORE_DUE: Duration = Duration::from_millis(100);
@@ -234,12 +235,12 @@ impl Consumer {
 
     /// Asks one queue after the other without waiting, until one has jobs.
     async fn poll_queues_in_order(&self, max: u32) -> Result<Taken, QueueError> {
-        let order = self.turns.lock().order(max, self.client.net().boot_time());
+        let order = self.turns.lock().poll_order(max, self.client.net().boot_time());
         let mut next = None;
         for (at, share) in order {
             let Some(source) = self.sources.get(at) else { continue };
-            let taken = source.take(share, Duration::ZERO).await;
-            self.count(at, taken.as_ref().map_or(0, |taken| taken.jobs.len()));
+            let taken = source.pop_once(share, Duration::ZERO).await;
+            self.record_pop(at, taken.as_ref().map_or(0, |taken| taken.jobs.len()));
             let taken = taken?;
             if !taken.jobs.is_empty() {
                 return Ok(taken);
@@ -259,15 +260,15 @@ impl Consumer {
         while let Some((at, jobs)) = waits.next().await {
             let jobs = jobs?;
             if !jobs.is_empty() {
-                self.count(at, jobs.len());
+                self.record_pop(at, jobs.len());
                 return Ok(jobs);
             }
         }
         Ok(Vec::new())
     }
 
-    fn count(&self, at: usize, jobs: usize) {
-        self.turns.lock().count(at, jobs, self.client.net().boot_time());
+    fn record_pop(&self, at: usize, jobs: usize) {
+        self.turns.lock().record_pop(at, jobs, self.client.net().boot_time());
     }
 
     /// Waits until the jobs of cancelled pops are requeued, or an attempt to requeue them has

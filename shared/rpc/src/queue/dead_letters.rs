@@ -2,7 +2,7 @@
 
 use dsync_core::queue::{BATCH_MAX, Command, JobId, JobView, Outcome, Query, QueryResult, State};
 
-use super::call::{read, unexpected};
+use super::call::{send_query, unexpected_reply_error};
 use super::error::QueueError;
 use super::handle::Queue;
 
@@ -28,8 +28,10 @@ impl Queue {
         while skip < max {
             let limit = PAGE.min(max - skip);
             let query = Query::Peek { queue: self.name().clone(), state: State::Dead, skip, limit };
-            let page = read(&self.client, query).await?;
-            let QueryResult::Jobs { items, more } = page else { return Err(unexpected(&page)) };
+            let page = send_query(&self.client, query).await?;
+            let QueryResult::Jobs { items, more } = page else {
+                return Err(unexpected_reply_error(&page));
+            };
             let is_last = !more || items.is_empty();
             letters.extend(items);
             if is_last {
@@ -74,7 +76,7 @@ impl Queue {
         // letters.
         for batch in ids?.chunks(BATCH_MAX) {
             let max = u32::try_from(batch.len()).unwrap_or(u32::MAX);
-            let outcome = self.ask(command(batch.to_vec(), max)).await?;
+            let outcome = self.send_command(command(batch.to_vec(), max)).await?;
             let Outcome::Moved(count) = outcome else { return Err(QueueError::of(outcome)) };
             moved += count;
         }

@@ -15,7 +15,7 @@ pub enum QueueError {
     Full {
         /// The queue.
         queue: Name,
-        /// The limit, as text.
+        /// A description of the limit that was reached.
         limit: String,
     },
     /// The lease was lost, so another consumer may have the job. Also returned if the lease cannot

@@ -72,7 +72,10 @@ impl<C: ListCall> Gatherer<C> {
     /// # Cancel safety
     /// An item that is still queued is not sent. A call in flight continues as long as any caller
     /// waits for its answer.
-    pub(super) async fn ask(self: &Arc<Self>, item: C::Item) -> Result<C::Answer, QueueError> {
+    pub(super) async fn send_batched(
+        self: &Arc<Self>,
+        item: C::Item,
+    ) -> Result<C::Answer, QueueError> {
         let (reply, answer) = oneshot::channel();
         self.enqueue([(item, reply)], &Handle::current());
         answer.await.unwrap_or_else(|_| {
@@ -175,7 +178,7 @@ impl<C: ListCall> Piggybacked<C> {
         self.requests.iter().map(|(item, _)| item.clone()).collect()
     }
 
-    pub(super) fn answer(mut self, answers: Vec<C::Answer>) {
+    pub(super) fn deliver_answers(mut self, answers: Vec<C::Answer>) {
         for ((_, reply), answer) in self.requests.drain(..).zip(answers) {
             drop(reply.send(Ok(answer)));
         }
@@ -203,10 +206,15 @@ impl<C: ListCall> SendTask<C> {
             tokio::task::yield_now().await;
         }
         let _turn = tokio::time::timeout(IN_FLIGHT_WAIT_MAX, of.turns.acquire()).await;
-        join_all(split_into_batches::<C>(self.take()).into_iter().map(|part| of.send(part))).await;
+        join_all(
+            split_into_batches::<C>(self.take_waiting_requests())
+                .into_iter()
+                .map(|part| of.send(part)),
+        )
+        .await;
     }
 
-    fn take(&mut self) -> Vec<Request<C>> {
+    fn take_waiting_requests(&mut self) -> Vec<Request<C>> {
         self.has_left = true;
         let requests = std::mem::take(&mut *self.of.waiting.lock());
         self.of.left.notify_waiters();
@@ -219,7 +227,7 @@ impl<C: ListCall> Drop for SendTask<C> {
     /// do not wait forever.
     fn drop(&mut self) {
         if !self.has_left {
-            drop(self.take());
+            drop(self.take_waiting_requests());
         }
     }
 }
@@ -291,7 +299,7 @@ mod tests {
 
     async fn ask_all(items: &[usize]) -> (Vec<Option<usize>>, Vec<Vec<usize>>) {
         let gatherer = Gatherer::new(Double::default());
-        let answers = join_all(items.iter().map(|item| gatherer.ask(*item))).await;
+        let answers = join_all(items.iter().map(|item| gatherer.send_batched(*item))).await;
         let calls = gatherer.call.0.lock().clone();
         (answers.into_iter().map(Result::ok).collect(), calls)
     }
@@ -318,8 +326,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn cancelled_caller_removes_only_its_own_item() {
         let gatherer = Gatherer::new(Double::default());
-        assert!(gatherer.ask(1).now_or_never().is_none());
-        assert_eq!(gatherer.ask(2).await, Ok(4));
+        assert!(gatherer.send_batched(1).now_or_never().is_none());
+        assert_eq!(gatherer.send_batched(2).await, Ok(4));
         assert_eq!(*gatherer.call.0.lock(), [[2]]);
     }
 
@@ -327,13 +335,13 @@ mod tests {
     async fn piggybacked_items_are_resent_only_if_they_get_no_answer() {
         let gatherer = Gatherer::new(Double::default());
         for (item, answer, calls) in [(1, Some(7), 0), (2, None, 1)] {
-            let mut asking = gatherer.ask(item).boxed();
+            let mut asking = gatherer.send_batched(item).boxed();
             assert!(futures::poll!(&mut asking).is_pending());
             let piggybacked = gatherer.take_for_piggyback().unwrap();
             assert_eq!(piggybacked.items(), [item]);
             sleep(IN_FLIGHT_WAIT_MAX).await;
             match answer {
-                Some(answer) => piggybacked.answer(vec![answer]),
+                Some(answer) => piggybacked.deliver_answers(vec![answer]),
                 None => drop(piggybacked),
             }
             assert_eq!(asking.await, Ok(answer.unwrap_or(4)));
@@ -346,13 +354,13 @@ mod tests {
         let gatherer = Gatherer::new(Double::default());
         let mut hanging = Vec::new();
         for _ in 0..IN_FLIGHT {
-            let mut asking = gatherer.ask(HANGS).boxed();
+            let mut asking = gatherer.send_batched(HANGS).boxed();
             assert!(futures::poll!(&mut asking).is_pending());
             gatherer.wait_until_dispatched().await;
             hanging.push(asking);
         }
         let begun = Instant::now();
-        assert_eq!(gatherer.ask(1).await, Ok(2));
+        assert_eq!(gatherer.send_batched(1).await, Ok(2));
         assert_eq!(begun.elapsed(), IN_FLIGHT_WAIT_MAX + Duration::from_millis(1));
         drop(hanging);
         sleep(IN_FLIGHT_WAIT_MAX).await;

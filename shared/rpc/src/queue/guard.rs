@@ -1,4 +1,4 @@
-//! Jobs that are being processed.
+//! Guards for delivered jobs, which hold a job's lease while it is processed.
 
 use std::fmt;
 use std::ops::Deref;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::acks::Acks;
-use super::call::{CommandOptions, ask, lookup};
+use super::call::{CommandOptions, lookup, send_queue_command};
 use super::error::QueueError;
 use super::gather::Gatherer;
 use super::heartbeat::{self, Heartbeat};
@@ -33,7 +33,7 @@ pub(super) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// already have the job.
 const STOP_REASON_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The shared state of a job.
+/// The lease and delivery state that all handles of one delivered job share.
 pub(super) struct JobLease {
     pub(super) client: Client,
     pub(super) queue: Name,
@@ -105,7 +105,7 @@ impl JobLease {
         *self.lease.lock()
     }
 
-    pub(super) fn acknowledge(&self, sent: Duration, lease: Duration) {
+    pub(super) fn record_extension(&self, sent: Duration, lease: Duration) {
         let mut held = self.lease.lock();
         held.ttl = lease;
         held.acknowledge(sent, lease);
@@ -134,7 +134,7 @@ impl JobLease {
     }
 
     /// Waits until the work must stop, without recording that the application has seen it.
-    pub(super) async fn stopped(&self) -> StopReason {
+    pub(super) async fn wait_until_stopped(&self) -> StopReason {
         loop {
             let changed = self.changed.notified();
             if let Some(reason) = self.stop_reason() {
@@ -151,7 +151,7 @@ impl JobLease {
         command: Command,
         options: CommandOptions,
     ) -> Result<(), QueueError> {
-        let answer = self.settle(command, options).await.map(drop);
+        let answer = self.send_receipt_command(command, options).await.map(drop);
         if let Err(QueueError::Stale { receipt }) = &answer
             && self.stop_reason().is_none()
         {
@@ -163,13 +163,13 @@ impl JobLease {
         answer
     }
 
-    /// Sends a command for this delivery.
-    pub(super) async fn settle(
+    /// Sends a command that refers to this delivery's receipt, and returns its result.
+    pub(super) async fn send_receipt_command(
         &self,
         command: Command,
         options: CommandOptions,
     ) -> Result<Settled, QueueError> {
-        let (outcome, _) = ask(&self.client, &self.queue, command, options).await?;
+        let (outcome, _) = send_queue_command(&self.client, &self.queue, command, options).await?;
         let Outcome::Settled(settled) = outcome else { return Err(QueueError::of(outcome)) };
         match settled.as_slice() {
             [Settled::Stale] => Err(QueueError::Stale { receipt: self.delivery.receipt.clone() }),
@@ -314,7 +314,7 @@ impl Delivered {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn lost(&self) {
-        let reason = self.0.stopped().await;
+        let reason = self.0.wait_until_stopped().await;
         self.0.observed_stop.get_or_init(|| reason);
     }
 }
@@ -373,9 +373,12 @@ impl JobGuard {
         let is_due = self.job.0.lease().renew_at() < self.job.0.now() + ACK_AND_POP_WAIT * 2;
         if is_due || !matches!(command, Command::Finish(ack) if ack.result.is_none()) {
             // Boxed, so that the future of an ack stays small.
-            return Box::pin(self.job.0.settle(command.clone(), CommandOptions::default())).await;
+            return Box::pin(
+                self.job.0.send_receipt_command(command.clone(), CommandOptions::default()),
+            )
+            .await;
         }
-        match self.acks.ask(self.receipt().clone()).await? {
+        match self.acks.send_batched(self.receipt().clone()).await? {
             Settled::Stale => Err(QueueError::Stale { receipt: self.receipt().clone() }),
             settled @ (Settled::Done | Settled::Dead) => Ok(settled),
         }

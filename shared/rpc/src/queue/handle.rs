@@ -9,10 +9,12 @@ use dsync_core::queue::{
 };
 use tokio::time::Instant;
 
-use super::call::{CommandOptions, ask, find, lookup, read, stats, unexpected};
+use super::call::{
+    CommandOptions, find, lookup, send_query, send_queue_command, stats, unexpected_reply_error,
+};
 use super::error::QueueError;
 use super::guard::is_unsupported_by_cluster;
-use super::job::instant_ms;
+use super::job::system_time_to_unix_ms;
 use crate::client::Client;
 use crate::dial::millis;
 
@@ -105,8 +107,8 @@ impl Queue {
     /// # Errors
     /// See [`Queue`].
     pub async fn settings(&self) -> Result<Settings, QueueError> {
-        let seen = read(&self.client, Query::Details { queue: self.name.clone() }).await?;
-        let QueryResult::Details(details) = seen else { return Err(unexpected(&seen)) };
+        let seen = send_query(&self.client, Query::Details { queue: self.name.clone() }).await?;
+        let QueryResult::Details(details) = seen else { return Err(unexpected_reply_error(&seen)) };
         Ok(details.and_then(|details| details.settings).unwrap_or_default())
     }
 
@@ -128,7 +130,10 @@ impl Queue {
         let old = self.settings().await?;
         let mut new = old;
         edit(&mut new);
-        match self.ask(Command::Adjust(Box::new(SettingsChange::between(&old, &new)))).await {
+        match self
+            .send_command(Command::Adjust(Box::new(SettingsChange::between(&old, &new))))
+            .await
+        {
             Ok(Outcome::Set) => Ok(()),
             Ok(other) => Err(QueueError::of(other)),
             Err(error) if is_unsupported_by_cluster(&error) => self.configure(new).await,
@@ -147,7 +152,7 @@ impl Queue {
     }
 
     async fn send_settings_command(&self, command: Command) -> Result<(), QueueError> {
-        let outcome = self.ask(command).await?;
+        let outcome = self.send_command(command).await?;
         if outcome == Outcome::Set { Ok(()) } else { Err(QueueError::of(outcome)) }
     }
 
@@ -166,7 +171,7 @@ impl Queue {
     /// See [`Queue`].
     pub async fn clear_fence(&self, name: Option<&str>) -> Result<bool, QueueError> {
         let name = name.map(|name| Name::parse("fence", name)).transpose()?;
-        let outcome = self.ask(Command::ClearFence { name }).await?;
+        let outcome = self.send_command(Command::ClearFence { name }).await?;
         let Outcome::Moved(count) = outcome else { return Err(QueueError::of(outcome)) };
         Ok(count > 0)
     }
@@ -210,7 +215,7 @@ impl Queue {
                 Ok(JobLookup::Unknown) => {
                     return Err(QueueError::NoSuchJob { queue: self.name.clone(), id });
                 }
-                Ok(JobLookup::Ended(end)) => return Ok(Some(finished(end))),
+                Ok(JobLookup::Ended(end)) => return Ok(Some(convert_job_end(end))),
                 Ok(JobLookup::Present(job)) if job.view.state == State::Dead => {
                     let cause = job.view.cause.unwrap_or_default();
                     let errors = job.view.errors;
@@ -232,7 +237,7 @@ impl Queue {
     /// # Errors
     /// Returns `WrongState` if the job is dead. For other errors, see [`Queue`].
     pub async fn cancel(&self, id: &str) -> Result<State, QueueError> {
-        self.change(id, JobChange::Cancel).await
+        self.change_job(id, JobChange::Cancel).await
     }
 
     /// Ends a job's delay. The job becomes ready, or waits for a slot if its group is full.
@@ -251,7 +256,7 @@ impl Queue {
     /// waiting for its group. For other errors, see [`Queue`].
     pub async fn reschedule(&self, id: &str, delay: Duration) -> Result<(), QueueError> {
         let change = JobChange::Reschedule { delay_ms: millis(delay), at_ms: None };
-        self.change(id, change).await.map(drop)
+        self.change_job(id, change).await.map(drop)
     }
 
     /// Sets the time at which a ready or delayed job is due.
@@ -259,8 +264,9 @@ impl Queue {
     /// # Errors
     /// See [`Self::reschedule`].
     pub async fn reschedule_at(&self, id: &str, time: SystemTime) -> Result<(), QueueError> {
-        let change = JobChange::Reschedule { delay_ms: 0, at_ms: Some(instant_ms(time)) };
-        self.change(id, change).await.map(drop)
+        let change =
+            JobChange::Reschedule { delay_ms: 0, at_ms: Some(system_time_to_unix_ms(time)) };
+        self.change_job(id, change).await.map(drop)
     }
 
     /// Takes a leased job from its consumer, which may still be processing it. The delivery does
@@ -270,13 +276,13 @@ impl Queue {
     /// Returns `WrongState` if the job is not leased. For other errors, see [`Queue`].
     pub async fn force_release(&self, id: &str, reason: &str) -> Result<(), QueueError> {
         let change = JobChange::ForceRelease { reason: reason.to_owned(), token: None };
-        self.change(id, change).await.map(drop)
+        self.change_job(id, change).await.map(drop)
     }
 
-    async fn change(&self, id: &str, change: JobChange) -> Result<State, QueueError> {
+    async fn change_job(&self, id: &str, change: JobChange) -> Result<State, QueueError> {
         let queue = self.name.clone();
         let id = JobId::parse(id)?;
-        let outcome = self.ask(Command::ChangeJob { id: id.clone(), change }).await?;
+        let outcome = self.send_command(Command::ChangeJob { id: id.clone(), change }).await?;
         let Outcome::JobChanged { before, is_changed } = outcome else {
             return Err(QueueError::of(outcome));
         };
@@ -287,11 +293,13 @@ impl Queue {
         }
     }
 
-    pub(super) async fn ask(&self, command: Command) -> Result<Outcome, QueueError> {
-        Ok(ask(&self.client, &self.name, command, CommandOptions::default()).await?.0)
+    pub(super) async fn send_command(&self, command: Command) -> Result<Outcome, QueueError> {
+        Ok(send_queue_command(&self.client, &self.name, command, CommandOptions::default())
+            .await?
+            .0)
     }
 }
 
-fn finished(end: JobEnd) -> Finished {
+fn convert_job_end(end: JobEnd) -> Finished {
     if end.is_cancelled { Finished::Cancelled } else { Finished::Done(end.result.map(|it| it.0)) }
 }

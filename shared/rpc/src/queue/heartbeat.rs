@@ -97,7 +97,7 @@ async fn try_extend_lease(held: &JobLease) -> Option<Duration> {
         return None;
     }
     // There must be time for another attempt before the lease ends.
-    let timeout = held.client.write_timeout(lease.attempt()).min(left);
+    let timeout = held.client.write_timeout(lease.keep_alive_timeout()).min(left);
     let options = CommandOptions { timeout: Some(timeout), ..CommandOptions::default() };
     match extend(held, None, options).await {
         Ok(()) => Some(Duration::ZERO),
@@ -132,6 +132,6 @@ pub(super) async fn extend(
     let sent = held.now();
     held.send_or_stop_if_stale(Command::Extend { receipts, lease_ms: millis(lease) }, options)
         .await?;
-    held.acknowledge(sent, lease);
+    held.record_extension(sent, lease);
     Ok(())
 }

@@ -10,12 +10,12 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::call::{CommandOptions, ask};
+use super::call::{CommandOptions, send_queue_command};
 use super::error::QueueError;
 use super::guard::JobGuard;
 use super::places::Places;
 
-/// A job that has not started after this time goes back to its queue.
+/// How long a prefetched job may wait to start before it is returned to its queue.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// A job's time limit runs while it waits to start, so it waits at most the limit divided by this
 /// number.
@@ -70,7 +70,7 @@ impl Intake {
             return 0;
         }
         let most = u32::try_from(BATCH_MAX).unwrap_or(u32::MAX);
-        self.shared.places.lock().room(self.waiting()).min(most)
+        self.shared.places.lock().pop_capacity(self.waiting()).min(most)
     }
 
     /// Returns how many jobs are waiting for a slot.
@@ -100,7 +100,8 @@ impl Intake {
 
     /// Returns the next job and its slot, if the job may start now.
     pub fn start(&mut self) -> Option<(JobGuard, Place)> {
-        // This program was paused, or the job was cancelled while it waited.
+        // The job must not start if this program was paused past its lease, or if the job was
+        // cancelled while it waited.
         if self.waiting.front()?.0.stop_reason().is_some() {
             self.give_back();
             return None;
@@ -145,7 +146,7 @@ impl Intake {
         self.overdue.clear();
         if !self.waiting.is_empty() {
             self.not_returned += self.waiting.len();
-            self.returning.spawn(release(std::mem::take(&mut self.waiting).into()));
+            self.returning.spawn(requeue_jobs(std::mem::take(&mut self.waiting).into()));
         }
     }
 
@@ -171,7 +172,7 @@ impl Place {
     pub fn done(&mut self) {
         if !std::mem::replace(&mut self.is_done, true) {
             let took = self.begun.map_or(Duration::MAX, |begun| begun.elapsed());
-            self.shared.places.lock().done(took);
+            self.shared.places.lock().record_success(took);
             self.shared.changed.notify_one();
         }
     }
@@ -179,14 +180,14 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.shared.places.lock().free(self.is_done);
+        self.shared.places.lock().free_slot(self.is_done);
         self.shared.changed.notify_one();
     }
 }
 
 /// Requeues jobs in batches per queue, which preserves their order. Returns the number of jobs that
 /// were requeued.
-async fn release(mut jobs: Vec<JobGuard>) -> usize {
+async fn requeue_jobs(mut jobs: Vec<JobGuard>) -> usize {
     jobs.sort_by(|one, other| one.queue().cmp(other.queue()));
     let parts = jobs.chunk_by(|one, other| one.queue() == other.queue());
     // Requeued jobs go to the head of the queue, so send the last batch first.
@@ -211,7 +212,14 @@ async fn release_batch(jobs: &[JobGuard]) -> Result<usize, QueueError> {
     let receipts = jobs.iter().map(|job| job.receipt().clone()).collect();
     let command = Command::Release { receipts };
     loop {
-        match ask(&held.client, &held.queue, command.clone(), CommandOptions::default()).await {
+        match send_queue_command(
+            &held.client,
+            &held.queue,
+            command.clone(),
+            CommandOptions::default(),
+        )
+        .await
+        {
             Ok((Outcome::Settled(all), _)) => {
                 return Ok(all.iter().filter(|one| **one != Settled::Stale).count());
             }

@@ -1,4 +1,4 @@
-//! Jobs to push.
+//! The `Job` builder, which describes a job to push.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,7 +13,7 @@ use dsync_core::queue::{
 use crate::dial::millis;
 
 /// Converts a time to milliseconds since 1970, or to 0 if it is earlier.
-pub(super) fn instant_ms(time: SystemTime) -> u64 {
+pub(super) fn system_time_to_unix_ms(time: SystemTime) -> u64 {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, millis)
 }
 
@@ -23,7 +23,7 @@ pub(super) fn fill_delays(jobs: &mut [Submission]) {
     let mut now = None;
     for Submission { job, options } in jobs {
         if let Some(at_ms) = options.at_ms {
-            let now = *now.get_or_insert_with(|| instant_ms(SystemTime::now()));
+            let now = *now.get_or_insert_with(|| system_time_to_unix_ms(SystemTime::now()));
             job.delay_ms = at_ms.saturating_sub(now).min(LONG_DELAY_MAX_MS);
         }
     }
@@ -85,7 +85,7 @@ impl Job {
     /// machine's clock.
     #[must_use]
     pub fn at(mut self, time: SystemTime) -> Self {
-        self.0.options.at_ms = Some(instant_ms(time));
+        self.0.options.at_ms = Some(system_time_to_unix_ms(time));
         fill_delays(std::slice::from_mut(&mut self.0));
         self
     }

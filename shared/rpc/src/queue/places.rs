@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-/// Maximum prefetch.
+/// The maximum number of jobs that a worker may prefetch.
 const PREFETCH_MAX: u32 = 1_000;
 /// A worker prefetches at most as many jobs as it can finish in this time.
 const PREFETCH_HORIZON: Duration = Duration::from_millis(500);
@@ -33,7 +33,7 @@ impl Places {
     }
 
     /// Returns how many jobs to pop, given that `waiting` jobs are already buffered.
-    pub(super) fn room(&self, waiting: u32) -> u32 {
+    pub(super) fn pop_capacity(&self, waiting: u32) -> u32 {
         // Refill only when half of the prefetch window is empty, or each job would need its own
         // pop.
         if waiting > self.ahead / 2 && self.ahead > 0 {
@@ -52,7 +52,7 @@ impl Places {
     }
 
     /// Records that a job has succeeded after running for `took`, and is being acknowledged.
-    pub(super) fn done(&mut self, took: Duration) {
+    pub(super) fn record_success(&mut self, took: Duration) {
         self.running -= 1;
         self.confirming += 1;
         let each = u32::try_from(PREFETCH_HORIZON.as_micros() / took.as_micros().max(1))
@@ -61,7 +61,7 @@ impl Places {
     }
 
     /// Frees the slot of a job that has ended and whose result needs no further reporting.
-    pub(super) fn free(&mut self, was_done: bool) {
+    pub(super) fn free_slot(&mut self, was_done: bool) {
         if was_done {
             self.confirming -= 1;
         } else {
@@ -84,23 +84,23 @@ mod tests {
     fn next_pop_is_sent_with_the_ack_but_its_job_waits_for_confirmation() {
         let mut places = Places::new(1, 0);
         assert!(places.start());
-        assert_eq!(places.room(0), 0);
-        places.done(Duration::ZERO);
-        assert_eq!((places.room(0), places.room(1)), (1, 0));
+        assert_eq!(places.pop_capacity(0), 0);
+        places.record_success(Duration::ZERO);
+        assert_eq!((places.pop_capacity(0), places.pop_capacity(1)), (1, 0));
         assert!(!places.start());
-        places.free(true);
+        places.free_slot(true);
         assert!(places.start());
     }
 
     #[test]
     fn prefetch_grows_to_its_limit_with_quick_jobs_and_shrinks_with_slow_ones() {
         let mut places = Places::new(2, 3);
-        let mut rooms = vec![places.room(0)];
+        let mut rooms = vec![places.pop_capacity(0)];
         for took_ms in [1, 1, 1, 1, 400, 600] {
             assert!(places.start());
-            places.done(Duration::from_millis(took_ms));
-            places.free(true);
-            rooms.push(places.room(0));
+            places.record_success(Duration::from_millis(took_ms));
+            places.free_slot(true);
+            rooms.push(places.pop_capacity(0));
         }
         assert_eq!(rooms, [2, 3, 4, 5, 5, 4, 2]);
     }
@@ -110,13 +110,13 @@ mod tests {
         let mut places = Places::new(2, 3);
         let mut unconfirmed = 0;
         while places.start() {
-            places.done(Duration::ZERO);
+            places.record_success(Duration::ZERO);
             unconfirmed += 1;
         }
         assert_eq!(unconfirmed, 5);
         places.mark_stuck();
-        assert_eq!(places.room(0), 0);
-        places.free(true);
-        assert_eq!(places.room(0), 2);
+        assert_eq!(places.pop_capacity(0), 0);
+        places.free_slot(true);
+        assert_eq!(places.pop_capacity(0), 2);
     }
 }

@@ -1,4 +1,4 @@
-//! Pushing jobs.
+//! The `Producer`, which pushes jobs to a queue.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::batch::SubmissionBatcher;
-use super::call::{CommandOptions, ask};
+use super::call::{CommandOptions, send_queue_command};
 use super::error::{PushAllError, QueueError};
 use super::gather::{Answers, Gatherer, ListCall};
 use super::handle::{Finished, Queue};
@@ -142,7 +142,7 @@ impl Producer {
         // job, which may be accepted when others are refused.
         let pushed =
             if job.options.if_exists == IfExists::Keep && !super::follow_up::is_called_from_job() {
-                Some(self.0.ask(job).await?)
+                Some(self.0.send_batched(job).await?)
             } else {
                 self.submit(vec![job]).await?.pop()
             };
@@ -151,7 +151,7 @@ impl Producer {
 
     fn check_accepted(&self, pushed: Option<Pushed>) -> Result<Pushed, QueueError> {
         let pushed = pushed.ok_or_else(|| QueueError::of(Outcome::Pushed(Vec::new())))?;
-        self.refusal(&pushed).map_or(Ok(pushed), Err)
+        self.refusal_error(&pushed).map_or(Ok(pushed), Err)
     }
 
     /// Pushes a job, and [waits](Queue::wait) at most `wait` for it to finish.
@@ -203,7 +203,7 @@ impl Producer {
         queue.wait_for_generation(pushed.id, generation, wait).await
     }
 
-    fn refusal(&self, pushed: &Pushed) -> Option<QueueError> {
+    fn refusal_error(&self, pushed: &Pushed) -> Option<QueueError> {
         let queue = || self.queue().clone();
         Some(match &pushed.status {
             Status::Refused(limit) => QueueError::Full { queue: queue(), limit: limit.clone() },
@@ -239,7 +239,7 @@ impl Producer {
     /// See [`Self::push`].
     pub async fn push_many(&self, jobs: &[Job]) -> Result<Vec<Pushed>, PushAllError> {
         let pushed = self.push_all(jobs).await?;
-        match pushed.iter().find_map(|one| self.refusal(one)) {
+        match pushed.iter().find_map(|one| self.refusal_error(one)) {
             Some(error) => Err(PushAllError { pushed, error }),
             None => Ok(pushed),
         }
@@ -278,7 +278,7 @@ impl Producer {
                 break;
             }
         }
-        let refusals: Option<Vec<_>> = pushed.iter().map(|one| self.refusal(one)).collect();
+        let refusals: Option<Vec<_>> = pushed.iter().map(|one| self.refusal_error(one)).collect();
         match refusals.and_then(|mut all| all.pop()) {
             Some(error) => Err(PushAllError { pushed, error }),
             None => Ok(pushed),
@@ -338,7 +338,8 @@ impl Pushes {
         let ids: Vec<_> =
             jobs.iter().map(|one| (one.job.id.clone(), one.options.if_exists)).collect();
         let options = CommandOptions { durability: self.durability, ..CommandOptions::default() };
-        let (outcome, durability) = ask(&self.client, &self.queue, command(jobs), options).await?;
+        let (outcome, durability) =
+            send_queue_command(&self.client, &self.queue, command(jobs), options).await?;
         let (outcome, generation) = outcome.with_generation();
         let Outcome::Pushed(states) = outcome else { return Err(QueueError::of(outcome)) };
         if states.len() != ids.len() {

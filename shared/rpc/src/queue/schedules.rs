@@ -1,4 +1,4 @@
-//! Schedules, which push a job for each of their times.
+//! Manages schedules, which push a job at recurring times.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use dsync_core::schedule::{
     Timing,
 };
 
-use super::call::unexpected;
+use super::call::unexpected_reply_error;
 use super::error::QueueError;
 use super::job::Job;
 use crate::api::{QueueReply, QueueRequest};
@@ -99,7 +99,7 @@ impl Schedules {
         name: &str,
         recurring: Recurring,
     ) -> Result<ScheduleStatus, QueueError> {
-        self.change(name, ScheduleChange::Put(Box::new(recurring.0.into()))).await
+        self.change_schedule(name, ScheduleChange::Put(Box::new(recurring.0.into()))).await
     }
 
     /// Stops a schedule until it is resumed.
@@ -107,7 +107,7 @@ impl Schedules {
     /// # Errors
     /// `NotFound`: there is no such schedule.
     pub async fn pause(&self, name: &str) -> Result<(), QueueError> {
-        self.change(name, ScheduleChange::Pause).await.map(drop)
+        self.change_schedule(name, ScheduleChange::Pause).await.map(drop)
     }
 
     /// Resumes a paused schedule, starting with its next future run.
@@ -115,7 +115,7 @@ impl Schedules {
     /// # Errors
     /// `NotFound`: there is no such schedule.
     pub async fn resume(&self, name: &str) -> Result<(), QueueError> {
-        self.change(name, ScheduleChange::Resume).await.map(drop)
+        self.change_schedule(name, ScheduleChange::Resume).await.map(drop)
     }
 
     /// Pushes one more job of a schedule now, and returns its id.
@@ -123,8 +123,12 @@ impl Schedules {
     /// # Errors
     /// `NotFound`: there is no such schedule. `LimitReached`: the queue is full.
     pub async fn run(&self, name: &str) -> Result<JobId, QueueError> {
-        let status = self.change(name, ScheduleChange::Run).await?;
-        if let ScheduleStatus::Pushed(id) = status { Ok(id) } else { Err(unexpected(&status)) }
+        let status = self.change_schedule(name, ScheduleChange::Run).await?;
+        if let ScheduleStatus::Pushed(id) = status {
+            Ok(id)
+        } else {
+            Err(unexpected_reply_error(&status))
+        }
     }
 
     /// Removes a schedule; its jobs stay. Returns false if there was none.
@@ -132,7 +136,7 @@ impl Schedules {
     /// # Errors
     /// See [`Schedules`].
     pub async fn delete(&self, name: &str) -> Result<bool, QueueError> {
-        Ok(self.change(name, ScheduleChange::Delete).await? == ScheduleStatus::Deleted)
+        Ok(self.change_schedule(name, ScheduleChange::Delete).await? == ScheduleStatus::Deleted)
     }
 
     /// Returns all schedules, sorted by name.
@@ -143,8 +147,10 @@ impl Schedules {
         let mut all: Vec<ScheduleView> = Vec::new();
         loop {
             let after = all.last().map(|one| one.name.clone());
-            let reply = self.ask(ScheduleRequest::List { after }).await?;
-            let ScheduleReply::Page { items, more } = reply else { return Err(unexpected(&reply)) };
+            let reply = self.send_request(ScheduleRequest::List { after }).await?;
+            let ScheduleReply::Page { items, more } = reply else {
+                return Err(unexpected_reply_error(&reply));
+            };
             all.extend(items);
             if !more {
                 return Ok(all);
@@ -152,21 +158,29 @@ impl Schedules {
         }
     }
 
-    async fn change(
+    async fn change_schedule(
         &self,
         name: &str,
         change: ScheduleChange,
     ) -> Result<ScheduleStatus, QueueError> {
-        let reply = self.ask(ScheduleRequest::Change { name: JobId::parse(name)?, change }).await?;
-        let ScheduleReply::Changed { status, .. } = reply else { return Err(unexpected(&reply)) };
+        let reply = self
+            .send_request(ScheduleRequest::Change { name: JobId::parse(name)?, change })
+            .await?;
+        let ScheduleReply::Changed { status, .. } = reply else {
+            return Err(unexpected_reply_error(&reply));
+        };
         Ok(status)
     }
 
-    async fn ask(&self, request: ScheduleRequest) -> Result<ScheduleReply, QueueError> {
+    async fn send_request(&self, request: ScheduleRequest) -> Result<ScheduleReply, QueueError> {
         request.check()?;
         let request = QueueRequest::Schedule { queue: self.queue.clone(), request };
         let options = CallOptions { timeout: self.client.call_timeout(), ..CallOptions::default() };
         let reply = self.client.queue(request, options).await?.result?;
-        if let QueueReply::Schedule(reply) = reply { Ok(reply) } else { Err(unexpected(&reply)) }
+        if let QueueReply::Schedule(reply) = reply {
+            Ok(reply)
+        } else {
+            Err(unexpected_reply_error(&reply))
+        }
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::abandoned::{Returned, requeue_with_retries};
 use super::acks::Acks;
-use super::call::{CommandOptions, ask, send, unexpected};
+use super::call::{CommandOptions, send, send_queue_command, unexpected_reply_error};
 use super::error::QueueError;
 use super::gather::{Gatherer, Piggybacked};
 use super::guard::JobGuard;
@@ -23,8 +23,8 @@ use crate::dial::millis;
 /// Pause after an empty answer that came before the end of the wait, for example from a paused
 /// queue.
 const EMPTY_PAUSE: Duration = Duration::from_millis(250);
-/// Longest wait of one request: proxies cut connections that are silent for 10 s, and a frozen node
-/// is noticed only after the wait.
+/// The longest wait of one pop request. It is limited because proxies close connections that are
+/// silent for 10 s, and a frozen node is noticed only after the wait.
 pub(super) const POP_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How much later a pop may arrive than the command that requeues its jobs.
 const LATE_POP_DELAY: Duration = Duration::from_millis(150);
@@ -58,7 +58,7 @@ impl Source {
         loop {
             let begun = Instant::now();
             let slice = until.saturating_duration_since(begun).min(POP_WAIT_MAX);
-            let Taken { jobs, .. } = self.take(max, slice).await?;
+            let Taken { jobs, .. } = self.pop_once(max, slice).await?;
             let left = until.saturating_duration_since(Instant::now());
             if !jobs.is_empty() || left.is_zero() {
                 return Ok(jobs);
@@ -69,8 +69,8 @@ impl Source {
         }
     }
 
-    /// Pops once.
-    pub(super) async fn take(&self, max: u32, wait: Duration) -> Result<Taken, QueueError> {
+    /// Pops up to `max` jobs, and piggybacks any pending acknowledgements on the request.
+    pub(super) async fn pop_once(&self, max: u32, wait: Duration) -> Result<Taken, QueueError> {
         let piggybacked = (!self.send_acks_separately.load(Ordering::Relaxed))
             .then(|| self.acks.take_for_piggyback());
         let Some(piggybacked) = piggybacked.flatten() else {
@@ -132,7 +132,7 @@ impl Source {
                 timeout: Some(self.client.call_timeout().min(lease)),
                 ..CommandOptions::default()
             };
-            let (outcome, _) = ask(&self.client, &self.queue, extend, opts).await?;
+            let (outcome, _) = send_queue_command(&self.client, &self.queue, extend, opts).await?;
             let Outcome::Settled(settled) = outcome else { return Err(QueueError::of(outcome)) };
             held = settled;
         }
@@ -161,7 +161,9 @@ impl Source {
         let mut unheard = PendingPop { source: self, request, runtime, armed: true };
         let answer = match piggybacked {
             Some(piggybacked) => self.ack_and_pop(piggybacked, &command, opts).await,
-            None => ask(&self.client, &self.queue, command, opts).await.map(|(outcome, _)| outcome),
+            None => send_queue_command(&self.client, &self.queue, command, opts)
+                .await
+                .map(|(outcome, _)| outcome),
         };
         // If the outcome is unknown, the pop may have leased jobs.
         unheard.armed = answer.as_ref().is_err_and(QueueError::is_in_doubt);
@@ -182,27 +184,33 @@ impl Source {
         let done = piggybacked.items();
         let receipts = done.len();
         let request = AckAndPop::request(&self.queue, done, pop, opts.wait);
-        let reply = send(&self.client, request.ok_or_else(|| unexpected(pop))?, opts).await?;
+        let reply =
+            send(&self.client, request.ok_or_else(|| unexpected_reply_error(pop))?, opts).await?;
         let (settled, outcome) = reply
             .into_acks_and_pop(receipts)
-            .ok_or_else(|| unexpected(&"expected the result of a pop"))?;
+            .ok_or_else(|| unexpected_reply_error(&"expected the result of a pop"))?;
         match settled {
-            Some(settled) => piggybacked.answer(settled),
+            Some(settled) => piggybacked.deliver_answers(settled),
             None => self.send_acks_separately.store(true, Ordering::Relaxed),
         }
         Ok(outcome)
     }
 
     /// Requeues the jobs of an abandoned pop in the background.
-    fn give_back(&self, request: u128, runtime: &Handle) {
+    fn requeue_abandoned_pop(&self, request: u128, runtime: &Handle) {
         let client = self.client.clone();
         let queue = self.queue.clone();
         self.unheard.send_modify(|count| *count += 1);
         let unheard = AbandonedPopGuard(Arc::clone(&self.unheard));
         runtime.spawn(async move {
             let send = || async {
-                match ask(&client, &queue, Command::abandon(request), CommandOptions::default())
-                    .await
+                match send_queue_command(
+                    &client,
+                    &queue,
+                    Command::abandon(request),
+                    CommandOptions::default(),
+                )
+                .await
                 {
                     Ok((Outcome::Moved(jobs), _)) => Returned::Jobs(jobs),
                     Err(error) if error.is_retryable() => Returned::Unanswered,
@@ -237,7 +245,7 @@ struct PendingPop<'a> {
 impl Drop for PendingPop<'_> {
     fn drop(&mut self) {
         if self.armed {
-            self.source.give_back(self.request, &self.runtime);
+            self.source.requeue_abandoned_pop(self.request, &self.runtime);
         }
     }
 }

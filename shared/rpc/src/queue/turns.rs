@@ -9,7 +9,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// The cost of a job at weight 1; large, so that rounding does not matter.
+/// The scheduling cost of one job from a queue with weight 1. It is large so that rounding does not
+/// matter.
 const COST: u128 = 1 << 64;
 /// How long a queue that was found empty is polled last, so that it does not add a round trip to
 /// every pop from the other queues.
@@ -38,7 +39,7 @@ impl Turns {
 
     /// Returns the indexes of all queues in the order in which to poll them. Each comes with its
     /// share of `max`, assuming that the queues before it are empty.
-    pub(super) fn order(&self, max: u32, now: Duration) -> Vec<(usize, u32)> {
+    pub(super) fn poll_order(&self, max: u32, now: Duration) -> Vec<(usize, u32)> {
         let rests = |queue: &Account| queue.rests_until > now;
         let mut queues: Vec<_> = self.queues.iter().enumerate().collect();
         queues.sort_by_key(|(_, one)| (rests(one), one.spent.max(self.floor), Reverse(one.weight)));
@@ -52,7 +53,7 @@ impl Turns {
     }
 
     /// Records that a pop from the queue at index `at` returned `jobs` jobs.
-    pub(super) fn count(&mut self, at: usize, jobs: usize, now: Duration) {
+    pub(super) fn record_pop(&mut self, at: usize, jobs: usize, now: Duration) {
         let Some(queue) = self.queues.get_mut(at) else { return };
         if jobs == 0 {
             queue.rests_until = now + EMPTY_QUEUE_BACKOFF;
@@ -75,10 +76,10 @@ mod tests {
         let mut served = [0; 3];
         let mut in_vain = 0;
         for now in (from_ms..from_ms + 1_000).map(Duration::from_millis) {
-            for (at, share) in turns.order(max, now) {
+            for (at, share) in turns.poll_order(max, now) {
                 assert!((1..=max).contains(&share));
                 let jobs = if has_jobs[at] { share } else { 0 };
-                turns.count(at, jobs.try_into().unwrap(), now);
+                turns.record_pop(at, jobs.try_into().unwrap(), now);
                 served[at] += jobs;
                 if jobs > 0 {
                     break;
@@ -113,9 +114,9 @@ mod tests {
     #[test]
     fn the_only_queue_with_jobs_may_fill_the_worker() {
         let mut turns = Turns::new([6, 3, 1]);
-        assert_eq!(turns.order(10, Duration::ZERO), [(0, 6), (1, 8), (2, 10)]);
-        turns.count(0, 0, Duration::ZERO);
-        turns.count(1, 0, Duration::ZERO);
-        assert_eq!(turns.order(10, Duration::ZERO)[0], (2, 10));
+        assert_eq!(turns.poll_order(10, Duration::ZERO), [(0, 6), (1, 8), (2, 10)]);
+        turns.record_pop(0, 0, Duration::ZERO);
+        turns.record_pop(1, 0, Duration::ZERO);
+        assert_eq!(turns.poll_order(10, Duration::ZERO)[0], (2, 10));
     }
 }

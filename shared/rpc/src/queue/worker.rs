@@ -19,7 +19,7 @@ use super::guard::{Delivered, JobGuard};
 use super::intake::{Intake, Place};
 use super::stop::StopReason;
 
-/// Pause after a failed pop; doubled each time.
+/// The initial delay before retrying a failed pop. It doubles after each failure.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 /// Maximum pause after a failed pop.
 const RETRY_MAX: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ const HANDLER_ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum Failure {
     /// Deliver the job again later; after the last attempt, move it to the dead letters.
     Retry {
-        /// The delay; `None`: the backoff of the job.
+        /// The delay before the next delivery, or `None` to use the job's backoff.
         delay: Option<Duration>,
         /// The reason, stored with the job.
         error: String,
@@ -91,7 +91,7 @@ struct Pops<'a> {
     when_empty: WhenEmpty,
     in_flight: Option<PopInFlight>,
     pause: Duration,
-    /// The last pop found nothing ready.
+    /// Whether the last pop found no ready job.
     is_empty: bool,
     /// Set if a job has ended or was requeued since the last pop began, which may have made a job
     /// ready.
@@ -114,7 +114,7 @@ impl<'a> Pops<'a> {
     async fn next(&mut self, room: u32) -> Result<Vec<JobGuard>, QueueError> {
         if self.in_flight.is_none() && room > 0 && !self.is_drained() {
             (self.is_empty, self.has_changed) = (false, false);
-            self.in_flight = Some(self.consumer.take(room, self.when_empty));
+            self.in_flight = Some(self.consumer.start_pop(room, self.when_empty));
         }
         let Some(pop) = &mut self.in_flight else { return std::future::pending().await };
         let taken = pop.await;
@@ -243,7 +243,7 @@ impl Consumer {
         result
     }
 
-    fn take(&self, max: u32, when_empty: WhenEmpty) -> PopInFlight {
+    fn start_pop(&self, max: u32, when_empty: WhenEmpty) -> PopInFlight {
         let consumer = self.clone();
         Box::pin(async move {
             match when_empty {
@@ -268,7 +268,7 @@ impl Consumer {
         Ok(None)
     }
 
-    /// Waits for the handlers; stops them after the grace period.
+    /// Waits for the running handlers to finish, and cancels those that outlast the grace period.
     async fn finish(&self, mut working: JoinSet<()>, hurry: &CancellationToken) {
         let all = async {
             while let Some(ended) = working.join_next().await {
@@ -309,7 +309,7 @@ async fn supervise_job(
     let said = tokio::select! {
         biased;
         said = &mut handling => said,
-        reason = job.0.stopped() => {
+        reason = job.0.wait_until_stopped() => {
             log_job_warning(&receipt, &format!("{reason}; stopping the handler"));
             if reason == StopReason::LeaseLost {
                 return;
@@ -343,12 +343,12 @@ async fn supervise_job(
     // cancelled.
     let too_late = hurry.cancelled().then(|()| tokio::time::sleep(FINAL_REPORT_TIMEOUT));
     tokio::select! {
-        settled = settle(job, said) => log_report_failure(&receipt, settled),
+        settled = report_handler_result(job, said) => log_report_failure(&receipt, settled),
         () = too_late => log_job_warning(&receipt, "the result of a job was not confirmed in time"),
     }
 }
 
-async fn settle(
+async fn report_handler_result(
     job: JobGuard,
     said: Result<Result<(), Failure>, JoinError>,
 ) -> Result<(), QueueError> {

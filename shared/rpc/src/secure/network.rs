@@ -1,4 +1,4 @@
-//! TLS handshakes of both sides.
+//! Performs the client and server sides of TLS handshakes.
 
 use std::any::Any;
 use std::fmt;
@@ -26,7 +26,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, client, server
 use super::Token;
 use super::prefixed::Prefixed;
 use super::trust::{Trust, Verifier, member_in, members_in};
-use crate::dial::whole_ms;
+use crate::dial::format_rounded_ms;
 use crate::net::{Listener, Net, Network, Stream};
 use crate::protocol_sniff::begins_tls;
 
@@ -169,7 +169,10 @@ impl Network for SecureNetwork {
         let name = ServerName::try_from("dsync").map_err(io::Error::other)?;
         let left = limit.saturating_sub(started.elapsed());
         let Ok(shaken) = timeout(left, self.connector.connect(name, stream)).await else {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, NoHandshake(whole_ms(limit))));
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                NoHandshake(format_rounded_ms(limit)),
+            ));
         };
         Ok(Box::new(shaken?))
     }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::net::Stream;
 
-/// Returns `head` first, then the rest of the stream.
+/// A stream that yields the already read bytes in `head` before reading from the underlying stream.
 pub(super) struct Prefixed {
     pub(super) head: BytesMut,
     pub(super) stream: Stream,

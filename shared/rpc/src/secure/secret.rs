@@ -12,7 +12,8 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 /// The start of an Ed25519 public key in a certificate (RFC 8410).
 const ED25519_SPKI: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
-/// Separates these keys from others that may be derived from the same bytes.
+/// The HKDF salt, which separates dsync's keys from others that may be derived from the same
+/// secret.
 const SALT: &[u8] = b"dsync-v1";
 
 /// The 32 secret bytes shared by the nodes of a cluster. Anyone who knows them has full access.

@@ -1,4 +1,4 @@
-//! Trusted certificates.
+//! Decides which node certificates are trusted, and classifies TLS errors.
 
 use std::fmt;
 use std::io;
@@ -25,14 +25,14 @@ pub struct Trust {
     pub keys: Vec<Fingerprint>,
     /// CAs known by their certificate.
     pub roots: Vec<CertificateDer<'static>>,
-    /// Nodes must belong to this cluster; `None`: the CA signs only for one cluster.
+    /// The cluster that nodes must belong to, or `None` if the CA signs for only one cluster.
     pub cluster: Option<String>,
 }
 
 impl Trust {
     /// Verifies that a CA of the cluster signed the certificate, and returns the node that it
     /// names.
-    fn check(
+    fn verify_node_certificate(
         &self,
         certificate: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
@@ -41,14 +41,16 @@ impl Trust {
         provider: &CryptoProvider,
     ) -> Result<Member, Error> {
         let leaf = EndEntityCert::try_from(certificate).map_err(|_| bad_encoding())?;
-        let known =
-            others.iter().filter_map(|one| anchor(one)).filter(|one| self.trusts_key_of(one));
-        let roots = self.roots.iter().filter_map(|one| anchor(one));
+        let known = others
+            .iter()
+            .filter_map(|one| parse_trust_anchor(one))
+            .filter(|one| self.trusts_key_of(one));
+        let roots = self.roots.iter().filter_map(|one| parse_trust_anchor(one));
         let anchors: Vec<TrustAnchor<'_>> = roots.chain(known).collect();
         let algorithms = provider.signature_verification_algorithms.all;
         leaf.verify_for_usage(algorithms, &anchors, others, now, usage, None, None)
             .map_err(|error| Error::InvalidCertificate(to_certificate_error(&error)))?;
-        let named = name_in(&leaf);
+        let named = first_member_in_certificate(&leaf);
         match (&self.cluster, &named) {
             (Some(cluster), Some(member)) if *cluster != member.cluster => {}
             (_, Some(member)) => return Ok(member.clone()),
@@ -72,7 +74,7 @@ impl Trust {
         let provider = super::network::provider();
         let now = UnixTime::now();
         for usage in [KeyUsage::server_auth(), KeyUsage::client_auth()] {
-            let checked = self.check(leaf, others, now, usage, &provider);
+            let checked = self.verify_node_certificate(leaf, others, now, usage, &provider);
             checked.map_err(|error| {
                 let is = |reason: CertificateError| error == Error::InvalidCertificate(reason);
                 if matches!(
@@ -103,7 +105,7 @@ impl Trust {
             EndEntityCert::try_from(last).ok().map(|certificate| certificate.issuer().to_vec())
         });
         let signed = |root: &&CertificateDer<'static>| {
-            let subject = anchor(root).map(|authority| authority.subject.to_vec());
+            let subject = parse_trust_anchor(root).map(|authority| authority.subject.to_vec());
             subject.is_some() && subject == issuer && !chain.contains(root)
         };
         let missing: Vec<_> = self.roots.iter().filter(signed).cloned().collect();
@@ -124,7 +126,8 @@ pub fn authorities_in(pem: &[u8]) -> Result<Vec<Fingerprint>, String> {
     let mut found = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem) {
         let certificate = certificate.map_err(|error| error.to_string())?;
-        let authority = anchor(&certificate).ok_or("one of the certificates cannot be read")?;
+        let authority =
+            parse_trust_anchor(&certificate).ok_or("one of the certificates cannot be read")?;
         found.push(Fingerprint::of_key(&spki_for_anchor(&authority)));
     }
     if found.is_empty() { Err("no PEM certificate was found".to_owned()) } else { Ok(found) }
@@ -147,18 +150,18 @@ pub fn cluster_in(pem: &[u8]) -> Result<String, String> {
 #[error("{0}")]
 struct ForeignCertificate(String);
 
-fn anchor<'a>(certificate: &'a CertificateDer<'_>) -> Option<TrustAnchor<'a>> {
+fn parse_trust_anchor<'a>(certificate: &'a CertificateDer<'_>) -> Option<TrustAnchor<'a>> {
     anchor_from_trusted_cert(certificate).ok()
 }
 
-fn name_in(leaf: &EndEntityCert<'_>) -> Option<Member> {
+fn first_member_in_certificate(leaf: &EndEntityCert<'_>) -> Option<Member> {
     leaf.valid_uri_names().find_map(Member::parse)
 }
 
 /// Returns the node that a certificate names. This function does not verify the certificate; the
 /// handshake does.
 pub fn member_in(certificate: &CertificateDer<'_>) -> Option<Member> {
-    name_in(&EndEntityCert::try_from(certificate).ok()?)
+    first_member_in_certificate(&EndEntityCert::try_from(certificate).ok()?)
 }
 
 /// Returns all node identities in a certificate. A node that runs all roles has one identity per
@@ -226,7 +229,13 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let usage = KeyUsage::server_auth();
-        self.trust().check(end_entity, intermediates, now, usage, &self.provider)?;
+        self.trust().verify_node_certificate(
+            end_entity,
+            intermediates,
+            now,
+            usage,
+            &self.provider,
+        )?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -272,7 +281,13 @@ impl ClientCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let usage = KeyUsage::client_auth();
-        self.trust().check(end_entity, intermediates, now, usage, &self.provider)?;
+        self.trust().verify_node_certificate(
+            end_entity,
+            intermediates,
+            now,
+            usage,
+            &self.provider,
+        )?;
         Ok(ClientCertVerified::assertion())
     }
 

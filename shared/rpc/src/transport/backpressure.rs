@@ -19,7 +19,7 @@ pub struct InFlightLimit {
     full: AtomicBool,
     /// The wakers of requests that wait for `full` to be cleared.
     held: Mutex<Vec<Waker>>,
-    /// The reserved space of the last long message.
+    /// The memory reservation of the long message that arrived last.
     arrived: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
@@ -83,7 +83,7 @@ impl InFlightLimit {
     }
 
     /// Stores the memory reservation of the message that has just arrived, for its permit to take.
-    pub(super) fn arrived(&self, room: Option<OwnedSemaphorePermit>) {
+    pub(super) fn store_reservation(&self, room: Option<OwnedSemaphorePermit>) {
         *self.arrived.lock() = room;
     }
 
@@ -138,9 +138,9 @@ mod tests {
     fn long_message_holds_its_memory_until_it_is_answered() {
         let gate = InFlightLimit::new(9);
         let room = Arc::new(Semaphore::new(5));
-        gate.arrived(Arc::clone(&room).try_acquire_many_owned(5).ok());
+        gate.store_reservation(Arc::clone(&room).try_acquire_many_owned(5).ok());
         let permit = gate.enter();
-        gate.arrived(None);
+        gate.store_reservation(None);
         let other = gate.enter();
         assert_eq!(room.available_permits(), 0);
         drop(other);

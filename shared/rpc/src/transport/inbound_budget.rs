@@ -1,4 +1,4 @@
-//! Memory for incoming long messages.
+//! Limits the memory that incoming long messages use.
 
 use std::fmt;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ impl Share {
     }
 
     /// Requests memory for a long message of which `bytes` bytes have not arrived yet.
-    pub(super) fn begin(&mut self, bytes: usize) {
+    pub(super) fn request_reservation(&mut self, bytes: usize) {
         // A message that is longer than the limit uses all of the space.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.inbound_budget.bytes);
         let memory = PollSemaphore::new(Arc::clone(&self.inbound_budget.memory));
@@ -83,7 +83,7 @@ impl Share {
 
     /// Waits until the rest of the message may be read. Returns the reserved size once, when the
     /// reservation succeeds.
-    pub(super) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
+    pub(super) fn poll_reservation(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
         let Some(wanted) = &mut self.wanted else { return Poll::Ready(None) };
         let memory = wanted.memory.poll_acquire_many(cx, wanted.bytes);
         if memory.is_pending() && !wanted.reported {

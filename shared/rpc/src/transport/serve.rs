@@ -200,7 +200,8 @@ async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
     if let Some(inbound_budget) = link.inbound_budget {
         wire = wire.sharing(inbound_budget);
     }
-    // Never full, because it has room for the replies to all requests in flight.
+    // The response buffer never fills up, because it has capacity for the replies to all requests
+    // in flight.
     let config = Config { pending_response_buffer: room.in_flight };
     let channel = BaseChannel::new(config, wire);
     turns.drive(run(channel, service, &limit, busy, room, stop)).await
@@ -227,7 +228,7 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
     loop {
         tokio::select! {
             biased;
-            // Checked first: a client that always sends another request must not delay a stop.
+            // Check for a stop first, so that a client that keeps sending requests cannot delay it.
             () = &mut stopped, if first_by.is_none() => break,
             () = wait_for_stop(stop, first_by), if first_by.is_some() => break,
             next = requests.next() => match next {
@@ -243,7 +244,7 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
                         drop(pass);
                     });
                 }
-                Some(Err(error)) => return Err(into_io(error)),
+                Some(Err(error)) => return Err(channel_error_to_io(error)),
                 None => return Ok(()),
             },
             Some(()) = running.next(), if !running.is_empty() => {}
@@ -252,7 +253,7 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
     limit.close();
     let last = async {
         poll_fn(|cx| finish(&mut requests, &mut running, cx)).await?;
-        requests.as_mut().channel_pin_mut().close().await.map_err(into_io)
+        requests.as_mut().channel_pin_mut().close().await.map_err(channel_error_to_io)
     };
     finish_within(room.drain, last).await
 }
@@ -295,7 +296,7 @@ where
     while let Poll::Ready(Some(())) = running.poll_next_unpin(cx) {}
     // No more requests are read. This only sends the replies.
     match requests.poll_next_unpin(cx) {
-        Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(into_io(error))),
+        Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(channel_error_to_io(error))),
         Poll::Ready(None) => return Poll::Ready(Ok(())),
         Poll::Ready(Some(Ok(_))) => cx.waker().wake_by_ref(),
         Poll::Pending => {}
@@ -304,7 +305,7 @@ where
     if done { Poll::Ready(Ok(())) } else { Poll::Pending }
 }
 
-fn into_io(error: ChannelError<io::Error>) -> io::Error {
+fn channel_error_to_io(error: ChannelError<io::Error>) -> io::Error {
     let (ChannelError::Read(source)
     | ChannelError::Ready(source)
     | ChannelError::Write(source)

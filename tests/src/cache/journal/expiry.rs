@@ -17,7 +17,7 @@ fn shortest_lifetime(ttl: Duration) -> Duration {
 }
 
 /// Returns, for each value with a TTL, when its write began and the TTL.
-fn ends(entries: &[Entry]) -> HashMap<&str, (Duration, Duration)> {
+fn ttl_writes(entries: &[Entry]) -> HashMap<&str, (Duration, Duration)> {
     let ends = entries.iter().filter_map(|entry| match &entry.seen {
         Observed::Ends(value, ttl) => Some((value.as_str(), (entry.begun, *ttl))),
         _ => None,
@@ -27,7 +27,7 @@ fn ends(entries: &[Entry]) -> HashMap<&str, (Duration, Duration)> {
 
 /// Returns the earliest possible expiry time of each value with a TTL.
 pub(super) fn earliest_expiries(entries: &[Entry]) -> HashMap<&str, Duration> {
-    ends(entries)
+    ttl_writes(entries)
         .into_iter()
         .map(|(value, (begun, ttl))| (value, begun + shortest_lifetime(ttl)))
         .collect()
@@ -69,7 +69,7 @@ pub(super) fn check_early_removal(key: &str, entries: &[Entry]) -> Vec<String> {
 fn first_seen(entries: &[Entry]) -> HashMap<&str, Duration> {
     let mut there: HashMap<&str, Duration> = HashMap::new();
     for entry in entries {
-        for value in [entry.seen.written(), entry.seen.found()].into_iter().flatten() {
+        for value in [entry.seen.written_value(), entry.seen.found_value()].into_iter().flatten() {
             let first = there.entry(value).or_insert(entry.ended);
             *first = entry.ended.min(*first);
         }
@@ -83,7 +83,7 @@ pub(super) fn check_invalidations(key: &str, entries: &[Entry]) -> Vec<String> {
     let invalidations: Vec<_> =
         entries.iter().filter(|it| it.seen == Observed::Invalidated).collect();
     let violation = |entry: &Entry| {
-        let since = *stored.get(entry.seen.found()?)?;
+        let since = *stored.get(entry.seen.found_value()?)?;
         let between = invalidations.iter().find(|it| since < it.begun && it.ended < entry.begun)?;
         Some(format!("{key}: {entry} began after {between} was answered"))
     };
@@ -92,11 +92,11 @@ pub(super) fn check_invalidations(key: &str, entries: &[Entry]) -> Vec<String> {
 
 /// Reports reads that found a value long after its TTL had passed.
 pub(super) fn check_late_expiry(key: &str, entries: &[Entry]) -> Vec<String> {
-    let ends = ends(entries);
+    let ends = ttl_writes(entries);
     let there = first_seen(entries);
     let mut found = Vec::new();
     for entry in entries {
-        let Some(value) = entry.seen.found() else { continue };
+        let Some(value) = entry.seen.found_value() else { continue };
         let (Some((_, ttl)), Some(there)) = (ends.get(value), there.get(value)) else { continue };
         if entry.begun > *there + *ttl * 11 / 10 + EXPIRY_SLACK {
             found.push(format!("{key}: the time of {value} was over: {entry}"));
@@ -111,7 +111,7 @@ mod tests {
     use super::super::violations;
     use super::*;
 
-    fn ends(begun: u64, value: &str, ttl: u64) -> Entry {
+    fn ttl_write_entry(begun: u64, value: &str, ttl: u64) -> Entry {
         entry(begun, begun, Observed::Ends(value.to_owned(), Duration::from_millis(ttl)))
     }
 
@@ -120,7 +120,7 @@ mod tests {
         let perhaps = |value: &str| Observed::Perhaps(value.to_owned());
         for entries in [
             vec![
-                ends(0, "a", 100),
+                ttl_write_entry(0, "a", 100),
                 entry(0, 5, wrote("a", 1)),
                 entry(80, 90, read(1, "a")),
                 entry(80, 95, Observed::Absent(1)),
@@ -129,7 +129,7 @@ mod tests {
             ],
             // The value expires late because the store's clock stopped.
             vec![
-                ends(0, "a", 100),
+                ttl_write_entry(0, "a", 100),
                 entry(0, 5, wrote("a", 1)),
                 entry(15_000, 15_001, read(1, "a")),
                 entry(15_002, 15_003, Observed::Absent(4)),
@@ -137,14 +137,14 @@ mod tests {
             // A value that no client observed replaces the first value, and then expires.
             vec![
                 entry(0, 5, wrote("a", 1)),
-                ends(6, "b", 100),
+                ttl_write_entry(6, "b", 100),
                 entry(6, 10, perhaps("b")),
                 entry(120, 121, Observed::Absent(2)),
             ],
             // The write may take effect much later, so its TTL may only just have started when it
             // is read.
             vec![
-                ends(0, "a", 100),
+                ttl_write_entry(0, "a", 100),
                 entry(0, 5, perhaps("a")),
                 entry(60_000, 60_001, read(1, "a")),
                 entry(60_050, 60_051, read(1, "a")),
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn early_late_and_reversed_removals_are_violations() {
-        let a = || [ends(0, "a", 100), entry(0, 5, wrote("a", 1))];
+        let a = || [ttl_write_entry(0, "a", 100), entry(0, 5, wrote("a", 1))];
         for (what, more) in [
             ("gone too early", vec![entry(30, 40, Observed::Absent(1))]),
             (

@@ -51,11 +51,11 @@ impl<R: Ord + Copy, T: Copy> PrefixMax<R, T> {
         Self(items)
     }
 
-    fn before(&self, time: Duration) -> Option<(R, T)> {
+    fn max_before(&self, time: Duration) -> Option<(R, T)> {
         self.max_of_first(self.0.partition_point(|(at, ..)| *at < time))
     }
 
-    fn up_to(&self, time: Duration) -> Option<(R, T)> {
+    fn max_up_to(&self, time: Duration) -> Option<(R, T)> {
         self.max_of_first(self.0.partition_point(|(at, ..)| *at <= time))
     }
 
@@ -80,14 +80,14 @@ fn finds_nothing(seen: &Observed) -> bool {
     )
 }
 
-fn deletes(seen: &Observed) -> bool {
+fn is_deletion(seen: &Observed) -> bool {
     matches!(seen, Observed::Deleted(_) | Observed::Removed)
 }
 
 /// Returns whether the answer shows that the key existed, without showing its value.
 fn finds_something(seen: &Observed) -> bool {
     use Content::Something;
-    deletes(seen)
+    is_deletion(seen)
         || matches!(
             seen,
             Observed::Had(_) | Observed::Found(Something) | Observed::Stored(_, Some(Something))
@@ -101,7 +101,7 @@ struct History<'a> {
 }
 
 /// Returns the linearizability violations of a key that is set and deleted.
-pub(super) fn register(entries: &[Entry]) -> Vec<String> {
+pub(super) fn check_register(entries: &[Entry]) -> Vec<String> {
     let history = History::new(entries);
     [
         history.check_stale_reads(),
@@ -116,7 +116,9 @@ impl<'a> History<'a> {
     fn new(entries: &'a [Entry]) -> Self {
         let mut values = BTreeMap::new();
         for entry in entries {
-            for value in [entry.seen.found(), entry.seen.written()].into_iter().flatten() {
+            for value in
+                [entry.seen.found_value(), entry.seen.written_value()].into_iter().flatten()
+            {
                 let state = values.entry(value).or_insert(State::new(Some(value), entry));
                 if entry.ended < state.first.ended {
                     state.first = entry;
@@ -126,7 +128,8 @@ impl<'a> History<'a> {
                 }
             }
         }
-        let absences = entries.iter().filter(|one| finds_nothing(&one.seen) || deletes(&one.seen));
+        let absences =
+            entries.iter().filter(|one| finds_nothing(&one.seen) || is_deletion(&one.seen));
         Self { entries, values, absences: absences.map(|one| State::new(None, one)).collect() }
     }
 
@@ -145,7 +148,7 @@ impl<'a> History<'a> {
         let stale = self.states().filter_map(|newer| {
             // Consider only states that were known earlier, so that a state is not compared with
             // itself.
-            let (_, older) = states.before(newer.first.ended.min(newer.last.begun))?;
+            let (_, older) = states.max_before(newer.first.ended.min(newer.last.begun))?;
             newer.precedes(&older).then(|| {
                 format!("{} is stale: after {} came {}", older.last, older.first, newer.first)
             })
@@ -160,7 +163,8 @@ impl<'a> History<'a> {
         let mut replaced = BTreeMap::new();
         for entry in self.entries {
             let state = |value: Option<&str>| self.values.get(value?);
-            let (Some(old), Some(new)) = (state(entry.seen.found()), state(entry.seen.written()))
+            let (Some(old), Some(new)) =
+                (state(entry.seen.found_value()), state(entry.seen.written_value()))
             else {
                 continue;
             };
@@ -185,10 +189,10 @@ impl<'a> History<'a> {
         let ends = expiry::earliest_expiries(self.entries);
         let removals = PrefixMax::of(self.entries.iter().filter_map(|entry| {
             let value = match &entry.seen {
-                seen if deletes(seen) => return Some((entry.begun, entry.ended, ())),
+                seen if is_deletion(seen) => return Some((entry.begun, entry.ended, ())),
                 Observed::PerhapsDeleted => return Some((entry.begun, NEVER, ())),
                 Observed::Perhaps(value) => value,
-                seen => seen.written()?,
+                seen => seen.written_value()?,
             };
             // When this value expires, any value that it may have replaced is gone too.
             Some((*ends.get(value)?, self.written_by(value), ()))
@@ -196,9 +200,9 @@ impl<'a> History<'a> {
         let values = index_by_last_seen(self.values.values().copied());
         let absent = self.entries.iter().filter(|entry| finds_nothing(&entry.seen));
         let vanished = absent.filter_map(|entry| {
-            let (since, last) = values.before(entry.begun)?;
+            let (since, last) = values.max_before(entry.begun)?;
             let expired = ends.get(last.value?).is_some_and(|end| *end <= entry.ended);
-            let removed = removals.up_to(entry.ended).is_some_and(|(until, ())| until >= since);
+            let removed = removals.max_up_to(entry.ended).is_some_and(|(until, ())| until >= since);
             (!expired && !removed).then(|| format!("{entry} misses what {} had", last.last))
         });
         vanished.collect()
@@ -218,8 +222,8 @@ impl<'a> History<'a> {
         let absences = index_by_last_seen(self.absences.iter().copied());
         let present = self.entries.iter().filter(|entry| finds_something(&entry.seen));
         let appeared = present.filter(|entry| {
-            let since = absences.before(entry.begun).map_or(Duration::ZERO, |(since, _)| since);
-            creations.up_to(entry.ended).is_none_or(|(until, ())| until < since)
+            let since = absences.max_before(entry.begun).map_or(Duration::ZERO, |(since, _)| since);
+            creations.max_up_to(entry.ended).is_none_or(|(until, ())| until < since)
         });
         appeared.map(|entry| format!("{entry} finds a key that nobody has written")).collect()
     }
@@ -227,9 +231,9 @@ impl<'a> History<'a> {
 
 /// Returns the linearizability violations of a key that is only incremented. Its sums serve as
 /// versions.
-pub(super) fn counter(entries: &[Entry]) -> Vec<String> {
+pub(super) fn check_counter(entries: &[Entry]) -> Vec<String> {
     let sum = |entry: &Entry| {
-        let read = entry.seen.found().map(|text| text.parse().unwrap_or(i64::MAX));
+        let read = entry.seen.found_value().map(|text| text.parse().unwrap_or(i64::MAX));
         entry.seen.sum().or(read).or(finds_nothing(&entry.seen).then_some(0))
     };
     let sums = || entries.iter().filter_map(|entry| Some((sum(entry)?, entry)));
@@ -239,7 +243,7 @@ pub(super) fn counter(entries: &[Entry]) -> Vec<String> {
     additions.sort();
     let mut found = Vec::new();
     for (sum, entry) in sums() {
-        if let Some((most, before)) = answered.before(entry.begun)
+        if let Some((most, before)) = answered.max_before(entry.begun)
             && sum - i64::from(entry.seen.is_increment()) < most
         {
             found.push(format!("{entry} is stale: it began after {before} was answered"));

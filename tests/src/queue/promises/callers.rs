@@ -43,17 +43,21 @@ pub(super) struct Callers<'a> {
 impl<'a> Callers<'a> {
     pub(super) fn new(seed: u64, store: &'a mut dyn Store) -> Self {
         let mut random = Random::new(seed);
-        let always: [(Act<'a>, usize); 4] =
-            [(Self::push, 8), (Self::pop, 8), (Self::settle, 7), (Self::pass_time, 4)];
+        let always: [(Act<'a>, usize); 4] = [
+            (Self::push, 8),
+            (Self::pop, 8),
+            (Self::settle_random_receipts, 7),
+            (Self::pass_time, 4),
+        ];
         let others: [(Act<'a>, usize); 9] = [
             (Self::change_job, 3),
             (Self::change_settings, 3),
             (Self::repeat, 2),
-            (Self::abandon, 1),
+            (Self::abandon_random_pop, 1),
             (Self::redrive_or_purge_dead, 2),
             (Self::control_queue, 1),
             (Self::wait, 4),
-            (Self::export, 8),
+            (Self::advance_export, 8),
             (Self::export_and_import, 1),
         ];
         // Each history omits some actions, so that the remaining ones reach deeper states.
@@ -73,13 +77,13 @@ impl<'a> Callers<'a> {
             waiters,
             export: None,
         };
-        callers.ledger.settings.max_per_group = callers.random.one(&[0, 1, 1, 2]);
+        callers.ledger.settings.max_per_group = callers.random.pick(&[0, 1, 1, 2]);
         callers.site.send(&Command::Configure { settings: callers.ledger.settings }, 0);
         callers
     }
 
     pub(super) fn step(&mut self) -> Verdict {
-        self.random.one(&self.acts)(self)
+        self.random.pick(&self.acts)(self)
     }
 
     /// Checks that all remaining jobs can be processed at the end of a history.
@@ -94,7 +98,7 @@ impl<'a> Callers<'a> {
             {
                 return Ok(());
             }
-            self.pop_as(10, 1_000, false)?;
+            self.pop_with(10, 1_000, false)?;
             self.send(&Command::ack(self.ledger.leases.keys().cloned().collect()))?;
             self.advance(1_000)?;
         }
@@ -106,8 +110,8 @@ impl<'a> Callers<'a> {
         self.requests.into()
     }
 
-    fn look(&mut self, pushed: usize) -> Verdict {
-        let sight = self.site.look(self.ledger.ids_with_successors());
+    fn check_visible_state(&mut self, pushed: usize) -> Verdict {
+        let sight = self.site.read_visible_state(self.ledger.ids_with_successors());
         self.ledger.check_visible_state(sight, pushed)
     }
 
@@ -120,7 +124,11 @@ impl<'a> Callers<'a> {
         if !matches!(&plain, Outcome::Pushed(all) if !all.iter().all(Pushed::is_accepted)) {
             self.repeatable.push((command.clone(), request, self.site.now));
         }
-        self.look(if matches!(plain, Outcome::Pushed(_)) { command.items() } else { 0 })?;
+        self.check_visible_state(if matches!(plain, Outcome::Pushed(_)) {
+            command.items()
+        } else {
+            0
+        })?;
         Ok(outcome)
     }
 
@@ -128,7 +136,7 @@ impl<'a> Callers<'a> {
     /// to a delivery may have a further effect.
     fn repeat(&mut self) -> Verdict {
         let since = self.site.now - REPEAT_WINDOW_MS;
-        let back = self.random.one(&[0, 0, 1, 2, 5]);
+        let back = self.random.pick(&[0, 0, 1, 2, 5]);
         let found = self.repeatable.iter().rev().nth(back).filter(|(.., at)| *at > since);
         let Some((command, request, _)) = found.cloned() else { return Ok(()) };
         let outcome = self.site.send(&command, request);
@@ -137,18 +145,18 @@ impl<'a> Callers<'a> {
         {
             self.ledger.record_outcome(&command, &outcome)?;
         }
-        self.look(0)
+        self.check_visible_state(0)
     }
 
     fn advance(&mut self, ms: u64) -> Verdict {
         self.site.now += ms;
-        self.site.catch_up();
+        self.site.run_due_timers();
         self.ledger.pass_time(self.site.now);
-        self.look(0)
+        self.check_visible_state(0)
     }
 
     fn pass_time(&mut self) -> Verdict {
-        let ms = self.random.one(&[1, 1, 99, 100, 100, 300, 300, 700, 2_500, 70_000]);
+        let ms = self.random.pick(&[1, 1, 99, 100, 100, 300, 300, 700, 2_500, 70_000]);
         self.advance(ms)
     }
 
@@ -156,28 +164,29 @@ impl<'a> Callers<'a> {
         JobId::parse(&format!("job-{}", self.random.below(12))).expect("an id")
     }
 
-    fn job(&mut self) -> Submission {
+    fn random_job(&mut self) -> Submission {
         let job = NewJob {
             id: self.id(),
             payload: self.next_request().to_string().into_bytes(),
-            priority: self.random.one(&[0, 0, 0, 4, 9]),
-            delay_ms: self.random.one(&[0, 0, 0, 0, 300, 2_000]),
-            max_attempts: self.random.one(&[0, 2, 5]),
+            priority: self.random.pick(&[0, 0, 0, 4, 9]),
+            delay_ms: self.random.pick(&[0, 0, 0, 0, 300, 2_000]),
+            max_attempts: self.random.pick(&[0, 2, 5]),
             backoff: Backoff { base_ms: 0, max_ms: 0 },
-            ttl_ms: self.random.one(&[0, 0, 0, 0, 1_000, 5_000]),
+            ttl_ms: self.random.pick(&[0, 0, 0, 0, 1_000, 5_000]),
             headers: Vec::new(),
         };
         let options = JobOptions {
-            if_exists: self.random.one(&[IfExists::Keep, IfExists::Replace, IfExists::Again]),
-            group: self.random.one(&[None, Some("a"), Some("a"), Some("b")]).map(name),
-            retention_ms: self.random.one(&[None, None, None, Some(0), Some(300)]),
+            if_exists: self.random.pick(&[IfExists::Keep, IfExists::Replace, IfExists::Again]),
+            group: self.random.pick(&[None, Some("a"), Some("a"), Some("b")]).map(name),
+            retention_ms: self.random.pick(&[None, None, None, Some(0), Some(300)]),
             ..JobOptions::default()
         };
         Submission { job, options }
     }
 
     fn push(&mut self) -> Verdict {
-        let mut jobs: Vec<_> = (0..self.random.one(&[1, 1, 1, 3])).map(|_| self.job()).collect();
+        let mut jobs: Vec<_> =
+            (0..self.random.pick(&[1, 1, 1, 3])).map(|_| self.random_job()).collect();
         // Remove duplicate ids, because the state between two jobs of one push cannot be observed.
         jobs.sort_by(|one, other| one.job.id.cmp(&other.job.id));
         jobs.dedup_by(|one, other| one.job.id == other.job.id);
@@ -187,11 +196,11 @@ impl<'a> Callers<'a> {
     fn wait(&mut self) -> Verdict {
         if self.random.chance(50) && !self.waiters.is_empty() {
             let waiter = self.waiters.remove(0);
-            let goes_on = waiter.look(&mut self.site, &self.ledger)?;
+            let goes_on = waiter.poll_and_check(&mut self.site, &self.ledger)?;
             self.waiters.extend(goes_on.then_some(waiter));
             return Ok(());
         }
-        let job = self.job();
+        let job = self.random_job();
         let mut waiter = Waiter { id: job.job.id.clone(), generation: 0, lineage: None };
         if self.random.chance(70) {
             let command = Command::awaited_push(job.into(), self.next_request());
@@ -205,7 +214,7 @@ impl<'a> Callers<'a> {
         Ok(())
     }
 
-    fn pop_as(&mut self, max: u32, lease_ms: u64, ack: bool) -> Verdict {
+    fn pop_with(&mut self, max: u32, lease_ms: u64, ack: bool) -> Verdict {
         let request = self.next_request();
         let consumer = name("w");
         let outcome = self.send(&Command::Pop { request, max, lease_ms, ack, consumer })?;
@@ -214,33 +223,33 @@ impl<'a> Callers<'a> {
     }
 
     fn pop(&mut self) -> Verdict {
-        let max = self.random.one(&[1, 1, 2, 10]);
-        let lease_ms = self.random.one(&[100, 800, 5_000, 200_000]);
+        let max = self.random.pick(&[1, 1, 2, 10]);
+        let lease_ms = self.random.pick(&[100, 800, 5_000, 200_000]);
         let ack = self.random.chance(5);
-        self.pop_as(max, lease_ms, ack)
+        self.pop_with(max, lease_ms, ack)
     }
 
-    fn abandon(&mut self) -> Verdict {
+    fn abandon_random_pop(&mut self) -> Verdict {
         let requests: Vec<_> = self.ledger.leases.values().map(|lease| lease.request).collect();
         if requests.is_empty() {
             return Ok(());
         }
-        let command = Command::abandon(self.random.one(&requests));
+        let command = Command::abandon(self.random.pick(&requests));
         self.send(&command).map(drop)
     }
 
     /// Picks a receipt, which is usually one whose lease is still valid.
-    fn receipt(&mut self) -> Option<Receipt> {
-        let back = self.random.one(&[0, 0, 1, 2, 3]);
+    fn pick_receipt(&mut self) -> Option<Receipt> {
+        let back = self.random.pick(&[0, 0, 1, 2, 3]);
         let is_late = self.random.chance(15);
         let held = self.ledger.leases.keys().cycle().nth(back).filter(|_| !is_late);
         held.or_else(|| self.ledger.receipts.iter().rev().nth(back)).cloned()
     }
 
-    fn settle(&mut self) -> Verdict {
+    fn settle_random_receipts(&mut self) -> Verdict {
         let mut receipts: Vec<_> =
-            (0..self.random.one(&[1, 1, 3])).filter_map(|_| self.receipt()).collect();
-        let delay_ms = self.random.one(&[0, 0, 500, 4_000]);
+            (0..self.random.pick(&[1, 1, 3])).filter_map(|_| self.pick_receipt()).collect();
+        let delay_ms = self.random.pick(&[0, 0, 500, 4_000]);
         let error = "failed".to_owned();
         let command = match self.random.below(10) {
             0..=1 => Command::ack(receipts),
@@ -261,13 +270,13 @@ impl<'a> Callers<'a> {
 
     fn change_job(&mut self) -> Verdict {
         let id = self
-            .receipt()
+            .pick_receipt()
             .filter(|_| self.random.chance(40))
             .map_or_else(|| self.id(), |receipt| receipt.id);
         let change = match self.random.below(5) {
             0 | 1 => JobChange::Cancel,
             2 | 3 => {
-                JobChange::Reschedule { delay_ms: self.random.one(&[0, 600, 9_000]), at_ms: None }
+                JobChange::Reschedule { delay_ms: self.random.pick(&[0, 600, 9_000]), at_ms: None }
             }
             _ => JobChange::ForceRelease { reason: "gone".to_owned(), token: None },
         };
@@ -303,12 +312,12 @@ impl<'a> Callers<'a> {
             let random = &mut self.random;
             let mut change = SettingsChange::default();
             match random.below(8) {
-                0..=3 => change.max_per_group = Some(random.one(&[0, 1, 1, 2, 3])),
-                4 => change.lease_ms = Some(random.one(&[None, Some(700)])),
-                5 => change.max_in_flight = Some(random.one(&[0, 0, 3])),
+                0..=3 => change.max_per_group = Some(random.pick(&[0, 1, 1, 2, 3])),
+                4 => change.lease_ms = Some(random.pick(&[None, Some(700)])),
+                5 => change.max_in_flight = Some(random.pick(&[0, 0, 3])),
                 _ => {
-                    change.max_jobs = Some(random.one(&[0, 4, 7]));
-                    change.overflow = Some(random.one(&[
+                    change.max_jobs = Some(random.pick(&[0, 4, 7]));
+                    change.overflow = Some(random.pick(&[
                         Overflow::Reject,
                         Overflow::DropOldest,
                         Overflow::DropOldest,
@@ -336,7 +345,7 @@ impl<'a> Callers<'a> {
         self.send(&command).map(drop)
     }
 
-    fn export(&mut self) -> Verdict {
+    fn advance_export(&mut self) -> Verdict {
         let mut export =
             self.export.take().unwrap_or_else(|| Export::new(&self.site, &self.ledger));
         self.export = export.step(&mut self.site, &self.ledger)?.then_some(export);
@@ -369,7 +378,7 @@ impl<'a> Callers<'a> {
             ledger.pushes.get(serial).is_some_and(|entry| entry.stage != Stage::Gone)
         });
         let old = ledger.sight.clone();
-        self.look(0)?;
+        self.check_visible_state(0)?;
         check_same_queue(&old, &self.ledger.sight)
     }
 }

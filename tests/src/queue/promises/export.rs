@@ -14,7 +14,8 @@ use super::{Promise, Verdict, check_promise};
 enum Part {
     Census(Census),
     Fetch(VecDeque<JobKey>),
-    /// Before format 4: the states that are left, and the cursor in the first one.
+    /// The export method before format 4. Holds the job states that remain to be scanned, and the
+    /// cursor in the first of them.
     Scan(VecDeque<State>, Vec<u8>),
     Over,
 }
@@ -62,7 +63,7 @@ impl Export {
             Part::Census(mut census) => match census.query().map(|query| site.ask(query)) {
                 Some(QueryResult::Census(page)) => {
                     // An export is allowed to fail, but not to miss a job.
-                    if census.read(page).is_err() {
+                    if census.add_page(page).is_err() {
                         return Ok(false);
                     }
                     Part::Census(census)

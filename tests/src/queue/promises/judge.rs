@@ -37,7 +37,7 @@ impl Ledger {
 
     /// Returns the number of leases in a job's group, and the group's other jobs that are due but
     /// not leased.
-    fn group_of(&self, serial: Serial, entry: &Entry) -> (usize, Vec<&Entry>) {
+    fn group_leases_and_due_jobs(&self, serial: Serial, entry: &Entry) -> (usize, Vec<&Entry>) {
         let group = &entry.sent.options.group;
         let mates = self.pushes.iter().filter(|(other, mate)| {
             mate.stage == Stage::InLine
@@ -50,13 +50,14 @@ impl Ledger {
         (leases, mates.map(|(_, mate)| mate).collect())
     }
 
-    fn limit_for(&self, entry: &Entry) -> Option<usize> {
+    fn group_limit_for(&self, entry: &Entry) -> Option<usize> {
         entry.sent.options.group.as_ref()?;
         usize::try_from(self.settings.max_per_group).ok().filter(|limit| *limit > 0)
     }
 
-    /// If this job has returned after a delay, finds one that has been ready for longer.
-    fn overtaken_by(&self, entry: &Entry) -> Option<(&Serial, &Entry)> {
+    /// If this job was requeued with a delay, finds another job that has been ready for longer and
+    /// that this one would overtake.
+    fn find_overtaken_job(&self, entry: &Entry) -> Option<(&Serial, &Entry)> {
         self.pushes.iter().filter(|_| entry.has_returned_late).find(|(serial, other)| {
             (other.stage, other.fate) == (Stage::InLine, Fate::Open)
                 && other.sent.options.group.is_none()
@@ -79,13 +80,13 @@ impl Ledger {
             .iter()
             .any(|(other, lease)| other.id == job.receipt.id && lease.serial.is_some());
         check_promise(Promise::OneLease, !is_held, which)?;
-        let overtaken = self.overtaken_by(&entry);
+        let overtaken = self.find_overtaken_job(&entry);
         check_promise(Promise::NotStarved, overtaken.is_none(), || {
             format!("push {serial} overtakes {overtaken:?}")
         })?;
-        let limit = self.limit_for(&entry);
+        let limit = self.group_limit_for(&entry);
         if let Some(limit) = limit {
-            let (leases, mates) = self.group_of(serial, &entry);
+            let (leases, mates) = self.group_leases_and_due_jobs(serial, &entry);
             let retries = mates.iter().filter(|mate| mate.holds_place && !entry.holds_place);
             check_promise(Promise::GroupLimit, leases + retries.count() < limit, which)?;
             let overtakes = |mate: &&Entry| {
@@ -113,8 +114,8 @@ impl Ledger {
             {
                 continue;
             }
-            let is_held_up = self.limit_for(entry).is_some_and(|limit| {
-                let (leases, mates) = self.group_of(*serial, entry);
+            let is_held_up = self.group_limit_for(entry).is_some_and(|limit| {
+                let (leases, mates) = self.group_leases_and_due_jobs(*serial, entry);
                 let rank = |one: &Entry| {
                     (one.holds_place, if limit > 1 { one.sent.job.priority } else { 0 })
                 };

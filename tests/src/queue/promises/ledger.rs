@@ -11,7 +11,7 @@ use dsync_core::queue::{
 use super::store::VisibleState;
 use super::{Promise, Verdict, check_promise};
 
-/// The number of a push, which is its payload.
+/// The serial number of a push, which is also used as the job's payload.
 pub(super) type Serial = u64;
 
 pub(super) fn serial_of(payload: &[u8]) -> Serial {
@@ -45,7 +45,8 @@ pub(super) enum Fate {
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
     pub(super) sent: Submission,
-    /// The first of the pushes that have replaced or followed each other.
+    /// The serial number of the first push in the chain of pushes that replaced or followed each
+    /// other.
     pub(super) lineage: Serial,
     /// The step at which the job entered the queue, or `None` if that is unknown.
     pub(super) order: Option<u64>,
@@ -80,7 +81,7 @@ pub(super) struct Lease {
     pub(super) request: u128,
 }
 
-/// How the last push of a lineage has ended.
+/// The outcome of the last push in a chain of pushes that replaced or followed each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct End {
     pub(super) is_cancelled: bool,

@@ -21,7 +21,8 @@ use crate::jobs::test_client::job;
 
 const BUDGET: Budget = Budget(4 << 20);
 
-/// The part of a store's memory management that nodes do, or configure.
+/// A queue store with a memory limit, together with the memory management that a node performs for
+/// it.
 pub trait Bounded: Store {
     /// Applies the limit, and returns the memory in use.
     fn used(&mut self, budget: Budget) -> u64;
@@ -48,7 +49,7 @@ impl Bounded for InMachine {
 
     fn admits(&self, queue: &Name, command: &Command) -> bool {
         !command.spec().needs_disk_space
-            || BUDGET.admits(&self.0, queue, command.is_push_from_running_job(), 0)
+            || BUDGET.can_accept_push(&self.0, queue, command.is_push_from_running_job(), 0)
     }
 }
 
@@ -101,7 +102,7 @@ pub fn check_recovery(store: &mut dyn Bounded, seed: u64) {
             run.work(failures_in_ten);
         }
     }
-    // The outage goes on after the producers have stopped.
+    // Jobs keep failing for a while after the producers have stopped.
     for _ in 0..run.unfinished * 2 {
         run.work(failures_in_ten);
     }

@@ -29,7 +29,8 @@ pub trait Store {
     fn ask(&mut self, queries: &[Query], now: u64) -> Vec<QueryResult>;
 }
 
-/// The state machine, which goes through a snapshot now and then.
+/// A store backed by the queue state machine, which is restored from its own snapshot every 40
+/// entries.
 #[derive(Debug)]
 pub struct InMachine(pub(super) QueueMachine);
 
@@ -73,7 +74,8 @@ impl Store for InMachine {
     }
 }
 
-/// The scripts in a real Redis, with pages so small that an export takes several.
+/// A store backed by the Lua scripts in a real Redis. Its pages are small, so that an export needs
+/// several.
 #[derive(Debug)]
 pub struct InRedis(pub(super) Scripts, Format);
 
@@ -86,7 +88,7 @@ impl InRedis {
         ]
         .iter()
         .fold(READS.to_owned(), |reads, (usual, small)| reads.replace(usual, small));
-        let mut scripts = Scripts::load_these(server, &COMMANDS, &reads);
+        let mut scripts = Scripts::load_from_sources(server, &COMMANDS, &reads);
         // Disable the compact hash encoding, because Redis returns such a hash in a single page.
         let mut tables = redis::cmd("CONFIG");
         tables
@@ -148,7 +150,7 @@ impl<'a> Site<'a> {
     }
 
     /// Runs all timers that are due.
-    pub(super) fn catch_up(&mut self) {
+    pub(super) fn run_due_timers(&mut self) {
         while self.store.run(&self.queue, None, self.now).1 {}
     }
 
@@ -160,7 +162,7 @@ impl<'a> Site<'a> {
             let outcome = self.store.run(&self.queue, Some(named), self.now).0.expect("an outcome");
             if !matches!(&outcome, Outcome::Popped(popped) if popped.next_ms == Some(0)) {
                 self.told.push(format!("{} {request}: {command:?}\n    => {outcome:?}", self.now));
-                self.catch_up();
+                self.run_due_timers();
                 return outcome;
             }
         }
@@ -172,7 +174,10 @@ impl<'a> Site<'a> {
 
     /// Reads the visible state of the queue. `followed` lists the ids that may have a successor
     /// job.
-    pub(super) fn look(&mut self, followed: impl Iterator<Item = JobId>) -> VisibleState {
+    pub(super) fn read_visible_state(
+        &mut self,
+        followed: impl Iterator<Item = JobId>,
+    ) -> VisibleState {
         let queue = || self.queue.clone();
         let peeks = [State::Leased, State::Ready, State::Delayed, State::Dead]
             .map(|state| Query::Peek { queue: queue(), state, skip: 0, limit: 100 });

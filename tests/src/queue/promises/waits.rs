@@ -24,7 +24,7 @@ impl Ledger {
 
 impl Waiter {
     /// Polls the job once and checks the result. Returns whether the waiter keeps waiting.
-    pub(super) fn look(&self, site: &mut Site<'_>, ledger: &Ledger) -> Verdict<bool> {
+    pub(super) fn poll_and_check(&self, site: &mut Site<'_>, ledger: &Ledger) -> Verdict<bool> {
         let query = Query::lookup_awaited_job(site.queue.clone(), self.id.clone(), self.generation);
         let QueryResult::Lookup(found) = site.ask(query) else { panic!("no lookup") };
         let lineage = self.lineage.or_else(|| ledger.lineage_of(&self.id));

@@ -46,11 +46,11 @@ impl Sender {
         let request = |_| Request {
             age_ms: random.below(500),
             late: random.chance(30).then(|| Late {
-                known: machine.versions().saturating_sub(random.below(20)),
+                known: machine.latest_version().saturating_sub(random.below(20)),
                 is_in_order: random.chance(50),
             }),
             reply_bytes: 0,
-            writes: (0..=random.below(3)).map(|_| self.write(random)).collect(),
+            writes: (0..=random.below(3)).map(|_| self.random_write(random)).collect(),
         };
         let requests = (0..2).map(request).collect();
         commands.push(Command::Batch(WriteBatch {
@@ -62,7 +62,7 @@ impl Sender {
         commands
     }
 
-    fn write(&self, random: &mut Random) -> Write {
+    fn random_write(&self, random: &mut Random) -> Write {
         match random.below(20) {
             0 => {
                 let scope = Scope::new(vec![Selector::Prefix(random.key().to_string())], None);

@@ -4,7 +4,7 @@ use dsync_core::cache::command::{Command, CommandResult, WritePayload, Writer};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::{PINNED_PERCENT, Policy};
 use dsync_core::cache::machine::{BackingMachine, Batch};
-use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Outcome, Value, tags_of};
+use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Outcome, Value, normalize_tags};
 
 use super::version;
 use crate::released::script::Script;
@@ -16,7 +16,7 @@ const KEYS_MAX: u32 = 1_000;
 
 pub(super) fn fill_with_locks(script: &mut Script<'_, BackingMachine>) {
     // Leave enough capacity that the keys of the random clients cannot cause an eviction.
-    let limit = 8 * script.machine().cost() + 20_000;
+    let limit = 8 * script.machine().memory_bytes() + 20_000;
     let commands = vec![Command::SetPolicy { policy: Policy::Evict, if_none: false }];
     script.apply(&Batch { commands, limit });
 
@@ -51,13 +51,13 @@ fn key(number: u32) -> Key {
 }
 
 fn lock(ttl_ms: u64) -> Action {
-    let value = Value { bytes: Bytes::from(b"owner".to_vec()), tags: tags_of(Vec::new()) };
+    let value = Value { bytes: Bytes::from(b"owner".to_vec()), tags: normalize_tags(Vec::new()) };
     Action::Set { value, condition: Condition::Absent, ttl_ms: Some(ttl_ms) }
 }
 
 fn write(script: &mut Script<'_, BackingMachine>, key: Key, action: Action) -> Option<Outcome> {
     let machine = script.machine();
-    let by = Writer::Home(machine.serving());
+    let by = Writer::Home(machine.serving_epoch());
     let id = u128::from(machine.index());
     let write = WritePayload::Apply(Op { request: id, action });
     let batch =

@@ -7,7 +7,7 @@ use dsync_core::lock::{
 use super::{SETTINGS, name};
 use crate::released::script::Script;
 
-/// More than the number of refusals that are stored with their holders.
+/// The number of polls, chosen to exceed the number of refusals that are stored with their holders.
 const POLLS: u128 = 1_050;
 
 pub(super) fn poll_held_lock(script: &mut Script<'_, LockMachine>) {

@@ -30,7 +30,7 @@ impl Locks {
         let taker = self.pick_recent(&self.takers.clone());
         let kind = self.rng.random_range(0..100);
         let Some(taker) = taker.clone().filter(|_| kind >= 60) else {
-            return (detached, self.take(taker));
+            return (detached, self.random_take_command(taker));
         };
         let in_session = RequestKey::Session { session: taker.session, seq };
         match kind {
@@ -49,7 +49,7 @@ impl Locks {
         }
     }
 
-    fn take(&mut self, around: Option<Taker>) -> Command {
+    fn random_take_command(&mut self, around: Option<Taker>) -> Command {
         let around = around.filter(|_| self.chance(75));
         let mut line = around.as_ref().map(|one| one.line.clone()).unwrap_or_default();
         match self.rng.random_range(0..100) {
@@ -60,13 +60,13 @@ impl Locks {
         }
         let again = around.map(|one| one.wants).filter(|_| self.chance(55));
         Command::Take {
-            wants: again.unwrap_or_else(|| self.wants()),
-            owner: self.owner(),
+            wants: again.unwrap_or_else(|| self.random_lock_specs()),
+            owner: self.random_owner(),
             meta: self.pick(&LABELS).to_owned(),
             ttl_ms: self.pick(&[1_000, 2_000, 4_000, 9_000]),
             waiting_ttl_ms: self.pick(&[1_000, 3_000]),
             wait_ms: self.pick(&[0, 200, 1_000, 5_000, 5_000]),
-            policy: self.policy(),
+            policy: self.random_policy(),
             line,
         }
     }

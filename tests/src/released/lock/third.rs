@@ -1,4 +1,4 @@
-//! Requests as the clients of format 3 send them.
+//! Converts lock requests to the form that format 3 clients send.
 
 use dsync_core::lock::{Command, RequestKey, SessionId, Token};
 

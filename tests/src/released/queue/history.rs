@@ -15,11 +15,11 @@ pub(super) fn discard_history(script: &mut Script<'_, QueueMachine>) {
     reject_job(script, "first-dead");
     let ids = vec![job_id("too-old")];
     let redriven = send(script, Command::Redrive { ids, max: 1 });
-    script.require("an old dead letter is dropped", moved(&redriven) == Some(0));
+    script.require("an old dead letter is dropped", moved_job_count(&redriven) == Some(0));
 
     reject_job(script, "second-dead");
     let trimmed = send(script, Command::Trim(Trim::Errors { count: 1 }));
-    script.require("a long error is shortened", moved(&trimmed) == Some(1));
+    script.require("a long error is shortened", moved_job_count(&trimmed) == Some(1));
 
     complete_job(script, "old");
     script.advance_time(10_000);
@@ -28,12 +28,15 @@ pub(super) fn discard_history(script: &mut Script<'_, QueueMachine>) {
     }
     let trim = Trim::Results { count: 10, keep: 1 };
     let trimmed = send(script, Command::Trim(trim));
-    script.require("old results are trimmed first", moved(&trimmed) == Some(1));
+    script.require("old results are trimmed first", moved_job_count(&trimmed) == Some(1));
     let trimmed = send(script, Command::Trim(trim));
-    script.require("a trim keeps the requested number of results", moved(&trimmed) == Some(2));
+    script.require(
+        "a trim keeps the requested number of results",
+        moved_job_count(&trimmed) == Some(2),
+    );
 }
 
-fn moved(outcome: &Outcome) -> Option<u64> {
+fn moved_job_count(outcome: &Outcome) -> Option<u64> {
     if let Outcome::Moved(count) = outcome { Some(*count) } else { None }
 }
 

@@ -47,7 +47,7 @@ async fn write(client: &Client, role: Role, id: usize) -> Result<(), Fault> {
 }
 
 /// Founds the cluster, and finishes when every role has served.
-pub(super) fn found(sim: &mut Sim<'_>, hosts: &Hosts) {
+pub(super) fn initialize_cluster(sim: &mut Sim<'_>, hosts: &Hosts) {
     let client = hosts.client("operator");
     sim.client("operator", async move {
         let init = async || client.admin(AdminRequest::Init, CallOptions::default()).await?.result;
@@ -119,7 +119,7 @@ impl Workload {
             cache: Arc::new(cache::load::Work { journal, ..Default::default() }),
         };
         // The checker's limits on latency assume fast disks. `require_service` checks progress instead.
-        this.locks.outage_until(0, u64::from(u32::MAX));
+        this.locks.record_outage_until(0, u64::from(u32::MAX));
         this.locks.fired("slow disk");
         let mut clients = Vec::new();
         for number in 0..3 {
@@ -160,5 +160,7 @@ async fn process_jobs(client: Client, seed: u64) {
     let queue = name("work");
     let pause = Duration::from_secs(3);
     let mix = jobs::Mix { producers: 1, consumers: 4, jobs: 25, rough: false, pause };
-    jobs::Load::start(|_| client.clone(), &queue, seed, mix).judge(&client, &queue, true).await;
+    jobs::Load::start(|_| client.clone(), &queue, seed, mix)
+        .finish_and_check(&client, &queue, true)
+        .await;
 }

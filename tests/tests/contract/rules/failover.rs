@@ -5,9 +5,10 @@ use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::{
-    LONG, acquire_and_release, busy_worker, expect_job_done, holder, idle_worker, sleep_secs,
+    LONG, acquire_and_release, expect_job_done, sleep_secs, start_blocked_worker, start_holder,
+    start_idle_worker,
 };
-use super::{check_and_release, waiter};
+use super::{check_and_release, start_waiter};
 use crate::cell::{Cell, Options};
 
 /// A lease, in seconds, that must be renewed after the fault. The scenario continues for
@@ -21,25 +22,28 @@ pub(super) async fn for_each_node<T>(act: impl AsyncFn(usize) -> T) -> Vec<T> {
     join_all((0..3).map(|first| act(first))).await
 }
 
-pub(super) fn starting_at(first: usize) -> Options {
+pub(super) fn options_with_first_node(first: usize) -> Options {
     Options { first, ..Options::default() }
 }
 
 pub(crate) async fn locks_go_on(cell: &Cell<'_>) {
     let name = |what, at| format!("{}-{what}-{at}", cell.name);
     let holders = for_each_node(async |at| {
-        let driver =
-            cell.start_with(&["hold", &name("hold", at), LEASE, "0"], starting_at(at)).await;
+        let driver = cell
+            .start_with(&["hold", &name("hold", at), LEASE, "0"], options_with_first_node(at))
+            .await;
         let token = driver.expect("held").await;
         (driver, token)
     });
     let holders = holders.await;
     let calls = for_each_node(async |at| {
-        cell.prepare(&["hold", &name("call", at), LONG, "0"], starting_at(at)).await
+        cell.prepare(&["hold", &name("call", at), LONG, "0"], options_with_first_node(at)).await
     });
     let calls = calls.await;
-    let waiters =
-        for_each_node(async |at| waiter(cell, &name("wait", at), starting_at(at)).await).await;
+    let waiters = for_each_node(async |at| {
+        start_waiter(cell, &name("wait", at), options_with_first_node(at)).await
+    })
+    .await;
     sleep(cell.scenario.moment.delay()).await;
 
     cell.at_barrier(async |world| world.inject_fault()).await;
@@ -63,15 +67,17 @@ pub(crate) async fn locks_go_on(cell: &Cell<'_>) {
 pub(crate) async fn jobs_go_on(cell: &Cell<'_>) {
     let name = |what, at| format!("{}-{what}-{at}", cell.name);
     let busy = for_each_node(async |at| {
-        busy_worker(cell, ["work", &name("busy", at), LEASE], starting_at(at)).await
+        start_blocked_worker(cell, ["work", &name("busy", at), LEASE], options_with_first_node(at))
+            .await
     });
     let busy = busy.await;
     let idle = for_each_node(async |at| {
-        idle_worker(cell, ["work", &name("idle", at), LONG], starting_at(at)).await
+        start_idle_worker(cell, ["work", &name("idle", at), LONG], options_with_first_node(at))
+            .await
     });
     let idle = idle.await;
     let pushes = for_each_node(async |at| {
-        cell.prepare(&["push", &name("idle", at), "ok"], starting_at(at)).await
+        cell.prepare(&["push", &name("idle", at), "ok"], options_with_first_node(at)).await
     });
     let pushes = pushes.await;
 
@@ -98,8 +104,8 @@ const BEYOND_THE_CUTS: u64 = 35;
 
 pub(crate) async fn waits_outlast_cuts(cell: &Cell<'_>) {
     let lock = format!("{}-wait", cell.name);
-    let (holder, held) = holder(cell, "45").await;
-    let (waiter, blocking) = waiter(cell, &lock, Options::default()).await;
+    let (holder, held) = start_holder(cell, "45").await;
+    let (waiter, blocking) = start_waiter(cell, &lock, Options::default()).await;
     sleep_secs(BEYOND_THE_CUTS).await;
     assert_eq!(cell.observer.waiters(&lock).await, [cell.name]);
     cell.observer.release(&lock, &blocking).await;
@@ -108,7 +114,7 @@ pub(crate) async fn waits_outlast_cuts(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn workers_outlast_cuts(cell: &Cell<'_>) {
-    let worker = idle_worker(cell, ["work", cell.name, LONG], Options::default()).await;
+    let worker = start_idle_worker(cell, ["work", cell.name, LONG], Options::default()).await;
     sleep_secs(BEYOND_THE_CUTS).await;
     cell.observer.push(cell.name, "ok").await;
     expect_job_done(&worker).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{LONG, PATIENT, check_and_release, holder, sleep_secs, waiter};
+use super::{LONG, PATIENT, check_and_release, sleep_secs, start_holder, start_waiter};
 use crate::cell::{Cell, Options};
 use crate::observer::poll_until;
 
@@ -17,11 +17,11 @@ async fn assert_lock_is_released(cell: &Cell<'_>) {
     let is_free = |lock: &serde_json::Value| lock["holders"][0].is_null();
     let seen = poll_until("the lock to be given up", lock, is_free).await;
     assert!(seen["delayed_until_ms"].is_null(), "its lease ended, without a release: {seen}");
-    cell.observer.take(cell.name).await;
+    cell.observer.acquire(cell.name).await;
 }
 
 pub(crate) async fn a_wait_is_cancelled(cell: &Cell<'_>) {
-    let (driver, token) = waiter(cell, cell.name, Options::default()).await;
+    let (driver, token) = start_waiter(cell, cell.name, Options::default()).await;
     driver.signal(Signal::INT);
     cell.observer.await_waiters(cell.name, &[]).await;
     cell.observer.release(cell.name, &token).await;
@@ -29,10 +29,10 @@ pub(crate) async fn a_wait_is_cancelled(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn a_wait_is_cancelled_at_its_grant(cell: &Cell<'_>) {
-    let (driver, token) = waiter(cell, cell.name, PATIENT).await;
+    let (driver, token) = start_waiter(cell, cell.name, PATIENT).await;
     cell.at_barrier(async |world| world.hold_answers()).await;
     cell.observer.release(cell.name, &token).await;
-    cell.observer.held_by(cell.name, cell.name).await;
+    cell.observer.wait_until_held_by(cell.name, cell.name).await;
     cell.at_barrier(async |_| {}).await;
     driver.signal(Signal::INT);
     cell.at_barrier(async |world| world.heal()).await;
@@ -45,7 +45,7 @@ pub(crate) async fn a_request_is_cancelled_at_its_grant(cell: &Cell<'_>) {
     let driver = cell.prepare(&["hold", cell.name, LONG, "0"], PATIENT).await;
     cell.at_barrier(async |world| world.hold_answers()).await;
     driver.send_step("go");
-    cell.observer.held_by(cell.name, cell.name).await;
+    cell.observer.wait_until_held_by(cell.name, cell.name).await;
     cell.at_barrier(async |_| {}).await;
     driver.signal(Signal::INT);
     cell.at_barrier(async |world| world.heal()).await;
@@ -53,23 +53,23 @@ pub(crate) async fn a_request_is_cancelled_at_its_grant(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn a_holder_is_interrupted(cell: &Cell<'_>) {
-    let (driver, _) = holder(cell, LONG).await;
+    let (driver, _) = start_holder(cell, LONG).await;
     driver.signal(Signal::INT);
     assert_lock_is_released(cell).await;
 }
 
 pub(crate) async fn a_grant_is_dropped(cell: &Cell<'_>) {
-    let (driver, _) = holder(cell, LONG).await;
+    let (driver, _) = start_holder(cell, LONG).await;
     driver.send_step("drop");
     assert_lock_is_released(cell).await;
 }
 
 /// The next holder has the same owner name, like another process of the same user.
 pub(crate) async fn a_release_comes_late(cell: &Cell<'_>) {
-    let (driver, _) = holder(cell, LONG).await;
+    let (driver, _) = start_holder(cell, LONG).await;
     driver.signal(Signal::STOP);
     cell.observer.force_release(cell.name).await;
-    let next = cell.observer.take_as(cell.name, cell.name).await;
+    let next = cell.observer.acquire_as(cell.name, cell.name).await;
     driver.send_step("release");
     driver.signal(Signal::CONT);
     // Accept any event: a finished command may be reported as done, or its lock as lost.
@@ -79,7 +79,7 @@ pub(crate) async fn a_release_comes_late(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn a_child_of_the_holder_ends(cell: &Cell<'_>) {
-    let (driver, token) = holder(cell, LONG).await;
+    let (driver, token) = start_holder(cell, LONG).await;
     driver.send_step("fork");
     driver.expect("forked").await;
     check_and_release(cell, &driver, cell.name, &token).await;
@@ -87,7 +87,7 @@ pub(crate) async fn a_child_of_the_holder_ends(cell: &Cell<'_>) {
 
 /// The first thread has lost the lock, and releases it after the second one has entered.
 pub(crate) async fn two_threads_share_a_handle(cell: &Cell<'_>) {
-    let (driver, first) = holder(cell, SHORT).await;
+    let (driver, first) = start_holder(cell, SHORT).await;
     cell.observer.force_release(cell.name).await;
     driver.expect("lost").await;
     driver.send_step("second");
@@ -103,35 +103,35 @@ pub(crate) async fn two_threads_share_a_handle(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn a_holder_is_cut_off(cell: &Cell<'_>) {
-    let (driver, _) = holder(cell, SHORT).await;
+    let (driver, _) = start_holder(cell, SHORT).await;
     cell.at_barrier(async |world| world.cut_off_clients()).await;
-    cell.observer.take(cell.name).await;
+    cell.observer.acquire(cell.name).await;
     driver.expect_within("lost", Duration::ZERO).await;
 }
 
 /// When the holder resumes, it cannot reach any node.
 pub(crate) async fn a_holder_is_paused(cell: &Cell<'_>) {
-    let (driver, _) = holder(cell, SHORT).await;
+    let (driver, _) = start_holder(cell, SHORT).await;
     driver.signal(Signal::STOP);
     cell.at_barrier(async |world| world.cut_off_clients()).await;
-    cell.observer.take(cell.name).await;
+    cell.observer.acquire(cell.name).await;
     driver.send_step("check");
     driver.signal(Signal::CONT);
     driver.expect("lost").await;
 }
 
 pub(crate) async fn a_lock_is_taken_away(cell: &Cell<'_>) {
-    let (driver, _) = holder(cell, SHORT).await;
+    let (driver, _) = start_holder(cell, SHORT).await;
     cell.observer.force_release(cell.name).await;
     driver.expect("lost").await;
 }
 
 /// By the time the holder resumes, the new cluster has seen the same requests as the old one.
 pub(crate) async fn another_cluster_takes_the_addresses(cell: &Cell<'_>) {
-    let (driver, _) = holder(cell, "24").await;
+    let (driver, _) = start_holder(cell, "24").await;
     driver.signal(Signal::STOP);
     cell.at_barrier(async |world| world.replace_cluster().await).await;
-    let (other, token) = holder(cell, LONG).await;
+    let (other, token) = start_holder(cell, LONG).await;
     driver.signal(Signal::CONT);
     driver.expect("lost").await;
     driver.send_step("release");

@@ -5,22 +5,22 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::{LONG, PATIENT, busy_worker, expect_job_done, idle_worker, sleep_secs};
+use super::{LONG, PATIENT, expect_job_done, sleep_secs, start_blocked_worker, start_idle_worker};
 use crate::cell::{Cell, Options};
 use crate::driver::Driver;
-use crate::observer::text;
+use crate::observer::string_or_empty;
 
 /// Time for a worker to notice a signal.
 const NOTICED: Duration = Duration::from_secs(1);
 
 async fn start_busy_worker(cell: &Cell<'_>, lease: &str) -> Driver {
-    busy_worker(cell, ["work", cell.name, lease], Options::default()).await
+    start_blocked_worker(cell, ["work", cell.name, lease], Options::default()).await
 }
 
 /// Asserts that the queue has one ready job, and that no attempt has been counted for it.
 async fn assert_job_returned_uncounted(cell: &Cell<'_>) {
     cell.observer.await_counts(cell.name, &[("ready", 1), ("leased", 0), ("dead", 0)]).await;
-    assert_eq!(cell.observer.job(cell.name, "ready").await["attempts"], 0);
+    assert_eq!(cell.observer.first_job_in_state(cell.name, "ready").await["attempts"], 0);
 }
 
 /// Drains the queue, and asserts that the worker exits with code 0.
@@ -29,7 +29,7 @@ async fn drain(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn the_answer_of_a_pop_is_lost(cell: &Cell<'_>) {
-    let worker = idle_worker(cell, ["work", cell.name, LONG], PATIENT).await;
+    let worker = start_idle_worker(cell, ["work", cell.name, LONG], PATIENT).await;
     // Give the worker time to get the reply to its acknowledgement and to request the next job.
     sleep_secs(1).await;
     cell.at_barrier(async |world| world.hold_answers()).await;
@@ -44,12 +44,13 @@ pub(crate) async fn a_job_has_odd_texts(cell: &Cell<'_>) {
     let queue = format!("{}/../a b//?c=#&%2F+é", cell.name);
     let id = "ann+news@example.org/../%41&é:1=#,\"";
     cell.start(&["push", &queue, "@ok +&\n☃", id]).await.expect("pushed").await;
-    let job = cell.observer.job(&queue, "ready").await;
+    let job = cell.observer.first_job_in_state(&queue, "ready").await;
     assert!(job["id"] == id && job["payload"] == "@ok +&\n☃", "{job}");
     cell.observer.push(&queue, "fail").await;
     assert_eq!(cell.start(&["drain", &queue, LONG]).await.exit_code().await, 0, "the exit code");
     cell.observer.expect_counts(&queue, &[("acked", 1), ("dead", 1)]).await;
-    let error = text(&cell.observer.job(&queue, "dead").await["errors"][0]);
+    let error =
+        string_or_empty(&cell.observer.first_job_in_state(&queue, "dead").await["errors"][0]);
     assert!(error.contains("é☃"), "the error of the dead letter: {error}");
 }
 
@@ -108,7 +109,7 @@ pub(crate) async fn a_worker_is_paused(cell: &Cell<'_>) {
     cell.open_gate();
     worker.signal(Signal::CONT);
     observer.await_counts(queue, &[("acked", 1), ("ready", 0), ("leased", 1)]).await;
-    assert_eq!(observer.job(queue, "leased").await["payload"], "gate");
+    assert_eq!(observer.first_job_in_state(queue, "leased").await["payload"], "gate");
 }
 
 /// The outage is longer than every call timeout, and shorter than the lease.
@@ -132,7 +133,7 @@ pub(crate) async fn the_answer_of_an_ack_is_lost(cell: &Cell<'_>) {
     cell.observer.push(cell.name, "ok").await;
     expect_job_done(&worker).await;
     cell.observer.await_counts(cell.name, &[("acked", 2), ("failed", 0)]).await;
-    let complaints = cell.logged(&["fail", "lost", "stale"]);
+    let complaints = cell.stderr_lines_containing(&["fail", "lost", "stale"]);
     assert!(complaints.is_empty(), "finished work is reported as {complaints:?}");
 }
 
@@ -152,7 +153,7 @@ pub(crate) async fn a_busy_worker_is_signalled(cell: &Cell<'_>) {
 
 /// A job arrives while the stopping worker's last pop may still be waiting at a node.
 pub(crate) async fn an_idle_worker_is_signalled(cell: &Cell<'_>) {
-    let mut worker = idle_worker(cell, ["work", cell.name, LONG], Options::default()).await;
+    let mut worker = start_idle_worker(cell, ["work", cell.name, LONG], Options::default()).await;
     worker.terminate();
     sleep(NOTICED / 2).await;
     cell.observer.push(cell.name, "ok").await;
@@ -172,7 +173,8 @@ pub(crate) async fn a_worker_is_signalled_twice(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn the_grace_period_ends(cell: &Cell<'_>) {
-    let mut worker = busy_worker(cell, ["hurry", cell.name, LONG], Options::default()).await;
+    let mut worker =
+        start_blocked_worker(cell, ["hurry", cell.name, LONG], Options::default()).await;
     worker.terminate();
     worker.exit_code().await;
     assert_job_returned_uncounted(cell).await;
@@ -195,7 +197,7 @@ pub(crate) async fn another_consumer_holds_jobs_back(cell: &Cell<'_>) {
     let taken = cell.observer.post("queue/pop", cell.name, "lease=10m").await;
     let mut worker = cell.start(&["drain", cell.name, LONG]).await;
     sleep_secs(4).await;
-    let receipt = text(&taken["items"][0]["receipt"]);
+    let receipt = string_or_empty(&taken["items"][0]["receipt"]);
     cell.observer.post("queue/ack", cell.name, &format!("receipt={receipt}")).await;
     assert_eq!(worker.exit_code().await, 0, "the exit code");
     cell.observer.expect_counts(cell.name, &[("acked", 2)]).await;

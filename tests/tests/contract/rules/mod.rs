@@ -22,7 +22,7 @@ async fn sleep_secs(seconds: u64) {
 }
 
 /// Starts a driver that acquires the cell's lock, and returns it with its token.
-async fn holder(cell: &Cell<'_>, ttl: &str) -> (Driver, String) {
+async fn start_holder(cell: &Cell<'_>, ttl: &str) -> (Driver, String) {
     let holder = cell.start(&["hold", cell.name, ttl, "0"]).await;
     let token = holder.expect("held").await;
     (holder, token)
@@ -30,8 +30,8 @@ async fn holder(cell: &Cell<'_>, ttl: &str) -> (Driver, String) {
 
 /// Acquires `lock` as the observer, and starts a driver that waits for it. Returns the driver and
 /// the observer's token.
-async fn waiter(cell: &Cell<'_>, lock: &str, options: Options) -> (Driver, String) {
-    let token = cell.observer.take(lock).await;
+async fn start_waiter(cell: &Cell<'_>, lock: &str, options: Options) -> (Driver, String) {
+    let token = cell.observer.acquire(lock).await;
     let waiter = cell.start_with(&["hold", lock, LONG, LONG], options).await;
     cell.observer.await_waiters(lock, &[cell.name]).await;
     (waiter, token)
@@ -54,7 +54,7 @@ async fn check_and_release(cell: &Cell<'_>, driver: &Driver, lock: &str, token: 
 }
 
 /// Starts a worker whose handler blocks until the gate opens. Its job has only one attempt.
-async fn busy_worker(cell: &Cell<'_>, step: [&str; 3], options: Options) -> Driver {
+async fn start_blocked_worker(cell: &Cell<'_>, step: [&str; 3], options: Options) -> Driver {
     cell.observer.push(step[1], "gate").await;
     let worker = cell.start_with(&step, options).await;
     worker.expect("started").await;
@@ -62,7 +62,7 @@ async fn busy_worker(cell: &Cell<'_>, step: [&str; 3], options: Options) -> Driv
 }
 
 /// Starts a worker, and returns it once it has finished one job and waits for the next.
-async fn idle_worker(cell: &Cell<'_>, step: [&str; 3], options: Options) -> Driver {
+async fn start_idle_worker(cell: &Cell<'_>, step: [&str; 3], options: Options) -> Driver {
     cell.observer.push(step[1], "ok").await;
     let worker = cell.start_with(&step, options).await;
     expect_job_done(&worker).await;

@@ -2,9 +2,9 @@
 
 use rustix::process::Signal;
 
-use super::failover::{BEYOND_THE_LEASE, LEASE, for_each_node, starting_at};
+use super::failover::{BEYOND_THE_LEASE, LEASE, for_each_node, options_with_first_node};
 use super::requests::PROMPTLY;
-use super::{LONG, holder, sleep_secs};
+use super::{LONG, sleep_secs, start_holder};
 use crate::cell::{Cell, Options};
 use crate::driver::Driver;
 use crate::observer::{percent_encode, poll_until};
@@ -47,7 +47,8 @@ async fn check_and_release(cell: &Cell<'_>, driver: &Driver, lock: &str, token: 
 /// it is isolated, and rejects writes without effect.
 pub(crate) async fn changes_are_in_doubt(cell: &Cell<'_>) {
     let driver = start_command_driver(cell, ONCE).await;
-    // Opens the client's connections, and those of its node to the homes.
+    // These first writes open the client's connections, and the connections from its node to the
+    // keys' home nodes.
     let mut replies = set_many(&driver, "before").await;
     cell.at_barrier(async |world| world.inject_fault()).await;
     replies.extend(set_many(&driver, "early").await);
@@ -73,7 +74,7 @@ pub(crate) async fn changes_are_in_doubt(cell: &Cell<'_>) {
 pub(crate) async fn the_cache_is_full(cell: &Cell<'_>) {
     cell.observer.post("cache/set-policy", "", "policy=refuse").await;
     let driver = start_command_driver(cell, ONCE).await;
-    // Two values of that size fit.
+    // The cache has room for only two values of this size.
     let large = "*400000";
     assert_eq!(run_command(&driver, &format!("MSET a {large} b {large}")).await, "True");
     for refused in [format!("SET c {large}"), format!("MSET c {large} d {large}")] {
@@ -117,19 +118,20 @@ pub(crate) async fn the_caller_sets_the_time_limit(cell: &Cell<'_>) {
 pub(crate) async fn a_node_fails(cell: &Cell<'_>) {
     let name = |what, at| format!("{what}-{at}");
     let holders = for_each_node(async |at| {
-        let driver =
-            cell.start_with(&["hold", &name("hold", at), LEASE, "0"], starting_at(at)).await;
+        let driver = cell
+            .start_with(&["hold", &name("hold", at), LEASE, "0"], options_with_first_node(at))
+            .await;
         let token = driver.expect("held").await;
         (driver, token)
     });
     let holders = holders.await;
     let waiters = for_each_node(async |at| {
         cell.observer.set(&name("wait", at), "observer").await;
-        cell.start_with(&["hold", &name("wait", at), LONG, LONG], starting_at(at)).await
+        cell.start_with(&["hold", &name("wait", at), LONG, LONG], options_with_first_node(at)).await
     });
     let waiters = waiters.await;
     let callers = for_each_node(async |at| {
-        let driver = start_command_driver(cell, starting_at(at)).await;
+        let driver = start_command_driver(cell, options_with_first_node(at)).await;
         // Make the driver's node cache copies of the keys, which must later be revoked.
         run_command(&driver, &format!("burst {KEYS} GET {}-#", name("call", (at + 1) % 3))).await;
         driver
@@ -158,13 +160,13 @@ pub(crate) async fn a_node_fails(cell: &Cell<'_>) {
     // The driver retries failed commands. A node that stops gracefully must leave no write with an
     // unknown outcome at the other nodes.
     if matches!(cell.scenario.fault, Some((_, Fault::Stopped))) {
-        assert_eq!(cell.logged(&["outcome unknown"]), Vec::<String>::new());
+        assert_eq!(cell.stderr_lines_containing(&["outcome unknown"]), Vec::<String>::new());
     }
 }
 
 /// Between two renewals, the connection is idle for longer than the proxy's idle timeout.
 pub(crate) async fn a_lock_outlasts_cuts(cell: &Cell<'_>) {
-    let (driver, token) = holder(cell, "48").await;
+    let (driver, token) = start_holder(cell, "48").await;
     sleep_secs(50).await;
     check_and_release(cell, &driver, cell.name, &token).await;
 }
@@ -205,11 +207,11 @@ pub(crate) async fn keys_have_odd_names(cell: &Cell<'_>) {
 
 /// The node of the first holder may still have a copy of its token.
 pub(crate) async fn a_release_comes_late(cell: &Cell<'_>) {
-    let (late, _) = holder(cell, LONG).await;
+    let (late, _) = start_holder(cell, LONG).await;
     late.send_step("check");
     late.expect("valid").await;
     cell.observer.delete(cell.name).await;
-    let next = cell.start_with(&["hold", cell.name, LONG, "0"], starting_at(1)).await;
+    let next = cell.start_with(&["hold", cell.name, LONG, "0"], options_with_first_node(1)).await;
     let token = next.expect("held").await;
     for step in ["renew", "release"] {
         late.send_step(step);
@@ -220,14 +222,14 @@ pub(crate) async fn a_release_comes_late(cell: &Cell<'_>) {
 
 /// The holder learns of the loss from a renewal, which must not recreate the lock.
 pub(crate) async fn a_lock_is_taken_away(cell: &Cell<'_>) {
-    let (driver, _) = holder(cell, "9").await;
+    let (driver, _) = start_holder(cell, "9").await;
     cell.observer.delete(cell.name).await;
     driver.expect("lost").await;
     assert_eq!(cell.observer.value(cell.name).await, None);
 }
 
 pub(crate) async fn a_holder_is_paused(cell: &Cell<'_>) {
-    let (driver, _) = holder(cell, "9").await;
+    let (driver, _) = start_holder(cell, "9").await;
     driver.send_step("check");
     driver.expect("valid").await;
     driver.signal(Signal::STOP);

@@ -16,7 +16,7 @@ pub(crate) async fn the_answer_of_a_grant_is_lost(cell: &Cell<'_>) {
     let driver = cell.prepare(&["hold", cell.name, LONG, "0"], PATIENT).await;
     cell.at_barrier(async |world| world.hold_answers()).await;
     driver.send_step("go");
-    let token = cell.observer.held_by(cell.name, cell.name).await;
+    let token = cell.observer.wait_until_held_by(cell.name, cell.name).await;
     cell.at_barrier(async |world| world.break_connections().await).await;
     assert_eq!(driver.expect("held").await, token, "the repetition finds the same grant");
     check_and_release(cell, &driver, cell.name, &token).await;
@@ -27,7 +27,7 @@ pub(crate) async fn the_answer_of_a_release_is_lost(cell: &Cell<'_>) {
     driver.expect("held").await;
     cell.at_barrier(async |world| world.hold_answers()).await;
     driver.send_step("release");
-    let next = cell.observer.take(cell.name).await;
+    let next = cell.observer.acquire(cell.name).await;
     cell.at_barrier(async |world| world.break_connections().await).await;
     driver.expect("released").await;
     assert_eq!(cell.observer.token(cell.name).await, next);
@@ -87,7 +87,7 @@ pub(crate) async fn a_grant_is_in_doubt(cell: &Cell<'_>) {
     let driver = cell.prepare(&["hold", cell.name, LONG, "0"], Options::default()).await;
     cell.at_barrier(async |world| world.hold_answers()).await;
     driver.send_step("go");
-    cell.observer.held_by(cell.name, cell.name).await;
+    cell.observer.wait_until_held_by(cell.name, cell.name).await;
     cell.at_barrier(async |world| {
         world.kill_nodes();
         world.break_connections().await;
@@ -108,7 +108,7 @@ pub(crate) async fn a_queue_is_full(cell: &Cell<'_>) {
 }
 
 /// Returns a driver step for the scenario's role, and the event that reports its success.
-fn request<'a>(cell: &Cell<'_>, name: &'a str) -> (Vec<&'a str>, &'static str) {
+fn step_and_success_event<'a>(cell: &Cell<'_>, name: &'a str) -> (Vec<&'a str>, &'static str) {
     if cell.scenario.role == Role::Lock {
         (vec!["hold", name, LONG, "0"], "held")
     } else {
@@ -118,7 +118,7 @@ fn request<'a>(cell: &Cell<'_>, name: &'a str) -> (Vec<&'a str>, &'static str) {
 
 pub(crate) async fn all_nodes_refuse(cell: &Cell<'_>) {
     let endless = Options { timeout: Some(600), ..Options::default() };
-    let driver = cell.prepare(&request(cell, cell.name).0, endless).await;
+    let driver = cell.prepare(&step_and_success_event(cell, cell.name).0, endless).await;
     cell.at_barrier(async |world| {
         world.kill_nodes();
         // Wait for open connections to close. A request sent on one would have an unknown outcome.
@@ -132,8 +132,8 @@ pub(crate) async fn all_nodes_refuse(cell: &Cell<'_>) {
 pub(crate) async fn the_caller_sets_the_time_limit(cell: &Cell<'_>) {
     let limit = |seconds| Options { timeout: Some(seconds), ..Options::default() };
     let other = format!("{}-hasty", cell.name);
-    let (step, success) = request(cell, cell.name);
-    let hasty = cell.prepare(&request(cell, &other).0, limit(2)).await;
+    let (step, success) = step_and_success_event(cell, cell.name);
+    let hasty = cell.prepare(&step_and_success_event(cell, &other).0, limit(2)).await;
     let patient = cell.prepare(&step, limit(90)).await;
     cell.at_barrier(async |world| world.signal_nodes(Signal::STOP)).await;
     hasty.send_step("go");
@@ -152,7 +152,7 @@ pub(crate) async fn a_lock_has_an_odd_name(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn an_error_is_a_value(cell: &Cell<'_>) {
-    cell.observer.take(cell.name).await;
+    cell.observer.acquire(cell.name).await;
     let driver = cell.start(&["hold", cell.name, LONG, "0"]).await;
     driver.expect("refused").await;
     driver.send_step("copy");

@@ -19,7 +19,7 @@ fn set(cluster: &mut Cluster, key: &str, value: String) {
     cluster.node(2).environment.push((key.to_owned(), value));
 }
 
-fn folder(cluster: &Cluster, at: usize) -> String {
+fn data_dir_of(cluster: &Cluster, at: usize) -> String {
     cluster.nodes[at].data_dir.display().to_string()
 }
 
@@ -29,12 +29,12 @@ const STARTS: [(Change, &[&str]); 9] = [
     (
         |all| {
             set(all, "NODE_ID", all.nodes[0].name.clone());
-            set(all, "DATA_DIR", folder(all, 0));
+            set(all, "DATA_DIR", data_dir_of(all, 0));
         },
         &["two nodes have the NODE_ID node-lock-1", "its own NODE_ID"],
     ),
     (
-        |all| set(all, "DATA_DIR", folder(all, 0)),
+        |all| set(all, "DATA_DIR", data_dir_of(all, 0)),
         &["node-lock-3", "belongs to node", "a DATA_DIR of its own"],
     ),
     (|all| set(all, "NODE_ID", "renamed".to_owned()), &["node-lock-3", "NODE_ID"]),
@@ -122,7 +122,7 @@ async fn nodes_started_with_a_new_data_dir_report_the_previous_one() {
         node.environment.push(("DATA_DIR".to_owned(), format!("{}.new", node.data_dir.display())));
     }
     start_until_healthy(&mut cluster).await;
-    let fix = |at| format!("with DATA_DIR={} ", folder(&cluster, at));
+    let fix = |at| format!("with DATA_DIR={} ", data_dir_of(&cluster, at));
     assert_no_failures(&Vec::from_iter(
         check_root_cause(&cluster, "moved", &[&fix(0), &fix(1), &fix(2)]).await,
     ));
@@ -132,7 +132,7 @@ async fn nodes_started_with_a_new_data_dir_report_the_previous_one() {
 async fn a_data_dir_deleted_under_a_running_node_is_diagnosed() {
     let mut cluster = prepare_nodes(Role::Lock, None);
     start_until_healthy(&mut cluster).await;
-    fs::remove_dir_all(folder(&cluster, 0)).expect("it is there");
+    fs::remove_dir_all(data_dir_of(&cluster, 0)).expect("it is there");
     assert_no_failures(&Vec::from_iter(
         check_root_cause(&cluster, "deleted", &["node-lock-1", "was deleted"]).await,
     ));

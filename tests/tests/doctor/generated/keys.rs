@@ -93,13 +93,13 @@ async fn a_wrong_role_a_misspelled_key_and_a_low_file_limit_are_diagnosed() {
     cluster.node(2).kill();
     cluster.node(2).wipe();
     cluster.node(2).role = Role::Lock;
-    cluster.node(2).edit("STORE=raft", "LOCK_DELAY=0");
+    cluster.node(2).edit_env_file("STORE=raft", "LOCK_DELAY=0");
     start_until_healthy(&mut cluster).await;
     failures.extend(
         check_root_cause(&cluster, "typo", &["node-lock-3", "did you mean LOCK_DELAY_MS"]).await,
     );
     cluster.node(2).kill();
-    cluster.node(2).edit("LOCK_DELAY=0", "");
+    cluster.node(2).edit_env_file("LOCK_DELAY=0", "");
     cluster.node(1).kill();
     cluster.node(1).ulimit = Some("-n 64".to_owned());
     start_until_healthy(&mut cluster).await;

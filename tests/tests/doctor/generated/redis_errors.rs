@@ -34,7 +34,7 @@ const CASES: [(&str, &str, &str); 15] = [
 ];
 
 /// Sends commands without waiting for the last answer, which may never come.
-fn provoke(redis: &Redis, commands: &str) -> redis::Connection {
+fn provoke_redis_error(redis: &Redis, commands: &str) -> redis::Connection {
     let mut to = redis.connection();
     let snapshot = redis.folder().join("in-the-way");
     drop(std::fs::remove_file(&snapshot));
@@ -59,7 +59,7 @@ async fn check_redis_errors(role: Role, every: usize) {
             None
         } else {
             start_until_healthy(&mut cluster).await;
-            Some(provoke(&redis, commands))
+            Some(provoke_redis_error(&redis, commands))
         };
         let place = format!("127.0.0.1:{}", redis.port());
         failures.extend(

@@ -45,7 +45,7 @@ async fn flood(nodes: &Nodes, role: Role, what: &str, bytes: Vec<u8>) {
     let bytes = bytes::Bytes::from(bytes);
     let mut connections = JoinSet::new();
     for _ in 0..CONNECTIONS {
-        let mut raw = Raw::silent(address).await.unwrap();
+        let mut raw = Raw::connect_without_handshake(address).await.unwrap();
         let bytes = bytes.clone();
         connections.spawn(async move {
             drop(raw.send(&bytes).await);
@@ -312,7 +312,7 @@ mod seldom {
             ask(&node.listen, "POST /v1/queue/push/q", &VALUE).await.expect(201);
         }
         for _ in 0..3 {
-            let mut raw = Raw::after_handshake(&node.listen).await;
+            let mut raw = Raw::connect_with_handshake(&node.listen).await;
             for id in 0..128 {
                 let request = rand::random();
                 let consumer = name("c");
@@ -321,11 +321,13 @@ mod seldom {
             }
             consumers.push(raw);
         }
-        node.until_logged("the memory budget for client replies is exhausted").await;
+        node.wait_until_logged("the memory budget for client replies is exhausted").await;
         sleep(pause).await;
         let read = async |mut raw: Raw| {
             for _ in 0..128 {
-                assert!(dsync::codec::Size::of(&raw.reply().await.unwrap()).bytes > VALUE.len());
+                assert!(
+                    dsync::codec::Size::of(&raw.read_reply().await.unwrap()).bytes > VALUE.len()
+                );
             }
         };
         futures::future::join_all(consumers.into_iter().map(read)).await;

@@ -90,7 +90,7 @@ impl Nodes {
     }
 
     async fn ask(&self, token: &str, request: &str) -> Answer {
-        send(self.entry_address(), token, request, &[]).await.answer().await.unwrap()
+        send(self.entry_address(), token, request, &[]).await.read_response().await.unwrap()
     }
 
     async fn ask_as_admin(&self, request: &str) -> serde_json::Value {
@@ -130,6 +130,6 @@ async fn send_on(mut web: Web, token: &str, request: &str, headers: &[(&str, &st
     let own = own.iter().filter(|(name, _)| !token.is_empty() || *name != "Authorization");
     let all: Vec<_> =
         own.map(|(name, value)| (*name, &**value)).chain(headers.iter().copied()).collect();
-    web.ask(line, &all, body.as_bytes()).await;
+    web.send_request(line, &all, body.as_bytes()).await;
     web
 }

@@ -16,7 +16,7 @@ async fn revoking_a_token_ends_its_waits_and_they_get_no_lock_or_job() {
     nodes.ask_as_admin("POST /v1/queue/push/later?id=a&delay=1h < x").await;
     nodes.ask_as_admin("POST /v1/cache/load/k?lease=1h").await;
     let mut events = send(nodes.entry_address(), &token, "GET /v1/lock/events", &[]).await;
-    events.until("events of locks").await;
+    events.read_until("events of locks").await;
     let mut waits = Vec::new();
     for request in [
         "POST /v1/queue/pop/q?wait=20s&ack=true",
@@ -34,7 +34,7 @@ async fn revoking_a_token_ends_its_waits_and_they_get_no_lock_or_job() {
 
     nodes.revoke_token("gone", &token).await;
     for (request, mut wait) in waits {
-        let answer = wait.answer().await.unwrap();
+        let answer = wait.read_response().await.unwrap();
         assert!(answer.text().contains("revoked or has expired"), "{request}: {}", answer.text());
     }
     wait_until("the waiter to be gone", async || (waiters().await == 0).then_some(())).await;

@@ -16,11 +16,11 @@ use dsync_core::node::Role;
 use dsync_tests::process::web::{Web, ask_with};
 use dsync_tests::process::{Access, dsctl};
 use dsync_tests::source::root;
-use dsync_tests::wire::hail;
+use dsync_tests::wire::test_client_hello;
 use tempfile::TempDir;
 
 use super::{Nodes, secret, send_on, token_with_right};
-use crate::http::route;
+use crate::http::find_openapi_route;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
@@ -70,7 +70,7 @@ impl Nodes {
             Some(request) => (Web::open(&self.node_with_role(Role::Lock).metrics).await, request),
             None => (Web::open_tls(self.entry_address()).await, request),
         };
-        let answer = send_on(web, token, request, headers).await.answer().await.unwrap();
+        let answer = send_on(web, token, request, headers).await.read_response().await.unwrap();
         match (answer.status, answer.header("x-amzn-query-error")) {
             (401, _) | (403, "InvalidClientTokenId;Sender") => Verdict::Unauthenticated,
             (403, _) => Verdict::Denied,
@@ -154,7 +154,7 @@ async fn find_unlisted_operations(nodes: &Nodes) -> Vec<String> {
         if ["REDIS", "SQS", "METRICS"].contains(&words[0]) {
             all.remove(&words.join(" "));
         } else {
-            let (path, method) = route(&contract, &words.join(" "));
+            let (path, method) = find_openapi_route(&contract, &words.join(" "));
             all.remove(&format!("{method} {path}"));
         }
     }
@@ -182,7 +182,7 @@ async fn check_native_protocol_access(nodes: &Nodes, refused: [&str; 2]) {
         NodeConnection::open(
             &access.net(),
             nodes.entry_address(),
-            &hail(Plane::Client),
+            &test_client_hello(Plane::Client),
             Duration::from_secs(30),
         )
         .await
@@ -262,7 +262,7 @@ async fn the_metrics_port_hides_readiness_details_from_prefix_tokens() {
     node.spawn();
     let reason = async |token: &str| {
         let web = Web::try_open(&node.metrics).await.ok()?;
-        Some(send_on(web, token, "GET /readyz", &[]).await.answer().await?.text())
+        Some(send_on(web, token, "GET /readyz", &[]).await.read_response().await?.text())
     };
     let tells = async || {
         reason(&token_with_right(Right::Reader))
@@ -299,7 +299,7 @@ async fn a_node_without_a_secret_rejects_cross_site_browser_requests() {
             format!("GET /metrics HTTP/1.1\r\nHost: other.example\r\n{header}\r\n").as_bytes(),
         )
         .await;
-        assert_eq!(web.answer().await.unwrap().status, status);
+        assert_eq!(web.read_response().await.unwrap().status, status);
     }
 }
 

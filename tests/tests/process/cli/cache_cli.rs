@@ -57,7 +57,7 @@ fn version(document: &Value) -> String {
 async fn assert_fails(nodes: &Nodes, arguments: &[&str], code: i32, text: &str) -> Value {
     let run = run_cache(nodes, arguments).await;
     let document = run.expect(code).json();
-    shape::error(&document, code);
+    shape::assert_error_document(&document, code);
     let message = document["error"]["message"].as_str().unwrap();
     assert!(message.contains(text), "{arguments:?}: {message}");
     document
@@ -69,7 +69,7 @@ async fn set_get_and_del_return_the_documented_fields() {
     assert_fails(&nodes, &["get", "k"], 66, "no key k").await;
     let set = run_cache(&nodes, &["set", "k", "one", "--ttl", "1h", "--tag", "t"]).await.ok();
     let fields = [("/key", Is::Text), ("/version", Is::Id), ("/served_by", Is::Text)];
-    shape::document(&set, "CacheSet", &fields);
+    shape::assert_document(&set, "CacheSet", &fields);
     let first = version(&set);
     let got = run_cache_at(&nodes, 1, &["get", "k"]).await.ok();
     let fields = [
@@ -82,7 +82,7 @@ async fn set_get_and_del_return_the_documented_fields() {
         ("/stale_ms", Is::MsOrNull),
         ("/tags", Is::List),
     ];
-    shape::document(&got, "CacheValue", &fields);
+    shape::assert_document(&got, "CacheValue", &fields);
     assert_eq!((&got["value"], &got["served_by"]), (&"one".into(), &"node-cache-2".into()));
     assert_eq!((&got["tags"][0], version(&got)), (&"t".into(), first.clone()));
     assert!(got["ttl_ms"].as_u64().unwrap() > 3_500_000, "{got}");
@@ -104,7 +104,7 @@ async fn set_get_and_del_return_the_documented_fields() {
     assert_fails(&nodes, &["del", "k", "--if-version", &first], 73, &version(&set)).await;
     let deleted = run_cache(&nodes, &["del", "k", "never"]).await.ok();
     let fields = [("/items/0/key", Is::Text), ("/items/0/result", Is::Text)];
-    shape::document(&deleted, "CacheDeletionList", &fields);
+    shape::assert_document(&deleted, "CacheDeletionList", &fields);
     let results: Vec<Value> = items(&deleted).iter().map(|one| one["result"].clone()).collect();
     assert_eq!(results, ["deleted", "missing"]);
     assert_fails(&nodes, &["get", "k"], 66, "no key k").await;
@@ -115,7 +115,7 @@ async fn incr_adds_to_integers_and_rejects_text_and_overflow() {
     let nodes = start_nodes().await;
     let sum = run_cache(&nodes, &["incr", "n"]).await.ok();
     let fields = [("/number", Is::Text), ("/version", Is::Id), ("/served_by", Is::Text)];
-    shape::document(&sum, "CacheSum", &fields);
+    shape::assert_document(&sum, "CacheSum", &fields);
     assert_eq!(sum["number"], "1");
     let sum = run_cache_at(&nodes, 1, &["incr", "n", "-5"]).await.ok();
     assert_eq!(sum["number"], "-4");
@@ -139,7 +139,7 @@ async fn binary_values_round_trip_and_oversized_values_exit_65() {
     let got = run_cache_at(&nodes, 2, &["get", "k"]).await.ok();
     assert_eq!(got["value"].as_str().map(str::len), Some(largest.len()));
     let larger = run_cache_with_stdin(&nodes, &["set", "k"], &[&largest[..], b"x"].concat()).await;
-    shape::error(&larger.expect(65).json(), 65);
+    shape::assert_error_document(&larger.expect(65).json(), 65);
     assert_fails(&nodes, &["set", "k", "@/nonexistent"], 66, "/nonexistent").await;
 }
 
@@ -147,23 +147,23 @@ async fn binary_values_round_trip_and_oversized_values_exit_65() {
 async fn many_keys_are_set_listed_read_and_invalidated() {
     let nodes = start_nodes().await;
     let set = run_cache(&nodes, &["mset", "u/1=a", "u/2=b=c", "v/1=d", "--tag", "red"]).await.ok();
-    shape::document(&set, "CacheSetList", &[("/items/0/version", Is::Id)]);
+    shape::assert_document(&set, "CacheSetList", &[("/items/0/version", Is::Id)]);
     assert!(items(&set).iter().all(|one| one["result"] == "set"), "{set}");
     let got = run_cache_at(&nodes, 1, &["mget", "u/2", "none", "u/1"]).await.ok();
-    shape::document(&got, "CacheValueList", &[("/items/0/state", Is::Text)]);
+    shape::assert_document(&got, "CacheValueList", &[("/items/0/state", Is::Text)]);
     let values: Vec<Value> = items(&got).iter().map(|one| one["value"].clone()).collect();
     assert_eq!(values, ["b=c".into(), Value::Null, "a".into()]);
     let listed = run_cache_at(&nodes, 2, &["keys", "--prefix", "u/"]).await.ok();
     let fields =
         [("/items/0/key", Is::Text), ("/items/0/version", Is::Id), ("/items/0/bytes", Is::Number)];
-    shape::document(&listed, "CacheKeyList", &fields);
+    shape::assert_document(&listed, "CacheKeyList", &fields);
     assert_eq!(items(&listed).len(), 2);
     let tagged = run_cache(&nodes, &["keys", "--tag", "red", "--limit", "2"]).await.ok();
     assert_eq!(items(&tagged).len(), 2);
     let of_request = ["--request-id", "77"];
     let by_prefix = [&["invalidate", "--prefix", "u/"], &of_request[..]].concat();
     let gone = run_cache_at(&nodes, 1, &by_prefix).await.ok();
-    shape::document(&gone, "CacheInvalidation", &[("/deleted", Is::Number)]);
+    shape::assert_document(&gone, "CacheInvalidation", &[("/deleted", Is::Number)]);
     assert_eq!(gone["deleted"], 2);
     assert_fails(&nodes, &["get", "u/1"], 66, "u/1").await;
     assert_eq!(run_cache(&nodes, &by_prefix).await.ok()["deleted"], 2, "the first answer");
@@ -219,13 +219,13 @@ async fn inspect_view_and_stats_report_copies_and_nodes_in_directory_mode() {
         ("/lines/0/version", Is::Id),
         ("/lines/0/lease_ms", Is::MsOrNull),
     ];
-    shape::document(&seen, "CacheInspection", &fields);
+    shape::assert_document(&seen, "CacheInspection", &fields);
     assert_eq!((version(&seen), &seen["directory"]), (version(&set), &"shared".into()));
     let lines = seen["lines"].as_array().unwrap();
     assert!(lines.len() == 3 && lines.iter().all(|line| line["state"] == "S"), "{seen}");
     // A key that does not exist also has a home node.
     let absent = run_cache(&nodes, &["inspect", "absent"]).await.ok();
-    shape::document(&absent, "CacheInspection", &[("/home", Is::Text)]);
+    shape::assert_document(&absent, "CacheInspection", &[("/home", Is::Text)]);
     assert_eq!(absent["version"], Value::Null);
 
     let view = run_cache(&nodes, &["view"]).await.ok();
@@ -238,11 +238,11 @@ async fn inspect_view_and_stats_report_copies_and_nodes_in_directory_mode() {
         ("/items/0/incarnation", Is::Id),
         ("/items/0/partitions", Is::Number),
     ];
-    shape::document(&view, "CacheView", &fields);
+    shape::assert_document(&view, "CacheView", &fields);
     let homes: u64 = items(&view).iter().map(|one| one["partitions"].as_u64().unwrap()).sum();
     assert_eq!((items(&view).len(), homes), (3, 1_024));
     let lost = run_cache(&nodes, &["lost"]).await.ok();
-    shape::document(&lost, "CacheLostList", &[("/unreachable", Is::List)]);
+    shape::assert_document(&lost, "CacheLostList", &[("/unreachable", Is::List)]);
     assert!(items(&lost).is_empty(), "{lost}");
     check_dead_node_is_reported(&mut nodes).await;
 }
@@ -253,7 +253,7 @@ async fn inspect_and_stats_report_a_key_and_the_nodes() {
     let set = run_cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
     let seen = run_cache(&nodes, &["inspect", "k"]).await.ok();
     let fields = [("/home", Is::Text), ("/directory", Is::Text), ("/lines/2/state", Is::Text)];
-    shape::document(&seen, "CacheInspection", &fields);
+    shape::assert_document(&seen, "CacheInspection", &fields);
     assert_eq!(version(&seen), version(&set));
     check_dead_node_is_reported(&mut nodes).await;
 }
@@ -269,7 +269,7 @@ async fn check_dead_node_is_reported(nodes: &mut Nodes) {
         ("/items/0/partitions", Is::Number),
         ("/items/0/memory/keys", Is::Number),
     ];
-    shape::document(&stats, "CacheStatsList", &fields);
+    shape::assert_document(&stats, "CacheStatsList", &fields);
     assert_eq!(items(&stats).len(), 3);
     nodes.cluster.node(2).kill();
     let stats = run_cache(nodes, &["stats"]).await.ok();
@@ -283,7 +283,7 @@ async fn check_dead_node_is_reported(nodes: &mut Nodes) {
     let lost = run.expect(69).json();
     assert_eq!(lost["unreachable"][0]["node"], "node-cache-3", "{lost}");
     // The remaining nodes serve the keys of the dead node.
-    nodes.all_serve(2).await;
+    nodes.wait_until_serving(2).await;
     assert_eq!(run_cache(nodes, &["get", "k"]).await.ok()["value"], "one");
 }
 
@@ -297,7 +297,7 @@ async fn without_a_quorum_only_reads_with_max_stale_succeed() {
     }
     sleep(LEASE + Duration::from_millis(500)).await;
     let run = run_cache_at(&nodes, 0, &["get", "k", "--timeout", "2s"]).await;
-    shape::error(&run.expect(69).json(), 69);
+    shape::assert_error_document(&run.expect(69).json(), 69);
     let read = ["get", "k", "--max-stale", "10m", "--timeout", "4s"];
     let old = run_cache_at(&nodes, 0, &read).await.ok();
     assert_eq!((&old["value"], &old["state"]), (&"one".into(), &"stale".into()));
@@ -305,7 +305,7 @@ async fn without_a_quorum_only_reads_with_max_stale_succeed() {
     let read = ["get", "k", "--max-stale", "1ms", "--timeout", "2s"];
     run_cache_at(&nodes, 0, &read).await.expect(69);
     let run = run_cache_at(&nodes, 0, &["set", "k", "two", "--timeout", "2s"]).await;
-    shape::error(&run.expect(69).json(), 69);
+    shape::assert_error_document(&run.expect(69).json(), 69);
     nodes.cluster.kill_all();
     assert_fails(&nodes, &["get", "k", "--timeout", "2s"], 69, "").await;
     assert_fails(&nodes, &["stats", "--timeout", "2s"], 69, "").await;
@@ -415,7 +415,7 @@ async fn bench_cache_reports_results_and_leaves_no_keys() {
         ("/p99_ms", Is::Number),
         ("/errors", Is::Number),
     ];
-    shape::document(&report, "", &fields);
+    shape::assert_document(&report, "", &fields);
     assert_eq!((&report["what"], &report["errors"]), (&"cache".into(), &0.into()));
     assert!(report["rate"].as_f64().unwrap() > 1.0);
     let missed =

@@ -35,7 +35,7 @@ async fn assert_fails_with(endpoint: &str, codes: &[i32], words: &[&str]) {
     let arguments = ["raft", "leader", "--timeout", "3s", "-o", "json"];
     let run = dsctl::run(endpoint, &arguments).await;
     assert!(codes.contains(&run.code), "{endpoint}: {run}");
-    shape::error(&run.json(), run.code);
+    shape::assert_error_document(&run.json(), run.code);
     let said = run.stdout.to_lowercase();
     assert!(words.iter().any(|word| said.contains(word)), "one of {words:?} in {run}");
     assert!(said.contains(endpoint), "the address in {run}");
@@ -146,7 +146,7 @@ async fn a_lone_node_waits_for_its_peers_and_logs_their_addresses() {
         })
         .await;
     let run = cluster.dsctl(&["raft", "leader", "--timeout", "2s", "-o", "json"]).await;
-    shape::error(&run.expect(69).json(), 69);
+    shape::assert_error_document(&run.expect(69).json(), 69);
     // Once the other two nodes start, the cluster forms.
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;

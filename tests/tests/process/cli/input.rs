@@ -196,7 +196,7 @@ const PANIC_VARIABLE: &str = "DSYNC_TEST_PANIC";
 #[test]
 fn the_test_harness_detects_a_panic_in_the_log_of_dsd() {
     if std::env::var_os(PANIC_VARIABLE).is_some() {
-        let config = dsd::app::dev::lock_node(0, &[1], std::path::Path::new(""));
+        let config = dsd::app::dev::lock_node_config(0, &[1], std::path::Path::new(""));
         dsd::telemetry::init(&config).unwrap();
         assert!(std::panic::catch_unwind(|| panic!("no such seat")).is_err());
         return;

@@ -13,7 +13,7 @@ async fn lock_commands_return_the_documented_fields() {
     let cluster = Cluster::start(3).await;
     let acquire = ["lock", "acquire", "deploy/prod", "--ttl", "30s", "-o", "json"];
     let held = cluster.dsctl(&acquire).await.ok();
-    shape::document(
+    shape::assert_document(
         &held,
         "",
         &[
@@ -32,7 +32,7 @@ async fn lock_commands_return_the_documented_fields() {
     let token = text_field(&held, "/token");
 
     let show = cluster.dsctl(&["lock", "show", "deploy/prod", "-o", "json"]).await.ok();
-    shape::document(
+    shape::assert_document(
         &show,
         "",
         &[
@@ -50,7 +50,7 @@ async fn lock_commands_return_the_documented_fields() {
     assert_eq!(show["holders"][0]["token"], token.as_str());
 
     let list = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
-    shape::document(
+    shape::assert_document(
         &list,
         "",
         &[
@@ -66,7 +66,7 @@ async fn lock_commands_return_the_documented_fields() {
     cluster.dsctl(&["lock", "renew", "deploy/prod", "--token", &token, "-o", "json"]).await.ok();
     let release = ["lock", "release", "deploy/prod", "--token", &token, "-o", "json"];
     let released = cluster.dsctl(&release).await.ok();
-    shape::document(
+    shape::assert_document(
         &released,
         "",
         &[("/name", Is::Text), ("/released", Is::Bool), ("/token", Is::Id)],
@@ -76,9 +76,9 @@ async fn lock_commands_return_the_documented_fields() {
 
     // The token is stale now, so both a second release and a validation exit with 73.
     let again = cluster.dsctl(&release).await;
-    shape::error(&again.expect(73).json(), 73);
+    shape::assert_error_document(&again.expect(73).json(), 73);
     let stale = cluster.dsctl(&validate).await;
-    shape::error(&stale.expect(73).json(), 73);
+    shape::assert_error_document(&stale.expect(73).json(), 73);
 }
 
 #[tokio::test]
@@ -87,12 +87,12 @@ async fn a_held_lock_is_refused_to_others_and_granted_to_a_waiter_on_release() {
     let cluster = Cluster::start_plan(Plan { lines, ..Plan::default() }).await;
     let held = cluster.dsctl(&["lock", "acquire", "a", "--ttl", "60s", "-o", "json"]).await.ok();
     let other = ["lock", "acquire", "a", "--owner", "other", "-o", "json"];
-    shape::error(
+    shape::assert_error_document(
         &cluster.dsctl(&[&other[..], &["--no-wait"]].concat()).await.expect(75).json(),
         75,
     );
     let late = cluster.dsctl(&[&other[..], &["--wait", "300ms"]].concat()).await;
-    shape::error(&late.expect(75).json(), 75);
+    shape::assert_error_document(&late.expect(75).json(), 75);
 
     let arguments = [&other[..], &["--wait", "60s"]].concat();
     let waiting = cluster.dsctl(&arguments);
@@ -102,7 +102,7 @@ async fn a_held_lock_is_refused_to_others_and_granted_to_a_waiter_on_release() {
                 let show = cluster.dsctl(&["lock", "show", "a", "-o", "json"]).await.ok();
                 let waiters = show["waiters"].as_array().map_or(0, Vec::len);
                 (waiters == 1).then(|| {
-                    shape::document(
+                    shape::assert_document(
                         &show,
                         "",
                         &[
@@ -126,10 +126,10 @@ async fn a_held_lock_is_refused_to_others_and_granted_to_a_waiter_on_release() {
     let token = text_field(&granted, "/token");
     let force = ["lock", "force-release", "a", "--token", &token, "--reason", "test", "-o", "json"];
     cluster.dsctl(&force).await.ok();
-    shape::error(&cluster.dsctl(&force).await.expect(73).json(), 73);
+    shape::assert_error_document(&cluster.dsctl(&force).await.expect(73).json(), 73);
     // During the lock delay, the lock has no holder but cannot be acquired yet.
     let soon = cluster.dsctl(&["lock", "acquire", "a", "--no-wait", "-o", "json"]).await;
-    shape::error(&soon.expect(75).json(), 75);
+    shape::assert_error_document(&soon.expect(75).json(), 75);
     cluster.dsctl(&["lock", "acquire", "a", "--wait", "30s", "-o", "json"]).await.ok();
 }
 
@@ -160,7 +160,7 @@ async fn shared_locks_permits_and_conversion_work_through_dsctl() {
 async fn raft_cluster_and_node_commands_return_the_documented_fields() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.dsctl(&["raft", "leader", "-o", "json"]).await.ok();
-    shape::document(
+    shape::assert_document(
         &leader,
         "",
         &[
@@ -173,7 +173,7 @@ async fn raft_cluster_and_node_commands_return_the_documented_fields() {
     );
     let peers = cluster.dsctl(&["raft", "peers", "-o", "json"]).await.ok();
     assert_eq!(shape::field(&peers, "/items", Is::List).as_array().map(Vec::len), Some(3));
-    shape::document(
+    shape::assert_document(
         &peers,
         "",
         &[
@@ -189,7 +189,7 @@ async fn raft_cluster_and_node_commands_return_the_documented_fields() {
         ],
     );
     let status = cluster.dsctl(&["cluster", "status", "-o", "json"]).await.ok();
-    shape::document(
+    shape::assert_document(
         &status,
         "",
         &[
@@ -218,7 +218,7 @@ async fn raft_cluster_and_node_commands_return_the_documented_fields() {
         vec!["version"],
     ] {
         let run = cluster.dsctl(&[&arguments[..], &["-o", "json"]].concat()).await;
-        shape::document(&run.ok(), "", &[]);
+        shape::assert_document(&run.ok(), "", &[]);
     }
 }
 
@@ -227,7 +227,7 @@ async fn bench_lock_reports_results_and_leaves_no_locks() {
     let cluster = Cluster::start(3).await;
     let bench = ["bench", "lock", "--clients", "4", "--duration", "1s", "-o", "json"];
     let figures = cluster.dsctl(&bench).await.ok();
-    shape::document(
+    shape::assert_document(
         &figures,
         "",
         &[
@@ -325,14 +325,14 @@ async fn commands_report_an_error_without_a_quorum() {
         let run = cluster.dsctl(&arguments).await;
         assert!([69, 75].contains(&run.code), "dsctl {}: {run}", arguments.join(" "));
         if !arguments.contains(&"run") {
-            shape::error(&run.json(), run.code);
+            shape::assert_error_document(&run.json(), run.code);
         }
     }
     // A former leader needs an election timeout to notice that it no longer leads.
     cluster
         .wait_until("`raft leader` to end with 69", async || {
             let run = cluster.dsctl(&["raft", "leader", "--timeout", "2s", "-o", "json"]).await;
-            (run.code == 69).then(|| shape::error(&run.json(), 69))
+            (run.code == 69).then(|| shape::assert_error_document(&run.json(), 69))
         })
         .await;
     // Dead nodes are listed as unreachable instead of being omitted.

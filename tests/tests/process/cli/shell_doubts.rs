@@ -27,7 +27,7 @@ impl Shell {
     pub(super) async fn run(&self, text: &str) -> Run {
         let mut shell = Command::new("timeout");
         shell.args(["100", "bash", "-c", text]).current_dir(self.folder()).env_clear();
-        shell.env("PATH", binaries::path()).env("HOME", self.folder());
+        shell.env("PATH", binaries::search_path()).env("HOME", self.folder());
         shell.env("DSCTL_ENDPOINTS", &self.dev.lock).env("DSCTL_TIMEOUT", "30s");
         dsctl::run_command(shell).await
     }
@@ -152,7 +152,7 @@ async fn without_a_cluster_dsctl_prints_a_short_error_that_suggests_dsd_dev() {
         "-c",
         "PATH=$PATH:/usr/sbin:/sbin; ip link set lo up; dsctl cluster status",
     ]);
-    alone.env_clear().env("PATH", binaries::path());
+    alone.env_clear().env("PATH", binaries::search_path());
     let run = dsctl::run_command(alone).await;
     assert!(run.expect(69).stderr.contains("`dsd dev`") && run.stderr.len() < 160, "{run}");
 }

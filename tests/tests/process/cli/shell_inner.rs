@@ -15,7 +15,7 @@ use rustix::process::Signal;
 async fn run_script(cluster: &Cluster, text: &str) -> Run {
     let mut shell = Command::new("timeout");
     shell.args(["100", "bash", "-ec", text]).current_dir(cluster.folder()).env_clear();
-    shell.env("PATH", binaries::path()).env("DSCTL_ENDPOINTS", cluster.endpoints());
+    shell.env("PATH", binaries::search_path()).env("DSCTL_ENDPOINTS", cluster.endpoints());
     dsctl::run_command(shell).await
 }
 
@@ -53,8 +53,11 @@ async fn losing_the_outer_lock_stops_the_processes_of_a_nested_lock_run() {
     let inner = format!("{} lock run enclosed -- sh {worker}; true", binaries::dsctl().display());
     let mut run =
         Background::start(&cluster.endpoints(), &["lock", "run", "n", "--", "sh", "-c", &inner]);
-    let sleeps =
-        || process_tree::with("DSYNC_LOCK_NAME=enclosed").iter().any(|one| one.name == "sleep");
+    let sleeps = || {
+        process_tree::with_environment_entry("DSYNC_LOCK_NAME=enclosed")
+            .iter()
+            .any(|one| one.name == "sleep")
+    };
     cluster.wait_until("the worker to run", async || sleeps().then_some(())).await;
     force_release(&cluster, "n").await;
     assert_eq!(run.code().await, 80);

@@ -16,7 +16,7 @@ use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
 use futures::StreamExt as _;
 use rustix::process::Signal;
 
-use crate::raft::upgrade::name_as_the_first_version;
+use crate::raft::upgrade::assign_first_format_cluster_id;
 
 /// Maps the exit code of `dsctl` to that of the program that wraps it.
 type MapExitCode = fn(i32) -> i32;
@@ -99,7 +99,7 @@ struct Started(Child);
 
 impl Drop for Started {
     fn drop(&mut self) {
-        process_tree::signal(&process_tree::of(self.0.id()), Signal::KILL);
+        process_tree::signal(&process_tree::with_descendants(self.0.id()), Signal::KILL);
         drop(self.0.wait());
     }
 }
@@ -149,10 +149,10 @@ impl Case<'_> {
             let job = self
                 .marker_file()
                 .exists()
-                .then(|| process_tree::with(&variable))?
+                .then(|| process_tree::with_environment_entry(&variable))?
                 .into_iter()
                 .next()?;
-            let all = process_tree::of(started.0.id());
+            let all = process_tree::with_descendants(started.0.id());
             let parent_of = |child: &Process| all.iter().find(|one| one.pid == child.parent);
             let guardian = parent_of(&job).filter(|one| one.name == "dsync-guardian");
             let tool = parent_of(guardian.unwrap_or(&job))?.clone();
@@ -171,7 +171,9 @@ impl Case<'_> {
             End::Tool(signal) => process_tree::signal(tool, signal),
             End::Job(signal) => process_tree::signal(job, signal),
             End::Both(signal) => process_tree::signal(&both, signal),
-            End::All(signal) => process_tree::signal(&process_tree::of(started.0.id()), signal),
+            End::All(signal) => {
+                process_tree::signal(&process_tree::with_descendants(started.0.id()), signal);
+            }
             End::Pause => process_tree::signal(&both, Signal::STOP),
         }
         let what = format!("{} {:?}", self.place.0, self.end);
@@ -189,7 +191,11 @@ impl Case<'_> {
             assert_eq!(next.code, 0, "{what}: the lock is left behind\n{next}");
         }
         let variable = format!("DSYNC_LOCK_NAME={}", self.lock);
-        assert_eq!(process_tree::with(&variable), [], "{what}: it runs without the lock");
+        assert_eq!(
+            process_tree::with_environment_entry(&variable),
+            [],
+            "{what}: it runs without the lock"
+        );
     }
 }
 
@@ -220,7 +226,7 @@ async fn a_signalled_waiter_never_runs_its_command_and_does_not_block_others() {
 #[tokio::test]
 async fn the_same_before_an_upgrade_is_finished() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
-    name_as_the_first_version(cluster.node(0));
+    assign_first_format_cluster_id(cluster.node(0));
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     check_signalled_waiters(&cluster).await;

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::shell_doubts::Shell;
-use crate::security::cluster_tokens::closed;
+use crate::security::cluster_tokens::enable_cluster_secret;
 
 /// Runs a script, and checks that its stdout and stderr contain `text`.
 async fn assert_prints(shell: &Shell, script: &str, text: &str) {
@@ -117,7 +117,7 @@ async fn doctor_warns_of_a_running_node_that_has_crashed_repeatedly() {
 
 #[tokio::test]
 async fn doctor_ignores_clients_that_disconnect_during_the_tls_handshake() {
-    let cluster = machines::start(1, &closed()).await;
+    let cluster = machines::start(1, &enable_cluster_secret()).await;
     for _ in 0..25 {
         let mut client = TcpStream::connect(&cluster.nodes[0].listen).await.unwrap();
         let start_of_hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];

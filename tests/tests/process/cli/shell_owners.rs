@@ -12,10 +12,10 @@ use dsync_tests::process::{Background, Cluster, Run, binaries, dsctl, process_tr
 use rustix::process::Signal;
 
 /// Runs a bash script with `dsctl` on the PATH.
-pub(crate) async fn script(cluster: &Cluster, text: &str) -> Run {
+pub(crate) async fn run_bash_script(cluster: &Cluster, text: &str) -> Run {
     let mut shell = Command::new("timeout");
     shell.args(["100", "bash", "-ec", text]).current_dir(cluster.folder()).env_clear();
-    shell.env("PATH", binaries::path()).env("DSCTL_ENDPOINTS", cluster.endpoints());
+    shell.env("PATH", binaries::search_path()).env("DSCTL_ENDPOINTS", cluster.endpoints());
     dsctl::run_command(shell).await
 }
 
@@ -30,7 +30,9 @@ async fn a_release_without_a_token_does_not_affect_a_running_command() {
     let cluster = Cluster::start(1).await;
     let mut run =
         Background::start(&cluster.endpoints(), &["lock", "run", "late", "--", "sleep", "300"]);
-    let runs = async || (!process_tree::with("DSYNC_LOCK_NAME=late").is_empty()).then_some(());
+    let runs = async || {
+        (!process_tree::with_environment_entry("DSYNC_LOCK_NAME=late").is_empty()).then_some(())
+    };
     cluster.wait_until("the command to run", runs).await;
     let late = cluster.dsctl(&["lock", "release", "late"]).await;
     assert!(late.expect(77).stderr.contains("held by `dsctl lock run`"), "{late}");
@@ -57,7 +59,7 @@ async fn a_nested_lock_run_reenters_the_lock_of_the_outer_command() {
            echo outer $DSYNC_LOCK_TOKEN; {}; dsctl lock show x -o json > after'",
         inner.replace('\'', "'\\''")
     );
-    let run = script(&cluster, &text).await;
+    let run = run_bash_script(&cluster, &text).await;
     let words: Vec<&str> = run.expect(0).stdout.split_whitespace().collect();
     assert!(words.len() == 5 && words[1] == words[3], "the same token: {run}");
     // The inner command released only its own level of the lock.
@@ -73,7 +75,7 @@ async fn a_release_is_refused_while_only_running_commands_hold_the_lock() {
     let cluster = Cluster::start(1).await;
     let text = "dsctl lock run k -- dsctl lock run k -- \
                 sh -c 'dsctl lock release k --token $DSYNC_LOCK_TOKEN'";
-    let run = script(&cluster, text).await;
+    let run = run_bash_script(&cluster, text).await;
     assert!(run.expect(73).stderr.contains("k is held by 2 dsctl commands"), "{run}");
 }
 
@@ -85,7 +87,7 @@ async fn sibling_commands_exclude_each_other() {
     let add = "n=$(cat count); sleep 0.05; echo $((n + 1)) > count";
     fs::write(cluster.folder().join("add"), add).unwrap();
     let text = "dsctl lock run x -- xargs -P 6 -n 1 dsctl lock run y -- sh add < <(seq 12)";
-    script(&cluster, text).await.expect(0);
+    run_bash_script(&cluster, text).await.expect(0);
     assert_eq!(fs::read_to_string(cluster.folder().join("count")).unwrap().trim(), "12");
 }
 
@@ -97,7 +99,7 @@ async fn sibling_commands_reenter_the_outer_lock_concurrently() {
         .unwrap();
     let text = "dsctl lock run x -- bash -ec '
         dsctl lock run x -- sh meet a b & dsctl lock run x -- sh meet b a; wait $!'";
-    script(&cluster, text).await.expect(0);
+    run_bash_script(&cluster, text).await.expect(0);
 }
 
 #[tokio::test]
@@ -112,7 +114,7 @@ async fn a_deadlock_across_several_commands_has_one_victim() {
         )
     };
     let (a, b) = (one("a", "b"), one("b", "a"));
-    let (a, b) = tokio::join!(script(&cluster, &a), script(&cluster, &b));
+    let (a, b) = tokio::join!(run_bash_script(&cluster, &a), run_bash_script(&cluster, &b));
     let mut codes = [a.code, b.code];
     codes.sort_unstable();
     assert_eq!(codes, [0, 81], "{a}\n{b}");
@@ -125,7 +127,7 @@ async fn a_deadlock_across_several_commands_has_one_victim() {
         until dsctl lock list --waiting -o name | grep -q d; do :; done
         dsctl lock acquire c --id two --wait 60 || echo refused $?
         dsctl lock release d; wait $!";
-    let run = script(&cluster, text).await;
+    let run = run_bash_script(&cluster, text).await;
     assert!(run.expect(0).stdout.contains("refused 81"), "{run}");
 }
 
@@ -136,7 +138,7 @@ async fn the_same_id_reenters_a_lock_but_the_same_owner_name_does_not() {
         first=$(dsctl lock acquire y --id me -o token); again=$(dsctl lock acquire y --id me -o token)
         [ $first = $again ]; dsctl lock release y --token $first; dsctl lock show y -o name
         dsctl lock release y --token $first; dsctl lock show y || echo free $?";
-    let run = script(&cluster, text).await;
+    let run = run_bash_script(&cluster, text).await;
     let said = &run.expect(0).stdout;
     assert!(said.contains("\n75\n") && said.contains("\ny\n") && said.contains("free 66"), "{run}");
     assert!(run.stderr.contains("the same --id"), "{run}");
@@ -179,7 +181,7 @@ async fn a_command_of_another_user_that_cannot_be_signalled_is_reported() {
     run.env("DSCTL_ENDPOINTS", cluster.endpoints()).env("PATH", "/usr/bin:/bin");
     let ended = tokio::spawn(dsctl::run_command(run));
     let runs = async || {
-        let all = process_tree::with("DSYNC_LOCK_NAME=setuid");
+        let all = process_tree::with_environment_entry("DSYNC_LOCK_NAME=setuid");
         all.iter().any(|one| one.name == "sleep").then_some(())
     };
     cluster.wait_until("the command to run", runs).await;
@@ -201,6 +203,7 @@ async fn as_the_first_process_of_a_container_dsctl_reaps_zombies() {
     let job = "for n in 1 2 3 4 5; do (sh -c 'exit 0' &); done; sleep 0.3
         while grep -l '^State:.Z' /proc/[0-9]*/status 2> /dev/null; do sleep 0.1; done; echo clean";
     fs::write(cluster.folder().join("job"), job).unwrap();
-    let run = script(&cluster, "unshare -rpf --mount-proc dsctl lock run x -- sh job").await;
+    let run =
+        run_bash_script(&cluster, "unshare -rpf --mount-proc dsctl lock run x -- sh job").await;
     assert!(run.expect(0).stdout.ends_with("clean\n"), "{run}");
 }

@@ -25,7 +25,7 @@ struct Terminal<'a> {
 
 impl Drop for Terminal<'_> {
     fn drop(&mut self) {
-        process_tree::signal(&process_tree::of(self.script.id()), Signal::KILL);
+        process_tree::signal(&process_tree::with_descendants(self.script.id()), Signal::KILL);
         drop(self.script.wait());
     }
 }
@@ -35,7 +35,7 @@ impl<'a> Terminal<'a> {
         let screen = cluster.folder().join("screen");
         let mut script = Command::new("script");
         script.args(["-qefc", commands, "/dev/null"]).current_dir(cluster.folder()).env_clear();
-        script.env("PATH", binaries::path()).env("SHELL", "/bin/bash").env("TERM", "dumb");
+        script.env("PATH", binaries::search_path()).env("SHELL", "/bin/bash").env("TERM", "dumb");
         script.env("DSCTL_ENDPOINTS", cluster.endpoints()).stdin(Stdio::piped());
         script.stdout(File::create(&screen).unwrap()).stderr(Stdio::null());
         let mut script = script.spawn().unwrap();
@@ -128,7 +128,7 @@ async fn ctrl_c_ends_the_loop_of_a_script() {
         let running = async || {
             let shown = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
             let waits = shown["items"][0]["waiters"] == 1;
-            let runs = !process_tree::with("DSYNC_LOCK_NAME=looped").is_empty();
+            let runs = !process_tree::with_environment_entry("DSYNC_LOCK_NAME=looped").is_empty();
             (if lock_held { waits } else { runs }).then_some(())
         };
         cluster.wait_until("it to run or to wait", running).await;

@@ -67,7 +67,7 @@ async fn context_commands_and_usage_errors_print_json_on_request() {
     assert_eq!((&removed["kind"], &removed["name"]), (&"ContextRemoved".into(), &"here".into()));
     for wrong in [&["-qo", "json", "lock", "nonsense"][..], &["-qojson", "lock", "nonsense"]] {
         let said = run(wrong).await;
-        shape::error(&said.expect(64).json(), 64);
+        shape::assert_error_document(&said.expect(64).json(), 64);
     }
 }
 

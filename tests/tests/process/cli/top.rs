@@ -45,7 +45,7 @@ async fn top_once_reports_every_section_and_lists_a_hung_node() {
         ("/queues/items/0/ready", Is::Number),
         ("/cache/error", Is::Text),
     ];
-    shape::document(&top, "Top", &fields);
+    shape::assert_document(&top, "Top", &fields);
     assert_eq!((&top["nodes"], &top["nodes_up"]), (&4.into(), &3.into()), "{top:#}");
     assert_eq!(top["leaders"][0]["leader"], locks.nodes[leader].name.as_str());
     assert_eq!(top["locks"]["items"][0]["name"], "held");

@@ -65,7 +65,7 @@ async fn a_result_keeps_its_line_breaks_in_a_pipe_but_not_at_a_terminal() {
     let piped = cluster.dsctl(&["queue", "job", "wait", "q", "text"]).await.stdout;
     let mut terminal = Command::new("script");
     terminal.args(["-qec", "dsctl queue job wait q text", "/dev/null"]).env_clear();
-    terminal.env("PATH", binaries::path()).env("DSCTL_ENDPOINTS", cluster.endpoints());
+    terminal.env("PATH", binaries::search_path()).env("DSCTL_ENDPOINTS", cluster.endpoints());
     let shown = dsctl::run_command(terminal).await.stdout;
     for (output, start) in [(piped, "a\nforged"), (shown, "a\\nforged")] {
         assert!(output.contains(start) && !output.contains(['\u{9b}', '\u{202e}']), "{output:?}");

@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 
 use dsync_core::node::Role;
 use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
-use dsync_tests::source::{pages, procedures, root};
+use dsync_tests::source::{pages, read_procedure_pages, root};
 
 use super::readme::{command_name, inline_code_spans};
 
@@ -25,7 +25,7 @@ pub(super) struct Block {
 }
 
 /// Splits a document into its blocks of shell commands and the prose outside all code blocks.
-pub(super) fn blocks(text: &str) -> (Vec<Block>, String) {
+pub(super) fn split_blocks_and_prose(text: &str) -> (Vec<Block>, String) {
     let (mut blocks, mut prose): (Vec<Block>, Vec<&str>) = (Vec::new(), Vec::new());
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
@@ -64,7 +64,7 @@ impl Terminal {
             let others = firsts.iter().filter(|(other, _)| other != role);
             let others: Vec<&str> = others.map(|(_, address)| address.as_str()).collect();
             let with = format!("CLUSTER_ADDRESSES={}\nPEER_ADDRESSES=", others.join(","));
-            cluster.nodes.iter().for_each(|node| node.edit("PEER_ADDRESSES=", &with));
+            cluster.nodes.iter().for_each(|node| node.edit_env_file("PEER_ADDRESSES=", &with));
             cluster.spawn_all().await;
         }
         let terminal = Self { clusters };
@@ -85,7 +85,7 @@ impl Terminal {
             .args(["120", "sh", "-euc", commands])
             .current_dir(self.folder())
             .env_clear()
-            .env("PATH", binaries::path())
+            .env("PATH", binaries::search_path())
             .env("HOME", self.folder())
             .env("DSCTL_ENDPOINTS", endpoints.join(","))
             // The examples expect the reader to have set this variable.
@@ -107,14 +107,14 @@ impl Terminal {
 #[tokio::test]
 async fn every_documented_command_block_runs_successfully() {
     let terminal = Terminal::new().await;
-    let (first, _) = blocks(&fs::read_to_string(root().join("README.md")).unwrap());
+    let (first, _) = split_blocks_and_prose(&fs::read_to_string(root().join("README.md")).unwrap());
     let first = first.iter().find(|block| block.commands.starts_with("dsctl")).unwrap();
     terminal.run_ok(&first.commands);
     // The procedures run last, because they disrupt nodes for a while.
     for document in
-        [fs::read_to_string(root().join("docs/clients/dsctl.md")).unwrap(), procedures()]
+        [fs::read_to_string(root().join("docs/clients/dsctl.md")).unwrap(), read_procedure_pages()]
     {
-        let (blocks, _) = blocks(&document);
+        let (blocks, _) = split_blocks_and_prose(&document);
         assert!(!blocks.is_empty(), "{document} shows commands");
         for block in blocks.iter().filter(|block| !block.before.starts_with(PROCEDURE_MARKER)) {
             terminal.run_ok(&block.commands);

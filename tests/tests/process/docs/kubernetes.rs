@@ -102,7 +102,7 @@ impl Kubernetes {
         command.args(words[1..].iter().map(|word| self.adapt_to_pod(pod, address, word)));
         command
             .env_clear()
-            .env("PATH", binaries::path())
+            .env("PATH", binaries::search_path())
             .env("TMPDIR", self.folder.path())
             .stdin(Stdio::null());
         for variable in self.stateful_set_spec(pod)["template"]["spec"]["containers"][0]["env"]
@@ -239,7 +239,7 @@ async fn pods_find_each_other_get_new_addresses_and_are_scaled() {
     let test = "docs::kubernetes::pods_find_each_other_get_new_addresses_and_are_scaled";
     let Some(network) = Namespace::enter(test) else { return };
     network.own("10.97.0.0/24");
-    let mut cluster = Kubernetes::new(network.name_server(1));
+    let mut cluster = Kubernetes::new(network.start_name_server(1));
     cluster.apply().await;
     cluster.wait_until_healthy().await;
     for write in ["lock acquire kept --ttl 1h", "queue push q kept", "cache set k kept"] {

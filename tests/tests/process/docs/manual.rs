@@ -19,12 +19,12 @@ use dsync_core::node::Role;
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::{Node, send};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl};
-use dsync_tests::source::{procedures, root};
+use dsync_tests::source::{read_procedure_pages, root};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::documents::{Block, PROCEDURE_MARKER, blocks};
+use super::documents::{Block, PROCEDURE_MARKER, split_blocks_and_prose};
 
 pub(super) const WRITTEN: &str = "a file is written";
 pub(super) const FOUNDED: &str = "a cluster is founded";
@@ -45,7 +45,7 @@ const REDIS_RESTORED: &str = "Redis is restored";
 const REDIS_MOVED: &str = "Redis is moved";
 
 pub(super) fn procedure_pages() -> String {
-    procedures() + &fs::read_to_string(root().join("docs/operate/secrets.md")).unwrap()
+    read_procedure_pages() + &fs::read_to_string(root().join("docs/operate/secrets.md")).unwrap()
 }
 
 fn procedure_name(block: &Block) -> Option<String> {
@@ -53,15 +53,15 @@ fn procedure_name(block: &Block) -> Option<String> {
 }
 
 /// Returns the commands of the procedure called `name`.
-pub(crate) fn steps(name: &str) -> String {
-    let (blocks, _) = blocks(&procedure_pages());
+pub(crate) fn procedure_commands(name: &str) -> String {
+    let (blocks, _) = split_blocks_and_prose(&procedure_pages());
     let found = blocks.into_iter().find(|block| procedure_name(block).as_deref() == Some(name));
     found.unwrap_or_else(|| panic!("{name:?} is not on the page")).commands
 }
 
 #[test]
 fn every_documented_procedure_has_a_test() {
-    let (blocks, _) = blocks(&procedure_pages());
+    let (blocks, _) = split_blocks_and_prose(&procedure_pages());
     let names: Vec<String> = blocks.iter().filter_map(procedure_name).collect();
     let [saved, restored, upgraded] = IN_COMPOSE;
     assert_eq!(
@@ -76,10 +76,10 @@ fn every_documented_procedure_has_a_test() {
 }
 
 /// Runs `commands` in `folder` with `sh -eu`, and panics if one of them fails.
-pub(crate) fn shell(folder: &Path, endpoints: &str, commands: &str) {
+pub(crate) fn run_shell_commands(folder: &Path, endpoints: &str, commands: &str) {
     let mut shell = Command::new("timeout");
     shell.args(["120", "sh", "-euc", commands]).current_dir(folder).env_clear();
-    shell.env("PATH", binaries::path()).env("HOME", folder);
+    shell.env("PATH", binaries::search_path()).env("HOME", folder);
     if !endpoints.is_empty() {
         shell.env("DSCTL_ENDPOINTS", endpoints);
     }
@@ -93,7 +93,7 @@ const NODES: &str = "10.0.0.1:8001,10.0.0.2:8001,10.0.0.3:8001";
 
 /// Runs a procedure as if on the machine of node `at`, using a `dsctl` context if one exists.
 async fn run_procedure(cluster: &mut Cluster, at: usize, name: &str, changed: &[(&str, &str)]) {
-    let mut steps = steps(name);
+    let mut steps = procedure_commands(name);
     for (from, to) in changed {
         assert!(steps.contains(from), "{steps}");
         steps = steps.replace(from, to);
@@ -123,7 +123,7 @@ async fn run_procedure(cluster: &mut Cluster, at: usize, name: &str, changed: &[
                 let nodes = cluster.endpoints();
                 let step = step.replace("/var/lib/dsync/lock", &data).replace(NODES, &nodes);
                 let has_context = cluster.folder().join(".config").exists();
-                shell(cluster.folder(), if has_context { "" } else { &nodes }, &step);
+                run_shell_commands(cluster.folder(), if has_context { "" } else { &nodes }, &step);
             }
         }
     }
@@ -153,7 +153,7 @@ async fn a_lock_survives_replacing_a_dead_node_and_then_moving_every_node() {
         };
         cluster.wait_until("the new node to greet its peers", knows_its_peers).await;
         for other in cluster.nodes.iter().filter(|node| node.listen != new) {
-            other.edit(&old, &new);
+            other.edit_env_file(&old, &new);
         }
         assert_eq!(holder_token(&cluster).await, before, "after node {at}");
     }
@@ -168,7 +168,7 @@ async fn a_lock_survives_replacing_a_dead_node_and_then_moving_every_node() {
     cluster.node(2).kill();
     cluster.node(2).wipe();
     let name = cluster.node(2).name.clone();
-    cluster.node(2).edit(&format!("NODE_ID={name}\n"), "NODE_ID=node-lock-9\n");
+    cluster.node(2).edit_env_file(&format!("NODE_ID={name}\n"), "NODE_ID=node-lock-9\n");
     cluster.node(2).spawn();
     let told = "If it replaces a lost member, restart it with that member's NODE_ID";
     let says = async || cluster.nodes.get(2)?.logged().contains(told).then_some(());
@@ -205,7 +205,7 @@ async fn a_single_node_of_any_role_can_be_replaced_by_three_new_members() {
         let join = format!("JOIN={}", cluster.nodes[0].listen);
         cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
         cluster.node(0).spawn();
-        cluster.nodes[0].until_logged("dsctl cluster init").await;
+        cluster.nodes[0].wait_until_logged("dsctl cluster init").await;
         run_procedure(&mut cluster, 0, FOUNDED, &[]).await;
         write_sample(&cluster, role).await;
         cluster.spawn_all().await;
@@ -227,7 +227,7 @@ async fn a_single_node_of_any_role_can_be_replaced_by_three_new_members() {
             .wait_until("the data at the new nodes", async || find_sample(&cluster, role).await)
             .await;
         let rest = newcomers.replace(' ', ",");
-        Diagnosis::with(&rest, &["doctor", "cluster", "health", "--wait", "30s"])
+        Diagnosis::run_command(&rest, &["doctor", "cluster", "health", "--wait", "30s"])
             .await
             .expect_healthy();
     }
@@ -239,10 +239,10 @@ async fn check_majority_loss_recovery(role: Role) {
         Cluster::start_plan(Plan { role: Some(role), lines, ..Plan::default() }).await;
     write_sample(&cluster, role).await;
     let context = format!("dsctl context add local -e {} --use", cluster.endpoints());
-    shell(cluster.folder(), "", &context);
+    run_shell_commands(cluster.folder(), "", &context);
     if role == Role::Lock {
         // The first acquire binds the context to this cluster.
-        shell(cluster.folder(), "", "dsctl lock acquire other --ttl 1h");
+        run_shell_commands(cluster.folder(), "", "dsctl lock acquire other --ttl 1h");
     }
     cluster.wait_for_convergence().await;
     for at in [1, 2] {
@@ -280,14 +280,14 @@ async fn the_cache_is_restored_from_a_backup_after_losing_all_disks() {
     let lines = "STORE=raft\n".to_owned();
     let mut cluster = Cluster::start_plan(Plan { role, lines, ..Plan::default() }).await;
     write_sample(&cluster, Role::Cache).await;
-    shell(
+    run_shell_commands(
         cluster.folder(),
         "",
         &format!("dsctl context add local -e {} --use", cluster.endpoints()),
     );
     let page = procedure_pages();
     let save = page.lines().find(|line| line.contains("save") && line.contains("--role cache"));
-    shell(cluster.folder(), &cluster.endpoints(), save.unwrap());
+    run_shell_commands(cluster.folder(), &cluster.endpoints(), save.unwrap());
     cluster.kill_all();
     cluster.nodes.iter_mut().for_each(Node::wipe);
     cluster.spawn_all().await;
@@ -306,14 +306,14 @@ async fn the_cache_is_restored_from_a_backup_after_losing_all_disks() {
     };
     let before = version().await;
     assert!(before > 1 << 50, "above all that the lost cluster gave: {before}");
-    shell(cluster.folder(), &cluster.endpoints(), &steps(RAISED));
+    run_shell_commands(cluster.folder(), &cluster.endpoints(), &procedure_commands(RAISED));
     assert!(version().await > before + 1);
 }
 
 /// Runs a Redis procedure in the folder that holds the backup.
 async fn run_redis_procedure(redis: &mut Redis, backup: &Path, name: &str) {
     let script = root().join("docker/redis-data").display().to_string();
-    let steps = steps(name)
+    let steps = procedure_commands(name)
         .replace("docker/redis-data", &script)
         .replace("--user dsync", &format!("--user dsync -p {}", redis.port()))
         .replace("/var/lib/redis", &redis.folder().display().to_string());
@@ -321,7 +321,7 @@ async fn run_redis_procedure(redis: &mut Redis, backup: &Path, name: &str) {
         match step {
             "systemctl stop redis-server" => redis.kill9(),
             "systemctl start redis-server" => redis.restart().await,
-            _ => shell(backup, "", step),
+            _ => run_shell_commands(backup, "", step),
         }
     }
 }
@@ -394,13 +394,13 @@ async fn redis_can_be_moved_to_a_new_server_without_losing_jobs() {
     let mut queue = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
     queue.spawn_all().await;
     write_sample(&queue, Role::Queue).await;
-    let commands = steps(REDIS_MOVED)
+    let commands = procedure_commands(REDIS_MOVED)
         .replace("docker/redis-data", &root().join("docker/redis-data").display().to_string())
         .replace("old-redis:6379", &format!("localhost:{}", old.port()))
         .replace("new-redis:6379", &format!("localhost:{}", new.port()));
-    shell(queue.folder(), "", &commands);
+    run_shell_commands(queue.folder(), "", &commands);
     queue.node(0).kill();
-    queue.node(0).edit(&from, &to);
+    queue.node(0).edit_env_file(&from, &to);
     queue.spawn_all().await;
     queue.wait_until("the job", async || find_sample(&queue, Role::Queue).await).await;
 }
@@ -422,7 +422,7 @@ async fn a_node_keeps_logging_after_log_rotation_and_sighup() {
     let first = act("100").await;
     let line = "admin action: lock raise-token 100";
     assert!(first.contains(line) && first.contains("node{id=node-lock-1}"), "{first:?}");
-    shell(
+    run_shell_commands(
         cluster.folder(),
         "",
         "cp node-lock-1.log node-lock-1.log.1; truncate -s 0 node-lock-1.log",
@@ -465,7 +465,7 @@ async fn a_node_keeps_serving_after_its_terminal_is_closed() {
     );
     let mut script = Command::new("script");
     script.args(["-qfc", &inner, "/dev/null"]).current_dir(cluster.folder()).env_clear();
-    script.env("PATH", binaries::path()).env("SHELL", "/bin/sh");
+    script.env("PATH", binaries::search_path()).env("SHELL", "/bin/sh");
     let script = script.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let pid = async || fs::read_to_string(cluster.folder().join("pid")).ok()?.trim().parse().ok();
     let pid: u32 = cluster.wait_until("the process", pid).await;

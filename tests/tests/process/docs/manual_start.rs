@@ -8,17 +8,19 @@ use dsync_tests::process::namespace::Namespace;
 use dsync_tests::process::node::Node;
 use tempfile::TempDir;
 
-use super::documents::blocks;
-use super::manual::{FOUNDED, TOKEN, WRITTEN, procedure_pages, shell, steps};
+use super::documents::split_blocks_and_prose;
+use super::manual::{
+    FOUNDED, TOKEN, WRITTEN, procedure_commands, procedure_pages, run_shell_commands,
+};
 
 #[tokio::test]
 async fn nine_nodes_start_from_the_documented_env_file() {
     let name = "docs::manual_start::nine_nodes_start_from_the_documented_env_file";
     let Some(_network) = Namespace::enter(name) else { return };
     let folder = TempDir::new().unwrap();
-    let (blocks, _) = blocks(&procedure_pages());
+    let (blocks, _) = split_blocks_and_prose(&procedure_pages());
     let here = folder.path();
-    shell(here, "", &steps(WRITTEN));
+    run_shell_commands(here, "", &procedure_commands(WRITTEN));
     let first = fs::read_to_string(here.join("lock1.env")).unwrap();
 
     let mut nodes = Vec::new();
@@ -40,11 +42,15 @@ async fn nine_nodes_start_from_the_documented_env_file() {
         }
     }
     for node in &nodes {
-        node.until_logged("dsctl cluster init").await;
+        node.wait_until_logged("dsctl cluster init").await;
     }
-    shell(here, "", &steps(FOUNDED));
+    run_shell_commands(here, "", &procedure_commands(FOUNDED));
     let check = blocks.iter().skip_while(|block| !block.before.contains(FOUNDED)).nth(1);
-    shell(here, "", &check.unwrap().commands);
-    shell(here, "127.0.0.2:8001", "CLUSTER_SECRET_FILE=cluster.secret dsctl queue stats");
-    shell(here, "", &steps(TOKEN));
+    run_shell_commands(here, "", &check.unwrap().commands);
+    run_shell_commands(
+        here,
+        "127.0.0.2:8001",
+        "CLUSTER_SECRET_FILE=cluster.secret dsctl queue stats",
+    );
+    run_shell_commands(here, "", &procedure_commands(TOKEN));
 }

@@ -12,7 +12,7 @@ use dsync_tests::process::{Background, Cluster, Plan, Run, binaries, dsctl};
 use dsync_tests::source::root;
 use rustix::process::Signal;
 
-use super::documents::blocks;
+use super::documents::split_blocks_and_prose;
 
 /// Starts a cluster with stubs of the scripts that the recipes call. Returns the cluster and the
 /// recipe that contains `about`.
@@ -20,7 +20,7 @@ async fn set_up_recipe(about: &str) -> (Cluster, String) {
     let page = fs::read_to_string(root().join("docs/use/locks.md")).unwrap();
     let (_, section) = page.split_once("\n## Recipes for scripts\n").unwrap();
     let (section, _) = section.split_once("\n## ").unwrap();
-    let (found, _) = blocks(section);
+    let (found, _) = split_blocks_and_prose(section);
     assert_eq!(found.len(), 4, "each recipe has its test here");
     let recipe = found.into_iter().find(|block| block.commands.contains(about)).unwrap();
     let cluster = Cluster::start(1).await;
@@ -35,7 +35,7 @@ async fn set_up_recipe(about: &str) -> (Cluster, String) {
 async fn run_shell(cluster: &Cluster, commands: &str) -> Run {
     let mut shell = Command::new("timeout");
     shell.args(["100", "sh", "-c", commands]).current_dir(cluster.folder()).env_clear();
-    shell.env("PATH", binaries::path()).env("HOME", cluster.folder());
+    shell.env("PATH", binaries::search_path()).env("HOME", cluster.folder());
     shell.env("DSCTL_ENDPOINTS", cluster.endpoints());
     dsctl::run_command(shell).await
 }

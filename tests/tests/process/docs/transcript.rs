@@ -130,7 +130,7 @@ impl Terminal {
             .args(["-c", command])
             .current_dir(self.folder.path())
             .env_clear()
-            .env("PATH", binaries::path())
+            .env("PATH", binaries::search_path())
             .env("HOME", self.folder.path())
             .env("DSCTL_ENDPOINTS", endpoints.join(","))
             .stdin(Stdio::null());

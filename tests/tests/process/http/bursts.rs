@@ -36,10 +36,10 @@ async fn acquire_in_burst(names: &str, size: usize, connect: impl AsyncFn() -> W
     let mut all = join_all((0..size).map(|_| connect())).await;
     for (number, web) in all.iter_mut().enumerate() {
         let line = format!("POST /v1/lock/acquire/{names}/{number}");
-        web.ask(&line, &[("Authorization", &token)], b"").await;
+        web.send_request(&line, &[("Authorization", &token)], b"").await;
     }
     for web in &mut all {
-        let grant = web.answer().await.unwrap().expect(200);
+        let grant = web.read_response().await.unwrap().expect(200);
         assert!(grant["owner"].as_str().unwrap().ends_with(CLIENT), "{grant}");
     }
 }
@@ -96,7 +96,7 @@ async fn low_descriptor_limit_still_admits_a_burst_below_the_client_limit() {
     // The node accepts in order, so it has accepted all others when it answers the last.
     all.push(Web::open(address).await);
     for web in all.iter_mut().rev() {
-        web.ask("GET /v1/lock/list", &[], b"").await;
-        web.answer().await.unwrap().expect(200);
+        web.send_request("GET /v1/lock/list", &[], b"").await;
+        web.read_response().await.unwrap().expect(200);
     }
 }

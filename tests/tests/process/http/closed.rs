@@ -85,7 +85,7 @@ async fn go_and_node_clients_verify_the_node_certificate() {
     let cluster = machines::start(1, &closed_plan("").lines).await;
     let authority = cluster.dsctl(&["ca"]).await.expect(0).stdout.clone();
     let token = secret().token(Right::Writer);
-    for mut demo in super::quick::demos(&cluster.nodes[0].listen) {
+    for mut demo in super::quick::client_demo_commands(&cluster.nodes[0].listen) {
         let mut run = |token: &str, authority: &str| {
             let output = demo.env("DSYNC_TOKEN", token).env("CA_PEM", authority).output().unwrap();
             let said = [output.stdout, output.stderr].concat();

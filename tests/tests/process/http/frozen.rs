@@ -26,13 +26,13 @@ async fn writes_abandoned_while_the_node_was_suspended_are_not_executed() {
         let mut gone = Vec::new();
         for _ in 0..5 {
             let mut web = Web::open(&node.listen).await;
-            web.ask(push, &[], &vec![b'o'; size]).await;
+            web.send_request(push, &[], &vec![b'o'; size]).await;
             web.half_close().await;
             gone.push(web);
         }
         node.signal(Signal::CONT);
         for web in &mut gone {
-            assert_eq!(web.answer().await.unwrap().expect(400)["code"], "connection_closed");
+            assert_eq!(web.read_response().await.unwrap().expect(400)["code"], "connection_closed");
         }
     }
     // This push is ordered after all the abandoned ones.

@@ -80,18 +80,18 @@ async fn http_1_0_expect_continue_chunking_and_pipelining_are_supported() {
     let mut careful = Web::open(address).await;
     let head = "PUT /v1/cache/key/a HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nExpect: 100-continue\r\n\r\n";
     careful.send(head.as_bytes()).await;
-    careful.until("HTTP/1.1 100 Continue\r\n\r\n").await;
+    careful.read_until("HTTP/1.1 100 Continue\r\n\r\n").await;
     careful.send(b"ada").await;
-    careful.answer().await.unwrap().expect(200);
+    careful.read_response().await.unwrap().expect(200);
     // Send a chunked body on the same connection.
     let head = "PUT /v1/cache/key/b HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     careful.send(head.as_bytes()).await;
     careful.send(b"3\r\nbob\r\n4\r\nand \r\n0\r\n\r\n").await;
-    careful.answer().await.unwrap().expect(200);
+    careful.read_response().await.unwrap().expect(200);
     // Two pipelined requests are answered in order.
     careful.send(b"GET /v1/cache/key/a HTTP/1.1\r\nHost: a\r\n\r\nGET /v1/cache/key/b HTTP/1.1\r\nHost: a\r\n\r\n").await;
-    assert_eq!(careful.answer().await.unwrap().text(), "ada");
-    assert_eq!(careful.answer().await.unwrap().text(), "boband ");
+    assert_eq!(careful.read_response().await.unwrap().text(), "ada");
+    assert_eq!(careful.read_response().await.unwrap().text(), "boband ");
 }
 
 #[tokio::test]
@@ -122,8 +122,8 @@ async fn too_much_header_or_body_data_and_too_many_clients_are_refused() {
     let mut all = Vec::new();
     let refused = loop {
         let mut one = Web::open(address).await;
-        one.ask("GET /v1/openapi.json", &[], b"").await;
-        match one.answer().await.unwrap() {
+        one.send_request("GET /v1/openapi.json", &[], b"").await;
+        match one.read_response().await.unwrap() {
             answer if answer.status == 200 => all.push(one),
             answer => break answer,
         }
@@ -165,9 +165,9 @@ async fn a_client_that_half_closes_is_told_that_its_request_was_abandoned() {
     ask(address, "POST /v1/lock/acquire/a?ttl=10m", b"").await.expect(200);
     for body in ["", r#"{"ttl": "1m"}"#] {
         let mut web = Web::open(address).await;
-        web.ask("POST /v1/lock/acquire/a?wait=20s", &[], body.as_bytes()).await;
+        web.send_request("POST /v1/lock/acquire/a?wait=20s", &[], body.as_bytes()).await;
         web.half_close().await;
-        assert_eq!(web.answer().await.unwrap().expect(400)["code"], "connection_closed");
+        assert_eq!(web.read_response().await.unwrap().expect(400)["code"], "connection_closed");
         assert_eq!(web.end().await, "");
     }
 }
@@ -211,22 +211,22 @@ async fn slow_and_idle_connections_are_closed() {
     let half_a_head = send_raw(address, b"GET /livez HTTP/1.1\r\nHost");
     let silent = async {
         let mut web = Web::open(address).await;
-        web.ask("GET /livez", &[], b"").await;
-        web.answer().await.unwrap();
+        web.send_request("GET /livez", &[], b"").await;
+        web.read_response().await.unwrap();
         web.end().await
     };
     // This request waits for longer than the handshake and write timeouts.
     let patient = async {
         ask(address, "POST /v1/lock/acquire/held?ttl=1m", b"").await.expect(200);
         let mut web = Web::open(address).await;
-        web.ask("POST /v1/lock/acquire/held?wait=1s", &[], b"").await;
-        web.answer().await.unwrap().expect(423);
+        web.send_request("POST /v1/lock/acquire/held?wait=1s", &[], b"").await;
+        web.read_response().await.unwrap().expect(423);
         web.end().await
     };
     let second_half = async {
         let mut web = Web::open(address).await;
-        web.ask("GET /livez", &[], b"").await;
-        web.answer().await.unwrap();
+        web.send_request("GET /livez", &[], b"").await;
+        web.read_response().await.unwrap();
         web.send(b"GET /livez HTTP/1.1\r\nHost").await;
         web.end().await
     };

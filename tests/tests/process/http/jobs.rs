@@ -47,7 +47,7 @@ impl Queues {
     }
 }
 
-fn column(list: &Value, field: &str) -> Value {
+fn field_of_each_item(list: &Value, field: &str) -> Value {
     list["items"].as_array().unwrap().iter().map(|item| item[field].clone()).collect()
 }
 
@@ -103,10 +103,10 @@ async fn force_release_takes_a_job_from_its_consumer(q: &Queues) {
     for id in ["a", "b"] {
         q.ok(&format!("push q x --id {id}")).await;
     }
-    let receipts = column(&q.ok("pop q -n 2 --lease 24h").await, "receipt");
-    assert_eq!(column(&q.ok("peek q --state leased").await, "receipt"), receipts);
+    let receipts = field_of_each_item(&q.ok("pop q -n 2 --lease 24h").await, "receipt");
+    assert_eq!(field_of_each_item(&q.ok("peek q --state leased").await, "receipt"), receipts);
     let second = q.http("GET peek/q?state=leased&skip=1", "", 200).await;
-    assert_eq!(column(&second, "id"), json!(["b"]));
+    assert_eq!(field_of_each_item(&second, "id"), json!(["b"]));
     let receipt = receipts[0].as_str().unwrap();
     q.ok(&format!("progress q {receipt} half")).await;
     let job = q.ok("job show q a").await;
@@ -129,7 +129,7 @@ async fn a_duplicate_job_id_is_handled_according_to_if_exists(q: &Queues) {
     let receipt = q.pop("q").await;
     assert_eq!(q.ok("push q three --id a --if-exists again").await["status"], "follows");
     q.ok(&format!("ack q {receipt}")).await;
-    assert_eq!(column(&q.ok("pop q --ack").await, "payload"), json!(["three"]));
+    assert_eq!(field_of_each_item(&q.ok("pop q --ack").await, "payload"), json!(["three"]));
     assert_eq!(q.ok("push q four --id a").await["status"], "duplicate");
     q.ok("delete q --confirm q").await;
     assert_eq!(q.ok("push q five --id a").await["status"], "created");
@@ -137,7 +137,7 @@ async fn a_duplicate_job_id_is_handled_according_to_if_exists(q: &Queues) {
 
 async fn queue_defaults_apply_to_omitted_options(q: &Queues) {
     assert_eq!(q.ok("create q --lease 7m --max-attempts 9").await["created"], true);
-    assert_eq!(column(&q.ok("list").await, "queue"), json!(["q"]));
+    assert_eq!(field_of_each_item(&q.ok("list").await, "queue"), json!(["q"]));
     // Neither a queue default nor the headers that the queue adds make a retry count as a new
     // request.
     let push = format!("push q {} --group g --time-limit 1h --request-id 7", "x".repeat(5_000));
@@ -190,7 +190,7 @@ async fn jsonl_files_and_http_batches_are_parsed_alike(q: &Queues) {
     }
     // The generated ids must end differently, because the jitter is derived from the end of an id.
     q.push_file("equal --request-id 1", "{\"payload\":1}\n".repeat(2).as_bytes()).await.expect(0);
-    let ids = column(&q.ok("peek equal").await, "id");
+    let ids = field_of_each_item(&q.ok("peek equal").await, "id");
     assert_ne!(ids[0].as_str().unwrap()[28..], ids[1].as_str().unwrap()[28..]);
     let bad = format!(r#"{{"jobs":[{job},{{"payload":1,"priority":1.5}}]}}"#);
     let refused = q.http("POST push-batch/batch", &bad, 400).await;

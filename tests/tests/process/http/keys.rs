@@ -90,7 +90,8 @@ async fn check_pop_ends_on_disconnect(cluster: &Cluster, nodes: &[String]) {
     let mut gone = Vec::new();
     for node in nodes {
         let mut web = Web::open(node).await;
-        web.ask(&format!("POST /v1/{pop}&wait=20s"), &[("Idempotency-Key", node)], b"").await;
+        web.send_request(&format!("POST /v1/{pop}&wait=20s"), &[("Idempotency-Key", node)], b"")
+            .await;
         gone.push(web);
     }
     until_waiting(3).await;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::closed::{closed_plan, secret};
-use super::verbs::route;
+use super::verbs::find_openapi_route;
 
 /// A marker that appears in every name, owner, note, payload and setting outside the prefix.
 const MARK: &str = "PAYROLL";
@@ -44,12 +44,12 @@ impl Caller {
         let (line, body) = request.split_once(" < ").unwrap_or((request, ""));
         let mut web = Web::open_tls(&self.node).await;
         let token = format!("Bearer {}", self.token);
-        web.ask(line, &[("Authorization", &token)], body.as_bytes()).await;
+        web.send_request(line, &[("Authorization", &token)], body.as_bytes()).await;
         web
     }
 
     async fn ask(&self, request: &str) -> Answer {
-        self.send(request).await.answer().await.unwrap()
+        self.send(request).await.read_response().await.unwrap()
     }
 
     async fn ok(&self, request: &str) -> Value {
@@ -98,7 +98,13 @@ async fn create_neighbor_data(admin: &Caller) -> BTreeMap<&'static str, String> 
     let waiter = admin.clone();
     let poll = format!("POST /v1/lock/ticket/{ticket}?wait=20s");
     tokio::spawn(async move {
-        while waiter.send(&poll).await.answer().await.is_some_and(|answer| answer.status == 202) {}
+        while waiter
+            .send(&poll)
+            .await
+            .read_response()
+            .await
+            .is_some_and(|answer| answer.status == 202)
+        {}
     });
     // A forced release puts a warning with the marker in the node's log.
     let taken = text_field(&acquire("/PAYROLL/taken?owner=PAYROLL").await, "token");
@@ -177,7 +183,7 @@ async fn call_every_route(limited: &Caller, mut values: BTreeMap<&str, String>) 
     let lines = include_str!("limited.txt").lines();
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (status, request) = line.split_once(' ').unwrap();
-        called.insert(route(&contract, request.split(" < ").next().unwrap()));
+        called.insert(find_openapi_route(&contract, request.split(" < ").next().unwrap()));
         let fill =
             |text: String, (name, value): (_, &String)| text.replace(&format!("${name}"), value);
         let answer = limited.ask(&values.iter().fold(request.to_owned(), fill)).await;
@@ -224,7 +230,7 @@ async fn no_route_changes_or_reveals_anything_outside_the_prefix() {
     let admin =
         Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
     let mut events = limited.send("GET /v1/lock/events").await;
-    events.until("events of locks").await;
+    events.read_until("events of locks").await;
     let values = create_neighbor_data(&admin).await;
     let _waiter = cause_deadlock(&admin).await;
     for route in ["lock/show/web/a", "node/info", "node/config?node=node-cache-1"] {
@@ -247,7 +253,7 @@ async fn no_route_changes_or_reveals_anything_outside_the_prefix() {
     }
 
     admin.ok("POST /v1/lock/acquire/www/last").await;
-    let heard = events.until("www/last").await;
+    let heard = events.read_until("www/last").await;
     assert!(heard.contains("event: deadlock") && !heard.contains(MARK), "{heard}");
     let keys = fetch_pages(&limited, "cache/keys", "key").await;
     assert_eq!(keys, json!([["web/k", "web/l"], ["www/k"]]));

@@ -73,7 +73,7 @@ async fn a_retry_at_another_node_keeps_its_position_in_the_wait_queue() {
     let first = acquire_token(&lives, "a", "ttl=5m").await;
     let mut cut = Web::open(&dies).await;
     let line = "POST /v1/lock/acquire/a?ttl=10m&wait=1h&owner=me";
-    cut.ask(line, &[("Idempotency-Key", "k")], b"").await;
+    cut.send_request(line, &[("Idempotency-Key", "k")], b"").await;
     wait_for_waiters(&lives, "a", 1).await;
     cluster.nodes[(at + 1) % 3].kill();
     post(&lives, "acquire/a?wait=1h&poll=0&owner=later").await.expect(202);
@@ -87,7 +87,8 @@ async fn a_retry_at_another_node_keeps_its_position_in_the_wait_queue() {
     assert_eq!((&held["owner"], &held["ttl_ms"]), (&json!("me"), &json!(600_000)), "{held}");
 }
 
-/// Otherwise the renewal would apply to another level of the lock, and so would the release.
+/// A renewal must apply to the re-entry level of the confirmed ticket, not to another level of the
+/// lock. The same holds for the release.
 #[tokio::test]
 async fn renewing_a_reentered_lock_extends_the_level_of_the_confirmed_ticket() {
     let dev = Dev::start();
@@ -124,8 +125,8 @@ async fn a_ticket_issued_without_the_poll_parameter_has_a_longer_poll_deadline()
     let dev = Dev::start();
     acquire_token(&dev.lock, "a", "ttl=1h").await;
     let mut web = Web::open(&dev.lock).await;
-    web.ask("POST /v1/lock/acquire/a?ttl=1h&wait=1h", &[], b"").await;
-    let ticket = web.answer().await.unwrap().expect(202);
+    web.send_request("POST /v1/lock/acquire/a?ttl=1h&wait=1h", &[], b"").await;
+    let ticket = web.read_response().await.unwrap().expect(202);
     assert!((15_000..=30_000).contains(&ticket["poll_within_ms"].as_u64().unwrap()), "{ticket}");
 }
 
@@ -213,7 +214,7 @@ async fn requests_with_one_id_are_one_owner() {
 async fn a_proxied_request_with_an_idempotency_key_but_no_owner_logs_a_warning() {
     let dev = Dev::start();
     let headers = [("Idempotency-Key", "nightly"), ("X-Forwarded-For", "192.0.2.7")];
-    let is_warned = || dev.logged().contains("an Idempotency-Key and no owner");
+    let is_warned = || dev.log_contents().contains("an Idempotency-Key and no owner");
     ask_with(&dev.lock, "POST /v1/lock/acquire/a?owner=host7", &headers, b"").await.expect(200);
     assert!(!is_warned());
     ask_with(&dev.lock, "POST /v1/lock/acquire/b", &headers, b"").await.expect(200);
@@ -225,11 +226,12 @@ async fn a_replayed_refusal_says_that_the_lock_was_busy_at_the_first_attempt() {
     let dev = Dev::start();
     let node = &dev.lock;
     let token = acquire_token(node, "a", "ttl=1h").await;
-    // After this many refusals, further ones are stored without their holders.
+    // After this many refused acquires, the node stores further refusals without the lock's
+    // holders.
     let mut web = Web::open(node).await;
     for _ in 0..1_001 {
-        web.ask("POST /v1/lock/acquire/a", &[], b"").await;
-        assert_eq!(web.answer().await.unwrap().status, 423);
+        web.send_request("POST /v1/lock/acquire/a", &[], b"").await;
+        assert_eq!(web.read_response().await.unwrap().status, 423);
     }
     post_with_key(node, "acquire", "acquire/a").await.expect(423);
     post(node, &format!("release/a?token={token}")).await.expect(200);

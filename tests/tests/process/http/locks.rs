@@ -159,7 +159,7 @@ async fn a_client_that_disconnects_leaves_the_wait_queue() {
     let dev = Dev::start();
     let held = acquire_token(&dev.lock, "a", "ttl=5m").await;
     let mut gone = Web::open(&dev.lock).await;
-    gone.ask("POST /v1/lock/acquire/a?wait=20s&ttl=10m&owner=gone", &[], b"").await;
+    gone.send_request("POST /v1/lock/acquire/a?wait=20s&ttl=10m&owner=gone", &[], b"").await;
     wait_until("the request to wait", async || {
         (waiters(&dev.lock, "a").await.len() == 1).then_some(())
     })
@@ -231,8 +231,8 @@ async fn retried_renewals_and_expired_waits_report_the_current_state() {
         assert_eq!(ask(&dev.lock, line, b"").await.expect(423)["code"], "timeout");
     }
     let mut web = Web::open(&dev.lock).await;
-    web.ask("GET /v1/lock/events?from=99999999.0", &[], b"").await;
-    web.until("event: gap").await;
+    web.send_request("GET /v1/lock/events?from=99999999.0", &[], b"").await;
+    web.read_until("event: gap").await;
 }
 
 #[tokio::test]
@@ -240,26 +240,26 @@ async fn an_event_stream_resumes_from_last_event_id() {
     let dev = Dev::start();
     let token = acquire_token(&dev.lock, "warm-up", "").await;
     let mut web = Web::open(&dev.lock).await;
-    web.ask("GET /v1/lock/events?prefix=a", &[], b"").await;
-    let head = web.until("events of locks\n\n").await;
+    web.send_request("GET /v1/lock/events?prefix=a", &[], b"").await;
+    let head = web.read_until("events of locks\n\n").await;
     assert!(head.contains("200 OK") && head.contains("text/event-stream"), "{head}");
-    let begin = web.until("\n\n").await;
+    let begin = web.read_until("\n\n").await;
     let begin = begin.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
     ask(&dev.lock, &format!("POST /v1/lock/release/warm-up?token={token}"), b"").await.expect(200);
     let token = acquire_token(&dev.lock, "a", "owner=alice").await;
-    let event = web.until("}\n\n").await;
+    let event = web.read_until("}\n\n").await;
     assert!(event.contains("event: granted\n") && event.contains("\"owner\":\"alice\""), "{event}");
     let id = event.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
     drop(web);
     // A stream that was closed before its first event resumes from its starting position.
     let mut web = Web::open(&dev.lock).await;
-    web.ask("GET /v1/lock/events?prefix=a", &[("Last-Event-ID", &begin)], b"").await;
-    assert!(web.until("}\n\n").await.contains("event: granted\n"));
+    web.send_request("GET /v1/lock/events?prefix=a", &[("Last-Event-ID", &begin)], b"").await;
+    assert!(web.read_until("}\n\n").await.contains("event: granted\n"));
     drop(web);
     ask(&dev.lock, &format!("POST /v1/lock/release/a?token={token}"), b"").await.expect(200);
     let mut web = Web::open(&dev.queue).await;
-    web.ask("GET /v1/lock/events?prefix=a", &[("Last-Event-ID", &id)], b"").await;
-    let event = web.until("}\n\n").await;
+    web.send_request("GET /v1/lock/events?prefix=a", &[("Last-Event-ID", &id)], b"").await;
+    let event = web.read_until("}\n\n").await;
     assert!(event.contains("event: released\n") && !event.contains("granted"), "{event}");
 }
 

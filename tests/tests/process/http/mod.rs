@@ -27,4 +27,4 @@ mod stores;
 mod traces;
 mod verbs;
 
-pub(crate) use self::verbs::route;
+pub(crate) use self::verbs::find_openapi_route;

@@ -10,7 +10,7 @@ use super::closed::{closed_plan, secret};
 
 async fn probe(mut web: Web, line: &str, headers: &str) -> Answer {
     web.send(format!("{line} HTTP/1.0\r\n{headers}\r\n").as_bytes()).await;
-    web.answer().await.unwrap()
+    web.read_response().await.unwrap()
 }
 
 #[tokio::test]
@@ -54,21 +54,21 @@ async fn a_node_at_its_client_limit_answers_only_probes_on_new_connections() {
     for _ in 0..3 {
         let client = wait_until("a free slot", async || {
             let mut web = Web::open(address).await;
-            web.ask(list, &[], b"").await;
-            (web.answer().await?.status == 200).then_some(web)
+            web.send_request(list, &[], b"").await;
+            (web.read_response().await?.status == 200).then_some(web)
         });
         clients.push(client.await);
     }
     for line in ["GET /livez", "GET /readyz", "OPTIONS /"] {
         let mut web = Web::open(address).await;
-        web.ask(line, &[], b"").await;
-        let answer = web.answer().await.unwrap();
+        web.send_request(line, &[], b"").await;
+        let answer = web.read_response().await.unwrap();
         assert_eq!((answer.status, answer.header("connection")), (200, "close"), "{line}");
         assert_eq!(web.end().await, "");
     }
     probe(Web::open(address).await, list, "").await.expect(503);
     for client in &mut clients {
-        client.ask(list, &[], b"").await;
-        client.answer().await.unwrap().expect(200);
+        client.send_request(list, &[], b"").await;
+        client.read_response().await.unwrap().expect(200);
     }
 }

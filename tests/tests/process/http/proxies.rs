@@ -77,8 +77,8 @@ pub(super) async fn start_proxy_for_closed_cluster(
     for node in &cluster.nodes {
         wait_until("a node to be ready", async || {
             let mut web = Web::open_tls(&node.listen).await;
-            web.ask("GET /readyz", &[], b"").await;
-            (web.answer().await?.status == 200).then_some(())
+            web.send_request("GET /readyz", &[], b"").await;
+            (web.read_response().await?.status == 200).then_some(())
         })
         .await;
     }
@@ -117,8 +117,8 @@ async fn names_bodies_and_events_pass_through_a_proxy_unchanged() {
         let proxy = start_proxy(BalancerPlan::of(kind), &nodes).await;
         let address = &proxy.address;
         let mut events = Web::open(address).await;
-        events.ask("GET /v1/lock/events", &[], b"").await;
-        events.until("events of locks").await;
+        events.send_request("GET /v1/lock/events", &[], b"").await;
+        events.read_until("events of locks").await;
         // nginx handles each of these request forms in a different `location` block.
         let key = format!("{kind:?}");
         let ways = [("", None), ("", Some(("Idempotency-Key", &*key))), ("&field=name", None)];
@@ -128,14 +128,14 @@ async fn names_bodies_and_events_pass_through_a_proxy_unchanged() {
             let grant = ask_with(address, &line, header.as_slice(), br#"{"ttl": "7m"}"#).await;
             let name = format!("{key}{number}//u/../a %?");
             assert!(grant.status == 200 && grant.text().contains(&name), "{}", grant.text());
-            events.until(&name).await;
+            events.read_until(&name).await;
         }
         let value = vec![b'x'; 200_000];
         ask(address, "PUT /v1/cache/key/long", &value).await.expect(200);
         assert_eq!(ask(address, "GET /v1/cache/key/long", b"").await.body, value);
         let mut page = Web::open(address).await;
         page.send(b"GET /v1/lock/list HTTP/1.1\r\nHost: evil.example.org\r\n\r\n").await;
-        page.answer().await.unwrap().expect(421);
+        page.read_response().await.unwrap().expect(421);
     }
 }
 
@@ -147,7 +147,7 @@ async fn a_client_that_disconnects_from_the_proxy_leaves_the_wait_queue() {
     for kind in BOTH {
         let proxy = start_proxy(BalancerPlan::of(kind), &nodes).await;
         let mut gone = Web::open(&proxy.address).await;
-        gone.ask("POST /v1/lock/acquire/x?wait=1h&field=token", &[], b"").await;
+        gone.send_request("POST /v1/lock/acquire/x?wait=1h&field=token", &[], b"").await;
         wait_for_waiters(&dev.lock, "x", 1).await;
         drop(gone);
         wait_for_waiters(&dev.lock, "x", 0).await;
@@ -226,7 +226,7 @@ async fn proxied_waits_with_an_idempotency_key_survive_a_node_crash() {
                 let mut web = Web::open(&proxy.address).await;
                 let key = waiters.len().to_string();
                 let line = format!("POST /v1/lock/acquire/x?shared&owner={key}&wait={wait}");
-                web.ask(&line, &[("Idempotency-Key", &key)], b"").await;
+                web.send_request(&line, &[("Idempotency-Key", &key)], b"").await;
                 waiters.push(web);
             }
             wait_for_waiters(&nodes[leader], "x", waiters.len()).await;
@@ -235,7 +235,7 @@ async fn proxied_waits_with_an_idempotency_key_survive_a_node_crash() {
         let release = format!("POST /v1/lock/release/x?token={}", held["token"].as_str().unwrap());
         ask_with(&proxy.address, &release, &[("Idempotency-Key", "r")], b"").await.expect(200);
         for waiter in &mut waiters {
-            let answer = waiter.answer().await.unwrap();
+            let answer = waiter.read_response().await.unwrap();
             assert_eq!(answer.status, 200, "{kind:?}: {}", answer.text());
         }
         let shown = ask(&nodes[leader], "GET /v1/lock/show/x", b"").await.expect(200);

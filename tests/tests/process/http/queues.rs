@@ -118,7 +118,7 @@ async fn a_job_goes_to_the_next_consumer_if_a_waiting_one_disconnects() {
     let dev = Dev::start();
     post(&dev, "push/q?delay=1d", "later").await.expect(201);
     let mut gone = Web::open(&dev.lock).await;
-    gone.ask("POST /v1/queue/pop/q?wait=20s&lease=1h", &[], b"").await;
+    gone.send_request("POST /v1/queue/pop/q?wait=20s&lease=1h", &[], b"").await;
     // Send a request to the same node, so that the pop has arrived before the client disconnects.
     ask(&dev.lock, "GET /v1/queue/stats/q", b"").await.expect(200);
     drop(gone);

@@ -96,12 +96,12 @@ fn java_quick_start_works() {
 }
 
 /// Returns the commands that run the demos of the Go and Node clients against these addresses.
-pub(super) fn demos(addresses: &str) -> [Command; 2] {
+pub(super) fn client_demo_commands(addresses: &str) -> [Command; 2] {
     let code = code_block("Go and Node", "sh").replace("localhost:8001", addresses);
     let (go, node) = code.split_once('\n').unwrap();
     [(go, "go"), (node, "node20")].map(|(line, package)| {
         let (program, arguments) = line.split_once(' ').unwrap();
-        let mut command = Command::new(binaries::installed_by("servers", package).join(program));
+        let mut command = Command::new(binaries::run_installer("servers", package).join(program));
         command.args(arguments.split(' ')).current_dir(root());
         command
     })
@@ -138,7 +138,7 @@ fn recording_relay(node: String) -> (String, Arc<Mutex<Vec<u8>>>) {
 fn go_and_node_demos_work_and_mark_follow_up_pushes() {
     let dev = Dev::start();
     let (address, recording) = recording_relay(dev.lock.clone());
-    for mut demo in demos(&address) {
+    for mut demo in client_demo_commands(&address) {
         let mut push = Command::new("sh");
         push.args(["-c", r#"printf 'binary\377' | "$0" -e "$1" queue push greetings -"#]);
         assert!(push.arg(binaries::dsctl()).arg(&dev.lock).output().unwrap().status.success());
@@ -150,7 +150,7 @@ fn go_and_node_demos_work_and_mark_follow_up_pushes() {
             assert!(said.contains(line), "{demo:?}: {said}");
         }
 
-        // Only the pushes of the handler are follow-ups.
+        // Only the pushes that the job handler makes may have the `Dsync-Follow-Up` header.
         let sent = String::from_utf8(std::mem::take(&mut *recording.lock())).unwrap();
         let pushes: BTreeSet<_> = sent
             .split("POST /v1/")

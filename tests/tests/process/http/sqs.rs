@@ -21,7 +21,7 @@ use super::stores::{Nodes, Store};
 /// Returns a Python command without the developer's environment and AWS files, which could refer to
 /// a real account.
 fn isolated_python() -> Command {
-    let mut command = Command::new(python::with("sqs-clients"));
+    let mut command = Command::new(python::interpreter_with("sqs-clients"));
     command.current_dir(root().join("tests/suites/sqs")).env_clear();
     command.envs([("PYTHONDONTWRITEBYTECODE", "1"), ("AWS_EC2_METADATA_DISABLED", "true")]);
     command.envs([("AWS_CONFIG_FILE", "/dev/null"), ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null")]);
@@ -89,17 +89,17 @@ async fn an_sqs_poll_returns_no_messages_while_the_queue_is_unavailable() {
     for (at, wait) in [(stops, 20), (stays, 2)] {
         let mut web = Web::open(&addresses[at]).await;
         // Complete one request first, to be sure that the node has accepted the connection.
-        web.ask("GET /livez", &[], b"").await;
-        web.answer().await.unwrap();
+        web.send_request("GET /livez", &[], b"").await;
+        web.read_response().await.unwrap();
         let poll = json!({ "QueueUrl": "q", "WaitTimeSeconds": wait }).to_string();
-        web.ask("POST /", &RECEIVE, poll.as_bytes()).await;
+        web.send_request("POST /", &RECEIVE, poll.as_bytes()).await;
         ask(&addresses[at], "GET /v1/queue/list", b"").await.expect(200);
         polls.push(web);
     }
     nodes.cluster.nodes[stops].signal(Signal::TERM);
     nodes.cluster.node(leader).kill();
     for mut web in polls {
-        assert_eq!(web.answer().await.unwrap().expect(200), json!({}));
+        assert_eq!(web.read_response().await.unwrap().expect(200), json!({}));
     }
     let poll = ask_with(&addresses[stays], "POST /", &RECEIVE, br#"{"QueueUrl":"q"}"#).await;
     assert_eq!(poll.expect(200), json!({}));
@@ -160,7 +160,7 @@ impl Drop for Worker {
 }
 
 /// Returns a Python command with the environment of the example Celery app, `shop.py`.
-fn shop(address: &str, done: &Path, arguments: &[&str]) -> Command {
+fn celery_app_command(address: &str, done: &Path, arguments: &[&str]) -> Command {
     let mut command = isolated_python();
     command.args(arguments).env("SQS_ADDRESS", address).env("DONE", done).env("C_FORCE_ROOT", "1");
     command
@@ -171,7 +171,7 @@ async fn check_celery_survives_crashes(store: Store) {
     let proxy = LoadBalancer::start(BalancerPlan::of(Balancer::Haproxy), &nodes.addresses()).await;
     let done = TempDir::new().unwrap();
     let log = nodes.cluster.folder().join("celery.log");
-    let shop = |arguments: &[&str]| shop(&proxy.address, done.path(), arguments);
+    let shop = |arguments: &[&str]| celery_app_command(&proxy.address, done.path(), arguments);
     let [killed, mut stays] = [(); 2].map(|()| {
         let mut worker = shop(&["-m", "celery", "-A", "shop", "worker", "--concurrency", "2"]);
         let log = || File::options().create(true).append(true).open(&log).unwrap();

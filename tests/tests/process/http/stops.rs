@@ -27,8 +27,9 @@ async fn ask_any(nodes: &[String], first: usize, line: &str, key: &str) -> Optio
     for at in 0..nodes.len() {
         let node = &nodes[(first + at) % nodes.len()];
         let Ok(mut web) = Web::try_open(node).await else { continue };
-        web.ask(line, &[("Idempotency-Key", key)][..usize::from(!key.is_empty())], b"").await;
-        match web.answer().await {
+        web.send_request(line, &[("Idempotency-Key", key)][..usize::from(!key.is_empty())], b"")
+            .await;
+        match web.read_response().await {
             Some(answer) if answer.status < 500 => return Some(answer),
             _ => {}
         }
@@ -106,14 +107,14 @@ async fn a_lock_request_with_an_idempotency_key_survives_a_node_shutdown() {
     let key = [("Idempotency-Key", "one")];
     let line = "POST /v1/lock/acquire/a?wait=20s&ttl=5m&owner=next";
     let mut waits = Web::open(&nodes[2]).await;
-    waits.ask(line, &key, b"").await;
+    waits.send_request(line, &key, b"").await;
     wait_until("the request to wait", async || {
         let shown = ask(&nodes[0], "GET /v1/lock/show/a", b"").await.expect(200);
         (shown["waiters"].as_array().unwrap().len() == 1).then_some(())
     })
     .await;
     cluster.nodes[2].signal(Signal::TERM);
-    let told: Value = waits.answer().await.unwrap().expect(504);
+    let told: Value = waits.read_response().await.unwrap().expect(504);
     assert_eq!((&told["outcome"], &told["retryable"]), (&"unknown".into(), &true.into()), "{told}");
     let release = format!("POST /v1/lock/release/a?token={}", held["token"].as_str().unwrap());
     ask(&nodes[0], &release, b"").await.expect(200);

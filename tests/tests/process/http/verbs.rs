@@ -71,7 +71,8 @@ impl Side {
     async fn dsctl(&mut self, line: &str) -> Result<Value, String> {
         let line = format!("-o json {}", self.fill_placeholders(line));
         let mut command = dsctl::command(&self.dev.lock, &line.split(' ').collect::<Vec<_>>());
-        // The name that a node gives to a caller without a token.
+        // Use the owner name that a node gives to an HTTP caller without a token, so that the
+        // answers match.
         command.env("DSCTL_OWNER", "http@127.0.0.1");
         let run = dsctl::run_command(command).await;
         let document = run.json();
@@ -119,7 +120,7 @@ fn mask_varying_fields(value: &Value, except: &[&str]) -> Value {
 }
 
 /// Returns the path and method under which `contract` lists the operation that `request` calls.
-pub(crate) fn route(contract: &Value, request: &str) -> (String, String) {
+pub(crate) fn find_openapi_route(contract: &Value, request: &str) -> (String, String) {
     let (method, target) = request.split_once(' ').unwrap();
     let method = method.to_lowercase();
     let path = target.split('?').next().unwrap();
@@ -167,7 +168,7 @@ async fn every_verb_answers_the_same_through_dsctl_and_http() {
             differences
                 .push(format!("{request}: expected {wanted}\n  dsctl: {dsctl}\n  HTTP:  {http}"));
         }
-        let (path, method) = route(&contract, step.request);
+        let (path, method) = find_openapi_route(&contract, step.request);
         (response["path"], response["method"]) = (path.into(), method.into());
         responses.push(response);
     }

@@ -22,9 +22,9 @@ async fn lock_invariants_hold_when_the_leader_is_killed_repeatedly() {
         // Give the clients time to work, and let a lease or two expire.
         sleep(Duration::from_secs(2)).await;
         let leader = cluster.wait_for_leader().await;
-        let fault = load.begin();
+        let fault = load.now();
         cluster.node(leader.at).kill();
-        load.recovered(&cluster, "kill -9 of the leader", fault).await;
+        load.record_recovery(&cluster, "kill -9 of the leader", fault).await;
         cluster.node(leader.at).spawn();
     }
     sleep(Duration::from_secs(2)).await;
@@ -40,12 +40,12 @@ async fn lock_invariants_hold_when_the_leader_is_suspended_and_resumed() {
         sleep(Duration::from_secs(2)).await;
         let leader = cluster.wait_for_leader().await;
         let Some(node) = cluster.nodes.get(leader.at) else { continue };
-        let fault = load.begin();
+        let fault = load.now();
         node.signal(Signal::STOP);
         // Wait longer than the workers' session lease, so that the old leader's state is stale.
         sleep(Duration::from_secs(5)).await;
         node.signal(Signal::CONT);
-        load.recovered(&cluster, "SIGSTOP of the leader", fault).await;
+        load.record_recovery(&cluster, "SIGSTOP of the leader", fault).await;
     }
     load.finish(&cluster).await;
 }
@@ -61,7 +61,7 @@ async fn lock_invariants_hold_under_partitions_delays_resets_and_corruption() {
         sleep(Duration::from_secs(2)).await;
         let leader = cluster.wait_for_leader().await;
         let leader = names.get(leader.at).copied().unwrap_or_default();
-        let fault = load.begin();
+        let fault = load.now();
         for other in names.iter().filter(|n| **n != leader) {
             let hold = Rule { hold: true, ..Rule::default() };
             match kind {
@@ -82,7 +82,7 @@ async fn lock_invariants_hold_under_partitions_delays_resets_and_corruption() {
         }
         sleep(Duration::from_secs(5)).await;
         cluster.faults.heal();
-        load.recovered(&cluster, kind, fault).await;
+        load.record_recovery(&cluster, kind, fault).await;
     }
     let fired = cluster.faults.fired();
     for (what, count) in [
@@ -93,7 +93,7 @@ async fn lock_invariants_hold_under_partitions_delays_resets_and_corruption() {
     ] {
         let count = count.load(Ordering::Relaxed);
         println!("{what}: {count} pieces");
-        load.recorder.fired_times(&format!("{what} pieces"), count);
+        load.recorder.record_fault_count(&format!("{what} pieces"), count);
     }
     load.finish(&cluster).await;
 }
@@ -123,16 +123,16 @@ async fn wall_clocks_that_jump_by_an_hour_break_no_lock_invariant() {
         set_clock_offset(&cluster, at, seconds);
         sleep(Duration::from_millis(200)).await;
         let node = cluster.node(at);
-        let told = dsync_tests::process::clock::told(&node.environment);
-        let off = told - dsync_tests::process::clock::told(&[]);
+        let told = dsync_tests::process::clock::observed_unix_time(&node.environment);
+        let off = told - dsync_tests::process::clock::observed_unix_time(&[]);
         assert!((off - seconds).abs() < 60, "the clock is off by {off} s, not by {seconds} s");
         load.recorder.fired("clock jump");
         jumps.fetch_add(1, Ordering::Relaxed);
         if seconds == 0 {
             let leader = cluster.wait_for_leader().await;
-            let fault = load.begin();
+            let fault = load.now();
             cluster.node(leader.at).kill();
-            load.recovered(&cluster, "kill -9 of the leader", fault).await;
+            load.record_recovery(&cluster, "kill -9 of the leader", fault).await;
             cluster.node(leader.at).spawn();
         }
     }

@@ -10,7 +10,7 @@ use dsync_core::lock::{
 use dsync_core::protocol::name::Name;
 use dsync_tests::process::{Cluster, Plan};
 
-use crate::cli::shell_owners::script;
+use crate::cli::shell_owners::run_bash_script;
 
 /// Shell functions: `levels LOCK N` waits until a lock has N levels, and `waiting N` waits until
 /// there are N waiters.
@@ -22,7 +22,7 @@ const WAIT_FUNCTIONS: &str = r#"
 
 /// Runs a script, checks that it exits with 0, and returns its stdout and stderr.
 async fn run_script_ok(cluster: &Cluster, text: &str) -> (String, String) {
-    let run = script(cluster, &format!("{WAIT_FUNCTIONS}{text}")).await;
+    let run = run_bash_script(cluster, &format!("{WAIT_FUNCTIONS}{text}")).await;
     (run.expect(0).stdout.clone(), run.stderr.clone())
 }
 

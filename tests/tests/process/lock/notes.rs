@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::raft::upgrade::name_as_the_first_version;
+use crate::raft::upgrade::assign_first_format_cluster_id;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 /// A timeout that is far shorter than any lease in these tests.
@@ -186,7 +186,7 @@ async fn a_frozen_waiter_does_not_block_others_for_its_lease_and_waits_again_on_
 #[tokio::test]
 async fn until_an_upgrade_is_finished_waits_work_and_notes_are_refused() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
-    name_as_the_first_version(&cluster.nodes[0]);
+    assign_first_format_cluster_id(&cluster.nodes[0]);
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     let long = open_session(&cluster, "long").await;

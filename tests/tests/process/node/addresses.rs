@@ -32,11 +32,11 @@ async fn nodes_learn_their_advertised_address_from_peers() {
     let mut cluster = Cluster::prepare(Plan::default());
     for node in &mut cluster.nodes {
         let own = format!("NODE_ADVERTISE={}\n", node.listen);
-        node.edit(&own, "DSYNC_INSECURE=true\n");
-        node.edit("NODE_HOST=127.0.0.1\n", "NODE_HOST=0.0.0.0\n");
+        node.edit_env_file(&own, "DSYNC_INSECURE=true\n");
+        node.edit_env_file("NODE_HOST=127.0.0.1\n", "NODE_HOST=0.0.0.0\n");
         // The host name of the test machine may itself be `localhost`.
-        node.edit("127.0.0.1:", "localhost:");
-        node.edit("METRICS_ADDR=localhost:", "METRICS_ADDR=127.0.0.1:");
+        node.edit_env_file("127.0.0.1:", "localhost:");
+        node.edit_env_file("METRICS_ADDR=localhost:", "METRICS_ADDR=127.0.0.1:");
     }
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
@@ -63,11 +63,11 @@ async fn log_and_doctor_report_a_wrong_advertised_address() {
     let wrong = format!("127.0.0.99:{port}");
     cluster
         .node(0)
-        .edit(&format!("NODE_ADVERTISE={right}\n"), &format!("NODE_ADVERTISE={wrong}\n"));
+        .edit_env_file(&format!("NODE_ADVERTISE={right}\n"), &format!("NODE_ADVERTISE={wrong}\n"));
     cluster.spawn_all().await;
     // One peer is enough to cause the log message, but the doctor must reach all nodes.
     for node in &cluster.nodes {
-        node.until_logged("event=node-started").await;
+        node.wait_until_logged("event=node-started").await;
     }
     let said = format!("set NODE_ADVERTISE={right} here");
     let node = &cluster.nodes[0];

@@ -81,8 +81,8 @@ async fn lock_nodes_without_a_quorum_raise_alerts_and_the_dashboard_is_accurate(
         dsctl::run(&node.listen, &["lock", "acquire", &lock, "--ttl", "1h"]).await.expect(0);
     }
     let mut watch = Watch::default();
-    watch.look(&nodes(&cluster)).await;
-    watch.look(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
     // Send requests to every node, so that two thirds of them are forwarded to the leader.
     for (number, node) in (0..9).zip(cluster.nodes.iter().cycle()) {
         let lock = format!("lock-{number}");
@@ -91,11 +91,11 @@ async fn lock_nodes_without_a_quorum_raise_alerts_and_the_dashboard_is_accurate(
     cluster.dsctl(&["lock", "acquire", "lock-1", "--wait", "50ms", "--ttl", "1h"]).await.expect(75);
     cluster.wait_for_convergence().await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    watch.look(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
     assert_alerts(&watch, &NONE);
     let board = dashboard_queries();
     let figure = |panel: &str, line: &str, label: &str| {
-        watch.figure(&board[&(panel.to_owned(), line.to_owned())], label)
+        watch.dashboard_value(&board[&(panel.to_owned(), line.to_owned())], label)
     };
     let is = |found: f64, expected: f64, what: &str| {
         assert!((found - expected).abs() < 0.001, "{what}: {found}, not {expected}");
@@ -116,10 +116,12 @@ async fn lock_nodes_without_a_quorum_raise_alerts_and_the_dashboard_is_accurate(
     let series = "dsync_raft_state{state=\"leader\"}";
     let alone = async || (metric(&cluster.nodes[leader], series).await == 0.0).then_some(());
     cluster.wait_until("the leader to count no more", alone).await;
-    watch.look(&nodes(&cluster)).await;
-    watch.look(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
     assert_alerts(&watch, &["DsyncNoLeader", "DsyncNodeDown"]);
-    assert!(watch.figure(&board[&("Leaders".to_owned(), "{{role}}".to_owned())], "lock") < 0.5);
+    assert!(
+        watch.dashboard_value(&board[&("Leaders".to_owned(), "{{role}}".to_owned())], "lock") < 0.5
+    );
 
     // Pause the leader for a while, as a slow disk or machine would, to cause an election.
     cluster.spawn_all().await;
@@ -127,17 +129,17 @@ async fn lock_nodes_without_a_quorum_raise_alerts_and_the_dashboard_is_accurate(
     // The election only shows as an increase if the next scrape reaches both followers.
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
-    watch.look(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
     cluster.nodes[leader].signal(Signal::STOP);
     let next = async || cluster.leader().await.filter(|next| next.at != leader);
     cluster.wait_until("another leader", next).await;
     cluster.nodes[leader].signal(Signal::CONT);
     cluster.wait_for_convergence().await;
-    watch.look(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
     assert_alerts(&watch, &["DsyncElections"]);
     cluster.kill_all();
-    watch.look(&nodes(&cluster)).await;
-    watch.look(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
     assert_alerts(&watch, &["DsyncNodeDown", "DsyncRoleDown"]);
 }
 
@@ -162,7 +164,7 @@ async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
     let look = async |watch: &mut Watch, queue: &Cluster, cache: &Nodes| {
         // Some metrics are only updated once a second.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
-        watch.look(&queue.nodes.iter().chain(&cache.cluster.nodes).collect::<Vec<_>>()).await;
+        watch.scrape(&queue.nodes.iter().chain(&cache.cluster.nodes).collect::<Vec<_>>()).await;
     };
     look(&mut watch, &queue, &cache).await;
     look(&mut watch, &queue, &cache).await;
@@ -185,7 +187,7 @@ async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
 
     // Redis alerts must also fire when only cache nodes are scraped.
     let mut alone = Watch::default();
-    alone.look(&nodes(&cache.cluster)).await;
+    alone.scrape(&nodes(&cache.cluster)).await;
     run_redis_command(redis, &["CONFIG", "SET", "maxmemory", "900kb"]);
     let first = &cache.cluster.nodes[0];
     let told = async || {
@@ -195,8 +197,8 @@ async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
     let ready = cache.cluster.wait_until("a cache node to tell", told).await;
     assert!(ready.starts_with("HTTP/1.1 200"), "what it has can be read: {ready}");
     tokio::time::sleep(Duration::from_secs(3)).await;
-    alone.look(&nodes(&cache.cluster)).await;
-    alone.look(&nodes(&cache.cluster)).await;
+    alone.scrape(&nodes(&cache.cluster)).await;
+    alone.scrape(&nodes(&cache.cluster)).await;
     assert_alerts(&alone, &["DsyncRedisTakesNoWrites"]);
     run_redis_command(redis, &["CONFIG", "SET", "maxmemory", "0"]);
     let well = async || http_get(&first.metrics, "/readyz").await.ends_with("ok\n").then_some(());
@@ -212,8 +214,8 @@ async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
         (sum == 0.0).then_some(())
     };
     cache.cluster.wait_until("the cache to serve nothing", serving).await;
-    alone.look(&nodes(&cache.cluster)).await;
-    alone.look(&nodes(&cache.cluster)).await;
+    alone.scrape(&nodes(&cache.cluster)).await;
+    alone.scrape(&nodes(&cache.cluster)).await;
     assert_alerts(&alone, &["DsyncCacheServesNothing", "DsyncRedisDown"]);
 }
 
@@ -222,8 +224,8 @@ async fn strangers_that_keep_using_a_foreign_protocol_raise_an_alert() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let mut watch = Watch::default();
-    watch.look(&[node]).await;
-    watch.look(&[node]).await;
+    watch.scrape(&[node]).await;
+    watch.scrape(&[node]).await;
     for _ in 0..20 {
         let mut stranger = TcpStream::connect(&node.listen).await.unwrap();
         stranger.write_all(b"SSH-2.0-OpenSSH_9.6\r\n").await.unwrap();
@@ -231,7 +233,7 @@ async fn strangers_that_keep_using_a_foreign_protocol_raise_an_alert() {
     let series = "dsync_connections_refused_total{why=\"foreign\"}";
     let counted = async || (metric(node, series).await >= 20.0).then_some(());
     cluster.wait_until("all of them to be counted", counted).await;
-    watch.look(&[node]).await;
+    watch.scrape(&[node]).await;
     assert_alerts(&watch, &["DsyncRefusesConnections"]);
 }
 
@@ -253,7 +255,7 @@ async fn a_backlog_that_fills_memory_raises_an_alert() {
     let cluster = Cluster::start_plan(crate::raft::memory::small_queue_plan(1)).await;
     let mut watch = Watch::default();
     for _ in 0..3 {
-        watch.look(&nodes(&cluster)).await;
+        watch.scrape(&nodes(&cluster)).await;
     }
     assert_alerts(&watch, &NONE);
     crate::raft::memory::fill_backlog(&cluster).await;
@@ -261,8 +263,8 @@ async fn a_backlog_that_fills_memory_raises_an_alert() {
     let is_full =
         async || (figure("memory_bytes").await >= figure("memory_limit_bytes").await).then_some(());
     cluster.wait_until("the metric to tell", is_full).await;
-    watch.look(&nodes(&cluster)).await;
-    watch.look(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
+    watch.scrape(&nodes(&cluster)).await;
     assert_alerts(&watch, &["DsyncMemoryNearlyFull"]);
 }
 
@@ -287,26 +289,26 @@ async fn a_slow_or_hung_disk_raises_an_alert() {
             dsctl::run(&endpoints, &take).await.expect(0);
             dsctl::run(&endpoints, &["lock", "release", &name]).await.expect(0);
         }
-        local.converge().await;
+        local.wait_for_convergence().await;
     };
     look(&mut watch);
     look(&mut watch);
     write().await;
     look(&mut watch);
     assert_alerts(&watch, &NONE);
-    disks[slow].hang(Duration::from_millis(150));
+    disks[slow].set_sync_delay(Duration::from_millis(150));
     write().await;
     look(&mut watch);
     assert_alerts(&watch, &["DsyncSlowDisk"]);
 
     // A sync that does not end adds nothing to the histogram.
-    disks[slow].hang(Duration::from_secs(8));
+    disks[slow].set_sync_delay(Duration::from_secs(8));
     dsctl::run(&local.endpoints(), &["lock", "acquire", "hung"]).await.expect(0);
     tokio::time::sleep(Duration::from_secs(4)).await;
     let mut watch = Watch::default();
     (0..3).for_each(|_| look(&mut watch));
     assert_alerts(&watch, &["DsyncSlowDisk"]);
-    disks[slow].hang(Duration::ZERO);
+    disks[slow].set_sync_delay(Duration::ZERO);
 }
 
 /// These faults would take minutes or days to develop, so the metrics are synthetic. The doctor's
@@ -361,7 +363,8 @@ async fn a_node_reports_its_process_disk_connections_and_last_backup() {
     assert!((1 << 20..512 << 20).contains(&value("process_resident")), "{page}");
     assert!(value("dsync_disk_free") <= value("dsync_disk_size"), "{page}");
 
-    // The real faults would take days, or fill this machine, so the page's values are replaced.
+    // The real faults would take days or fill this machine, so the test replaces values on the
+    // metrics page instead.
     let watch_with = |values: &[(&str, &str)]| {
         let edit = |line: &str| match values.iter().find(|(name, _)| line.starts_with(name)) {
             Some((_, value)) => format!("{} {value}\n", line.rsplit_once(' ').unwrap().0),

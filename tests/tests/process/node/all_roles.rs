@@ -8,20 +8,20 @@ use dsync::api::{AdminRequest, request_target};
 use dsync_core::node::Role;
 use dsync_core::raft::change::MemberRequest;
 use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::machines::{self, all_serve, has, put};
+use dsync_tests::process::machines::{self, has, put, wait_until_all_roles_serve};
 use dsync_tests::process::node::http_get;
 use dsync_tests::process::resp::Resp;
 use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, dsctl, web};
 
-use crate::docs::manual::{MAJORITY_OF_ALL, shell, steps};
-use crate::security::cluster_tokens::{accepts_token, closed, create_admin_token};
+use crate::docs::manual::{MAJORITY_OF_ALL, procedure_commands, run_shell_commands};
+use crate::security::cluster_tokens::{accepts_token, create_admin_token, enable_cluster_secret};
 
 const SQS: &str = "application/x-amz-json-1.0";
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 
 async fn assert_healthy(endpoints: &str) {
     let health = ["doctor", "cluster", "health", "--wait", "45s"];
-    Diagnosis::with(endpoints, &health).await.expect_healthy();
+    Diagnosis::run_command(endpoints, &health).await.expect_healthy();
 }
 
 /// Returns the names of the voters of each role.
@@ -34,7 +34,7 @@ async fn voters(cluster: &Cluster) -> Vec<BTreeSet<String>> {
     all
 }
 
-fn in_every_role(names: &[&str]) -> Vec<BTreeSet<String>> {
+fn same_voters_for_every_role(names: &[&str]) -> Vec<BTreeSet<String>> {
     vec![names.iter().map(|name| (*name).to_owned()).collect(); 3]
 }
 
@@ -70,13 +70,13 @@ async fn one_port_serves_every_role_and_protocol() {
     cluster.node(0).kill();
     put(&cluster, "b").await;
     let found = Diagnosis::of(&cluster.endpoints()).await;
-    assert_eq!((&*found.verdict, &*found.root().1), ("failed", "m1"), "{}", found.run);
+    assert_eq!((&*found.verdict, &*found.root_cause().1), ("failed", "m1"), "{}", found.run);
     let down = found.findings().into_iter().filter(|(id, ..)| id == "DS-NET-002");
     assert_eq!(down.count(), 1, "{}", found.run);
 
     cluster.kill_all();
     cluster.spawn_all().await;
-    all_serve(&cluster).await;
+    wait_until_all_roles_serve(&cluster).await;
     assert_eq!([has(&cluster, "a").await, has(&cluster, "b").await], [[true; 3]; 2]);
     assert_eq!(cluster.stop_all().await, [0, 0, 0]);
 }
@@ -85,9 +85,9 @@ async fn one_port_serves_every_role_and_protocol() {
 async fn a_single_node_keeps_its_data_and_grows_to_three_and_five_nodes() {
     let mut cluster = machines::prepare(5, 1, "");
     let join = format!("JOIN={}\n", cluster.nodes[0].listen);
-    cluster.node(0).edit(&join, "");
+    cluster.node(0).edit_env_file(&join, "");
     cluster.node(0).spawn();
-    all_serve(&cluster).await;
+    wait_until_all_roles_serve(&cluster).await;
     put(&cluster, "a").await;
     cluster.node(0).kill();
     cluster.spawn_all().await;
@@ -97,7 +97,7 @@ async fn a_single_node_keeps_its_data_and_grows_to_three_and_five_nodes() {
         let mut add = vec!["cluster", "add", "--timeout", "60s"];
         add.extend(cluster.nodes[new].iter().map(|node| node.listen.as_str()));
         dsctl::run(&cluster.nodes[0].listen, &add).await.expect(0);
-        assert_eq!(voters(&cluster).await, in_every_role(all));
+        assert_eq!(voters(&cluster).await, same_voters_for_every_role(all));
     }
 
     cluster.dsctl(&["raft", "transfer", "m2", "--timeout", "30s"]).await.expect(0);
@@ -111,7 +111,7 @@ async fn a_single_node_keeps_its_data_and_grows_to_three_and_five_nodes() {
     for at in [0, 1] {
         assert_eq!(cluster.node(at).exit_code(ENDS_WITHIN).await, 77);
     }
-    assert_eq!(voters(&cluster).await, in_every_role(&["m3", "m4", "m5"]));
+    assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m3", "m4", "m5"]));
     assert_eq!(has(&cluster, "a").await, [true; 3]);
     let rest: Vec<_> = cluster.nodes[2..].iter().map(|node| node.listen.as_str()).collect();
     assert_healthy(&rest.join(",")).await;
@@ -132,7 +132,7 @@ async fn change_members_of_one_role(cluster: &Cluster, role: Role, request: Memb
 async fn a_partially_added_node_blocks_neither_clients_nor_removals() {
     let mut cluster = machines::prepare(4, 3, "");
     let mut newcomer = cluster.nodes.pop().unwrap();
-    machines::found(&mut cluster).await;
+    machines::start_and_initialize(&mut cluster).await;
     newcomer.spawn();
     change_members_of_one_role(
         &cluster,
@@ -152,7 +152,7 @@ async fn a_partially_added_node_blocks_neither_clients_nor_removals() {
     assert!(partial.stderr.contains("part of the request was carried out"), "{}", partial.stderr);
 
     cluster.dsctl(&["cluster", "remove", "m3", "m4", "--timeout", "60s"]).await.expect(0);
-    assert_eq!(voters(&cluster).await, in_every_role(&["m1", "m2"]));
+    assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2"]));
 }
 
 #[tokio::test]
@@ -161,11 +161,11 @@ async fn a_lost_node_is_still_reported_when_a_new_node_reuses_its_address() {
     let node = cluster.node(2);
     node.kill();
     node.wipe();
-    node.edit("NODE_ID=m3", "NODE_ID=typo");
+    node.edit_env_file("NODE_ID=m3", "NODE_ID=typo");
     node.spawn();
-    node.until_logged("node{id=typo}").await;
+    node.wait_until_logged("node{id=typo}").await;
     node.kill();
-    node.edit("NODE_ID=typo", "NODE_ID=new3");
+    node.edit_env_file("NODE_ID=typo", "NODE_ID=new3");
     node.spawn();
 
     let address = node.listen.clone();
@@ -174,7 +174,7 @@ async fn a_lost_node_is_still_reported_when_a_new_node_reuses_its_address() {
     let wait = cluster.dsctl(&["cluster", "wait", "--for", "all-up"]).await;
     assert!(wait.expect(75).stderr.contains("m3"), "{wait}");
     cluster.dsctl(&["cluster", "remove", "m3", "--timeout", "60s"]).await.expect(0);
-    assert_eq!(voters(&cluster).await, in_every_role(&["m1", "m2", "new3"]));
+    assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2", "new3"]));
 }
 
 #[tokio::test]
@@ -196,7 +196,7 @@ async fn a_node_removed_from_one_role_keeps_serving_its_other_roles() {
 
     cluster.dsctl(&remove).await.expect(0);
     assert_eq!(cluster.node(2).exit_code(ENDS_WITHIN).await, 77);
-    assert_eq!(voters(&cluster).await, in_every_role(&["m1", "m2"]));
+    assert_eq!(voters(&cluster).await, same_voters_for_every_role(&["m1", "m2"]));
 }
 
 #[tokio::test]
@@ -207,7 +207,7 @@ async fn a_wiped_node_recovers_the_data_of_every_role() {
         cluster.node(at).kill();
         cluster.node(at).wipe();
         cluster.node(at).spawn();
-        all_serve(&cluster).await;
+        wait_until_all_roles_serve(&cluster).await;
     }
     cluster.node(1).kill();
     assert_eq!(has(&cluster, "a").await, [true; 3]);
@@ -215,7 +215,7 @@ async fn a_wiped_node_recovers_the_data_of_every_role() {
 
 #[tokio::test]
 async fn all_roles_and_tokens_are_restored_from_the_last_surviving_disk() {
-    let mut cluster = machines::start(3, &closed()).await;
+    let mut cluster = machines::start(3, &enable_cluster_secret()).await;
     let token = create_admin_token(&cluster.endpoints(), "ci", &[]).await;
     cluster.dsctl(&["raft", "transfer", "m1", "--timeout", "30s"]).await.expect(0);
     put(&cluster, "a").await;
@@ -227,9 +227,9 @@ async fn all_roles_and_tokens_are_restored_from_the_last_surviving_disk() {
     let whole =
         dsctl::run("", &["raft", "snapshot", "save", "--from", &data, &file(Role::Lock)]).await;
     assert!(whole.expect(65).stderr.contains("each of its folders"), "{whole}");
-    let steps = steps(MAJORITY_OF_ALL).replace("/var/lib/dsync/node", &data);
-    shell(&folder, "", &steps.replace("systemctl", "true"));
-    machines::found(&mut cluster).await;
+    let steps = procedure_commands(MAJORITY_OF_ALL).replace("/var/lib/dsync/node", &data);
+    run_shell_commands(&folder, "", &steps.replace("systemctl", "true"));
+    machines::start_and_initialize(&mut cluster).await;
     for role in Role::ALL {
         cluster.dsctl(&["restore", &file(role), "--yes"]).await.expect(0);
     }
@@ -243,7 +243,7 @@ async fn only_locks_use_raft_when_redis_is_configured() {
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
     let mut cluster = machines::prepare(4, 3, &lines);
     let newcomer = cluster.nodes.pop().unwrap();
-    machines::found(&mut cluster).await;
+    machines::start_and_initialize(&mut cluster).await;
     put(&cluster, "a").await;
     let keys: u64 = redis::cmd("DBSIZE").query(&mut redis.connection()).unwrap();
     assert!(keys > 0);
@@ -251,7 +251,7 @@ async fn only_locks_use_raft_when_redis_is_configured() {
 
     cluster.nodes.push(newcomer);
     cluster.spawn_all().await;
-    cluster.nodes[3].until_logged("dsctl cluster add").await;
+    cluster.nodes[3].wait_until_logged("dsctl cluster add").await;
     cluster.dsctl(&["cluster", "add", "m4", "--timeout", "60s"]).await.expect(0);
     cluster.dsctl(&["cluster", "remove", "m1", "--timeout", "60s"]).await.expect(0);
     assert_eq!(cluster.node(0).exit_code(ENDS_WITHIN).await, 77);
@@ -263,7 +263,7 @@ async fn all_role_and_single_role_nodes_do_not_form_a_cluster() {
     let mut cluster = machines::prepare(3, 3, "");
     cluster.node(2).has_all_roles = false;
     cluster.spawn_all().await;
-    cluster.nodes[0].until_logged(dsync::dial::MIXED).await;
+    cluster.nodes[0].wait_until_logged(dsync::dial::MIXED).await;
     let init = cluster.dsctl(&["cluster", "init", "--timeout", "3s"]).await;
     assert!(init.code != 0 && init.stderr.contains(dsync::dial::MIXED), "{init}");
 }
@@ -282,7 +282,7 @@ async fn all_role_and_single_role_nodes_refuse_each_others_data_directory() {
         assert!(node.tail(5).contains("DATA_DIR"), "{}", node.tail(20));
         node.has_all_roles ^= true;
         node.spawn();
-        all_serve(cluster).await;
+        wait_until_all_roles_serve(cluster).await;
         cluster.dsctl(&["lock", "show", "kept"]).await.expect(0);
     }
 }
@@ -338,16 +338,16 @@ async fn many_producers_do_not_load_the_thread_that_accepts_connections() {
     // The first 128 connections move to the queue thread, and the rest to the overflow thread.
     for _ in 0..160 {
         let mut producer = web::Web::open(&node.listen).await;
-        producer.ask("POST /v1/queue/push/q", &[], b"x").await;
-        assert!(producer.answer().await.unwrap().status < 300);
+        producer.send_request("POST /v1/queue/push/q", &[], b"x").await;
+        assert!(producer.read_response().await.unwrap().status < 300);
         producers.push(producer);
     }
     let used = || ["dsd", "overflow"].map(|name| cpu_of_threads(node, name));
     let before = used();
     let push = async |producer: &mut web::Web| {
         for _ in 0..150 {
-            producer.ask("POST /v1/queue/push/q", &[], b"x").await;
-            assert!(producer.answer().await.unwrap().status < 300);
+            producer.send_request("POST /v1/queue/push/q", &[], b"x").await;
+            assert!(producer.read_response().await.unwrap().status < 300);
         }
     };
     futures::future::join_all(producers[128..].iter_mut().map(push)).await;
@@ -363,8 +363,8 @@ async fn a_connection_that_mixes_roles_shares_no_thread_with_producers_or_handsh
     let mut client = web::Web::open(&node.listen).await;
     let before = used();
     for request in ["GET /v1/lock/list", "GET /v1/queue/list"].repeat(1_000) {
-        client.ask(request, &[], b"").await;
-        client.answer().await.unwrap().expect(200);
+        client.send_request(request, &[], b"").await;
+        client.read_response().await.unwrap().expect(200);
     }
     let [main, overflow, mixed] = [0, 1, 2].map(|at| used()[at] - before[at]);
     assert!(main + overflow <= mixed / 2 + 2, "ticks: {main} main, {overflow}, {mixed} mixed");

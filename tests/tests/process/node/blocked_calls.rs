@@ -12,7 +12,7 @@ use dsync_tests::process::{Cluster, Node, machines};
 use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::process::Signal;
 
-use crate::security::cluster_tokens::closed;
+use crate::security::cluster_tokens::enable_cluster_secret;
 
 const EXITS_WITHIN: Duration = Duration::from_secs(40);
 
@@ -58,9 +58,9 @@ fn start_single_node(settings: &str) -> (Cluster, Collector) {
 
 #[tokio::test]
 async fn a_leader_is_elected_and_nodes_stop_while_their_logs_are_stalled() {
-    let mut cluster = machines::prepare(3, 3, &closed());
+    let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
     let mut collectors: Vec<_> = cluster.nodes.iter_mut().map(Collector::start).collect();
-    machines::found(&mut cluster).await;
+    machines::start_and_initialize(&mut cluster).await;
     cluster.dsctl(&["raft", "transfer", "m1", "--timeout", "30s"]).await.expect(0);
     collectors.iter_mut().for_each(Collector::stall);
 
@@ -77,7 +77,7 @@ async fn a_leader_is_elected_and_nodes_stop_while_their_logs_are_stalled() {
 async fn dropped_log_lines_are_reported_and_shutdown_lines_are_not_lost() {
     let (mut cluster, mut collector) = start_single_node("LOG_LEVEL=info,openraft=trace");
     collector.stall();
-    machines::all_serve(&cluster).await;
+    machines::wait_until_all_roles_serve(&cluster).await;
     let has_dropped = async || {
         cluster.dsctl(&["queue", "push", "q", "x", "--timeout", "30s"]).await.expect(0);
         let metrics = http_get(&cluster.nodes[0].metrics, "/metrics").await;
@@ -100,7 +100,7 @@ async fn dropped_log_lines_are_reported_and_shutdown_lines_are_not_lost() {
 #[tokio::test]
 async fn a_node_that_cannot_start_exits_while_its_log_is_stalled() {
     let (mut cluster, mut collector) = start_single_node("");
-    machines::all_serve(&cluster).await;
+    machines::wait_until_all_roles_serve(&cluster).await;
     collector.stall();
     // A second process with the same settings finds the ports in use, and writes to the same pipe.
     let node = cluster.node(0);
@@ -115,10 +115,10 @@ async fn a_node_that_cannot_start_exits_while_its_log_is_stalled() {
 #[tokio::test]
 async fn a_node_serves_while_lookups_of_its_files_hang() {
     let tokens = tempfile::NamedTempFile::new().unwrap();
-    let settings = format!("{}TOKENS_FILE={}", closed(), tokens.path().display());
+    let settings = format!("{}TOKENS_FILE={}", enable_cluster_secret(), tokens.path().display());
     let mut cluster = machines::prepare(1, 1, &settings);
     let disk = SlowDisk::attach(cluster.node(0));
-    machines::found(&mut cluster).await;
+    machines::start_and_initialize(&mut cluster).await;
     let status = ["cluster", "status", "--timeout", "30s"];
     cluster.dsctl(&status).await.expect(0);
 

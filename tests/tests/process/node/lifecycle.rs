@@ -276,7 +276,7 @@ async fn different_member_lists_form_no_cluster_and_the_logs_say_why() {
         assert_eq!((view.cluster, view.voters.len()), (None, 0), "{} formed a cluster", view.node);
     }
     let run = cluster.dsctl(&["raft", "leader", "--timeout", "2s", "-o", "json"]).await;
-    shape::error(&run.expect(69).json(), 69);
+    shape::assert_error_document(&run.expect(69).json(), 69);
     // After the list is fixed and the node restarted, the cluster forms.
     std::fs::write(&env, good).unwrap();
     cluster.node(2).kill();
@@ -301,7 +301,7 @@ async fn a_disk_without_inodes_is_reported_at_run_time_and_at_startup() {
         (0..200).for_each(|number| drop(std::fs::write(disk.join(format!("other-{number}")), "")));
     };
     fill();
-    assert!(Diagnosis::finding(&cluster, "inodes").await.1.contains("df -i"));
+    assert!(Diagnosis::wait_for_finding(&cluster, "inodes").await.1.contains("df -i"));
     cluster.node(0).kill();
     fill();
     let (_, said) = spawn_and_wait_for_exit(cluster.node(0)).await;

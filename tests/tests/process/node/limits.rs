@@ -55,7 +55,7 @@ async fn connection_limits_and_handshake_and_idle_timeouts_are_enforced() {
     let address = cluster.endpoints();
     let mut silent = Vec::new();
     for _ in 0..7 {
-        silent.push(Raw::silent(&address).await.unwrap());
+        silent.push(Raw::connect_without_handshake(&address).await.unwrap());
     }
     expect_refusals(&cluster, "evicted", 3, "4 connections have not greeted yet (MAX_UNGREETED)")
         .await;
@@ -65,7 +65,7 @@ async fn connection_limits_and_handshake_and_idle_timeouts_are_enforced() {
     assert!(seated.len() <= 3, "{} have a seat", seated.len());
     expect_refusals(&cluster, "limit", 1, "the limit of 3 connections of clients is reached").await;
     for raw in &mut seated {
-        assert!(raw.until_closed().await.is_empty());
+        assert!(raw.read_until_closed().await.is_empty());
     }
     expect_refusals(&cluster, "stalled", 1, "no message since the greeting").await;
     cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
@@ -79,14 +79,14 @@ async fn in_flight_limit_and_write_stall_timeout_are_enforced() {
     let events = LockRequest::Events { from_index: 0, wait_ms: 300 };
     let events = NodeRequest::Lock { head: RequestHeader::default(), request: events };
     let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
-    let mut raw = Raw::after_handshake(&address).await;
+    let mut raw = Raw::connect_with_handshake(&address).await;
     // A single write, so that the node cannot answer one request before the next has arrived.
     let frames =
         (0..).zip([&events, &events, &events, &events, &ping]).flat_map(|(id, request)| {
             request_frame(id, (30, 0), &postcard::to_stdvec(request).unwrap())
         });
     raw.send(&frames.collect::<Vec<u8>>()).await.unwrap();
-    let first = timeout(WITHIN, raw.reply()).await.unwrap().unwrap();
+    let first = timeout(WITHIN, raw.read_reply()).await.unwrap().unwrap();
     assert!(first.request_id < 2, "{} was read while two were in flight", first.request_id);
     let words = "2 requests in flight on one connection (MAX_IN_FLIGHT)";
     expect_counter_and_log(&cluster, ("requests_held_back", "in_flight"), 1, words).await;
@@ -94,12 +94,12 @@ async fn in_flight_limit_and_write_stall_timeout_are_enforced() {
     // Hold enough locks to make each list reply about 100 KB.
     let client = cluster.client("holder");
     let session = holdings::open(&client, "holder", 600_000).await;
-    holdings::hold(&client, session, &"x".repeat(200), 300).await;
+    holdings::acquire_many_locks(&client, session, &"x".repeat(200), 300).await;
     let list =
         LockRequest::List { prefix: String::new(), waiting: false, after: None, limit: 1_000 };
     let list = NodeRequest::Lock { head: RequestHeader::default(), request: list };
     let list = postcard::to_stdvec(&list).unwrap();
-    let mut raw = Raw::after_handshake(&address).await;
+    let mut raw = Raw::connect_with_handshake(&address).await;
     let flood = async {
         for id in 0..2_000 {
             if raw.send(&request_frame(id, (30, 0), &list)).await.is_err() {

@@ -48,7 +48,7 @@ async fn surviving_nodes_log_a_leader_change_after_the_leader_dies() {
             (by_all(NodeEvent::NodeStarted) && by_all(NodeEvent::LeaderChanged)).then_some(told)
         })
         .await;
-    shape::document(&before, "NodeEventList", &[("/items/0/at_ms", shape::Is::Number)]);
+    shape::assert_document(&before, "NodeEventList", &[("/items/0/at_ms", shape::Is::Number)]);
     let times: Vec<u64> = items(&before).iter().filter_map(|line| line["at_ms"].as_u64()).collect();
     assert!(times.is_sorted() && times.len() > 6, "{times:?}");
 
@@ -287,7 +287,7 @@ async fn a_debug_bundle_is_complete_and_contains_no_secrets() {
 
     // An existing bundle is not overwritten.
     let before = fs::read(&file).expect("it is there");
-    shape::error(&cluster.dsctl(&bundle).await.expect(73).json(), 73);
+    shape::assert_error_document(&cluster.dsctl(&bundle).await.expect(73).json(), 73);
     assert_eq!(fs::read(&file).expect("it is there"), before);
 }
 

@@ -57,7 +57,7 @@ async fn wait_for_root_cause(cluster: &Cluster, id: &str) -> Diagnosis {
     let until = Instant::now() + RECOVERY_TIMEOUT;
     loop {
         let diagnosis = Diagnosis::of(&cluster.endpoints()).await;
-        if diagnosis.root().0 == id {
+        if diagnosis.root_cause().0 == id {
             return diagnosis;
         }
         assert!(Instant::now() < until, "the doctor does not find {id}: {}", diagnosis.run);
@@ -194,10 +194,12 @@ async fn start_with_dns_names(names: &NameServer, dot: &str) -> Cluster {
         names.set(&host(at), Ipv4Addr::LOCALHOST);
         let name = address.replace("127.0.0.1", &format!("{}{dot}", host(at)));
         for node in &cluster.nodes {
-            node.edit(address, &name);
+            node.edit_env_file(address, &name);
         }
         // In a container, the doctor would complain about names that resolve only to loopback.
-        cluster.node(at).edit("NODE_HOST=127.0.0.1", "DSYNC_INSECURE=true\nNODE_HOST=0.0.0.0");
+        cluster
+            .node(at)
+            .edit_env_file("NODE_HOST=127.0.0.1", "DSYNC_INSECURE=true\nNODE_HOST=0.0.0.0");
     }
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
@@ -208,7 +210,7 @@ async fn start_with_dns_names(names: &NameServer, dot: &str) -> Cluster {
 async fn a_leader_is_elected_while_dns_is_slow_or_down() {
     let test = "node::networks::a_leader_is_elected_while_dns_is_slow_or_down";
     let Some(network) = Namespace::enter(test) else { return };
-    let names = network.name_server(1);
+    let names = network.start_name_server(1);
     let mut cluster = start_with_dns_names(&names, "").await;
     for (answers, said) in [
         (Answers::After(Duration::from_millis(350)), "the look-up of the name"),
@@ -216,26 +218,26 @@ async fn a_leader_is_elected_while_dns_is_slow_or_down() {
         (Answers::NoSuchName, "the look-up of the name failed after"),
         (Answers::Never, "the look-up of the name has no answer after"),
     ] {
-        names.answers(answers);
+        names.set_answer_mode(answers);
         let leader = cluster.wait_for_leader().await.at;
         cluster.node(leader).kill();
         wait_until_others_serve(&cluster, leader).await;
-        names.answers(Answers::Well);
+        names.set_answer_mode(Answers::Well);
         cluster.node(leader).spawn();
         wait_until_all_serve(&cluster).await;
         wait_for_healthy_dns(&cluster).await;
-        names.answers(answers);
+        names.set_answer_mode(answers);
         let diagnosis = wait_for_root_cause(&cluster, "DS-NET-013").await;
         assert!(diagnosis.run.stdout.contains(said), "{}", diagnosis.run);
     }
     // A node that starts while DNS is down has no cached addresses.
-    names.answers(Answers::Failure);
+    names.set_answer_mode(Answers::Failure);
     cluster.node(0).kill();
     cluster.node(0).spawn();
     let blind = async || {
         let diagnosis = Diagnosis::of(&cluster.endpoints()).await;
         let root = ("DS-NET-013".to_owned(), cluster.nodes[0].name.clone());
-        (diagnosis.verdict == "failed" && diagnosis.root() == root).then_some(())
+        (diagnosis.verdict == "failed" && diagnosis.root_cause() == root).then_some(())
     };
     cluster.wait_until("the doctor to blame DNS", blind).await;
 }
@@ -245,7 +247,7 @@ async fn a_leader_is_elected_while_dns_is_slow_or_down() {
 async fn a_stopped_node_whose_dns_name_disappears_is_reported_as_down() {
     let test = "node::networks::a_stopped_node_whose_dns_name_disappears_is_reported_as_down";
     let Some(network) = Namespace::enter(test) else { return };
-    let names = network.name_server(1);
+    let names = network.start_name_server(1);
     let mut cluster = start_with_dns_names(&names, ".").await;
     wait_for_healthy_dns(&cluster).await;
     cluster.node(0).kill();
@@ -270,7 +272,7 @@ async fn wait_for_healthy_dns(cluster: &Cluster) {
 async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
     let test = "node::networks::a_client_caches_addresses_during_dns_outages_and_follows_changes";
     let Some(network) = Namespace::enter(test) else { return };
-    let names = network.name_server(1);
+    let names = network.start_name_server(1);
     let mut cluster = Cluster::start(1).await;
     names.set(&host(0), Ipv4Addr::LOCALHOST);
     let endpoint = cluster.nodes[0].listen.replace("127.0.0.1", &host(0));
@@ -280,7 +282,7 @@ async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
         client.admin(AdminRequest::Ping, CallOptions::default()).await.map(drop)
     };
     for answers in [Answers::Well, Answers::Failure, Answers::NoSuchName, Answers::Never] {
-        names.answers(answers);
+        names.set_answer_mode(answers);
         assert_eq!(ping().await, Ok(()), "{answers:?}");
     }
     for (from, to, answers) in
@@ -288,10 +290,13 @@ async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
     {
         let node = cluster.node(0);
         node.kill();
-        node.edit(&format!("NODE_HOST=127.0.0.{from}"), &format!("NODE_HOST=127.0.0.{to}"));
+        node.edit_env_file(
+            &format!("NODE_HOST=127.0.0.{from}"),
+            &format!("NODE_HOST=127.0.0.{to}"),
+        );
         node.spawn();
         names.set(&host(0), Ipv4Addr::new(127, 0, 0, to));
-        names.answers(answers);
+        names.set_answer_mode(answers);
         cluster.wait_until("the new address", async || ping().await.ok()).await;
     }
 }
@@ -300,7 +305,7 @@ async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
 async fn the_name_of_redis_keeps_its_trailing_dot_and_survives_dns_outages() {
     let test = "node::networks::the_name_of_redis_keeps_its_trailing_dot_and_survives_dns_outages";
     let Some(network) = Namespace::enter(test) else { return };
-    let names = network.name_server(5);
+    let names = network.start_name_server(5);
     names.set(&host(0), Ipv4Addr::LOCALHOST);
     let mut redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let lines = format!("STORE=redis\nREDIS_HOST={}.\nREDIS_PORT={}\n", host(0), redis.port());
@@ -309,7 +314,7 @@ async fn the_name_of_redis_keeps_its_trailing_dot_and_survives_dns_outages() {
     cluster.node(0).spawn();
     wait_until_serving(&cluster.nodes[0]).await;
     for answers in [Answers::Failure, Answers::Never] {
-        names.answers(answers);
+        names.set_answer_mode(answers);
         redis.kill9();
         redis.restart().await;
         wait_until_serving(&cluster.nodes[0]).await;
@@ -327,7 +332,7 @@ for name in sys.stdin:
 async fn the_python_client_uses_its_cached_address_while_dns_is_down() {
     let test = "node::networks::the_python_client_uses_its_cached_address_while_dns_is_down";
     let Some(network) = Namespace::enter(test) else { return };
-    let names = network.name_server(1);
+    let names = network.start_name_server(1);
     let cluster = Cluster::start(1).await;
     names.set("dsync.default.svc", Ipv4Addr::LOCALHOST);
     let endpoint = cluster.nodes[0].listen.replace("127.0.0.1", "dsync.default.svc");
@@ -341,7 +346,7 @@ async fn the_python_client_uses_its_cached_address_while_dns_is_down() {
     let mut said = BufReader::new(python.stdout.take().unwrap()).lines();
     let mut input = python.stdin.take().unwrap();
     for answers in [Answers::Well, Answers::Failure, Answers::NoSuchName, Answers::Never] {
-        names.answers(answers);
+        names.set_answer_mode(answers);
         writeln!(input, "{answers:?}").unwrap();
         assert_eq!(said.next().transpose().unwrap().as_deref(), Some("held"), "{answers:?}");
     }
@@ -353,7 +358,7 @@ async fn the_python_client_uses_its_cached_address_while_dns_is_down() {
 async fn a_trailing_dot_skips_search_domains_and_is_ignored_in_comparisons() {
     let test = "node::networks::a_trailing_dot_skips_search_domains_and_is_ignored_in_comparisons";
     let Some(network) = Namespace::enter(test) else { return };
-    let cluster = start_with_dns_names(&network.name_server(5), ".").await;
+    let cluster = start_with_dns_names(&network.start_name_server(5), ".").await;
     wait_until_all_serve(&cluster).await;
     // Members' addresses are stored without the trailing dot, as earlier versions store them.
     for status in cluster.raft().await.into_iter().flatten() {
@@ -370,7 +375,7 @@ async fn a_node_without_a_secret_accepts_kubernetes_and_consul_host_headers() {
     {
         let mut node = web::Web::open(&cluster.nodes[0].listen).await;
         node.send(format!("GET /v1/lock/list HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes()).await;
-        assert_eq!(node.answer().await.unwrap().status, status, "{host}");
+        assert_eq!(node.read_response().await.unwrap().status, status, "{host}");
     }
 }
 

@@ -11,7 +11,7 @@ use dsync_tests::process::{Background, Cluster, Dev, Run, dsctl, machines, web};
 use rustix::process::Signal;
 
 use super::three_machines::{run_at_terminal, run_script};
-use crate::security::cluster_tokens::closed;
+use crate::security::cluster_tokens::enable_cluster_secret;
 
 async fn create_writer_token(cluster: &Cluster, name: &str) -> String {
     let run = cluster.dsctl(&["token", "create", name, "--role", "writer", "-o", "name"]).await;
@@ -26,7 +26,7 @@ async fn run_with_token(cluster: &Cluster, token: &str, arguments: &[&str]) -> R
 
 #[tokio::test]
 async fn an_admin_can_connect_at_the_client_limit_and_sees_who_uses_it_up() {
-    let cluster = machines::start(3, &(closed() + "MAX_CLIENTS=12")).await;
+    let cluster = machines::start(3, &(enable_cluster_secret() + "MAX_CLIENTS=12")).await;
     let token = create_writer_token(&cluster, "leaky").await;
     let waiters: Vec<_> = (0..14)
         .map(|_| {
@@ -45,7 +45,7 @@ async fn an_admin_can_connect_at_the_client_limit_and_sees_who_uses_it_up() {
     let report = run_with_token(&cluster, &token, &["doctor", "cluster", "health"]).await;
     assert!(!report.stdout.contains("start the nodes"), "{report}");
 
-    Diagnosis::finding(&cluster, "come from 127.0.0.1 with the token leaky").await;
+    Diagnosis::wait_for_finding(&cluster, "come from 127.0.0.1 with the token leaky").await;
     let report = Diagnosis::of(&cluster.endpoints()).await;
     assert!(report.findings().iter().all(|(id, ..)| id != "DS-NET-009"), "{}", report.run);
     cluster.dsctl(&["cluster", "status"]).await.expect(0);
@@ -55,7 +55,7 @@ async fn an_admin_can_connect_at_the_client_limit_and_sees_who_uses_it_up() {
 
 #[tokio::test]
 async fn doctor_finds_a_leader_at_its_client_limit_and_fails_if_all_are_full() {
-    let cluster = machines::start(3, &(closed() + "MAX_CLIENTS=24")).await;
+    let cluster = machines::start(3, &(enable_cluster_secret() + "MAX_CLIENTS=24")).await;
     let token = create_writer_token(&cluster, "leaky").await;
     let leader = cluster.dsctl(&["raft", "leader", "--role", "lock", "-o", "json"]).await.ok();
     let (leaders, followers): (Vec<_>, Vec<_>) =
@@ -97,12 +97,12 @@ async fn doctor_finds_a_leader_at_its_client_limit_and_fails_if_all_are_full() {
 
 #[tokio::test]
 async fn doctor_shows_only_the_root_cause_when_a_cluster_waits_for_init() {
-    let mut cluster = machines::prepare(3, 3, &closed());
+    let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
     cluster.spawn_all().await;
     for node in &cluster.nodes {
-        node.until_logged("waits for `dsctl cluster init`").await;
+        node.wait_until_logged("waits for `dsctl cluster init`").await;
     }
-    let (_, fix) = Diagnosis::finding(&cluster, "have not formed a cluster yet").await;
+    let (_, fix) = Diagnosis::wait_for_finding(&cluster, "have not formed a cluster yet").await;
     assert!(fix.contains("dsctl cluster init"), "{fix}");
     let shown = run_at_terminal(&cluster, "doctor cluster health || :").await;
     assert!(shown.contains("DS-RAFT-004"), "{shown}");
@@ -111,7 +111,7 @@ async fn doctor_shows_only_the_root_cause_when_a_cluster_waits_for_init() {
 
 #[tokio::test]
 async fn an_init_that_times_out_reports_the_unresponsive_address() {
-    let mut cluster = machines::prepare(3, 3, &closed());
+    let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
     cluster.spawn_all().await;
     cluster.node(2).signal(Signal::STOP);
     let init = cluster.dsctl(&["cluster", "init", "--timeout", "7s"]).await;
@@ -121,9 +121,9 @@ async fn an_init_that_times_out_reports_the_unresponsive_address() {
 
 #[tokio::test]
 async fn doctor_does_not_advise_starting_a_node_that_is_only_paused() {
-    let mut cluster = machines::start(3, &closed()).await;
+    let mut cluster = machines::start(3, &enable_cluster_secret()).await;
     cluster.node(2).signal(Signal::STOP);
-    let (_, fix) = Diagnosis::finding(&cluster, "2 of 3 voting").await;
+    let (_, fix) = Diagnosis::wait_for_finding(&cluster, "2 of 3 voting").await;
     assert!(fix.contains("check the process of m3") && !fix.contains("start m3"), "{fix}");
     let status = run_at_terminal(&cluster, "cluster status").await;
     assert!(status.contains("hint for m3: "), "{status}");
@@ -141,7 +141,7 @@ async fn status_of_single_role_nodes_shows_hints_only_at_a_terminal() {
 
 #[tokio::test]
 async fn token_hints_handle_a_leading_dash_and_list_every_role() {
-    let cluster = machines::start(1, &closed()).await;
+    let cluster = machines::start(1, &enable_cluster_secret()).await;
     let create = ["token", "create", "--role", "writer", "-o", "name", "--", "-ci"];
     let token = cluster.dsctl(&create).await.expect(0).stdout.trim().to_owned();
     let again = cluster.dsctl(&create).await;
@@ -157,7 +157,7 @@ async fn token_hints_handle_a_leading_dash_and_list_every_role() {
 
 #[tokio::test]
 async fn doctor_reports_a_worker_that_fails_every_job() {
-    let cluster = machines::start(3, &closed()).await;
+    let cluster = machines::start(3, &enable_cluster_secret()).await;
     let endpoints = cluster.endpoints();
     let _workers = [("good", "true"), ("bad", "false")].map(|(name, command)| {
         Background::start(&endpoints, &["queue", "work", "q", "--owner", name, "--", command])
@@ -217,7 +217,7 @@ async fn doctor_checks_the_env_file_of_the_installed_node() {
 async fn a_read_only_disk_is_not_blamed_on_the_stored_tokens() {
     let test = "node::operators::a_read_only_disk_is_not_blamed_on_the_stored_tokens";
     let Some(_network) = Namespace::enter(test) else { return };
-    let mut cluster = machines::start(1, &closed()).await;
+    let mut cluster = machines::start(1, &enable_cluster_secret()).await;
     create_writer_token(&cluster, "app").await;
     let node = cluster.node(0);
     node.kill();
@@ -234,7 +234,7 @@ async fn a_read_only_disk_is_not_blamed_on_the_stored_tokens() {
 
 #[tokio::test]
 async fn queue_show_points_out_a_worker_that_polls_a_similar_queue_name() {
-    let cluster = machines::start(1, &closed()).await;
+    let cluster = machines::start(1, &enable_cluster_secret()).await;
     let _typo = Background::start(&cluster.endpoints(), &["queue", "work", "mails", "--", "true"]);
     for queue in ["emails", "orders"] {
         cluster.dsctl(&["queue", "push", queue, "x"]).await.expect(0);
@@ -250,7 +250,7 @@ async fn queue_show_points_out_a_worker_that_polls_a_similar_queue_name() {
     let token = cluster.dsctl(&create).await.expect(0).stdout.trim().to_owned();
     let bearer = format!("Bearer {token}");
     let mut http = web::Web::open_tls(&cluster.nodes[0].listen).await;
-    http.ask("GET /v1/queue/show/emails", &[("Authorization", &bearer)], b"").await;
-    let limited = http.answer().await.unwrap().text();
+    http.send_request("GET /v1/queue/show/emails", &[("Authorization", &bearer)], b"").await;
+    let limited = http.read_response().await.unwrap().text();
     assert!(limited.contains("no_consumer") && !limited.contains("never had a job"), "{limited}");
 }

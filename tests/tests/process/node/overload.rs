@@ -23,7 +23,7 @@ async fn assert_lease_survives_overload(address: &str, slow_down: impl FnOnce())
         |queue: &str| QueueTestClient::new(client_of(vec![address.to_owned()], "caller"), queue);
     let worker = user("mails");
     worker.create([job("1", "")]).await;
-    let receipt = worker.take(Duration::from_millis(LEASE_MS), Duration::ZERO).await.receipt;
+    let receipt = worker.pop_one(Duration::from_millis(LEASE_MS), Duration::ZERO).await.receipt;
     slow_down();
     let pushes = (0..CALLERS).map(async |caller| {
         let user = user(&format!("films-{}", caller % 50));

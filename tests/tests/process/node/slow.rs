@@ -24,7 +24,7 @@ async fn a_client_that_reads_no_replies_is_disconnected_with_bounded_memory() {
     let pid = cluster.nodes[0].pid().unwrap();
     let client = cluster.client("good");
     let session = holdings::open(&client, "holder", 3_600_000).await;
-    holdings::hold(&client, session, &"x".repeat(200), 500).await;
+    holdings::acquire_many_locks(&client, session, &"x".repeat(200), 500).await;
     let list =
         LockRequest::List { prefix: String::new(), waiting: false, after: None, limit: u32::MAX };
     for _ in 0..20 {
@@ -33,7 +33,7 @@ async fn a_client_that_reads_no_replies_is_disconnected_with_bounded_memory() {
     let before = Usage::of(pid);
     let message = NodeRequest::Lock { head: RequestHeader::default(), request: list };
     let message = postcard::to_stdvec(&message).unwrap();
-    let mut raw = Raw::after_handshake(&address).await;
+    let mut raw = Raw::connect_with_handshake(&address).await;
     let flood = tokio::spawn(async move {
         for id in 0..10_000 {
             // The node may close the connection during the flood.
@@ -73,20 +73,20 @@ async fn send_slowly(raw: &mut Raw, bytes: &[u8]) -> bool {
 
 /// Sends a handshake too slowly for the 2 s timeout, and checks that the node disconnects.
 async fn assert_slow_handshake_is_dropped(address: String) {
-    let mut raw = Raw::silent(&address).await.unwrap();
+    let mut raw = Raw::connect_without_handshake(&address).await.unwrap();
     send_slowly(&mut raw, b"DSYNC/1 ").await;
-    assert_eq!(String::from_utf8_lossy(&raw.until_closed().await), "");
+    assert_eq!(String::from_utf8_lossy(&raw.read_until_closed().await), "");
 }
 
 /// Sends a request slowly, which is allowed, and checks that the node answers it.
 async fn assert_slow_request_is_answered(address: String) {
-    let mut raw = Raw::after_handshake(&address).await;
+    let mut raw = Raw::connect_with_handshake(&address).await;
     let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
     let frame = request_frame(1, (60, 0), &postcard::to_stdvec(&ping).unwrap());
     // The first ten bytes cover the frame header and the start of the body.
     assert!(send_slowly(&mut raw, &frame[..10]).await);
     raw.send(&frame[10..]).await.unwrap();
-    assert_eq!(timeout(LONG, raw.reply()).await.unwrap().unwrap().request_id, 1);
+    assert_eq!(timeout(LONG, raw.read_reply()).await.unwrap().unwrap().request_id, 1);
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use dsync_tests::process::namespace::Namespace;
 use dsync_tests::process::{Cluster, Redis, RedisPlan, binaries, web};
 use tempfile::TempDir;
 
-use crate::security::cluster_tokens::{closed, create_admin_token};
+use crate::security::cluster_tokens::{create_admin_token, enable_cluster_secret};
 
 /// Runs a Bash script in `folder`, with no `dsctl` settings in its environment.
 pub(super) async fn run_script(folder: &Path, script: &str) -> Run {
@@ -21,7 +21,7 @@ pub(super) async fn run_script(folder: &Path, script: &str) -> Run {
     command.args(["-ec", &format!("trap 'kill $(jobs -p) 2>/dev/null || :' EXIT\n{script}")]);
     command
         .env_clear()
-        .env("PATH", binaries::path())
+        .env("PATH", binaries::search_path())
         .env("HOME", folder)
         .env("TMPDIR", folder)
         .current_dir(folder);
@@ -30,7 +30,8 @@ pub(super) async fn run_script(folder: &Path, script: &str) -> Run {
 
 /// Returns what `dsctl` prints at a terminal.
 pub(super) async fn run_at_terminal(cluster: &Cluster, arguments: &str) -> String {
-    let access = dsync_tests::process::access::used().into_iter().flat_map(|it| it.variables());
+    let access =
+        dsync_tests::process::access::current_access().into_iter().flat_map(|it| it.variables());
     let variables: Vec<_> = access.map(|(key, value)| format!("{key}={value} ")).collect();
     let line = format!(
         "stty cols 120; NO_COLOR=1 {}dsctl -e {} {arguments}",
@@ -48,7 +49,7 @@ pub(super) async fn run_at_terminal(cluster: &Cluster, arguments: &str) -> Strin
 async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
     let test = "node::three_machines::plain_dsctl_finds_the_cluster_while_the_local_node_is_down";
     let Some(_network) = Namespace::enter(test) else { return };
-    let secret = closed();
+    let secret = enable_cluster_secret();
     let mut cluster = machines::start(3, &secret).await;
     cluster.node(0).kill();
     let run = async |script: &str| run_script(cluster.folder(), script).await;
@@ -112,22 +113,22 @@ async fn plain_dsctl_says_which_of_two_clusters_it_uses() {
 
 #[tokio::test]
 async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
-    let mut cluster = machines::start(3, &closed()).await;
+    let mut cluster = machines::start(3, &enable_cluster_secret()).await;
     let node = cluster.node(2);
     node.kill();
     node.wipe();
-    node.edit("NODE_ID=m3", "NODE_ID=new3");
+    node.edit_env_file("NODE_ID=m3", "NODE_ID=new3");
     node.spawn();
-    Diagnosis::finding(&cluster, "new3 is not a member").await;
+    Diagnosis::wait_for_finding(&cluster, "new3 is not a member").await;
     let lists_the_voter = async || {
         run_at_terminal(&cluster, "cluster status || :").await.contains("m3: ").then_some(())
     };
     cluster.wait_until("a row for the lost member", lists_the_voter).await;
     let node = cluster.node(2);
     node.kill();
-    node.edit("NODE_ID=new3", "NODE_ID=m3");
+    node.edit_env_file("NODE_ID=new3", "NODE_ID=m3");
     node.spawn();
-    machines::all_serve(&cluster).await;
+    machines::wait_until_all_roles_serve(&cluster).await;
     let status = cluster.dsctl(&["cluster", "status"]).await;
     assert!(status.stdout.contains("3 of 3 nodes answer"), "{status}");
 }
@@ -158,7 +159,7 @@ async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
         let start = format!("NODE_TYPE=all NODE_ID=before {settings} timeout 20 dsd");
         run_script(folder.path(), &format!("mkdir -p other; cd other; {start}")).await
     };
-    for settings in ["JOIN=127.0.0.1:8001", closed().trim()] {
+    for settings in ["JOIN=127.0.0.1:8001", enable_cluster_secret().trim()] {
         let moved = in_other_folder(settings).await;
         assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
     }
@@ -193,7 +194,10 @@ async fn a_node_configured_for_a_different_store_refuses_jobs() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     (0..3).for_each(|at| cluster.node(at).kill());
     let node = cluster.node(2);
-    node.edit("LOG_FORMAT=text", &format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port()));
+    node.edit_env_file(
+        "LOG_FORMAT=text",
+        &format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port()),
+    );
     node.spawn();
     let is_refused = async || {
         let push = dsctl::run(&cluster.nodes[2].listen, &["queue", "push", "q", "x"]).await;
@@ -209,7 +213,7 @@ async fn a_node_configured_for_a_different_store_refuses_jobs() {
 
 #[tokio::test]
 async fn denials_suggest_named_tokens_and_token_list_shows_their_creators() {
-    let cluster = machines::start(3, &closed()).await;
+    let cluster = machines::start(3, &enable_cluster_secret()).await;
     let endpoints = cluster.endpoints();
     let with_token = async |token: &str, line: &str| {
         let mut command = dsctl::command(&endpoints, &line.split(' ').collect::<Vec<_>>());
@@ -221,8 +225,8 @@ async fn denials_suggest_named_tokens_and_token_list_shows_their_creators() {
         with_token(parent.expose(), "token create child --role reader --prefix web/ -o name").await;
     let bearer = format!("Bearer {}", child.expect(0).stdout.trim());
     let mut http = web::Web::open_tls(&cluster.nodes[0].listen).await;
-    http.ask("POST /v1/queue/push/web/q", &[("Authorization", &bearer)], b"x").await;
-    let too_weak = http.answer().await.unwrap().text();
+    http.send_request("POST /v1/queue/push/web/q", &[("Authorization", &bearer)], b"x").await;
+    let too_weak = http.read_response().await.unwrap().text();
     assert!(
         too_weak.contains("`dsctl token create NAME --role writer --prefix web/`"),
         "{too_weak}"
@@ -287,7 +291,7 @@ async fn status_shows_one_row_per_process_with_the_roles_it_leads() {
 async fn doctor_merges_repeated_findings_of_a_missing_init_at_a_terminal() {
     let mut cluster = machines::prepare(3, 3, "");
     cluster.spawn_all().await;
-    Diagnosis::finding(&cluster, "have not formed a cluster yet").await;
+    Diagnosis::wait_for_finding(&cluster, "have not formed a cluster yet").await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let shown = run_at_terminal(&cluster, "doctor cluster health || :").await;
     assert!(shown.contains("likewise") && shown.matches("DS-RAFT-001").count() < 3, "{shown}");
@@ -299,7 +303,7 @@ async fn doctor_merges_repeated_findings_of_a_missing_init_at_a_terminal() {
 async fn messages_name_the_settings_of_a_node_with_all_roles() {
     let mut cluster = machines::prepare(1, 0, "");
     cluster.spawn_all().await;
-    machines::all_serve(&cluster).await;
+    machines::wait_until_all_roles_serve(&cluster).await;
     for text in
         [cluster.dsctl(&["doctor", "cluster", "health"]).await.stdout, cluster.nodes[0].logged()]
     {

@@ -16,7 +16,7 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use crate::raft::memory::fill_backlog;
-use crate::security::cluster_tokens::closed;
+use crate::security::cluster_tokens::enable_cluster_secret;
 
 const LEASE: Duration = Duration::from_secs(600);
 
@@ -54,7 +54,7 @@ on_both_stores! {
 
 async fn start_raft(mib: u64) -> Cluster {
     // Use one node for large data sets, because replicating them is slow and tests nothing extra.
-    let (size, access) = if mib > 100 { (1, String::new()) } else { (3, closed()) };
+    let (size, access) = if mib > 100 { (1, String::new()) } else { (3, enable_cluster_secret()) };
     machines::start(size, &format!("{access}MAX_MEMORY_BYTES={}MiB", mib * 6)).await
 }
 
@@ -65,7 +65,7 @@ async fn start_redis(mib: u64) -> (Cluster, Redis) {
     let mut cluster =
         Cluster::prepare(Plan { role: Some(Role::Queue), size: 1, lines, ..Plan::default() });
     cluster.spawn_all().await;
-    machines::all_serve(&cluster).await;
+    machines::wait_until_all_roles_serve(&cluster).await;
     cluster.dsctl(&["queue", "create", "ready", "--timeout", "30s"]).await.expect(0);
     (cluster, redis)
 }
@@ -77,7 +77,7 @@ async fn queue_memory_stats(cluster: &Cluster, queue: &str) -> Value {
 async fn results_are_trimmed_for_new_jobs_unless_awaited(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
     let finish = async || {
-        let receipt = queue.take(LEASE, Duration::ZERO).await.receipt;
+        let receipt = queue.pop_one(LEASE, Duration::ZERO).await.receipt;
         queue.settle(Command::Complete { receipt, result: JobResult(vec![b'r'; 60_000]) }).await;
     };
     let awaited = Command::awaited_push(Submission::from(job("awaited", "x")).into(), 1);
@@ -230,7 +230,7 @@ async fn push_twice_the_memory(queue: &QueueTestClient, ttl_ms: u64) -> Option<F
 
 async fn reject_one(queue: &QueueTestClient, id: &str) {
     queue.create([job(id, "x")]).await;
-    let receipts = vec![queue.take(LEASE, Duration::ZERO).await.receipt];
+    let receipts = vec![queue.pop_one(LEASE, Duration::ZERO).await.receipt];
     queue.settle(Command::Reject { receipts, error: "bad".to_owned() }).await;
 }
 
@@ -302,9 +302,9 @@ async fn dead_letters_are_not_deleted_silently(cluster: &Cluster) {
         }
     };
     kill(0..90).await;
-    Diagnosis::finding(cluster, "its oldest dead letters will be deleted").await;
+    Diagnosis::wait_for_finding(cluster, "its oldest dead letters will be deleted").await;
     kill(90..DEAD_MAX / 1_000 + 2).await;
-    Diagnosis::finding(cluster, "the queue has lost 2000 dead letters").await;
+    Diagnosis::wait_for_finding(cluster, "the queue has lost 2000 dead letters").await;
     assert_eq!(queue_memory_stats(cluster, "dying").await["dropped_dead_letters"], 2_000);
     let metrics = http_get(&cluster.nodes[0].metrics, "/metrics").await;
     let is_count =

@@ -51,7 +51,7 @@ async fn pop_receipt(cluster: &Cluster, name: &str) -> String {
 async fn assert_fails(cluster: &Cluster, arguments: &[&str], code: i32, text: &str) {
     let run = run_queue(cluster, arguments).await;
     let document = run.expect(code).json();
-    shape::error(&document, code);
+    shape::assert_error_document(&document, code);
     let message = document["error"]["message"].as_str().unwrap();
     assert!(message.contains(text), "{arguments:?}: {message}");
 }
@@ -63,7 +63,7 @@ async fn push_pop_and_ack_print_the_documented_fields() {
     let pushed = run_queue(&cluster, &pushing).await.ok();
     let fields =
         [("/queue", Is::Text), ("/id", Is::Text), ("/status", Is::Text), ("/durability", Is::Text)];
-    shape::document(&pushed, "", &fields);
+    shape::assert_document(&pushed, "", &fields);
     assert_eq!((&pushed["status"], &pushed["durability"]), (&"created".into(), &"quorum".into()));
     let again = run_queue(&cluster, &pushing).await.ok();
     assert_eq!((&again["status"], &again["state"]), (&"duplicate".into(), &"ready".into()));
@@ -79,7 +79,7 @@ async fn push_pop_and_ack_print_the_documented_fields() {
         ("/owner", Is::Text),
         ("/store", Is::Text),
     ];
-    shape::document(&stats, "", &fields);
+    shape::assert_document(&stats, "", &fields);
     assert_eq!((&stats["ready"], &stats["store"]), (&1.into(), &"raft".into()));
 
     let popped = run_queue(&cluster, &["pop", "mails", "-n", "5", "--lease", "20s"]).await.ok();
@@ -92,7 +92,7 @@ async fn push_pop_and_ack_print_the_documented_fields() {
         ("/items/0/lease_ms", Is::Number),
         ("/items/0/headers", Is::Object),
     ];
-    shape::document(&popped, "", &fields);
+    shape::assert_document(&popped, "", &fields);
     let job = &items(&popped)[0];
     assert_eq!((&job["payload"], &job["headers"]["lang"]), (&"hello".into(), &"en".into()));
     assert_eq!((&job["attempt"], &job["lease_ms"]), (&1.into(), &20_000.into()));
@@ -218,7 +218,7 @@ async fn queues_can_be_inspected_paused_limited_purged_and_deleted() {
         (&ring["store"], ring["members"].as_array().map(Vec::len)),
         (&"raft".into(), Some(3))
     );
-    shape::document(&ring, "", &[("/owner", Is::Text), ("/partition", Is::Number)]);
+    shape::assert_document(&ring, "", &[("/owner", Is::Text), ("/partition", Is::Number)]);
     assert_fails(&cluster, &["delete", "mail/a", "--confirm", "mail"], 64, "mail/a").await;
     run_queue(&cluster, &["delete", "mail/a", "--confirm", "mail/a"]).await.ok();
     assert_fails(&cluster, &["show", "mail/a"], 66, "there is no queue").await;
@@ -256,7 +256,7 @@ async fn jsonl_push_stops_at_the_first_invalid_line() {
     lines.push_str("\n{\"payload\":\"late\"}\n{\"payload\": \n{\"payload\":\"never\"}\n");
     let broken = run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], lines.as_bytes()).await;
     let document = broken.expect(65).json();
-    shape::error(&document, 65);
+    shape::assert_error_document(&document, 65);
     let message = document["error"]["message"].as_str().unwrap();
     assert!(message.contains("line 2503") && message.contains("2501 jobs"), "{message}");
     let stats = run_queue(&cluster, &["stats", "q"]).await.ok();
@@ -319,7 +319,7 @@ async fn bench_reports_rates_and_leaves_no_jobs_behind() {
         ("/p99_ms", Is::Number),
         ("/errors", Is::Number),
     ];
-    shape::document(&report, "", &fields);
+    shape::assert_document(&report, "", &fields);
     assert_eq!((&report["what"], &report["errors"]), (&"queue".into(), &0.into()));
     assert!(report["rate"].as_f64().unwrap() > 1.0);
     let plain = cluster.dsctl(&[&arguments[..], &["--plain", "--queues", "7"]].concat()).await.ok();

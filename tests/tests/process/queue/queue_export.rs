@@ -193,7 +193,10 @@ fn run_at_terminal(cluster: &Cluster, words: &str, answer: &str) -> Option<i32> 
     let inner = format!("{} -e {endpoints} --timeout 60s {words}", program.display());
     let mut script = Command::new("script");
     script.args(["-qec", &inner, "/dev/null"]).env_clear();
-    script.env("PATH", binaries::path()).env("SHELL", "/bin/sh").env("HOME", cluster.folder());
+    script
+        .env("PATH", binaries::search_path())
+        .env("SHELL", "/bin/sh")
+        .env("HOME", cluster.folder());
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     // Keep stdin open until the end, or `script` would send EOF before the prompt appears.
     let mut keys = script.stdin.take().unwrap();

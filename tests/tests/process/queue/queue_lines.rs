@@ -186,7 +186,7 @@ async fn unmet_durability_exits_69_but_the_jobs_are_stored() {
             (run.code == 0).then(|| assert_eq!(run.json()["durability"], "replica"))
         })
         .await;
-    replica.stop();
+    replica.suspend();
     let one = run_queue(&cluster, &["push", "q", "x", "--durability", "replica"]).await;
     let document = one.expect(69).json();
     assert_eq!((&document["kind"], &document["status"]), (&"QueuePush".into(), &"created".into()));
@@ -200,7 +200,7 @@ async fn unmet_durability_exits_69_but_the_jobs_are_stored() {
     assert!(many.stderr.contains("--durability replica was not reached"), "{many}");
     assert_eq!(ready_count(&cluster).await, 3);
     run_queue(&cluster, &["push", "q", "x", "--durability", "memory"]).await.ok();
-    replica.cont();
+    replica.resume();
     // A retry with the same request id waits for the replica again.
     let id = one.stderr.split("--request-id ").nth(1).unwrap().split(' ').next().unwrap();
     let words = ["push", "q", "x", "--durability", "replica", "--request-id", id];

@@ -96,9 +96,9 @@ async fn a_failed_backup_keeps_the_previous_backup() {
     redis::cmd("ACL").arg(&user).exec(&mut redis.connection()).unwrap();
     let mut refused = save_command(here, &redis);
     fails(refused.args(["--user", "old"]).env("REDISCLI_AUTH", "word"), "+sync +psync +replconf");
-    redis.stop();
+    redis.suspend();
     fails(save_command(here, &redis).env("TIMEOUT", "1"), "took longer than 1 s");
-    redis.cont();
+    redis.resume();
     redis::cmd("FLUSHALL").exec(&mut redis.connection()).unwrap();
     fails(&mut save_command(here, &redis), "has no keys");
     redis.kill9();
@@ -262,7 +262,7 @@ async fn save_refuses_a_cluster_master_that_lost_its_data() {
     };
     let other = (shards.master_of("dsync:lost").unwrap() + 1) % 3;
     let choose = || shards.servers.get(other).filter(|_| shards.servers.iter().any(is_marked));
-    assert_save_refuses_flushed_server(shards.lines(), choose).await;
+    assert_save_refuses_flushed_server(shards.env_lines(), choose).await;
 }
 
 fn run_redis_command(redis: &Redis, words: &str) {

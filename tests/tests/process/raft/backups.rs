@@ -10,7 +10,7 @@ use dsync_tests::process::machines::{self, has, put};
 use dsync_tests::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl};
 use serde_json::{Value, json};
 
-use crate::security::cluster_tokens::{accepts_token, closed, create_admin_token};
+use crate::security::cluster_tokens::{accepts_token, create_admin_token, enable_cluster_secret};
 
 fn backup_path(cluster: &Cluster) -> String {
     cluster.folder().join("dsync.backup").display().to_string()
@@ -24,7 +24,7 @@ fn part_names(document: &Value) -> Vec<&str> {
 async fn a_backup_of_single_role_nodes_restores_into_all_role_nodes() {
     let mut old = Vec::new();
     for role in Role::ALL {
-        let lines = closed() + if role == Role::Lock { "" } else { "STORE=raft" };
+        let lines = enable_cluster_secret() + if role == Role::Lock { "" } else { "STORE=raft" };
         old.push(Cluster::start_plan(Plan { role: Some(role), lines, ..Plan::default() }).await);
     }
     let endpoints = old.iter().map(Cluster::endpoints).collect::<Vec<_>>().join(",");
@@ -42,7 +42,7 @@ async fn a_backup_of_single_role_nodes_restores_into_all_role_nodes() {
     assert_eq!(part_names(&ask(&["backup", &file]).await), ["lock", "queue", "cache", "tokens"]);
     old.iter_mut().for_each(Cluster::kill_all);
 
-    let new = machines::start(3, &closed()).await;
+    let new = machines::start(3, &enable_cluster_secret()).await;
     new.dsctl(&["restore", &file]).await.expect(64);
     assert_eq!(has(&new, "a").await, [false; 3], "nobody has agreed");
     new.dsctl(&["restore", &file, "--yes"]).await.expect(0);
@@ -63,7 +63,7 @@ async fn a_backup_of_single_role_nodes_restores_into_all_role_nodes() {
 
 #[tokio::test]
 async fn tokens_are_not_restored_into_a_cluster_with_a_different_secret() {
-    let first = machines::start(1, &closed()).await;
+    let first = machines::start(1, &enable_cluster_secret()).await;
     let token = create_admin_token(&first.endpoints(), "ops", &[]).await;
     put(&first, "a").await;
     first.dsctl(&["backup", &backup_path(&first)]).await.expect(0);

@@ -41,12 +41,12 @@ async fn start_queue_node(cluster: &mut Cluster, places: &[usize]) -> Node {
     queue.role = Role::Queue;
     queue.spawn();
     for node in &cluster.nodes {
-        node.edit(
+        node.edit_env_file(
             "NODE_ADVERTISE=",
             &format!("CLUSTER_ADDRESSES={}\nNODE_ADVERTISE=", queue.listen),
         );
     }
-    queue.until_logged("leader elected").await;
+    queue.wait_until_logged("leader elected").await;
     dsctl::run(&queue.listen, &ACQUIRE_KEPT_LOCK).await.expect(0);
     queue
 }
@@ -95,12 +95,12 @@ async fn nodes_with_join_form_one_cluster_on_init_and_never_a_second() {
     cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
     for at in [0, 1, 3] {
         cluster.node(at).spawn();
-        cluster.nodes[at].until_logged("dsctl cluster init").await;
+        cluster.nodes[at].wait_until_logged("dsctl cluster init").await;
     }
     let refused = cluster.dsctl(&["cluster", "init", "--timeout", "2s"]).await;
     assert!(refused.expect(69).stderr.contains(&cluster.nodes[2].advertise), "{refused}");
     cluster.node(2).spawn();
-    cluster.nodes[2].until_logged("dsctl cluster init").await;
+    cluster.nodes[2].wait_until_logged("dsctl cluster init").await;
     let found = Diagnosis::of(&addresses(&cluster, &[0, 1, 2])).await;
     assert!(
         found.document["root_cause"]["fix"].to_string().contains("dsctl cluster init"),
@@ -113,7 +113,7 @@ async fn nodes_with_join_form_one_cluster_on_init_and_never_a_second() {
     cluster.dsctl(&ACQUIRE_KEPT_LOCK).await.expect(0);
     cluster.dsctl(&["cluster", "init"]).await.expect(73);
     wait_for_voters(&cluster, &[0, 1, 2]).await;
-    cluster.nodes[3].until_logged(WAITING_TO_BE_ADDED).await;
+    cluster.nodes[3].wait_until_logged(WAITING_TO_BE_ADDED).await;
     cluster.spawn_all().await;
     change_members(&cluster, "add", &[3, 4, 5], "40s").await.ok();
     remove(&mut cluster, &[0, 1, 2]).await;
@@ -176,7 +176,7 @@ async fn a_removed_node_that_forms_its_own_cluster_is_ignored_and_reported() {
     remove(&mut cluster, &[0]).await;
     let members = addresses(&cluster, &[1, 2, 3]);
     for at in 1..4 {
-        cluster.nodes[at].list_peers(&[&members]);
+        cluster.nodes[at].set_peer_addresses(&[&members]);
         restart(cluster.node(at)).await;
         cluster.wait_for_convergence().await;
     }
@@ -207,7 +207,7 @@ async fn a_removed_node_that_forms_its_own_cluster_is_ignored_and_reported() {
     let mut new = prepare_extra_node(&mut cluster, "node-queue-2", &lines);
     new.role = Role::Queue;
     new.spawn();
-    new.until_logged(WAITING_TO_BE_ADDED).await;
+    new.wait_until_logged(WAITING_TO_BE_ADDED).await;
     dsctl::run(&new.listen, &["lock", "acquire", "kept", "--timeout", "2s"]).await.expect(69);
 }
 
@@ -218,7 +218,7 @@ async fn a_node_that_was_down_while_all_voters_changed_finds_the_new_ones() {
         start_queue_node(&mut cluster, &[0]).await,
         prepare_extra_node(&mut cluster, "node-queue-2", "STORE=raft\n"),
     ];
-    away.edit("STORE=", &format!("JOIN={}\nSTORE=", stays.listen));
+    away.edit_env_file("STORE=", &format!("JOIN={}\nSTORE=", stays.listen));
     away.role = Role::Queue;
     away.spawn();
     wait_until_serving(&cluster, &away).await;
@@ -274,7 +274,7 @@ async fn start_with_waiting_nodes() -> (Cluster, Node, [Node; 2]) {
         ["new-1", "new-2"].map(|name| prepare_extra_node(&mut cluster, name, &lines));
     for node in &mut newcomers {
         node.spawn();
-        node.until_logged(WAITING_TO_BE_ADDED).await;
+        node.wait_until_logged(WAITING_TO_BE_ADDED).await;
     }
     (cluster, queue, newcomers)
 }
@@ -312,7 +312,7 @@ async fn a_duplicate_of_a_running_voter_replaces_it_only_with_raft_replace() {
     copy.spawn();
     wait_for_finding(&cluster, &cluster.endpoints(), "DS-NET-006").await;
     drop(
-        timeout(LONG / 4, cluster.nodes[real].until_logged("same NODE_ID as a running voter"))
+        timeout(LONG / 4, cluster.nodes[real].wait_until_logged("same NODE_ID as a running voter"))
             .await,
     );
     dsctl::run(&others, &["cluster", "members"]).await.expect(0);

@@ -56,7 +56,7 @@ async fn a_log_truncated_after_a_clean_stop_prevents_startup() {
     stop(&mut local, &disks, behind).await;
     let client = local.client();
     let session = holdings::open(&client, "holder", TTL_MS).await;
-    holdings::hold(&client, session, "kept", 25).await;
+    holdings::acquire_many_locks(&client, session, "kept", 25).await;
     let held = lock_summaries(&client).await;
     for at in [cut, leader] {
         stop(&mut local, &disks, at).await;
@@ -66,7 +66,7 @@ async fn a_log_truncated_after_a_clean_stop_prevents_startup() {
     let used = good.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     for length in [Some(used / 2), Some(used - 1), None] {
         match length {
-            Some(length) => disks[cut].put(&file, &good[..length]),
+            Some(length) => disks[cut].overwrite_file(&file, &good[..length]),
             None => disks[cut].remove(&file).unwrap(),
         }
         let why = local.try_run(cut).await.unwrap_err();
@@ -74,7 +74,7 @@ async fn a_log_truncated_after_a_clean_stop_prevents_startup() {
         assert!(why.contains(&file.parent().unwrap().display().to_string()), "{length:?}: {why}");
         assert!(why.contains("If the other nodes have a leader"), "{length:?}: {why}");
     }
-    disks[cut].put(&file, &good);
+    disks[cut].overwrite_file(&file, &good);
     for at in [cut, behind] {
         local.run(at).await;
     }
@@ -93,21 +93,21 @@ async fn a_member_restored_from_an_old_disk_image_stops_and_says_why() {
     local.run(old).await;
     let client = local.client();
     let session = holdings::open(&client, "holder", TTL_MS).await;
-    holdings::hold(&client, session, "kept", 10).await;
-    local.converge().await;
+    holdings::acquire_many_locks(&client, session, "kept", 10).await;
+    local.wait_for_convergence().await;
     stop(&mut local, &disks, old).await;
-    disks[old].put_back(&image);
+    disks[old].restore_image(&image);
     // Change the leader. The new leader must also know how far the member's log had reached.
     let next = (0..3).find(|at| *at != old && *at != leader).unwrap();
-    local.lead(next).await;
+    local.transfer_leadership_to(next).await;
     local.run(old).await;
-    let why = local.ended(old).await;
+    let why = local.wait_for_failure(old).await;
     assert!(why.starts_with("the data of this node is an older copy: it ends at entry"), "{why}");
     disks[old].crash(Crash::Process);
     // Wipe the disk, as the error message advises.
     disks[old].wipe();
     local.run(old).await;
-    local.converge().await;
+    local.wait_for_convergence().await;
 }
 
 /// A bit flips in the leader's snapshot, and then a wiped node needs that snapshot.
@@ -116,7 +116,7 @@ async fn the_leader_rebuilds_a_corrupt_snapshot_for_a_wiped_node() {
     let (mut local, disks) = start(Role::Lock).await;
     let client = local.client();
     let session = holdings::open(&client, "holder", TTL_MS).await;
-    holdings::hold(&client, session, "kept", 20).await;
+    holdings::acquire_many_locks(&client, session, "kept", 20).await;
     for seq in 100..100 + 3 * SNAPSHOT_EVERY {
         let request = holdings::request(session, seq, holdings::acquire("kept-0", "other", 0));
         holdings::call(&client, request).await;
@@ -129,7 +129,7 @@ async fn the_leader_rebuilds_a_corrupt_snapshot_for_a_wiped_node() {
     stop(&mut local, &disks, replaced).await;
     disks[replaced].wipe();
     local.run(replaced).await;
-    local.converge().await;
+    local.wait_for_convergence().await;
     assert_eq!(local.leader().await, leader, "it went on");
     assert_eq!(lock_summaries(&client).await.len(), 20);
 }
@@ -152,8 +152,8 @@ async fn a_follower_gets_a_snapshot_for_entries_that_the_leader_cannot_read() {
     wait_until("a snapshot", async || local.status(behind).await.filter(|at| at.snapshot > 16))
         .await;
     // Purge the queue, because convergence compares state hashes and a large state has none.
-    assert_eq!(queue.moved(Command::Purge).await, 16);
-    local.converge().await;
+    assert_eq!(queue.execute_move(Command::Purge).await, 16);
+    local.wait_for_convergence().await;
     assert_eq!(local.leader().await, leader, "it went on");
 }
 
@@ -166,7 +166,7 @@ async fn a_node_wiped_again_while_catching_up_still_becomes_a_voter() {
     stop(&mut local, &disks, replaced).await;
     disks[replaced].wipe();
     // The slow disk lets the node become a learner, but keeps it from catching up.
-    disks[replaced].hang(Duration::from_secs(4));
+    disks[replaced].set_sync_delay(Duration::from_secs(4));
     local.run(replaced).await;
     wait_until("it to be taken in", async || {
         local.status(leader).await.filter(|view| !view.learners.is_empty())
@@ -180,7 +180,7 @@ async fn a_node_wiped_again_while_catching_up_still_becomes_a_voter() {
         (view.voters.len() == 3 && view.learners.is_empty() && !view.joint).then_some(())
     })
     .await;
-    local.converge().await;
+    local.wait_for_convergence().await;
 }
 
 /// No node stops, and the leader reports the hung disk in its status.
@@ -188,17 +188,17 @@ async fn a_node_wiped_again_while_catching_up_still_becomes_a_voter() {
 async fn a_leader_reports_its_hung_disk() {
     let (local, disks) = start(Role::Lock).await;
     let leader = local.leader().await;
-    disks[leader].hang(Duration::from_secs(3));
+    disks[leader].set_sync_delay(Duration::from_secs(3));
     let client = local.client();
     let session = holdings::open(&client, "holder", TTL_MS).await;
-    holdings::hold(&client, session, "kept", 1).await;
+    holdings::acquire_many_locks(&client, session, "kept", 1).await;
     let told = wait_until("it to be told", async || {
         let view = local.status(leader).await?;
         view.problems.into_iter().find(|why| why.starts_with("its disk hangs"))
     })
     .await;
     assert!(told.contains("has not finished after"), "{told}");
-    disks[leader].hang(Duration::ZERO);
+    disks[leader].set_sync_delay(Duration::ZERO);
 }
 
 /// Pushes are refused while there is still room to log pops and acks, and are accepted again once
@@ -207,7 +207,7 @@ async fn a_leader_reports_its_hung_disk() {
 async fn nearly_full_disks_refuse_pushes_but_allow_draining() {
     let (local, disks) = start(Role::Queue).await;
     for disk in &disks {
-        disk.limit(100 << 20);
+        disk.set_capacity(100 << 20);
     }
     let user = QueueTestClient::new(local.client(), "backlog");
     let large = vec![7_u8; 60_000];
@@ -236,7 +236,7 @@ async fn nearly_full_disks_refuse_pushes_but_allow_draining() {
         user.try_execute(Command::Push { jobs }, Duration::ZERO, None).await.ok()
     })
     .await;
-    local.converge().await;
+    local.wait_for_convergence().await;
 }
 
 /// Uploads one chunk of a backup, without marking it as the last.
@@ -248,12 +248,12 @@ async fn upload_backup_chunk(local: &Local, offset: u64) -> Result<(), Fault> {
     local.client().admin(piece, options).await?.result.map(drop)
 }
 
-/// Otherwise the upload would fill the disks with log entries until the nodes stop.
+/// An unchecked backup upload would fill the disks with log entries until the nodes stop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_is_refused_before_it_fills_the_disks() {
     let (local, disks) = start(Role::Queue).await;
     for disk in &disks {
-        disk.limit(64 << 20);
+        disk.set_capacity(64 << 20);
     }
     let mut offset = 0;
     let refused = loop {
@@ -274,10 +274,11 @@ async fn peers_report_why_a_node_stopped() {
     let leader = local.leader().await;
     let full = (leader + 1) % 3;
     let address = local.status(full).await.unwrap().address;
-    disks[full].full_after(Some(0));
+    disks[full].limit_free_space(Some(0));
     // The node only notices the full disk when it appends to its log.
     let client = local.client();
-    let (why, _) = tokio::join!(local.ended(full), holdings::open(&client, "writer", TTL_MS));
+    let (why, _) =
+        tokio::join!(local.wait_for_failure(full), holdings::open(&client, "writer", TTL_MS));
     assert!(why.contains("free space on that disk"), "{why}");
     wait_until("it to be known", async || {
         let told = dial_report(&local, leader, &address).await?;

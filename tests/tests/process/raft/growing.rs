@@ -112,9 +112,9 @@ async fn a_cluster_grows_and_shrinks_under_load_while_leaders_are_killed() {
         begin_member_change(&cluster, verb, changed).await;
         sleep(Duration::from_millis(rand::random_range(0..300))).await;
         let leader = cluster.wait_for_leader().await.at;
-        let fault = load.begin();
+        let fault = load.now();
         cluster.node(leader).kill();
-        load.recovered(&cluster, "kill -9 of the leader", fault).await;
+        load.record_recovery(&cluster, "kill -9 of the leader", fault).await;
         cluster.node(leader).spawn();
         wait_for_voters(&cluster, voters).await;
     }
@@ -238,7 +238,7 @@ async fn unsafe_removals_are_refused_and_stuck_additions_are_reported() {
 
     // The new node dies before it has caught up. The leader needs two steps to make it a voter.
     cluster.node(3).spawn();
-    cluster.nodes[3].until_logged("waits for `dsctl cluster add").await;
+    cluster.nodes[3].wait_until_logged("waits for `dsctl cluster add").await;
     begin_member_change(&cluster, "add", &[3]).await;
     cluster.node(3).kill();
     let told = async || {
@@ -290,7 +290,7 @@ async fn block_log_replication(cluster: &Cluster, at: usize) {
         );
     }
     let client = cluster.client("filler");
-    holdings::hold(
+    holdings::acquire_many_locks(
         &client,
         holdings::open(&client, "filler", 3_600_000).await,
         &"x".repeat(200),

@@ -35,7 +35,7 @@ async fn run_raft_replace(cluster: &Cluster, node: &str, code: i32) -> String {
     let run = cluster.dsctl(&["raft", "replace", node, "--timeout", "20s", "-o", "json"]).await;
     let document = run.expect(code).json();
     if code != 0 {
-        shape::error(&document, code);
+        shape::assert_error_document(&document, code);
     }
     document.to_string()
 }
@@ -89,7 +89,7 @@ async fn raft_replace_refuses_a_node_with_data_of_another_cluster() {
     let mut other = Cluster::prepare(Plan { size: 2, ..Plan::default() });
     let beside = other.node(1 - at).listen.clone();
     let stranger = other.node(at);
-    stranger.edit(&format!("PEER_ADDRESSES={beside}"), "PEER_ADDRESSES=");
+    stranger.edit_env_file(&format!("PEER_ADDRESSES={beside}"), "PEER_ADDRESSES=");
     stranger.spawn();
     other.wait_for_leader().await;
     other.kill_all();
@@ -270,7 +270,7 @@ async fn a_wiped_and_moved_node_rejoins_while_peer_lists_disagree() {
     node.move_to(port);
     let now = node.listen.clone();
     for other in cluster.nodes.iter().filter(|n| n.name != name) {
-        other.edit(&before, &now);
+        other.edit_env_file(&before, &now);
     }
     // Restart only one of the other two nodes, so that only one has read the new peer list.
     cluster.node(leader.at).kill();

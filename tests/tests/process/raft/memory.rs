@@ -83,8 +83,8 @@ async fn full_memory_refuses_pushes_and_accepted_jobs_survive_a_crash() {
 #[tokio::test]
 async fn the_budget_of_the_majority_applies_and_a_smaller_node_is_reported() {
     let mut cluster = Cluster::prepare(small_queue_plan(3));
-    cluster.node(0).edit(SMALL_BUDGET, "MAX_MEMORY_BYTES=4MiB");
-    cluster.node(2).edit(SMALL_BUDGET, "MAX_MEMORY_BYTES=4GiB");
+    cluster.node(0).edit_env_file(SMALL_BUDGET, "MAX_MEMORY_BYTES=4MiB");
+    cluster.node(2).edit_env_file(SMALL_BUDGET, "MAX_MEMORY_BYTES=4GiB");
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     let queue = QueueTestClient::new(cluster.client("producer"), "other");
@@ -114,7 +114,7 @@ async fn a_cluster_that_is_full_of_results_restores_its_own_backup() {
     let mut leased = Vec::new();
     for number in 0..150 {
         queue.create([job(&number.to_string(), "x")]).await;
-        leased.push(queue.take(LEASE, Duration::ZERO).await.receipt);
+        leased.push(queue.pop_one(LEASE, Duration::ZERO).await.receipt);
     }
     // All results arrive in a burst, so that the backup usually begins before they are trimmed.
     for receipt in leased {
@@ -153,7 +153,7 @@ async fn pushes_are_accepted_again_once_deduplication_entries_expire() {
     let lines = "STORE=raft\nMAX_MEMORY_BYTES=1MiB".to_owned();
     let cluster = Cluster::start_plan(Plan { lines, ..small_queue_plan(1) }).await;
     let queue = QueueTestClient::new(cluster.client("producer"), "nightly");
-    queue.limit(Limits { dedup_ms: 16_000, ..Limits::default() }).await;
+    queue.set_limits(Limits { dedup_ms: 16_000, ..Limits::default() }).await;
     for round in 0.. {
         let jobs = (0..100).map(|number| job(&format!("{round}-{number}"), "x")).collect();
         if queue.try_execute(Command::Push { jobs }, Duration::ZERO, None).await.is_err() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dsync::api::{LockReply, LockRequest};
 use dsync::{CallOptions, Client, Code, Fault};
 use dsync_core::node::Role;
-use dsync_core::protocol::unique_numbers::of_clock;
+use dsync_core::protocol::unique_numbers::clock_value_from_wall_ms;
 use dsync_tests::load::holdings::{self, call};
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::local::common_state_hash;
@@ -17,7 +17,7 @@ use dsync_tests::process::web::{Web, ask};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use serde_json::Value;
 
-use super::upgrade::name_as_the_first_version;
+use super::upgrade::assign_first_format_cluster_id;
 
 /// Prepares nodes with the default `COUNT_FROM`, which tests usually override, and starts none.
 fn prepare(role: Role, size: usize, lines: &str) -> Cluster {
@@ -98,7 +98,7 @@ impl IssuedNumbers {
             }
         };
         let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
-        let clock = of_clock(u64::try_from(now_ms).unwrap() + 1);
+        let clock = clock_value_from_wall_ms(u64::try_from(now_ms).unwrap() + 1);
         assert!(self.given.iter().all(|given| *given < next), "{next} after {:?}", self.given);
         assert!(next <= clock && clock < 1 << 53, "{next} is ahead of the clock, {clock}");
         self.given.push(next);
@@ -213,7 +213,7 @@ async fn a_token_of_a_lost_cluster_cannot_renew_or_release_in_the_new_one() {
 #[tokio::test]
 async fn an_upgrade_keeps_the_token_counter_and_older_backups_still_restore() {
     let mut cluster = prepare(Role::Lock, 1, "");
-    name_as_the_first_version(&cluster.nodes[0]);
+    assign_first_format_cluster_id(&cluster.nodes[0]);
     spawn_and_wait_for_leader(&mut cluster).await;
     assert_eq!(run_json(&cluster, "lock acquire a --ttl 1h").await["token"], "1");
     assert_eq!(run_json(&cluster, "lock acquire b --ttl 1h").await["token"], "2");
@@ -243,14 +243,14 @@ async fn an_event_id_of_a_lost_cluster_resumes_with_a_gap_event() {
     let node = cluster.nodes[0].listen.clone();
     let watch = async |headers: &[(&str, &str)]| {
         let mut web = Web::open(&node).await;
-        web.ask("GET /v1/lock/events", headers, b"").await;
-        web.until("events of locks\n\n").await;
+        web.send_request("GET /v1/lock/events", headers, b"").await;
+        web.read_until("events of locks\n\n").await;
         web
     };
     let id_in =
         |text: String| text.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
     run_json(&cluster, "lock acquire before --ttl 1h").await;
-    let last = id_in(watch(&[]).await.until("\n\n").await);
+    let last = id_in(watch(&[]).await.read_until("\n\n").await);
     let index = cluster.raft().await[0].as_ref().unwrap().applied;
 
     recreate_cluster(&mut cluster).await;
@@ -260,15 +260,15 @@ async fn an_event_id_of_a_lost_cluster_resumes_with_a_gap_event() {
         let acquire = holdings::acquire(&format!("l{seq}"), "busy", 0);
         call(&client, holdings::request(session, seq, acquire)).await;
     }
-    let first = watch(&[("Last-Event-ID", &last)]).await.until("}\n\n").await;
+    let first = watch(&[("Last-Event-ID", &last)]).await.read_until("}\n\n").await;
     assert!(first.contains("event: gap"), "{first}");
 
     // An event id of the new cluster resumes without a gap, even after a restart.
-    let last = id_in(watch(&[]).await.until("\n\n").await);
+    let last = id_in(watch(&[]).await.read_until("\n\n").await);
     run_json(&cluster, "lock acquire after --ttl 1h").await;
     cluster.kill_all();
     spawn_and_wait_for_leader(&mut cluster).await;
-    let first = watch(&[("Last-Event-ID", &last)]).await.until("}\n\n").await;
+    let first = watch(&[("Last-Event-ID", &last)]).await.read_until("}\n\n").await;
     assert!(first.contains("event: granted") && first.contains("after"), "{first}");
 }
 

@@ -37,14 +37,14 @@ fn assert_has_fields(document: &Value, fact: &Value) {
 /// Checks that the lock `name` is held with the token that was recorded for the release.
 async fn assert_lock_held(nodes: &Opened, name: &str) {
     let token = &nodes.facts["locks"][name];
-    let lock = nodes.ask(&["lock", "show", name]).await;
+    let lock = nodes.dsctl_json(&["lock", "show", name]).await;
     let holders = lock["holders"].as_array().unwrap();
     assert!(holders.iter().any(|one| one["token"] == *token), "{token} of {name}: {lock:#}");
 }
 
 /// Acquires a new lock, checks that its token is greater than `last`, and returns the token.
 async fn acquire(nodes: &Opened, name: &str, last: u64) -> u64 {
-    let taken = nodes.ask(&["lock", "acquire", name, "--owner", "new", "--ttl", "1h"]).await;
+    let taken = nodes.dsctl_json(&["lock", "acquire", name, "--owner", "new", "--ttl", "1h"]).await;
     let token = number(&taken["token"]);
     assert!(token > last, "token {token} of {name} after {last}");
     token
@@ -62,11 +62,11 @@ async fn locks_of_earlier_releases_stay_held_and_tokens_keep_rising() {
         let last = acquire(&nodes, "new", last).await;
         nodes.restart().await;
         let last = acquire(&nodes, "newer", last).await;
-        let shown = nodes.ask(&["lock", "show", "new"]).await;
+        let shown = nodes.dsctl_json(&["lock", "show", "new"]).await;
         assert_eq!(shown["holders"][0]["owner"], "new", "{shown:#}");
 
-        let backup = nodes.backup("locks.snap");
-        nodes.ask(&["raft", "snapshot", "restore", backup.to_str().unwrap(), "--yes"]).await;
+        let backup = nodes.backup_path("locks.snap");
+        nodes.dsctl_json(&["raft", "snapshot", "restore", backup.to_str().unwrap(), "--yes"]).await;
         for name in nodes.facts["backup"]["locks"].as_array().unwrap() {
             assert_lock_held(&nodes, name.as_str().unwrap()).await;
         }
@@ -79,17 +79,20 @@ async fn assert_jobs_preserved(nodes: &Opened) {
     for (queue, jobs) in fields(&nodes.facts["jobs"]) {
         for (id, fact) in fields(jobs) {
             let mut fact = fact.clone();
-            if nodes.is_over(id) {
+            if nodes.has_expired(id) {
                 fact["state"] = "ready".into();
             }
-            let again = nodes.ask(&["queue", "push", queue, "again", "--id", id]).await;
+            let again = nodes.dsctl_json(&["queue", "push", queue, "again", "--id", id]).await;
             assert_eq!((&again["status"], &again["state"]), (&"duplicate".into(), &fact["state"]));
-            assert_has_fields(&nodes.ask(&["queue", "peek", queue, "--id", id]).await, &fact);
+            assert_has_fields(
+                &nodes.dsctl_json(&["queue", "peek", queue, "--id", id]).await,
+                &fact,
+            );
         }
     }
     for (queue, fact) in fields(&nodes.facts["queues"]) {
-        assert_has_fields(&nodes.ask(&["queue", "show", queue]).await, fact);
-        let audit = nodes.ask(&["queue", "audit", queue]).await;
+        assert_has_fields(&nodes.dsctl_json(&["queue", "show", queue]).await, fact);
+        let audit = nodes.dsctl_json(&["queue", "audit", queue]).await;
         assert_eq!(audit["verdict"], "healthy", "{audit:#}");
     }
 }
@@ -99,14 +102,14 @@ async fn assert_jobs_can_be_processed(nodes: &Opened, store: &str) {
     let leased = &nodes.facts["queue"][store]["leased"];
     let receipt = leased["receipt"].as_str().unwrap();
     // If the lease has expired since the data was recorded, the ack fails as usual.
-    let code = if nodes.is_over(leased["id"].as_str().unwrap()) { 73 } else { 0 };
+    let code = if nodes.has_expired(leased["id"].as_str().unwrap()) { 73 } else { 0 };
     nodes.cluster.dsctl(&["queue", "ack", "mails", receipt]).await.expect(code);
-    nodes.ask(&["queue", "push", "mails", "first", "--id", "new", "--priority", "9"]).await;
-    let popped = nodes.ask(&["queue", "pop", "mails"]).await;
+    nodes.dsctl_json(&["queue", "push", "mails", "first", "--id", "new", "--priority", "9"]).await;
+    let popped = nodes.dsctl_json(&["queue", "pop", "mails"]).await;
     assert_eq!(popped["items"][0]["payload"], "first", "{popped:#}");
     let receipt = popped["items"][0]["receipt"].as_str().unwrap();
-    nodes.ask(&["queue", "ack", "mails", receipt]).await;
-    let popped = nodes.ask(&["queue", "pop", "mails", "-n", "9"]).await;
+    nodes.dsctl_json(&["queue", "ack", "mails", receipt]).await;
+    let popped = nodes.dsctl_json(&["queue", "pop", "mails", "-n", "9"]).await;
     let ready = &nodes.facts["queue"][store]["ready"][0];
     let popped = popped["items"].as_array().unwrap();
     assert!(popped.iter().any(|job| job["id"] == *ready), "{ready} is not in {popped:?}");
@@ -121,10 +124,10 @@ async fn jobs_in_raft_from_earlier_releases_are_kept_and_processed() {
         assert_jobs_preserved(&nodes).await;
         assert_jobs_can_be_processed(&nodes, "raft").await;
 
-        let backup = nodes.backup("jobs.snap");
+        let backup = nodes.backup_path("jobs.snap");
         let backup = backup.to_str().unwrap();
         let restore = ["raft", "snapshot", "restore", backup, "--yes", "--role", "queue"];
-        nodes.ask(&restore).await;
+        nodes.dsctl_json(&restore).await;
         assert_jobs_preserved(&nodes).await;
     }
 }
@@ -142,11 +145,11 @@ async fn jobs_in_redis_from_earlier_releases_are_kept_and_processed() {
 
 async fn assert_values_preserved(nodes: &Opened, store: &str) {
     for (key, fact) in fields(&nodes.facts["cache"][store]) {
-        if nodes.is_over(key) {
+        if nodes.has_expired(key) {
             nodes.cluster.dsctl(&["cache", "get", key]).await.expect(66);
             continue;
         }
-        let found = nodes.ask(&["cache", "get", key]).await;
+        let found = nodes.dsctl_json(&["cache", "get", key]).await;
         assert_eq!((&found["value"], &found["version"]), (&fact[0], &fact[1]), "{found:#}");
         assert_has_fields(&found, &nodes.facts["values"][key]);
         // A value keeps its TTL, and the remaining time must not have grown.
@@ -163,11 +166,11 @@ async fn check_cache_of_each_release(on_redis: bool) {
         assert_values_preserved(&nodes, store).await;
         let versions = fields(&nodes.facts["cache"][store]).values().map(|fact| number(&fact[1]));
         let last = versions.max().unwrap();
-        let set = nodes.ask(&["cache", "set", "new", "value"]).await;
+        let set = nodes.dsctl_json(&["cache", "set", "new", "value"]).await;
         assert!(number(&set["version"]) > last, "after version {last}: {set:#}");
         nodes.restart().await;
         assert_values_preserved(&nodes, store).await;
-        let found = nodes.ask(&["cache", "get", "new"]).await;
+        let found = nodes.dsctl_json(&["cache", "get", "new"]).await;
         assert_eq!((&found["value"], &found["version"]), (&"value".into(), &set["version"]));
     }
 }

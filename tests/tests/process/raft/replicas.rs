@@ -31,7 +31,7 @@ const COMPARED: &str = "dsync_raft_compared_index";
 async fn hold_locks(cluster: &Cluster, owner: &str, locks: usize) {
     let client = cluster.client(owner);
     let session = holdings::open(&client, owner, 3_600_000).await;
-    holdings::hold(&client, session, "lock", u64::try_from(locks).unwrap()).await;
+    holdings::acquire_many_locks(&client, session, "lock", u64::try_from(locks).unwrap()).await;
 }
 
 /// Returns the newest file of a node's log, and the number of used bytes in it.
@@ -297,7 +297,7 @@ async fn start_with_stopped_follower(role: Role) -> (Local, usize) {
     let engine = EngineOptions { snapshot_every: 8, kept_bytes, ..EngineOptions::default() };
     let mut local = Local::start(role, engine).await;
     write(&local, role, WRITTEN).await;
-    let written = local.converge().await[0].applied;
+    let written = local.wait_for_convergence().await[0].applied;
     let odd = (local.leader().await + 1) % 3;
     let mut number = 0;
     wait_until("a snapshot", async || {
@@ -306,7 +306,7 @@ async fn start_with_stopped_follower(role: Role) -> (Local, usize) {
         local.status(odd).await.filter(|view| view.snapshot >= written)
     })
     .await;
-    local.converge().await;
+    local.wait_for_convergence().await;
     local.stop(odd).await;
     (local, odd)
 }
@@ -315,7 +315,7 @@ async fn assert_idle_divergent_node_is_detected(role: Role) {
     let (mut local, odd) = start_with_stopped_follower(role).await;
     // A state loaded from an intact snapshot must not count as divergent.
     local.run(odd).await;
-    let applied = local.converge().await[0].applied;
+    let applied = local.wait_for_convergence().await[0].applied;
     let compared = async || {
         metric_of_all_nodes(&local, COMPARED).iter().all(|at| *at >= applied).then_some(())
     };
@@ -327,7 +327,7 @@ async fn assert_idle_divergent_node_is_detected(role: Role) {
     corrupt_snapshot(&local.folder(odd));
     let name = format!("node-{role}-{}", odd + 1);
     local.run(odd).await;
-    assert!(local.ended(odd).await.contains(OUTVOTED));
+    assert!(local.wait_for_failure(odd).await.contains(OUTVOTED));
     assert!(local.try_run(odd).await.unwrap_err().contains(OUTVOTED));
     let root = root_cause(&local.endpoints()).await;
     assert_eq!(root["node"], *name, "{root}");
@@ -389,7 +389,7 @@ async fn a_divergent_state_is_detected_under_continuous_writes() {
         }
     };
     tokio::select! {
-        why = local.ended(odd) => assert!(why.contains(OUTVOTED), "{why}"),
+        why = local.wait_for_failure(odd) => assert!(why.contains(OUTVOTED), "{why}"),
         () = writes => {}
     }
 }

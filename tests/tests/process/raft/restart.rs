@@ -19,7 +19,7 @@ async fn five_hundred_locks_and_two_hundred_waiters_survive_a_kill_of_all_nodes(
     let client = cluster.client("holdings");
     let holders = holdings::open(&client, "holders", TTL_MS).await;
     let waiters = holdings::open(&client, "waiters", TTL_MS).await;
-    holdings::hold(&client, holders, "lock", 500).await;
+    holdings::acquire_many_locks(&client, holders, "lock", 500).await;
     let queue = holdings::queue(&client, waiters, "lock-7", 200).await;
     let before = lock_summaries(&client).await;
     let contended = before.iter().find(|(lock, ..)| lock == "lock-7").cloned();
@@ -137,7 +137,7 @@ async fn a_wiped_node_never_helps_to_elect_a_stale_leader() {
         sleep(Duration::from_millis(100)).await;
     }
     let run = cluster.dsctl(&["raft", "leader", "--timeout", "2s", "-o", "json"]).await;
-    shape::error(&run.expect(69).json(), 69);
+    shape::assert_error_document(&run.expect(69).json(), 69);
     cluster.node(leader.at).spawn();
     cluster.wait_for_leader().await;
     let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 /// Long enough that no lease ends during a test.
 const TTL_MS: u64 = 3_600_000;
 
-async fn save(cluster: &Cluster) -> PathBuf {
+async fn save_snapshot(cluster: &Cluster) -> PathBuf {
     let file = cluster.folder().join("backup");
     cluster.dsctl(&["raft", "snapshot", "save", file.to_str().unwrap()]).await.expect(0);
     file
@@ -78,8 +78,8 @@ async fn a_watcher_sees_a_gap_and_then_new_events_after_a_restore() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client("watcher");
     let session = holdings::open(&client, "holder", TTL_MS).await;
-    holdings::hold(&client, session, "kept", 1).await;
-    let file = save(&cluster).await;
+    holdings::acquire_many_locks(&client, session, "kept", 1).await;
+    let file = save_snapshot(&cluster).await;
     let output = cluster.folder().join("watch");
     let list = ["lock", "list", "--watch"];
     let _watch = Background::start(&cluster, &output, &list);
@@ -129,7 +129,7 @@ async fn a_restore_keeps_current_holders_and_does_not_revive_released_locks() {
         call(&client, request(session, seq, release)).await
     };
     let first = take(a, 1, "x").await;
-    let file = save(&cluster).await;
+    let file = save_snapshot(&cluster).await;
     give_back(a, 2, "x", first).await;
     let second = take(b, 1, "x").await;
     restore(&cluster, &file).await;
@@ -176,7 +176,7 @@ async fn lock_run_keeps_its_lock_across_a_restore() {
         })
         .await;
     // In the backup, `before` holds the lock and `lock run` is waiting.
-    let file = save(&cluster).await;
+    let file = save_snapshot(&cluster).await;
     cluster.dsctl(&["lock", "release", "a", "--owner", "before"]).await.expect(0);
     let token = wait_for_token(&cluster, &started).await;
     restore(&cluster, &file).await;

@@ -19,7 +19,7 @@ use dsync_tests::process::{Cluster, Node, dsctl};
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use crate::security::cluster_tokens::closed;
+use crate::security::cluster_tokens::enable_cluster_secret;
 
 const MIB: u64 = 1 << 20;
 
@@ -29,9 +29,10 @@ async fn start() -> (Cluster, Vec<SlowDisk>) {
 }
 
 async fn start_with(lines: &str) -> (Cluster, Vec<SlowDisk>) {
-    let mut cluster = machines::prepare(3, 3, &(closed() + lines + "MAX_MEMORY_BYTES=460MiB"));
+    let mut cluster =
+        machines::prepare(3, 3, &(enable_cluster_secret() + lines + "MAX_MEMORY_BYTES=460MiB"));
     let disks = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
-    machines::found(&mut cluster).await;
+    machines::start_and_initialize(&mut cluster).await;
     for role in ["lock", "queue", "cache"] {
         repeat_until_served(&cluster.nodes[0], &["raft", "transfer", "m1", "--role", role]).await;
     }
@@ -136,10 +137,10 @@ async fn a_slow_follower_keeps_up_with_many_small_writes() {
 
 #[tokio::test]
 async fn cluster_init_succeeds_on_slow_disks() {
-    let mut cluster = machines::prepare(3, 3, &closed());
+    let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
     let disks: Vec<_> = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
     cluster.spawn_all().await;
-    join_all(cluster.nodes.iter().map(|node| node.until_logged("event=node-started"))).await;
+    join_all(cluster.nodes.iter().map(|node| node.wait_until_logged("event=node-started"))).await;
     for disk in &disks {
         disk.delay(1_000);
     }
@@ -310,7 +311,7 @@ async fn doctor_reports_a_follower_that_receives_no_large_packets() {
     let (cluster, _disks) = start().await;
     network.filter(&cluster.nodes[2].listen, "-m length --length 1451:65535 -j DROP");
     repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", &"x".repeat(5_000)]).await;
-    let (_, fix) = Diagnosis::finding(&cluster, "but large ones do not, at m3").await;
+    let (_, fix) = Diagnosis::wait_for_finding(&cluster, "but large ones do not, at m3").await;
     assert!(fix.contains("check the MTU"), "{fix}");
 }
 
@@ -340,11 +341,11 @@ async fn issue_numbers(cluster: &Cluster) -> [u64; 3] {
 
 #[tokio::test]
 async fn tokens_and_versions_keep_rising_after_all_disks_are_rolled_back() {
-    let mut cluster = machines::prepare(3, 3, &closed());
+    let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
     for node in &mut cluster.nodes {
         node.environment.push(("COUNT_FROM".to_owned(), String::new()));
     }
-    machines::found(&mut cluster).await;
+    machines::start_and_initialize(&mut cluster).await;
     put(&cluster, "before").await;
     cluster.kill_all();
     let image = |node: &Node| node.data_dir.with_extension("image");
@@ -359,7 +360,7 @@ async fn tokens_and_versions_keep_rising_after_all_disks_are_rolled_back() {
             assert!(copy.unwrap().success());
         }
         cluster.spawn_all().await;
-        machines::all_serve(&cluster).await;
+        machines::wait_until_all_roles_serve(&cluster).await;
         let numbers = issue_numbers(&cluster).await;
         assert!(
             numbers.iter().zip(issued).all(|(new, old)| *new > old),

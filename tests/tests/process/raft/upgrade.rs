@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 /// Gives a node a cluster id of the first format, so that its cluster starts in that format.
 ///
 /// The files are the same as after a crash just before the cluster is formed.
-pub(crate) fn name_as_the_first_version(node: &Node) {
+pub(crate) fn assign_first_format_cluster_id(node: &Node) {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let dir = &node.data_dir;
     let mut identity = Identity::open(Arc::clone(&fs), dir, &node.name, node.role, 1, 1).unwrap();
-    identity.join(ClusterId::formed_at(Format::FIRST, 0xabc)).unwrap();
+    identity.save_cluster_id(ClusterId::formed_at(Format::FIRST, 0xabc)).unwrap();
     drop(LogStore::open(fs, &dir.join("log"), LogOptions::default()).unwrap());
 }
 
@@ -62,7 +62,7 @@ async fn a_new_cluster_starts_with_the_latest_format() {
 #[tokio::test]
 async fn an_upgrade_finishes_only_after_every_node_announced_its_format() {
     let mut cluster = Cluster::prepare(Plan::default());
-    name_as_the_first_version(&cluster.nodes[0]);
+    assign_first_format_cluster_id(&cluster.nodes[0]);
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     // The status and the doctor also ask the third node, which may not have joined yet.
@@ -112,7 +112,7 @@ async fn no_role_finishes_its_upgrade_while_another_role_is_not_ready() {
     let lines = "STORE=raft\n".to_owned();
     let mut queues = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
     for cluster in [&mut locks, &mut queues] {
-        name_as_the_first_version(&cluster.nodes[0]);
+        assign_first_format_cluster_id(&cluster.nodes[0]);
         cluster.spawn_all().await;
         cluster.wait_for_leader().await;
     }
@@ -132,7 +132,7 @@ async fn an_uncommitted_format_change_is_shown_and_rules_out_a_downgrade() {
     // Long election timeouts keep the leader from noticing its dead followers before `--finish`.
     let lines = "RAFT_ELECTION_MIN_MS=1500\nRAFT_ELECTION_MAX_MS=3000".to_owned();
     let mut cluster = Cluster::prepare(Plan { lines, ..Plan::default() });
-    name_as_the_first_version(&cluster.nodes[0]);
+    assign_first_format_cluster_id(&cluster.nodes[0]);
     cluster.spawn_all().await;
     let ready = async || (upgrade_status(&cluster).await["missing"] == json!([])).then_some(());
     let leader = cluster.wait_for_leader().await.at;

@@ -85,7 +85,7 @@ async fn send_attack(mut raw: Raw, (what, bytes, then): Attack) {
     match then {
         Expected::Waits => sleep(Duration::from_millis(100)).await,
         Expected::Refused => {
-            let answer = timeout(WITHIN, raw.reply()).await;
+            let answer = timeout(WITHIN, raw.read_reply()).await;
             let answer = answer.unwrap_or_else(|_| panic!("{what}: neither an error nor an end"));
             let good = answer.is_ok_and(|it| it.message.is_ok_and(|it| !is_fault(&it)));
             assert!(!good, "{what} was taken for good");
@@ -95,8 +95,9 @@ async fn send_attack(mut raw: Raw, (what, bytes, then): Attack) {
             let ping = NodeRequest::Admin { head: RequestHeader::default(), request };
             raw.request(77, &ping).await.unwrap();
             let answered = async {
-                while raw.reply().await.unwrap_or_else(|e| panic!("{what}: {e}")).request_id != 77 {
-                }
+                while raw.read_reply().await.unwrap_or_else(|e| panic!("{what}: {e}")).request_id
+                    != 77
+                {}
             };
             timeout(WITHIN, answered).await.unwrap_or_else(|_| panic!("{what}: no more answers"));
         }
@@ -131,7 +132,7 @@ impl TargetNode {
     }
 
     async fn open_connection(&self, right: Right) -> Raw {
-        let mut raw = Raw::by(&net(), &self.address()).await.unwrap();
+        let mut raw = Raw::connect_through(&net(), &self.address()).await.unwrap();
         let line =
             raw.greet(&handshake(Plane::Client, "attacker", self.auth(right))).await.unwrap();
         assert!(line.starts_with("DSYNC/1 OK "), "{line}");
@@ -143,7 +144,7 @@ impl TargetNode {
         let plain: Net = Arc::new(TcpNetwork);
         for net in [plain, net()] {
             let greet = async |(what, bytes, then): Attack| {
-                let mut raw = Raw::by(&net, &self.address()).await.unwrap();
+                let mut raw = Raw::connect_through(&net, &self.address()).await.unwrap();
                 drop(raw.send(&bytes).await);
                 if then == Expected::Refused {
                     let said = expect_disconnect(&mut raw, &what).await;
@@ -170,13 +171,13 @@ impl TargetNode {
         let hello =
             if self.closed { capture_tls_client_hello().await } else { b"DSYNC/1 pla".to_vec() };
         let silent = join_all((0..500).map(async |i: usize| {
-            let mut raw = Raw::silent(&address).await.unwrap();
+            let mut raw = Raw::connect_without_handshake(&address).await.unwrap();
             drop(raw.send(&hello[..i % 8]).await);
             raw
         }));
         let silent = silent.await;
         let dripping = join_all((0..20).map(async |_| {
-            let mut raw = Raw::silent(&address).await.unwrap();
+            let mut raw = Raw::connect_without_handshake(&address).await.unwrap();
             for byte in hello.iter().take(4) {
                 drop(raw.send(&[*byte]).await);
                 sleep(Duration::from_secs(1)).await;
@@ -225,11 +226,11 @@ impl TargetNode {
         all.push((Plane::Client, None));
         all.extend([Plane::Peer, Plane::Bulk, Plane::Forward].map(|it| (it, Some(good.clone()))));
         for (plane, token) in all {
-            let mut raw = Raw::by(&net(), &self.address()).await.unwrap();
+            let mut raw = Raw::connect_through(&net(), &self.address()).await.unwrap();
             let line = raw.greet(&handshake(plane, "node-lock-2", token.clone())).await.unwrap();
             assert!(line.starts_with("DSYNC/1 ERR denied "), "{plane} {token:?}: {line}");
         }
-        let mut raw = Raw::by(&net(), &self.address()).await.unwrap();
+        let mut raw = Raw::connect_through(&net(), &self.address()).await.unwrap();
         let line = format!("DSYNC/1 plane=client id=a ver=1 auth={}\r\n", "x".repeat(1 << 16));
         drop(raw.send(line.as_bytes()).await);
         let said = expect_disconnect(&mut raw, "a token of 64 KiB").await;
@@ -255,7 +256,7 @@ impl TargetNode {
             let trust = Trust { keys: vec![SECRET.authority()], ..Trust::default() };
             let secure = dsync::secure::SecureNetwork::for_client(inner, trust, token);
             let secure: Net = Arc::new(secure);
-            let mut raw = Raw::by(&secure, &self.address()).await.unwrap();
+            let mut raw = Raw::connect_through(&secure, &self.address()).await.unwrap();
             let line =
                 raw.greet(&handshake(Plane::Client, "a", self.auth(Right::Reader))).await.unwrap();
             assert!(line.starts_with("DSYNC/1 OK "), "{line}");
@@ -268,13 +269,13 @@ impl TargetNode {
     /// secret.
     fn peer_network(&self, role: Role, id: &str) -> Net {
         let plain: Net = Arc::new(TcpNetwork);
-        let mut config = dsd::app::dev::lock_node(0, &[1], Path::new("unused"));
+        let mut config = dsd::app::dev::lock_node_config(0, &[1], Path::new("unused"));
         config.role = role;
         id.clone_into(&mut config.node_id);
         let secret = self.closed.then(|| Secret::new(SECRET.print()));
         config.security = Given { secret, ..Given::default() };
         match Security::open(&config).unwrap() {
-            Some(security) => security.dialing(plain),
+            Some(security) => security.wrap_network_in_tls(plain),
             None => plain,
         }
     }
@@ -394,7 +395,7 @@ async fn assert_node_survives_abuse(role: Role, closed: bool) {
         .await;
     WellBehavedClients::start(&target.cluster, role).finish().await;
     let node = target.cluster.node(0);
-    assert!(node.is_running() && node.starts() == 1);
+    assert!(node.is_running() && node.start_count() == 1);
     node.assert_no_panic();
     let odd = |c: char| c.is_control() && c != '\n';
     assert!(!node.logged().contains(odd), "a caller writes on the terminal of who reads the log");

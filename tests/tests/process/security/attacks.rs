@@ -8,7 +8,7 @@ use dsync_core::cache::op::Action;
 use dsync_core::lock::{Command, Request, RequestKey, SessionId};
 use dsync_core::node::Role;
 use dsync_core::queue::{self, Backoff, NewJob};
-use dsync_tests::cache::test_client::{set, set_for};
+use dsync_tests::cache::test_client::{set, set_with_ttl};
 use dsync_tests::jobs::test_client::job;
 use dsync_tests::load::holdings::name;
 use dsync_tests::wire::{frame, request_frame};
@@ -29,7 +29,7 @@ pub(super) enum Expected {
 /// A description, the bytes to send, and the expected reaction.
 pub(super) type Attack = (String, Vec<u8>, Expected);
 
-fn noise(length: usize) -> Vec<u8> {
+fn random_bytes(length: usize) -> Vec<u8> {
     let mut noise = vec![0; length];
     SmallRng::seed_from_u64(7).fill_bytes(&mut noise);
     noise
@@ -37,7 +37,7 @@ fn noise(length: usize) -> Vec<u8> {
 
 /// Returns input to send in place of a valid handshake.
 pub(super) fn invalid_handshakes() -> Vec<Attack> {
-    let tls = [b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", &noise(600)[..]].concat();
+    let tls = [b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", &random_bytes(600)[..]].concat();
     let all: Vec<(&str, Vec<u8>, Expected)> = vec![
         ("half a greeting", b"DSYNC/1 pla".to_vec(), Expected::Waits),
         ("half a greeting of TLS", tls[..40].to_vec(), Expected::Waits),
@@ -59,7 +59,7 @@ pub(super) fn invalid_handshakes() -> Vec<Attack> {
             b"DSYNC/1 plane=client id=\x1b[31m\0 ver=9\r\n".to_vec(),
             Expected::Waits,
         ),
-        ("a megabyte of noise", noise(1 << 20), Expected::Refused),
+        ("a megabyte of noise", random_bytes(1 << 20), Expected::Refused),
     ];
     all.into_iter().map(|(what, bytes, then)| (what.to_owned(), bytes, then)).collect()
 }
@@ -77,9 +77,9 @@ pub(super) fn invalid_frames() -> Vec<Attack> {
         ("half a frame", frame(b"hello")[..10].to_vec(), Expected::Waits),
         ("half a header", frame(b"hello")[..5].to_vec(), Expected::Waits),
         ("an altered frame", altered, Expected::Refused),
-        ("a frame of noise", frame(&noise(1_000)), Expected::Refused),
+        ("a frame of noise", frame(&random_bytes(1_000)), Expected::Refused),
         ("a frame of ones", frame(&[0xff; 100]), Expected::Refused),
-        ("noise", noise(100_000), Expected::Refused),
+        ("noise", random_bytes(100_000), Expected::Refused),
         ("a second greeting", b"DSYNC/1 plane=peer id=x ver=1\r\n".to_vec(), Expected::Refused),
         ("an unknown request", request_frame(1, (30, 0), &[99]), Expected::Refused),
         ("a request cut short", request_frame(1, (30, 0), &[0]), Expected::Refused),
@@ -202,7 +202,7 @@ fn extreme_requests(role: Role) -> Vec<NodeRequest> {
         }
         Role::Cache => {
             let mut all: Vec<_> =
-                HUGE.map(|ttl_ms| cache_request("extreme", set_for("x", ttl_ms))).into();
+                HUGE.map(|ttl_ms| cache_request("extreme", set_with_ttl("x", ttl_ms))).into();
             all.push(cache_request("number", Action::Increment { by: i64::MIN }));
             all.push(cache_request("number", Action::Increment { by: i64::MIN }));
             let many =

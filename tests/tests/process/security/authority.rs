@@ -142,7 +142,7 @@ async fn a_node_with_all_roles_needs_a_certificate_that_lists_every_role() {
     let uris = |node: &str| Role::ALL.map(|role| format!("dsync://prod/{role}/{node}")).join(" ");
     authority.tls_settings("m1", &uris("m1"));
     append_settings(cluster.node(1), &authority.tls_settings("m2", &uris("m2")));
-    machines::found(&mut cluster).await;
+    machines::start_and_initialize(&mut cluster).await;
     machines::put(&cluster, "a").await;
 }
 
@@ -167,7 +167,7 @@ async fn nodes_with_a_custom_ca_must_match_their_node_and_cluster_names() {
     let told = "it needs the URI dsync://CLUSTER/lock/node-lock-3";
     assert!(node.logged().contains(told), "{}", node.tail(20));
     let elsewhere = authority.tls_settings("elsewhere", "dsync://test/lock/node-lock-3");
-    node.edit(&others, &elsewhere);
+    node.edit_env_file(&others, &elsewhere);
     cluster.spawn_all().await;
     cluster
         .wait_until("the name of the stranger in a log", async || {
@@ -179,7 +179,7 @@ async fn nodes_with_a_custom_ca_must_match_their_node_and_cluster_names() {
     let node = cluster.node(2);
     node.signal(Signal::TERM);
     node.exit_code(Duration::from_secs(20)).await;
-    node.edit(&elsewhere, &mine("node-lock-3"));
+    node.edit_env_file(&elsewhere, &mine("node-lock-3"));
     node.spawn();
     cluster.wait_for_leader().await;
     cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
@@ -240,7 +240,7 @@ async fn certificates_and_their_authority_are_replaced_without_a_restart() {
     cluster.node(0).spawn();
     cluster.wait_for_convergence().await;
     cluster.dsctl(&["lock", "acquire", "b", "--timeout", "20s"]).await.expect(0);
-    assert!(cluster.nodes.iter().skip(1).all(|node| node.starts() == 1));
+    assert!(cluster.nodes.iter().skip(1).all(|node| node.start_count() == 1));
 }
 
 /// Both `--check-config` and startup reject certificates that the other nodes would not accept.
@@ -263,7 +263,7 @@ async fn invalid_certificates_fail_the_config_check_and_startup() {
         if before.is_empty() {
             append_settings(node, &lines);
         } else {
-            node.edit(&before, &lines);
+            node.edit_env_file(&before, &lines);
         }
         before = lines;
         for arguments in [&["--check-config"][..], &[]] {
@@ -343,7 +343,7 @@ fn invalid_security_settings_are_reported_without_leaking_secrets() {
         ..Given::default()
     };
     let open = |given: Given| {
-        let mut config = dsd::app::dev::lock_node(0, &[1], Path::new("unused"));
+        let mut config = dsd::app::dev::lock_node_config(0, &[1], Path::new("unused"));
         "a".clone_into(&mut config.node_id);
         config.security = given;
         Security::open(&config).map(|open| open.is_some())
@@ -407,13 +407,13 @@ async fn a_node_reports_when_its_certificate_expires() {
         cert: cert.display().to_string(),
         key: own.display().to_string(),
     };
-    let mut config = dsd::app::dev::lock_node(0, &[1], Path::new("unused"));
+    let mut config = dsd::app::dev::lock_node_config(0, &[1], Path::new("unused"));
     "node-lock-1".clone_into(&mut config.node_id);
     config.security =
         Given { secret: Some(Secret::new(SECRET.print())), tls: Some(tls), ..Given::default() };
     let security = Security::open(&config).unwrap().unwrap();
     assert_eq!((security.seconds_until_certificate_expiry().unwrap() + 3_600) / 86_400, 3);
-    let problem = security.expiry().unwrap();
+    let problem = security.certificate_expiry_problem().unwrap();
     assert!(
         problem.what.summary.contains(&format!("expires at {}", params.not_after.date())),
         "{problem:?}"

@@ -193,8 +193,8 @@ async fn a_file_token_works_until_it_is_revoked() {
     cluster.wait_until("the other one to count no more", refused).await;
 }
 
-/// Otherwise nodes that run as another user could not read the file, and would keep accepting a
-/// revoked token.
+/// If the tokens file were not world-readable, nodes that run as another user could not read it,
+/// and would keep accepting a revoked token.
 #[tokio::test]
 async fn the_tokens_file_stays_world_readable_with_any_umask() {
     use std::os::unix::fs::MetadataExt as _;
@@ -223,7 +223,7 @@ async fn doctor_reports_a_node_with_a_stale_or_invalid_tokens_file() {
     Access::of(&[secret(1)], Right::Admin).enter();
     let plan = Plan { lines: security_settings(1, Some(&file)), ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
-    cluster.nodes[2].edit(path, linked.to_str().unwrap());
+    cluster.nodes[2].edit_env_file(path, linked.to_str().unwrap());
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     let revoked = cluster.dsctl(&["token", "revoke", "ci", "--file", path]).await;
@@ -302,7 +302,7 @@ async fn a_node_with_a_different_secret_cannot_join() {
     Access::of(&[secret(1)], Right::Admin).enter();
     let plan = Plan { lines: security_settings(1, None), ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
-    cluster.nodes[2].edit(&secret(1).print(), &secret(2).print());
+    cluster.nodes[2].edit_env_file(&secret(1).print(), &secret(2).print());
     cluster.spawn_all().await;
     cluster
         .wait_until("the reason in a log", async || {
@@ -312,7 +312,7 @@ async fn a_node_with_a_different_secret_cannot_join() {
     assert!(cluster.leader().await.is_none(), "a cluster forms of all its nodes");
     cluster.nodes[2].signal(Signal::TERM);
     cluster.nodes[2].exit_code(Duration::from_secs(20)).await;
-    cluster.nodes[2].edit(&secret(2).print(), &secret(1).print());
+    cluster.nodes[2].edit_env_file(&secret(2).print(), &secret(1).print());
     cluster.nodes[2].spawn();
     cluster.wait_for_leader().await;
 }

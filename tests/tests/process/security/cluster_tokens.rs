@@ -14,13 +14,13 @@ use dsync_core::node::Role;
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::local::wait_until;
-use dsync_tests::process::machines::{self, all_serve};
+use dsync_tests::process::machines::{self, wait_until_all_roles_serve};
 use dsync_tests::process::{Access, Cluster, Node, Plan, Redis, RedisPlan, dsctl};
 
 const SECRET: ClusterSecret = ClusterSecret::new([5; 32]);
 
 /// Returns the setting that gives a node a cluster secret, and makes the test use its admin token.
-pub(crate) fn closed() -> String {
+pub(crate) fn enable_cluster_secret() -> String {
     Access::of(&[SECRET], Right::Admin).enter();
     format!("CLUSTER_SECRET={}\n", SECRET.print())
 }
@@ -92,13 +92,13 @@ async fn assert_revoked_name_can_be_reused(cluster: &Cluster, old: &Token) {
 
 #[tokio::test]
 async fn token_changes_reach_every_node_with_all_roles() {
-    assert_token_changes_reach_every_node(machines::start(3, &closed()).await).await;
+    assert_token_changes_reach_every_node(machines::start(3, &enable_cluster_secret()).await).await;
 }
 
 #[tokio::test]
 async fn token_changes_reach_every_lock_node() {
     assert_token_changes_reach_every_node(
-        Cluster::start_plan(Plan { lines: closed(), ..Plan::default() }).await,
+        Cluster::start_plan(Plan { lines: enable_cluster_secret(), ..Plan::default() }).await,
     )
     .await;
 }
@@ -118,7 +118,8 @@ async fn wait_for_latest_format(node: &Node) {
 #[tokio::test]
 async fn token_changes_reach_every_queue_node_on_redis() {
     let redis = Redis::start(RedisPlan::default()).await;
-    let lines = format!("{}REDIS_HOST=127.0.0.1\nREDIS_PORT={}", closed(), redis.port());
+    let lines =
+        format!("{}REDIS_HOST=127.0.0.1\nREDIS_PORT={}", enable_cluster_secret(), redis.port());
     let mut cluster = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
     cluster.spawn_all().await;
     cluster.dsctl(&["cluster", "wait", "--for", "nodes=3", "--timeout", "60s"]).await.expect(0);
@@ -130,7 +131,7 @@ async fn token_changes_reach_every_queue_node_on_redis() {
 
 /// Starts a cluster in which each node has its own copy of a `TOKENS_FILE` with the token `ci`.
 async fn start_with_token_file_copies() -> (Cluster, Vec<String>, Token) {
-    let mut cluster = Cluster::prepare(Plan { lines: closed(), ..Plan::default() });
+    let mut cluster = Cluster::prepare(Plan { lines: enable_cluster_secret(), ..Plan::default() });
     let file = |node: &Node| node.env_file.with_extension("tokens").display().to_string();
     let files: Vec<String> = cluster.nodes.iter().map(file).collect();
     let token = create_admin_token("", "ci", &["--file", &files[0]]).await;
@@ -141,7 +142,7 @@ async fn start_with_token_file_copies() -> (Cluster, Vec<String>, Token) {
         writeln!(settings, "TOKENS_FILE={file}").unwrap();
     }
     cluster.spawn_all().await;
-    all_serve(&cluster).await;
+    wait_until_all_roles_serve(&cluster).await;
     (cluster, files, token)
 }
 
@@ -154,7 +155,7 @@ async fn a_token_revoked_in_one_file_is_not_revived_by_other_copies() {
     for node in &cluster.nodes {
         assert_eq!(accepts_token(node, &token).await, Some(false), "{}", node.name);
     }
-    Diagnosis::with(&cluster.endpoints(), &["doctor", "cluster", "health", "--wait", "30s"])
+    Diagnosis::run_command(&cluster.endpoints(), &["doctor", "cluster", "health", "--wait", "30s"])
         .await
         .expect_healthy();
 
@@ -177,7 +178,7 @@ async fn a_token_revoked_in_one_file_is_not_revived_by_other_copies() {
 
 #[tokio::test]
 async fn a_file_revocation_exits_75_on_a_duplicate_name_or_without_a_quorum() {
-    let mut cluster = machines::start(3, &closed()).await;
+    let mut cluster = machines::start(3, &enable_cluster_secret()).await;
     let file = cluster.folder().join("tokens").display().to_string();
     for name in ["ci", "bot"] {
         create_admin_token("", name, &["--file", &file]).await;
@@ -197,7 +198,7 @@ async fn a_file_revocation_exits_75_on_a_duplicate_name_or_without_a_quorum() {
 async fn a_revocation_sent_to_one_node_reaches_the_others() {
     let (cluster, files, token) = start_with_token_file_copies().await;
     let list = TokenList::parse(&fs::read_to_string(&files[0]).unwrap()).unwrap();
-    let list = ClusterTokens::of([], [list.entries[0].revocation()]).print();
+    let list = ClusterTokens::from_parts([], [list.entries[0].revocation_id()]).serialize_text();
     let options = CallOptions { timeout: Duration::from_secs(20), ..CallOptions::default() };
     let client = client_of(vec![cluster.nodes[0].listen.clone()], "admin");
     let told = client.admin(AdminRequest::Tokens(TokenChange { list }), options).await;
@@ -210,7 +211,7 @@ async fn a_revocation_sent_to_one_node_reaches_the_others() {
 
 #[tokio::test]
 async fn a_revocation_that_reaches_only_a_minority_exits_75() {
-    let mut cluster = machines::start(3, &closed()).await;
+    let mut cluster = machines::start(3, &enable_cluster_secret()).await;
     let token = create_admin_token(&cluster.endpoints(), "ci", &[]).await;
     cluster.node(1).kill();
     cluster.node(2).kill();
@@ -230,7 +231,7 @@ async fn a_revocation_that_misses_a_separate_cluster_endpoint_exits_75() {
     let of = |role| Plan {
         size: 1,
         role: Some(role),
-        lines: closed() + "STORE=raft",
+        lines: enable_cluster_secret() + "STORE=raft",
         ..Plan::default()
     };
     let locks = Cluster::start_plan(of(Role::Lock)).await;
@@ -265,13 +266,13 @@ async fn revoke_by_node_files(nodes: &mut [&mut Node]) -> i32 {
 async fn a_revocation_needs_a_node_of_each_role_in_the_node_files() {
     let mut roles = Vec::new();
     for role in [Role::Lock, Role::Cache, Role::Queue] {
-        let lines = format!("{}STORE=raft\nNODE_TYPE={role}\n", closed());
+        let lines = format!("{}STORE=raft\nNODE_TYPE={role}\n", enable_cluster_secret());
         let plan = Plan { size: 1, role: Some(role), lines, ..Plan::default() };
         roles.push(Cluster::start_plan(plan).await);
     }
     let mut nodes: Vec<_> = roles.iter_mut().flat_map(|role| &mut role.nodes).collect();
     assert_eq!(revoke_by_node_files(&mut nodes).await, 75);
-    let mut all_roles = machines::start(3, &closed()).await;
+    let mut all_roles = machines::start(3, &enable_cluster_secret()).await;
     assert_eq!(revoke_by_node_files(&mut all_roles.nodes.iter_mut().collect::<Vec<_>>()).await, 0);
 }
 
@@ -280,7 +281,7 @@ async fn a_revocation_reaches_all_nodes_through_one_endpoint_per_role() {
     let of = |size, role| Plan {
         size,
         role: Some(role),
-        lines: closed() + "STORE=raft",
+        lines: enable_cluster_secret() + "STORE=raft",
         ..Plan::default()
     };
     let locks = Cluster::start_plan(of(3, Role::Lock)).await;
@@ -296,7 +297,7 @@ async fn a_revocation_reaches_all_nodes_through_one_endpoint_per_role() {
 
 #[tokio::test]
 async fn a_revocation_that_cannot_be_persisted_exits_70_but_takes_effect() {
-    let cluster = machines::start(1, &closed()).await;
+    let cluster = machines::start(1, &enable_cluster_secret()).await;
     let node = &cluster.nodes[0];
     let endpoints = cluster.endpoints();
     let tokens = [
@@ -316,7 +317,7 @@ async fn a_revocation_that_cannot_be_persisted_exits_70_but_takes_effect() {
 
 #[tokio::test]
 async fn only_admins_change_tokens_and_a_corrupt_token_store_prevents_startup() {
-    let mut cluster = machines::start(1, &closed()).await;
+    let mut cluster = machines::start(1, &enable_cluster_secret()).await;
     create_admin_token(&cluster.endpoints(), "ci", &[]).await;
     for change in [&["token", "create", "mine", "--role", "admin"][..], &["token", "revoke", "ci"]]
     {

@@ -11,7 +11,9 @@ use dsync_tests::load::holdings::name;
 use dsync_tests::process::node::{Node, http_get};
 use dsync_tests::process::stats::Usage;
 use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::wire::{Raw, hail, net, open_idle_connections, raise_open_file_limit};
+use dsync_tests::wire::{
+    Raw, net, open_idle_connections, raise_open_file_limit, test_client_hello,
+};
 use futures::future::join_all;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use tokio::time::sleep;
@@ -21,7 +23,7 @@ const GROWTH_KIB: u64 = 50 * 1024;
 const LONG: Duration = Duration::from_secs(60);
 
 async fn connect(address: &str) -> NodeConnection {
-    NodeConnection::open(&net(), address, &hail(Plane::Client), LONG).await.unwrap()
+    NodeConnection::open(&net(), address, &test_client_hello(Plane::Client), LONG).await.unwrap()
 }
 
 /// Returns whether the node leads with a recent quorum, asked over an existing connection.
@@ -253,7 +255,7 @@ async fn short_lived_connections_leak_no_memory_or_file_descriptors() {
             let address = address.clone();
             tokio::spawn(async move {
                 for _ in 0..1_250 {
-                    let mut raw = Raw::silent(&address).await.unwrap();
+                    let mut raw = Raw::connect_without_handshake(&address).await.unwrap();
                     // The send may fail, because the node evicts unfinished handshakes to make
                     // room.
                     drop(raw.send(b"DSYNC/1 plane=client id=brief ver=0.1.0\r\n").await);

@@ -5,18 +5,18 @@ use std::time::Duration;
 use dsync_tests::process::machines;
 use dsync_tests::process::web::Web;
 
-use super::cluster_tokens::{closed, create_admin_token};
+use super::cluster_tokens::{create_admin_token, enable_cluster_secret};
 use crate::raft::memory::fill_backlog;
 
 #[tokio::test]
 async fn a_prefix_token_gets_a_correct_diagnosis_and_sees_no_other_queue_names() {
-    let cluster = machines::start(3, &(closed() + "MAX_MEMORY_BYTES=48MiB")).await;
+    let cluster = machines::start(3, &(enable_cluster_secret() + "MAX_MEMORY_BYTES=48MiB")).await;
     let token = create_admin_token(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
     let authorization = format!("Bearer {}", token.expose());
     let ask = async |line: &str, body: &[u8]| {
         let mut web = Web::open_tls(&cluster.nodes[0].listen).await;
-        web.ask(line, &[("Authorization", &authorization)], body).await;
-        web.answer().await.unwrap()
+        web.send_request(line, &[("Authorization", &authorization)], body).await;
+        web.read_response().await.unwrap()
     };
     let report = ask("GET /v1/doctor/cluster/health", b"").await.json();
     let checks = report["checks"].as_array().unwrap();
@@ -35,7 +35,7 @@ async fn a_prefix_token_gets_a_correct_diagnosis_and_sees_no_other_queue_names()
 
 #[tokio::test]
 async fn a_prefix_token_sees_only_its_own_skipped_locks() {
-    let cluster = machines::start(1, &closed()).await;
+    let cluster = machines::start(1, &enable_cluster_secret()).await;
     let token = create_admin_token(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
     // The doctor warns once a holder has blocked other clients for two minutes.
     for (owner, pause, code) in [("a", 0, 0), ("b", 41, 75), ("b", 41, 75), ("b", 41, 75)] {
@@ -47,7 +47,8 @@ async fn a_prefix_token_sees_only_its_own_skipped_locks() {
     }
     let authorization = format!("Bearer {}", token.expose());
     let mut web = Web::open_tls(&cluster.nodes[0].listen).await;
-    web.ask("GET /v1/doctor/cluster/health", &[("Authorization", &authorization)], b"").await;
-    let report = web.answer().await.unwrap().text();
+    web.send_request("GET /v1/doctor/cluster/health", &[("Authorization", &authorization)], b"")
+        .await;
+    let report = web.read_response().await.unwrap().text();
     assert!(report.contains("web/report") && !report.contains("billing"), "{report}");
 }

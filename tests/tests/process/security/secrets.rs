@@ -81,7 +81,7 @@ impl Deployment {
         let home = self.cluster.folder().to_owned();
         let to = || File::options().create(true).append(true).open(home.join("steps.log")).unwrap();
         let own = [home.join("bin")].into_iter();
-        let path = own.chain(std::env::split_paths(&binaries::path())).collect::<Vec<_>>();
+        let path = own.chain(std::env::split_paths(&binaries::search_path())).collect::<Vec<_>>();
         let files = self.file("").display().to_string();
         let mut shell = Command::new("sh")
             .args(["-euxc", &commands.replace("/etc/dsync", &files)])
@@ -200,10 +200,10 @@ async fn rotate_secret(heading: &str) {
         let previous = site.file("previous.secret");
         let line = format!("CLUSTER_SECRET_PREVIOUS_FILE={}\n", previous.display());
         for node in &site.cluster.nodes {
-            node.edit("CLUSTER_SECRET_FILE=", &format!("{line}CLUSTER_SECRET_FILE="));
+            node.edit_env_file("CLUSTER_SECRET_FILE=", &format!("{line}CLUSTER_SECRET_FILE="));
         }
     }
-    steps.take(&endpoints, &home, async |commands| site.run_commands(&commands).await).await;
+    steps.run_all(&endpoints, &home, async |commands| site.run_commands(&commands).await).await;
 
     let new = site.secret();
     assert_only_new_secret_works(&old, &new, &site.cluster.endpoints()).await;

@@ -92,12 +92,12 @@ fn ordered_writes() {
             &[done, BatchResult::Closed, BatchResult::Outdated],
             variants!(BatchResult: Done Closed Outdated),
         ),
-        golden(&wishes(), variants!(Wish: Stable Lease Release)),
+        golden(&sample_wishes(), variants!(Wish: Stable Lease Release)),
     ];
     insta::assert_snapshot!(text.concat());
 }
 
-fn wishes() -> [Wish; 3] {
+fn sample_wishes() -> [Wish; 3] {
     [
         Wish::Stable(300),
         Wish::Lease { number: 3, lease_ms: 500 },

@@ -4,11 +4,11 @@ use dsync::api::{CacheStats, Inspected, LineView, ViewMember, ViewReport};
 
 use super::size;
 
-pub(super) fn line() -> LineView {
+pub(super) fn sample_line_view() -> LineView {
     LineView { state: "S".into(), version: Some(300), lease_ms: Some(400), lapsed: true }
 }
 
-pub(super) fn inspected() -> Inspected {
+pub(super) fn sample_inspection() -> Inspected {
     Inspected {
         partition: 1_023,
         epoch: 3,
@@ -19,7 +19,7 @@ pub(super) fn inspected() -> Inspected {
         memory: Some((300, 2)),
         ttl_ms: Some(400),
         tags: vec!["t".into()],
-        lines: vec![("n".into(), Ok(line())), ("m".into(), Err("down".into()))],
+        lines: vec![("n".into(), Ok(sample_line_view())), ("m".into(), Err("down".into()))],
     }
 }
 

@@ -174,7 +174,7 @@ async fn an_http_pop_with_ack_takes_one_job_if_its_reply_is_lost() {
     assert_eq!(ready_count(&cluster).await, 2);
 }
 
-/// The wait is split into shorter ones, which the caller must not notice.
+/// A long wait for a job is split into shorter waits, which the caller must not notice.
 #[tokio::test]
 async fn a_pop_with_ack_waits_for_a_delayed_job() {
     let cluster = start_node(Role::Queue, None).await;

@@ -72,7 +72,7 @@ pub(super) fn pop_command(max: u32, ack: bool) -> Command {
     Command::Pop { request: rand::random(), max, lease_ms: HOUR_MS, ack, consumer: name("w") }
 }
 
-fn change(queue: &Name, command: Command) -> QueueRequest {
+fn queue_command_request(queue: &Name, command: Command) -> QueueRequest {
     QueueRequest::Do { queue: queue.clone(), command, wait_ms: 0, durability: None }
 }
 
@@ -83,7 +83,13 @@ pub(super) async fn send_command(
     command: Command,
     id: u128,
 ) -> Outcome {
-    match client.queue(change(queue, command), with_request_id(id)).await.unwrap().result.unwrap() {
+    match client
+        .queue(queue_command_request(queue, command), with_request_id(id))
+        .await
+        .unwrap()
+        .result
+        .unwrap()
+    {
         QueueReply::Outcome { outcome, .. } => outcome,
         other @ (QueueReply::Seen { .. }
         | QueueReply::Ring(_)
@@ -281,7 +287,7 @@ fn acquire(lock: &Name) -> lock::Command {
 }
 
 /// Returns a request key and a command of this kind for a lock that the session holds.
-fn lock_case(
+fn lock_command_to_repeat(
     kind: &lock::Command,
     (lock, token, session): (Name, Token, SessionId),
 ) -> (RequestKey, lock::Command) {
@@ -364,7 +370,7 @@ async fn check_lock_requests(client: &Client) {
         let lock::Outcome::SessionOpened { session, .. } = opened else { panic!("{opened:?}") };
         send_lock_command(client, RequestKey::Session { session, seq: 1 }, acquire(&lock)).await;
         let (token, ..) = holders(client, &lock).await.remove(0);
-        let (mut key, mut command) = lock_case(kind, (lock.clone(), token, session));
+        let (mut key, mut command) = lock_command_to_repeat(kind, (lock.clone(), token, session));
         if let lock::Command::AcquireWith { wants, max_hold_ms, .. }
         | lock::Command::TakeInSession { wants, max_hold_ms, .. } = &mut command
         {

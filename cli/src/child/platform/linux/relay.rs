@@ -17,12 +17,13 @@ use super::die_with_parent;
 use super::guardian::{COMMAND_LINE, check_syscall, close_all_except, set_process_title};
 use crate::child::{orphans, process_tree};
 
-/// After Ctrl-Z, the group is continued this many times, at this interval. Programs that restore
-/// the terminal first, such as editors, stop themselves later than the others.
+/// How many times the command's process group is resumed after Ctrl-Z, and at which interval.
+/// Programs that restore the terminal first, such as editors, stop themselves later than the
+/// others.
 const CONTINUE_COUNT: u32 = 8;
 const CONTINUE_INTERVAL: libc::timespec = libc::timespec { tv_sec: 0, tv_nsec: 250_000_000 };
 
-/// A running relay process. It ends when this is dropped.
+/// A handle to a running relay process. Dropping the handle ends the process.
 #[derive(Debug)]
 pub(in crate::child) struct Relay(Option<Pid>);
 
@@ -103,9 +104,11 @@ impl RelayProcess {
             match info.si_signo {
                 libc::SIGINT | libc::SIGQUIT | libc::SIGHUP if is_from_terminal => {
                     last = info.si_signo;
-                    self.repeat_to_callers(last);
+                    self.forward_signal_to_caller_group(last);
                 }
-                libc::SIGWINCH if is_from_terminal => self.repeat_to_callers(libc::SIGWINCH),
+                libc::SIGWINCH if is_from_terminal => {
+                    self.forward_signal_to_caller_group(libc::SIGWINCH);
+                }
                 libc::SIGTTIN | libc::SIGTTOU => {
                     kill_process(self.guardian, Signal::TTIN).unwrap_or_default();
                 }
@@ -120,7 +123,7 @@ impl RelayProcess {
         }
     }
 
-    /// Waits for a signal. Its number is 0 after the timeout.
+    /// Waits for a signal. If the timeout expires first, the returned signal number is 0.
     fn next_signal(&self, timeout: Option<&libc::timespec>) -> libc::siginfo_t {
         // SAFETY: the struct consists of plain numbers, and all arguments outlive the call.
         unsafe {
@@ -131,7 +134,7 @@ impl RelayProcess {
         }
     }
 
-    fn repeat_to_callers(&self, signal: libc::c_int) {
+    fn forward_signal_to_caller_group(&self, signal: libc::c_int) {
         process_tree::for_each(|one| {
             // `dsctl` would forward the signal to the command, which has received it already.
             if one.group == self.callers && one.id != self.dsctl.as_raw_pid() {

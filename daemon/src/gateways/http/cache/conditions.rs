@@ -30,7 +30,7 @@ pub(super) fn matches_if_none_match(headers: &HeaderMap, version: u64) -> bool {
 ///
 /// # Errors
 /// Fails if either header has any other value.
-pub(super) fn conditions(headers: &HeaderMap) -> Result<Vec<Condition>> {
+pub(super) fn parse_conditions(headers: &HeaderMap) -> Result<Vec<Condition>> {
     let mut all = Vec::new();
     match joined_header(headers, header::IF_NONE_MATCH).as_deref() {
         None => {}
@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn write_conditions_accept_a_wildcard_or_one_strong_etag() {
-        let of = |name, value| conditions(&headers(name, value)).ok();
-        assert_eq!(conditions(&HeaderMap::new()), Ok(Vec::new()));
+        let of = |name, value| parse_conditions(&headers(name, value)).ok();
+        assert_eq!(parse_conditions(&HeaderMap::new()), Ok(Vec::new()));
         assert_eq!(of(header::IF_NONE_MATCH, "*"), Some(vec![Condition::Absent]));
         assert_eq!(of(header::IF_MATCH, "*"), Some(vec![Condition::Present]));
         assert_eq!(of(header::IF_MATCH, "\"7\""), Some(vec![Condition::Version(7)]));

@@ -7,7 +7,7 @@ use dsync_ops::cache::{CacheDeletion, CacheLoad, CacheSet, CacheValue, DeleteKey
 use dsync_ops::{Answer as _, Method, Operation as _, Result, Route};
 use http::{HeaderName, HeaderValue, StatusCode, header};
 
-use self::conditions::{conditions, matches_if_none_match, tag};
+use self::conditions::{matches_if_none_match, parse_conditions, tag};
 use super::context::Context;
 use super::openapi::Responses;
 use super::reply::Reply;
@@ -17,9 +17,9 @@ const KEY: &str = "/v1/cache/key/{name}";
 const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
 /// The response header that says where the value came from.
 const STATE: HeaderName = HeaderName::from_static("dsync-state");
-/// Time until the key expires.
+/// The response header with the time until the key expires, in milliseconds.
 const TTL: HeaderName = HeaderName::from_static("dsync-ttl-ms");
-/// How long ago a stale value was last known to be current.
+/// The response header that says how long ago a stale value was last known to be current.
 const STALE: HeaderName = HeaderName::from_static("dsync-stale-ms");
 /// The description of the `ETag` header in the `OpenAPI` document.
 const VERSION: &str = "The version of the key, in quotes";
@@ -33,9 +33,9 @@ const CONDITIONS: &[(&str, &str)] = &[
 pub(super) fn key_endpoints() -> [Endpoint; 2] {
     let responses = |to: &mut Responses| {
         to.bytes();
-        to.document::<CacheValue>(200);
-        to.header(200, "ETag", VERSION);
-        to.empty(304);
+        to.add_document::<CacheValue>(200);
+        to.add_header(200, "ETag", VERSION);
+        to.add_empty(304);
     };
     let route = Route::get(KEY).id("cache_get");
     let get = Endpoint {
@@ -51,14 +51,14 @@ async fn get(context: Context) -> Result<Reply> {
     let read = verb.fetch(&context.backend).await?;
     let accept = context.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let reply = if matches_if_none_match(&context.headers, read.version) {
-        Reply::nothing(StatusCode::NOT_MODIFIED)
-    } else if accept.is_some_and(is_only_json) || context.given.field()?.is_some() {
-        Reply::of(CacheValue::of(&verb.key, &read).document(), "")
+        Reply::without_body(StatusCode::NOT_MODIFIED)
+    } else if accept.is_some_and(accepts_only_json) || context.given.field()?.is_some() {
+        Reply::from_document(CacheValue::from_read(&verb.key, &read).document(), "")
     } else {
         Reply::bytes(BYTES, read.as_bytes().unwrap_or_default().to_vec())
     };
     let mut reply = reply
-        .by(read.served_by)
+        .with_served_by(read.served_by)
         .header(header::ETAG, &tag(read.version))
         .header(STATE, read.source.as_str());
     if let Some(ttl) = read.ttl {
@@ -71,7 +71,7 @@ async fn get(context: Context) -> Result<Reply> {
 }
 
 /// Returns whether a client accepts only JSON. Many clients list JSON first but accept anything.
-fn is_only_json(accept: &str) -> bool {
+fn accepts_only_json(accept: &str) -> bool {
     let kinds = accept.split(',').map(|kind| kind.split(';').next().unwrap_or_default().trim());
     // Ignore `application/problem+json`, which only applies to errors.
     let mut kinds = kinds.filter(|kind| *kind != "application/problem+json").peekable();
@@ -81,8 +81,8 @@ fn is_only_json(accept: &str) -> bool {
 impl OwnEndpoint for Set {
     fn endpoint() -> Endpoint {
         let responses = |to: &mut Responses| {
-            to.document::<CacheSet>(200);
-            to.header(200, "ETag", VERSION);
+            to.add_document::<CacheSet>(200);
+            to.add_header(200, "ETag", VERSION);
         };
         let endpoint =
             Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(set(context)));
@@ -92,14 +92,14 @@ impl OwnEndpoint for Set {
 
 async fn set(context: Context) -> Result<Reply> {
     let mut verb: Set = context.parameters()?;
-    verb.condition.others = conditions(&context.headers)?;
+    verb.condition.others = parse_conditions(&context.headers)?;
     let answer = verb.run(&context.backend).await?;
     Ok(context.reply(&answer).header(header::ETAG, &tag(answer.version.0)))
 }
 
 impl OwnEndpoint for DeleteKey {
     fn endpoint() -> Endpoint {
-        let responses = |to: &mut Responses| to.document::<CacheDeletion>(200);
+        let responses = |to: &mut Responses| to.add_document::<CacheDeletion>(200);
         let endpoint =
             Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(delete(context)));
         Endpoint { headers: CONDITIONS, ..endpoint }
@@ -108,13 +108,13 @@ impl OwnEndpoint for DeleteKey {
 
 async fn delete(context: Context) -> Result<Reply> {
     let mut verb: DeleteKey = context.parameters()?;
-    verb.conditions = conditions(&context.headers)?;
+    verb.conditions = parse_conditions(&context.headers)?;
     Ok(context.reply(&verb.run(&context.backend).await?))
 }
 
 impl OwnEndpoint for Load {
     fn endpoint() -> Endpoint {
-        let responses = |to: &mut Responses| to.document::<CacheLoad>(200);
+        let responses = |to: &mut Responses| to.add_document::<CacheLoad>(200);
         Endpoint::new::<Self>(Self::ROUTE, responses, |context| Box::pin(load(context)))
     }
 }

@@ -43,18 +43,18 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
     let members: Vec<_> = met.iter().map(|(known, info)| Member { backend, known, info }).collect();
     let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
     let (work, reach, mut samples, queues, upgrades) = tokio::join!(
-        work::observe(backend, &infos),
+        work::find_stuck_work(backend, &infos),
         join_few(served.iter().map(|one| check_reachability(backend, one, &by))),
-        NodeSamples::take(&members, false),
+        NodeSamples::observe_nodes(&members, false),
         async { if quick { None } else { collect::audit_queues(&members).await } },
-        collect::upgrades(&members),
+        collect::fetch_upgrades(&members),
     );
-    samples.add_second_sample(samples.second_sample(&members).await);
+    samples.add_second_sample(samples.take_second_sample(&members).await);
     let NodeSamples { nodes, exits, .. } = samples;
     let seen =
         Observations { reach, nodes, queues, work, upgrades, exits, ..Observations::default() };
     let report = diagnose(&seen, Scope::Cluster).without_checks(&seen, &skip);
-    Ok(Reply::of(DoctorReport::of(&report).document(), by))
+    Ok(Reply::from_document(DoctorReport::from_report(&report).document(), by))
 }
 
 /// Fetches the `NodeInfo` of each node. Unlike a survey, this keeps both of two nodes with the same
@@ -64,7 +64,11 @@ async fn node_infos(backend: &HttpBackend, known: Vec<NodeRef>) -> Vec<NodeReply
         let route = backend.route_to(&known);
         let served = backend.admin_within(&route, AdminRequest::NodeInfo, survey::EACH).await;
         let answer = served.and_then(|Served { reply, by }| {
-            if let AdminReply::Node(info) = reply { Ok(*info) } else { Err(Error::unexpected(&by)) }
+            if let AdminReply::Node(info) = reply {
+                Ok(*info)
+            } else {
+                Err(Error::unexpected_reply(&by))
+            }
         });
         NodeReply { known, answer: answer.map_err(Error::into_fault) }
     };
@@ -99,7 +103,7 @@ fn answering_members<'a>(
     for (known, info) in first.into_iter().chain(others) {
         let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
         let is_known = infos.iter().any(|one| run(one) == run(info));
-        if !is_known && !observations::is_stranger(&infos, info) {
+        if !is_known && !observations::is_foreign_node(&infos, info) {
             met.push((known, info));
         }
     }
@@ -121,7 +125,7 @@ async fn check_reachability(
             let request = AdminRequest::DialCheck { address: address.clone() };
             let served = backend.send_to(None, request, Instant::now() + FORWARDED_TIMEOUT).await;
             let dial = match served.map(|served| served.reply) {
-                Ok(AdminReply::Dial(report)) => observations::dial(report),
+                Ok(AdminReply::Dial(report)) => observations::convert_dial_report(report),
                 // Only admins may make a node dial an address.
                 _ => None,
             };

@@ -21,7 +21,7 @@ pub(super) fn endpoints() -> [Endpoint; 5] {
     [
         Endpoint::new::<Health>(
             Route::get("/v1/doctor/cluster/health"),
-            |to| to.document::<DoctorReport>(200),
+            |to| to.add_document::<DoctorReport>(200),
             |context| Box::pin(health::health(context)),
         ),
         Endpoint::derived::<doctor::List>(),

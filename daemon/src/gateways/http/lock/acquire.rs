@@ -33,7 +33,7 @@ impl OwnEndpoint for Acquire {
         let route = Route::post("/v1/lock/acquire/{name}");
         Endpoint::new::<Self>(
             route,
-            |to| responses::<LockGrant>(to, "LockGrantOrTicket"),
+            |to| describe_responses::<LockGrant>(to, "LockGrantOrTicket"),
             |context| {
                 Box::pin(async move {
                     let Self { name, options } = context.parameters()?;
@@ -49,7 +49,7 @@ impl OwnEndpoint for AcquireAll {
         let route = Route::post("/v1/lock/acquire").id("lock_acquire_all");
         Endpoint::new::<Self>(
             route,
-            |to| responses::<LockGrantList>(to, "LockGrantListOrTicket"),
+            |to| describe_responses::<LockGrantList>(to, "LockGrantListOrTicket"),
             |context| {
                 Box::pin(async move {
                     let Self { names, options } = context.parameters()?;
@@ -63,10 +63,10 @@ impl OwnEndpoint for AcquireAll {
 /// Describes a grant with status 200, or a ticket with 202. Both statuses get the same union type,
 /// because most generators use the type of the first status for every success, and their callers
 /// would take a ticket for a grant.
-pub(super) fn responses<Granted: Answer>(to: &mut Responses, title: &str) {
-    to.one_of::<Either<Granted, LockTicket>>(200, title);
-    to.one_of::<Either<Granted, LockTicket>>(202, title);
-    to.header(202, "Location", "POST to this path to continue waiting");
+pub(super) fn describe_responses<Granted: Answer>(to: &mut Responses, title: &str) {
+    to.add_one_of::<Either<Granted, LockTicket>>(200, title);
+    to.add_one_of::<Either<Granted, LockTicket>>(202, title);
+    to.add_header(202, "Location", "POST to this path to continue waiting");
 }
 
 /// A session that holds or waits for locks, with the details needed for the reply.
@@ -89,8 +89,13 @@ async fn serve(
     // Never issue a ticket to a caller that selects one field, because it would mistake the
     // ticket's field for that of a grant.
     let poll = if context.given.field()?.is_some() { Duration::MAX } else { poll };
-    let line = options.id.iter().map(|id| caller::owner(&context.backend, id)).collect();
-    let request = options.request(&context.backend, names, caller::meta(&context.backend))?;
+    let line =
+        options.id.iter().map(|id| caller::owner_id_for_caller(&context.backend, id)).collect();
+    let request = options.build_request(
+        &context.backend,
+        names,
+        caller::caller_session_meta(&context.backend),
+    )?;
     caller::warn_about_shared_key(&context);
     let mut request = AcquireRequest { line, ..request };
     let is_final = request.wait <= poll;
@@ -110,7 +115,11 @@ async fn serve(
         Ok(reply) => Ok(reply.with_rollback(pending.take_rollback())),
         Err(why) => {
             let has_session = matches!(pending.wait.withdrawal(), Some(Withdrawal::Close(_)));
-            Err(if backend.has_key && has_session { refusal::still_queued(why) } else { why })
+            Err(if backend.has_key && has_session {
+                refusal::mark_queued_outcome_unknown(why)
+            } else {
+                why
+            })
         }
     }
 }
@@ -129,32 +138,32 @@ async fn acquire(
     let pending = request.start(locks, waiter, backend.id, backend.has_key, wait).await?;
     let id = pending.session;
     if let (true, Ok(grants)) = (backend.has_key, &pending.grants) {
-        request_id_reuse::check(backend, request, grants).await?;
+        request_id_reuse::check_request_id_not_reused(backend, request, grants).await?;
     } else if backend.has_key {
         repeated::check_queued_request(backend, request, &pending).await?;
         // If this request is a retry, the lease has not been renewed since the first attempt ended.
         let asked = waiter.now();
-        if let Some(view) = service::session(backend, id).await? {
+        if let Some(view) = service::find_session(backend, id).await? {
             wait.keep_renewing(id, session_lease(&view, asked));
         }
     }
     let preempted = preempted_holders(backend, request, &pending).await;
     let end = drive(waiter, wait).await?;
     if let (true, End::Held { grants, .. }) = (backend.has_key && pending.grants.is_err(), &end) {
-        request_id_reuse::check(backend, request, grants).await?;
+        request_id_reuse::check_request_id_not_reused(backend, request, grants).await?;
     }
     if let End::Decided(outcome) = &end {
         return Err(locks.not_granted(outcome, request).await);
     }
     if matches!(end, End::Parked { .. }) && pending.key != only_request(id) {
-        return Err(refusal::ticket_unavailable(&what));
+        return Err(refusal::ticket_unavailable_error(&what));
     }
     let session = Session { id, owner: request.owner.clone(), single, preempted };
-    reply(context, waiter, &session, end, &what)
+    build_acquire_reply(context, waiter, &session, end, &what)
 }
 
 /// Converts the result of a wait into a reply with the grants or a ticket, or into an error.
-pub(super) fn reply(
+pub(super) fn build_acquire_reply(
     context: &Context,
     waiter: &NodeWaiter<'_>,
     Session { id, owner, single, preempted }: &Session,
@@ -167,7 +176,8 @@ pub(super) fn reply(
             let ttl = lease.ttl;
             let left = waiter.remaining_ttl(lease);
             let document = |grant| {
-                LockGrant::of(grant, owner, *id, ttl, left, &served_by).with_preempted(preempted)
+                LockGrant::from_grant(grant, owner, *id, ttl, left, &served_by)
+                    .with_preempted(preempted)
             };
             Ok(match grants.as_slice() {
                 [grant] if *single => context.reply(&document(grant)),
@@ -185,9 +195,9 @@ pub(super) fn reply(
             let reply = context.reply(&ticket).status(StatusCode::ACCEPTED);
             Ok(reply.header(header::LOCATION, &location))
         }
-        End::Decided(outcome) => Err(refusal::of(&outcome, what)),
-        End::Forgotten | End::Lapsed => Err(refusal::expired(what)),
-        End::PartlyLost => Err(refusal::partly_lost(what)),
-        End::KeyReused => Err(refusal::id_reused(what)),
+        End::Decided(outcome) => Err(refusal::error_from_outcome(&outcome, what)),
+        End::Forgotten | End::Lapsed => Err(refusal::lease_expired_error(what)),
+        End::PartlyLost => Err(refusal::partly_lost_error(what)),
+        End::KeyReused => Err(refusal::reused_id_error(what)),
     }
 }

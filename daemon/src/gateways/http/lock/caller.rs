@@ -14,7 +14,7 @@ const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
 /// Returns the metadata of this caller's sessions, by which a prefix-limited token finds its own
 /// sessions.
-pub(super) fn meta(backend: &HttpBackend) -> String {
+pub(super) fn caller_session_meta(backend: &HttpBackend) -> String {
     backend.node.session_meta()
 }
 
@@ -22,9 +22,9 @@ pub(super) fn meta(backend: &HttpBackend) -> String {
 ///
 /// Sessions that were not opened over HTTP are renewed and closed by their own clients. A
 /// prefix-limited token cannot use the sessions of other tokens, which may cover other names.
-pub(super) fn may_use(backend: &HttpBackend, session: &SessionView) -> bool {
-    if backend.is_limited() {
-        session.meta == meta(backend)
+pub(super) fn may_use_session(backend: &HttpBackend, session: &SessionView) -> bool {
+    if backend.is_prefix_limited() {
+        session.meta == caller_session_meta(backend)
     } else {
         session.meta.starts_with(HTTP_SESSION_PREFIX)
     }
@@ -34,10 +34,10 @@ pub(super) fn may_use(backend: &HttpBackend, session: &SessionView) -> bool {
 ///
 /// A prefix-limited token gets separate owners, so that it can neither re-enter the grants of other
 /// callers nor make them wait.
-pub(super) fn owner(backend: &HttpBackend, id: &Name) -> u128 {
-    if backend.is_limited() {
+pub(super) fn owner_id_for_caller(backend: &HttpBackend, id: &Name) -> u128 {
+    if backend.is_prefix_limited() {
         // The separator is unambiguous, because a name cannot contain a line break.
-        return owner_id(&format!("{}\n{id}", meta(backend)));
+        return owner_id(&format!("{}\n{id}", caller_session_meta(backend)));
     }
     owner_id(id.as_str())
 }
@@ -51,7 +51,7 @@ pub(super) fn warn_about_shared_key(context: &Context) {
     {
         WARNED.call_once(|| {
             tracing::warn!(
-                proxy = %context.backend.caller(),
+                proxy = %context.backend.caller_name(),
                 "a lock was requested through a proxy with an Idempotency-Key and no owner: hosts \
                  that send the same key get the same grant; set a different owner on each host"
             );

@@ -19,7 +19,7 @@ impl OwnEndpoint for Convert {
     fn endpoint() -> Endpoint {
         Endpoint::new::<Self>(
             Route::post("/v1/lock/convert/{name}"),
-            |to| to.document::<LockConversion>(200),
+            |to| to.add_document::<LockConversion>(200),
             |context| Box::pin(convert(context)),
         )
     }
@@ -36,14 +36,18 @@ async fn convert(mut context: Context) -> Result<Reply> {
     if let Outcome::Queued { .. } = outcome {
         let waited = wait_for_conversion(backend, &verb).await;
         outcome = waited.map_err(|why| {
-            if backend.has_key { refusal::still_queued(why) } else { mark_outcome_unknown(why) }
+            if backend.has_key {
+                refusal::mark_queued_outcome_unknown(why)
+            } else {
+                mark_outcome_unknown(why)
+            }
         })?;
     }
-    let answer = verb.answer(backend, &outcome).await?;
+    let answer = verb.answer_from_outcome(backend, &outcome).await?;
     // A retry may get a remembered answer, so check that the grant is still held.
     let validate = Validate { name: verb.name, token: Token(answer.token.0) };
-    if backend.has_key && validate.holder(backend).await?.is_none() {
-        return Err(refusal::expired(validate.name.as_str()));
+    if backend.has_key && validate.fetch_holder(backend).await?.is_none() {
+        return Err(refusal::lease_expired_error(validate.name.as_str()));
     }
     Ok(context.reply(&answer))
 }
@@ -67,5 +71,9 @@ async fn wait_for_conversion(backend: &HttpBackend, verb: &Convert) -> Result<Ou
         pending.wait.keep_renewing(session, lease);
     }
     let end = drive(&waiter, &mut pending.wait).await?;
-    if let End::Decided(outcome) = end { Ok(outcome) } else { Err(refusal::expired("the request")) }
+    if let End::Decided(outcome) = end {
+        Ok(outcome)
+    } else {
+        Err(refusal::lease_expired_error("the request"))
+    }
 }

@@ -68,7 +68,7 @@ impl OwnEndpoint for Events {
     fn endpoint() -> Endpoint {
         let endpoint = Endpoint::new::<Self>(
             Route::get("/v1/lock/events"),
-            Responses::events::<LockEvent>,
+            Responses::add_event_stream::<LockEvent>,
             |context| Box::pin(watch(context)),
         );
         Endpoint {
@@ -91,7 +91,7 @@ async fn watch(mut context: Context) -> Result<Reply> {
         })?,
     };
     // Refuse a prefix outside the token's prefixes, because its stream would stay empty forever.
-    context.backend.node.permit(&NameScope::Visible(&prefix))?;
+    context.backend.node.check_name_scope(&NameScope::Visible(&prefix))?;
     let permit = context.wait(WAIT_MAX)?;
     let head = RequestHeader { request_id: context.backend.id, hops: 0, target: None };
     let mut watch = Watch {
@@ -104,7 +104,8 @@ async fn watch(mut context: Context) -> Result<Reply> {
         ready: VecDeque::from([": events of locks\n\n".to_owned()]),
         _permit: permit,
     };
-    // The first page shows whether events are available, and where they begin.
+    // Fetch the first page now, to learn whether events are available and at which index they
+    // begin.
     match watch.fetch(Duration::ZERO).await {
         // Ignore retryable errors when a stream is resumed, because a browser stops reconnecting
         // after an error response.
@@ -170,7 +171,7 @@ impl Watch {
         let served = self.node.ask(request, &self.head, until).await?;
         self.last_fetched = Instant::now();
         let Some(EventPage { items, next_index, gap }) = served.reply.into_events() else {
-            return Err(Error::unexpected(&served.by));
+            return Err(Error::unexpected_reply(&served.by));
         };
         if gap {
             // The client has missed events, and must list the locks again.
@@ -193,9 +194,9 @@ fn format_events(items: &[EventDetails], after: Cursor, prefix: &str) -> Vec<Str
         if is_known || !matches_prefix(&event.kind, prefix) {
             continue;
         }
-        let document = LockEvent::of(details);
+        let document = LockEvent::from_details(details);
         let name = document.event;
-        let document = document.document().whole();
+        let document = document.document().complete_json();
         let mut text = String::new();
         write!(text, "id: {index}.{number}\nevent: {name}\ndata: {document}\n\n")
             .unwrap_or_default();
@@ -226,7 +227,7 @@ mod tests {
 
     use super::*;
 
-    fn released(index: u64, lock: &str) -> EventDetails {
+    fn released_event(index: u64, lock: &str) -> EventDetails {
         let name = |text| Name::parse("name", text).unwrap();
         let lock = name(lock);
         let owner = name("a@x");
@@ -241,7 +242,12 @@ mod tests {
 
     #[test]
     fn event_stream_resumes_after_the_last_seen_event() {
-        let items = [released(7, "a"), released(7, "b"), released(7, "a"), released(9, "a")];
+        let items = [
+            released_event(7, "a"),
+            released_event(7, "b"),
+            released_event(7, "a"),
+            released_event(9, "a"),
+        ];
         let all = format_events(&items, Cursor::default(), "");
         assert_eq!(ids(&all), ["id: 7.0", "id: 7.1", "id: 7.2", "id: 9.0"]);
         assert!(

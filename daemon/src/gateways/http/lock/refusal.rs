@@ -3,15 +3,15 @@
 use dsync_core::lock::Outcome;
 use dsync_core::{Code, Effect};
 use dsync_ops::Error;
-pub(super) use dsync_ops::lock::refusal::{id_reused, of};
+pub(super) use dsync_ops::lock::refusal::{error_from_outcome, reused_id_error};
 
 /// Converts the outcome of a wait into an error that reveals no other names, for a prefix-limited
 /// token.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a new outcome may have names")]
 pub(super) fn error_without_names(outcome: &Outcome, what: &str) -> Option<Error> {
     match outcome {
-        Outcome::Timeout => Some(of(outcome, what)),
-        Outcome::Deadlock(_) => Some(of(&Outcome::Deadlock(Vec::new()), what)),
+        Outcome::Timeout => Some(error_from_outcome(outcome, what)),
+        Outcome::Deadlock(_) => Some(error_from_outcome(&Outcome::Deadlock(Vec::new()), what)),
         Outcome::Wounded { .. } => {
             let text = format!("{what} was preempted by an older lock request");
             Some(
@@ -24,7 +24,7 @@ pub(super) fn error_without_names(outcome: &Outcome, what: &str) -> Option<Error
 }
 
 /// Returns the error for a grant or request whose lease has expired.
-pub(super) fn expired(what: &str) -> Error {
+pub(super) fn lease_expired_error(what: &str) -> Error {
     let text = format!(
         "{what}: the lease has ended, so the session no longer holds or waits for any lock"
     );
@@ -32,7 +32,7 @@ pub(super) fn expired(what: &str) -> Error {
 }
 
 /// Returns the error for locks that were granted together but are no longer all held.
-pub(super) fn partly_lost(what: &str) -> Error {
+pub(super) fn partly_lost_error(what: &str) -> Error {
     let text = format!("{what}: these locks were granted, but not all of them are still held");
     Error::new(Code::SessionExpired, text).hint(
         "release the remaining locks or let their lease expire, then acquire all of them again",
@@ -41,14 +41,14 @@ pub(super) fn partly_lost(what: &str) -> Error {
 
 /// Returns the error for a retry that needs a ticket, when the original request is still waiting
 /// and did not ask for one.
-pub(super) fn ticket_unavailable(what: &str) -> Error {
+pub(super) fn ticket_unavailable_error(what: &str) -> Error {
     let text =
         format!("the request for {what} is still waiting, but no ticket can be issued to poll it");
-    still_queued(Error::new(Code::Unavailable, text).retryable())
+    mark_queued_outcome_unknown(Error::new(Code::Unavailable, text).retryable())
 }
 
 /// Returns the error for a ticket number that identifies a session not opened over HTTP.
-pub(super) fn invalid_ticket(what: &str) -> Error {
+pub(super) fn invalid_ticket_error(what: &str) -> Error {
     let text =
         format!("{what} is not a valid ticket: that session belongs to dsctl or a client library");
     Error::new(Code::Conflict, text).hint(
@@ -58,7 +58,7 @@ pub(super) fn invalid_ticket(what: &str) -> Error {
 
 /// Marks the outcome of an `Unavailable` error as unknown. A queued request with an
 /// `Idempotency-Key` stays queued, so it may still be granted.
-pub(super) fn still_queued(mut error: Error) -> Error {
+pub(super) fn mark_queued_outcome_unknown(mut error: Error) -> Error {
     if error.fault.code != Code::Unavailable || error.fault.effect != Effect::None {
         return error;
     }
@@ -132,7 +132,7 @@ mod tests {
             (Outcome::Invalid("ttl is 1 ms".to_owned()), 400, "invalid_argument", "ttl is 1 ms"),
             (Outcome::Granted(Vec::new()), 409, "request_id_reused", "another request"),
         ] {
-            let problem = Problem::from(of(&outcome, "deploy"));
+            let problem = Problem::from(error_from_outcome(&outcome, "deploy"));
             assert_eq!((problem.status.as_u16(), problem.code), (status, code), "{outcome:?}");
             assert!(problem.fault.message.contains(words), "{}", problem.fault.message);
         }

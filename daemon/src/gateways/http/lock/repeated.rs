@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dsync::oneshot_acquire::{AcquireRequest, PendingAcquire};
-use dsync_ops::lock::service::{decided, find};
+use dsync_ops::lock::service::{fetch_outcome, find};
 use dsync_ops::{Backend, Result};
 
 use super::refusal;
@@ -14,7 +14,7 @@ pub(super) async fn check_queued_request(
     request: &AcquireRequest,
     pending: &PendingAcquire,
 ) -> Result<()> {
-    let reused = || refusal::id_reused(&request.what());
+    let reused = || refusal::reused_id_error(&request.what());
     // Check each lock, because a request is not queued at a lock that it will re-enter.
     for want in &request.wants {
         let Some(lock) = find(backend, &want.lock).await? else { continue };
@@ -28,5 +28,5 @@ pub(super) async fn check_queued_request(
         }
     }
     // The request may have been decided in the meantime. The caller then checks its grants.
-    decided(backend, pending.key).await?.map(drop).ok_or_else(reused)
+    fetch_outcome(backend, pending.key).await?.map(drop).ok_or_else(reused)
 }

@@ -4,11 +4,11 @@ use dsync::oneshot_acquire::{close, only_request};
 use dsync::wait::{Waiter as _, drive};
 use dsync_core::lock::wait::{Status, Take, Wait};
 use dsync_core::lock::{Outcome, SessionId, SessionView};
-use dsync_ops::lock::service::{Locks, decided, session};
+use dsync_ops::lock::service::{Locks, fetch_outcome, find_session};
 use dsync_ops::lock::{Cancel, LockCancellation, LockGrant, LockGrantList, Ticket};
 use dsync_ops::{Either, Error, Long, Result, Route};
 
-use super::acquire::{Session, reply, responses};
+use super::acquire::{Session, build_acquire_reply, describe_responses};
 use super::waiting::{NodeWaiter, session_lease};
 use super::{caller, refusal};
 use crate::gateways::http::backend::HttpBackend;
@@ -19,8 +19,9 @@ use crate::gateways::http::route::{Endpoint, OwnEndpoint};
 impl OwnEndpoint for Ticket {
     fn endpoint() -> Endpoint {
         let route = Route::post("/v1/lock/ticket/{name}");
-        let responses =
-            |to: &mut _| responses::<Either<LockGrant, LockGrantList>>(to, "LockWaitResult");
+        let responses = |to: &mut _| {
+            describe_responses::<Either<LockGrant, LockGrantList>>(to, "LockWaitResult");
+        };
         Endpoint::new::<Self>(route, responses, |context| Box::pin(poll_ticket(context)))
     }
 }
@@ -31,11 +32,11 @@ async fn ticket_session(
     id: SessionId,
     what: &str,
 ) -> Result<Option<SessionView>> {
-    match session(backend, id).await? {
-        Some(view) if caller::may_use(backend, &view) => Ok(Some(view)),
+    match find_session(backend, id).await? {
+        Some(view) if caller::may_use_session(backend, &view) => Ok(Some(view)),
         // A limited token does not learn which sessions exist.
-        Some(_) if !backend.is_limited() => Err(refusal::invalid_ticket(what)),
-        Some(_) => Err(refusal::expired(what)),
+        Some(_) if !backend.is_prefix_limited() => Err(refusal::invalid_ticket_error(what)),
+        Some(_) => Err(refusal::lease_expired_error(what)),
         None => Ok(None),
     }
 }
@@ -43,12 +44,14 @@ async fn ticket_session(
 /// Returns the error that explains why a ticket has ended. A ticket's session ends together with
 /// its only request.
 async fn ended_ticket_error(backend: &HttpBackend, id: SessionId, what: &str) -> Result<Error> {
-    let error = match decided(backend, only_request(id)).await? {
-        Some(outcome) if backend.is_limited() => refusal::error_without_names(&outcome, what),
+    let error = match fetch_outcome(backend, only_request(id)).await? {
+        Some(outcome) if backend.is_prefix_limited() => {
+            refusal::error_without_names(&outcome, what)
+        }
         Some(Outcome::Granted(_) | Outcome::Taken { .. }) | None => None,
-        Some(outcome) => Some(refusal::of(&outcome, what)),
+        Some(outcome) => Some(refusal::error_from_outcome(&outcome, what)),
     };
-    Ok(error.unwrap_or_else(|| refusal::expired(what)))
+    Ok(error.unwrap_or_else(|| refusal::lease_expired_error(what)))
 }
 
 async fn poll_ticket(mut context: Context) -> Result<Reply> {
@@ -72,14 +75,14 @@ async fn poll_ticket(mut context: Context) -> Result<Reply> {
     wait.resume(Take { key, session: id, lease, wants: Vec::new(), ttl, status }, waiter.now());
     let end = drive(&waiter, &mut wait).await?;
     let session = Session { id, owner: view.owner, single: true, preempted: Vec::new() };
-    reply(&context, &waiter, &session, end, &what)
+    build_acquire_reply(&context, &waiter, &session, end, &what)
 }
 
 impl OwnEndpoint for Cancel {
     fn endpoint() -> Endpoint {
         Endpoint::new::<Self>(
             Route::post("/v1/lock/cancel/{name}"),
-            |to| to.document::<LockCancellation>(200),
+            |to| to.add_document::<LockCancellation>(200),
             |context| Box::pin(cancel(context)),
         )
     }
@@ -91,12 +94,12 @@ async fn cancel(context: Context) -> Result<Reply> {
     let what = format!("ticket {}", id.0);
     // If the session has ended, an earlier attempt may have cancelled it. Closing it again returns
     // that attempt's answer.
-    if ticket_session(backend, id, &what).await?.is_none() && backend.is_limited() {
-        return Err(refusal::expired(&what));
+    if ticket_session(backend, id, &what).await?.is_none() && backend.is_prefix_limited() {
+        return Err(refusal::lease_expired_error(&what));
     }
     let (was_open, _) = close(&Locks(backend), id).await?;
     if !was_open {
-        return Err(refusal::expired(&what));
+        return Err(refusal::lease_expired_error(&what));
     }
     Ok(context.reply(&LockCancellation { session: Long(id.0), cancelled: true }))
 }

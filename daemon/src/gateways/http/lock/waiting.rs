@@ -102,7 +102,7 @@ impl<'a> WaitGuard<'a> {
     /// Disarms this guard, and returns the withdrawal as a rollback to attach to the response.
     pub(super) fn take_rollback(&mut self) -> Option<Rollback> {
         let withdrawal = self.wait.withdrawal().filter(|_| std::mem::take(&mut self.is_armed))?;
-        Some(Rollback::by(withdraw_request_best_effort(self.backend.clone(), withdrawal)))
+        Some(Rollback::new(withdraw_request_best_effort(self.backend.clone(), withdrawal)))
     }
 
     /// Returns a guard that withdraws a conversion if it is dropped after the caller's token was
@@ -113,7 +113,7 @@ impl<'a> WaitGuard<'a> {
     pub(super) fn token_invalidation_guard(&self) -> Rollback {
         let backend = self.backend.clone();
         let key = RequestKey::Detached(self.backend.id);
-        Rollback::by(async move {
+        Rollback::new(async move {
             if backend.node.token_invalidated().now_or_never().is_some() {
                 withdraw_request_best_effort(backend, Withdrawal::Cancel(key)).await;
             }
@@ -128,7 +128,7 @@ impl Drop for WaitGuard<'_> {
 }
 
 async fn withdraw_request_best_effort(backend: HttpBackend, withdrawal: Withdrawal) {
-    if let Err(error) = withdraw(&Locks(&backend.renewed()), withdrawal).await {
+    if let Err(error) = withdraw(&Locks(&backend.with_new_deadline()), withdrawal).await {
         tracing::debug!(
             "cannot withdraw a lock request; it will expire with its lease: {}",
             error.fault

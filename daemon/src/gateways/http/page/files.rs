@@ -25,7 +25,7 @@ const FILES: &[(&str, &str)] = embedded! {
 };
 
 /// Returns the static file that a request asks for, if any.
-pub(in crate::gateways::http) fn file(head: &Parts) -> Option<Reply> {
+pub(in crate::gateways::http) fn find_static_file(head: &Parts) -> Option<Reply> {
     let name = match head.uri.path() {
         "/" if wants_html(head) => "index.html",
         path => path.strip_prefix("/page/").filter(|name| *name != "index.html")?,

@@ -5,7 +5,7 @@ mod overview;
 mod sampler;
 mod whoami;
 
-pub(super) use self::files::file;
+pub(super) use self::files::find_static_file;
 pub(crate) use self::sampler::Sampler;
 use super::route::Endpoint;
 

@@ -91,14 +91,14 @@ impl Answer for QueueOverview {
 pub(super) fn endpoint() -> Endpoint {
     Endpoint::new::<Overview>(
         Route::get("/v1/queue/overview"),
-        |to| to.document::<QueueOverview>(200),
+        |to| to.add_document::<QueueOverview>(200),
         |context| Box::pin(overview(context)),
     )
 }
 
 async fn overview(context: Context) -> Result<Reply> {
     let (wanted, node): (Overview, _) = (context.parameters()?, &context.backend.node);
-    let read = |found: &Samples, now_ms| wanted.answer(found, node.prefixes(), now_ms);
+    let read = |found: &Samples, now_ms| wanted.build_overview(found, node.prefixes(), now_ms);
     let mut overview = context.sampler.read(node, read).await?;
     let listed = overview.items.iter_mut().map(|item| &mut item.counts).collect();
     // The sampled counts are worth showing even if the store does not answer now.
@@ -113,7 +113,7 @@ async fn overview(context: Context) -> Result<Reply> {
 }
 
 impl Overview {
-    fn answer(
+    fn build_overview(
         &self,
         Samples { history, fault }: &Samples,
         prefixes: Option<&[String]>,
@@ -125,17 +125,18 @@ impl Overview {
             let fault = if prefixes.is_some() { redaction::redact_fault(fault) } else { fault };
             return Err(Error::from(fault));
         }
-        let mut queues = Selection::Within(prefixes).among(&history.queues, |stats| &stats.queue);
+        let mut queues =
+            Selection::Within(prefixes).select_from(&history.queues, |stats| &stats.queue);
         if let Some(text) = self.contains.as_deref().map(str::to_lowercase) {
             queues.retain(|stats| stats.queue.as_str().to_lowercase().contains(&text));
         }
-        queues.sort_by_key(|stats| Reverse(self.sort.weight(stats)));
+        queues.sort_by_key(|stats| Reverse(self.sort.sort_key(stats)));
         let item = |stats: &&Stats| {
             let points = history.points(Selection::One(&stats.queue), now_ms, TREND_MS);
             let trend = points.iter().map(|point| point.ready).collect();
-            QueueTrend { counts: Counts::of(stats), trend }
+            QueueTrend { counts: Counts::from_stats(stats), trend }
         };
-        let sum = |of: Order| queues.iter().map(|stats| of.weight(stats)).sum();
+        let sum = |of: Order| queues.iter().map(|stats| of.sort_key(stats)).sum();
         let count = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
         let listed = queues.iter().skip(count(self.skip)).take(count(self.limit.min(LISTED_MAX)));
         Ok(QueueOverview {
@@ -151,7 +152,7 @@ impl Overview {
 }
 
 impl Order {
-    fn weight(self, stats: &Stats) -> u64 {
+    fn sort_key(self, stats: &Stats) -> u64 {
         match self {
             Self::Name => 0,
             Self::Ready => stats.ready,
@@ -213,7 +214,7 @@ impl Answer for QueueHistory {
 pub(super) fn history_endpoint() -> Endpoint {
     Endpoint::new::<Past>(
         Route::get("/v1/queue/history"),
-        |to| to.document::<QueueHistory>(200),
+        |to| to.add_document::<QueueHistory>(200),
         |context| Box::pin(history(context)),
     )
 }

@@ -1,4 +1,5 @@
-//! Counts all queues, once for all pages that are open at this node.
+//! Samples the job counts of all queues. All web pages that are open at this node share the
+//! samples.
 //!
 //! It counts every few seconds while a page is open, and otherwise just often enough to plot the
 //! last hour. A node without the queue role starts at the first request.
@@ -120,7 +121,7 @@ impl Sampler {
                         found.fault = None;
                     }
                     Err(error) => {
-                        found.history.miss();
+                        found.history.record_failed_sample();
                         found.fault = Some(error.into());
                     }
                 });

@@ -34,12 +34,12 @@ impl Answer for Caller {
 pub(super) fn endpoint() -> Endpoint {
     Endpoint::new::<WhoAmI>(
         Route::get("/v1/whoami"),
-        |to| to.document::<Caller>(200),
-        |context| Box::pin(std::future::ready(Ok(context.reply(&caller(&context))))),
+        |to| to.add_document::<Caller>(200),
+        |context| Box::pin(std::future::ready(Ok(context.reply(&describe_caller(&context))))),
     )
 }
 
-fn caller(context: &Context) -> Caller {
+fn describe_caller(context: &Context) -> Caller {
     let node = &context.backend.node;
     let admission = &node.access.caller().admission;
     let name = admission.token_name().unwrap_or(&admission.who);

@@ -43,7 +43,7 @@ pub(super) fn lease_ms(seconds: u32) -> u64 {
 }
 
 /// Returns the maximum message size for a queue whose configured limit is `bytes` (0 if unset).
-pub(super) fn size_max(bytes: u32) -> usize {
+pub(super) fn max_message_size(bytes: u32) -> usize {
     usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(PAYLOAD_MAX).min(PAYLOAD_MAX)
 }
 
@@ -51,7 +51,7 @@ pub(super) fn size_max(bytes: u32) -> usize {
 pub(super) fn to_settings_change(attributes: &Attributes) -> Result<SettingsChange> {
     let mut change = SettingsChange::default();
     for (name, value) in attributes {
-        let number = |range| number(name, value, range);
+        let number = |range| parse_number_in_range(name, value, range);
         match name.as_str() {
             "VisibilityTimeout" => change.lease_ms = Some(Some(lease_ms(number(VISIBILITY)?))),
             "DelaySeconds" => change.sqs_delay_s = Some(number(DELAY)?),
@@ -66,7 +66,7 @@ pub(super) fn to_settings_change(attributes: &Attributes) -> Result<SettingsChan
             name => {
                 let text =
                     format!("dsync does not support the attribute {name}: see docs/clients/sqs.md");
-                return Err(Kind::InvalidAttributeName.because(text));
+                return Err(Kind::InvalidAttributeName.with_message(text));
             }
         }
     }
@@ -74,14 +74,14 @@ pub(super) fn to_settings_change(attributes: &Attributes) -> Result<SettingsChan
 }
 
 fn unknown_attribute_error(name: &str) -> Error {
-    Kind::InvalidAttributeName.because(format!("Unknown Attribute {name}."))
+    Kind::InvalidAttributeName.with_message(format!("Unknown Attribute {name}."))
 }
 
-fn number(name: &str, value: &str, range: RangeInclusive<u32>) -> Result<u32> {
+fn parse_number_in_range(name: &str, value: &str, range: RangeInclusive<u32>) -> Result<u32> {
     value.parse().ok().filter(|number| range.contains(number)).ok_or_else(|| {
         let (least, most) = range.into_inner();
         let text = format!("{name} is {value:?}: it must be {least} to {most}");
-        Kind::InvalidAttributeValue.because(text)
+        Kind::InvalidAttributeValue.with_message(text)
     })
 }
 
@@ -93,13 +93,13 @@ fn parse_max_receive_count(policy: &str) -> Result<Option<u32>> {
     }
     if policy.len() > POLICY_BYTES_MAX {
         let text = format!("RedrivePolicy is longer than {POLICY_BYTES_MAX} bytes");
-        return Err(Kind::InvalidAttributeValue.because(text));
+        return Err(Kind::InvalidAttributeValue.with_message(text));
     }
     let Ok(Value::Object(fields)) = serde_json::from_str(policy) else {
-        return Err(Kind::InvalidAttributeValue.because("RedrivePolicy is not a JSON object"));
+        return Err(Kind::InvalidAttributeValue.with_message("RedrivePolicy is not a JSON object"));
     };
     let count = fields.get("maxReceiveCount").map_or_else(|| "10".to_owned(), Value::to_string);
-    number("maxReceiveCount", count.trim_matches('"'), 1..=1_000).map(Some)
+    parse_number_in_range("maxReceiveCount", count.trim_matches('"'), 1..=1_000).map(Some)
 }
 
 /// Converts the settings of a queue into SQS attributes.
@@ -113,7 +113,7 @@ pub(super) fn from_settings(settings: &Settings) -> Attributes {
         ("DelaySeconds", sqs.delay_s.to_string()),
         ("ReceiveMessageWaitTimeSeconds", sqs.wait_s.to_string()),
         ("MessageRetentionPeriod", retention.to_string()),
-        ("MaximumMessageSize", size_max(sqs.message_bytes).to_string()),
+        ("MaximumMessageSize", max_message_size(sqs.message_bytes).to_string()),
     ];
     let all = always.into_iter().chain(policy.map(|policy| ("RedrivePolicy", policy.to_string())));
     all.map(|(name, value)| (name.to_owned(), value)).collect()

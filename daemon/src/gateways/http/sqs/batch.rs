@@ -39,21 +39,23 @@ struct Entry<T> {
 }
 
 /// Parses a single-message request into its queue and its parameters.
-pub(super) fn single<T: DeserializeOwned>(call: &Call<'_>) -> Result<(Name, T)> {
+pub(super) fn parse_single_request<T: DeserializeOwned>(call: &Call<'_>) -> Result<(Name, T)> {
     let Single { queue_url, entry } = call.parameters()?;
     Ok((queue_url.queue()?, entry))
 }
 
 /// Extracts the result of a single-message action from a list of one result.
-pub(super) fn only(mut results: Vec<Result<Value>>) -> Result<Value> {
-    results.pop().unwrap_or_else(|| Err(Kind::Internal.because("the queue returned no result")))
+pub(super) fn single_result(mut results: Vec<Result<Value>>) -> Result<Value> {
+    results
+        .pop()
+        .unwrap_or_else(|| Err(Kind::Internal.with_message("the queue returned no result")))
 }
 
 /// Parses a batch request into its queue, entry ids and entry parameters.
 ///
 /// Consumers use message ids as entry ids, but a job id need not be a valid SQS id. An entry id is
 /// therefore also valid if `is_message_id` accepts it.
-pub(super) fn read<T: DeserializeOwned>(
+pub(super) fn parse_batch_request<T: DeserializeOwned>(
     call: &Call<'_>,
     is_message_id: fn(&T, &str) -> bool,
 ) -> Result<(Name, Vec<String>, Vec<T>)> {
@@ -62,20 +64,20 @@ pub(super) fn read<T: DeserializeOwned>(
     let entries = entries.unwrap_or_default();
     let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
     if count == 0 {
-        return Err(Kind::EmptyBatch.because("a batch needs at least one entry"));
+        return Err(Kind::EmptyBatch.with_message("a batch needs at least one entry"));
     }
     if count > ENTRIES_MAX {
         let text = format!("the batch has {count} entries: at most {ENTRIES_MAX} are allowed");
-        return Err(Kind::TooManyEntries.because(text));
+        return Err(Kind::TooManyEntries.with_message(text));
     }
     let mut seen = BTreeSet::new();
     if let Some(Entry { id, .. }) = entries.iter().find(|entry| !seen.insert(&entry.id)) {
-        return Err(Kind::RepeatedEntryId.because(format!("Id {id} repeated.")));
+        return Err(Kind::RepeatedEntryId.with_message(format!("Id {id} repeated.")));
     }
     if !entries.iter().all(|Entry { id, entry }| is_valid_entry_id(id) || is_message_id(entry, id))
     {
         let text = "the Id of an entry must be 1 to 80 letters, digits, hyphens and underscores";
-        return Err(Kind::InvalidEntryId.because(text));
+        return Err(Kind::InvalidEntryId.with_message(text));
     }
     let (ids, entries) = entries.into_iter().map(|Entry { id, entry }| (id, entry)).unzip();
     Ok((queue, ids, entries))
@@ -88,7 +90,7 @@ fn is_valid_entry_id(id: &str) -> bool {
 
 /// Builds the response to a batch from the result of each entry. Successful results must be JSON
 /// objects.
-pub(super) fn answer(ids: Vec<String>, results: Vec<Result<Value>>) -> Value {
+pub(super) fn batch_response(ids: Vec<String>, results: Vec<Result<Value>>) -> Value {
     let (mut successful, mut failed) = (Vec::new(), Vec::new());
     for (id, result) in ids.into_iter().zip(results) {
         match result {

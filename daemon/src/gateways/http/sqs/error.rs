@@ -1,4 +1,4 @@
-//! Errors, with the names by which SDKs know them.
+//! SQS errors, with the error names that the AWS SDKs expect.
 
 use std::ops::RangeInclusive;
 
@@ -72,7 +72,7 @@ impl Kind {
         })
     }
 
-    pub(super) fn because(self, message: impl Into<String>) -> Error {
+    pub(super) fn with_message(self, message: impl Into<String>) -> Error {
         Error { kind: self, message: message.into() }
     }
 
@@ -126,12 +126,12 @@ impl Kind {
 }
 
 impl Error {
-    pub(super) fn reply(self) -> Reply {
+    pub(super) fn build_reply(self) -> Reply {
         let (name, old_name) = self.kind.names();
         let whose = if self.kind.is_sender_fault() { "Sender" } else { "Receiver" };
         let body =
             json!({ "__type": format!("com.amazonaws.sqs#{name}"), "message": self.message });
-        super::reply(body)
+        super::json_reply(body)
             .status(self.kind.status())
             .header(QUERY_ERROR, &format!("{old_name};{whose}"))
     }
@@ -162,7 +162,9 @@ impl From<Fault> for Error {
             | Code::SessionExpired
             | Code::WouldBlock => Kind::Internal,
         };
-        kind.because(hint.map_or_else(|| message.clone(), |hint| format!("{message} ({hint})")))
+        kind.with_message(
+            hint.map_or_else(|| message.clone(), |hint| format!("{message} ({hint})")),
+        )
     }
 }
 
@@ -183,18 +185,19 @@ impl From<Problem> for Error {
         let message = &problem.fault.message;
         match problem.status {
             StatusCode::UNAUTHORIZED => Kind::InvalidToken
-                .because(format!("{message} (the access key must be a dsync access token)")),
-            StatusCode::PAYLOAD_TOO_LARGE => Kind::InvalidParameter.because(message),
+                .with_message(format!("{message} (the access key must be a dsync access token)")),
+            StatusCode::PAYLOAD_TOO_LARGE => Kind::InvalidParameter.with_message(message),
             _ => Fault::from(problem.fault.clone()).into(),
         }
     }
 }
 
 /// Checks that the parameter `name` is within `range`, and returns its value.
-pub(super) fn within(name: &str, value: i64, range: RangeInclusive<u32>) -> Result<u32> {
+pub(super) fn check_in_range(name: &str, value: i64, range: RangeInclusive<u32>) -> Result<u32> {
     u32::try_from(value).ok().filter(|value| range.contains(value)).ok_or_else(|| {
         let (least, most) = range.into_inner();
-        Kind::InvalidParameter.because(format!("{name} is {value}: it must be {least} to {most}"))
+        Kind::InvalidParameter
+            .with_message(format!("{name} is {value}: it must be {least} to {most}"))
     })
 }
 

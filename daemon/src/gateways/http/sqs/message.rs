@@ -105,7 +105,7 @@ impl Attribute {
             return Ok(());
         };
         let text = format!("the message attribute {name:?} is not valid: {flaw}");
-        Err(Kind::InvalidParameter.because(text))
+        Err(Kind::InvalidParameter.with_message(text))
     }
 }
 
@@ -115,7 +115,7 @@ pub(super) fn find_forbidden_character(text: &str) -> Option<char> {
 }
 
 /// Returns the number of bytes that these attributes add to the size of a message.
-pub(super) fn size(attributes: &MessageAttributes) -> usize {
+pub(super) fn attributes_size(attributes: &MessageAttributes) -> usize {
     let size = |(name, one): (&String, &Attribute)| {
         name.len() + one.data_type.len() + one.bytes().map_or(0, |bytes| bytes.len())
     };
@@ -123,12 +123,14 @@ pub(super) fn size(attributes: &MessageAttributes) -> usize {
 }
 
 /// Validates message attributes, and converts them into job headers.
-pub(super) fn headers(attributes: &MessageAttributes) -> Result<Vec<(String, String)>> {
+pub(super) fn attributes_to_headers(
+    attributes: &MessageAttributes,
+) -> Result<Vec<(String, String)>> {
     if attributes.len() > ATTRIBUTES_MAX {
         let count = attributes.len();
         let text =
             format!("the message has {count} attributes: at most {ATTRIBUTES_MAX} are allowed");
-        return Err(Kind::InvalidParameter.because(text));
+        return Err(Kind::InvalidParameter.with_message(text));
     }
     let mut headers = Vec::new();
     let mut types = serde_json::Map::new();
@@ -145,13 +147,14 @@ pub(super) fn headers(attributes: &MessageAttributes) -> Result<Vec<(String, Str
     Ok(headers)
 }
 
-pub(super) fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
+pub(super) fn find_header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
     headers.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
 }
 
 /// Converts job headers into message attributes.
-pub(super) fn attributes(headers: &[(String, String)]) -> MessageAttributes {
-    let types = header(headers, TYPES_HEADER).and_then(|types| serde_json::from_str(types).ok());
+pub(super) fn headers_to_attributes(headers: &[(String, String)]) -> MessageAttributes {
+    let types =
+        find_header(headers, TYPES_HEADER).and_then(|types| serde_json::from_str(types).ok());
     let types: BTreeMap<String, String> = types.unwrap_or_default();
     let own = headers.iter().filter(|(name, _)| !name.starts_with(RESERVED));
     own.map(|(name, value)| {
@@ -165,7 +168,7 @@ pub(super) fn attributes(headers: &[(String, String)]) -> MessageAttributes {
 
 /// Converts a payload into a message body. A payload that is not UTF-8 is encoded in base64, and an
 /// attribute that names the encoding is returned with it.
-pub(super) fn body(payload: Vec<u8>) -> (String, Option<(String, Attribute)>) {
+pub(super) fn payload_to_body(payload: Vec<u8>) -> (String, Option<(String, Attribute)>) {
     String::from_utf8(payload).map_or_else(
         |binary| {
             let how = ("dsync-encoding".to_owned(), Attribute::new(STRING, "base64"));
@@ -186,12 +189,12 @@ pub(super) fn is_wanted(name: &str, wanted: &[String]) -> bool {
     })
 }
 
-fn hex(hash: Md5) -> String {
+fn md5_to_hex(hash: Md5) -> String {
     format!("{:032x}", u128::from_be_bytes(hash.finalize().into()))
 }
 
 pub(super) fn md5_of_body(body: &[u8]) -> String {
-    hex(Md5::new_with_prefix(body))
+    md5_to_hex(Md5::new_with_prefix(body))
 }
 
 /// Computes the checksum that SDKs verify. It covers the name, type, transport type and value of
@@ -208,5 +211,5 @@ pub(super) fn md5_of_attributes(attributes: &MessageAttributes) -> String {
         hash.update([1 + u8::from(attribute.is_binary())]);
         hash_with_length(&mut hash, &attribute.bytes().unwrap_or_default());
     }
-    hex(hash)
+    md5_to_hex(hash)
 }

@@ -22,7 +22,7 @@ use dsync_core::queue::{PAYLOAD_MAX, Settings};
 use dsync_core::work::refusals::Refused;
 use dsync_ops::documents::ids::hex_id;
 use dsync_ops::parameters::{AtMost, exceeds_value_count};
-use dsync_ops::queue::service::{details, if_supported};
+use dsync_ops::queue::service::{fetch_details, none_if_unsupported};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use hyper::body::Incoming;
@@ -74,12 +74,12 @@ impl Call<'_> {
         // Values in unknown fields count too, because serde buffers them while it parses an entry.
         if exceeds_value_count(body, VALUES_MAX) {
             let text = format!("the request has more than {VALUES_MAX} values");
-            return Err(Kind::InvalidParameter.because(text));
+            return Err(Kind::InvalidParameter.with_message(text));
         }
         serde_json::from_slice(body).map_err(|error| {
             let is_missing = error.to_string().starts_with("missing field");
             let kind = if is_missing { Kind::MissingParameter } else { Kind::InvalidParameter };
-            kind.because(format!("the request is not valid: {error}"))
+            kind.with_message(format!("the request is not valid: {error}"))
         })
     }
 
@@ -91,7 +91,11 @@ impl Call<'_> {
     fn url(&self, queue: &Name) -> String {
         let is_secure = !self.state.authenticator.is_open()
             || self.header("x-forwarded-proto") == Some("https");
-        url::of(queue, is_secure, self.header("host").unwrap_or(&self.state.node.address))
+        url::format_queue_url(
+            queue,
+            is_secure,
+            self.header("host").unwrap_or(&self.state.node.address),
+        )
     }
 
     /// Returns the settings of a queue, cached for up to [`ATTRIBUTES_KEPT`].
@@ -104,7 +108,7 @@ impl Call<'_> {
             return Ok(settings);
         }
         let read = Instant::now();
-        let found = if_supported(details(&self.backend, queue).await)?.flatten();
+        let found = none_if_unsupported(fetch_details(&self.backend, queue).await)?.flatten();
         let settings = found.and_then(|found| found.settings).unwrap_or_default();
         *self.state.sqs.0.lock() = Some((queue.clone(), read, settings));
         Ok(settings)
@@ -127,7 +131,7 @@ fn access_key(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Handles an SQS request. Failures are returned as SQS error replies.
-pub(super) async fn answer(
+pub(super) async fn handle_request(
     state: &HttpState,
     progress: &Progress,
     head: Parts,
@@ -145,7 +149,7 @@ pub(super) async fn answer(
             if let Some(refusal) = error.kind.refusal_code_and_fix() {
                 note(target.to_str().unwrap_or("SQS"), &error.message, refusal);
             }
-            error.reply()
+            error.build_reply()
         })
     } else {
         let fix = "use an SDK that speaks JSON to SQS: docs/clients/sqs.md";
@@ -163,10 +167,10 @@ async fn admit_and_dispatch(
     id: u128,
 ) -> Result<Reply> {
     if !state.limits.sqs {
-        return Err(Kind::Unsupported.because("SQS is disabled on this node (SQS=false)"));
+        return Err(Kind::Unsupported.with_message("SQS is disabled on this node (SQS=false)"));
     }
     if head.method != Method::POST {
-        return Err(Kind::Unsupported.because("SQS requests must use POST"));
+        return Err(Kind::Unsupported.with_message("SQS requests must use POST"));
     }
     let key = access_key(&head.headers).map(str::to_owned);
     let access_token = key.or_else(|| token(&head.headers));
@@ -183,12 +187,12 @@ async fn dispatch_action(call: Call<'_>) -> Result<Reply> {
     let target = call.header(TARGET).unwrap_or_default();
     let document = match target.strip_prefix("AmazonSQS.").unwrap_or(target) {
         "ReceiveMessage" => return receive::receive(&call).await,
-        "SendMessage" => send::one(&call).await,
-        "SendMessageBatch" => send::batch(&call).await,
+        "SendMessage" => send::send_message(&call).await,
+        "SendMessageBatch" => send::send_message_batch(&call).await,
         "DeleteMessage" => settle::delete(&call).await,
         "DeleteMessageBatch" => settle::delete_batch(&call).await,
-        "ChangeMessageVisibility" => settle::change(&call).await,
-        "ChangeMessageVisibilityBatch" => settle::change_batch(&call).await,
+        "ChangeMessageVisibility" => settle::change_visibility(&call).await,
+        "ChangeMessageVisibilityBatch" => settle::change_visibility_batch(&call).await,
         "CreateQueue" => queues::create(&call).await,
         "GetQueueUrl" => queues::find_url(&call).await,
         "ListQueues" => queues::list(&call).await,
@@ -199,13 +203,13 @@ async fn dispatch_action(call: Call<'_>) -> Result<Reply> {
         // Tags are only used for AWS billing. Accept and ignore them, because libraries that set
         // them would otherwise fail to start.
         "TagQueue" | "UntagQueue" | "ListQueueTags" => queues::ignore_tags(&call).await,
-        other => Err(Kind::Unsupported.because(format!(
+        other => Err(Kind::Unsupported.with_message(format!(
             "dsync does not support the action {other}: see docs/clients/sqs.md"
         ))),
     };
-    Ok(reply(document?).by(call.backend.served_by()))
+    Ok(json_reply(document?).with_served_by(call.backend.served_by()))
 }
 
-fn reply(document: Value) -> Reply {
+fn json_reply(document: Value) -> Reply {
     Reply::json(JSON, JsonBody::from_value(document))
 }

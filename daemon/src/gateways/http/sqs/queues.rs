@@ -1,13 +1,15 @@
-//! The actions on queues as a whole.
+//! The SQS actions that operate on a whole queue instead of on its messages.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Limits, Query, QueryResult, Settings, SettingsChange, Stats};
-use dsync_ops::queue::service::{details, execute, find, if_supported, query, update_settings};
+use dsync_ops::queue::service::{
+    execute, fetch_details, find, none_if_unsupported, query, update_settings,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::attributes::{self, Attributes};
-use super::error::{Kind, Result, within};
+use super::error::{Kind, Result, check_in_range};
 use super::url::{self, QueueUrl};
 use super::{AttributeNames, Call};
 
@@ -39,7 +41,7 @@ struct List {
 
 pub(super) async fn require_queue(call: &Call<'_>, queue: &Name) -> Result<Stats> {
     let found = find(&call.backend, queue).await?;
-    let none = || Kind::NoQueue.because(format!("there is no queue {queue}"));
+    let none = || Kind::NoQueue.with_message(format!("there is no queue {queue}"));
     found.map(|reply| reply.found).ok_or_else(none)
 }
 
@@ -51,12 +53,12 @@ async fn parse_and_require_queue(call: &Call<'_>) -> Result<(ByUrl, Stats)> {
     Ok((given, stats))
 }
 
-async fn settings_of(call: &Call<'_>, queue: &Name) -> Result<Option<Settings>> {
-    let found = if_supported(details(&call.backend, queue).await)?.flatten();
+async fn fetch_settings(call: &Call<'_>, queue: &Name) -> Result<Option<Settings>> {
+    let found = none_if_unsupported(fetch_details(&call.backend, queue).await)?.flatten();
     Ok(found.and_then(|found| found.settings))
 }
 
-async fn configure(
+async fn apply_settings_change(
     call: &Call<'_>,
     queue: &Name,
     change: SettingsChange,
@@ -71,13 +73,13 @@ async fn configure(
 pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     let ByName { queue_name, attributes } = call.parameters()?;
     let queue = url::name(&queue_name)?;
-    let mut current = settings_of(call, &queue).await?;
+    let mut current = fetch_settings(call, &queue).await?;
     let change = attributes::to_settings_change(&attributes.unwrap_or_default())?;
     if current.is_none() {
         let creation = SettingsChange { creates: true, only_if_new: true, ..change.clone() };
-        configure(call, &queue, creation, None).await?;
+        apply_settings_change(call, &queue, creation, None).await?;
         // Read the settings again, because another caller may have created the queue first.
-        current = settings_of(call, &queue).await?;
+        current = fetch_settings(call, &queue).await?;
     }
     if let Some((current, wanted)) = current.zip(change.settings(current)) {
         let has = attributes::from_settings(&current);
@@ -85,7 +87,7 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
         if let Some(name) = has.keys().chain(wants.keys()).find(|at| has.get(*at) != wants.get(*at))
         {
             let text = format!("the queue {queue} already exists with a different {name}");
-            return Err(Kind::QueueExists.because(text));
+            return Err(Kind::QueueExists.with_message(text));
         }
     }
     Ok(json!({ "QueueUrl": call.url(&queue) }))
@@ -99,7 +101,7 @@ pub(super) async fn find_url(call: &Call<'_>) -> Result<Value> {
 
 pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     let List { queue_name_prefix, next_token, max_results } = call.parameters()?;
-    let most = max_results.map_or(Ok(PAGE), |most| within("MaxResults", most, 1..=PAGE))?;
+    let most = max_results.map_or(Ok(PAGE), |most| check_in_range("MaxResults", most, 1..=PAGE))?;
     let mut after = next_token.map(|name| Name::parse("NextToken", &name)).transpose()?;
     let prefix = queue_name_prefix.unwrap_or_default();
     let mut urls = Vec::new();
@@ -131,17 +133,17 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
 
 pub(super) async fn get_attributes(call: &Call<'_>) -> Result<Value> {
     let (given, stats) = parse_and_require_queue(call).await?;
-    let settings = settings_of(call, &stats.queue).await?.unwrap_or_default();
+    let settings = fetch_settings(call, &stats.queue).await?.unwrap_or_default();
     let found = attributes::get(&stats, &settings, &given.attribute_names.unwrap_or_default())?;
     Ok(if found.is_empty() { json!({}) } else { json!({ "Attributes": found }) })
 }
 
 pub(super) async fn set_attributes(call: &Call<'_>) -> Result<Value> {
     let (given, Stats { queue, .. }) = parse_and_require_queue(call).await?;
-    let current = settings_of(call, &queue).await?;
+    let current = fetch_settings(call, &queue).await?;
     let change = attributes::to_settings_change(&given.attributes.unwrap_or_default())?;
     if change.settings(current) != current {
-        configure(call, &queue, change, current).await?;
+        apply_settings_change(call, &queue, change, current).await?;
     }
     Ok(json!({}))
 }
@@ -157,7 +159,7 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Value> {
 
 async fn remove(call: &Call<'_>, command: Command) -> Result<Value> {
     let (_, stats) = parse_and_require_queue(call).await?;
-    execute(&call.backend, &stats.queue, command).await?.moved()?;
+    execute(&call.backend, &stats.queue, command).await?.moved_count()?;
     Ok(json!({}))
 }
 

@@ -1,4 +1,4 @@
-//! `ReceiveMessage`.
+//! The SQS action `ReceiveMessage`.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -9,7 +9,7 @@ use dsync::transport::run_cooperatively;
 use dsync_core::Effect;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Delivery, GROUP_HEADER, Outcome};
-use dsync_ops::queue::service::{execute, execute_as};
+use dsync_ops::queue::service::{execute, execute_with_options};
 use dsync_ops::{Backend as _, human};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -17,13 +17,13 @@ use tokio::time::Instant;
 
 use super::attributes::{VISIBILITY, WAIT, lease_ms};
 use super::batch::ENTRIES_MAX;
-use super::error::{Error, Kind, Result, within};
+use super::error::{Error, Kind, Result, check_in_range};
 use super::message::{self, MessageAttributes, SENT_HEADER, TRACE_HEADER};
 use super::settle::make_visible_command;
 use super::url::{ACCOUNT, QueueUrl};
 use super::{AttributeNames, Call, JSON};
 use crate::gateways::http::json_body::JsonBody;
-use crate::gateways::http::queue::give_back;
+use crate::gateways::http::queue::requeue_undelivered_jobs;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::rollback::Rollback;
 
@@ -66,8 +66,8 @@ struct Received {
 impl Poll {
     fn to_message(&self, job: Delivery, now_ms: u64) -> Received {
         let attributes = self.system_attributes(&job, now_ms);
-        let (body, encoding) = message::body(job.payload);
-        let mut own = message::attributes(&job.headers);
+        let (body, encoding) = message::payload_to_body(job.payload);
+        let mut own = message::headers_to_attributes(&job.headers);
         own.extend(encoding);
         let wanted = self.message_attribute_names.as_deref().unwrap_or_default();
         own.retain(|name, _| message::is_wanted(name, wanted));
@@ -83,7 +83,7 @@ impl Poll {
     }
 
     fn system_attributes(&self, job: &Delivery, now_ms: u64) -> BTreeMap<&'static str, String> {
-        let header = |name| message::header(&job.headers, name).map(str::to_owned);
+        let header = |name| message::find_header(&job.headers, name).map(str::to_owned);
         let sent = header(SENT_HEADER).and_then(|text| text.parse().ok());
         let sent = sent.unwrap_or_else(|| now_ms.saturating_sub(job.age_ms));
         // A queue does not keep the time of the first delivery.
@@ -133,7 +133,7 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
         run_cooperatively(pin!(async { body.add(json!(poll.to_message(job, now_ms))) })).await;
     }
     body.add_raw(if is_empty { "{}" } else { "]}" });
-    Ok(Reply::json(JSON, body).by(call.backend.served_by()).with_rollback(rollback))
+    Ok(Reply::json(JSON, body).with_served_by(call.backend.served_by()).with_rollback(rollback))
 }
 
 /// Immediately requeues the jobs that were received with a visibility timeout of 0.
@@ -165,8 +165,9 @@ async fn pop(
     queue: &Name,
     poll: &Poll,
 ) -> Result<(Vec<Delivery>, Option<Rollback>)> {
-    let given =
-        |name, value: Option<i64>, range| value.map(|it| within(name, it, range)).transpose();
+    let given = |name, value: Option<i64>, range| {
+        value.map(|it| check_in_range(name, it, range)).transpose()
+    };
     let max = given("MaxNumberOfMessages", poll.max_number_of_messages, 1..=ENTRIES_MAX)?;
     let lease = given("VisibilityTimeout", poll.visibility_timeout, VISIBILITY)?;
     let begun = Instant::now();
@@ -188,9 +189,9 @@ async fn pop(
         ack: false,
         consumer: backend.default_owner()?,
     };
-    let rollback = Rollback::by(give_back(backend.clone(), queue.clone()));
+    let rollback = Rollback::new(requeue_undelivered_jobs(backend.clone(), queue.clone()));
     let sent = dsync_ops::Call { id: backend.id, wait };
-    let reply = match execute_as(&backend, queue, command, sent, None).await {
+    let reply = match execute_with_options(&backend, queue, command, sent, None).await {
         Ok(reply) => reply,
         Err(error) => {
             if error.fault.effect == Effect::None {
@@ -200,14 +201,14 @@ async fn pop(
         }
     };
     let Outcome::Popped(popped) = reply.outcome else {
-        return Err(Error::from(dsync_ops::Error::unexpected(&reply.served_by)));
+        return Err(Error::from(dsync_ops::Error::unexpected_reply(&reply.served_by)));
     };
     if !popped.jobs.is_empty() {
         return Ok((popped.jobs, Some(rollback)));
     }
     rollback.disarm();
     if is_crowded {
-        return Err(Kind::Unavailable.because("too many requests are waiting at this node"));
+        return Err(Kind::Unavailable.with_message("too many requests are waiting at this node"));
     }
     Ok((Vec::new(), None))
 }

@@ -6,15 +6,15 @@ use dsync_core::queue::{
 };
 use dsync_ops::human;
 use dsync_ops::queue::service::execute;
-use dsync_ops::queue::{blank, is_celery_follow_up};
+use dsync_ops::queue::{blank_submission, is_celery_follow_up};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::attributes::{DELAY, size_max};
-use super::error::{Kind, Result, within};
+use super::attributes::{DELAY, max_message_size};
+use super::error::{Kind, Result, check_in_range};
 use super::message::{self, Attribute, MessageAttributes, SENT_HEADER, TRACE_HEADER};
 use super::{Call, batch};
-use crate::gateways::http::request::id_from;
+use crate::gateways::http::request::hash_to_id;
 
 /// Maximum size of the messages of a batch, as in SQS.
 const BATCH_BYTES: usize = 1024 * 1024;
@@ -46,24 +46,24 @@ struct SendContext<'a> {
 
 impl Message {
     fn size(&self) -> usize {
-        self.body.len() + self.attributes.as_ref().map_or(0, message::size)
+        self.body.len() + self.attributes.as_ref().map_or(0, message::attributes_size)
     }
 
     fn check(&self, settings: SqsSettings) -> Result<()> {
         if self.body.is_empty() {
-            return Err(Kind::MissingParameter.because("MessageBody must not be empty"));
+            return Err(Kind::MissingParameter.with_message("MessageBody must not be empty"));
         }
         let bytes = self.size();
-        let most = size_max(settings.message_bytes);
+        let most = max_message_size(settings.message_bytes);
         if bytes > most {
             let text = format!("Message must be shorter than {most} bytes. It has {bytes}.");
-            return Err(Kind::InvalidParameter.because(text));
+            return Err(Kind::InvalidParameter.with_message(text));
         }
         if let Some(character) = message::find_forbidden_character(&self.body) {
             let text = format!(
                 "MessageBody has {character:?}, which XML does not allow: encode the body, for example as base64"
             );
-            return Err(Kind::InvalidContents.because(text));
+            return Err(Kind::InvalidContents.with_message(text));
         }
         let is_valid = |group: &str| {
             (1..=128).contains(&group.len()) && group.bytes().all(|byte| byte.is_ascii_graphic())
@@ -71,7 +71,7 @@ impl Message {
         if !self.group.as_deref().is_none_or(is_valid) {
             let text =
                 "MessageGroupId must be 1 to 128 ASCII letters, digits and punctuation marks";
-            return Err(Kind::InvalidParameter.because(text));
+            return Err(Kind::InvalidParameter.with_message(text));
         }
         Ok(())
     }
@@ -87,9 +87,9 @@ impl Message {
         say("MessageId", id.to_string());
         say("MD5OfMessageBody", message::md5_of_body(self.body.as_bytes()));
 
-        let mut new = blank();
+        let mut new = blank_submission();
         if let Some(attributes) = self.attributes.filter(|all| !all.is_empty()) {
-            new.job.headers = message::headers(&attributes)?;
+            new.job.headers = message::attributes_to_headers(&attributes)?;
             say("MD5OfMessageAttributes", message::md5_of_attributes(&attributes));
         }
         if let Some(system) = self.system_attributes.as_ref().filter(|all| !all.is_empty()) {
@@ -98,7 +98,7 @@ impl Message {
         }
         new.job.headers.extend(trace.map(|trace| (TRACE_HEADER.to_owned(), trace.to_owned())));
         new.job.headers.push((SENT_HEADER.to_owned(), sent_ms.to_string()));
-        let delay = self.delay_seconds.map(|delay| within("DelaySeconds", delay, DELAY));
+        let delay = self.delay_seconds.map(|delay| check_in_range("DelaySeconds", delay, DELAY));
         new.job.delay_ms = u64::from(delay.transpose()?.unwrap_or(settings.delay_s)) * 1_000;
         new.job.ttl_ms = u64::from(settings.ttl_s) * 1_000;
         // Without a redrive policy, SQS delivers a message any number of times.
@@ -107,7 +107,7 @@ impl Message {
         new.job.id = id;
         // Validate the job before adding the payload, to avoid copying the payload.
         check(&Command::push(vec![new.clone()]))
-            .map_err(|fault| Kind::InvalidParameter.because(fault.message))?;
+            .map_err(|fault| Kind::InvalidParameter.with_message(fault.message))?;
         new.job.payload = self.body.into_bytes();
         Ok((new, answer.into()))
     }
@@ -126,34 +126,36 @@ fn uuid(bits: u128) -> String {
 }
 
 /// Returns whether [`uuid`] generated this id. Such an id is never used for another message.
-pub(super) fn is_uuid(id: &JobId) -> bool {
+pub(super) fn is_generated_uuid(id: &JobId) -> bool {
     let bits = u128::from_str_radix(&id.as_str().replace('-', ""), 16);
     bits.is_ok_and(|bits| uuid(bits) == id.as_str())
 }
 
-pub(super) async fn one(call: &Call<'_>) -> Result<Value> {
-    let (queue, message) = batch::single(call)?;
-    batch::only(send(call, &queue, vec![message]).await?)
+pub(super) async fn send_message(call: &Call<'_>) -> Result<Value> {
+    let (queue, message) = batch::parse_single_request(call)?;
+    batch::single_result(send(call, &queue, vec![message]).await?)
 }
 
-pub(super) async fn batch(call: &Call<'_>) -> Result<Value> {
-    let (queue, ids, messages) = batch::read::<Message>(call, |_, _| false)?;
+pub(super) async fn send_message_batch(call: &Call<'_>) -> Result<Value> {
+    let (queue, ids, messages) = batch::parse_batch_request::<Message>(call, |_, _| false)?;
     let bytes: usize = messages.iter().map(Message::size).sum();
     if bytes > BATCH_BYTES {
         let text = format!("the batch has {bytes} bytes: at most {BATCH_BYTES} are allowed");
-        return Err(Kind::BatchTooLong.because(text));
+        return Err(Kind::BatchTooLong.with_message(text));
     }
-    Ok(batch::answer(ids, send(call, &queue, messages).await?))
+    Ok(batch::batch_response(ids, send(call, &queue, messages).await?))
 }
 
 /// Returns the bits for the first message's id. They are the same for each retry by an SDK, so that
 /// a retry adds no duplicate.
-fn first_id(call: &Call<'_>) -> u128 {
+fn first_message_id_bits(call: &Call<'_>) -> u128 {
     let who = call.backend.node.access.caller().admission.who.as_bytes();
     // The SDK for PHP uses the second header name.
     let invocation =
         call.header("amz-sdk-invocation-id").or_else(|| call.header("aws-sdk-invocation-id"));
-    invocation.and_then(|id| id_from(&[who, id.as_bytes(), call.body])).unwrap_or(call.backend.id)
+    invocation
+        .and_then(|id| hash_to_id(&[who, id.as_bytes(), call.body]))
+        .unwrap_or(call.backend.id)
 }
 
 /// Pushes the valid messages, in order, and returns the result of each.
@@ -163,7 +165,7 @@ async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<V
         sent_ms: human::millis(human::since_1970()),
         trace: call.header("x-amzn-trace-id"),
     };
-    let first = first_id(call);
+    let first = first_message_id_bits(call);
     let (mut results, mut jobs) = (Vec::new(), Vec::new());
     for (message, place) in messages.into_iter().zip(0..) {
         results.push(message.into_job(&context, first.wrapping_add(place)).map(|(job, answer)| {
@@ -174,7 +176,7 @@ async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<V
     let pushed = push(call, queue, jobs).await?;
     for (result, pushed) in results.iter_mut().filter(|result| result.is_ok()).zip(pushed) {
         if let Pushed::Refused(why) = pushed {
-            *result = Err(Kind::OverLimit.because(why));
+            *result = Err(Kind::OverLimit.with_message(why));
         }
     }
     Ok(results)
@@ -202,7 +204,7 @@ async fn push(call: &Call<'_>, queue: &Name, mut jobs: Vec<Submission>) -> Resul
         {
             all.extend_from_slice(pushed);
         } else {
-            return Err(reply.unexpected().into());
+            return Err(reply.unexpected_outcome_error().into());
         }
     }
     Ok(all)

@@ -4,15 +4,15 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, JobChange, JobLookup, Outcome, Query, QueryResult, Receipt, Settled, State,
 };
-use dsync_ops::queue::service::{execute, if_supported, query};
+use dsync_ops::queue::service::{execute, none_if_unsupported, query};
 use futures::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::attributes::{VISIBILITY, lease_ms};
-use super::error::{Kind, Result, within};
+use super::error::{Kind, Result, check_in_range};
 use super::queues::require_queue;
-use super::send::is_uuid;
+use super::send::is_generated_uuid;
 use super::{Call, batch};
 
 #[derive(Deserialize)]
@@ -25,7 +25,7 @@ struct Handle {
 impl Handle {
     fn receipt(&self) -> Result<Receipt> {
         Receipt::parse(&self.receipt_handle)
-            .map_err(|fault| Kind::InvalidReceipt.because(fault.message))
+            .map_err(|fault| Kind::InvalidReceipt.with_message(fault.message))
     }
 
     fn has_message_id(&self, id: &str) -> bool {
@@ -34,13 +34,13 @@ impl Handle {
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Result<Value> {
-    let (queue, handle) = batch::single(call)?;
-    batch::only(acknowledge(call, &queue, &[handle]).await?)
+    let (queue, handle) = batch::parse_single_request(call)?;
+    batch::single_result(acknowledge(call, &queue, &[handle]).await?)
 }
 
 pub(super) async fn delete_batch(call: &Call<'_>) -> Result<Value> {
-    let (queue, ids, handles) = batch::read(call, Handle::has_message_id)?;
-    Ok(batch::answer(ids, acknowledge(call, &queue, &handles).await?))
+    let (queue, ids, handles) = batch::parse_batch_request(call, Handle::has_message_id)?;
+    Ok(batch::batch_response(ids, acknowledge(call, &queue, &handles).await?))
 }
 
 /// Deletes the messages with these receipt handles.
@@ -65,24 +65,24 @@ async fn acknowledge(
         {
             // A generated UUID is never reused, so the job can be cancelled by id. Other ids need a
             // late ack, which verifies that it is the same job but requires format 4.
-            let command = if is_uuid(&receipt.id) {
+            let command = if is_generated_uuid(&receipt.id) {
                 Command::ChangeJob { id: receipt.id, change: JobChange::Cancel }
             } else {
                 Command::late_ack(receipt)
             };
-            if_supported(execute(&call.backend, queue, command).await)?;
+            none_if_unsupported(execute(&call.backend, queue, command).await)?;
         }
     }
     Ok(parsed.into_iter().map(|receipt| receipt.map(|_| json!({}))).collect())
 }
 
-pub(super) async fn change(call: &Call<'_>) -> Result<Value> {
-    let (queue, handle) = batch::single(call)?;
+pub(super) async fn change_visibility(call: &Call<'_>) -> Result<Value> {
+    let (queue, handle) = batch::parse_single_request(call)?;
     set_visibility(call, &queue, &handle).await
 }
 
-pub(super) async fn change_batch(call: &Call<'_>) -> Result<Value> {
-    let (queue, ids, handles) = batch::read(call, Handle::has_message_id)?;
+pub(super) async fn change_visibility_batch(call: &Call<'_>) -> Result<Value> {
+    let (queue, ids, handles) = batch::parse_batch_request(call, Handle::has_message_id)?;
     let results = join_all(handles.iter().map(|handle| set_visibility(call, &queue, handle))).await;
     // Fail the whole request on these errors, because SDKs retry requests but not single entries.
     let mut errors = results.iter().filter_map(|result| result.as_ref().err());
@@ -90,15 +90,15 @@ pub(super) async fn change_batch(call: &Call<'_>) -> Result<Value> {
         .find(|error| matches!(error.kind, Kind::Unavailable | Kind::Denied | Kind::NoQueue))
     {
         Some(error) => Err(error.clone()),
-        None => Ok(batch::answer(ids, results)),
+        None => Ok(batch::batch_response(ids, results)),
     }
 }
 
 async fn set_visibility(call: &Call<'_>, queue: &Name, handle: &Handle) -> Result<Value> {
     let receipt = handle.receipt()?;
-    let missing = || Kind::MissingParameter.because("VisibilityTimeout is missing");
+    let missing = || Kind::MissingParameter.with_message("VisibilityTimeout is missing");
     let seconds = handle.visibility_timeout.ok_or_else(missing)?;
-    let seconds = within("VisibilityTimeout", seconds, VISIBILITY)?;
+    let seconds = check_in_range("VisibilityTimeout", seconds, VISIBILITY)?;
     let receipts = vec![receipt.clone()];
     let command = match seconds {
         0 => make_visible_command(receipts),
@@ -127,14 +127,14 @@ async fn set_visibility_without_lease(
 ) -> Result<()> {
     let lookup = Query::Lookup { queue: queue.clone(), id: receipt.id.clone(), whole: false };
     let read = |result| if let QueryResult::Lookup(found) = result { Some(found) } else { None };
-    let found = if_supported(query(&call.backend, lookup, read).await)?;
+    let found = none_if_unsupported(query(&call.backend, lookup, read).await)?;
     match found.map_or(JobLookup::Unknown, |reply| reply.found) {
         JobLookup::Unknown => drop(require_queue(call, queue).await?),
         JobLookup::Ended(_) => {
             // The job has ended, so this ack only reveals whether the same receipt acked it before.
             if settle(call, queue, Command::ack(vec![receipt])).await? == [Settled::Done] {
                 let text = "the message was deleted with this ReceiptHandle";
-                return Err(Kind::InvalidParameter.because(text));
+                return Err(Kind::InvalidParameter.with_message(text));
             }
         }
         JobLookup::Present(job) => {
@@ -163,6 +163,8 @@ pub(super) fn make_visible_command(receipts: Vec<Receipt>) -> Command {
 
 async fn settle(call: &Call<'_>, queue: &Name, command: Command) -> Result<Vec<Settled>> {
     let reply = execute(&call.backend, queue, command).await?;
-    let Outcome::Settled(all) = &reply.outcome else { return Err(reply.unexpected().into()) };
+    let Outcome::Settled(all) = &reply.outcome else {
+        return Err(reply.unexpected_outcome_error().into());
+    };
     Ok(all.clone())
 }

@@ -12,7 +12,7 @@ pub(super) const ACCOUNT: &str = "000000000000";
 /// last path segment as the queue name.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-/// The parameter `QueueUrl`.
+/// The `QueueUrl` parameter of an SQS request.
 #[derive(Debug, Deserialize)]
 pub(super) struct QueueUrl(String);
 
@@ -23,9 +23,9 @@ impl QueueUrl {
         let Some((_, address)) = self.0.split_once("://") else { return name(&self.0) };
         let path = address.split_once('/').map_or("", |(_, path)| path).trim_matches('/');
         let last = path.split_once('/').map_or(path, |(_, rest)| rest);
-        let text = percent_decode_str(last)
-            .decode_utf8()
-            .map_err(|_| Kind::InvalidParameter.because("the name in QueueUrl is not UTF-8"))?;
+        let text = percent_decode_str(last).decode_utf8().map_err(|_| {
+            Kind::InvalidParameter.with_message("the name in QueueUrl is not UTF-8")
+        })?;
         name(&text)
     }
 }
@@ -33,7 +33,7 @@ impl QueueUrl {
 /// Parses a queue name, and rejects the names of FIFO queues.
 pub(super) fn name(text: &str) -> Result<Name> {
     if text.rsplit_once('.').is_some_and(|(_, ending)| ending == "fifo") {
-        return Err(Kind::Unsupported.because(
+        return Err(Kind::Unsupported.with_message(
             "dsync has no FIFO queues. To deliver each MessageGroupId in order, one at a time, use a \
              name without .fifo and `dsctl queue limit QUEUE --max-per-group 1`",
         ));
@@ -42,7 +42,7 @@ pub(super) fn name(text: &str) -> Result<Name> {
 }
 
 /// Returns the URL of `queue` on `host`.
-pub(super) fn of(queue: &Name, is_secure: bool, host: &str) -> String {
+pub(super) fn format_queue_url(queue: &Name, is_secure: bool, host: &str) -> String {
     let scheme = if is_secure { "https" } else { "http" };
     format!("{scheme}://{host}/{ACCOUNT}/{}", utf8_percent_encode(queue.as_str(), ESCAPED))
 }
@@ -62,7 +62,10 @@ mod tests {
     #[test]
     fn queue_names_round_trip_through_their_urls() {
         for text in ["mails", "web/mails", "50%", "ü?#", "a.b-c_d", "/x/"] {
-            assert_eq!(queue(&of(&name(text).unwrap(), false, "[::1]:9001")).as_deref(), Ok(text));
+            assert_eq!(
+                queue(&format_queue_url(&name(text).unwrap(), false, "[::1]:9001")).as_deref(),
+                Ok(text)
+            );
         }
     }
 

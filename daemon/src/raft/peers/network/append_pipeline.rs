@@ -10,7 +10,7 @@ use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::Instant;
 
 use super::timeouts::{CONNECT_TIMEOUT, append_timeout, payload_bytes};
-use super::{PeerNetwork, append_call, to_append_result, unreachable};
+use super::{PeerNetwork, append_call, to_append_result, unreachable_error};
 use crate::raft::peers::transport::Transport;
 use crate::raft::storage::log::LogWatch;
 use crate::raft::types::{RaftNode, TypeConfig};
@@ -32,7 +32,7 @@ pub(super) async fn run_unless_purge_requested<T>(
     tokio::select! {
         biased;
         () = log.wait_for_purge_request(index) => {
-            Err(unreachable("the follower is too far behind, and needs a snapshot".to_owned()).into())
+            Err(unreachable_error("the follower is too far behind, and needs a snapshot".to_owned()).into())
         }
         result = step => result,
     }
@@ -57,10 +57,10 @@ impl AppendPipeline {
             peer.connection = None;
         }
         let connection = peer.connect(CONNECT_TIMEOUT).await.map_err(|why| {
-            peer.transport.note_failure(peer.target, &peer.node, &why);
-            unreachable(why)
+            peer.transport.record_call_failure(peer.target, &peer.node, &why);
+            unreachable_error(why)
         })?;
-        let to = peer.transport.destination(peer.target).map_err(unreachable)?;
+        let to = peer.transport.destination(peer.target).map_err(unreachable_error)?;
         peer.broken = Arc::new(AtomicBool::new(false));
         Ok(Self {
             transport: Arc::clone(&peer.transport),
@@ -80,7 +80,7 @@ impl AppendPipeline {
         if rpc.entries.is_empty() && self.log.has_unreadable_entry_from(first_entry_index(&rpc)) {
             // Fail the append, so that openraft can purge the unreadable entries and send a
             // snapshot. It does not purge entries while they are being replicated.
-            return Err(unreachable(
+            return Err(unreachable_error(
                 "this node cannot read the log entries that the follower needs".to_owned(),
             )
             .into());
@@ -100,9 +100,9 @@ impl AppendPipeline {
         });
         let reply = reply.map_err(|why| {
             self.broken.store(true, Ordering::Relaxed);
-            transport.note_failure(peer, &self.node, &why);
+            transport.record_call_failure(peer, &self.node, &why);
             transport.update_contact(peer, |contact| contact.stall = Some(why.clone()));
-            unreachable(why)
+            unreachable_error(why)
         })?;
         transport.applied_by_peers().record(peer, &reply);
         let is_appended = matches!(reply, RaftReply::Appended | RaftReply::AppendedAndApplied(_));

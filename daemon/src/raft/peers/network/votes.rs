@@ -9,7 +9,7 @@ use openraft::errors::RPCError;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::sleep;
 
-use super::{PeerNetwork, parse_reply_vote, unexpected, unreachable};
+use super::{PeerNetwork, parse_reply_vote, unexpected_reply_error, unreachable_error};
 use crate::raft::types::{TypeConfig, log_id_from_peer, log_id_to_peer, vote_to_peer};
 
 impl PeerNetwork {
@@ -70,7 +70,7 @@ impl PeerNetwork {
         self.transport.elections().record_vote_reply(term, pre, &self.node.node, told);
         let answer = answer?;
         let RaftReply::Voted { vote, granted, last } = answer else {
-            return Err(unexpected(&answer));
+            return Err(unexpected_reply_error(&answer));
         };
         if granted {
             // Reject the vote if the voter's log was rolled back. The voter checks that too, but
@@ -78,7 +78,7 @@ impl PeerNetwork {
             self.transport
                 .peer_reports()
                 .check_peer_log_not_rolled_back(self.target, last)
-                .map_err(unreachable)?;
+                .map_err(unreachable_error)?;
         }
         let vote = parse_reply_vote(&vote, term)?;
         Ok(VoteResponse::new(vote, last.map(log_id_from_peer), granted))

@@ -66,7 +66,7 @@ struct ThreadRecordingFs {
 }
 
 impl ThreadRecordingFs {
-    fn used(&self) -> &SimFs {
+    fn record_calling_thread(&self) -> &SimFs {
         self.on.lock().push(thread::current().id());
         &self.fs
     }
@@ -74,28 +74,28 @@ impl ThreadRecordingFs {
 
 impl Fs for ThreadRecordingFs {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.used().create_dir_all(dir)
+        self.record_calling_thread().create_dir_all(dir)
     }
     fn create(&self, path: &Path) -> io::Result<Box<dyn FsFile>> {
-        self.used().create(path)
+        self.record_calling_thread().create(path)
     }
     fn open(&self, path: &Path) -> io::Result<Box<dyn FsFile>> {
-        self.used().open(path)
+        self.record_calling_thread().open(path)
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.used().rename(from, to)
+        self.record_calling_thread().rename(from, to)
     }
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.used().remove(path)
+        self.record_calling_thread().remove(path)
     }
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.used().list(dir)
+        self.record_calling_thread().list(dir)
     }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.used().sync_dir(dir)
+        self.record_calling_thread().sync_dir(dir)
     }
     fn lock(&self, path: &Path) -> io::Result<Box<dyn FsLock>> {
-        self.used().lock(path)
+        self.record_calling_thread().lock(path)
     }
 }
 
@@ -195,7 +195,7 @@ async fn snapshot_is_sent_from_memory_if_the_file_is_damaged_and_the_disk_is_ful
     machine.build_snapshot().await.unwrap();
     let whole = shared.snapshots.store.current().unwrap().unwrap().data;
     fs.flip_bit(&fs.files()[0], 20, 1).unwrap();
-    fs.limit(40);
+    fs.set_capacity(40);
     let source = machine.get_current_snapshot().await.unwrap().unwrap().snapshot;
     let (source, first) = source.read_piece(0, 1).await.unwrap();
     let (_, rest) = source.read_piece(1, 1_000).await.unwrap();
@@ -208,7 +208,7 @@ async fn snapshot_that_does_not_fit_is_postponed_and_reported() {
     let shared = shared_on(&fs);
     let mut machine = StateMachine(shared.clone());
     machine.build_snapshot().await.unwrap();
-    fs.limit(40);
+    fs.set_capacity(40);
     let none = machine.build_snapshot().await.unwrap();
     assert_eq!(none.meta, SnapshotMeta::default(), "openraft keeps the log");
     let active_problems = shared.snapshots.active_problems.list();
@@ -226,8 +226,8 @@ fn state_is_not_frozen_for_hashing_during_startup_replay() {
     let hashes = Hashes::default();
     let machine = EmptyMachine::default();
     let in_another_period = |index| {
-        hashes.applied(index, u64::MAX, &machine);
-        hashes.hash(true);
+        hashes.queue_if_period_started(index, u64::MAX, &machine);
+        hashes.start_hashing_queued_state(true);
         hashes.compared.lock().own().count()
     };
     assert_eq!(in_another_period(1), 0);

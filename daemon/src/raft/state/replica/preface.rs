@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use dsync_core::compat::format::{Format, Rule};
 
-use super::{Chunks, Restoring, Source, invalid};
+use super::{Chunks, Restoring, Source, invalid_data_error};
 
 /// Checks from the first bytes of a snapshot that this version supports its format.
 ///
@@ -14,7 +14,7 @@ use super::{Chunks, Restoring, Source, invalid};
 pub(crate) fn check_format(bytes: Bytes) -> io::Result<()> {
     // If it is not a snapshot at all, another check reports it.
     let format = read_preface(&mut bytes.into()).map_or(Format::FIRST, |(format, _)| format);
-    format.check().map(drop).map_err(invalid)
+    format.check().map(drop).map_err(invalid_data_error)
 }
 
 /// A reserved restore id that marks the start of a preface.
@@ -46,7 +46,7 @@ pub(super) fn read_preface(from: &mut Source) -> io::Result<(Format, (u64, usize
     }
     let (format, empty): (Format, [[u8; EMPTY_STATE.len() / 2]; 2]) = from.decode("snapshot")?;
     if first.1 != 0 || empty.as_flattened() != EMPTY_STATE {
-        return Err(invalid("the snapshot's format header is damaged"));
+        return Err(invalid_data_error("the snapshot's format header is damaged"));
     }
     // Stop reading if the format is unsupported, because the remaining layout is unknown.
     Ok((format, if format.check().is_ok() { from.decode("snapshot")? } else { (0, 0) }))

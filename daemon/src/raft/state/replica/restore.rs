@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dsync_core::protocol::unique_numbers::{self, SECOND_BITS};
 use serde::{Deserialize, Serialize};
 
-use super::{AnyState, Chunks, Kind, Read, Source, invalid, write};
+use super::{AnyState, Chunks, Kind, Read, Source, invalid_data_error, write};
 use crate::raft::types::{Entry, EntryPayload, Proposal};
 
 /// Number of random low bits in a restore id. The high bits come from the clock.
@@ -15,7 +15,8 @@ pub(super) const RANDOM_BITS: u32 = 32 - SECOND_BITS;
 
 /// Returns the id for a restore that starts at Unix time `wall_ms`.
 pub(crate) fn restore_id(wall_ms: u64, random: u64) -> u64 {
-    unique_numbers::of_clock(wall_ms) << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS)
+    unique_numbers::clock_value_from_wall_ms(wall_ms) << RANDOM_BITS
+        | random >> (u64::BITS - RANDOM_BITS)
 }
 
 /// A piece of a backup in the log. The default value starts an empty restore, which discards all
@@ -75,7 +76,7 @@ impl Restoring {
         while pieces.len() < bytes {
             match from.take(bytes - pieces.len())? {
                 [] => {
-                    return Err(invalid(
+                    return Err(invalid_data_error(
                         "the snapshot is truncated within the data of an unfinished restore",
                     ));
                 }

@@ -24,7 +24,7 @@ fn source(bytes: &[u8]) -> Source {
 
 fn replica(format: Format) -> Box<Replica> {
     let mut replica = new();
-    replica.enter(format).unwrap();
+    replica.activate_format(format).unwrap();
     replica
 }
 
@@ -149,7 +149,9 @@ fn restore_resumes_from_a_snapshot_taken_between_its_pieces() {
         let checksum = xxhash_rust::xxh3::xxh3_64(&backup);
         let last = encode(Kind::Restore, &piece(begin.len(), end, Some(checksum))).unwrap().into();
         let at = LogPosition { index: 2, term: 1, t_ms: 9 };
-        let Step::Restore(read) = replica.step(at, &last).unwrap() else { panic!("{format}") };
+        let Step::Restore(read) = replica.begin_apply(at, &last).unwrap() else {
+            panic!("{format}")
+        };
         assert!(replica.is_loading, "{format}");
 
         let mut fresh = new();
@@ -209,7 +211,7 @@ fn restore_id_contains_the_wall_clock_time() {
     let id = restore_id(1_800_000_000_999, u64::MAX);
     assert_eq!(
         (id >> 32, id >> RANDOM_BITS),
-        (wall_ms / 1_000, dsync_core::protocol::unique_numbers::of_clock(wall_ms))
+        (wall_ms / 1_000, dsync_core::protocol::unique_numbers::clock_value_from_wall_ms(wall_ms))
     );
     assert_ne!(restore_id(u64::MAX, u64::MAX), preface::NO_RESTORE);
 }

@@ -19,12 +19,12 @@ pub use damage::Image;
 /// What remains of unsynced writes and names after a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
-    /// Everything: only the process was killed.
+    /// All unsynced data survives, because only the process was killed.
     Process,
-    /// Nothing: the machine lost power before any of it reached the disk.
+    /// No unsynced data survives, because the machine lost power before any of it reached the disk.
     Power,
-    /// Some blocks of 64 bytes and some names, selected by this seed: the machine lost power while
-    /// it was writing back.
+    /// Some 64-byte blocks and some names survive, selected by this seed, because the machine lost
+    /// power while it was writing them back.
     Scattered(u64),
 }
 
@@ -125,13 +125,13 @@ impl SimFs {
     }
 
     /// Limits the free space to this many bytes; `None` removes the limit.
-    pub fn full_after(&self, bytes: Option<u64>) {
+    pub fn limit_free_space(&self, bytes: Option<u64>) {
         let mut state = self.0.lock();
         state.full_at = bytes.map(|n| state.written + n);
     }
 
     /// Limits the total size of all files.
-    pub fn limit(&self, capacity: u64) {
+    pub fn set_capacity(&self, capacity: u64) {
         self.0.lock().capacity = Some(capacity);
     }
 
@@ -142,7 +142,7 @@ impl SimFs {
     }
 
     /// Adds `by` to the duration of each sync, for callers that simulate the delay.
-    pub fn hang(&self, by: Duration) {
+    pub fn set_sync_delay(&self, by: Duration) {
         self.0.lock().hangs = by;
     }
 
@@ -162,13 +162,13 @@ impl SimFs {
             Crash::Scattered(seed) => Some(SplitMix(seed)),
         };
         for inode in state.inodes.values_mut() {
-            inode.current = survivors(inode, dice.as_mut());
+            inode.current = content_after_power_failure(inode, dice.as_mut());
             inode.durable.clone_from(&inode.current);
             inode.dirty = 0..0;
             inode.sync_lost = false;
         }
         // The names of a folder survive together or not at all, like in a journal transaction.
-        if !dice.as_mut().is_some_and(SplitMix::keep) {
+        if !dice.as_mut().is_some_and(SplitMix::next_bool) {
             state.names = state.durable_names.clone();
         }
         state.lose_folders();
@@ -177,7 +177,7 @@ impl SimFs {
         state.inodes.retain(|id, _| used.contains(id));
     }
 
-    fn with<T>(
+    fn with_state_of_generation<T>(
         &self,
         generation: u64,
         f: impl FnOnce(&mut State) -> io::Result<T>,
@@ -192,7 +192,7 @@ impl SimFs {
 
     fn now<T>(&self, f: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let generation = self.0.lock().generation;
-        self.with(generation, f)
+        self.with_state_of_generation(generation, f)
     }
 
     fn file(&self, inode: u64, generation: u64) -> Box<dyn FsFile> {
@@ -206,14 +206,14 @@ const fn not_found() -> io::ErrorKind {
 
 /// Returns the content of a file after a power failure: the durable content with some randomly
 /// selected blocks of the current one.
-fn survivors(inode: &Inode, dice: Option<&mut SplitMix>) -> Vec<u8> {
+fn content_after_power_failure(inode: &Inode, dice: Option<&mut SplitMix>) -> Vec<u8> {
     let Some(dice) = dice else { return inode.durable.clone() };
     let mut left = inode.durable.clone();
-    if !inode.sync_lost && inode.current.len() != left.len() && dice.keep() {
+    if !inode.sync_lost && inode.current.len() != left.len() && dice.next_bool() {
         left.resize(inode.current.len(), 0);
     }
     for (old, new) in left.chunks_mut(BLOCK).zip(inode.current.chunks(BLOCK)) {
-        if !inode.sync_lost && old != new && dice.keep() {
+        if !inode.sync_lost && old != new && dice.next_bool() {
             old.iter_mut().zip(new).for_each(|(old, new)| *old = *new);
         }
     }
@@ -224,7 +224,7 @@ fn survivors(inode: &Inode, dice: Option<&mut SplitMix>) -> Vec<u8> {
 struct SplitMix(u64);
 
 impl SplitMix {
-    fn keep(&mut self) -> bool {
+    fn next_bool(&mut self) -> bool {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -234,7 +234,7 @@ impl SplitMix {
 }
 
 impl State {
-    fn add(&mut self, path: &Path) -> u64 {
+    fn create_inode(&mut self, path: &Path) -> u64 {
         self.next_inode += 1;
         let id = self.next_inode;
         self.inodes.insert(id, Inode::default());
@@ -253,21 +253,21 @@ impl State {
 
     fn inode_mut(&mut self, path: &Path) -> io::Result<&mut Inode> {
         let id = self.names.get(path).copied().ok_or_else(not_found)?;
-        self.by_id(id)
+        self.inode_by_id(id)
     }
 
-    fn by_id(&mut self, id: u64) -> io::Result<&mut Inode> {
+    fn inode_by_id(&mut self, id: u64) -> io::Result<&mut Inode> {
         self.inodes.get_mut(&id).ok_or_else(|| not_found().into())
     }
 
     /// Returns how many bytes can be written to file `id` at `offset`, if the capacity is limited.
     fn room_in(&self, id: u64, offset: u64) -> Option<u64> {
-        let free = self.capacity?.saturating_sub(self.used());
+        let free = self.capacity?.saturating_sub(self.used_bytes());
         let length = self.inodes.get(&id).map_or(0, |inode| inode.current.len());
         Some(u64::try_from(length).ok()?.saturating_add(free).saturating_sub(offset))
     }
 
-    fn used(&self) -> u64 {
+    fn used_bytes(&self) -> u64 {
         let files: VecSet<u64> = self.names.values().copied().collect();
         let sizes = files.iter().filter_map(|id| self.inodes.get(id));
         sizes.map(|inode| u64::try_from(inode.current.len()).unwrap_or(u64::MAX)).sum()
@@ -283,7 +283,7 @@ impl State {
         self.written += written;
         let start = usize::try_from(offset).map_err(io::Error::other)?;
         let count = usize::try_from(written).map_err(io::Error::other)?;
-        let inode = self.by_id(id)?;
+        let inode = self.inode_by_id(id)?;
         inode.grow(start + count);
         inode.mark_dirty(start..start + count);
         let target = inode.current.iter_mut().skip(start);
@@ -318,7 +318,7 @@ impl Fs for SimFs {
             if state.names.contains_key(path) {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
-            Ok((state.add(path), state.generation))
+            Ok((state.create_inode(path), state.generation))
         })
         .map(|(id, generation)| self.file(id, generation))
     }
@@ -382,7 +382,7 @@ impl Fs for SimFs {
     fn space(&self, _dir: &Path) -> Option<Space> {
         let state = self.0.lock();
         if let Some(total) = state.capacity {
-            return Some(Space { free: total.saturating_sub(state.used()), total });
+            return Some(Space { free: total.saturating_sub(state.used_bytes()), total });
         }
         let free = state.full_at?.saturating_sub(state.written);
         Some(Space { free, total: 1 << 30 })
@@ -402,15 +402,15 @@ struct SimFile {
 
 impl FsFile for SimFile {
     fn size(&self) -> io::Result<u64> {
-        self.fs.with(self.generation, |state| {
-            u64::try_from(state.by_id(self.inode)?.current.len()).map_err(io::Error::other)
+        self.fs.with_state_of_generation(self.generation, |state| {
+            u64::try_from(state.inode_by_id(self.inode)?.current.len()).map_err(io::Error::other)
         })
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let start = usize::try_from(offset).map_err(io::Error::other)?;
-        self.fs.with(self.generation, |state| {
-            let current = &state.by_id(self.inode)?.current;
+        self.fs.with_state_of_generation(self.generation, |state| {
+            let current = &state.inode_by_id(self.inode)?.current;
             let rest = current.get(start..).unwrap_or_default();
             buf.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
             Ok(rest.len().min(buf.len()))
@@ -418,13 +418,15 @@ impl FsFile for SimFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.fs.with(self.generation, |state| state.write(self.inode, bytes, offset))
+        self.fs.with_state_of_generation(self.generation, |state| {
+            state.write(self.inode, bytes, offset)
+        })
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let len = usize::try_from(len).map_err(io::Error::other)?;
-        self.fs.with(self.generation, |state| {
-            let inode = state.by_id(self.inode)?;
+        self.fs.with_state_of_generation(self.generation, |state| {
+            let inode = state.inode_by_id(self.inode)?;
             let before = inode.current.len();
             inode.current.resize(len, 0);
             inode.mark_dirty(before.min(len)..before.max(len));
@@ -433,10 +435,10 @@ impl FsFile for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.fs.with(self.generation, |state| {
+        self.fs.with_state_of_generation(self.generation, |state| {
             state.syncs += 1;
             let fails = state.fail_sync_at == Some(state.syncs);
-            let inode = state.by_id(self.inode)?;
+            let inode = state.inode_by_id(self.inode)?;
             if fails {
                 inode.sync_lost = true;
                 return Err(io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error()));
@@ -475,7 +477,7 @@ mod tests {
     fn sync_makes_all_writes_and_length_changes_durable() {
         let mut dice = SplitMix(7);
         let mut draw =
-            |below: u64| (0..12).fold(0, |sum, _| sum * 2 + u64::from(dice.keep())) % below;
+            |below: u64| (0..12).fold(0, |sum, _| sum * 2 + u64::from(dice.next_bool())) % below;
         let fs = SimFs::new();
         let file = fs.create(Path::new("f")).unwrap();
         for round in 0..2_000 {

@@ -101,13 +101,13 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Stored, String> {
         // Files of the first versions do not have this line.
         incarnation: if value("incarnation").is_ok() { number("incarnation")? } else { 0 },
         log: value("log").ok().map(str::parse).transpose()?,
-        seen: value("seen").map_or_else(|_| Ok(VecMap::new()), seen)?,
+        seen: value("seen").map_or_else(|_| Ok(VecMap::new()), parse_peer_log_positions)?,
         terms: value("terms").map_or_else(|_| Ok(Terms::default()), parse_terms)?,
         halted: value("halted").ok().map(Halt::parse),
     })
 }
 
-fn seen(text: &str) -> Result<VecMap<RaftId, LogRange>, String> {
+fn parse_peer_log_positions(text: &str) -> Result<VecMap<RaftId, LogRange>, String> {
     let one = |part: &str| {
         let mut numbers = part.split(':').map(|number| u64::from_str_radix(number, 16).ok());
         let mut next = || numbers.next().flatten();

@@ -25,7 +25,7 @@ fn identity_survives_restarts_and_counts_starts() {
     assert_eq!((first.starts(), first.cluster()), (1, None));
     assert_eq!(first.raft_id() & 0xffff_ffff, 7);
     assert_eq!(first.raft_id() >> 32, xxh3_64(b"node-lock-1") & 0xffff_ffff);
-    first.join(ClusterId(5)).unwrap();
+    first.save_cluster_id(ClusterId(5)).unwrap();
     let id = first.raft_id();
     fs.crash(Crash::Power);
     let second =
@@ -40,9 +40,9 @@ fn directory_refuses_another_node_role_cluster_or_process() {
     let mut owner = open(&fs, "a", Role::Lock).unwrap();
     let in_use = refusal(open(&fs, "a", Role::Lock));
     assert!(in_use.contains("/data is in use by another process"), "{in_use}");
-    owner.join(ClusterId(5)).unwrap();
-    owner.join(ClusterId(5)).unwrap();
-    let other = owner.join(ClusterId(6)).unwrap_err().to_string();
+    owner.save_cluster_id(ClusterId(5)).unwrap();
+    owner.save_cluster_id(ClusterId(5)).unwrap();
+    let other = owner.save_cluster_id(ClusterId(6)).unwrap_err().to_string();
     assert!(other.contains("cluster 0000000000000005, not to 0000000000000006"), "{other}");
     drop(owner);
     let other = refusal(open(&fs, "b", Role::Lock));
@@ -58,13 +58,13 @@ fn cluster_member_without_a_log_is_refused() {
     let fs = SimFs::new();
     let mut identity = open(&fs, "a", Role::Lock).unwrap();
     assert!(identity.check_log().is_ok(), "a first start has none");
-    identity.join(ClusterId(5)).unwrap();
-    fs.put(Path::new("/data/log/lock"), b"");
+    identity.save_cluster_id(ClusterId(5)).unwrap();
+    fs.overwrite_file(Path::new("/data/log/lock"), b"");
     let lost = identity.check_log().unwrap_err();
     assert_eq!(lost.kind(), io::ErrorKind::InvalidData);
     let lost = lost.to_string();
     assert!(lost.starts_with("/data/log contains no log, but DATA_DIR /data belongs to"), "{lost}");
-    fs.put(Path::new("/data/log/log-0000000000000001.seg"), b"x");
+    fs.overwrite_file(Path::new("/data/log/log-0000000000000001.seg"), b"x");
     assert!(identity.check_log().is_ok());
 }
 
@@ -75,13 +75,13 @@ fn corrupted_or_truncated_identity_file_is_refused() {
     let path = Path::new(DIR).join(FILE);
     let good = read_all(&fs, &path).unwrap();
     for offset in 0..good.len() {
-        fs.put(&path, &good);
+        fs.overwrite_file(&path, &good);
         fs.flip_bit(&path, offset, 0).unwrap();
         let why = refusal(open(&fs, "a", Role::Lock));
         assert!(why.contains("/data/identity is damaged"), "{offset}: {why}");
     }
     for length in 0..good.len() {
-        fs.put(&path, &good[..length]);
+        fs.overwrite_file(&path, &good[..length]);
         assert!(open(&fs, "a", Role::Lock).is_err(), "{length} bytes");
     }
 }
@@ -90,15 +90,16 @@ fn corrupted_or_truncated_identity_file_is_refused() {
 fn identity_survives_a_power_cut_at_every_byte() {
     let total = {
         let fs = SimFs::new();
-        open(&fs, "a", Role::Lock).unwrap().join(ClusterId(5)).unwrap();
+        open(&fs, "a", Role::Lock).unwrap().save_cluster_id(ClusterId(5)).unwrap();
         fs.written()
     };
     for cut in 0..=total {
         for crash in [Crash::Process, Crash::Power, Crash::Scattered(cut)] {
             let fs = SimFs::new();
             fs.cut_power_after(cut);
-            let before = open(&fs, "a", Role::Lock)
-                .map(|mut identity| (identity.raft_id(), identity.join(ClusterId(5)).is_ok()));
+            let before = open(&fs, "a", Role::Lock).map(|mut identity| {
+                (identity.raft_id(), identity.save_cluster_id(ClusterId(5)).is_ok())
+            });
             fs.crash(crash);
             let after = open(&fs, "a", Role::Lock).unwrap();
             if let Ok((raft_id, joined)) = before {
@@ -112,15 +113,15 @@ fn identity_survives_a_power_cut_at_every_byte() {
 #[test]
 fn directory_with_foreign_files_or_a_log_without_identity_is_refused() {
     let fs = SimFs::new();
-    fs.put(Path::new("/data/dump.rdb"), b"x");
-    fs.put(Path::new("/data/.keep"), b"x");
+    fs.overwrite_file(Path::new("/data/dump.rdb"), b"x");
+    fs.overwrite_file(Path::new("/data/.keep"), b"x");
     let foreign = refusal(open(&fs, "a", Role::Lock));
     assert!(foreign.contains("it contains dump.rdb; fix: set DATA_DIR to an empty"), "{foreign}");
     let fs = SimFs::new();
-    fs.put(Path::new("/data/node_id"), b"x");
+    fs.overwrite_file(Path::new("/data/node_id"), b"x");
     assert!(open(&fs, "a", Role::Lock).is_ok());
     let fs = SimFs::new();
-    fs.put(Path::new("/data/log/log-0000000000000001.seg"), b"x");
+    fs.overwrite_file(Path::new("/data/log/log-0000000000000001.seg"), b"x");
     let lost = refusal(open(&fs, "a", Role::Lock));
     assert!(lost.contains("contains a log but no file `identity`"), "{lost}");
 }
@@ -135,12 +136,12 @@ fn io_errors_name_the_path_and_the_fix() {
     assert!(text.starts_with("cannot create ") && text.contains("file/data"), "{text}");
 
     let fs = SimFs::new();
-    fs.full_after(Some(10));
+    fs.limit_free_space(Some(10));
     let full = refusal(open(&fs, "a", Role::Lock));
     assert!(full.contains("cannot write /data/identity"), "{full}");
     assert!(full.contains("free space on that disk"), "{full}");
     assert!(fs.list(Path::new(DIR)).unwrap().iter().all(|name| !name.contains(".tmp")));
-    fs.full_after(None);
+    fs.limit_free_space(None);
     assert!(open(&fs, "a", Role::Lock).is_ok(), "what a full disk left is no obstacle");
 }
 
@@ -186,7 +187,7 @@ fn the_first_version_refuses_the_data_of_a_cluster_of_a_later_format() {
     };
     assert_eq!(head(), "dsync identity 1");
     let cluster = ClusterId::formed_at(Format(2), 7);
-    identity.join(cluster).unwrap();
+    identity.save_cluster_id(cluster).unwrap();
     assert_eq!(head(), "dsync identity 2");
     drop(identity);
     assert_eq!(open(&fs, "a", Role::Lock).unwrap().cluster(), Some(cluster));
@@ -236,7 +237,7 @@ impl Fs for Overtaken {
     }
     fn lock(&self, path: &Path) -> io::Result<Box<dyn FsLock>> {
         if !self.done.swap(true, Ordering::Relaxed) {
-            open(&self.fs, "a", Role::Lock).unwrap().join(ClusterId(5)).unwrap();
+            open(&self.fs, "a", Role::Lock).unwrap().save_cluster_id(ClusterId(5)).unwrap();
         }
         self.fs.lock(path)
     }
@@ -279,7 +280,7 @@ fn new_parent_directories_survive_a_power_cut() {
     let dir = Path::new("/disk/of/a/node");
     let start = || Identity::open(Arc::new(fs.clone()), dir, "a", Role::Lock, 7, 0).unwrap();
     let mut first = start();
-    first.join(ClusterId(5)).unwrap();
+    first.save_cluster_id(ClusterId(5)).unwrap();
     fs.crash(Crash::Power);
     assert_eq!(start().cluster(), Some(ClusterId(5)));
 }
@@ -289,9 +290,9 @@ fn startup_on_a_full_disk_removes_temporary_files_first() {
     let fs = SimFs::new();
     drop(open(&fs, "a", Role::Lock).unwrap());
     for draft in ["snapshots/draft-0.tmp", "log/log-0000000000000002.seg.tmp"] {
-        fs.put(&Path::new(DIR).join(draft), &[1; 5_000]);
+        fs.overwrite_file(&Path::new(DIR).join(draft), &[1; 5_000]);
     }
-    fs.limit(10_200);
+    fs.set_capacity(10_200);
     drop(open(&fs, "a", Role::Lock).unwrap());
     assert_eq!(fs.files(), [Path::new(DIR).join(FILE)]);
 }
@@ -301,7 +302,7 @@ fn startup_on_a_full_disk_removes_temporary_files_first() {
 fn cache_journal_files_are_not_treated_as_foreign() {
     let fs = SimFs::new();
     for name in ["cache-dirty.log", "cache-dirty.log.new", "lock"] {
-        fs.put(&Path::new(DIR).join(name), b"x");
+        fs.overwrite_file(&Path::new(DIR).join(name), b"x");
     }
     drop(open(&fs, "a", Role::Cache).unwrap());
 }

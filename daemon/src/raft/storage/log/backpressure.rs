@@ -56,11 +56,11 @@ impl LogWatch {
     }
 
     /// Stops replicating the entries up to this index, so that they can be purged.
-    pub fn withdraw(&self, index: u64) {
+    pub fn stop_replicating_up_to(&self, index: u64) {
         self.0.pressure.first_replicated.send_modify(|first| *first = (*first).max(index + 1));
     }
 
-    /// Waits until the entry with this index is [withdrawn](Self::withdraw).
+    /// Waits until the entry with this index is [withdrawn](Self::stop_replicating_up_to).
     pub async fn wait_for_purge_request(&self, index: u64) {
         drop(self.0.pressure.first_replicated.subscribe().wait_for(|first| index < *first).await);
     }

@@ -1,7 +1,7 @@
 //! Compares the log positions and entries that a leader sends with this node's committed entries.
 
 use dsync::peer::{Entry, Landmark, LogId, Payload, Vote};
-use dsync_core::raft::replicas::fit_one_log;
+use dsync_core::raft::replicas::can_be_in_same_log;
 
 use super::memory::Memory;
 use super::watch::LogWatch;
@@ -12,7 +12,7 @@ impl LogWatch {
     ///
     /// `committed` is a position that the leader has committed, and `other` is any other position
     /// in its log. `applied` is an additional position known to be committed on this node.
-    pub(crate) fn contradiction(
+    pub(crate) fn describe_log_conflict(
         &self,
         applied: Option<LogId>,
         leader: &Vote,
@@ -20,7 +20,7 @@ impl LogWatch {
         other: Option<LogId>,
         entries: &[Entry],
     ) -> Option<String> {
-        self.0.memory.read().contradiction(applied, leader, committed, other, entries)
+        self.0.memory.read().describe_log_conflict(applied, leader, committed, other, entries)
     }
 
     /// Returns the id of an entry, with its timestamp and nonce if the entry is still in memory,
@@ -36,7 +36,7 @@ impl LogWatch {
 }
 
 impl Memory {
-    fn contradiction(
+    fn describe_log_conflict(
         &self,
         applied: Option<LogId>,
         leader: &Vote,
@@ -57,8 +57,9 @@ impl Memory {
             committed.into_iter().chain(other).chain(entries.iter().map(|entry| entry.id));
         let by_id = ids.find_map(|theirs| {
             let mut known = self.committed_near(theirs.index).into_iter().chain(applied);
-            let own = known
-                .find(|own| !fit_one_log((own.term, own.index), (theirs.term, theirs.index)))?;
+            let own = known.find(|own| {
+                !can_be_in_same_log((own.term, own.index), (theirs.term, theirs.index))
+            })?;
             Some(format!(
                 "has entry {} of term {}, but entry {} of term {} is committed here",
                 theirs.index, theirs.term, own.index, own.term
@@ -119,7 +120,7 @@ mod tests {
 
     fn contradicts(memory: &Memory, term: u64, index: u64) -> bool {
         let found = |(committed, other), entries: &[_]| {
-            memory.contradiction(None, &leader(6, 2), committed, other, entries).is_some()
+            memory.describe_log_conflict(None, &leader(6, 2), committed, other, entries).is_some()
         };
         let named = found((None, Some(id(term, index))), &[]);
         assert_eq!(named, found((None, None), &[blank(id(term, index))]));
@@ -153,8 +154,9 @@ mod tests {
     fn applied_position_is_used_if_the_committed_position_is_lost() {
         let mut memory = log();
         memory.committed = None;
-        let found =
-            |applied| memory.contradiction(applied, &leader(6, 2), None, Some(id(6, 6)), &[]);
+        let found = |applied| {
+            memory.describe_log_conflict(applied, &leader(6, 2), None, Some(id(6, 6)), &[])
+        };
         assert!(found(None).is_none() && found(Some(id(3, 5))).is_none());
         assert!(found(Some(id(3, 6))).is_some());
     }
@@ -162,7 +164,7 @@ mod tests {
     #[test]
     fn leader_of_an_earlier_term_conflicts_only_through_committed_entries() {
         let found = |vote, (committed, other)| {
-            log().contradiction(None, &vote, committed, other, &[]).is_some()
+            log().describe_log_conflict(None, &vote, committed, other, &[]).is_some()
         };
         let other = Some(id(2, 6));
         assert!(!found(leader(4, 2), (None, other)) && found(leader(5, 1), (None, other)));
@@ -175,13 +177,13 @@ mod tests {
         let other = |index| {
             let payload = Payload::Normal { t_ms: 1, nonce: 1, data: "x".into() };
             let entries = [Entry { id: id(3, index), payload }];
-            memory.contradiction(None, &leader(5, 1), None, None, &entries)
+            memory.describe_log_conflict(None, &leader(5, 1), None, None, &entries)
         };
         assert!(other(7).is_some() && other(8).is_none());
-        assert!(memory.contradiction(None, &leader(5, 2), None, None, &[]).is_some());
+        assert!(memory.describe_log_conflict(None, &leader(5, 2), None, None, &[]).is_some());
         memory.vote = vote_from_peer(&Vote { committed: false, ..leader(5, 1) }).ok();
         assert!(
-            memory.contradiction(None, &leader(5, 2), None, None, &[]).is_none(),
+            memory.describe_log_conflict(None, &leader(5, 2), None, None, &[]).is_none(),
             "it only voted"
         );
     }

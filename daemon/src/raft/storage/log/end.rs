@@ -15,7 +15,7 @@ pub struct LogEnd {
     pub sequence: u64,
     /// Length of that segment's synced data in bytes.
     pub bytes: usize,
-    /// The crc32c of these bytes.
+    /// The crc32c of the segment's synced data.
     pub crc: u32,
 }
 
@@ -33,7 +33,8 @@ pub trait LogEndFile: fmt::Debug + Send + Sync + 'static {
 #[derive(Debug)]
 pub(super) struct EndWriter {
     file: Option<Arc<dyn LogEndFile>>,
-    /// A simulation must stay on one thread.
+    /// Whether the file is updated on the calling thread, because a simulation must stay on one
+    /// thread.
     is_simulated: bool,
     pub(super) stored: Option<LogEnd>,
     stored_at: Instant,

@@ -124,14 +124,17 @@ pub struct LogFailure {
 
 impl LogFailure {
     pub(super) fn new(error: &LogError) -> Self {
-        Self::of(error.kind(), error.explanation())
+        Self::from_explanation(error.kind(), error.explanation())
     }
 
-    pub(super) fn writer_gone() -> Self {
-        Self::of(io::ErrorKind::BrokenPipe, "the writer of the Raft log has stopped".into())
+    pub(super) fn writer_stopped() -> Self {
+        Self::from_explanation(
+            io::ErrorKind::BrokenPipe,
+            "the writer of the Raft log has stopped".into(),
+        )
     }
 
-    fn of(kind: io::ErrorKind, what: Explanation) -> Self {
+    fn from_explanation(kind: io::ErrorKind, what: Explanation) -> Self {
         Self { kind, what: Box::new(what.with_consequence("the Raft log has stopped")) }
     }
 

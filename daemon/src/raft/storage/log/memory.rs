@@ -61,11 +61,11 @@ impl Memory {
 
     /// Appends entries: all of them, or none if there would be a gap.
     pub(super) fn append_all(&mut self, entries: Vec<Entry>) -> Result<(), LogError> {
-        self.check(&entries)?;
+        self.check_consecutive(&entries)?;
         entries.into_iter().try_for_each(|entry| self.append(entry))
     }
 
-    fn check(&self, entries: &[Entry]) -> Result<(), LogError> {
+    fn check_consecutive(&self, entries: &[Entry]) -> Result<(), LogError> {
         let Some(first) = entries.first() else { return Ok(()) };
         self.check_next(first.log_id.index())?;
         for (before, after) in entries.iter().zip(entries.iter().skip(1)) {
@@ -86,7 +86,7 @@ impl Memory {
         }
         self.places.truncate(self.entries.len());
         self.spans.retain_range(&(0..place.map_or(0, |p| p.index().saturating_add(1))));
-        let place = later(place, self.purged);
+        let place = max_by_index(place, self.purged);
         if self.last.map(|last| last.index()) > place.map(|p| p.index()) {
             self.last = place;
         }
@@ -159,7 +159,7 @@ impl Memory {
 
     /// Returns the first and last index of entries that are missing although they were never
     /// purged.
-    pub(super) fn missing(&self) -> Option<(u64, u64)> {
+    pub(super) fn missing_index_range(&self) -> Option<(u64, u64)> {
         let last = self.last?.index();
         let start = match self.purged {
             Some(purged) => purged.index().saturating_add(1),
@@ -171,7 +171,10 @@ impl Memory {
     }
 
     /// Initialises the state from the header of the oldest segment.
-    pub(super) fn begin(&mut self, head: &SegmentHeader) -> Result<(), Unusable> {
+    pub(super) fn init_from_segment_header(
+        &mut self,
+        head: &SegmentHeader,
+    ) -> Result<(), Unusable> {
         self.vote = head.vote.as_ref().map(vote_from_peer).transpose()?;
         self.committed = head.committed.map(log_id_from_peer);
         self.purged = head.purged.map(log_id_from_peer);
@@ -181,7 +184,7 @@ impl Memory {
     }
 
     /// Creates the header of a segment from the current state.
-    pub(super) fn head(&self, sequence: u64) -> SegmentHeader {
+    pub(super) fn build_segment_header(&self, sequence: u64) -> SegmentHeader {
         SegmentHeader {
             sequence,
             vote: self.vote.as_ref().map(vote_to_peer),
@@ -207,7 +210,7 @@ pub(super) fn to_index_range(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-fn later(a: Option<LogId>, b: Option<LogId>) -> Option<LogId> {
+fn max_by_index(a: Option<LogId>, b: Option<LogId>) -> Option<LogId> {
     if a.map(|id| id.index()) < b.map(|id| id.index()) { b } else { a }
 }
 
@@ -246,8 +249,8 @@ mod tests {
         let mut memory = log_of_ten_entries();
         assert!(matches!(memory.append(blank(11)), Err(LogError::Hole { index: 11, last: 9 })));
         assert!(matches!(memory.append(blank(9)), Err(LogError::Hole { index: 9, last: 9 })));
-        assert!(memory.check(&[blank(10), blank(12)]).is_err());
-        assert!(memory.check(&[blank(10), blank(11)]).is_ok());
+        assert!(memory.check_consecutive(&[blank(10), blank(12)]).is_err());
+        assert!(memory.check_consecutive(&[blank(10), blank(11)]).is_ok());
     }
 
     #[test]
@@ -256,8 +259,8 @@ mod tests {
         memory.append(blank(u64::MAX)).unwrap();
         assert!(matches!(memory.append(blank(0)), Err(LogError::Hole { index: 0, .. })));
         memory.purge(LogId::new_term_index(1, u64::MAX));
-        assert!(memory.check(&[blank(u64::MAX), blank(0)]).is_err());
-        assert_eq!(memory.missing(), None);
+        assert!(memory.check_consecutive(&[blank(u64::MAX), blank(0)]).is_err());
+        assert_eq!(memory.missing_index_range(), None);
     }
 
     #[test]

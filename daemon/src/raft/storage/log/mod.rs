@@ -70,5 +70,5 @@ pub use record::RECORD_MAX;
 pub use segment::{holds_log, remove_drafts};
 pub use stats::SyncLatency;
 pub use store::{LogOptions, LogStore, QUEUE_MAX, WriterKind};
-pub use verify::{entries, verify};
+pub use verify::{read_entries_offline, verify};
 pub use watch::{LogStatus, LogWatch};

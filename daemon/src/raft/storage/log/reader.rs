@@ -40,7 +40,7 @@ impl LogReader {
         range: Range<u64>,
         most: usize,
     ) -> io::Result<Result<Vec<Entry>, Unreadable>> {
-        self.0.check()?;
+        self.0.check_not_failed()?;
         let mut size = 0;
         let mut fits = |bytes: usize| {
             let is_first = size == 0;
@@ -107,7 +107,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.0.check()?;
+        self.0.check_not_failed()?;
         Ok(self.0.memory.read().vote)
     }
 

@@ -20,15 +20,15 @@ pub const RECORD_MAX: usize = 16 << 20;
 pub(super) enum Kind {
     /// The header of a segment.
     Head,
-    /// Entries.
+    /// A record that holds log entries.
     Entries,
-    /// The vote.
+    /// A record that holds the node's Raft vote.
     Vote,
-    /// Removes everything after a position.
+    /// A record that removes all entries after a log position.
     Truncate,
-    /// Removes everything up to a position.
+    /// A record that removes all entries up to a log position.
     Purge,
-    /// The committed position.
+    /// A record that holds the committed log position.
     Committed,
 }
 
@@ -44,7 +44,7 @@ impl Kind {
         }
     }
 
-    fn of(code: u8) -> Option<Self> {
+    fn from_code(code: u8) -> Option<Self> {
         let all =
             [Self::Head, Self::Entries, Self::Vote, Self::Truncate, Self::Purge, Self::Committed];
         all.into_iter().find(|kind| kind.code() == code)
@@ -56,7 +56,7 @@ impl Kind {
 pub(super) struct SegmentHeader {
     /// Sequence number of the segment.
     pub(super) sequence: u64,
-    /// The vote.
+    /// The node's Raft vote, if it has saved one.
     pub(super) vote: Option<peer::Vote>,
     /// The committed position.
     pub(super) committed: Option<peer::LogId>,
@@ -67,7 +67,7 @@ pub(super) struct SegmentHeader {
 }
 
 impl SegmentHeader {
-    /// Removes everything after a position.
+    /// Updates the header for a truncation that removes all entries after `place`.
     pub(super) fn truncate_after(&mut self, place: Option<peer::LogId>) {
         let index = |id: Option<peer::LogId>| id.map(|id| id.index);
         let place = if index(place) < index(self.purged) { self.purged } else { place };
@@ -76,7 +76,7 @@ impl SegmentHeader {
         }
     }
 
-    /// Removes everything up to a position.
+    /// Updates the header for a purge that removes all entries up to `place`.
     pub(super) fn purge(&mut self, place: peer::LogId) {
         let before = |id: Option<peer::LogId>| id.is_none_or(|id| id.index < place.index);
         if before(self.purged) {
@@ -136,7 +136,7 @@ pub(super) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, String> {
 }
 
 /// Appends a record to `out` that will be written at `offset`.
-pub(super) fn frame(
+pub(super) fn append_record(
     out: &mut Vec<u8>,
     place: (u64, usize),
     synced: usize,
@@ -180,7 +180,7 @@ impl Header {
         Some(Self { length: *length, crc: u32::from_le_bytes(*crc), rest: *rest })
     }
 
-    fn synced(&self) -> usize {
+    fn synced_offset(&self) -> usize {
         let [_, _, synced @ ..] = self.rest;
         usize::try_from(u32::from_le_bytes(synced)).unwrap_or(usize::MAX)
     }
@@ -216,7 +216,7 @@ pub(super) fn parse_leading_record(
     if format != FORMAT {
         return Err(RecordError::Format(format));
     }
-    let kind = Kind::of(kind).ok_or(RecordError::Kind(kind))?;
+    let kind = Kind::from_code(kind).ok_or(RecordError::Kind(kind))?;
     let end = offset + HEADER + payload.len();
     Ok(ParsedRecord { kind, payload, end })
 }
@@ -226,11 +226,11 @@ pub(super) fn parse_leading_record(
 pub(super) fn proof_of_damage(bytes: &[u8], sequence: u64, bad: usize) -> Option<usize> {
     (bad + 1..bytes.len()).find(|&offset| {
         let Some(header) = Header::at(bytes, offset) else { return false };
-        let synced = header.synced();
+        let synced = header.synced_offset();
         let [kind, format, ..] = header.rest;
         // Test the cheap conditions before the checksum, because they rarely hold except at the
         // start of a record.
-        Kind::of(kind).is_some()
+        Kind::from_code(kind).is_some()
             && format == FORMAT
             && synced > bad
             && synced <= offset
@@ -244,9 +244,9 @@ mod tests {
 
     fn sample() -> Vec<u8> {
         let mut bytes = Vec::new();
-        frame(&mut bytes, (7, 0), 0, Kind::Vote, b"abc").unwrap();
+        append_record(&mut bytes, (7, 0), 0, Kind::Vote, b"abc").unwrap();
         let next = bytes.len();
-        frame(&mut bytes, (7, next), next, Kind::Purge, b"").unwrap();
+        append_record(&mut bytes, (7, next), next, Kind::Purge, b"").unwrap();
         bytes
     }
 
@@ -257,7 +257,7 @@ mod tests {
         assert_eq!((first.kind, first.payload), (Kind::Vote, &b"abc"[..]));
         let second = read(&bytes, 7, first.end).unwrap();
         assert_eq!((second.kind, second.end), (Kind::Purge, bytes.len()));
-        assert_eq!(Header::at(&bytes, 17).unwrap().synced(), 17);
+        assert_eq!(Header::at(&bytes, 17).unwrap().synced_offset(), 17);
     }
 
     #[test]
@@ -285,9 +285,9 @@ mod tests {
     #[test]
     fn later_record_in_the_same_batch_is_not_proof_of_damage() {
         let mut bytes = Vec::new();
-        frame(&mut bytes, (1, 0), 0, Kind::Vote, b"abc").unwrap();
+        append_record(&mut bytes, (1, 0), 0, Kind::Vote, b"abc").unwrap();
         let next = bytes.len();
-        frame(&mut bytes, (1, next), 0, Kind::Vote, b"def").unwrap();
+        append_record(&mut bytes, (1, next), 0, Kind::Vote, b"def").unwrap();
         bytes[15] ^= 1;
         assert_eq!(proof_of_damage(&bytes, 1, 0), None);
     }

@@ -41,7 +41,7 @@ pub(super) fn recover(
     known: Option<LogEnd>,
     tail_bytes: usize,
 ) -> Result<Recovered, LogError> {
-    let found = segment::list(fs, dir)?;
+    let found = segment::remove_drafts_and_list_segments(fs, dir)?;
     let Some(Replayed { memory, complete, newest, end, body, highest }) =
         replay(fs, dir, &found, known, tail_bytes)?
     else {
@@ -86,20 +86,20 @@ pub(super) fn replay(
     for &sequence in consecutive_before(older, last) {
         let file = SegmentBytes::read(fs, dir, sequence)?;
         file.check_length(known)?;
-        let highest = replay.segment(&file)?;
+        let highest = replay.replay_segment(&file)?;
         let (end, bad) = replay.stopped;
-        if bad.is_some() || file.used() > end {
-            return Err(file.refusal(end, bad));
+        if bad.is_some() || file.len_without_trailing_zeros() > end {
+            return Err(file.invalid_record_error(end, bad));
         }
         complete.push_back(SealedSegment { sequence, highest, bytes: file.bytes.len() });
     }
     let newest = SegmentBytes::read(fs, dir, last)?;
     newest.check_length(known)?;
-    let highest = replay.segment(&newest)?;
+    let highest = replay.replay_segment(&newest)?;
     let (end, bad) = replay.stopped;
     newest.check_content(known, end, bad)?;
     check_tail(&newest, end, bad)?;
-    if let Some((first, last)) = replay.memory.missing() {
+    if let Some((first, last)) = replay.memory.missing_index_range() {
         let oldest = complete.front().map_or(newest.sequence, |segment| segment.sequence);
         return Err(LogError::Missing { path: dir.join(segment::name(oldest)), first, last });
     }
@@ -137,7 +137,7 @@ fn remove_leftovers(fs: &dyn Fs, dir: &Path, found: &[u64], oldest: u64) -> Resu
 
 /// Distinguishes an interrupted write from damage at the end of the last segment.
 fn check_tail(file: &SegmentBytes, end: usize, bad: Option<RecordError>) -> Result<(), LogError> {
-    let used = file.used();
+    let used = file.len_without_trailing_zeros();
     if used <= end {
         return Ok(());
     }
@@ -145,7 +145,7 @@ fn check_tail(file: &SegmentBytes, end: usize, bad: Option<RecordError>) -> Resu
     // write.
     let ours = matches!(bad, Some(RecordError::Kind(_) | RecordError::Format(_)));
     if ours || record::proof_of_damage(&file.bytes, file.sequence, end).is_some() {
-        return Err(file.refusal(end, bad));
+        return Err(file.invalid_record_error(end, bad));
     }
     tracing::warn!(
         file = %file.path.display(),
@@ -170,7 +170,7 @@ impl SegmentBytes {
     }
 
     /// Returns the offset after the last non-zero byte.
-    fn used(&self) -> usize {
+    fn len_without_trailing_zeros(&self) -> usize {
         self.bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
     }
 
@@ -179,13 +179,13 @@ impl SegmentBytes {
         let Some(known) = known.filter(|known| known.sequence == self.sequence) else {
             return Ok(());
         };
-        let used = self.used();
+        let used = self.len_without_trailing_zeros();
         // The last bytes of a record may be zeros.
         if self.bytes.len() >= known.bytes && (used >= known.bytes || self.matches_checksum(known))
         {
             return Ok(());
         }
-        Err(self.shorter(format!("ends at byte {used}"), known))
+        Err(self.truncation_error(format!("ends at byte {used}"), known))
     }
 
     /// Checks that the data that was on disk can be read; otherwise it is damaged or an older copy.
@@ -197,10 +197,10 @@ impl SegmentBytes {
     ) -> Result<(), LogError> {
         match known.filter(|known| known.sequence == self.sequence) {
             Some(known) if !self.matches_checksum(known) && end < known.bytes => {
-                Err(self.refusal(end, bad))
+                Err(self.invalid_record_error(end, bad))
             }
             Some(known) if !self.matches_checksum(known) => {
-                Err(self.shorter("is not the file that this node wrote".to_owned(), known))
+                Err(self.truncation_error("is not the file that this node wrote".to_owned(), known))
             }
             Some(_) | None => Ok(()),
         }
@@ -210,17 +210,17 @@ impl SegmentBytes {
         self.bytes.get(..known.bytes).is_some_and(|bytes| crc32c::crc32c(bytes) == known.crc)
     }
 
-    fn shorter(&self, what: String, known: LogEnd) -> LogError {
+    fn truncation_error(&self, what: String, known: LogEnd) -> LogError {
         LogError::Shorter { path: self.path.clone(), what, wanted: known.bytes }
     }
 
     /// Returns whether no record starts at this offset.
-    fn ends_at(&self, offset: usize) -> bool {
+    fn is_end_of_records(&self, offset: usize) -> bool {
         let rest = self.bytes.get(offset..).unwrap_or_default();
         rest.iter().take(record::HEADER).all(|byte| *byte == 0)
     }
 
-    fn refusal(&self, offset: usize, bad: Option<RecordError>) -> LogError {
+    fn invalid_record_error(&self, offset: usize, bad: Option<RecordError>) -> LogError {
         match bad {
             None => self.at(offset, "zeros in place of records"),
             Some(RecordError::Format(format)) => {
@@ -241,9 +241,13 @@ impl SegmentBytes {
 /// Checks a complete segment by its checksums.
 pub(super) fn check_segment(file: &SegmentBytes) -> Result<(), LogError> {
     let mut replay = Replay::default();
-    replay.segment(file)?;
+    replay.replay_segment(file)?;
     let (end, bad) = replay.stopped;
-    if bad.is_some() || file.used() > end { Err(file.refusal(end, bad)) } else { Ok(()) }
+    if bad.is_some() || file.len_without_trailing_zeros() > end {
+        Err(file.invalid_record_error(end, bad))
+    } else {
+        Ok(())
+    }
 }
 
 /// Applies segments in order.
@@ -262,15 +266,15 @@ struct Replay {
 
 impl Replay {
     /// Applies a segment up to its end or its first invalid record; returns the highest index.
-    fn segment(&mut self, file: &SegmentBytes) -> Result<Option<u64>, LogError> {
+    fn replay_segment(&mut self, file: &SegmentBytes) -> Result<Option<u64>, LogError> {
         if !file.bytes.starts_with(MAGIC) {
             return Err(file.at(0, "it does not begin like a log segment"));
         }
-        let mut offset = self.head(file)?;
+        let mut offset = self.replay_segment_header(file)?;
         self.body = offset;
         let mut highest = None;
         loop {
-            if file.ends_at(offset) {
+            if file.is_end_of_records(offset) {
                 self.stopped = (offset, None);
                 return Ok(highest);
             }
@@ -294,10 +298,10 @@ impl Replay {
         }
     }
 
-    fn head(&mut self, file: &SegmentBytes) -> Result<usize, LogError> {
+    fn replay_segment_header(&mut self, file: &SegmentBytes) -> Result<usize, LogError> {
         let at = MAGIC.len();
         let found = record::read(&file.bytes, file.sequence, at)
-            .map_err(|bad| file.refusal(at, Some(bad)))?;
+            .map_err(|bad| file.invalid_record_error(at, Some(bad)))?;
         if found.kind != Kind::Head {
             return Err(file.at(at, "its first record is not a segment header"));
         }
@@ -305,8 +309,10 @@ impl Replay {
             record::decode(found.payload).map_err(|detail| file.at(at, detail))?;
         if !self.begun {
             self.begun = true;
-            self.memory.begin(&head).map_err(|error| file.at(at, error.to_string()))?;
-        } else if head != self.memory.head(file.sequence) {
+            self.memory
+                .init_from_segment_header(&head)
+                .map_err(|error| file.at(at, error.to_string()))?;
+        } else if head != self.memory.build_segment_header(file.sequence) {
             return Err(file.at(at, "its header does not match the previous segments"));
         }
         Ok(found.end)

@@ -42,7 +42,10 @@ pub(super) fn sequences(fs: &dyn Fs, dir: &Path) -> Result<Vec<u64>, LogError> {
 }
 
 /// Removes unfinished files, then returns the sequence numbers of the segments in ascending order.
-pub(super) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<u64>, LogError> {
+pub(super) fn remove_drafts_and_list_segments(
+    fs: &dyn Fs,
+    dir: &Path,
+) -> Result<Vec<u64>, LogError> {
     remove_drafts(fs, dir).map_err(|e| LogError::io("clear", dir, e))?;
     sequences(fs, dir)
 }
@@ -100,7 +103,7 @@ impl Segment {
     pub(super) fn create(fs: &dyn Fs, dir: &Path, head: &SegmentHeader) -> Result<Self, LogError> {
         let mut bytes = MAGIC.to_vec();
         let place = (head.sequence, bytes.len());
-        record::frame(&mut bytes, place, 0, Kind::Head, &record::encode(head, SMALL)?)?;
+        record::append_record(&mut bytes, place, 0, Kind::Head, &record::encode(head, SMALL)?)?;
         let body = bytes.len();
         Self::create_with(fs, dir, head.sequence, &bytes, body)
     }
@@ -163,12 +166,12 @@ impl Segment {
     }
 
     /// Returns the end of the log on disk.
-    pub(super) const fn on_disk(&self) -> LogEnd {
+    pub(super) const fn synced_log_end(&self) -> LogEnd {
         LogEnd { sequence: self.sequence, bytes: self.synced, crc: self.crc.1 }
     }
 
     /// Returns whether some written data is not on disk yet.
-    pub(super) const fn dirty(&self) -> bool {
+    pub(super) const fn has_unsynced_data(&self) -> bool {
         self.synced < self.end
     }
 

@@ -48,15 +48,15 @@ impl Latencies {
     }
 
     pub(super) fn summary(&self, now: Instant) -> SyncLatency {
-        let summary = self.percentiles(&self.sorted(now, RECENT));
+        let summary = self.percentiles(&self.sorted_samples_within(now, RECENT));
         // A short window alone would raise alarms for single slow syncs. A long one alone would
         // keep advising the operator to replace a disk that is fast again.
-        let latest = self.sorted(now, RECOVERY);
+        let latest = self.sorted_samples_within(now, RECOVERY);
         let has_recovered = latest.last().is_some_and(|slowest| *slowest < summary.p99);
         if has_recovered { self.percentiles(&latest) } else { summary }
     }
 
-    fn sorted(&self, now: Instant, window: Duration) -> Vec<Duration> {
+    fn sorted_samples_within(&self, now: Instant, window: Duration) -> Vec<Duration> {
         let recent = self.recent.iter().filter(|(at, _)| now.duration_since(*at) <= window);
         let mut sorted: Vec<Duration> = recent.map(|(_, took)| *took).collect();
         sorted.sort_unstable();

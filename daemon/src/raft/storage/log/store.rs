@@ -39,9 +39,9 @@ const RECORD_AIM: usize = 1 << 20;
 /// How the writer runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriterKind {
-    /// On its own thread, for real files, which block.
+    /// The writer runs on its own thread, because I/O on real files blocks.
     Thread,
-    /// As a task of the current runtime, so that a simulation is deterministic.
+    /// The writer runs as a task of the current runtime, so that a simulation is deterministic.
     Task {
         /// Simulated duration of each sync.
         sync_takes: Duration,
@@ -137,11 +137,11 @@ impl Shared {
     }
 
     /// Returns whether [`take_committed`](Self::take_committed) has something to write.
-    pub(super) fn has_committed(&self, last: Option<peer::LogId>) -> bool {
+    pub(super) fn has_unwritten_commit_position(&self, last: Option<peer::LogId>) -> bool {
         self.committed.lock().is_some_and(|place| Some(place) <= last)
     }
 
-    pub(super) fn writer_ended(&self) {
+    pub(super) fn mark_writer_ended(&self) {
         self.ended.send_replace(true);
     }
 
@@ -166,7 +166,7 @@ impl Shared {
         disk.bytes = bytes;
     }
 
-    pub(super) fn vote_saved(&self, vote: &peer::Vote) {
+    pub(super) fn record_saved_vote(&self, vote: &peer::Vote) {
         self.disk.lock().voted_at = Some(Instant::now());
         // The vote came from openraft, so it has a candidate.
         if let Ok(vote) = vote_from_peer(vote) {
@@ -183,7 +183,7 @@ impl Shared {
         memory.evict_oldest(self.tail_bytes, self.needed.load(Ordering::Relaxed));
     }
 
-    pub(super) fn check(&self) -> io::Result<()> {
+    pub(super) fn check_not_failed(&self) -> io::Result<()> {
         self.failed.borrow().as_ref().map_or(Ok(()), |failure| Err(failure.to_io()))
     }
 }
@@ -204,7 +204,7 @@ impl LogStore {
     /// # Errors
     /// [`LogError`]: the folder is in use, cannot be read, or contains damaged data.
     pub fn open(fs: Arc<dyn Fs>, dir: &Path, options: LogOptions) -> Result<Self, LogError> {
-        Self::open_kept(fs, dir, options, None)
+        Self::open_with_end_file(fs, dir, options, None)
     }
 
     /// Opens a log whose end position is also stored in `keeper`, and refuses a log that ends
@@ -212,7 +212,7 @@ impl LogStore {
     ///
     /// # Errors
     /// See [`open`](Self::open), and [`LogError::Shorter`].
-    pub fn open_kept(
+    pub fn open_with_end_file(
         fs: Arc<dyn Fs>,
         dir: &Path,
         options: LogOptions,
@@ -232,7 +232,7 @@ impl LogStore {
         })?;
         let known = keeper.as_ref().and_then(|keeper| keeper.known());
         let found = recover(fs.as_ref(), dir, known, options.tail_bytes)?;
-        let state = found.memory.head(found.active.sequence);
+        let state = found.memory.build_segment_header(found.active.sequence);
         let bytes = found.complete.iter().map(|s| s.bytes).sum::<usize>();
         let disk = Disk {
             flushed: state.last,
@@ -286,12 +286,12 @@ impl LogStore {
     /// Reserves a slot in the writer's queue. Callers do this before changing anything, so that
     /// cancellation has no effect.
     async fn reserve_queue_slot(&self) -> io::Result<mpsc::Permit<'_, Command>> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         self.queue.reserve().await.map_err(|_| self.writer_stopped_error())
     }
 
     fn writer_stopped_error(&self) -> io::Error {
-        self.shared.failure().unwrap_or_else(LogFailure::writer_gone).to_io()
+        self.shared.failure().unwrap_or_else(LogFailure::writer_stopped).to_io()
     }
 
     /// Applies `remember` to the in-memory log, writes `change` to disk, and waits for the sync.
@@ -336,17 +336,17 @@ fn encode(entries: &[Entry]) -> Result<Vec<Change>, LogError> {
             return Err(LogError::TooLarge { index, size: weight, max: RECORD_MAX });
         }
         if size + weight > RECORD_AIM {
-            close_group(&mut changes, &mut group, size)?;
+            flush_entry_group(&mut changes, &mut group, size)?;
             size = 0;
         }
         size += weight;
         group.push(entry_to_peer(entry));
     }
-    close_group(&mut changes, &mut group, size)?;
+    flush_entry_group(&mut changes, &mut group, size)?;
     Ok(changes)
 }
 
-fn close_group(
+fn flush_entry_group(
     changes: &mut Vec<Change>,
     group: &mut Vec<peer::Entry>,
     size: usize,
@@ -382,7 +382,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         let memory = self.shared.memory.read();
         Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last })
     }
@@ -416,14 +416,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// A committed entry is already on the disks of a quorum, and a separate write for each commit
     /// would cost as much as the entry.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         self.shared.memory.write().committed = committed;
         *self.shared.committed.lock() = committed.as_ref().map(log_id_to_peer);
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         Ok(self.shared.memory.read().committed)
     }
 
@@ -439,7 +439,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         };
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         let room = self.queue.reserve_many(changes.len() + 1).await;
         let mut room = room.map_err(|_| self.writer_stopped_error())?;
         self.shared.memory.write().append_all(entries)?;

@@ -35,7 +35,7 @@ pub fn verify(fs: &dyn Fs, dir: &Path) -> Result<(), LogError> {
 ///
 /// # Errors
 /// See [`LogStore::open`](super::LogStore::open).
-pub fn entries(
+pub fn read_entries_offline(
     fs: &dyn Fs,
     dir: &Path,
     known: Option<LogEnd>,

@@ -15,7 +15,7 @@ use crate::raft::types::{LogId, Vote, log_id_from_peer};
 /// The status of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogStatus {
-    /// The vote.
+    /// The node's current Raft vote.
     pub vote: Option<Vote>,
     /// The purged position.
     pub purged: Option<LogId>,
@@ -80,7 +80,7 @@ impl LogWatch {
     }
 
     /// Returns a receiver that is updated when entries for a follower cannot be read.
-    pub fn unreadable(&self) -> watch::Receiver<Option<Unreadable>> {
+    pub fn watch_unreadable(&self) -> watch::Receiver<Option<Unreadable>> {
         self.0.unreadable.subscribe()
     }
 
@@ -90,7 +90,7 @@ impl LogWatch {
     }
 
     /// Calls `observe` with the duration of each sync from now on; only the first callback is used.
-    pub fn observe(&self, observe: impl Fn(Duration) + Send + Sync + 'static) {
+    pub fn set_sync_observer(&self, observe: impl Fn(Duration) + Send + Sync + 'static) {
         self.0.observer.get_or_init(|| Observer(Box::new(observe)));
     }
 
@@ -101,7 +101,7 @@ impl LogWatch {
 
     /// Returns a receiver whose value becomes `Some` when the store has stopped permanently: the
     /// process should then exit with a non-zero status.
-    pub fn failed(&self) -> watch::Receiver<Option<LogFailure>> {
+    pub fn watch_failure(&self) -> watch::Receiver<Option<LogFailure>> {
         self.0.failed.subscribe()
     }
 

@@ -55,7 +55,7 @@ impl Change {
     }
 }
 
-/// How to report completion.
+/// How the writer tells a caller that its change is on disk.
 pub(super) enum Completion {
     Nobody,
     Flushed(IOFlushed<TypeConfig>),
@@ -109,7 +109,7 @@ pub(super) struct ExitGuard(pub(super) Arc<Shared>);
 
 impl Drop for ExitGuard {
     fn drop(&mut self) {
-        self.0.writer_ended();
+        self.0.mark_writer_ended();
     }
 }
 
@@ -134,12 +134,12 @@ impl Writer {
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
         loop {
             let batch = match receive(&mut queue, &waker) {
-                Poll::Ready(Some(first)) => self.write(gather(first, &mut queue)),
+                Poll::Ready(Some(first)) => self.write(collect_batch(first, &mut queue)),
                 Poll::Ready(None) => break,
                 Poll::Pending => self.write_while_idle(),
             };
             if let Some(batch) = batch {
-                self.hang();
+                self.simulate_disk_hang();
                 self.complete(batch);
             }
         }
@@ -148,7 +148,7 @@ impl Writer {
 
     /// Simulates a hanging disk.
     #[expect(clippy::disallowed_methods, reason = "this thread is the disk's own")]
-    fn hang(&self) {
+    fn simulate_disk_hang(&self) {
         let hangs = self.fs.hangs();
         if !hangs.is_zero() {
             self.shared.mark_io_started();
@@ -164,7 +164,7 @@ impl Writer {
     ) {
         loop {
             let batch = match tokio::time::timeout(IDLE_AFTER, queue.recv()).await {
-                Ok(Some(first)) => self.write(gather(first, &mut queue)),
+                Ok(Some(first)) => self.write(collect_batch(first, &mut queue)),
                 Ok(None) => break,
                 Err(_) => self.write_while_idle(),
             };
@@ -184,13 +184,13 @@ impl Writer {
     /// next write may never come. After a crash, they prove that the node had these entries.
     fn write_while_idle(&mut self) -> Option<Batch> {
         let is_due = self.end_file.is_update_due(STORE_END_IDLE_INTERVAL);
-        let is_new = self.end_file.stored != Some(self.active.on_disk())
-            || self.shared.has_committed(self.state.last);
+        let is_new = self.end_file.stored != Some(self.active.synced_log_end())
+            || self.shared.has_unwritten_commit_position(self.state.last);
         if !(is_due && is_new) {
             return None;
         }
         let batch = self.write(Vec::new())?;
-        Some(Batch { sync: self.active.dirty(), keep: true, ..batch })
+        Some(Batch { sync: self.active.has_unsynced_data(), keep: true, ..batch })
     }
 
     /// Writes commands to the active segment; if the store has failed, answers all with the error.
@@ -285,7 +285,13 @@ impl Writer {
         for (kind, payload) in payloads {
             let sequence = self.active.sequence;
             let start = self.active.end + bytes.len();
-            record::frame(&mut bytes, (sequence, start), self.active.synced, *kind, payload)?;
+            record::append_record(
+                &mut bytes,
+                (sequence, start),
+                self.active.synced,
+                *kind,
+                payload,
+            )?;
             if *kind == Kind::Entries {
                 places.push(Place { sequence, start, end: self.active.end + bytes.len() });
             }
@@ -295,7 +301,7 @@ impl Writer {
 
     /// Completes the active segment and starts the next one.
     fn rotate(&mut self) -> Result<(), LogError> {
-        if self.active.dirty() {
+        if self.active.has_unsynced_data() {
             self.active.sync()?;
         }
         let sequence = self.active.sequence + 1;
@@ -313,7 +319,7 @@ impl Writer {
 
     /// Stores the end of the log separately.
     fn store_log_end(&mut self) {
-        self.end_file.store(self.active.on_disk());
+        self.end_file.store(self.active.synced_log_end());
     }
 
     /// Syncs a batch and answers its commands.
@@ -344,7 +350,7 @@ impl Writer {
             self.shared.pressure.load.send_modify(|load| load.queued_bytes -= batch.bytes);
         }
         if let Some(vote) = &batch.vote {
-            self.shared.vote_saved(vote);
+            self.shared.record_saved_vote(vote);
         }
         if batch.purge {
             self.remove_purged()?;
@@ -402,7 +408,7 @@ impl Writer {
     }
 
     fn close(&mut self) -> Result<(), LogError> {
-        if self.active.dirty() {
+        if self.active.has_unsynced_data() {
             self.active.sync()?;
         }
         let newer = self.shared.take_committed(self.state.last);
@@ -414,7 +420,7 @@ impl Writer {
 }
 
 /// Collects a batch from `first` and the commands already queued behind it, up to the size limit.
-fn gather(first: Command, queue: &mut mpsc::Receiver<Command>) -> Vec<Command> {
+fn collect_batch(first: Command, queue: &mut mpsc::Receiver<Command>) -> Vec<Command> {
     let mut size = first.change.size();
     let mut commands = Vec::with_capacity(queue.len() + 1);
     commands.push(first);

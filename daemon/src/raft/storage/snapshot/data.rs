@@ -13,7 +13,7 @@ pub(crate) enum SnapshotData {
     InMemory(Vec<u8>),
     /// A snapshot file. It is read on a blocking thread, unless a simulation sets `in_place`.
     OnDisk { file: Box<Stored>, in_place: bool },
-    /// Received from the leader, and not published yet.
+    /// A snapshot that was received from the leader and has not been published yet.
     Received(Box<Stored>, Written),
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::{CHECKSUM, FORMAT, Header, MAGIC, SnapshotError, Stored, io_error, other};
+use super::{CHECKSUM, FORMAT, Header, MAGIC, SnapshotError, Stored, io_error, other_io_error};
 use crate::raft::storage::fs::{Fs, FsFile};
 
 /// Number of bytes written between syncs. Syncing often keeps a large backlog of unsynced data from
@@ -89,17 +89,19 @@ impl Draft {
         let written =
             Written { fs: Arc::clone(fs), path, name: header.name(), data_at: 0, bytes: 0 };
         let mut draft = Self { file, written, length: 0, synced: 0, hash: Xxh3Default::new() };
-        let encoded = postcard::to_stdvec(header)
-            .map_err(|error| io_error("encode the header of", &draft.written.path)(other(error)))?;
-        let size = u32::try_from(encoded.len())
-            .map_err(|error| io_error("encode the header of", &draft.written.path)(other(error)))?;
-        draft.put(&[MAGIC, &[FORMAT][..], &size.to_le_bytes(), &encoded].concat())?;
+        let encoded = postcard::to_stdvec(header).map_err(|error| {
+            io_error("encode the header of", &draft.written.path)(other_io_error(error))
+        })?;
+        let size = u32::try_from(encoded.len()).map_err(|error| {
+            io_error("encode the header of", &draft.written.path)(other_io_error(error))
+        })?;
+        draft.append_bytes(&[MAGIC, &[FORMAT][..], &size.to_le_bytes(), &encoded].concat())?;
         draft.written.data_at = draft.length;
         Ok(draft)
     }
 
     /// Returns the number of data bytes written so far, which is the offset of the next piece.
-    pub const fn written(&self) -> u64 {
+    pub const fn data_bytes_written(&self) -> u64 {
         self.length - self.written.data_at
     }
 
@@ -109,14 +111,14 @@ impl Draft {
     /// [`SnapshotError::OutOfOrder`] if `offset` is not the end of the data. Nothing is written
     /// then.
     pub fn write(&mut self, offset: u64, piece: &[u8]) -> Result<(), SnapshotError> {
-        let expected = self.written();
+        let expected = self.data_bytes_written();
         if offset != expected {
             return Err(SnapshotError::OutOfOrder { offset, expected });
         }
-        self.put(piece)
+        self.append_bytes(piece)
     }
 
-    pub(super) fn put(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
+    pub(super) fn append_bytes(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let write = io_error("write", &self.written.path);
         self.file.write_at(bytes, self.length).map_err(write)?;
         self.hash.update(bytes);
@@ -134,7 +136,7 @@ impl Draft {
     /// [`SnapshotError::Io`]: the file is removed.
     pub fn close(mut self) -> Result<Written, SnapshotError> {
         let checksum = self.hash.digest().to_le_bytes();
-        self.put(&checksum)?;
+        self.append_bytes(&checksum)?;
         self.file.sync_data().map_err(io_error("sync", &self.written.path))?;
         self.written.bytes = self.length;
         Ok(self.written)

@@ -51,18 +51,18 @@ fn drafts_accept_pieces_only_in_order_and_are_removed_if_abandoned() {
     let fs = SimFs::new();
     let store = open(&fs);
     let whole = snapshot(4, b"abcdef");
-    let mut draft = store.draft(&whole.meta).unwrap();
+    let mut draft = store.create_draft(&whole.meta).unwrap();
     draft.write(0, b"abc").unwrap();
     let error = draft.write(4, b"x").unwrap_err();
     assert!(matches!(error, SnapshotError::OutOfOrder { offset: 4, expected: 3 }), "{error}");
     draft.write(3, b"def").unwrap();
-    let other = store.draft(&snapshot(9, b"").meta).unwrap();
+    let other = store.create_draft(&snapshot(9, b"").meta).unwrap();
     store.publish(draft.close().unwrap()).unwrap();
     assert_eq!(store.current().unwrap(), Some(whole.clone()));
     assert_eq!(files(&fs).len(), 2);
     drop(other);
     assert_eq!(files(&fs).len(), 1, "an abandoned draft is removed");
-    let other = store.draft(&snapshot(9, b"").meta).unwrap();
+    let other = store.create_draft(&snapshot(9, b"").meta).unwrap();
     std::mem::forget(other);
     fs.crash(Crash::Process);
     assert_eq!(files(&fs).len(), 2, "a crash leaves it");
@@ -77,11 +77,11 @@ fn damaged_newest_snapshot_is_refused_even_if_an_older_one_exists() {
     let older = files(&fs).remove(0);
     let bytes = read_all(&fs, &older).unwrap();
     open(&fs).save(&snapshot(6, b"six")).unwrap();
-    fs.put(&older, &bytes);
+    fs.overwrite_file(&older, &bytes);
     let newest = files(&fs).pop().unwrap();
     let good = read_all(&fs, &newest).unwrap();
     for offset in 0..good.len() {
-        fs.put(&newest, &good);
+        fs.overwrite_file(&newest, &good);
         fs.flip_bit(&newest, offset, 3).unwrap();
         let error = open(&fs).current().unwrap_err();
         assert!(
@@ -90,10 +90,10 @@ fn damaged_newest_snapshot_is_refused_even_if_an_older_one_exists() {
         );
     }
     for length in 0..good.len() {
-        fs.put(&newest, &good[..length]);
+        fs.overwrite_file(&newest, &good[..length]);
         assert!(open(&fs).current().is_err(), "{length} bytes");
     }
-    fs.put(&newest, &bytes);
+    fs.overwrite_file(&newest, &bytes);
     let error = open(&fs).current().unwrap_err().to_string();
     assert!(error.contains("the header is for snap-0000000000000006"), "{error}");
 }
@@ -108,7 +108,7 @@ fn error_for_a_later_snapshot_format_names_both_formats() {
     bytes[8] = 2;
     let checksum = xxhash_rust::xxh3::xxh3_64(&bytes[..body]).to_le_bytes();
     bytes[body..].copy_from_slice(&checksum);
-    fs.put(&path, &bytes);
+    fs.overwrite_file(&path, &bytes);
     let error = open(&fs).current().unwrap_err().to_string();
     assert!(error.contains("has format 2, this version reads format 1"), "{error}");
 }
@@ -144,10 +144,10 @@ fn a_full_disk_or_a_failed_sync_keeps_the_old_snapshot() {
     let fs = SimFs::new();
     let store = open(&fs);
     store.save(&snapshot(5, b"five")).unwrap();
-    fs.full_after(Some(30));
+    fs.limit_free_space(Some(30));
     let error = store.save(&snapshot(6, b"six")).unwrap_err().to_string();
     assert!(error.contains("free space on that disk"), "{error}");
-    fs.full_after(None);
+    fs.limit_free_space(None);
     fs.fail_sync(1);
     assert!(store.save(&snapshot(6, b"six")).is_err());
     assert_eq!(store.current().unwrap(), Some(snapshot(5, b"five")));
@@ -193,7 +193,7 @@ fn damage_after_opening_fails_the_read_of_the_last_piece() {
 fn writing_a_snapshot_leaves_disk_space_for_the_log() {
     let fs = SimFs::new();
     let store = open(&fs);
-    fs.limit(100_000);
+    fs.set_capacity(100_000);
     let state: Encode = Box::new(|to| (0..99).try_for_each(|_| to.write_all(&[7; 1_000])));
     let error = store.write_state(&SnapshotMeta::default(), &state).unwrap_err();
     assert_eq!((error.kind(), files(&fs).len()), (io::ErrorKind::StorageFull, 0));

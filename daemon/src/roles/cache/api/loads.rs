@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::roles::cache::directory::invalidation::removals::is_removed;
-use crate::roles::cache::shared::{Cache, count, unexpected_reply};
-use crate::roles::leader::stopping;
+use crate::roles::cache::shared::{Cache, increment_counter, unexpected_reply};
+use crate::roles::leader::node_stopping_fault;
 
 /// The initial and the maximum pause between polls of a load in progress.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -96,7 +96,7 @@ impl Cache {
         let mut pause = PAUSE;
         while Instant::now() < load.waits_until {
             if self.is_leaving() {
-                return Err(stopping());
+                return Err(node_stopping_fault());
             }
             if let Some(turn) = self.try_load(load, until).await? {
                 return Ok(turn);
@@ -132,7 +132,7 @@ impl Cache {
                         && !is_removed(&news, key.as_str(), item.value.as_ref(), item.version)
                 });
                 return Ok(expired.map(|(item, age)| {
-                    count(&self.shared.counters.stale);
+                    increment_counter(&self.shared.counters.stale);
                     let value = item.value;
                     let version = item.version;
                     let from = Source::Stale(age);

@@ -24,15 +24,15 @@ use super::requests::reply_size;
 use crate::roles::cache::FRESH_READ_TIMEOUT;
 use crate::roles::cache::eviction::{no_room_error, pinned_limit_error};
 use crate::roles::cache::replica::{Replica, Unfinished};
-use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, count, unexpected_reply};
-use crate::roles::leader::stopping;
+use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, increment_counter, unexpected_reply};
+use crate::roles::leader::node_stopping_fault;
 
 /// Time limit of one query for the progress of an invalidation.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Cache {
     /// Returns the replica if the node's view is ordered.
-    pub(crate) fn ordered(&self) -> Option<&Replica> {
+    pub(crate) fn replica_if_ordered(&self) -> Option<&Replica> {
         self.shared.replica.as_ref().filter(|replica| replica.is_active())
     }
 
@@ -49,13 +49,13 @@ impl Cache {
                 return Ok(read.map(to_get_results));
             }
             if let Some(stale) = keys.first().and_then(|key| self.read_stale_copy(key, most)) {
-                return Ok(Some(self.with_further_stale_values(stale, keys, most)));
+                return Ok(Some(self.extend_with_stale_values(stale, keys, most)));
             }
         }
         Ok(self.read_current(keys, until).await?.map(to_get_results))
     }
 
-    fn with_further_stale_values(
+    fn extend_with_stale_values(
         &self,
         first: GetResult,
         keys: &[Key],
@@ -75,7 +75,7 @@ impl Cache {
 
     /// Reads a key from the replica, if the node can do so at once.
     pub(crate) fn read_ordered_at_once(&self, replica: &Replica, key: &str) -> Option<Held> {
-        let held = replica.read_at_once(key)?;
+        let held = replica.try_read_immediately(key)?;
         self.count_read(key, &held, &self.shared.counters.local);
         Some(held)
     }
@@ -86,7 +86,7 @@ impl Cache {
         keys: &[Key],
         until: Instant,
     ) -> Result<Option<(Vec<Held>, Source)>, CausedFault> {
-        let Some(replica) = self.ordered() else { return Ok(None) };
+        let Some(replica) = self.replica_if_ordered() else { return Ok(None) };
         let counters = &self.shared.counters;
         let late = |_| self.no_answer_fault(replica);
         let (items, source, counter) =
@@ -109,7 +109,7 @@ impl Cache {
         changes: &[(Key, Op)],
         until: Instant,
     ) -> Vec<Result<Changed, CausedFault>> {
-        let Some(replica) = self.ordered() else { return Vec::new() };
+        let Some(replica) = self.replica_if_ordered() else { return Vec::new() };
         let write = |(key, op): &(Key, Op)| {
             let bytes = op.action.value().map_or(0, |value| value.bytes.as_slice().len());
             self.count_write(key, bytes, !op.action.edit().deletes());
@@ -150,7 +150,7 @@ impl Cache {
         until: Instant,
     ) -> Result<Vec<WriteResult>, CausedFault> {
         self.wait_for_first_view(until).await?;
-        let Some(replica) = self.ordered() else { return Ok(Vec::new()) };
+        let Some(replica) = self.replica_if_ordered() else { return Ok(Vec::new()) };
         if transactions.iter().all(Transaction::is_read_only) {
             return self.read_transactions(&transactions, until).await;
         }
@@ -164,7 +164,7 @@ impl Cache {
         let writes: Vec<Write> = transactions.into_iter().map(Write::Transaction).collect();
         if let Some(known) = late {
             let results = vec![WriteResult::Late; writes.len()];
-            replica.write_late(writes, known);
+            replica.queue_abandoned_writes(writes, known);
             return Ok(results);
         }
         let results = self.write_at_leader(replica, writes, until).await?;
@@ -184,7 +184,8 @@ impl Cache {
             return Ok(());
         }
         let adopted = timeout_at(until, Box::pin(self.wait_for_later_epoch(0)));
-        let adopted = self.shared.stop.run_until_cancelled(adopted).await.ok_or_else(stopping)?;
+        let adopted =
+            self.shared.stop.run_until_cancelled(adopted).await.ok_or_else(node_stopping_fault)?;
         adopted.map_err(|_| self.unavailable("this node does not know the other cache nodes yet"))
     }
 
@@ -218,7 +219,7 @@ impl Cache {
         is_async: bool,
         until: Instant,
     ) -> Result<Option<u64>, CausedFault> {
-        let Some(replica) = self.ordered() else { return Ok(None) };
+        let Some(replica) = self.replica_if_ordered() else { return Ok(None) };
         let id = hash_of(0, &(request, scope));
         let by = self.shared.me.node.clone();
         let removal = vec![Write::Remove { id, by, scope: scope.clone(), is_counted: !is_async }];
@@ -272,18 +273,22 @@ impl Cache {
     }
 
     fn no_answer_fault(&self, replica: &Replica) -> CausedFault {
-        if self.is_leaving() { stopping() } else { self.unavailable(&replica.delay_reason()) }
+        if self.is_leaving() {
+            node_stopping_fault()
+        } else {
+            self.unavailable(&replica.delay_reason())
+        }
     }
 
     fn count_read(&self, key: &str, held: &Held, source: &AtomicU64) {
         let counters = &self.shared.counters;
-        count(source);
-        count(if held.value.is_some() { &counters.found } else { &counters.missing });
+        increment_counter(source);
+        increment_counter(if held.value.is_some() { &counters.found } else { &counters.missing });
         self.shared.table.record_key_access(key);
     }
 
     fn count_write(&self, key: &Key, bytes: usize, is_use: bool) {
-        count(&self.shared.counters.writes);
+        increment_counter(&self.shared.counters.writes);
         self.record_write_size(key, bytes);
         if is_use {
             self.shared.table.record_key_access(key.as_str());

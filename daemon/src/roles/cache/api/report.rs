@@ -93,7 +93,7 @@ impl CacheRole {
     ) -> (String, Result<LineView, String>) {
         let node = member.node.to_string();
         if *member == self.cache.shared.me {
-            return (node, Ok(self.line(key)));
+            return (node, Ok(self.cache_line_view(key)));
         }
         let head =
             RequestHeader { request_id: rand::random(), hops: 0, target: Some(node.clone()) };
@@ -111,8 +111,8 @@ impl CacheRole {
     }
 
     /// Returns the cache line of a key at this node.
-    pub(crate) fn line(&self, key: &Key) -> LineView {
-        if let Some(replica) = self.cache.ordered() {
+    pub(crate) fn cache_line_view(&self, key: &Key) -> LineView {
+        if let Some(replica) = self.cache.replica_if_ordered() {
             let lease_ms = replica.lease_left_ms();
             let state = if lease_ms.is_some() { LineState::S } else { LineState::I };
             let version = lease_ms.and_then(|_| replica.stored_version(key));
@@ -120,7 +120,7 @@ impl CacheRole {
         }
         let shared = &*self.cache.shared;
         let (state, version) = shared.table.inspect(key);
-        let lease_ms = shared.active.read().lease_left(key, self.cache.now());
+        let lease_ms = shared.active.read().session_remaining_ms(key, self.cache.now());
         let held = shared.table.local_copy(key);
         let now = self.cache.now();
         let session = shared.active.read().session(key, now);
@@ -142,14 +142,14 @@ impl CacheRole {
             node: member.node.to_string(),
             address: member.address.clone(),
             incarnation: member.incarnation,
-            partitions: u32::try_from(active.homes.count(number)).unwrap_or(0),
+            partitions: u32::try_from(active.homes.partition_count(number)).unwrap_or(0),
             live: standing.is_live(&member.node, now),
         };
         ViewReport {
             epoch: active.view.epoch,
             members: active.view.members.iter().enumerate().map(member).collect(),
-            silent: active.view.excluded().map(|member| member.node.to_string()).collect(),
-            store: shared.backing.store().as_str().to_owned(),
+            silent: active.view.excluded_members().map(|member| member.node.to_string()).collect(),
+            store: shared.backing.store_kind().as_str().to_owned(),
             serving: active.serving && now < active.until,
             lease_ms: (now < active.until).then(|| active.until - now),
         }
@@ -170,14 +170,14 @@ impl CacheRole {
 
     /// Returns how many reads have found their key and how many have not, unless the cache uses the
     /// directory, which does not count that.
-    pub(crate) fn lookups(&self) -> Option<(u64, u64)> {
+    pub(crate) fn hit_and_miss_counts(&self) -> Option<(u64, u64)> {
         let counters = &self.cache.shared.counters;
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        self.cache.ordered().map(|_| (read(&counters.found), read(&counters.missing)))
+        self.cache.replica_if_ordered().map(|_| (read(&counters.found), read(&counters.missing)))
     }
 
     /// Updates the metrics.
-    pub fn show(&self, metrics: &CacheMetrics) {
+    pub fn update_metrics(&self, metrics: &CacheMetrics) {
         let shared = &*self.cache.shared;
         let figures = shared.table.stats();
         let states: Vec<_> = LineState::ALL.into_iter().zip(figures.states).collect();
@@ -192,7 +192,7 @@ impl CacheRole {
         let (epoch, serving) = {
             let active = shared.active.read();
             let now = self.cache.now();
-            let serving = if self.cache.ordered().is_some() {
+            let serving = if self.cache.replica_if_ordered().is_some() {
                 active.unavailable_reason(now).is_none()
             } else {
                 active.serving && now < active.until
@@ -200,7 +200,7 @@ impl CacheRole {
             (active.view.epoch, serving)
         };
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        metrics.show(&Now {
+        metrics.update_from_counters(&Now {
             stats: self.local_stats(&figures),
             states,
             transitions,
@@ -210,7 +210,7 @@ impl CacheRole {
             lookups: (read(&shared.counters.found), read(&shared.counters.missing)),
             asked: read(&shared.counters.asked),
             unpinned: read(&shared.counters.unpinned),
-            calls: shared.peers.calls(),
+            calls: shared.peers.call_count(),
             usage: self.cache.last_usage(),
         });
     }
@@ -220,13 +220,13 @@ impl CacheRole {
         let shared = &*self.cache.shared;
         let copies =
             Size { keys: figures.entries, bytes: figures.bytes, limit: shared.config.bytes };
-        let held = self.cache.ordered().map_or(copies, |replica| replica.usage().size);
+        let held = self.cache.replica_if_ordered().map_or(copies, |replica| replica.usage().size);
         let active = shared.active.read();
         let me = active.view.members.iter().position(|member| *member == shared.me);
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = &shared.counters;
         let states = LineState::ALL.into_iter().zip(figures.states);
-        let partitions = me.map_or(0, |number| active.homes.count(number));
+        let partitions = me.map_or(0, |number| active.homes.partition_count(number));
         CacheStats {
             node: shared.me.node.to_string(),
             states: states.map(|(s, n)| (s.as_str().to_owned(), n)).collect(),
@@ -251,7 +251,7 @@ impl CacheRole {
             dirty: figures.dirty,
             lost: read(&counters.lost),
             memory: None,
-            store: shared.backing.store().as_str().to_owned(),
+            store: shared.backing.store_kind().as_str().to_owned(),
         }
     }
 }

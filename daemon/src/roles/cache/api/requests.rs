@@ -21,8 +21,8 @@ use tokio::time::Instant;
 
 use super::loads::LoadRequest;
 use crate::roles::cache::shared::{Cache, unexpected_reply};
-use crate::roles::cache::{CacheRole, may_ask_another};
-use crate::roles::leader::stopping;
+use crate::roles::cache::{CacheRole, can_retry_on_another_node};
+use crate::roles::leader::node_stopping_fault;
 
 /// Bytes allowed for the metadata of each value in a reply.
 const VALUE_OVERHEAD: usize = 64;
@@ -79,7 +79,7 @@ impl CacheRole {
                 Ok(CacheReply::Lost { items, more })
             }
             CacheRequest::View => Ok(CacheReply::View(self.view())),
-            CacheRequest::Usage => self.cache.usage(until).await.map(CacheReply::Usage),
+            CacheRequest::Usage => self.cache.query_store_usage(until).await.map(CacheReply::Usage),
             CacheRequest::SetPolicy(policy) => Box::pin(self.set_policy(policy, until)).await,
             CacheRequest::Get { .. }
             | CacheRequest::Do { .. }
@@ -104,11 +104,11 @@ impl CacheRole {
             KeyRequest::Do { changes } => {
                 let made = self.change(id, changes, until).await;
                 if self.cache.is_leaving()
-                    && made.iter().all(|one| may_ask_another(one.as_ref().err()))
+                    && made.iter().all(|one| can_retry_on_another_node(one.as_ref().err()))
                 {
                     // No change had an effect, so the client can retry the whole request at another
                     // node.
-                    return Err(stopping());
+                    return Err(node_stopping_fault());
                 }
                 let made = made.into_iter().map(|one| one.map_err(Into::into));
                 return Ok(CacheReply::Done(made.collect()));
@@ -116,8 +116,8 @@ impl CacheRole {
             KeyRequest::Inspect { key } => {
                 return Box::pin(self.inspect(&key, until)).await.map(CacheReply::Inspected);
             }
-            KeyRequest::Line { key } => return Ok(CacheReply::Line(self.line(&key))),
-            KeyRequest::Lookups => return Ok(CacheReply::Lookups(self.lookups())),
+            KeyRequest::Line { key } => return Ok(CacheReply::Line(self.cache_line_view(&key))),
+            KeyRequest::Lookups => return Ok(CacheReply::Lookups(self.hit_and_miss_counts())),
             KeyRequest::Keys { of, after, limit } => {
                 let (items, more) = self
                     .list_keys_excluding_removed(&of, after, limit.clamp(1, PAGE_MAX), until)
@@ -170,7 +170,7 @@ impl CacheRole {
     async fn set_policy(&self, policy: Policy, until: Instant) -> Result<CacheReply, CausedFault> {
         self.cache.run(Command::SetPolicy { policy, if_none: false }, until).await?;
         tracing::info!(policy = policy.as_str(), "the policy of the cache was set");
-        self.cache.usage(until).await.map(CacheReply::Usage)
+        self.cache.query_store_usage(until).await.map(CacheReply::Usage)
     }
 
     async fn read(
@@ -200,7 +200,7 @@ impl CacheRole {
         let named = self.cache.shared.backing.format().has(Rule::DerivedWriteIds);
         let with_id = |((key, action), place)| {
             let request = request.wrapping_add(place);
-            (key, if named { Op::named(request, action) } else { Op { request, action } })
+            (key, if named { Op::with_derived_id(request, action) } else { Op { request, action } })
         };
         let mut changes: Vec<_> = changes.into_iter().zip(0..).map(with_id).collect();
         let mut results = self.cache.change_ordered(&changes, until).await;
@@ -249,8 +249,10 @@ impl CacheRole {
         let news = self.cache.last_store_state();
         let mut limit = most;
         loop {
-            let (mut page, more) =
-                self.cache.page(Query::Keys { of: of.clone(), after, limit }, until).await?;
+            let (mut page, more) = self
+                .cache
+                .query_key_page(Query::Keys { of: of.clone(), after, limit }, until)
+                .await?;
             after = page.last().map(|view| view.key.clone());
             page.retain(|it| !covers(&news.removals, it.key.as_str(), &it.tags, it.version));
             if !page.is_empty() || !more || after.is_none() {
@@ -265,7 +267,7 @@ impl CacheRole {
 
 impl Cache {
     /// Returns a page of keys, and whether more follow.
-    pub(crate) async fn page(
+    pub(crate) async fn query_key_page(
         &self,
         query: Query,
         until: Instant,

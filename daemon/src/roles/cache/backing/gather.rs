@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dsync_core::Effect;
 use dsync_core::cache::pacing::CallWindow;
-use dsync_core::cache::redis::{Gathered, gathered_replies};
+use dsync_core::cache::redis::{Gathered, split_batch_reply};
 use dsync_core::collections::priority_queue::{Lanes, OrderKey, Priority};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::{Call, Reply};
@@ -90,7 +90,7 @@ impl Writes {
             let count = waiters.len();
             let begun = Instant::now();
             let replies = match backing.call(Some(&run), gathered.into_call()).await {
-                Ok((reply, run)) => gathered_replies(reply, count)
+                Ok((reply, run)) => split_batch_reply(reply, count)
                     .into_iter()
                     .map(|reply| reply.map(|reply| Ok((reply, run.clone()))))
                     .collect(),
@@ -101,7 +101,7 @@ impl Writes {
                 }
                 Err(fault) => vec![Some(Err(fault)); count],
             };
-            self.0.lock().window.took(millis(begun.elapsed()));
+            self.0.lock().window.record_call_duration(millis(begun.elapsed()));
             for (waiter, reply) in waiters.into_iter().zip(replies) {
                 drop(waiter.send(reply));
             }

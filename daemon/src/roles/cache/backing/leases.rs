@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::raft::RaftBacking;
 use super::state::BackingState;
-use crate::roles::leader::{no_leader, read_fault};
+use crate::roles::leader::{no_leader_fault, read_fault};
 
 /// How long a reply is held while its index is not stable. A node sends one report and one batch at
 /// a time, and its next report or batch must not wait for the lease of a dead node.
@@ -35,7 +35,7 @@ impl Leases {
 impl RaftBacking {
     /// Advances the stable index as entries are applied and leases end, until the engine stops.
     pub(super) async fn track_stable_index(self) {
-        let mut applied = self.engine().applied();
+        let mut applied = self.engine().watch_applied();
         let mut leadership = self.to_leader.leadership();
         let mut peers = self.engine().transport().applied_by_peers().watch();
         loop {
@@ -74,7 +74,7 @@ impl RaftBacking {
 
     /// Records changes of the membership, and returns the term and index of the last applied entry.
     fn track_membership(&self, leases: &mut Leases) -> Option<(u64, u64)> {
-        let applied = self.engine().applied();
+        let applied = self.engine().watch_applied();
         let applied = applied.borrow();
         let changed_index = applied.membership_index();
         if leases.members_changed.is_none_or(|(known, _)| known != changed_index) {
@@ -108,7 +108,7 @@ impl RaftBacking {
             grantor.record_report(report);
             grantor.term()
         });
-        let term = term.ok_or_else(|| no_leader(Role::Cache))?;
+        let term = term.ok_or_else(|| no_leader_fault(Role::Cache))?;
         let mut grant = None;
         match report.wish {
             Wish::Stable(index) => self.hold_reply_until_stable(index).await,
@@ -120,7 +120,7 @@ impl RaftBacking {
 
     pub(super) async fn hold_reply_until_stable(&self, index: u64) {
         if index > self.stable.known() {
-            drop(timeout(REPLY_HOLD_MAX, self.stable.observe(index)).await);
+            drop(timeout(REPLY_HOLD_MAX, self.stable.wait_without_requesting(index)).await);
         }
     }
 
@@ -134,15 +134,16 @@ impl RaftBacking {
         let Some(lease_ms) = self.allowed_length(report, requested_ms) else { return Ok(None) };
         let admit =
             |grantor: &mut Grantor, now| (grantor.term(), grantor.admit(report, lease_ms, now));
-        let (term, is_admitted) = self.with_grantor(admit).ok_or_else(|| no_leader(Role::Cache))?;
+        let (term, is_admitted) =
+            self.with_grantor(admit).ok_or_else(|| no_leader_fault(Role::Cache))?;
         if !is_admitted {
             return Ok(None);
         }
         let within = until.saturating_duration_since(Instant::now());
-        self.engine().catch_up(within).await.map_err(read_fault)?;
+        self.engine().wait_for_read_barrier(within).await.map_err(read_fault)?;
         // In a later term, this node has no record of the holder.
         let led = self.engine().leader_time().filter(|(led, _)| *led == term);
-        let (_, cluster_ms) = led.ok_or_else(|| no_leader(Role::Cache))?;
+        let (_, cluster_ms) = led.ok_or_else(|| no_leader_fault(Role::Cache))?;
         let time = Time { cluster_ms, unix_ms: self.to_leader.forwarder().wall_ms() };
         let mut leases = self.leases.lock();
         let index = self.track_membership(&mut leases).map_or(0, |(_, index)| index);
@@ -161,12 +162,14 @@ impl RaftBacking {
         let unchanged_ms = self.now_ms().saturating_sub(leases.members_changed_at());
         let (allowed, command) = self.engine().peek(|state| {
             let lengths = state.machine.lease_lengths().filter(|_| state.machine.is_ordered())?;
-            let update = lengths.update(report.sender, requested_ms);
-            let command = update.or_else(|| lengths.cleanup(&leases.members, unchanged_ms));
-            Some((lengths.allowed(report.sender, requested_ms), command))
+            let update = lengths.command_to_record_length(report.sender, requested_ms);
+            let command = update
+                .or_else(|| lengths.command_to_forget_removed_node(&leases.members, unchanged_ms));
+            Some((lengths.allowed_lease_ms(report.sender, requested_ms), command))
         })?;
         if let Some(command) = command {
-            // A renewal must not wait for the disks. The next one repeats this if necessary.
+            // Do not wait for the proposal, because a lease renewal must not wait for the disks.
+            // The next renewal proposes the command again if necessary.
             drop(self.proposer.enqueue(command, None));
         }
         Some(allowed)

@@ -107,7 +107,7 @@ impl BackingStore {
     }
 
     /// Returns whether the store is Raft or Redis.
-    pub fn store(&self) -> StoreKind {
+    pub fn store_kind(&self) -> StoreKind {
         match self {
             Self::Raft(_) => StoreKind::Raft,
             Self::Redis(_) => StoreKind::Redis,

@@ -27,7 +27,7 @@ use super::stable::StableIndex;
 use super::state::{BackingState, KeyBudget, KeyLimit, noop};
 use crate::raft::{Core, Engine};
 use crate::roles::cache::Peers;
-use crate::roles::leader::{LeaderCall, LeaderClient, no_leader, read_fault};
+use crate::roles::leader::{LeaderCall, LeaderClient, no_leader_fault, read_fault};
 use crate::roles::proposer::Proposer;
 use crate::task::spawn;
 use crate::telemetry::Metrics;
@@ -81,7 +81,7 @@ impl RaftBacking {
 
     /// Sets [`CacheConfig::keeps_directory`](dsync_core::config::CacheConfig::keeps_directory).
     #[must_use]
-    pub fn keeping_directory(self, keeps_directory: bool) -> Self {
+    pub fn with_keeps_directory(self, keeps_directory: bool) -> Self {
         Self { keeps_directory, ..self }
     }
 
@@ -139,7 +139,7 @@ impl RaftBacking {
     ///
     /// # Cancel safety
     /// Like [`ask`](Self::ask).
-    pub async fn pass_on(
+    pub async fn relay_to_leader(
         &self,
         ask: &StoreRequest,
         until: Instant,
@@ -170,7 +170,7 @@ impl RaftBacking {
         until: Instant,
     ) -> Result<StoreReply, CausedFault> {
         if self.engine().leader_time().is_none() {
-            return Err(no_leader(Role::Cache));
+            return Err(no_leader_fault(Role::Cache));
         }
         self.serve_locally(&ask, until).await
     }
@@ -183,7 +183,7 @@ impl RaftBacking {
         until: Instant,
     ) -> Result<(), CausedFault> {
         let engine = self.engine();
-        let leader_time = || engine.leader_time().ok_or_else(|| no_leader(Role::Cache));
+        let leader_time = || engine.leader_time().ok_or_else(|| no_leader_fault(Role::Cache));
         let (term, _) = leader_time()?;
         if self.caught_up_term.load(Ordering::Relaxed) != term {
             let within = until.saturating_duration_since(Instant::now());
@@ -219,7 +219,9 @@ impl RaftBacking {
             }
             StoreRequest::Do(command) => {
                 let reply = self.execute_command(command.clone(), until).await?;
-                let index = self.engine().peek(|it| it.changes().of_command(&it.machine, command));
+                let index = self
+                    .engine()
+                    .peek(|it| it.changes().dependency_of_command(&it.machine, command));
                 let stable = self.wait_until_stable(index, until).await;
                 stable.map(|()| reply).map_err(|fault| CausedFault::unknown(fault.message))
             }
@@ -246,7 +248,8 @@ impl RaftBacking {
         let reply = self.execute_command(Command::Batch(batch), until).await?;
         let StoreReply::Done(CommandResult::Batch(result)) = reply else { return Ok(reply) };
         if let BatchResult::Done { index, .. } = &result {
-            // This usually saves the node a call for the stable index.
+            // Holding the reply usually saves the requesting node a separate call for the stable
+            // index.
             self.hold_reply_until_stable(*index).await;
         }
         Ok(StoreReply::Executed(result, self.stable.known()))
@@ -257,7 +260,7 @@ impl RaftBacking {
         self.engine().check_room().err()?;
         // Report a full disk or full memory as a full cache, because to the caller they all mean
         // that no further value fits.
-        let used = self.engine().peek(|state| state.machine.used());
+        let used = self.engine().peek(|state| state.machine.used_bytes());
         Some(CommandResult::Full { used, limit: used })
     }
 
@@ -318,7 +321,10 @@ impl RaftBacking {
         let within = until.saturating_duration_since(Instant::now());
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         let look = |state: &BackingState| {
-            (run_query(state, now, query), state.changes().of_query(&state.machine, query))
+            (
+                run_query(state, now, query),
+                state.changes().dependency_of_query(&state.machine, query),
+            )
         };
         self.engine().read(within, look).await.map_err(read_fault)
     }
@@ -342,14 +348,14 @@ impl RaftBacking {
                 .then(|| machine.heartbeat_status(stamps));
             let is_ordered = machine.format().has(Rule::OrderedWrites) && !self.keeps_directory;
             let run = if is_ordered { ORDERED_RUN } else { RAFT_RUN };
-            (machine.view().clone(), machine.serving(), run, news)
+            (machine.view().clone(), machine.serving_epoch(), run, news)
         };
         let (view, serving, run, news) =
             self.engine().read(within, look).await.map_err(read_fault)?;
         // If the term changed, another leader may have renewed leases in the meantime, so this
         // node's record of heartbeats may be incomplete.
         if noted_in.is_none() || term() != noted_in {
-            return Err(no_leader(Role::Cache));
+            return Err(no_leader_fault(Role::Cache));
         }
         let mut beats = self.beats.lock().all(&view, Instant::now());
         if let Some(before) = before {
@@ -376,9 +382,10 @@ pub(super) fn run_query(
     now: u64,
     query: &Query,
 ) -> Result<(QueryResult, bool), Query> {
-    let found = state.machine.look_at_some(now, query)?;
+    let found = state.machine.execute_query_bounded(now, query)?;
     let missing = missing_keys(&found);
-    let over = missing.contains(&true) && missing_keys(&state.machine.look(0, query)) != missing;
+    let over =
+        missing.contains(&true) && missing_keys(&state.machine.execute_query(0, query)) != missing;
     Ok((found, over))
 }
 
@@ -427,6 +434,6 @@ impl LeaderCall for StoreCall<'_> {
     ) -> Result<NodeAnswer<StoreReply>, CausedFault> {
         let reply =
             self.backing.send_to(address, self.ask.clone(), !self.is_forwarded, until).await?;
-        Ok(self.backing.to_leader.forwarder().answer(Ok(reply)))
+        Ok(self.backing.to_leader.forwarder().wrap_local_result(Ok(reply)))
     }
 }

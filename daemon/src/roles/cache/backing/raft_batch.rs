@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::raft::{RaftBacking, adds_data, run_query};
 use super::state::BackingState;
-use crate::roles::leader::{LeaderCall, no_leader, read_fault};
+use crate::roles::leader::{LeaderCall, no_leader_fault, read_fault};
 
 /// Once a reply holds this many bytes of values, the remaining reads must be sent individually.
 const REPLY_BYTES: usize = 1024 * 1024;
@@ -49,10 +49,10 @@ impl RaftBacking {
         until: Instant,
     ) -> Result<Vec<BatchReply>, CausedFault> {
         self.sync_clock(requests, until).await?;
-        let (_, now) = self.engine().leader_time().ok_or_else(|| no_leader(Role::Cache))?;
+        let (_, now) = self.engine().leader_time().ok_or_else(|| no_leader_fault(Role::Cache))?;
         // Only the directory sends these batches. Readers of the replica must have learned of the
         // switch to the directory before a result is returned.
-        let switch = || self.engine().peek(|state| state.changes().of_all_keys());
+        let switch = || self.engine().peek(|state| state.changes().dependency_of_all_keys());
         if has_writes(requests) {
             let replies = self.write_all(requests, until).await;
             let stable = self.wait_until_stable(switch(), until).await;
@@ -157,6 +157,6 @@ impl LeaderCall for BatchCall<'_> {
         let CacheAnswer::MemoryBatch(replies) = answer else {
             return Err(CausedFault::unknown(format!("{address} sent an unexpected reply")));
         };
-        Ok(self.backing.to_leader.forwarder().answer(Ok(replies)))
+        Ok(self.backing.to_leader.forwarder().wrap_local_result(Ok(replies)))
     }
 }

@@ -15,7 +15,7 @@ use dsync_core::cache::command::{
 };
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::redis::{
-    COMMANDS, Gathered, READS, ROLLBACK, decode, encode, gathered_replies, go_on,
+    COMMANDS, Gathered, READS, ROLLBACK, decode, encode, next_page_request, split_batch_reply,
 };
 use dsync_core::cache::view::View;
 use dsync_core::compat::format::{Format, Rule};
@@ -83,8 +83,8 @@ impl RedisBacking {
             return Err(CausedFault::new(Code::InvalidArgument, text)
                 .hint("set REDIS_HOST, or REDIS_SENTINELS for failover, or STORE=raft"));
         }
-        let commands = Script::guarded(&[ROLLBACK, COMMANDS.as_str()].concat());
-        let reads = Script::guarded(READS);
+        let commands = Script::with_promotion_guard(&[ROLLBACK, COMMANDS.as_str()].concat());
+        let reads = Script::with_promotion_guard(READS);
         Ok(Self {
             link,
             commands,
@@ -215,9 +215,9 @@ impl RedisBacking {
             }
         }
         if writes.is_empty() {
-            match self.link.run_at(Some(run), &self.reads, &reads.into_call()).await {
+            match self.link.run_on_server_run(Some(run), &self.reads, &reads.into_call()).await {
                 Ok((reply, run)) => {
-                    let replies = gathered_replies(reply, requests.len()).into_iter();
+                    let replies = split_batch_reply(reply, requests.len()).into_iter();
                     results.extend(replies.map(|reply| Some(Ok((reply?, run.clone())))));
                 }
                 Err(fault) => results.resize(requests.len(), Some(Err(fault))),
@@ -343,8 +343,9 @@ impl RedisBacking {
             return Box::pin(self.call(wanted, call)).await;
         }
         loop {
-            let (reply, run) = Box::pin(self.link.run_at(wanted, &self.reads, &call)).await?;
-            match go_on(request, &reply) {
+            let (reply, run) =
+                Box::pin(self.link.run_on_server_run(wanted, &self.reads, &call)).await?;
+            match next_page_request(request, &reply) {
                 Some(next) => call = encode(&next, self.limit),
                 None => return Ok((reply, run)),
             }
@@ -357,13 +358,13 @@ impl RedisBacking {
         wanted: Option<&str>,
         mut call: Call,
     ) -> Result<(Reply, String), CausedFault> {
-        let run = self.link.current_run();
+        let run = self.link.current_run_id();
         let version = {
             let known = self.known.lock();
             if run.as_ref() == Some(&known.run) { known.version } else { 0 }
         };
         call.args.push(version.to_string().into_bytes());
-        self.link.run_at(wanted, &self.commands, &call).await
+        self.link.run_on_server_run(wanted, &self.commands, &call).await
     }
 
     fn record_result(

@@ -36,11 +36,11 @@ impl StableIndex {
         if self.known() < index && self.awaited.fetch_max(index, Ordering::SeqCst) < index {
             self.demand.notify_one();
         }
-        self.observe(index).await;
+        self.wait_without_requesting(index).await;
     }
 
     /// Waits until an index is stable. The index may come from another node.
-    pub(super) async fn observe(&self, index: u64) {
+    pub(super) async fn wait_without_requesting(&self, index: u64) {
         loop {
             let advanced = self.advanced.notified();
             if self.known() >= index {

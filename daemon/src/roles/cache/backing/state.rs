@@ -60,7 +60,7 @@ impl BackingState {
     }
 
     fn publish(&self) {
-        self.version.store(self.machine.versions(), Ordering::Relaxed);
+        self.version.store(self.machine.latest_version(), Ordering::Relaxed);
         let deadline = self.machine.next_deadline();
         self.deadline.send_if_modified(|known| std::mem::replace(known, deadline) != deadline);
     }
@@ -83,7 +83,7 @@ impl Machine for BackingState {
     }
 
     fn frozen(&self) -> Encode {
-        encode_later(self.machine.frozen())
+        encode_later(self.machine.take_snapshot())
     }
 
     fn backup(&self, now_ms: u64) -> Encode {
@@ -91,11 +91,11 @@ impl Machine for BackingState {
     }
 
     fn weight(&self) -> u64 {
-        self.machine.weight()
+        self.machine.estimated_snapshot_size()
     }
 
     fn memory(&self) -> u64 {
-        self.machine.cost()
+        self.machine.memory_bytes()
     }
 
     fn read(from: &mut Source) -> io::Result<BackingMachine> {
@@ -103,7 +103,7 @@ impl Machine for BackingState {
     }
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<BackingMachine> {
-        let mut running = self.machine.outline();
+        let mut running = self.machine.clone_without_keys();
         if running.format().has(Rule::RestoreKeepsTimeLeft) {
             // The previous entry may be old: the remaining times in the backup start now.
             running.apply(at, &noop(running.limit()));
@@ -133,7 +133,7 @@ impl Machine for BackingState {
     }
 
     fn begin(&mut self, origin: Origin) {
-        self.machine.begin(origin);
+        self.machine.apply_origin(origin);
     }
 }
 

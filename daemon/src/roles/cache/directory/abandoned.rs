@@ -10,7 +10,7 @@ use std::time::Duration;
 use dsync::api::Changed;
 use dsync::peer::CacheCall;
 use dsync_core::cache::abandoned::{
-    WriteStep, next_write_step, removal, should_finish_without_caller,
+    WriteStep, next_write_step, outdated_value_removal, should_finish_without_caller,
 };
 use dsync_core::cache::command::{Query, QueryResult};
 use dsync_core::cache::op::{Condition, Key, Op, Outcome};
@@ -130,7 +130,7 @@ impl Cache {
     /// Wraps a change in a guard that can finish it if the caller goes away. The guard does nothing
     /// if this node cannot serve at the moment, because the change may have been delayed for a long
     /// time.
-    pub(crate) fn accept(&self, key: Key, op: Op) -> AcceptedChange<'_> {
+    pub(crate) fn accept_change(&self, key: Key, op: Op) -> AcceptedChange<'_> {
         let edit = op.action.edit();
         if !edit.deletes() {
             self.shared.table.record_key_access(key.as_str());
@@ -217,7 +217,7 @@ impl Cache {
             state.value_bytes.try_acquire_many(bytes).ok()
         });
         if memory.is_none() {
-            op = removal(&op, u64::MAX);
+            op = outdated_value_removal(&op, u64::MAX);
         }
         let mut bound = match Box::pin(self.wait_for_delete_outcome(key, attempts)).await {
             // The write of this version reached the home before the delete did.
@@ -240,9 +240,11 @@ impl Cache {
         if is_replaced || is_superseded() {
             return Some(());
         }
-        self.retry_during_outage(|until| self.change(key, removal(&op, bound), until))
-            .await
-            .map(drop)
+        self.retry_during_outage(|until| {
+            self.change(key, outdated_value_removal(&op, bound), until)
+        })
+        .await
+        .map(drop)
     }
 
     /// Waits for the outcome of a delete that has already reached the key's home.
@@ -304,8 +306,9 @@ impl Cache {
         until: Instant,
     ) -> Result<Changed, CausedFault> {
         let waits = || caller.strong_count() > 0;
-        let changed =
-            self.change_key_until_cancelled(&key, removal(&op, known), until, &waits).await?;
+        let changed = self
+            .change_key_until_cancelled(&key, outdated_value_removal(&op, known), until, &waits)
+            .await?;
         if !(matches!(changed.outcome, Outcome::Unmet(_)) && waits()) {
             return Ok(changed);
         }

@@ -85,7 +85,7 @@ impl Cache {
         let session = home.executor_session(epoch);
         let keys = revoked.iter().map(|one| (one.key.clone(), one.version)).collect();
         let command = Command::Evict { by: Writer::Holder(node.clone(), session), keys };
-        let (_, _, repeated) = self.send_command(command, || self.is_home_in(epoch)).await;
+        let (_, _, repeated) = self.send_command(command, || self.is_running_in_epoch(epoch)).await;
         if repeated {
             // An earlier copy of the command may still be in transit. Fence it off before the keys
             // are granted again.

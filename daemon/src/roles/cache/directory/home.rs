@@ -104,7 +104,8 @@ impl Keys {
 
     /// Returns a key without waiters that can be evicted to make room for `new`.
     fn next_key_to_evict(&mut self, new: &Key) -> Option<Key> {
-        let idle = |key: &Key, entry: &KeyEntry| key != new && entry.waiting().is_none();
+        let idle =
+            |key: &Key, entry: &KeyEntry| key != new && entry.queued_request_count().is_none();
         while let Some(key) = self.surplus.pop() {
             if self.entries.get(&key).is_some_and(|entry| idle(&key, entry)) {
                 return Some(key);
@@ -144,7 +145,7 @@ impl Home {
             let recent = RecentItems::new(recent_bytes, self.seed);
             let before = std::mem::replace(&mut *keys, Keys::new(epoch, recent));
             let executing: HashSet<u64> =
-                before.entries.values().filter_map(KeyEntry::executing).collect();
+                before.entries.values().filter_map(KeyEntry::executing_request).collect();
             keys.late = before.late;
             for (id, asked) in before.asked {
                 let Awaited::Execute(to) = asked else { continue };
@@ -214,7 +215,7 @@ impl Home {
         for (key, gid) in lines {
             let mut keys = self.shard(key).lock();
             if let MapEntry::Occupied(mut entry) = keys.entries.entry(key.clone()) {
-                entry.get_mut().evicted(node, *gid);
+                entry.get_mut().on_line_evicted(node, *gid);
                 if entry.get().is_empty() {
                     entry.remove();
                 }
@@ -226,7 +227,7 @@ impl Home {
     /// they may have changed: the next view shows whether the node had stopped after writing them.
     pub(crate) fn expire_sessions(&self, now: u64, back: impl Fn(&Name) -> bool) -> Vec<HomeWork> {
         let _ending = self.ending.lock();
-        let gone = self.sessions.lock().run_out(now);
+        let gone = self.sessions.lock().end_expired_sessions(now);
         for (node, session) in gone.iter().filter(|(node, _)| back(node)) {
             self.remember_unwritten_keys(node, Some(*session));
         }
@@ -234,8 +235,8 @@ impl Home {
     }
 
     /// Returns when the next session expires.
-    pub(crate) fn next_end(&self) -> Option<u64> {
-        self.sessions.lock().next_end()
+    pub(crate) fn next_session_expiry(&self) -> Option<u64> {
+        self.sessions.lock().next_expiry()
     }
 
     /// Ends a session that its node has reported as ended.
@@ -258,9 +259,9 @@ impl Home {
             let mut all: Vec<Key> = keys.entries.keys().cloned().collect();
             all.sort_unstable();
             for key in all {
-                work.extend(
-                    self.step(&mut keys, &key, |entry, _, _| entry.session_over(node, session)),
-                );
+                work.extend(self.update_entry(&mut keys, &key, |entry, _, _| {
+                    entry.on_session_end(node, session)
+                }));
             }
         }
         work
@@ -318,22 +319,25 @@ impl Home {
         let id = keys.requests;
         keys.asked.insert(id, asked(sender));
         let request = Request { id, by, want };
-        let mut work = self
-            .step(&mut keys, key, |entry, numbers, live| entry.request(numbers, &live, request));
+        let mut work = self.update_entry(&mut keys, key, |entry, numbers, live| {
+            entry.on_request(numbers, &live, request)
+        });
         if keys.entries.len() > ENTRIES_MAX.get() {
-            work.extend(self.clear_one(&mut keys, key));
+            work.extend(self.start_entry_eviction(&mut keys, key));
         }
         (answer, work)
     }
 
     /// Revokes a key at all nodes, so that its entry can be evicted for `new`.
-    fn clear_one(&self, keys: &mut Keys, new: &Key) -> Vec<HomeWork> {
+    fn start_entry_eviction(&self, keys: &mut Keys, new: &Key) -> Vec<HomeWork> {
         let Some(key) = keys.next_key_to_evict(new) else { return Vec::new() };
         keys.requests += 1;
         let id = keys.requests;
         keys.asked.insert(id, Awaited::Clear);
         let request = Request { id, by: None, want: HomeRequest::Clear };
-        self.step(keys, &key, |entry, numbers, live| entry.request(numbers, &live, request))
+        self.update_entry(keys, &key, |entry, numbers, live| {
+            entry.on_request(numbers, &live, request)
+        })
     }
 
     /// Handles a node's acknowledgement of a revocation.
@@ -345,12 +349,16 @@ impl Home {
         id: u64,
         kept: bool,
     ) -> Vec<HomeWork> {
-        self.step_if_present(epoch, key, |entry, _, _| entry.acknowledged(node, id, kept))
+        self.update_entry_if_present(epoch, key, |entry, _, _| {
+            entry.on_revocation_ack(node, id, kept)
+        })
     }
 
     /// Records that the backing store now refuses the writes of this session.
     pub(crate) fn record_fence(&self, key: &Key, node: &Name, session: Session) -> Vec<HomeWork> {
-        self.step_if_present(session.epoch, key, |entry, _, _| entry.fenced(node, session))
+        self.update_entry_if_present(session.epoch, key, |entry, _, _| {
+            entry.on_session_fenced(node, session)
+        })
     }
 
     /// Completes a read from the backing store. `found` holds the item, its remaining TTL and the
@@ -362,16 +370,18 @@ impl Home {
         found: Option<(Item<Value>, Option<u64>, u64)>,
     ) -> Vec<HomeWork> {
         let Some((item, ttl_ms, versions)) = found else {
-            return self
-                .step_if_present(epoch, key, |entry, numbers, live| entry.unread(numbers, &live));
+            return self.update_entry_if_present(epoch, key, |entry, numbers, live| {
+                entry.on_store_read_failed(numbers, &live)
+            });
         };
         let mut keys = self.shard(key).lock();
         if keys.epoch != epoch {
             return Vec::new();
         }
         keys.told.insert(key.clone(), (ttl_ms, versions));
-        let work =
-            self.step(&mut keys, key, |entry, numbers, live| entry.read(numbers, &live, &item));
+        let work = self.update_entry(&mut keys, key, |entry, numbers, live| {
+            entry.on_store_read(numbers, &live, &item)
+        });
         keys.told.remove(key);
         work
     }
@@ -400,10 +410,12 @@ impl Home {
         if let Some(Awaited::Execute(to)) = keys.asked.remove(&request) {
             drop(to.send(answer));
         }
-        self.step(&mut keys, key, |entry, numbers, live| entry.executed(numbers, &live))
+        self.update_entry(&mut keys, key, |entry, numbers, live| {
+            entry.on_change_executed(numbers, &live)
+        })
     }
 
-    fn step_if_present(
+    fn update_entry_if_present(
         &self,
         epoch: u64,
         key: &Key,
@@ -413,10 +425,10 @@ impl Home {
         if keys.epoch != epoch || !keys.entries.contains_key(key) {
             return Vec::new();
         }
-        self.step(&mut keys, key, step)
+        self.update_entry(&mut keys, key, step)
     }
 
-    fn step(
+    fn update_entry(
         &self,
         keys: &mut Keys,
         key: &Key,
@@ -479,7 +491,7 @@ impl Home {
             Some((_, Right::Shared)) => "shared",
             Some((_, Right::Exclusive)) => "exclusive",
         };
-        let waiting = entry.waiting();
+        let waiting = entry.queued_request_count();
         let words = if waiting.is_some() { format!("busy {state}") } else { state.to_owned() };
         let waiting = u32::try_from(waiting.unwrap_or(0)).unwrap_or(u32::MAX);
         (words, holders.into_iter().map(|(node, _)| node).collect(), waiting)

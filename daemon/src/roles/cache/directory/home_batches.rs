@@ -78,7 +78,9 @@ impl Cache {
     fn enqueue_home_call(&self, queued: QueuedHomeCall) {
         if self.shared.to_homes.put(queued) {
             let cache = self.clone();
-            spawn(async move { cache.send_home_calls(cache.shared.to_homes.take().await) });
+            spawn(
+                async move { cache.send_home_calls(cache.shared.to_homes.collect_and_drain().await) },
+            );
         }
     }
 
@@ -237,7 +239,7 @@ impl Cache {
             }
         };
         self.with_context(false, |ctx| {
-            let step = self.shared.table.step(&key, ctx, |line, env| match granted {
+            let step = self.shared.table.update_line(&key, ctx, |line, env| match granted {
                 Some(grant) => line.granted(env, grant),
                 None => line.refused(env, request),
             });

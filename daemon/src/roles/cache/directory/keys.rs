@@ -33,8 +33,8 @@ use crate::roles::cache::directory::home_batches::VIEW_CHANGED;
 use crate::roles::cache::directory::invalidation::removals::is_removed;
 use crate::roles::cache::directory::local::table::{KeyLine, ReadResult, WaiterReply, Waiting};
 use crate::roles::cache::eviction::pinned_limit_error;
-use crate::roles::cache::shared::{Cache, count};
-use crate::roles::leader::stopping;
+use crate::roles::cache::shared::{Cache, increment_counter};
+use crate::roles::leader::node_stopping_fault;
 
 /// The initial and the maximum pause between attempts.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -49,7 +49,7 @@ const CONTENDED: &str = "the key is contended by other nodes";
 #[derive(Debug, Clone)]
 pub(crate) enum Attempt<T> {
     Done(T),
-    /// Nothing was done, for this reason.
+    /// The attempt had no effect and can be retried. Holds the reason.
     Again(String),
     /// Nothing was done, because other nodes take the key away as soon as this one gets it.
     Contended,
@@ -137,7 +137,7 @@ impl Cache {
                 return Ok(got);
             }
             if self.is_leaving() {
-                return Err(stopping());
+                return Err(node_stopping_fault());
             }
             if Instant::now() + pause >= until {
                 return Err(self.unavailable(&why));
@@ -155,7 +155,7 @@ impl Cache {
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<Option<GetResult>, CausedFault> {
-        if self.ordered().is_none() {
+        if self.replica_if_ordered().is_none() {
             return Ok(None);
         }
         let read = Box::pin(self.read_ordered(std::slice::from_ref(key), max_stale_ms, until));
@@ -242,18 +242,18 @@ impl Cache {
             return None;
         }
         drop(active);
-        count(&self.shared.counters.past);
+        increment_counter(&self.shared.counters.past);
         Some(self.build_result(item, Source::Memory, ttl_ms.map(|ttl| sent + ttl)))
     }
 
     /// Reads a copy that was current at most `most` milliseconds ago, and counts the stale read.
     pub(crate) fn read_stale_copy(&self, key: &Key, most: u64) -> Option<GetResult> {
-        self.peek_stale_copy(key, most).inspect(|_| count(&self.shared.counters.stale))
+        self.peek_stale_copy(key, most).inspect(|_| increment_counter(&self.shared.counters.stale))
     }
 
     /// Returns a copy that was current at most `most` milliseconds ago, without counting a read.
     pub(crate) fn peek_stale_copy(&self, key: &Key, most: u64) -> Option<GetResult> {
-        if let Some(replica) = self.ordered() {
+        if let Some(replica) = self.replica_if_ordered() {
             let (held, age) = replica.read_stale(key, most)?;
             return Some(to_get_result(held, Source::Stale(age)));
         }
@@ -262,7 +262,7 @@ impl Cache {
         if until.is_some_and(|until| now >= until) {
             return None;
         }
-        let age = self.shared.active.read().age(session, now).filter(|age| *age <= most)?;
+        let age = self.shared.active.read().copy_age_ms(session, now).filter(|age| *age <= most)?;
         Some(self.build_result(item, Source::Stale(age), until))
     }
 
@@ -292,7 +292,7 @@ impl Cache {
         is_wanted: &(dyn Fn() -> bool + Sync),
     ) -> Result<Changed, CausedFault> {
         check_ticket(&op)?;
-        count(&self.shared.counters.writes);
+        increment_counter(&self.shared.counters.writes);
         self.record_write_size(
             key,
             op.action.value().map_or(0, |value| value.bytes.as_slice().len()),
@@ -303,7 +303,7 @@ impl Cache {
             if !is_wanted() {
                 return Err(self.unavailable("the change was cancelled"));
             }
-            if self.ordered().is_some()
+            if self.replica_if_ordered().is_some()
                 && let Some(result) =
                     Box::pin(self.change_ordered(&[(key.clone(), op.clone())], until)).await.pop()
             {
@@ -314,7 +314,7 @@ impl Cache {
             } else if can_merge(&op.action) && self.is_merging_enabled() {
                 self.attempt_change_with_merging(key, &op, until).await
             } else {
-                self.attempt(key, op.clone().into(), until).await
+                self.attempt_change(key, op.clone().into(), until).await
             };
             let why = match attempt {
                 Attempt::Done(Changed { outcome: Outcome::NoRoom(bytes), .. }) => {
@@ -346,7 +346,7 @@ impl Cache {
                 Attempt::Unknown(why) => return Err(unknown_outcome_fault(key, &why)),
             };
             if self.is_leaving() {
-                return Err(stopping());
+                return Err(node_stopping_fault());
             }
             if Instant::now() + pause >= until {
                 return Err(self.unavailable(&why));
@@ -365,14 +365,14 @@ impl Cache {
     }
 
     /// Makes one attempt at a change, either through this node's cache line or at the key's home.
-    pub(crate) fn attempt<'a>(
+    pub(crate) fn attempt_change<'a>(
         &'a self,
         key: &'a Key,
         change: Merged,
         until: Instant,
     ) -> BoxFuture<'a, Attempt<Changed>> {
         let has = self
-            .with_context(false, |ctx| (self.shared.table.right(key, ctx), Vec::new()))
+            .with_context(false, |ctx| (self.shared.table.access_right(key, ctx), Vec::new()))
             .is_some();
         if has || self.shared.config.write == WritePolicy::Back {
             Box::pin(self.change_here(key, change, until))
@@ -392,7 +392,7 @@ impl Cache {
             Ok(WaiterReply::Read(..)) => {
                 Attempt::Unknown("the cache line sent an unexpected reply".to_owned())
             }
-            Err(_) => match (waiting.give_up(), waiting.try_recv_reply()) {
+            Err(_) => match (waiting.cancel_wait(), waiting.try_recv_reply()) {
                 (_, Some(WaiterReply::Changed(outcome, version))) => {
                     Attempt::Done(Changed { outcome, version })
                 }
@@ -424,7 +424,7 @@ impl Cache {
             // yet.
             tokio::select! {
                 biased;
-                reached = shared.peers.reach(&home.address, until) => {
+                reached = shared.peers.ensure_connected(&home.address, until) => {
                     if let Err(fault) = reached {
                         return Attempt::Again(fault.message);
                     }

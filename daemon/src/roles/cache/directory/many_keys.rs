@@ -28,13 +28,13 @@ impl CacheRole {
     ) -> Result<CacheReply, CausedFault> {
         let mut all = Vec::with_capacity(keys.len());
         let mut room = REPLY_BYTES;
-        // Values beyond the reply's size limit are fetched for nothing: start with few, and add
-        // more while they fit.
+        // Values beyond the reply's size limit would be fetched and then discarded, so start with a
+        // few keys and fetch more while the values fit.
         let mut rest = keys;
         let mut some = INITIAL_CONCURRENCY;
         while !rest.is_empty() {
             let (now, later) = rest.split_at(some.min(rest.len()));
-            let read = self.read_some(now, room, max_stale_ms, until).await?;
+            let read = self.read_until_size_limit(now, room, max_stale_ms, until).await?;
             let is_full = read.len() < now.len();
             room -= read.iter().map(reply_size).sum::<usize>();
             all.extend(read);
@@ -49,7 +49,7 @@ impl CacheRole {
 
     /// Reads `keys` concurrently, and returns the leading results that fit into `max_bytes`. The
     /// other results are dropped as they arrive.
-    async fn read_some(
+    async fn read_until_size_limit(
         &self,
         keys: &[Key],
         max_bytes: usize,
@@ -88,12 +88,12 @@ impl CacheRole {
     ) -> Vec<Result<Changed, CausedFault>> {
         // Fast path: most requests change a single key, so there is nothing to run concurrently.
         let changes = match <[_; 1]>::try_from(changes) {
-            Ok([(key, op)]) => return vec![self.cache.accept(key, op).run(until).await],
+            Ok([(key, op)]) => return vec![self.cache.accept_change(key, op).run(until).await],
             Err(several) => several,
         };
         let mut of_keys: BTreeMap<Key, Vec<_>> = BTreeMap::new();
         for (place, (key, op)) in changes.into_iter().enumerate() {
-            let accepted = self.cache.accept(key.clone(), op);
+            let accepted = self.cache.accept_change(key.clone(), op);
             of_keys.entry(key).or_default().push((place, accepted));
         }
         let mut made = Vec::with_capacity(of_keys.len());

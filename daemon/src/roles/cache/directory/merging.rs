@@ -136,11 +136,11 @@ impl Cache {
         };
         let Some((queued, reply)) = waits else {
             let _guard = WriteGuard(self, key);
-            return self.attempt(key, op.clone().into(), until).await;
+            return self.attempt_change(key, op.clone().into(), until).await;
         };
         match tokio::time::timeout_at(until, reply).await {
             Ok(Ok(Some(attempt))) => attempt,
-            Ok(Ok(None)) => self.attempt(key, op.clone().into(), until).await,
+            Ok(Ok(None)) => self.attempt_change(key, op.clone().into(), until).await,
             Ok(Err(_)) | Err(_) => {
                 // Hold the lock, so that the change cannot be sent after this check.
                 let _keys = write_queues.0.lock();
@@ -164,7 +164,7 @@ impl Cache {
             };
             let attempt = tokio::select! {
                 biased;
-                attempt = self.attempt(&key, group.merged(), until) => attempt,
+                attempt = self.attempt_change(&key, group.merged(), until) => attempt,
                 () = all_callers_gone => continue,
             };
             let refusal = if let Attempt::Done(Changed { outcome, version }) = attempt {

@@ -30,7 +30,7 @@ impl<T> Outbox<T> {
     }
 
     /// Yields while other tasks keep adding requests, and then drains the outbox.
-    pub(crate) async fn take(&self) -> Vec<T> {
+    pub(crate) async fn collect_and_drain(&self) -> Vec<T> {
         let mut previous_len = 1;
         for _ in 0..TURNS_MAX {
             tokio::task::yield_now().await;

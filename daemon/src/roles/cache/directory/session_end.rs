@@ -19,7 +19,8 @@ impl Cache {
         let until = Instant::now() + Duration::from_millis(shared.config.lease_ms);
         shared.active.write().flushing_sessions += 1;
         shared.ending.fetch_add(usize::from(is_dirty), Ordering::Relaxed);
-        while shared.table.dirty() > shared.ending.load(Ordering::Relaxed) && Instant::now() < until
+        while shared.table.dirty_line_count() > shared.ending.load(Ordering::Relaxed)
+            && Instant::now() < until
         {
             self.with_context(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
             sleep(Duration::from_millis(2)).await;

@@ -25,7 +25,7 @@ impl Cache {
         let shared = &*self.shared;
         let sent = self.now();
         let answer = if home == shared.me {
-            Ok(self.renew_here(&shared.me.node, session, &evicted))
+            Ok(self.renew_peer_session(&shared.me.node, session, &evicted))
         } else {
             let until = Instant::now() + Duration::from_millis(home.lease_ms);
             let call = CacheCall::Renew { session, evicted };
@@ -49,8 +49,8 @@ impl Cache {
         }
     }
 
-    /// Renews a session of another node with this home node.
-    pub(crate) fn renew_here(
+    /// Renews the session that another node has with this node in its role as a home node.
+    pub(crate) fn renew_peer_session(
         &self,
         node: &Name,
         session: Session,
@@ -90,15 +90,15 @@ impl Cache {
             return Ok(());
         }
         let place = shared.active.read().home(key).map(|(number, _)| number);
-        let given_up =
-            place.is_some_and(|place| shared.active.write().give_up(place, epoch, self.now()));
+        let given_up = place
+            .is_some_and(|place| shared.active.write().give_up_session(place, epoch, self.now()));
         if !given_up {
             return Err("the cache view is changing".to_owned());
         }
         let sent = self.now();
         let number = shared.counters.opened.fetch_add(1, Ordering::Relaxed) + 1;
         let answer = if home == shared.me {
-            Ok(self.open_here(&home.node, (home.incarnation, number), epoch))
+            Ok(self.open_peer_session(&home.node, (home.incarnation, number), epoch))
         } else {
             let until = Instant::now() + Duration::from_millis(home.lease_ms / 2);
             let call = CacheCall::Open { epoch, number };
@@ -131,8 +131,13 @@ impl Cache {
         }
     }
 
-    /// Opens a session of another node with this home node.
-    pub(crate) fn open_here(&self, node: &Name, asked: (u64, u64), epoch: u64) -> CacheAnswer {
+    /// Opens a session for another node with this node in its role as a home node.
+    pub(crate) fn open_peer_session(
+        &self,
+        node: &Name,
+        asked: (u64, u64),
+        epoch: u64,
+    ) -> CacheAnswer {
         let shared = &*self.shared;
         match self.serving_epoch() {
             Some(serving) if serving == epoch => {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::outbox::{BATCH_MAX, split_into_batches};
 use crate::roles::cache::directory::home::{Executed, HomeWork, RecentItem};
-use crate::roles::cache::shared::{Cache, STORE_TIMEOUT, count};
+use crate::roles::cache::shared::{Cache, STORE_TIMEOUT, increment_counter};
 use crate::roles::cache::transport::store_calls::AttemptHistory;
 use crate::task::spawn;
 
@@ -37,7 +37,9 @@ impl Cache {
     pub(crate) fn send_to_store(&self, key: Key, store_op: StoreOp) {
         if self.shared.to_store.put((key, store_op)) {
             let cache = self.clone();
-            spawn(async move { cache.send_store_batches(cache.shared.to_store.take().await) });
+            spawn(async move {
+                cache.send_store_batches(cache.shared.to_store.collect_and_drain().await);
+            });
         }
     }
 
@@ -90,7 +92,7 @@ impl Cache {
             // other reply, this attempt had no effect.
             let history = AttemptHistory { begun, is_uncertain: reply == Err(Effect::Unknown) };
             if reply != Err(Effect::None) {
-                count(&self.shared.counters.asked);
+                increment_counter(&self.shared.counters.asked);
             }
             match self.complete_store_op(&key, &store_op, reply, sent) {
                 Some(more) => work.extend(more),
@@ -152,10 +154,12 @@ impl Cache {
         let work = match store_op {
             StoreOp::Read { epoch } => self.read_for_home(epoch, key, history).await,
             StoreOp::Execute { epoch, request, change } => {
-                self.execute(epoch, key, request, change, history).await
+                self.execute_change_for_home(epoch, key, request, change, history).await
             }
             StoreOp::Overwrite { id, change, session } => {
-                return self.write(key, id, session, Change::Apply(change), history).await;
+                return self
+                    .write_cache_line_change(key, id, session, Change::Apply(change), history)
+                    .await;
             }
         };
         self.perform_at_home(work);

@@ -17,7 +17,7 @@ use super::home::{Executed, HomeWork};
 use super::home_batches::VIEW_CHANGED;
 use super::local::table::{Ctx, Revoked, Work};
 use super::store_batches::StoreOp;
-use crate::roles::cache::shared::{Cache, PAUSE_MAX, count};
+use crate::roles::cache::shared::{Cache, PAUSE_MAX, increment_counter};
 use crate::roles::cache::transport::store_calls::{Answered, AttemptHistory};
 use crate::task::spawn;
 
@@ -41,12 +41,12 @@ impl Cache {
             };
             step(Ctx { now: self.now(), active: &active, policy, gives_up })
         };
-        self.perform(work);
+        self.start_cache_line_work(work);
         result
     }
 
     /// Starts the requests and writes that cache lines have produced, and reports lost changes.
-    pub(crate) fn perform(&self, work: Vec<Work>) {
+    pub(crate) fn start_cache_line_work(&self, work: Vec<Work>) {
         for work in work {
             match work {
                 Work::Ask { key, request, right, session } => {
@@ -62,7 +62,7 @@ impl Cache {
                 Work::Write { key, id, change, session } => {
                     let cache = self.clone();
                     let history = AttemptHistory::first_attempt();
-                    spawn(async move { cache.write(key, id, session, change, history).await });
+                    spawn(async move { cache.write_cache_line_change(key, id, session, change, history).await });
                 }
                 Work::Lost { key, version, certain } => self.report_lost_change(&key, version, certain),
             }
@@ -117,7 +117,7 @@ impl Cache {
 
     /// Writes a cache line's change to the backing store with retries, and reports the result to
     /// the cache line.
-    pub(crate) async fn write(
+    pub(crate) async fn write_cache_line_change(
         &self,
         key: Key,
         id: u64,
@@ -166,7 +166,8 @@ impl Cache {
                 }
                 WriteResult::Not(Outcome::NoRoom(bytes))
             }
-            // The cache line stays dirty, and is written again while the session lasts.
+            // After a failed flush the cache line stays dirty, so the flush is retried while the
+            // session lasts.
             Answered::NotDone(_) if flush => {
                 tokio::time::sleep(PAUSE_MAX).await;
                 WriteResult::Not(Outcome::Unmet(None))
@@ -186,7 +187,8 @@ impl Cache {
     ) {
         let version = if let WriteResult::Done { item, .. } = &written { item.version } else { 0 };
         self.with_context(false, |ctx| {
-            let step = self.shared.table.step(key, ctx, |line, env| line.written(env, id, written));
+            let step =
+                self.shared.table.update_line(key, ctx, |line, env| line.written(env, id, written));
             ((), step)
         });
         self.shared.abandoned.notify_write_finished(id, version);
@@ -195,7 +197,7 @@ impl Cache {
     /// Handles a home's revocation of a cache line, waiting for any write in progress.
     pub(crate) async fn handle_revocation(&self, key: &Key, revocation: Revocation) -> CacheAnswer {
         let table = &self.shared.table;
-        count(&self.shared.counters.revoked);
+        increment_counter(&self.shared.counters.revoked);
         match self.with_context(true, |ctx| table.revoke(key, revocation, ctx)) {
             Revoked::Now(kept) => CacheAnswer::Acknowledged { kept },
             Revoked::Over => CacheAnswer::Over,
@@ -222,7 +224,7 @@ impl Cache {
         self.shared.home.complete_read(epoch, &key, found)
     }
 
-    pub(crate) async fn execute(
+    pub(crate) async fn execute_change_for_home(
         &self,
         epoch: u64,
         key: Key,
@@ -237,7 +239,7 @@ impl Cache {
             let by = Writer::Holder(node.clone(), session);
             let id = change.op.request;
             let command = Command::Write { key: key.clone(), by, id, write: change.clone().into() };
-            let is_home = || self.is_home_in(epoch);
+            let is_home = || self.is_running_in_epoch(epoch);
             let (_, done, repeated) = self.retry_command(history, command, is_home).await;
             if repeated {
                 // An earlier copy of the write may still be in transit. Make the store reject

@@ -13,7 +13,8 @@ use dsync_core::protocol::name::Name;
 /// Maximum number of ended sessions that are remembered for reads that accept stale copies.
 const ENDED_SESSIONS_MAX: usize = 256;
 
-/// The state that every request checks first.
+/// The cache view that this node uses, with its own lease and its sessions. Every request checks
+/// this state first.
 #[derive(Debug, Default)]
 pub(crate) struct ActiveView {
     pub(crate) view: Arc<View>,
@@ -43,7 +44,7 @@ pub(crate) struct ActiveView {
 impl ActiveView {
     /// Switches to another view and ends all sessions. Otherwise a node that missed two changes, in
     /// which a key moved to another home node and back, could keep wrong copies.
-    pub(crate) fn adopt(&mut self, view: View, now: u64) {
+    pub(crate) fn adopt_view(&mut self, view: View, now: u64) {
         for number in 0..self.leases.len() {
             self.end(number, now);
         }
@@ -102,7 +103,7 @@ impl ActiveView {
     /// renewed.
     pub(crate) fn session_ignoring_lease(&self, key: &Key) -> Option<Session> {
         let number = self.homes.get(partition_of(key))?;
-        Some(self.leases.get(number)?.as_ref()?.of())
+        Some(self.leases.get(number)?.as_ref()?.session_ignoring_expiry())
     }
 
     /// Returns the valid session with the member at index `number`, if any.
@@ -111,10 +112,10 @@ impl ActiveView {
     }
 
     /// Returns the remaining milliseconds of the session with a key's home node.
-    pub(crate) fn lease_left(&self, key: &Key, now: u64) -> Option<u64> {
+    pub(crate) fn session_remaining_ms(&self, key: &Key, now: u64) -> Option<u64> {
         let number = self.homes.get(partition_of(key))?;
         let lease = self.leases.get(number)?.as_ref()?;
-        let until = lease.until().min(self.until);
+        let until = lease.expires_at().min(self.until);
         (now < until).then(|| until - now)
     }
 
@@ -134,16 +135,16 @@ impl ActiveView {
     pub(crate) fn record_renewal(&mut self, number: usize, session: Session, sent: u64) {
         let lease_ms = self.view.members.get(number).map_or(0, |member| member.lease_ms);
         if let Some(Some(lease)) = self.leases.get_mut(number)
-            && lease.of() == session
+            && lease.session_ignoring_expiry() == session
         {
-            lease.renewed(sent, lease_ms);
+            lease.record_renewal(sent, lease_ms);
         }
     }
 
     /// Records that a session has ended, as its home node reported.
     pub(crate) fn record_session_end(&mut self, number: usize, session: Session, now: u64) {
         let same = self.leases.get(number).and_then(Option::as_ref);
-        if same.is_some_and(|lease| lease.of() == session) {
+        if same.is_some_and(|lease| lease.session_ignoring_expiry() == session) {
             self.end(number, now);
         }
     }
@@ -151,7 +152,7 @@ impl ActiveView {
     /// Gives up the session with a member before a new one is requested. The home node ends the old
     /// session with that request, and a late renewal must not restore it. Returns false and does
     /// nothing if the node uses another epoch, or is releasing all its cache lines.
-    pub(crate) fn give_up(&mut self, number: usize, epoch: u64, now: u64) -> bool {
+    pub(crate) fn give_up_session(&mut self, number: usize, epoch: u64, now: u64) -> bool {
         let may = self.view.epoch == epoch && !self.closing;
         if may {
             self.end(number, now);
@@ -163,8 +164,8 @@ impl ActiveView {
         let Some(lease) = self.leases.get_mut(number).and_then(Option::take) else { return };
         let Some(home) = self.view.members.get(number) else { return };
         // Copies of this session were current as long as both leases were valid.
-        let until = lease.current_until(now).min(self.until.max(1));
-        self.past.push_back((lease.of(), home.node.clone(), until));
+        let until = lease.exclusive_until(now).min(self.until.max(1));
+        self.past.push_back((lease.session_ignoring_expiry(), home.node.clone(), until));
         if self.past.len() > ENDED_SESSIONS_MAX {
             self.past.pop_front();
         }
@@ -172,9 +173,10 @@ impl ActiveView {
 
     /// Returns how long ago a copy from this session was last known to be current, or `None` if the
     /// session is unknown.
-    pub(crate) fn age(&self, session: Session, now: u64) -> Option<u64> {
-        let of_now = self.leases.iter().flatten().filter(|lease| lease.of() == session);
-        let until = of_now.map(|lease| lease.until().min(self.until));
+    pub(crate) fn copy_age_ms(&self, session: Session, now: u64) -> Option<u64> {
+        let of_now =
+            self.leases.iter().flatten().filter(|lease| lease.session_ignoring_expiry() == session);
+        let until = of_now.map(|lease| lease.expires_at().min(self.until));
         let past = self.past.iter().filter(|(of, _, _)| *of == session).map(|(_, _, until)| *until);
         // Sessions with two home nodes may have the same number. Use the earlier time.
         until.chain(past).min().map(|until| now.saturating_sub(until))
@@ -191,7 +193,7 @@ mod tests {
         active.renew(1_000, false, 0);
         assert!(active.unavailable_reason(10).is_some());
         active.renew(1_300, true, 300);
-        active.adopt(View { epoch: 2, ..View::default() }, 400);
+        active.adopt_view(View { epoch: 2, ..View::default() }, 400);
         assert_eq!(active.unavailable_reason(400), None);
         active.renew(1_400, false, 410);
         assert_eq!(
@@ -206,7 +208,7 @@ mod tests {
         let address = "n:1".to_owned();
         let member = Member { node, incarnation: 1, address, lease_ms: 1_000, writes_back: false };
         let mut active = ActiveView::default();
-        active.adopt(View { epoch: 3, members: vec![member], ..View::default() }, 0);
+        active.adopt_view(View { epoch: 3, members: vec![member], ..View::default() }, 0);
         active.until = 10_000;
         let key = Key::parse("key", "k").unwrap();
         let session = Session { epoch: 3, generation: 1 };
@@ -214,14 +216,18 @@ mod tests {
         assert_eq!(active.session(&key, 1_000), Some(session));
         active.record_renewal(0, session, 200);
         assert_eq!(active.session(&key, 1_150), Some(session), "a renewal that came in time");
-        assert!(!active.give_up(0, 2, 1_150), "of another epoch");
+        assert!(!active.give_up_session(0, 2, 1_150), "of another epoch");
         assert_eq!(active.session(&key, 1_150), Some(session));
-        assert!(active.give_up(0, 3, 1_150));
+        assert!(active.give_up_session(0, 3, 1_150));
         active.record_renewal(0, session, 600);
         assert_eq!(active.session(&key, 1_150), None, "and one that came late");
         assert_eq!(active.session_ignoring_lease(&key), None);
-        assert_eq!(active.age(session, 1_300), Some(1_100), "current until its home last said so");
+        assert_eq!(
+            active.copy_age_ms(session, 1_300),
+            Some(1_100),
+            "current until its home last said so"
+        );
         active.closing = true;
-        assert!(!active.give_up(0, 3, 1_150));
+        assert!(!active.give_up_session(0, 3, 1_150));
     }
 }

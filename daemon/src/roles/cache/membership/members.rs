@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
-use dsync_core::cache::backing::skip_to;
+use dsync_core::cache::backing::versions_to_skip_after_loss;
 use dsync_core::cache::command::{
     Command, CommandResult, HeartbeatRequest, StoreReply, StoreRequest,
 };
@@ -43,11 +43,12 @@ static EVICTED_MAX: TunableLimit = TunableLimit::new("cache: evicted lines told"
 /// Events for the membership task.
 #[derive(Debug)]
 enum Event {
-    /// Another node uses this view.
+    /// Another node has reported that it uses this cache view.
     View(View),
-    /// A member uses the view of this epoch.
+    /// The named member has confirmed that it uses the cache view of this epoch.
     Ready(Name, u64),
-    /// The backing store refuses writes of older epochs.
+    /// The takeover of this epoch has succeeded, so the backing store refuses writes of older
+    /// epochs.
     TookOver(u64),
     /// Send another heartbeat now.
     Beat,
@@ -106,7 +107,8 @@ impl Members {
         let stop = self.cache.shared.stop.clone();
         spawn(async move { stop.run_until_cancelled(members.run(receiver)).await });
         let stop = self.cache.shared.stop.clone();
-        let renewals = async move { stop.run_until_cancelled(renewing.keep_renewing()).await };
+        let renewals =
+            async move { stop.run_until_cancelled(renewing.run_session_maintenance_loop()).await };
         spawn(renewals);
     }
 
@@ -154,7 +156,7 @@ impl Members {
                         standing.ready(self.cache.now(), &node, epoch)
                     }
                     Some(Event::TookOver(epoch)) => {
-                        self.standing.lock().took_over(epoch);
+                        self.standing.lock().on_takeover_confirmed(epoch);
                         Vec::new()
                     }
                 },
@@ -162,7 +164,7 @@ impl Members {
                     self.standing.lock().tick(self.cache.now())
                 }
             };
-            self.perform(actions).await;
+            self.perform_actions(actions).await;
             self.publish_lease();
             self.cache.resume_removals();
         }
@@ -172,7 +174,7 @@ impl Members {
     async fn send_heartbeat(&self, count: u64) -> Vec<MembershipAction> {
         let shared = &*self.cache.shared;
         if shared.active.read().leaving {
-            // This node has already removed its heartbeat.
+            // Send nothing, because this node has already removed its heartbeat from the store.
             return Vec::new();
         }
         if shared.store_mismatch.load(Ordering::Relaxed) {
@@ -181,7 +183,7 @@ impl Members {
                 "most other cache nodes use {OTHER_STORE} than {store}: this node serves no keys"
             ));
             let fix = Fix::restart("set the same REDIS_HOST and REDIS_PORT on all of them");
-            self.set_problem(Some(Problem::other_store(what.advise(fix))));
+            self.set_problem(Some(Problem::other_store(what.with_fix_in_message(fix))));
             return Vec::new();
         }
         let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: false };
@@ -227,31 +229,32 @@ impl Members {
     /// Copies the lease and serving state into the `ActiveView`, which requests check.
     fn publish_lease(&self) {
         let standing = self.standing.lock();
-        let until = standing.until();
+        let until = standing.lease_end();
         let now = self.cache.now();
-        let serving = standing.serves(now).is_some();
+        let serving = standing.serving_epoch(now).is_some();
         let mut active = self.cache.shared.active.write();
         if active.view.epoch == standing.view().epoch {
             active.renew(until, serving, now);
         }
     }
 
-    async fn perform(&self, actions: Vec<MembershipAction>) {
+    async fn perform_actions(&self, actions: Vec<MembershipAction>) {
         for one in actions {
             match one {
-                MembershipAction::Adopt(view) => self.adopt(view).await,
-                MembershipAction::Prepare(others) => self.prepare(others),
-                MembershipAction::TakeOver(epoch) => self.take_over(epoch),
-                MembershipAction::Replace(epoch, view) => self.replace(epoch, view),
+                MembershipAction::Adopt(view) => self.adopt_view(view).await,
+                MembershipAction::Prepare(others) => self.ask_members_to_confirm_view(others),
+                MembershipAction::TakeOver(epoch) => self.spawn_epoch_takeover(epoch),
+                MembershipAction::Replace(epoch, view) => self.spawn_view_replacement(epoch, view),
             }
         }
     }
 
     /// Switches to another view, and releases all grants from earlier views.
-    async fn adopt(&self, view: View) {
+    async fn adopt_view(&self, view: View) {
         let cache = &self.cache;
         let names: Vec<&str> = view.members.iter().map(|member| member.node.as_str()).collect();
-        let silent: Vec<&str> = view.excluded().map(|member| member.node.as_str()).collect();
+        let silent: Vec<&str> =
+            view.excluded_members().map(|member| member.node.as_str()).collect();
         tracing::info!(
             event = %NodeEvent::ViewChanged,
             epoch = view.epoch,
@@ -271,7 +274,7 @@ impl Members {
         if let Some(replica) = &cache.shared.replica {
             replica.set_active(view.is_ordered());
         }
-        cache.shared.active.write().adopt(view, cache.now());
+        cache.shared.active.write().adopt_view(view, cache.now());
         cache.shared.adopted.send_replace(epoch);
         // Changes that could not be written in time are lost, and reported.
         cache.with_context(false, |ctx| ((), cache.shared.table.notify_sessions_ended(ctx)));
@@ -288,14 +291,14 @@ impl Members {
         if cache.shared.config.write == WritePolicy::Through {
             return;
         }
-        while cache.shared.table.dirty() > 0 && cache.now() < until {
+        while cache.shared.table.dirty_line_count() > 0 && cache.now() < until {
             cache.with_context(true, |ctx| ((), cache.shared.table.flush(ctx.now, ctx)));
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
     /// Asks the other members whether they use the view.
-    fn prepare(&self, others: Vec<Member>) {
+    fn ask_members_to_confirm_view(&self, others: Vec<Member>) {
         let view = self.standing.lock().view().clone();
         for member in others {
             let cache = self.cache.clone();
@@ -328,7 +331,7 @@ impl Members {
         }
     }
 
-    fn take_over(&self, epoch: u64) {
+    fn spawn_epoch_takeover(&self, epoch: u64) {
         let members = self.clone();
         let taking = async move {
             // If the backing store does not report its latest version, nothing is taken over; this
@@ -357,7 +360,7 @@ impl Members {
             && let BackingStore::Redis(redis) = &self.cache.shared.backing
         {
             let from_one = first && redis.counts_from_one().await.ok()?;
-            return Some(if from_one { 0 } else { skip_to(wall_ms(), found) });
+            return Some(if from_one { 0 } else { versions_to_skip_after_loss(wall_ms(), found) });
         }
         if first {
             return Some(0);
@@ -365,10 +368,10 @@ impl Members {
         // With Raft, founding and restores have already set the versions from the clock, and
         // versions must not get ahead of it.
         let is_set = self.cache.shared.backing.format().has(Rule::Origin);
-        Some(if is_set { view.skip_unwritten() } else { view.skip() })
+        Some(if is_set { view.write_back_versions_to_skip() } else { view.versions_to_skip() })
     }
 
-    fn replace(&self, epoch: u64, view: View) {
+    fn spawn_view_replacement(&self, epoch: u64, view: View) {
         let members = self.clone();
         let replacing = async move {
             members.send_once(Command::Replace { epoch, view }).await;
@@ -390,7 +393,7 @@ impl Members {
     }
 
     /// Renews sessions, ends expired sessions of others, and writes dirty keys.
-    async fn keep_renewing(self) {
+    async fn run_session_maintenance_loop(self) {
         let shared = &*self.cache.shared;
         let back = shared.config.write == WritePolicy::Back;
         let flush = Duration::from_millis((shared.config.max_dirty_ms / 4).max(1));
@@ -405,10 +408,10 @@ impl Members {
             }
             if Instant::now() >= renew_at {
                 renew_at = Instant::now() + self.heartbeat_interval();
-                self.renew_all();
+                self.renew_all_sessions();
             }
             // Wake up no later than the next expiry of a session.
-            let end = shared.home.next_end().map(|at| at.saturating_sub(now).max(1));
+            let end = shared.home.next_session_expiry().map(|at| at.saturating_sub(now).max(1));
             let end =
                 Duration::from_millis(end.unwrap_or(u64::MAX).min(shared.config.lease_ms / 3));
             let mut wake = renew_at.min(Instant::now() + end);
@@ -422,7 +425,7 @@ impl Members {
         }
     }
 
-    fn renew_all(&self) {
+    fn renew_all_sessions(&self) {
         let shared = &*self.cache.shared;
         let now = self.cache.now();
         let evicted = shared.table.take_evicted();

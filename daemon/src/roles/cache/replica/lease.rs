@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::{RETRY_PAUSE, Replica};
 use crate::roles::leader::LeaderCall;
 
-/// How long the leader has to answer.
+/// Timeout for the leader's reply to a lease request or a report.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stopping node tries to release its lease. Waiting longer than a lease would gain
 /// nothing.
@@ -82,7 +82,7 @@ impl Replica {
             if let Ok(has_lease) = self.request_lease(next).await
                 && std::mem::replace(&mut had_lease, has_lease) != has_lease
             {
-                log_change(has_lease);
+                log_lease_change(has_lease);
             }
             sleep_until(next).await;
         }
@@ -92,7 +92,7 @@ impl Replica {
     /// follows the switch at once. Returns false if the engine has stopped.
     async fn wait_for_ordered_mode(&self) -> bool {
         let engine = self.0.backing.engine();
-        let mut applied = engine.applied();
+        let mut applied = engine.watch_applied();
         loop {
             if !self.is_active() {
                 self.0.lease.activated.notified().await;
@@ -110,16 +110,16 @@ impl Replica {
         let backing = &self.0.backing;
         let until = Instant::now() + CALL_TIMEOUT;
         let request = |reader: &mut Reader, applied| {
-            let (report, sent) = reader.request(applied, lease.length_ms, backing.now_ms());
+            let (report, sent) = reader.request_lease(applied, lease.length_ms, backing.now_ms());
             Some((report, Some(sent)))
         };
         let reply = self.send_report(request, until).await?;
         let Some(grant) = reply.and_then(|(_, reply)| reply.grant) else {
-            // The leader waits for this node as long as it may have a lease.
+            // Release the lease, because the leader waits for this node as long as it may hold one.
             drop(self.release(until).await);
             return Ok(false);
         };
-        let mut applied = backing.engine().applied();
+        let mut applied = backing.engine().watch_applied();
         let is_applied = applied.wait_for(|it| it.last.is_some_and(|id| id.index() >= grant.index));
         drop(timeout_at(next, is_applied).await);
         lease.reader.lock().record_applied(self.applied_index());
@@ -145,7 +145,7 @@ impl Replica {
         let mut leadership = backing.leader_client().leadership();
         let is_awaited = || stable.awaited() > stable.known();
         let report = |reader: &mut Reader, applied| {
-            is_awaited().then(|| (reader.report(applied, stable.awaited()), None))
+            is_awaited().then(|| (reader.stable_index_request(applied, stable.awaited()), None))
         };
         loop {
             // The leader computes the stable index itself.
@@ -177,7 +177,7 @@ impl Replica {
     }
 }
 
-fn log_change(has_lease: bool) {
+fn log_lease_change(has_lease: bool) {
     let text = if has_lease {
         "this node answers cache reads from its replica again"
     } else {
@@ -240,6 +240,6 @@ impl<B: Build> LeaderCall for ReportCall<'_, B> {
     ) -> Result<NodeAnswer<Self::Reply>, CausedFault> {
         let backing = &self.replica.0.backing;
         let result = self.send(|request| backing.send_to(address, request, true, until)).await?;
-        Ok(backing.leader_client().forwarder().answer(Ok(result)))
+        Ok(backing.leader_client().forwarder().wrap_local_result(Ok(result)))
     }
 }

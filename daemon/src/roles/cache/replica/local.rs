@@ -12,11 +12,11 @@ use crate::roles::cache::backing::BackingState;
 
 impl Replica {
     /// Reads a key if that needs neither the leader nor any waiting.
-    pub(crate) fn read_at_once(&self, key: &str) -> Option<Held> {
+    pub(crate) fn try_read_immediately(&self, key: &str) -> Option<Held> {
         let (held, index) = self.with_lease(|state, time| {
             Some((
                 state.machine().read_unexpired(time, key)?,
-                state.changes().of_unexpired_key(key),
+                state.changes().dependency_of_unexpired_key(key),
             ))
         })?;
         (index <= self.0.backing.stable.known()).then_some(held)
@@ -42,7 +42,7 @@ impl Replica {
                 if bytes > REPLY_BYTES {
                     break;
                 }
-                index = state.changes().of_unexpired_key(key.as_str()).max(index);
+                index = state.changes().dependency_of_unexpired_key(key.as_str()).max(index);
                 items.push(held);
             }
             Some((items, index))
@@ -59,7 +59,7 @@ impl Replica {
         let read = |state: &mut BackingState| {
             let machine = Some(state.machine()).filter(|machine| machine.is_ordered())?;
             // A key that may have expired counts as missing, so that none outlives its time to live.
-            let missing = || Held { version: machine.versions(), ..Held::default() };
+            let missing = || Held { version: machine.latest_version(), ..Held::default() };
             Some(machine.read_unexpired(time, key.as_str()).unwrap_or_else(missing))
         };
         Some((backing.engine().read_state_unless_loading(read).ok()??, age_ms))

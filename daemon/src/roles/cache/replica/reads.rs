@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::{RETRY_PAUSE, Replica};
 use crate::task::spawn;
 
-/// A call takes no further request once it has this many keys.
+/// Number of keys at which a batched read call to the leader is full.
 const KEYS_PER_CALL: usize = 1_024;
 /// Maximum number of calls in progress. There are several because the read of a key that has just
 /// expired waits for a commit, which should not delay other reads.
@@ -23,7 +23,7 @@ const CALLS_MAX: usize = 3;
 /// How long the leader has to answer a call before it is repeated.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The reads that wait for a call.
+/// The reads that are queued for the next call to the leader.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     waiting: Mutex<VecDeque<Read>>,
@@ -104,7 +104,7 @@ impl Replica {
         match backing.ask(&request, until).await {
             Ok(StoreReply::Found(QueryResult::Items(Some(items)))) => {
                 *self.0.last_failure.lock() = None;
-                return distribute(reads, items);
+                return distribute_items_to_reads(reads, items);
             }
             Ok(_) => self.record_mode_mismatch(),
             Err(fault) => *self.0.last_failure.lock() = Some(fault),
@@ -122,7 +122,7 @@ impl Replica {
 
 /// Gives each read its items, and returns the reads that did not fit into the reply. Only the first
 /// read can get a part of its keys, because another call would not return more of them.
-fn distribute(reads: Vec<Read>, items: Vec<Held>) -> Vec<Read> {
+fn distribute_items_to_reads(reads: Vec<Read>, items: Vec<Held>) -> Vec<Read> {
     let mut reads = reads.into_iter().enumerate().peekable();
     let mut items = items.into_iter();
     while let Some((_, read)) = reads.next_if(|(at, it)| *at == 0 || it.keys.len() <= items.len()) {

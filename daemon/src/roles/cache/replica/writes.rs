@@ -22,7 +22,8 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(16);
 /// How long a batch waits for the node to evict keys.
 const EVICTION_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum time that a batch waits for the callers of the previous one.
+/// Maximum time that a batch waits for the callers of the previous batch to submit their next
+/// writes.
 const GATHER_MAX: Duration = Duration::from_millis(8);
 
 /// The writes that are not finished, and the callers who wait for them.
@@ -68,9 +69,10 @@ impl State {
 /// Why a request has no results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unfinished {
-    /// None of its writes was executed, and none will be.
+    /// The request was withdrawn, so none of its writes was or will be executed.
     Withdrawn,
-    /// Its writes may have been executed. The node finishes them as late writes.
+    /// The request's writes may have been executed. The node finishes them without the caller, as
+    /// late writes.
     Continues,
 }
 
@@ -130,7 +132,8 @@ impl Replica {
     ) -> Result<Vec<WriteResult>, Unfinished> {
         // dsync's own clients repeat a write that had no effect, so it is better to withdraw it.
         // Redis clients do not, and the write may carry the time to live of an earlier one.
-        let is_repeated = |write: &Write| matches!(write, Write::Change(..)) && !write.removes();
+        let is_repeated =
+            |write: &Write| matches!(write, Write::Change(..)) && !write.removes_value();
         let must_finish = outlives_caller && !writes.iter().all(is_repeated);
         let (caller, mut results) = oneshot::channel();
         let ticket = self.submit(writes, caller);
@@ -149,7 +152,7 @@ impl Replica {
     }
 
     /// Queues writes whose caller has gone. The store had reached version `known` before it left.
-    pub(crate) fn write_late(&self, writes: Vec<Write>, known: u64) {
+    pub(crate) fn queue_abandoned_writes(&self, writes: Vec<Write>, known: u64) {
         self.0.writes.state.lock().outbox.submit_late(writes, known, self.0.backing.now_ms());
         self.0.writes.submitted.notify_one();
     }
@@ -192,9 +195,9 @@ impl Replica {
                 }
             };
             if is_executed {
-                self.gather(callers, begun.elapsed().min(GATHER_MAX)).await;
+                self.wait_for_batch_to_fill(callers, begun.elapsed().min(GATHER_MAX)).await;
             } else {
-                self.give_back_if_inactive();
+                self.return_queued_writes_if_inactive();
                 sleep(RETRY_PAUSE).await;
             }
             let dropped = self.0.writes.state.lock().outbox.take_dropped();
@@ -212,7 +215,7 @@ impl Replica {
     /// Busy clients write again right after their reply, and would otherwise just miss the next
     /// batch, which halves its size. A log entry costs as much as dozens of writes, so the wait may
     /// be as long as the last batch took.
-    async fn gather(&self, callers: usize, within: Duration) {
+    async fn wait_for_batch_to_fill(&self, callers: usize, within: Duration) {
         let writes = &self.0.writes;
         let until = Instant::now() + within;
         let is_partial = || writes.state.lock().callers.len() < callers;
@@ -225,10 +228,13 @@ impl Replica {
         let bytes = {
             let mut state = self.0.writes.state.lock();
             let Some(room) = state.room else { return };
-            Some(state.outbox.next_growth(self.0.backing.now_ms())).filter(|bytes| *bytes > room)
+            Some(state.outbox.next_batch_memory_growth(self.0.backing.now_ms()))
+                .filter(|bytes| *bytes > room)
         };
         if let Some(bytes) = bytes {
-            drop(tokio::time::timeout(EVICTION_TIMEOUT, self.0.room.request(bytes)).await);
+            drop(
+                tokio::time::timeout(EVICTION_TIMEOUT, self.0.room.request_free_bytes(bytes)).await,
+            );
         }
     }
 
@@ -240,18 +246,18 @@ impl Replica {
                 (state.room, state.index) = (*room, *index);
                 self.0.writes.version.fetch_max(*versions, Ordering::Relaxed);
                 *self.0.last_failure.lock() = None;
-                let finished = state.outbox.answered(results);
+                let finished = state.outbox.handle_batch_results(results);
                 state.finish(finished);
             }
             BatchResult::Closed => {
-                state.outbox.answered(&[]);
+                state.outbox.handle_batch_results(&[]);
                 self.record_mode_mismatch();
             }
             BatchResult::Outdated => {
                 let text = "the cache has seen later writes from this node's data folder: \
                             another process may use a copy of it";
                 *self.0.last_failure.lock() = Some(CausedFault::unknown(text));
-                for ticket in state.outbox.give_up_batch() {
+                for ticket in state.outbox.abandon_batch() {
                     state.callers.remove(&ticket);
                 }
             }
@@ -259,10 +265,10 @@ impl Replica {
         matches!(result, BatchResult::Done { .. })
     }
 
-    fn give_back_if_inactive(&self) {
+    fn return_queued_writes_if_inactive(&self) {
         if !self.is_active() {
             let mut state = self.0.writes.state.lock();
-            let requests = state.outbox.give_back();
+            let requests = state.outbox.drain_requests();
             state.finish(requests);
         }
     }
@@ -288,7 +294,7 @@ impl CurrentBatch<'_> {
             Ok(_) => Err(CausedFault::unknown("the leader sent an unexpected reply")),
             Err(fault) => {
                 if fault.effect == Effect::None {
-                    state.lock().outbox.not_delivered();
+                    state.lock().outbox.record_failed_delivery();
                 }
                 Err(fault)
             }
@@ -319,6 +325,6 @@ impl LeaderCall for CurrentBatch<'_> {
     ) -> Result<NodeAnswer<Self::Reply>, CausedFault> {
         let backing = &self.0.0.backing;
         let result = self.send(|request| backing.send_to(address, request, true, until)).await?;
-        Ok(backing.leader_client().forwarder().answer(Ok(result)))
+        Ok(backing.leader_client().forwarder().wrap_local_result(Ok(result)))
     }
 }

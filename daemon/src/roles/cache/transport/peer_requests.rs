@@ -27,7 +27,7 @@ impl Cache {
         until: Instant,
     ) -> Result<CacheAnswer, CausedFault> {
         let shared = &*self.shared;
-        if shared.peers.store().is_some_and(|mine| mine != from.store) {
+        if shared.peers.store_id().is_some_and(|mine| mine != from.store) {
             let text = format!("{} uses another store than {}", from.node, shared.me.node);
             return Err(CausedFault::new(Code::WrongCluster, text)
                 .hint("all cache nodes must have the same STORE and the same Redis"));
@@ -42,12 +42,15 @@ impl Cache {
         let node = &from.node;
         Ok(match call {
             CacheCall::Memory(ask) => self.raft_backing()?.serve(ask, until).await?.into(),
-            CacheCall::PassOn(ask) => self.raft_backing()?.pass_on(&ask, until).await?.into(),
+            CacheCall::PassOn(ask) => {
+                self.raft_backing()?.relay_to_leader(&ask, until).await?.into()
+            }
             CacheCall::MemoryBatch(requests) => {
                 CacheAnswer::MemoryBatch(self.raft_backing()?.serve_batch(&requests, until).await?)
             }
             CacheCall::Refresh => {
-                let refreshed = tokio::time::timeout_at(until, self.refresh()).await;
+                let refreshed =
+                    tokio::time::timeout_at(until, self.refresh_view_by_heartbeat()).await;
                 refreshed.map_err(|_| {
                     self.unavailable("the backing store did not answer a heartbeat in time")
                 })?;
@@ -55,9 +58,11 @@ impl Cache {
             }
             CacheCall::Prepare(view) => CacheAnswer::View(self.switch_to_view(view).await),
             CacheCall::Open { epoch, number } => {
-                self.open_here(node, (from.incarnation, number), epoch)
+                self.open_peer_session(node, (from.incarnation, number), epoch)
             }
-            CacheCall::Renew { session, evicted } => self.renew_here(node, session, &evicted),
+            CacheCall::Renew { session, evicted } => {
+                self.renew_peer_session(node, session, &evicted)
+            }
             CacheCall::Line { session, key, right } => {
                 self.handle_single_request(node, session.epoch, HomeCall::Line(key, session, right))
                     .await
@@ -102,7 +107,8 @@ impl Cache {
         if *adopted.borrow_and_update() < epoch {
             shared.notifier.report_view(view);
             let adopting = adopted.wait_for(|now| *now >= epoch);
-            // If it takes too long, the other node asks again.
+            // Ignore a timeout, because the other node asks again if the view has not been adopted
+            // yet.
             drop(tokio::time::timeout(ADOPT_TIMEOUT, adopting).await);
         }
         View::clone(&shared.active.read().view)

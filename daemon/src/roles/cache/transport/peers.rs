@@ -22,14 +22,14 @@ use crate::cluster::shared_connection::SharedConnection;
 /// Maximum time for one connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// If a node had less time than this to answer, a missing answer says nothing about the connection.
+/// Minimum timeout of a call for which a missing reply counts as evidence of a broken connection.
 const SILENCE_MIN: Duration = Duration::from_millis(100);
 
 /// The connection to one address.
 #[derive(Debug, Default)]
 struct Route {
     connection: SharedConnection<PeerClient>,
-    /// Number of answers so far.
+    /// The number of replies received from this address.
     answers: AtomicU64,
 }
 
@@ -71,12 +71,12 @@ impl Peers {
     }
 
     /// Returns the number of calls so far.
-    pub fn calls(&self) -> u64 {
+    pub fn call_count(&self) -> u64 {
         self.shared.calls.load(Ordering::Relaxed)
     }
 
     /// Returns the id of the backing store, if it is known.
-    pub fn store(&self) -> Option<ClusterId> {
+    pub fn store_id(&self) -> Option<ClusterId> {
         *self.shared.cluster.borrow()
     }
 
@@ -96,7 +96,7 @@ impl Peers {
         until: Instant,
     ) -> Result<CacheAnswer, CausedFault> {
         let shared = &*self.shared;
-        let Some(store) = self.store() else {
+        let Some(store) = self.store_id() else {
             return Err(CausedFault::unavailable(format!(
                 "{} has not identified its backing store yet",
                 shared.node
@@ -105,7 +105,7 @@ impl Peers {
         let from =
             CacheSender { node: shared.node.clone(), incarnation: shared.incarnation, store, to };
         shared.calls.fetch_add(1, Ordering::Relaxed);
-        let route = self.route(address);
+        let route = self.get_or_create_route(address);
         let connection = self.connection(address, &route, until).await?;
         let left = until.saturating_duration_since(Instant::now());
         let answers = route.answers.load(Ordering::Relaxed);
@@ -127,7 +127,7 @@ impl Peers {
         if is_broken {
             route.connection.discard(&connection);
         }
-        Err(self.call_fault(address, &error))
+        Err(self.call_error_to_fault(address, &error))
     }
 
     /// Makes sure that there is a connection, so that the next call can be sent immediately.
@@ -137,11 +137,11 @@ impl Peers {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn reach(&self, address: &str, until: Instant) -> Result<(), CausedFault> {
-        self.connection(address, &self.route(address), until).await.map(drop)
+    pub async fn ensure_connected(&self, address: &str, until: Instant) -> Result<(), CausedFault> {
+        self.connection(address, &self.get_or_create_route(address), until).await.map(drop)
     }
 
-    fn route(&self, address: &str) -> Arc<Route> {
+    fn get_or_create_route(&self, address: &str) -> Arc<Route> {
         let mut routes = self.shared.routes.lock();
         let known = routes.get(address).cloned();
         known.unwrap_or_else(|| Arc::clone(routes.get_or_default(address.to_owned())))
@@ -153,12 +153,12 @@ impl Peers {
         route: &Route,
         until: Instant,
     ) -> Result<PeerConnection, CausedFault> {
-        if let Some(open) = route.connection.usable() {
+        if let Some(open) = route.connection.current_if_open() {
             return Ok(open);
         }
         let shared = &*self.shared;
         let open = |within| async move {
-            let hail = shared.own_hello.hail(Plane::Peer);
+            let hail = shared.own_hello.client_hello(Plane::Peer);
             let opened = PeerConnection::open(&shared.net, address, &hail, within).await;
             opened.map_err(|error| error.detail)
         };
@@ -168,7 +168,7 @@ impl Peers {
         })
     }
 
-    fn call_fault(&self, address: &str, error: &CallError) -> CausedFault {
+    fn call_error_to_fault(&self, address: &str, error: &CallError) -> CausedFault {
         let why = format!("the request from {} to {address} failed: {error}", self.shared.node);
         let code = dsync_core::Code::Unavailable;
         if error.not_executed() {

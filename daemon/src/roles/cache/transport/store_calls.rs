@@ -102,7 +102,7 @@ impl Cache {
                 Ok(_) => unexpected_reply(),
                 Err(fault) => fault,
             };
-            let next = attempts.failed(&fault, millis(begun.elapsed()));
+            let next = attempts.record_failure(&fault, millis(begun.elapsed()));
             loop {
                 if next == Next::GiveUp || !wanted() {
                     let is_uncertain = attempts.is_uncertain;

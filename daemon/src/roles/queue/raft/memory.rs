@@ -56,13 +56,13 @@ impl RaftQueues {
         let pending = total.fetch_add(bytes, Ordering::Relaxed);
         let push = PendingPush { total, bytes };
         let is_admitted = self.engine().peek(|state| {
-            let is_admitted = budget.admits(&state.machine, queue, is_follow_up, pending);
+            let is_admitted = budget.can_accept_push(&state.machine, queue, is_follow_up, pending);
             if is_admitted && budget.needs_deletions(&state.machine, queue, is_follow_up) {
                 self.memory.needs_deletions.store(true, Ordering::Relaxed);
             }
             is_admitted
         });
-        if is_admitted { Ok(push) } else { Err(self.engine().out_of_memory()) }
+        if is_admitted { Ok(push) } else { Err(self.engine().memory_full_fault()) }
     }
 
     /// Makes a push or a pop wait for trimming if that has fallen behind. Otherwise results and
@@ -83,7 +83,7 @@ impl RaftQueues {
         command: &Command,
     ) -> Option<Box<Command>> {
         let budget = self.memory_budget();
-        if self.engine().peek(|state| budget.keeps_errors(&state.machine, queue)) {
+        if self.engine().peek(|state| budget.can_store_full_errors(&state.machine, queue)) {
             return None;
         }
         command.with_error_class_only().map(Box::new)
@@ -111,7 +111,7 @@ impl RaftQueues {
     }
 
     fn is_memory_low(&self) -> bool {
-        self.memory_budget().is_short(self.engine().memory().used)
+        self.memory_budget().is_above_trim_threshold(self.engine().memory().used)
     }
 
     /// Sweeps all queues periodically while memory is low. A queue drops the expired ids of

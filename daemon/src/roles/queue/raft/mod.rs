@@ -32,7 +32,7 @@ use super::schedules::{self, ScheduleHost as _};
 use super::serve::QueueService;
 use super::time_of_day::TimeOfDay;
 use crate::raft::Engine;
-use crate::roles::leader::{LeaderCall, LeaderClient, fault_of, read_fault};
+use crate::roles::leader::{LeaderCall, LeaderClient, propose_error_to_fault, read_fault};
 pub use crate::roles::proposer::COMMAND_MAX;
 use crate::roles::proposer::{NotProposed, Proposer};
 use crate::task::spawn;
@@ -60,7 +60,7 @@ impl RaftQueues {
         let time_of_day = Arc::new(TimeOfDay::new(Arc::clone(to_leader.forwarder())));
         let (has_caught_up, memory) = Default::default();
         let queues = Self { to_leader, service, time_of_day, has_caught_up, memory };
-        let stop = queues.stopping();
+        let stop = queues.shutdown_token();
         spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_clock_sync_loop()));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_sweep_loop()));
@@ -86,12 +86,12 @@ impl RaftQueues {
         self.to_leader.engine()
     }
 
-    pub(super) fn waiters(&self) -> usize {
+    pub(super) fn waiting_consumer_count(&self) -> usize {
         self.service.waiting.count()
     }
 
-    pub(super) fn stopping(&self) -> &CancellationToken {
-        self.to_leader.stopping()
+    pub(super) fn shutdown_token(&self) -> &CancellationToken {
+        self.to_leader.shutdown_token()
     }
 
     pub(super) async fn call(
@@ -101,11 +101,11 @@ impl RaftQueues {
         within: Duration,
     ) -> NodeAnswer<QueueReply> {
         if matches!(request, QueueRequest::Clock) {
-            return self.to_leader.forwarder().answer(Ok(self.clock()));
+            return self.to_leader.forwarder().wrap_local_result(Ok(self.wall_clock_reply()));
         }
         let until = match super::validate_request(&request, within) {
             Ok(until) => until,
-            Err(fault) => return self.to_leader.forwarder().answer(Err(fault)),
+            Err(fault) => return self.to_leader.forwarder().wrap_local_result(Err(fault)),
         };
         self.to_leader.call(&QueueCall { queues: self, head, request }, until).await
     }
@@ -119,12 +119,12 @@ impl RaftQueues {
         let spec = request.spec();
         let mut earlier = None;
         if spec.since > Format::FIRST && spec.since > self.engine().format() {
-            earlier = Box::pin(self.in_active_format(request, until)).await?;
+            earlier = Box::pin(self.convert_to_active_format(request, until)).await?;
         }
         match earlier.as_ref().unwrap_or(request) {
             QueueRequest::Do { queue, command, wait_ms, .. } => {
                 if command.names_an_instant() {
-                    Box::pin(self.set_clock(until)).await?;
+                    Box::pin(self.update_clock_offset(until)).await?;
                 }
                 // Read the flag from the original request: converting to an older format drops it.
                 let is_follow_up = matches!(request, QueueRequest::Do { command, .. } if command.is_push_from_running_job());
@@ -138,27 +138,29 @@ impl RaftQueues {
                 let command = smaller.as_deref().unwrap_or(command);
                 let id = self.supports_once().then_some(id);
                 let done = self.service.execute_command(queue, command, id, wait, until);
-                let outcome = self.while_leading(pin!(done)).await?;
+                let outcome = self.run_while_leader(pin!(done)).await?;
                 Ok(QueueReply::Outcome { outcome, durability: Durability::Quorum })
             }
             QueueRequest::Read(query) => Box::pin(self.read(query, until)).await,
             QueueRequest::Ring { queue } => Ok(QueueReply::Ring(self.ring(queue.as_ref()))),
             QueueRequest::Schedule { queue, request } => {
-                Box::pin(schedules::answer(self, queue, request, id, until)).await
+                Box::pin(schedules::handle_schedule_request(self, queue, request, id, until)).await
             }
-            QueueRequest::Clock => Ok(self.clock()),
-            QueueRequest::Explain(request) => Box::pin(explain::answer(self, request, until)).await,
+            QueueRequest::Clock => Ok(self.wall_clock_reply()),
+            QueueRequest::Explain(request) => {
+                Box::pin(explain::handle_explain_request(self, request, until)).await
+            }
             QueueRequest::AckAndPop(_) => Err(super::unexpected_combined_request_fault()),
         }
     }
 
-    fn clock(&self) -> QueueReply {
+    fn wall_clock_reply(&self) -> QueueReply {
         QueueReply::Clock { wall_ms: self.to_leader.forwarder().wall_ms() }
     }
 
     /// Converts a request to a form that the active format permits. Returns `None` if it needs no
     /// conversion.
-    async fn in_active_format(
+    async fn convert_to_active_format(
         &self,
         request: &QueueRequest,
         until: Instant,
@@ -175,7 +177,7 @@ impl RaftQueues {
         request
             .for_format(self.engine().format())
             .map(Some)
-            .ok_or_else(|| super::needs_upgrade(request.spec()))
+            .ok_or_else(|| super::upgrade_required_fault(request.spec()))
     }
 
     /// Returns whether all nodes support `Once` commands, which the store deduplicates.
@@ -184,7 +186,7 @@ impl RaftQueues {
     }
 
     /// Ends a waiting pop when this node is no longer the leader, because it would wait in vain.
-    async fn while_leading(
+    async fn run_while_leader(
         &self,
         done: Pin<&mut impl Future<Output = Result<Outcome, CausedFault>>>,
     ) -> Result<Outcome, CausedFault> {
@@ -195,7 +197,7 @@ impl RaftQueues {
         tokio::select! {
             biased;
             done = done => done,
-            () = deposed => Err(fault_of(crate::raft::ProposeError::NotLeader)),
+            () = deposed => Err(propose_error_to_fault(crate::raft::ProposeError::NotLeader)),
         }
     }
 
@@ -275,7 +277,7 @@ impl LeaderCall for QueueCall<'_> {
     fn known_for(&self) -> Duration {
         match &self.request {
             QueueRequest::Do { command, .. } => {
-                super::known_for(command, self.queues.supports_once())
+                super::safe_resend_window(command, self.queues.supports_once())
             }
             QueueRequest::Read(_)
             | QueueRequest::Ring { .. }

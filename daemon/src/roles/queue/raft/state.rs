@@ -92,7 +92,7 @@ impl Machine for QueueState {
     }
 
     fn weight(&self) -> u64 {
-        self.machine.weight()
+        self.machine.estimated_snapshot_bytes()
     }
 
     fn memory(&self) -> u64 {
@@ -119,7 +119,7 @@ impl Machine for QueueState {
     }
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<QueueMachine> {
-        let mut running = self.machine.outline();
+        let mut running = self.machine.clone_without_queues();
         if running.format().has(Rule::RestoreKeepsTimeLeft) {
             // The previous entry may be old: the remaining times in the backup start now.
             running.apply(at, &Batch::default());
@@ -149,7 +149,7 @@ impl Machine for QueueState {
     }
 
     fn begin(&mut self, origin: Origin) {
-        self.machine.begin(origin);
+        self.machine.raise_token_to_origin(origin);
     }
 }
 
@@ -179,7 +179,7 @@ impl Batched for QueueState {
     }
 
     fn outcomes(applied: Applied, metrics: &Metrics) -> Vec<Outcome> {
-        metrics.happened(&applied.happened);
+        metrics.record_store_job_events(&applied.happened);
         applied.outcomes
     }
 

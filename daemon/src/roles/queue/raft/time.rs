@@ -18,7 +18,7 @@ use crate::roles::proposer::Proposer;
 use crate::roles::queue::BUDGET;
 use crate::roles::queue::schedules::ScheduleHost;
 use crate::roles::queue::serve::QueueService;
-use crate::roles::queue::time_of_day::{OtherClocks, Reading, TimeOfDay, clock_of_node};
+use crate::roles::queue::time_of_day::{OtherClocks, Reading, TimeOfDay, read_node_clock};
 
 /// The clock offset in the log is updated when its error exceeds this value.
 const OFFSET_ERROR_MAX_MS: u64 = 200;
@@ -34,7 +34,7 @@ impl RaftQueues {
             let leads = self.engine().leader_time().is_some();
             if leads
                 && self.engine().peek(|state| state.machine.has_instants())
-                && let Err(fault) = self.set_clock(Instant::now() + BUDGET).await
+                && let Err(fault) = self.update_clock_offset(Instant::now() + BUDGET).await
             {
                 tracing::debug!(
                     "cannot synchronise the queue clock with the wall clock: {}",
@@ -45,7 +45,7 @@ impl RaftQueues {
     }
 
     /// Writes the current clock offset to the log, if the logged offset is too inaccurate.
-    pub(super) async fn set_clock(&self, until: Instant) -> Result<(), CausedFault> {
+    pub(super) async fn update_clock_offset(&self, until: Instant) -> Result<(), CausedFault> {
         let now_ms = self.time_of_day.now_ms(self).await?;
         let deposed = || read_fault(ProposeError::NotLeader);
         let (_, cluster_ms) = self.engine().leader_time().ok_or_else(deposed)?;
@@ -69,7 +69,9 @@ impl OtherClocks for RaftQueues {
         let mut names = std::collections::BTreeSet::from([forwarder.node().to_owned()]);
         let members = self.engine().members().into_iter();
         let others = members.filter(|(member, _)| names.insert(member.node.clone()));
-        others.map(|(member, _)| clock_of_node(forwarder, forwarder.address_of(&member))).collect()
+        others
+            .map(|(member, _)| read_node_clock(forwarder, forwarder.address_of(&member)))
+            .collect()
     }
 }
 

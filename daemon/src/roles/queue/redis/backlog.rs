@@ -139,7 +139,7 @@ impl Job {
 
     /// Returns whether the command may need hundreds of script calls. Such a command must not delay
     /// others.
-    pub(super) fn is_long(&self) -> bool {
+    pub(super) fn may_need_many_calls(&self) -> bool {
         dsync_core::queue::redis::is_long(&self.command)
     }
 

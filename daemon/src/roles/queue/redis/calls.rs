@@ -22,10 +22,10 @@ pub(super) struct Confirmation {
 impl Confirmation {
     /// Waits for the durability that the calls have reached. Returns `None` if none was requested,
     /// or if the first and last calls differ.
-    pub(super) async fn reached(self) -> Option<Durability> {
-        let first = self.first?.reached();
+    pub(super) async fn wait_for_durability(self) -> Option<Durability> {
+        let first = self.first?.wait_for_durability();
         let Some(last) = self.last else { return Some(first.await) };
-        let (first, last) = tokio::join!(first, last.reached());
+        let (first, last) = tokio::join!(first, last.wait_for_durability());
         (last == first).then_some(first)
     }
 }
@@ -59,7 +59,7 @@ pub(super) async fn execute_command(
         if !done.again {
             return Ok((done, confirmation));
         }
-        inner.metrics.happened(&done.happened);
+        inner.metrics.record_store_job_events(&done.happened);
     }
 }
 

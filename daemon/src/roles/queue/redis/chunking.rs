@@ -12,11 +12,11 @@ use crate::roles::queue::pops::{Pop, Store};
 
 impl Store for Dispatch {
     async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, CausedFault> {
-        if let Some(settled) = settle(self, &queue, &command).await? {
+        if let Some(settled) = settle_deliveries_in_chunks(self, &queue, &command).await? {
             return Ok(settled);
         }
         if matches!(command, Command::GiveBack { .. } | Command::Abandon(_)) {
-            return give_back(self, &queue, &command).await;
+            return requeue_popped_jobs(self, &queue, &command).await;
         }
         self.submit_durably(&queue, command, None).await.map(|(outcome, _)| outcome)
     }
@@ -33,7 +33,7 @@ impl Store for Dispatch {
 }
 
 /// Gives back the jobs of a pop, as many at a time as one call settles.
-async fn give_back(
+async fn requeue_popped_jobs(
     dispatch: &Dispatch,
     queue: &Name,
     command: &Command,
@@ -53,7 +53,7 @@ async fn give_back(
 /// enough leaves the remaining receipts unanswered and unchanged.
 ///
 /// Jobs return to the head of the queue, so the last chunk is sent first to preserve their order.
-async fn settle(
+async fn settle_deliveries_in_chunks(
     dispatch: &Dispatch,
     queue: &Name,
     command: &Command,

@@ -45,7 +45,8 @@ type Admitted = (Vec<Job>, Option<OwnedSemaphorePermit>);
 /// Requests to a dispatcher.
 enum DispatchRequest {
     Do(Job),
-    /// Another node changed the queue.
+    /// Asks the dispatcher to check its queue in Redis, for example because another node has
+    /// changed it.
     Look,
 }
 
@@ -131,9 +132,11 @@ impl Dispatch {
         })
     }
 
-    /// Checks a queue, and continues as long as it has pending leases, delays or expiring jobs.
+    /// Asks the queue's dispatcher to check the queue. The dispatcher keeps checking while the
+    /// queue has pending leases, delays or expiring jobs.
     pub(super) fn check_deadlines(&self, queue: &Name) {
-        // If the channel is full, the dispatcher checks all the time anyway.
+        // Ignore a full channel, because a dispatcher that busy checks its queue with every call
+        // anyway.
         drop(self.send_request(queue, DispatchRequest::Look));
     }
 
@@ -141,7 +144,8 @@ impl Dispatch {
     pub(super) fn check_if_active(&self, queue: &Name) {
         let used = self.inner.queues.lock().get(queue).cloned();
         if let Some(used) = used {
-            // If the channel is full, the dispatcher checks all the time anyway.
+            // Ignore a full channel, because a dispatcher that busy checks its queue with every
+            // call anyway.
             drop(used.try_send(DispatchRequest::Look));
         }
     }
@@ -169,7 +173,7 @@ impl Dispatch {
             },
         };
         let (sender, receiver) = mpsc::channel(BACKLOG);
-        // A new channel has room.
+        // Sending cannot fail for lack of capacity, because the channel is new.
         drop(sender.try_send(request));
         queues.insert(queue.clone(), sender);
         let task = Task::new(Arc::clone(&self.inner), queue.clone(), receiver);
@@ -197,11 +201,11 @@ struct Task {
     inner: Arc<Inner>,
     queue: Name,
     asks: mpsc::Receiver<DispatchRequest>,
-    /// No more requests can arrive.
+    /// Whether the request channel is closed, so that no more requests can arrive.
     closed: bool,
     plain: Backlog,
-    /// Commands that wait for a durability. Only one call at a time has such commands, and the
-    /// other commands do not wait for it.
+    /// The commands that require a durability level. Only one script call at a time contains such
+    /// commands, and other commands do not wait for that call.
     safe: Backlog,
     /// When a lease, delay or lifetime ends next, according to the last call.
     due: Option<Instant>,
@@ -246,30 +250,36 @@ impl Task {
                 self.look = false;
                 self.due = None;
                 self.looked = Instant::now();
-                in_flight.push(self.call((Vec::new(), None)));
+                in_flight.push(self.call_script_with_permit((Vec::new(), None)));
                 continue;
             }
             let least = if held.is_empty() { Priority::Work } else { Priority::Release };
             if in_flight.len() < IN_FLIGHT && self.plain.has_pending(least) {
                 let (ready, waits) = self.take_next_redis_calls(least);
-                in_flight.extend(ready.into_iter().map(|admitted| self.call(admitted)));
+                in_flight.extend(
+                    ready.into_iter().map(|admitted| self.call_script_with_permit(admitted)),
+                );
                 held.extend(waits);
                 continue;
             }
             if writing.is_empty() && confirming.is_empty() && self.safe.has_pending(Priority::Work)
             {
                 let jobs = self.safe.take_batch(Priority::Work, 0);
-                writing.push(write(Arc::clone(&self.inner), self.queue.clone(), jobs));
+                writing.push(call_script_durably(
+                    Arc::clone(&self.inner),
+                    self.queue.clone(),
+                    jobs,
+                ));
             }
             let quiet = in_flight.len() + held.len() + writing.len() + confirming.len() == 0;
             if self.closed && quiet {
                 return;
             }
-            let wake = self.wake_at();
+            let wake = self.next_wakeup_time();
             tokio::select! {
                 biased;
                 Some(result) = in_flight.next(), if !in_flight.is_empty() => self.handle_result(result),
-                Some(admitted) = held.next(), if !held.is_empty() => in_flight.push(self.call(admitted)),
+                Some(admitted) = held.next(), if !held.is_empty() => in_flight.push(self.call_script_with_permit(admitted)),
                 Some((result, unconfirmed)) = writing.next(), if !writing.is_empty() => {
                     self.handle_result(result);
                     confirming.extend(unconfirmed.map(Unconfirmed::confirm));
@@ -294,8 +304,12 @@ impl Task {
         }
     }
 
-    fn call(&self, (jobs, permit): Admitted) -> impl Future<Output = CallResult> + use<> {
-        call(Arc::clone(&self.inner), self.queue.clone(), jobs).inspect(|_| drop(permit))
+    fn call_script_with_permit(
+        &self,
+        (jobs, permit): Admitted,
+    ) -> impl Future<Output = CallResult> + use<> {
+        call_script_and_reply(Arc::clone(&self.inner), self.queue.clone(), jobs)
+            .inspect(|_| drop(permit))
     }
 
     /// Takes the next batch of commands. Returns the calls that can be sent now, and a future for
@@ -305,7 +319,8 @@ impl Task {
         least: Priority,
     ) -> (Vec<Admitted>, Option<BoxFuture<'static, Admitted>>) {
         let jobs = self.plain.take_batch(least, self.each);
-        let (long, short): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(Job::is_long);
+        let (long, short): (Vec<Job>, Vec<Job>) =
+            jobs.into_iter().partition(Job::may_need_many_calls);
         let mut ready = Vec::new();
         let mut waits = None;
         if let Some(permit) = self.inner.window.try_admit(&short) {
@@ -321,25 +336,25 @@ impl Task {
         (ready, waits)
     }
 
-    /// Accepts no more requests. Later ones start a new dispatcher.
+    /// Closes the request channel. A later request for this queue starts a new dispatcher.
     fn end(&mut self) {
         let mut queues = self.inner.queues.lock();
         self.asks.close();
         queues.remove(&self.queue);
     }
 
-    fn is_awaited(&self) -> bool {
-        self.inner.waiting.is_awaited(&self.queue)
+    fn has_waiting_consumers(&self) -> bool {
+        self.inner.waiting.has_waiting_consumers(&self.queue)
     }
 
     fn is_check_due(&self) -> bool {
         let now = Instant::now();
-        let safety = self.is_awaited() && now >= self.looked + RECHECK_INTERVAL;
+        let safety = self.has_waiting_consumers() && now >= self.looked + RECHECK_INTERVAL;
         self.look || safety || self.due.is_some_and(|due| due <= now)
     }
 
-    fn wake_at(&self) -> Instant {
-        let awaited = self.is_awaited().then(|| self.looked + RECHECK_INTERVAL);
+    fn next_wakeup_time(&self) -> Instant {
+        let awaited = self.has_waiting_consumers().then(|| self.looked + RECHECK_INTERVAL);
         let next = self.due.into_iter().chain(awaited).min().unwrap_or(self.used + IDLE_TIMEOUT);
         // Leave a pause, so that requests that are due are handled first.
         next.max(Instant::now() + Duration::from_millis(1))
@@ -350,7 +365,7 @@ impl Task {
         self.used.elapsed() >= IDLE_TIMEOUT
             && self.due.is_none()
             && !self.look
-            && !self.is_awaited()
+            && !self.has_waiting_consumers()
     }
 
     fn accept_request(&mut self, request: DispatchRequest) {
@@ -373,7 +388,9 @@ impl Task {
         let CallResult::Done { done, looked, each, kept } = result else {
             let longer = RETRY_PAUSE.saturating_mul(1 << self.failed.min(8)).min(RETRY_PAUSE_MAX);
             self.failed = self.failed.saturating_add(1);
-            self.due = Some(Instant::now() + if self.is_awaited() { RETRY_PAUSE } else { longer });
+            self.due = Some(
+                Instant::now() + if self.has_waiting_consumers() { RETRY_PAUSE } else { longer },
+            );
             return;
         };
         self.failed = 0;
@@ -381,7 +398,7 @@ impl Task {
             self.inner.alarms.lock().record(&self.queue, at_ms);
         }
         self.each = each.unwrap_or(self.each);
-        self.inner.metrics.happened(&done.happened);
+        self.inner.metrics.record_store_job_events(&done.happened);
         let frees = self.answers.next_check_ms(&done, looked, kept);
         let next = done.next_due_ms.into_iter().chain(frees).min();
         self.due = next.map(|ms| Instant::now() + Duration::from_millis(ms.max(1)));
@@ -390,17 +407,17 @@ impl Task {
             self.inner.waiting.wake(&self.queue, ready);
         }
         if done.woken && (self.inner.shared)(&self.queue) {
-            self.inner.link.tell(self.queue.as_str());
+            self.inner.link.publish_queue_change(self.queue.as_str());
         }
     }
 }
 
 /// Calls the script with these commands and answers each of them. Returns the result of the call.
-async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
+async fn call_script_and_reply(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
     let looked = jobs.is_empty();
     // Use the earliest deadline. If it passes, pops with a later deadline are retried.
     let deadline = jobs.iter().filter_map(|job| job.deadline).min();
-    let (commands, replies) = split(jobs);
+    let (commands, replies) = split_commands_and_reply_channels(jobs);
     match execute_command(&inner, &queue, &commands, deadline, None).await {
         Ok((mut done, _)) => {
             let outcomes: Vec<Outcome> = done.outcomes.drain(..).collect();
@@ -408,7 +425,7 @@ async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
             send_replies(
                 replies,
                 build_answers(&inner, &commands, outcomes, done.full),
-                inner.link.plain(),
+                inner.link.unconfirmed_durability(),
             );
             CallResult::Done {
                 done,
@@ -431,20 +448,24 @@ struct Unconfirmed {
 
 impl Unconfirmed {
     async fn confirm(self) {
-        let reached = self.written.reached().await.unwrap_or_else(|| self.inner.link.plain());
+        let reached = self
+            .written
+            .wait_for_durability()
+            .await
+            .unwrap_or_else(|| self.inner.link.unconfirmed_durability());
         send_replies(self.replies, self.outcomes, reached);
     }
 }
 
 /// Calls the script with commands that all require the same durability. Returns the queue's state
 /// immediately, and the replies that must wait until that durability is reached.
-async fn write(
+async fn call_script_durably(
     inner: Arc<Inner>,
     queue: Name,
     jobs: Vec<Job>,
 ) -> (CallResult, Option<Unconfirmed>) {
     let wanted = jobs.first().and_then(|job| job.durability);
-    let (commands, replies) = split(jobs);
+    let (commands, replies) = split_commands_and_reply_channels(jobs);
     match execute_command(&inner, &queue, &commands, None, wanted).await {
         Ok((mut done, written)) => {
             let outcomes = std::mem::take(&mut done.outcomes);
@@ -467,7 +488,7 @@ async fn write(
 type Replies = Vec<oneshot::Sender<CommandResult>>;
 
 /// Fails overdue commands, and returns the remaining commands and their reply channels.
-fn split(jobs: Vec<Job>) -> (Vec<Command>, Replies) {
+fn split_commands_and_reply_channels(jobs: Vec<Job>) -> (Vec<Command>, Replies) {
     let now = Instant::now();
     let timely = jobs.into_iter().filter_map(|job| job.reject_if_overdue(now));
     timely.map(|job| (job.command, job.reply)).unzip()
@@ -483,7 +504,7 @@ fn build_answers(
     let answer = |(command, outcome)| {
         let refused = matches!(outcome, Outcome::LimitReached(_));
         if full && refused && Kind::of(command) == Kind::Push {
-            Err(inner.link.out_of_memory())
+            Err(inner.link.out_of_memory_fault())
         } else {
             Ok(outcome)
         }

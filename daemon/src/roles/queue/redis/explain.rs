@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout_at};
 
 use super::RedisQueues;
-use crate::roles::queue::explain::{Explains, answer};
+use crate::roles::queue::explain::{Explains, handle_explain_request};
 
 /// Timeout for fetching another node's activity report.
 const PEER_TIMEOUT: Duration = Duration::from_millis(900);
@@ -25,7 +25,7 @@ impl RedisQueues {
         until: Instant,
     ) -> Result<QueueReply, CausedFault> {
         self.check_format(QueueRequest::Explain(request.clone()).spec())?;
-        answer(self, &request, until).await
+        handle_explain_request(self, &request, until).await
     }
 
     async fn fetch_activity_from(
@@ -53,6 +53,6 @@ impl Explains for RedisQueues {
     }
 
     fn exports_metrics(&self) -> bool {
-        self.members.owner_elsewhere(0).is_none()
+        self.members.remote_owner(0).is_none()
     }
 }

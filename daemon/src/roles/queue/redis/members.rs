@@ -10,7 +10,7 @@ use dsync_core::logs::NodeEvent;
 use dsync_core::problem::{Explanation, Fix, Problem};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::redis::{MEMBERS, decode_beats, encode_beat};
+use dsync_core::queue::redis::{MEMBERS, decode_heartbeats, encode_heartbeat};
 use dsync_core::queue::{Assignment, Heartbeat};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -91,13 +91,13 @@ impl Members {
     }
 
     async fn send_heartbeats(self) {
-        let stop = self.link.stopped().clone();
+        let stop = self.link.shutdown_token().clone();
         stop.run_until_cancelled(async {
             loop {
                 tokio::select! {
                     () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
                     // A store that is available again may not know this node any more.
-                    () = self.link.changed() => {}
+                    () = self.link.wait_for_connection_change() => {}
                 }
                 let beaten = self.send_heartbeat().await;
                 // The link itself reports if Redis cannot be reached.
@@ -129,9 +129,9 @@ impl Members {
     async fn send_heartbeat(&self) -> Result<(), CausedFault> {
         let me = &*self.me;
         let left = self.left.load(Ordering::Relaxed);
-        let call = encode_beat(&me.node, me.incarnation, &me.address, left);
+        let call = encode_heartbeat(&me.node, me.incarnation, &me.address, left);
         let reply = self.link.run(&self.script, &call).await?;
-        match decode_beats(reply) {
+        match decode_heartbeats(reply) {
             Ok(beats) => self.update_view(beats),
             Err(why) => tracing::error!("{why}"),
         }
@@ -140,7 +140,8 @@ impl Members {
 
     fn update_view(&self, beats: Vec<Heartbeat>) {
         let me = &*self.me;
-        let other = beats.iter().find(|b| b.forbids(&me.node, me.incarnation, &me.address));
+        let other =
+            beats.iter().find(|b| b.is_name_conflict(&me.node, me.incarnation, &me.address));
         *self.name_conflict.lock() =
             other.map(|other| Problem::name_taken(me.node.as_str(), &other.address));
         let live: BTreeSet<Name> =
@@ -160,7 +161,7 @@ impl Members {
             });
             view.beats = beats;
             if changed {
-                view.assignment = Arc::new(Assignment::of(&live));
+                view.assignment = Arc::new(Assignment::for_nodes(&live));
                 view.live = live;
                 view.since = Instant::now();
             }
@@ -186,7 +187,7 @@ impl Members {
     }
 
     /// Returns the name and address of a partition's owner, unless that is this node.
-    pub(super) fn owner_elsewhere(&self, partition: u8) -> Option<(Name, String)> {
+    pub(super) fn remote_owner(&self, partition: u8) -> Option<(Name, String)> {
         let view = self.view.borrow();
         let owner = view.assignment.owner(partition)?;
         if *owner == self.me.node {
@@ -202,7 +203,7 @@ impl Members {
     }
 
     /// Returns whether consumers may wait for queues of this partition at another node.
-    pub(super) fn is_shared(&self, partition: u8) -> bool {
+    pub(super) fn may_have_remote_consumers(&self, partition: u8) -> bool {
         let view = self.view.borrow();
         let mine = view.assignment.owner(partition) == Some(&self.me.node);
         view.live.len() > 1 && (!mine || view.since.elapsed() < SETTLE_TIME)

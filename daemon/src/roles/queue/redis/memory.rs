@@ -59,8 +59,10 @@ impl RedisQueues {
     pub(super) async fn run_trim_loop(self) {
         loop {
             sleep(CHECK_INTERVAL).await;
-            let is_short = self.redis_memory().is_some_and(|(used, budget)| budget.is_short(used));
-            if is_short && self.members.owner_elsewhere(0).is_none() {
+            let is_short = self
+                .redis_memory()
+                .is_some_and(|(used, budget)| budget.is_above_trim_threshold(used));
+            if is_short && self.members.remote_owner(0).is_none() {
                 self.trim_with_backoff(&mut *self.last_trim.lock().await, false).await;
             }
         }
@@ -113,7 +115,8 @@ impl RedisQueues {
     /// Returns a copy of `pending` without its error text, if there is no memory to store that
     /// text.
     pub(super) fn without_error_text(&self, pending: &PendingCommand) -> Option<PendingCommand> {
-        self.redis_memory().filter(|(used, budget)| !budget.redis_keeps_errors(*used))?;
+        self.redis_memory()
+            .filter(|(used, budget)| !budget.can_store_full_errors_in_redis(*used))?;
         let command = pending.command.with_error_class_only()?;
         Some(PendingCommand { command, queue: pending.queue.clone(), ..*pending })
     }
@@ -138,7 +141,8 @@ impl RedisQueues {
         }
     }
 
-    /// Returns whether it has trimmed something, or has found enough free memory.
+    /// Runs one round of trimming. Returns whether it trimmed anything or found that Redis has
+    /// enough free memory.
     async fn trim(
         &self,
         last: &mut LastTrim,
@@ -163,7 +167,9 @@ impl RedisQueues {
         };
         // Another round may just have made room. Backing off then would refuse the next pushes.
         let has_room = is_for_push && used < budget.0 - budget.0 / 32;
-        Ok(!budget.is_short(used) || self.service.trim(plan, until).await? > 0 || has_room)
+        Ok(!budget.is_above_trim_threshold(used)
+            || self.service.trim(plan, until).await? > 0
+            || has_room)
     }
 
     async fn memory_by_queue(

@@ -40,7 +40,7 @@ use super::serve::QueueService;
 use super::time_of_day::TimeOfDay;
 use super::waiting::Waiting;
 use crate::cluster::forward::Forwarder;
-use crate::roles::leader::answer_by;
+use crate::roles::leader::reply_deadline;
 use crate::store::redis::{CONFIRM, RedisLink, Script};
 use crate::task::spawn;
 use crate::telemetry::Metrics;
@@ -50,8 +50,8 @@ const RETRY: Duration = Duration::from_millis(50);
 /// Minimum time left for another attempt: if the deadline cut it off, a known error would become an
 /// unknown outcome.
 const ATTEMPT: Duration = Duration::from_millis(300);
-/// How long the node in charge has to answer, in addition to the request's own wait, before this
-/// node serves it.
+/// How long this node waits for the queue's owner, in addition to the request's own wait time,
+/// before it serves the request itself.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the queues are listed again if Redis could not be reached.
 const RELIST_PAUSE: Duration = Duration::from_secs(1);
@@ -108,7 +108,7 @@ impl RedisQueues {
             Members::join(link.clone(), LocalMember { node, incarnation, address }).await?;
         let waiting = Waiting::default();
         let ring = members.clone();
-        let shared = move |queue: &Name| ring.is_shared(partition_of(queue));
+        let shared = move |queue: &Name| ring.may_have_remote_consumers(partition_of(queue));
         let dispatch =
             Dispatch::new(link.clone(), waiting.clone(), Arc::clone(&metrics), Box::new(shared));
         spawn(forward_wakeups(link.clone(), dispatch.clone()));
@@ -124,10 +124,10 @@ impl RedisQueues {
             forwarder,
             stopping,
         };
-        spawn(queues.clone().maintain());
+        spawn(queues.clone().run_queue_maintenance_loop());
         let stop = &queues.stopping;
         spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
-        spawn(stop.clone().run_until_cancelled_owned(queues.clone().renew_alarms()));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_alarm_refresh_loop()));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_trim_loop()));
         Ok(queues)
     }
@@ -135,9 +135,9 @@ impl RedisQueues {
     /// Checks the queues of this node whenever the ring or the link changes, so that their leases,
     /// delays and lifetimes end in time and their schedules fire, even if nobody uses them. After a
     /// new connection Redis may have other data, and a node that has restarted has lost its alarms.
-    async fn maintain(self) {
+    async fn run_queue_maintenance_loop(self) {
         let mut view = self.members.watch_view();
-        let stop = self.link.stopped().clone();
+        let stop = self.link.shutdown_token().clone();
         stop.run_until_cancelled(async {
             loop {
                 self.service.activities.restart();
@@ -150,7 +150,7 @@ impl RedisQueues {
                 };
                 tokio::select! {
                     biased;
-                    () = self.link.changed() => {}
+                    () = self.link.wait_for_connection_change() => {}
                     goes_on = check => if !goes_on {
                         return;
                     },
@@ -169,7 +169,7 @@ impl RedisQueues {
                 return Ok(());
             };
             let mine =
-                |queue: &&Stats| self.members.owner_elsewhere(partition_of(&queue.queue)).is_none();
+                |queue: &&Stats| self.members.remote_owner(partition_of(&queue.queue)).is_none();
             let mine: Vec<&Stats> = items.iter().filter(mine).collect();
             for some in mine.chunks(MAINTAIN_BATCH) {
                 for queue in some {
@@ -189,7 +189,7 @@ impl RedisQueues {
         self.members.write_refusal().filter(|_| self.link.problem().is_none())
     }
 
-    pub(super) fn waiters(&self) -> usize {
+    pub(super) fn waiting_consumer_count(&self) -> usize {
         self.service.waiting.count()
     }
 
@@ -227,8 +227,8 @@ impl RedisQueues {
         within: Duration,
     ) -> NodeAnswer<QueueReply> {
         let until = match super::validate_request(&request, within) {
-            Ok(until) => answer_by(until),
-            Err(fault) => return self.forwarder.answer(Err(fault)),
+            Ok(until) => reply_deadline(until),
+            Err(fault) => return self.forwarder.wrap_local_result(Err(fault)),
         };
         if self.store_mismatch.load(Ordering::Relaxed)
             && !matches!(request, QueueRequest::Clock | QueueRequest::Ring { .. })
@@ -239,7 +239,9 @@ impl RedisQueues {
                 "{node} serves no jobs until most other queue nodes confirm that they use its store, {store}"
             );
             let hint = "give all nodes the same STORE and REDIS_HOST; `dsctl doctor cluster health` shows the difference";
-            return self.forwarder.answer(Err(CausedFault::unavailable(text).hint(hint)));
+            return self
+                .forwarder
+                .wrap_local_result(Err(CausedFault::unavailable(text).hint(hint)));
         }
         match request {
             QueueRequest::Do { queue, command, wait_ms, durability } => {
@@ -257,28 +259,32 @@ impl RedisQueues {
                 let owner = query.queue().and_then(|queue| self.members.owner(partition_of(queue)));
                 let owner = owner.map(String::from);
                 let store = StoreKind::Redis.as_str().to_owned();
-                self.forwarder.answer(seen.map(|seen| QueueReply::Seen { seen, owner, store }))
+                self.forwarder.wrap_local_result(seen.map(|seen| QueueReply::Seen {
+                    seen,
+                    owner,
+                    store,
+                }))
             }
             QueueRequest::Ring { queue } => {
-                self.forwarder.answer(Ok(QueueReply::Ring(self.ring(queue.as_ref()))))
+                self.forwarder.wrap_local_result(Ok(QueueReply::Ring(self.ring(queue.as_ref()))))
             }
             QueueRequest::Schedule { queue, request } => {
                 Box::pin(self.schedule(head, queue, request, until)).await
             }
             QueueRequest::Explain(request) => {
-                self.forwarder.answer(Box::pin(self.explain(request, until)).await)
+                self.forwarder.wrap_local_result(Box::pin(self.explain(request, until)).await)
             }
             QueueRequest::AckAndPop(_) => {
-                self.forwarder.answer(Err(super::unexpected_combined_request_fault()))
+                self.forwarder.wrap_local_result(Err(super::unexpected_combined_request_fault()))
             }
-            QueueRequest::Clock => {
-                self.forwarder.answer(Ok(QueueReply::Clock { wall_ms: self.forwarder.wall_ms() }))
-            }
+            QueueRequest::Clock => self
+                .forwarder
+                .wrap_local_result(Ok(QueueReply::Clock { wall_ms: self.forwarder.wall_ms() })),
         }
     }
 
-    /// Executes a command at the node in charge, or here if that node does not answer. Retries as
-    /// long as this is useful and harmless.
+    /// Executes a command on the queue's owner, or on this node if the owner does not reply.
+    /// Retries for as long as a retry is safe and may succeed.
     async fn execute_command(
         &self,
         head: &RequestHeader,
@@ -292,12 +298,12 @@ impl RedisQueues {
         let begun = Instant::now();
         let mut memory_refusal = None;
         let mut unknown =
-            UnknownOutcome::new(super::known_for(&pending.command, self.supports_once()));
+            UnknownOutcome::new(super::safe_resend_window(&pending.command, self.supports_once()));
         let mut replacement = self.without_error_text(pending).map(Box::new);
         loop {
             let sent = begun.elapsed();
             let pending = replacement.as_deref().unwrap_or(pending);
-            let owner = self.members.owner_elsewhere(partition).filter(|_| elsewhere);
+            let owner = self.members.remote_owner(partition).filter(|_| elsewhere);
             let answer = match owner {
                 Some((owner, address)) => {
                     let handing_on = self.forward_request(&owner, &address, head, pending, until);
@@ -306,12 +312,12 @@ impl RedisQueues {
                         || CausedFault::unknown(format!("node {owner} no longer owns the queue"));
                     // If the owner failed, retry locally. If the ring changed, try the new owner.
                     elsewhere = sent.is_none();
-                    sent.unwrap_or_else(|| self.forwarder.answer(Err(silent())))
+                    sent.unwrap_or_else(|| self.forwarder.wrap_local_result(Err(silent())))
                 }
                 None => match self.serve_locally(pending, until).await {
                     Some(result) => {
                         elsewhere = false;
-                        self.forwarder.answer(result)
+                        self.forwarder.wrap_local_result(result)
                     }
                     None => continue,
                 },
@@ -322,21 +328,27 @@ impl RedisQueues {
             };
             if memory::is_out_of_memory(&fault) {
                 if let Some(refusal) = memory_refusal {
-                    return self.forwarder.answer(Err(unknown.worst(refusal)));
+                    return self
+                        .forwarder
+                        .wrap_local_result(Err(unknown.most_informative_error(refusal)));
                 }
                 let freed = self.free_memory_for_push(pending, begun + sent, fault.clone(), until);
                 let Some(again) = Box::pin(freed).await else {
                     // Trimming continues, so the error stays retryable.
-                    return self.forwarder.answer(Err(unknown.worst(fault)));
+                    return self
+                        .forwarder
+                        .wrap_local_result(Err(unknown.most_informative_error(fault)));
                 };
                 (replacement, memory_refusal) =
                     (again.replacement.map(Box::new), Some(again.refusal));
                 continue;
             }
-            unknown.add(sent, &fault);
+            unknown.record_failed_attempt(sent, &fault);
             until = begun + unknown.deadline(until.saturating_duration_since(begun));
             if Instant::now() + RETRY + ATTEMPT >= until {
-                return self.forwarder.answer(Err(unknown.worst(fault)));
+                return self
+                    .forwarder
+                    .wrap_local_result(Err(unknown.most_informative_error(fault)));
             }
             tokio::time::sleep(RETRY).await;
         }
@@ -364,7 +376,7 @@ impl RedisQueues {
         let moved = self.wait_for_owner(&pending.queue, |now| now != Some(owner));
         tokio::select! {
             biased;
-            sent = sent => Some(sent.unwrap_or_else(|fault| self.forwarder.answer(Err(fault)))),
+            sent = sent => Some(sent.unwrap_or_else(|fault| self.forwarder.wrap_local_result(Err(fault)))),
             () = moved => None,
         }
     }
@@ -375,7 +387,7 @@ impl RedisQueues {
         pending: &PendingCommand,
         until: Instant,
     ) -> Option<Result<QueueReply, CausedFault>> {
-        let earlier = match self.in_active_format(&pending.command) {
+        let earlier = match self.convert_to_active_format(&pending.command) {
             Ok(earlier) => earlier,
             Err(fault) => return Some(Err(fault)),
         };
@@ -401,14 +413,14 @@ impl RedisQueues {
         tokio::select! {
             biased;
             done = done => Some(done.map(|outcome| {
-                QueueReply::Outcome { outcome, durability: self.link.plain() }
+                QueueReply::Outcome { outcome, durability: self.link.unconfirmed_durability() }
             })),
             () = moved, if !wait.is_zero() => None,
         }
     }
 
     /// Converts a command to the store's format. Returns `None` if it needs no conversion.
-    fn in_active_format(&self, command: &Command) -> Result<Option<Command>, CausedFault> {
+    fn convert_to_active_format(&self, command: &Command) -> Result<Option<Command>, CausedFault> {
         let stays_new =
             || self.link.auto_upgrades() && self.started.elapsed() > INITIAL_UPGRADE_WAIT;
         match self.check_format(command.spec()) {
@@ -435,7 +447,7 @@ impl RedisQueues {
                 ..self.link.problem().unwrap_or_else(early)
             });
         }
-        Err(super::needs_upgrade(spec))
+        Err(super::upgrade_required_fault(spec))
     }
 
     /// Returns whether all nodes that use this Redis support deduplicated `Once` commands.
@@ -465,7 +477,7 @@ impl RedisQueues {
         let member = |beat: &dsync_core::queue::Heartbeat| RingMember {
             node: beat.node.to_string(),
             address: beat.address.clone(),
-            partitions: view.assignment.load(&beat.node),
+            partitions: view.assignment.partition_count(&beat.node),
             live: beat.is_live(),
         };
         let partition = queue.map(partition_of);

@@ -3,7 +3,9 @@
 use dsync_core::Code;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::redis::{Call, Calls, Reply, decode, decode_query, encode_query, go_on};
+use dsync_core::queue::redis::{
+    Call, Calls, Reply, decode, decode_query, encode_query, follow_up_call,
+};
 use dsync_core::queue::{Query, QueryResult};
 use futures::future::join_all;
 
@@ -19,7 +21,8 @@ impl RedisQueues {
     pub(super) async fn sweep(&self, queue: &Name) -> Result<Option<u64>, CausedFault> {
         let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
         let swept = self.link.run(&self.reads.0, &sweep).await.map_err(without_effect)?;
-        let done = decode(&[], swept).inspect(|done| self.service.metrics.happened(&done.happened));
+        let done = decode(&[], swept)
+            .inspect(|done| self.service.metrics.record_store_job_events(&done.happened));
         Ok(done.ok().map(|done| done.now_ms))
     }
 
@@ -45,7 +48,7 @@ impl RedisQueues {
         let mut next = Some(call.clone());
         while let Some(call) = next {
             let reply = self.link.run(reads, &call).await?;
-            next = go_on(&call, &reply);
+            next = follow_up_call(&call, &reply);
             replies.push(reply);
         }
         Ok(replies)

@@ -19,13 +19,14 @@ use super::dispatch::Dispatch;
 use super::{MAINTAIN_BATCH, MAINTAIN_PAUSE, OWNER_TIMEOUT, RedisQueues};
 use crate::roles::queue::schedules::{self, ScheduleHost};
 use crate::roles::queue::serve::QueueService;
-use crate::roles::queue::time_of_day::{OtherClocks, Reading, TimeOfDay, clock_of_node};
+use crate::roles::queue::time_of_day::{OtherClocks, Reading, TimeOfDay, read_node_clock};
 
 /// Alarms are read again after this time, so that those of deleted schedules do not pile up.
 const RENEW: Duration = Duration::from_secs(300);
 
 impl RedisQueues {
-    /// Executes a request at the node in charge, or here if that node does not answer.
+    /// Executes a schedule request on the queue's owner, or on this node if the owner does not
+    /// reply.
     pub(super) async fn schedule(
         &self,
         head: &RequestHeader,
@@ -33,13 +34,13 @@ impl RedisQueues {
         request: ScheduleRequest,
         until: Instant,
     ) -> NodeAnswer<QueueReply> {
-        let owner = self.members.owner_elsewhere(partition_of(&queue)).filter(|_| head.hops == 0);
+        let owner = self.members.remote_owner(partition_of(&queue)).filter(|_| head.hops == 0);
         let mut is_in_doubt = false;
         if let Some((_, address)) = owner {
             let whole = QueueRequest::Schedule { queue: queue.clone(), request: request.clone() };
             let patient = until.min(Instant::now() + OWNER_TIMEOUT * 2);
             let sent = self.forwarder.forward_request(&address, head, whole, patient).await;
-            let answer = sent.unwrap_or_else(|fault| self.forwarder.answer(Err(fault)));
+            let answer = sent.unwrap_or_else(|fault| self.forwarder.wrap_local_result(Err(fault)));
             match &answer.result {
                 Err(fault) if fault.retryable => is_in_doubt = fault.effect == Effect::Unknown,
                 Ok(_) | Err(_) => return answer,
@@ -47,17 +48,17 @@ impl RedisQueues {
         }
         let here = async {
             self.check_format(request.spec())?;
-            schedules::answer(self, &queue, &request, head.request_id, until).await
+            schedules::handle_schedule_request(self, &queue, &request, head.request_id, until).await
         };
         let doubted = |fault: CausedFault| {
             let effect =
                 if is_in_doubt && fault.retryable { Effect::Unknown } else { fault.effect };
             CausedFault { effect, ..fault }
         };
-        self.forwarder.answer(here.await.map_err(doubted))
+        self.forwarder.wrap_local_result(here.await.map_err(doubted))
     }
 
-    pub(super) async fn renew_alarms(self) {
+    pub(super) async fn run_alarm_refresh_loop(self) {
         loop {
             sleep(RENEW).await;
             for some in self.alarms(usize::MAX).chunks(MAINTAIN_BATCH) {
@@ -80,7 +81,7 @@ impl OtherClocks for RedisQueues {
             .beats
             .iter()
             .filter(|beat| beat.is_live() && beat.node.as_str() != self.forwarder.node());
-        let nodes = others.map(|beat| clock_of_node(&self.forwarder, beat.address.clone()));
+        let nodes = others.map(|beat| read_node_clock(&self.forwarder, beat.address.clone()));
         nodes.chain([redis.boxed()]).collect()
     }
 }

@@ -33,7 +33,7 @@ impl Budget {
 
 impl Share {
     /// Waits for this queue's turn, then runs `work`, which must add its steps to the counter.
-    pub(super) async fn spend<T>(&self, work: impl FnOnce(&Cell<usize>) -> T) -> T {
+    pub(super) async fn run_throttled<T>(&self, work: impl FnOnce(&Cell<usize>) -> T) -> T {
         let budget = self.0.lock().await;
         let mut spent = budget.0.lock().await;
         if *spent >= STEPS_MAX {
@@ -64,8 +64,10 @@ mod tests {
             steps.set(STEPS_MAX);
             Instant::now()
         };
-        let (times, own) =
-            tokio::join!(join_all((0..100).map(|_| behind.spend(long))), on_time.spend(long));
+        let (times, own) = tokio::join!(
+            join_all((0..100).map(|_| behind.run_throttled(long))),
+            on_time.run_throttled(long)
+        );
         assert_eq!(times.iter().collect::<BTreeSet<_>>().len(), 100);
         assert!(times.iter().filter(|time| **time < own).count() <= 2);
     }

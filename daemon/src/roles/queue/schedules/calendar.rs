@@ -36,7 +36,7 @@ impl Times {
     ///
     /// # Errors
     /// Fails if the cron expression or the time zone is invalid.
-    pub fn of(timing: &Timing) -> Result<Self, CausedFault> {
+    pub fn from_timing(timing: &Timing) -> Result<Self, CausedFault> {
         match timing {
             Timing::Every { interval_ms } => Ok(Self::Every { interval_ms: *interval_ms }),
             Timing::Cron { expression, zone } => {
@@ -52,14 +52,14 @@ impl Times {
     }
 
     /// Returns the first scheduled time after `ms`.
-    pub fn after(&self, ms: u64) -> Option<u64> {
+    pub fn next_time_after(&self, ms: u64) -> Option<u64> {
         match self {
             Self::Never => None,
             Self::Every { interval_ms } => {
                 (ms.checked_div(*interval_ms)? + 1).checked_mul(*interval_ms)
             }
             Self::Cron(cron, zone) => {
-                let from = whole_seconds(ms)?.to_zoned_datetime(zone.clone());
+                let from = timestamp_truncated_to_seconds(ms)?.to_zoned_datetime(zone.clone());
                 let next = cron.find_next_occurrence(&from, false).ok()?;
                 u64::try_from(next.timestamp().as_millisecond()).ok().filter(|next| *next > ms)
             }
@@ -170,8 +170,9 @@ fn parse(expression: &str, open_steps: bool) -> Result<Cron, CausedFault> {
         }
         _ => return Err(invalid(format!("it has {} fields, not 5", fields.len()))),
     };
-    // Cron looks only at the first character of a field: for daylight saving, and for whether either
-    // of the two days is enough.
+    // Traditional cron checks only the first character of a field for a wildcard. That decides how
+    // daylight saving time is handled, and whether the day of the month and the day of the week
+    // must both match.
     let rule = if wild_time { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
     let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(wild_day).build();
     let closed = |(field, (.., last)): (&&str, (_, _, &str))| {
@@ -201,13 +202,13 @@ fn matches_any_date(cron: &Cron) -> bool {
     days.take_while(|day| day.year() < 2028).any(matches)
 }
 
-fn whole_seconds(ms: u64) -> Option<Timestamp> {
+fn timestamp_truncated_to_seconds(ms: u64) -> Option<Timestamp> {
     Timestamp::from_second(i64::try_from(ms / 1_000).ok()?).ok()
 }
 
 /// Formats a time for job ids and headers, as in `2026-11-25T18:30:00Z`.
 pub(super) fn format_time(ms: u64) -> String {
-    whole_seconds(ms).unwrap_or(Timestamp::MAX).to_string()
+    timestamp_truncated_to_seconds(ms).unwrap_or(Timestamp::MAX).to_string()
 }
 
 #[cfg(test)]
@@ -215,15 +216,18 @@ mod tests {
     use super::*;
 
     fn times(expression: &str, zone: &str) -> Result<Times, CausedFault> {
-        Times::of(&Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() })
+        Times::from_timing(&Timing::Cron {
+            expression: expression.to_owned(),
+            zone: zone.to_owned(),
+        })
     }
 
     /// Returns, in UTC, the next three times of a schedule in Berlin after a time in 2027.
     fn next(expression: &str, after: &str) -> String {
         let times = times(expression, "Europe/Berlin").unwrap();
         let after: Timestamp = format!("2027-{after}:00.5Z").parse().unwrap();
-        let first = times.after(u64::try_from(after.as_millisecond()).unwrap());
-        let all = std::iter::successors(first, |time| times.after(*time)).take(3);
+        let first = times.next_time_after(u64::try_from(after.as_millisecond()).unwrap());
+        let all = std::iter::successors(first, |time| times.next_time_after(*time)).take(3);
         all.map(|time| format_time(time)[5..16].to_owned()).collect::<Vec<_>>().join(" ")
     }
 

@@ -17,7 +17,7 @@ use dsync_core::schedule::Record;
 use dsync_core::work::{Finding, explain_schedule};
 use tokio::time::Instant;
 
-pub(super) use self::requests::answer;
+pub(super) use self::requests::handle_schedule_request;
 pub(super) use self::scheduler::run;
 use super::pops::Store;
 use super::serve::QueueService;
@@ -79,7 +79,8 @@ pub(super) async fn diagnose_schedules(
     /// Number of schedules checked between yields. A long cron expression takes up to a
     /// millisecond.
     const DIAGNOSED_PER_STEP: usize = 16;
-    /// The doctor waits two seconds for all queues, so later schedules stay unchecked.
+    /// Time limit for diagnosing schedules. The remaining schedules are skipped, because the doctor
+    /// waits only two seconds for all queues.
     const TIME_LIMIT: std::time::Duration = std::time::Duration::from_millis(500);
     let begun = Instant::now();
     let now_ms = host.time_of_day().now_ms(host).await?;
@@ -96,7 +97,9 @@ pub(super) async fn diagnose_schedules(
             tokio::task::yield_now().await;
             found.extend(some.iter().filter_map(|(name, stored)| {
                 let record = decode(name, stored).ok()?;
-                let calendar = |ms| calendar::Times::of(&record.schedule.timing).ok()?.after(ms);
+                let calendar = |ms| {
+                    calendar::Times::from_timing(&record.schedule.timing).ok()?.next_time_after(ms)
+                };
                 explain_schedule(name, &record, now_ms, &calendar)
             }));
         }
@@ -109,7 +112,7 @@ pub(super) async fn diagnose_schedules(
 
 /// Compares and swaps a schedule record. Returns false if the stored record is not the expected
 /// one. `redrive_ttl_ms` is the job's full TTL before any lateness was deducted, or 0.
-async fn swap(
+async fn compare_and_swap_record(
     host: &impl ScheduleHost,
     queue: &Name,
     swap: ScheduleSwap,

@@ -6,18 +6,18 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, ScheduleFilter, ScheduleSwap, StoredSchedule};
 use dsync_core::schedule::{
     Changed, Record, ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleStatus, ScheduleView,
-    change,
+    apply_schedule_change,
 };
 use tokio::time::Instant;
 
 use super::calendar::{Times, format_time, validate_new_schedule_timing};
-use super::{ScheduleHost, decode, encode, read_records, swap};
+use super::{ScheduleHost, compare_and_swap_record, decode, encode, read_records};
 
 /// Executes a request at this node.
 ///
 /// # Cancel safety
 /// A change that reached the store is executed nevertheless.
-pub(in crate::roles::queue) async fn answer(
+pub(in crate::roles::queue) async fn handle_schedule_request(
     host: &impl ScheduleHost,
     queue: &Name,
     request: &ScheduleRequest,
@@ -34,8 +34,9 @@ pub(in crate::roles::queue) async fn answer(
         ScheduleRequest::List { after } => {
             let (page, more) =
                 read_records(host, queue, ScheduleFilter::After(after.clone()), until).await?;
-            let item =
-                |(name, stored): &(JobId, StoredSchedule)| Ok(view(name, decode(name, stored)?));
+            let item = |(name, stored): &(JobId, StoredSchedule)| {
+                Ok(build_schedule_view(name, decode(name, stored)?))
+            };
             ScheduleReply::Page {
                 items: page.iter().map(item).collect::<Result<_, CausedFault>>()?,
                 more,
@@ -75,7 +76,7 @@ async fn try_change(
         }
         old => {
             let old = old.transpose()?;
-            let changed = decide(name, old.as_ref(), asked, id, now_ms)?;
+            let changed = compute_schedule_change(name, old.as_ref(), asked, id, now_ms)?;
             let is_new = changed.record != old;
             (changed, is_new)
         }
@@ -85,15 +86,15 @@ async fn try_change(
         if let (ScheduleStatus::Pushed(id), Some(record)) = (&status, &record) {
             wanted.job = Some(record.schedule.job(name, id.clone(), &format_time(now_ms)));
         }
-        if !swap(host, queue, wanted, 0, until).await? {
+        if !compare_and_swap_record(host, queue, wanted, 0, until).await? {
             return Ok(None);
         }
     }
-    let schedule = record.map(|record| Box::new(view(name, record)));
+    let schedule = record.map(|record| Box::new(build_schedule_view(name, record)));
     Ok(Some(ScheduleReply::Changed { status, schedule }))
 }
 
-fn decide(
+fn compute_schedule_change(
     name: &JobId,
     old: Option<&Record>,
     asked: &ScheduleChange,
@@ -105,11 +106,13 @@ fn decide(
         ScheduleChange::Resume => old.map(|old| &old.schedule),
         ScheduleChange::Pause | ScheduleChange::Run | ScheduleChange::Delete => None,
     };
-    let times = schedule.map(|schedule| Times::of(&schedule.timing)).transpose()?;
-    Ok(change(name, old, asked, id, now_ms, &|ms| times.as_ref()?.after(ms))?)
+    let times = schedule.map(|schedule| Times::from_timing(&schedule.timing)).transpose()?;
+    Ok(apply_schedule_change(name, old, asked, id, now_ms, &|ms| {
+        times.as_ref()?.next_time_after(ms)
+    })?)
 }
 
-fn view(name: &JobId, record: Record) -> ScheduleView {
-    let times = Times::of(&record.schedule.timing).ok();
-    record.view(name.clone(), &|ms| times.as_ref()?.after(ms))
+fn build_schedule_view(name: &JobId, record: Record) -> ScheduleView {
+    let times = Times::from_timing(&record.schedule.timing).ok();
+    record.view(name.clone(), &|ms| times.as_ref()?.next_time_after(ms))
 }

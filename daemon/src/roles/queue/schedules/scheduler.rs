@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::budget::{Budget, Share};
 use super::calendar::{Times, format_time};
-use super::{ScheduleHost, decode, encode, read_records, swap};
+use super::{ScheduleHost, compare_and_swap_record, decode, encode, read_records};
 use crate::task::spawn;
 use crate::telemetry::ScheduleEvent;
 
@@ -80,7 +80,7 @@ async fn process_due_schedules(host: impl ScheduleHost, queue: Name, now_ms: u64
     let done = async {
         let (due, _) =
             read_records(&host, &queue, ScheduleFilter::DueBy(now_ms), begun + ATTEMPT).await?;
-        let steps = due.into_iter().map(|(name, stored)| round.step(name, stored));
+        let steps = due.into_iter().map(|(name, stored)| round.process_schedule(name, stored));
         join_all(steps).await.into_iter().collect::<Result<(), CausedFault>>()
     };
     if let Err(fault) = done.await {
@@ -106,17 +106,21 @@ fn next_time_fn_with_counter<'a>(
 ) -> impl Fn(u64) -> Option<u64> + 'a {
     |ms| {
         steps.set(steps.get() + 1);
-        times.after(ms)
+        times.next_time_after(ms)
     }
 }
 
-/// Returns the id of the job that a schedule pushes for a time.
+/// Returns the id of the job that a schedule pushes for the run that is due at `time_ms`.
 fn job_id(schedule: &JobId, time_ms: u64) -> Result<JobId, CausedFault> {
     Ok(JobId::parse(&format!("{schedule}@{}", format_time(time_ms)))?)
 }
 
 impl<H: ScheduleHost> Round<'_, H> {
-    async fn step(&self, name: JobId, stored: StoredSchedule) -> Result<(), CausedFault> {
+    async fn process_schedule(
+        &self,
+        name: JobId,
+        stored: StoredSchedule,
+    ) -> Result<(), CausedFault> {
         let record = match decode(&name, &stored) {
             Ok(record) => record,
             Err(fault) => {
@@ -125,14 +129,14 @@ impl<H: ScheduleHost> Round<'_, H> {
                 let next_ms = Some(self.now_ms + GRACE_MS);
                 let expected = stored.stamp;
                 let later = StoredSchedule { stamp, next_ms, ..stored };
-                if self.swap(&name, expected, later).await? {
+                if self.compare_and_swap_record(&name, expected, later).await? {
                     self.report_failure(&name, &fault.message);
                 }
                 return Ok(());
             }
         };
         let mut current = (stored.stamp, record);
-        match self.fire(&name, &mut current).await {
+        match self.push_due_jobs(&name, &mut current).await {
             Err(fault) if matches!(fault.code, Code::LimitReached | Code::InvalidArgument) => {
                 self.postpone(&name, current.0, current.1, &fault.message).await
             }
@@ -142,23 +146,30 @@ impl<H: ScheduleHost> Round<'_, H> {
 
     /// Pushes up to [`JOBS_PER_ROUND`] due jobs of a schedule. After each push, updates `current`
     /// to the stored record and its version stamp.
-    async fn fire(&self, name: &JobId, current: &mut (u64, Record)) -> Result<(), CausedFault> {
-        let first = self.share.spend(|steps| {
-            let times = Times::of(&current.1.schedule.timing)?;
+    async fn push_due_jobs(
+        &self,
+        name: &JobId,
+        current: &mut (u64, Record),
+    ) -> Result<(), CausedFault> {
+        let first = self.share.run_throttled(|steps| {
+            let times = Times::from_timing(&current.1.schedule.timing)?;
             let firing = current.1.fire(self.now_ms, &next_time_fn_with_counter(&times, steps));
             Ok::<_, CausedFault>((times, firing))
         });
         let (times, Some(mut firing)) = first.await? else {
-            return self.swap(name, current.0, encode(&current.1)?).await.map(drop);
+            return self
+                .compare_and_swap_record(name, current.0, encode(&current.1)?)
+                .await
+                .map(drop);
         };
         if let Some(time_ms) = current.1.last_run_ms_if_no_overlap() {
             current.1.skip_if_unfinished(&mut firing, &self.look_up_job(name, time_ms).await?);
         }
         for _ in 0..JOBS_PER_ROUND {
             let Some(stamp) = self.push(name, current.0, &firing).await? else { break };
-            let rest = self.share.spend(|steps| {
+            let rest = self.share.run_throttled(|steps| {
                 let calendar = next_time_fn_with_counter(&times, steps);
-                (firing.missed(&calendar), firing.next(self.now_ms, &calendar))
+                (firing.count_missed_runs(&calendar), firing.next(self.now_ms, &calendar))
             });
             let (missed, next) = rest.await;
             self.report_firing(name, current.1.next_ms, &firing, missed);
@@ -203,7 +214,9 @@ impl<H: ScheduleHost> Round<'_, H> {
         let stamp = new.stamp;
         let wanted = ScheduleSwap { name: name.clone(), expected, new: Some(new), job };
         let until = Instant::now() + ATTEMPT;
-        Ok(swap(self.host, self.queue, wanted, whole_ttl_ms, until).await?.then_some(stamp))
+        Ok(compare_and_swap_record(self.host, self.queue, wanted, whole_ttl_ms, until)
+            .await?
+            .then_some(stamp))
     }
 
     fn report_firing(&self, name: &JobId, since_ms: Option<u64>, firing: &Firing, missed: usize) {
@@ -212,14 +225,14 @@ impl<H: ScheduleHost> Round<'_, H> {
         if missed > 0 {
             let since = since_ms.map(format_time);
             tracing::warn!(%queue, schedule = %name, missed, since, "a schedule missed some of its runs");
-            metrics.schedule_times(ScheduleEvent::Missed, missed);
+            metrics.record_scheduled_runs(ScheduleEvent::Missed, missed);
         }
         if let Some(time_ms) = firing.skipped_ms {
             self.report_skipped_run(name, time_ms);
         }
         if let Some(time) = firing.time_ms.map(format_time) {
             tracing::info!(%queue, schedule = %name, time, "a schedule has pushed its job");
-            metrics.schedule_times(ScheduleEvent::Fired, 1);
+            metrics.record_scheduled_runs(ScheduleEvent::Fired, 1);
         }
     }
 
@@ -234,13 +247,15 @@ impl<H: ScheduleHost> Round<'_, H> {
         let is_known = record.problem.is_some();
         let next_ms = Some(retry_ms(record.next_ms.unwrap_or(self.now_ms), self.now_ms));
         let noted = encode(&Record { problem: Some(why.to_owned()), ..record })?;
-        if self.swap(name, stamp, StoredSchedule { next_ms, ..noted }).await? && !is_known {
+        if self.compare_and_swap_record(name, stamp, StoredSchedule { next_ms, ..noted }).await?
+            && !is_known
+        {
             self.report_failure(name, why);
         }
         Ok(())
     }
 
-    async fn swap(
+    async fn compare_and_swap_record(
         &self,
         name: &JobId,
         stamp: u64,
@@ -248,18 +263,18 @@ impl<H: ScheduleHost> Round<'_, H> {
     ) -> Result<bool, CausedFault> {
         let wanted =
             ScheduleSwap { name: name.clone(), expected: Some(stamp), new: Some(new), job: None };
-        swap(self.host, self.queue, wanted, 0, Instant::now() + ATTEMPT).await
+        compare_and_swap_record(self.host, self.queue, wanted, 0, Instant::now() + ATTEMPT).await
     }
 
     fn report_skipped_run(&self, name: &JobId, time_ms: u64) {
         let queue = self.queue;
         let time = format_time(time_ms);
         tracing::info!(%queue, schedule = %name, time, "skipped a scheduled run: the previous job is unfinished");
-        self.host.service().metrics.schedule_times(ScheduleEvent::Skipped, 1);
+        self.host.service().metrics.record_scheduled_runs(ScheduleEvent::Skipped, 1);
     }
 
     fn report_failure(&self, name: &JobId, why: &str) {
         tracing::warn!(queue = %self.queue, schedule = %name, why, "a schedule cannot push its job");
-        self.host.service().metrics.schedule_times(ScheduleEvent::Failed, 1);
+        self.host.service().metrics.record_scheduled_runs(ScheduleEvent::Failed, 1);
     }
 }

@@ -10,9 +10,9 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 
 use super::{RedisLink, Up};
-use crate::raft::storage::fs::{Fs, read_all, replace};
+use crate::raft::storage::fs::{Fs, read_all, replace_file_atomically};
 use crate::store::redis::connect::CheckedConnection;
-use crate::store::redis::fault::{classify, unavailable};
+use crate::store::redis::fault::{classify, unavailable_fault};
 use crate::store::redis::losses;
 use crate::store::redis::server::Server;
 
@@ -42,13 +42,13 @@ impl LastUsed {
     }
 
     /// Returns the id of the store that was last used at the address `place`, if any.
-    pub(super) fn number(&self, place: &str) -> Option<u64> {
-        self.numbers(place).first().copied()
+    pub(super) fn last_store_id(&self, place: &str) -> Option<u64> {
+        self.store_id_history(place).first().copied()
     }
 
     /// Returns the ids of the stores at `place`: the last one first, followed by those that it
     /// replaced.
-    fn numbers(&self, place: &str) -> Vec<u64> {
+    fn store_id_history(&self, place: &str) -> Vec<u64> {
         self.read(Self::FILE, place).iter().filter_map(|number| number.parse().ok()).collect()
     }
 
@@ -73,7 +73,8 @@ impl LastUsed {
         let text =
             words.iter().map(|word| format!("{word} {place}\n")).collect::<Vec<_>>().concat();
         let made = self.fs.create_dir_all(&self.dir);
-        if let Err(error) = made.and_then(|()| replace(&*self.fs, &self.dir, file, text.as_bytes()))
+        if let Err(error) =
+            made.and_then(|()| replace_file_atomically(&*self.fs, &self.dir, file, text.as_bytes()))
         {
             tracing::debug!(%error, "cannot record the current Redis store in DATA_DIR");
         }
@@ -81,8 +82,8 @@ impl LastUsed {
 
     /// Records the store that is now in use, and returns whether it replaces another store, whose
     /// data is then missing. A restored backup brings back its earlier id, so it replaces nothing.
-    fn replaces(&self, place: &str, number: u64) -> bool {
-        let mut numbers = self.numbers(place);
+    fn record_store_and_detect_replacement(&self, place: &str, number: u64) -> bool {
+        let mut numbers = self.store_id_history(place);
         let before = numbers.iter().position(|known| *known == number);
         if before == Some(0) {
             return false;
@@ -101,27 +102,34 @@ impl LastUsed {
 impl RedisLink {
     /// Records the connected store, and returns whether it replaces the one that this node used
     /// last.
-    pub(super) fn replaces_another(&self, checked: &CheckedConnection) -> bool {
+    pub(super) fn record_store_and_detect_replacement(&self, checked: &CheckedConnection) -> bool {
         let last_used = self.shared.last_used.as_ref();
-        last_used.is_some_and(|last| last.replaces(&self.shared.redis.in_words(), checked.store))
+        last_used.is_some_and(|last| {
+            last.record_store_and_detect_replacement(
+                &self.shared.redis.describe_location(),
+                checked.store,
+            )
+        })
     }
 
     /// Logs that the store replaces another one, and notifies all nodes if it was found empty.
-    pub(super) async fn report_replaced(&self, up: &Up) {
+    pub(super) async fn report_store_replacement(&self, up: &Up) {
         if !up.replaces {
             return;
         }
         let redis = &up.checked.address;
         tracing::info!(%redis, "the store id in Redis has changed, possibly because of a restore");
-        if let Err(error) = losses::report_if_new(&mut up.checked.wire.clone()).await {
+        if let Err(error) =
+            losses::record_loss_if_store_id_is_new(&mut up.checked.wire.clone()).await
+        {
             tracing::debug!(%error, "cannot check whether Redis has lost its data");
         }
     }
 
     /// Reconnects if this server was found empty. The other nodes still use the server with the
     /// data, and the address may lead to it again by now.
-    pub fn leave_if_emptied(&self) {
-        if let Ok(up) = self.up()
+    pub fn reconnect_if_server_emptied(&self) {
+        if let Ok(up) = self.current_connection()
             && up.since.elapsed() >= EMPTY_SERVER_GRACE
             && !self.shared.losses.lock().is_empty()
         {
@@ -139,7 +147,7 @@ impl RedisLink {
         let mut known = self.shared.servers.lock();
         if *known != servers {
             if let Some(last_used) = &self.shared.last_used {
-                last_used.save_servers(&self.shared.redis.in_words(), &servers);
+                last_used.save_servers(&self.shared.redis.describe_location(), &servers);
             }
             *known = servers;
         }
@@ -147,7 +155,7 @@ impl RedisLink {
 
     /// Checks whether servers have lost their data. In a Redis Cluster, `count` selects which
     /// subset of the marks is checked.
-    pub(super) async fn find_losses(&self, up: &Up, server: &Server, count: u16) {
+    pub(super) async fn check_for_data_loss(&self, up: &Up, server: &Server, count: u16) {
         let mut wire = up.checked.wire.clone();
         // A full Redis refuses to store the marks, so a later check writes them.
         if let Err(error) = losses::check_marks(&mut wire, count).await {
@@ -177,7 +185,7 @@ impl RedisLink {
     }
 
     /// Returns an error for each server that has lost its data and has not been restarted since.
-    pub fn emptied(&self) -> Vec<CausedFault> {
+    pub fn data_loss_faults(&self) -> Vec<CausedFault> {
         self.shared.losses.lock().values().cloned().collect()
     }
 
@@ -186,7 +194,7 @@ impl RedisLink {
     /// # Errors
     /// `Unavailable`: Redis does not answer, or is a different store now.
     pub async fn was_emptied(&self) -> Result<bool, CausedFault> {
-        let up = self.up()?;
+        let up = self.current_connection()?;
         let mut wire = up.checked.wire.clone();
         let asked = async {
             // The store may have been emptied since the last periodic check.
@@ -199,14 +207,14 @@ impl RedisLink {
             asked.await.map_err(|error| classify(&up.checked.address, &error).fault)?;
         if number != up.checked.store.to_string() {
             let failure = KnownError::Silent.at(&up.checked.address);
-            return Err(unavailable(
+            return Err(unavailable_fault(
                 failure,
                 "now has a different store id: its data was lost or replaced",
             ));
         }
-        let place = self.shared.redis.in_words();
+        let place = self.shared.redis.describe_location();
         let last_used = self.shared.last_used.as_ref();
-        Ok(lost || last_used.is_some_and(|last| last.numbers(&place).len() > 1))
+        Ok(lost || last_used.is_some_and(|last| last.store_id_history(&place).len() > 1))
     }
 }
 
@@ -218,21 +226,31 @@ mod tests {
     #[test]
     fn last_used_store_is_remembered_by_its_address() {
         let last = LastUsed::new(Arc::new(SimFs::new()), "/data");
-        assert_eq!(last.number("redis a:1"), None);
-        assert!(!last.replaces("redis a:1", 7), "there was none before");
-        assert!(!last.replaces("redis a:1", 7), "it is still the same");
-        assert_eq!((last.number("redis a:1"), last.number("redis b:1")), (Some(7), None));
-        assert!(!last.replaces("redis b:1", 9), "it is at another place");
-        assert_eq!((last.number("redis a:1"), last.number("redis b:1")), (None, Some(9)));
+        assert_eq!(last.last_store_id("redis a:1"), None);
+        assert!(!last.record_store_and_detect_replacement("redis a:1", 7), "there was none before");
+        assert!(!last.record_store_and_detect_replacement("redis a:1", 7), "it is still the same");
+        assert_eq!(
+            (last.last_store_id("redis a:1"), last.last_store_id("redis b:1")),
+            (Some(7), None)
+        );
+        assert!(
+            !last.record_store_and_detect_replacement("redis b:1", 9),
+            "it is at another place"
+        );
+        assert_eq!(
+            (last.last_store_id("redis a:1"), last.last_store_id("redis b:1")),
+            (None, Some(9))
+        );
     }
 
-    /// Otherwise a restore of a backup would be reported as a loss of all data.
+    /// A restored store must not count as a replacement, or restoring a backup would be reported as
+    /// a loss of all data.
     #[test]
     fn restored_store_does_not_count_as_a_replacement() {
         let last = LastUsed::new(Arc::new(SimFs::new()), "/data");
-        let replaces = |number| last.replaces("redis a:1", number);
+        let replaces = |number| last.record_store_and_detect_replacement("redis a:1", number);
         assert_eq!([7, 9, 7].map(replaces), [false, true, false]);
-        assert_eq!(last.numbers("redis a:1"), [7]);
+        assert_eq!(last.store_id_history("redis a:1"), [7]);
         assert!(replaces(9), "it is gone again");
     }
 }

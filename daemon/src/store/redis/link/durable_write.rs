@@ -11,7 +11,7 @@ use dsync_core::redis::{Call, Reply};
 
 use self::confirm::Confirmer;
 use super::{RedisLink, Up};
-use crate::store::redis::reply::reply;
+use crate::store::redis::reply::convert_script_reply;
 use crate::store::redis::script::Script;
 use crate::store::redis::server::Server;
 
@@ -35,7 +35,7 @@ impl RedisLink {
     }
 
     /// Returns the durability that a write reaches without waiting for a confirmation.
-    pub fn plain(&self) -> Durability {
+    pub fn unconfirmed_durability(&self) -> Durability {
         let always = self.server().as_ref().is_some_and(Server::syncs_every_write);
         if always { Durability::Fsync } else { Durability::Memory }
     }
@@ -47,7 +47,7 @@ impl RedisLink {
     /// `InvalidArgument`: not with this store or server; the text has the reason. `Unavailable`:
     /// not now.
     pub fn check_durability(&self, wanted: Durability) -> Result<bool, CausedFault> {
-        let server = self.up()?.server.lock().clone();
+        let server = self.current_connection()?.server.lock().clone();
         let alone = self.shared.redis.cluster.is_empty();
         let why = match wanted {
             Durability::Memory => return Ok(false),
@@ -90,19 +90,23 @@ impl RedisLink {
         call: &Call,
         wanted: Durability,
     ) -> Result<(Reply, Written), CausedFault> {
-        let up = self.up()?;
-        let confirmer = self.confirmer(&up, wanted).await?;
+        let up = self.current_connection()?;
+        let confirmer = self.get_or_start_confirmer(&up, wanted).await?;
         if wanted == Durability::Fsync
-            && let Some(why) = up.server.lock().cannot_confirm(confirmer.has_waitaof)
+            && let Some(why) = up.server.lock().fsync_unconfirmable_reason(confirmer.has_waitaof)
         {
             return Err(unsupported_durability_error(wanted, &why));
         }
         let mut wire = up.checked.wire.clone();
-        let value = self.call((&up, &up.broken), &mut wire, script, call).await?;
-        Ok((reply(value), Written { link: self.clone(), confirmer, wanted }))
+        let value = self.route_and_call_script((&up, &up.broken), &mut wire, script, call).await?;
+        Ok((convert_script_reply(value), Written { link: self.clone(), confirmer, wanted }))
     }
 
-    async fn confirmer(&self, up: &Up, wanted: Durability) -> Result<Confirmer, CausedFault> {
+    async fn get_or_start_confirmer(
+        &self,
+        up: &Up,
+        wanted: Durability,
+    ) -> Result<Confirmer, CausedFault> {
         let mut durable = up.durable.lock().await;
         let Durable { disk, replica } = durable.get_or_insert_default();
         let open = if wanted == Durability::Fsync { disk } else { replica };
@@ -128,13 +132,13 @@ pub struct Written {
 
 impl Written {
     /// Waits for the required durability, up to the timeout; returns the one that was reached.
-    pub async fn reached(self) -> Durability {
+    pub async fn wait_for_durability(self) -> Durability {
         if self.confirmer.confirm().await {
             self.wanted
         } else if self.wanted == Durability::Fsync {
             Durability::Memory
         } else {
-            self.link.plain()
+            self.link.unconfirmed_durability()
         }
     }
 }

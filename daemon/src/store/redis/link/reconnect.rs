@@ -42,7 +42,7 @@ impl RedisLink {
                 let server = Mutex::new(checked.server.clone());
                 let durable = tokio::sync::Mutex::default();
                 let broken = CancellationToken::new();
-                let replaces = self.replaces_another(&checked);
+                let replaces = self.record_store_and_detect_replacement(&checked);
                 let since = tokio::time::Instant::now();
                 let up = Up { checked, server, full, durable, broken, failovers, replaces, since };
                 State::Up(Arc::new(up))
@@ -60,11 +60,11 @@ impl RedisLink {
     pub(super) async fn maintain_connection(self) {
         let failovers = &self.shared.failovers;
         loop {
-            if let Ok(up) = self.up() {
+            if let Ok(up) = self.current_connection() {
                 let why = tokio::select! {
                     biased;
-                    () = failovers.begins_after(up.failovers) => sentinel::failover_fault(&up.checked.address),
-                    () = self.watch(&up) => {
+                    () = failovers.wait_for_failover_after(up.failovers) => sentinel::failover_fault(&up.checked.address),
+                    () = self.monitor_until_unusable(&up) => {
                         let address = &up.checked.address;
                         CausedFault::unavailable(format!("the connection to {REDIS_AT}{address} broke"))
                             .because(KnownError::Silent.at(address))
@@ -74,32 +74,38 @@ impl RedisLink {
             } else {
                 tokio::time::sleep(RECONNECT_DELAY).await;
             }
-            let begun = failovers.settled().await;
+            let begun = failovers.wait_until_none_pending().await;
             let redis = self.shared.redis.clone();
-            let redis = match failovers.promoted() {
+            let redis = match failovers.recently_promoted_master() {
                 Some((host, port)) => Redis { host, port, sentinels: Vec::new(), ..redis },
                 None => redis,
             };
             let known = *self.shared.known.lock();
             let outcome = connect::connect(&redis, self.shared.seed, known, &self.servers()).await;
             if let Ok(checked) = &outcome {
-                self.announce_on(&checked.wire).await;
+                self.announce_on_connection(&checked.wire).await;
             }
             self.apply_connect_result(outcome, begun);
         }
     }
 
     /// Checks the server periodically, until the connection is no longer usable.
-    async fn watch(&self, up: &Up) {
+    async fn monitor_until_unusable(&self, up: &Up) {
         let checks = async {
             let mut count = 0_u16;
             let mut outages = Vec::new();
-            self.report_replaced(up).await;
-            self.find_losses(up, &up.checked.server, count).await;
+            self.report_store_replacement(up).await;
+            self.check_for_data_loss(up, &up.checked.server, count).await;
             loop {
-                self.follow_cluster(up, &mut outages);
+                self.track_cluster_servers_and_outages(up, &mut outages);
                 // Check after a master switch or after the poll interval, whichever comes first.
-                drop(tokio::time::timeout(POLL_INTERVAL, self.shared.failovers.switched()).await);
+                drop(
+                    tokio::time::timeout(
+                        POLL_INTERVAL,
+                        self.shared.failovers.wait_for_master_switch(),
+                    )
+                    .await,
+                );
                 count = count.wrapping_add(1);
                 if !self.is_usable(up, count).await {
                     return;
@@ -115,7 +121,7 @@ impl RedisLink {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn check_now(&self) {
-        if let Ok(up) = self.up() {
+        if let Ok(up) = self.current_connection() {
             // Ignore the result: the periodic check closes an unusable connection.
             self.is_usable(&up, 0).await;
         }
@@ -134,7 +140,7 @@ impl RedisLink {
         )
         .await;
         if number.is_ok_and(|number| number != up.checked.store.to_string())
-            || history::promotion(&mut connection)
+            || history::query_promotion_id(&mut connection)
                 .await
                 .is_ok_and(|now| now != up.checked.promotion)
             || !self.refresh_format(up).await
@@ -143,11 +149,11 @@ impl RedisLink {
         }
         match connect::query_server(&mut connection).await {
             Ok(server) if server.master => {
-                self.find_losses(up, &server, count).await;
+                self.check_for_data_loss(up, &server, count).await;
                 // One master of a Redis Cluster may have been started with a backup of an earlier format.
                 let known = up.server.lock().runs.clone();
                 if server.runs.keys().any(|run| !known.contains_key(run))
-                    && let Err(error) = format::forget_fenced(&mut connection).await
+                    && let Err(error) = format::clear_fence_record(&mut connection).await
                 {
                     tracing::debug!(%error, "cannot block nodes that use earlier formats again after a Redis master restarted");
                 }
@@ -164,15 +170,17 @@ impl RedisLink {
     /// but they will be lost.
     async fn is_deposed(&self, up: &Up) -> bool {
         let redis = &self.shared.redis;
-        if redis.sentinels.is_empty() || self.shared.failovers.promoted().is_some() {
+        if redis.sentinels.is_empty() || self.shared.failovers.recently_promoted_master().is_some()
+        {
             return false;
         }
         let found = connect::find_master(redis).await;
         found.is_ok_and(|(host, port)| format!("{host}:{port}") != up.checked.address)
     }
 
-    /// Remembers the servers of a Redis Cluster, and logs what has changed since these `outages`.
-    fn follow_cluster(&self, up: &Up, outages: &mut Vec<CausedFault>) {
+    /// Remembers the servers of a Redis Cluster, logs new outages and the recovery from all of
+    /// them, and stores the current outages in `outages`.
+    fn track_cluster_servers_and_outages(&self, up: &Up, outages: &mut Vec<CausedFault>) {
         let RedisConnection::Cluster(cluster) = &up.checked.wire else { return };
         self.remember_servers(cluster.servers());
         let now = cluster.outages();
@@ -189,7 +197,7 @@ impl RedisLink {
     /// Returns an error for each master of a Redis Cluster that is down while others answer, and
     /// for each Sentinel that denies this node access.
     pub fn outages(&self) -> Vec<CausedFault> {
-        match self.up().as_ref().map(|up| &up.checked.wire) {
+        match self.current_connection().as_ref().map(|up| &up.checked.wire) {
             Ok(RedisConnection::Cluster(cluster)) => cluster.outages(),
             Ok(RedisConnection::One(_)) | Err(_) => self.shared.failovers.refusals(),
         }
@@ -200,7 +208,7 @@ impl Up {
     /// Updates the information about the server, and warns if its settings became unsafe, because
     /// the next connection would be refused.
     fn update_server(&self, server: Server) {
-        let server = server.after(&self.server.lock());
+        let server = server.infer_first_rewrite(&self.server.lock());
         self.full.store(server.is_full(self.full.load(Ordering::Relaxed)), Ordering::Relaxed);
         let found = server.warnings();
         let known = std::mem::replace(&mut *self.server.lock(), server).warnings();

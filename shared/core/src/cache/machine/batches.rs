@@ -80,13 +80,13 @@ pub(super) struct Interrupted;
 #[derive(Debug)]
 pub(super) struct Context<'a> {
     pub(super) budget: &'a mut Budget,
-    /// Set if the caller has gone.
+    /// Set if the request is late, which means that its caller is no longer waiting for it.
     pub(super) late: Option<Position>,
     sender: RaftId,
     /// The acceptance time to store with new values. It is 0 for a late request, so that its values
     /// never count as newer than those of another late request.
     pub(super) accepted_ms: u64,
-    /// The size that the remaining results may have.
+    /// The number of bytes that are still available in the reply for the remaining results.
     pub(super) reply_bytes: usize,
 }
 
@@ -113,7 +113,7 @@ impl BackingMachine {
         let streams = &mut self.streams;
         let is_new_term = std::mem::replace(&mut streams.term, term) != term;
         if is_new_term {
-            streams.term_start = self.gate.versions();
+            streams.term_start = self.gate.latest_version();
         }
         for last in streams.senders.values_mut() {
             if is_new_term {
@@ -159,8 +159,8 @@ impl BackingMachine {
             }
         }
         let evicts = self.policy == Some(Policy::Evict) && self.limit > 0;
-        let room = evicts.then(|| self.limit.saturating_sub(self.used()));
-        let versions = self.gate.versions();
+        let room = evicts.then(|| self.limit.saturating_sub(self.used_bytes()));
+        let versions = self.gate.latest_version();
         let index = self.index;
         BatchResult::Done { results: results.into(), versions, room, index }
     }
@@ -173,7 +173,7 @@ impl BackingMachine {
         results: &mut Vec<WriteResult>,
     ) -> Result<(), Interrupted> {
         let term_start = self.streams.term_start;
-        let request_start = self.gate.versions();
+        let request_start = self.gate.latest_version();
         let late = request.late.map(|Late { known, is_in_order }| {
             let in_order_at = is_in_order.then_some(sender);
             Position { known, in_order_at, accepted_ms, term_start, request_start }
@@ -207,7 +207,7 @@ impl BackingMachine {
         match write {
             Write::Change(key, op) => {
                 let outcome = self.execute_change(key, op, context)?;
-                Ok(WriteResult::Changed(outcome, self.item(self.now_ms, key).0.version))
+                Ok(WriteResult::Changed(outcome, self.item_with_ttl(self.now_ms, key).0.version))
             }
             Write::Transaction(transaction) => self.execute_transaction(transaction, context),
             Write::Remove { id, by, scope, is_counted } => self
@@ -217,7 +217,7 @@ impl BackingMachine {
                 keys.iter().try_for_each(|key| self.remove_outdated(key, true, context))?;
                 // Reporting `used` as the limit signals that the disk or the memory is full, rather
                 // than the cache's own limit.
-                let used = self.used();
+                let used = self.used_bytes();
                 Ok(WriteResult::Changed(Outcome::Full { used, limit: used }, 0))
             }
         }
@@ -230,7 +230,7 @@ impl BackingMachine {
         context: &mut Context<'_>,
     ) -> Result<Outcome, Interrupted> {
         self.drop_if_hidden(key);
-        let last = self.records.known(self.now_ms, 0, key).last;
+        let last = self.records.key_state(self.now_ms, 0, key).last;
         if let Some((id, Some(outcome))) = last
             && (id == op.request || merged_write_ends_with(id, op.request))
         {
@@ -256,7 +256,7 @@ impl BackingMachine {
         if age == Some(Age::Newer) || !late::outdates_value(&edit) {
             return Ok(Outcome::Unmet(None));
         }
-        let Op { request: id, action } = abandoned::removal(op, u64::MAX);
+        let Op { request: id, action } = abandoned::outdated_value_removal(op, u64::MAX);
         let removal = KeyEdit { key, edit: &action.edit(), id, overwrites: false };
         self.apply_edit(&removal, &|_| false, context)
     }
@@ -270,7 +270,7 @@ impl BackingMachine {
         context: &mut Context<'_>,
     ) -> Result<(), Interrupted> {
         self.drop_if_hidden(key);
-        if self.age_of(key, context) != Some(Age::Newer) {
+        if self.value_age_for_late_request(key, context) != Some(Age::Newer) {
             let edit = Edit::new(EditKind::Remove { up_to: u64::MAX, if_evictable });
             let removal = KeyEdit { key, edit: &edit, id: 0, overwrites: false };
             self.apply_edit(&removal, &|_| false, context)?;
@@ -280,7 +280,11 @@ impl BackingMachine {
 
     /// Returns the age of a key's value, or `None` if the key is missing or the request is not
     /// late.
-    pub(super) fn age_of(&self, key: &Key, context: &Context<'_>) -> Option<Age> {
+    pub(super) fn value_age_for_late_request(
+        &self,
+        key: &Key,
+        context: &Context<'_>,
+    ) -> Option<Age> {
         Some(context.late?.age_of(self.records.get(self.now_ms, key)?))
     }
 
@@ -293,8 +297,8 @@ impl BackingMachine {
         context: &mut Context<'_>,
     ) -> Result<Outcome, Interrupted> {
         let KeyEdit { key, edit, id, overwrites } = *change;
-        self.drop_if_due(key);
-        let (item, _) = self.item(self.now_ms, key);
+        self.remove_key_if_expired(key);
+        let (item, _) = self.item_with_ttl(self.now_ms, key);
         if self.is_remove_of_protected_value(key, edit) {
             return Ok(Outcome::Unmet(Some(item.version)));
         }
@@ -302,18 +306,22 @@ impl BackingMachine {
         let acceptance =
             Acceptance { sender: context.sender, at_ms: context.accepted_ms, overwrites };
         loop {
-            let changed = changed.clone().item(self.gate.versions().saturating_add(1));
-            let refusal = match self.take(key, edit, changed, (id, Some(outcome)), acceptance) {
-                Ok(taken) => return Ok(taken.unwrap_or(outcome)),
-                Err(CommandResult::NoRoom(bytes)) => Outcome::NoRoom(bytes),
-                Err(_) => Outcome::Full { used: self.used(), limit: self.limit },
-            };
+            let changed =
+                changed.clone().resulting_item(self.gate.latest_version().saturating_add(1));
+            let refusal =
+                match self.store_edit_result(key, edit, changed, (id, Some(outcome)), acceptance) {
+                    Ok(taken) => return Ok(taken.unwrap_or(outcome)),
+                    Err(CommandResult::NoRoom(bytes)) => Outcome::NoRoom(bytes),
+                    Err(_) => Outcome::Full { used: self.used_bytes(), limit: self.limit },
+                };
             if context.budget.removals == 0 {
                 return Err(Interrupted);
             }
             // The write cannot wait for the nodes to evict, because later writes would overtake it.
             let is_freed = self.sweep_hidden_keys(context.budget)
-                || self.evict_for(refusal, &|other| other == key || is_spared(other));
+                || self.evict_one_for_refused_write(refusal, &|other| {
+                    other == key || is_spared(other)
+                });
             if !is_freed {
                 return Ok(refusal);
             }
@@ -322,10 +330,14 @@ impl BackingMachine {
     }
 
     /// Evicts one key if that helps a write that was refused. Returns whether it did.
-    fn evict_for(&mut self, refusal: Outcome, is_spared: &dyn Fn(&Key) -> bool) -> bool {
+    fn evict_one_for_refused_write(
+        &mut self,
+        refusal: Outcome,
+        is_spared: &dyn Fn(&Key) -> bool,
+    ) -> bool {
         let Outcome::NoRoom(bytes) = refusal else { return false };
         let can_fit = self.pinned_bytes().saturating_add(bytes) <= self.limit;
-        let victim = can_fit.then(|| self.records.victim(is_spared)).flatten();
+        let victim = can_fit.then(|| self.records.choose_eviction_victim(is_spared)).flatten();
         victim.inspect(|key| self.evict_key(key)).is_some()
     }
 }

@@ -143,7 +143,7 @@ impl BackingMachine {
             let records = match (any.get(sweep.selector), &outside) {
                 (Some(selector), _) => self.records.matching(selector, sweep.after.as_ref()),
                 (None, Some(prefix)) if sweep.selector < parts => {
-                    self.records.outside(prefix, sweep.after.as_ref())
+                    self.records.records_outside_prefix(prefix, sweep.after.as_ref())
                 }
                 (None, _) => break,
             };
@@ -186,7 +186,7 @@ impl BackingMachine {
             self.streams.sweeps.pending.get_or_default(id).deleted += 1;
             // Like any delete, this consumes a version, by which a replica can tell that it is
             // current.
-            self.gate.took(self.gate.versions().saturating_add(1));
+            self.gate.record_write(self.gate.latest_version().saturating_add(1));
         }
         self.remove_key(key);
     }

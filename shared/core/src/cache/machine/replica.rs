@@ -14,15 +14,16 @@ impl BackingMachine {
         }
         let found = self.records.by_key.get_key_value(key);
         let Some((_, record)) = found.filter(|(key, record)| !self.is_hidden(key, record)) else {
-            return Some(Held { version: self.gate.versions(), ..Held::default() });
+            return Some(Held { version: self.gate.latest_version(), ..Held::default() });
         };
-        // The logged offset between the clocks is outdated after a time without a leader.
+        // Use the wall clock for absolute expiry times, because the logged offset between cluster
+        // time and wall-clock time is outdated after a period without a leader.
         let now = if record.is_moment {
             time.unix_ms.saturating_sub(self.records.clock)
         } else {
             time.cluster_ms
         };
-        let held = self.held_record(now.max(self.now_ms), record);
+        let held = self.held_item_for_record(now.max(self.now_ms), record);
         (held.ttl_ms != Some(0)).then_some(held)
     }
 

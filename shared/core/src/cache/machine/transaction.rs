@@ -61,21 +61,21 @@ impl BackingMachine {
     ) -> Result<WriteResult, Interrupted> {
         transaction.keys().for_each(|key| self.drop_if_hidden(key));
         if let Some((key, unchanged)) = &transaction.watched
-            && self.held(self.now_ms, key).unchanged() != *unchanged
+            && self.held(self.now_ms, key).unchanged_condition() != *unchanged
         {
             return Ok(WriteResult::WatchFailed);
         }
         let keys = Keys::from_transaction(transaction);
         let evaluations = self.evaluate(&keys, context);
         if context.late.is_some() {
-            self.execute_late(&keys, evaluations, context)?;
+            self.execute_late_transaction(&keys, evaluations, context)?;
             return Ok(WriteResult::Late);
         }
         let Some(mut evaluations) = evaluations else { return Ok(WriteResult::TooLarge) };
         let Some(results) = take_results(&keys, &mut evaluations, context) else {
             return Ok(WriteResult::TooLarge);
         };
-        Ok(match self.apply_all(&keys, &evaluations, context)? {
+        Ok(match self.apply_edits_atomically(&keys, &evaluations, context)? {
             Some(refusal) => WriteResult::Changed(refusal, 0),
             None => WriteResult::Steps(results),
         })
@@ -84,12 +84,12 @@ impl BackingMachine {
     /// Returns a key as the steps of Redis commands see it.
     pub(super) fn held(&self, now: u64, key: &Key) -> Held {
         let Some(record) = self.visible_record(now, key) else {
-            return Held { version: self.gate.versions(), ..Held::default() };
+            return Held { version: self.gate.latest_version(), ..Held::default() };
         };
-        self.held_record(now, record)
+        self.held_item_for_record(now, record)
     }
 
-    pub(super) fn held_record(&self, now: u64, record: &Record) -> Held {
+    pub(super) fn held_item_for_record(&self, now: u64, record: &Record) -> Held {
         Held {
             value: Some(record.value.clone()),
             version: record.version,
@@ -117,13 +117,14 @@ impl BackingMachine {
     }
 
     /// Applies the [rule for late writes](crate::cache::stream::late).
-    fn execute_late(
+    fn execute_late_transaction(
         &mut self,
         keys: &Keys<'_>,
         evaluations: Option<Vec<Evaluation>>,
         context: &mut Context<'_>,
     ) -> Result<(), Interrupted> {
-        let ages: Vec<_> = keys.groups.iter().map(|it| self.age_of(it.key, context)).collect();
+        let ages: Vec<_> =
+            keys.groups.iter().map(|it| self.value_age_for_late_request(it.key, context)).collect();
         // Skipping a key looks like an eviction, which only an evicting cache may do. A transaction
         // that only deletes can always be split.
         let may_skip = self.policy == Some(Policy::Evict)
@@ -149,7 +150,7 @@ impl BackingMachine {
             }
             self.skip_late_steps(group, may_skip, context)?;
         }
-        evaluations.map_or(Ok(()), |all| self.apply_all(keys, &all, context).map(drop))
+        evaluations.map_or(Ok(()), |all| self.apply_edits_atomically(keys, &all, context).map(drop))
     }
 
     /// Handles a key on which late steps do not run. Without `may_delete`, its value stays unless
@@ -169,7 +170,7 @@ impl BackingMachine {
         let held = self.held(self.now_ms, key);
         let expire = steps.iter().rfind(|step| matches!(step, Step::Expire(..)));
         if let Some(expire) = expire.filter(|_| held.ttl_ms.is_none())
-            && self.age_of(key, context) != Some(Age::Newer)
+            && self.value_age_for_late_request(key, context) != Some(Age::Newer)
             && let Some(Evaluation { edit: Some(edit), .. }) =
                 plan::in_store(std::slice::from_ref(expire), held, self.wall_ms())
         {
@@ -180,16 +181,16 @@ impl BackingMachine {
     }
 
     /// Changes all keys, or none of them. Returns the refusal if one of them does not fit.
-    fn apply_all(
+    fn apply_edits_atomically(
         &mut self,
         keys: &Keys<'_>,
         evaluations: &[Evaluation],
         context: &mut Context<'_>,
     ) -> Result<Option<Outcome>, Interrupted> {
         let mut saved = Vec::new();
-        let applied = self.apply_each(keys, evaluations, context, &mut saved);
+        let applied = self.apply_edits_saving_undo_state(keys, evaluations, context, &mut saved);
         if !matches!(applied, Ok(None)) {
-            saved.into_iter().rev().for_each(|saved| self.undo(saved));
+            saved.into_iter().rev().for_each(|saved| self.restore_saved_key(saved));
         }
         let refusal = applied?;
         // A value that was refused has still made the old value outdated.
@@ -202,7 +203,7 @@ impl BackingMachine {
         Ok(refusal)
     }
 
-    fn apply_each<'a>(
+    fn apply_edits_saving_undo_state<'a>(
         &mut self,
         keys: &Keys<'a>,
         evaluations: &[Evaluation],
@@ -230,7 +231,7 @@ impl BackingMachine {
         Ok(None)
     }
 
-    fn undo(&mut self, Saved { key, record, mark }: Saved<'_>) {
+    fn restore_saved_key(&mut self, Saved { key, record, mark }: Saved<'_>) {
         match record {
             Some((record, traits)) => self.records.put(key.clone(), &record, traits),
             None => self.records.remove(key),

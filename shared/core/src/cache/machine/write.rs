@@ -32,12 +32,12 @@ pub(super) struct Acceptance {
 
 impl BackingMachine {
     /// Removes a key that has expired, unless its value is kept for readers who wait for a load.
-    pub(super) fn drop_if_due(&mut self, key: &Key) {
+    pub(super) fn remove_key_if_expired(&mut self, key: &Key) {
         let now = self.now_ms;
         if self.records.next_due().is_some_and(|due| due <= now)
-            && self.records.expired(now, key).is_none()
+            && self.records.get_stale(now, key).is_none()
         {
-            self.records.drop_if_over(now, key);
+            self.records.remove_if_expired(now, key);
         }
     }
 
@@ -49,8 +49,8 @@ impl BackingMachine {
         write: &WritePayload,
     ) -> CommandResult {
         let now = self.now_ms;
-        self.drop_if_due(key);
-        let known = self.records.known(now, self.gate.versions(), key);
+        self.remove_key_if_expired(key);
+        let known = self.records.key_state(now, self.gate.latest_version(), key);
         let (change, edit) = match write {
             WritePayload::Apply(op) | WritePayload::Merged(Merged { op, .. }) => {
                 (Change::Apply(op.clone()), op.action.edit())
@@ -82,21 +82,27 @@ impl BackingMachine {
                 if let Some(item) = &mut changed {
                     item.version = item.version.saturating_add(write.skipped_version_count());
                 }
-                match self.take(key, &edit, changed, (id, outcome), Acceptance::default()) {
+                match self.store_edit_result(
+                    key,
+                    &edit,
+                    changed,
+                    (id, outcome),
+                    Acceptance::default(),
+                ) {
                     Ok(outcome) => outcome,
                     Err(full) => return full,
                 }
             }
         };
-        let (item, ttl_ms) = self.item(now, key);
+        let (item, ttl_ms) = self.item_with_ttl(now, key);
         CommandResult::Written { item, outcome, ttl_ms }
     }
 
     /// Returns whether `edit` depends on a value that a pending removal covers. Deletes of an exact
     /// version are exempt, because that is how nodes execute the removal.
     fn depends_on_removed_value(&self, key: &Key, edit: &Edit) -> bool {
-        let is_blind =
-            edit.replaces() && !matches!(edit.expiry, Expiry::Kept | Expiry::AfterIfNone(_));
+        let is_blind = edit.is_unconditional_write()
+            && !matches!(edit.expiry, Expiry::Kept | Expiry::AfterIfNone(_));
         let is_exact =
             edit.kind == EditKind::Delete && matches!(edit.condition, Condition::Version(_));
         let is_covered =
@@ -118,7 +124,7 @@ impl BackingMachine {
     }
 
     /// Stores the result of an edit, if the key's fence and load allow the edit and there is room.
-    pub(super) fn take(
+    pub(super) fn store_edit_result(
         &mut self,
         key: &Key,
         edit: &Edit,
@@ -129,7 +135,9 @@ impl BackingMachine {
         let now = self.now_ms;
         let mut mark = self.marks.get(now, key);
         let is_new_fence = edit.fence.is_some() && mark.fence.is_none();
-        if let Err(why) = mark.pass(edit, |ticket, of| self.invalidations.cover(ticket, key, of)) {
+        if let Err(why) =
+            mark.pass(edit, |ticket, of| self.invalidations.may_cover_key_since(ticket, key, of))
+        {
             self.marks.put(key, mark);
             return Ok(Some(why));
         }
@@ -139,7 +147,9 @@ impl BackingMachine {
             // previous write is not.
             None => {
                 if edit.fence.is_some() {
-                    mark.outlive(before.map_or(Some(now), |record| self.records.until(record)));
+                    mark.set_fence_expiry_after_key(
+                        before.map_or(Some(now), |record| self.records.expiry_time(record)),
+                    );
                 }
                 if is_new_fence && self.pinned_usage_reaches(PINNED_PERCENT) {
                     self.cancel_load(key, edit, &mark);
@@ -147,20 +157,20 @@ impl BackingMachine {
                 }
                 self.make_room(key, None, &mark)?;
                 if edit.kind != EditKind::Touch {
-                    self.records.drop_if_over(now, key);
+                    self.records.remove_if_expired(now, key);
                 }
             }
             Some(Item { version, value: None }) => {
-                mark.outlive(Some(now));
+                mark.set_fence_expiry_after_key(Some(now));
                 self.records.remove(key);
-                self.records.remember(now, key, last);
-                self.gate.took(version);
+                self.records.add_tombstone(now, key, last);
+                self.gate.record_write(version);
             }
             Some(Item { version, value: Some(value) }) => {
                 let new = Record { value, version, last, ..Record::default() };
                 let record = self.build_next_record(before, edit, new, acceptance);
-                let mut traits = self.traits(key, edit, &record);
-                mark.outlive(self.records.until(&record));
+                let mut traits = self.traits_after_edit(key, edit, &record);
+                mark.set_fence_expiry_after_key(self.records.expiry_time(&record));
                 let is_new_lock = traits.is_lock && before.is_none();
                 if (is_new_lock || is_new_fence) && self.pinned_usage_reaches(PINNED_PERCENT) {
                     traits.is_lock = self.records.ttl_ms(now, &record) <= Some(SHORT_TTL_MAX_MS);
@@ -175,7 +185,7 @@ impl BackingMachine {
                 self.make_room(key, Some(&record), &mark)
                     .inspect_err(|_| self.cancel_load(key, edit, &mark))?;
                 self.records.put(key.clone(), &record, traits);
-                self.gate.took(version);
+                self.gate.record_write(version);
             }
         }
         self.marks.put(key, mark);
@@ -206,7 +216,7 @@ impl BackingMachine {
         };
         let now = self.now_ms.saturating_add(if is_moment { self.records.clock } else { 0 });
         let until = edit.expiry.until(now, before.and_then(|record| record.until));
-        let overwrites = edit.replaces() || acceptance.overwrites;
+        let overwrites = edit.is_unconditional_write() || acceptance.overwrites;
         let continued = before.filter(|_| self.format.has(Rule::DurableRemovals) && !overwrites);
         let touched =
             before.filter(|_| self.format.has(Rule::ValueVersions) && edit.kind == EditKind::Touch);
@@ -252,7 +262,7 @@ impl BackingMachine {
 
     /// Returns whether the key is pinned after `edit`, and how long it is kept after it expires. A
     /// renewed lock stays pinned. Since format 4, an unconditional write unpins the key.
-    fn traits(&self, key: &Key, edit: &Edit, record: &Record) -> Traits {
+    fn traits_after_edit(&self, key: &Key, edit: &Edit, record: &Record) -> Traits {
         if !self.format.has(Rule::Eviction) {
             return Traits::unknown(record);
         }
@@ -261,7 +271,7 @@ impl BackingMachine {
             && (!self.format.has(Rule::UnpinnedWebSessions)
                 || self.records.ttl_ms(self.now_ms, record) < Some(SESSION_TTL_MIN_MS)
                 || !key.as_str().contains(SESSION_NAME));
-        let ends_pin = self.format.has(Rule::OverwriteEndsPin) && edit.replaces();
+        let ends_pin = self.format.has(Rule::OverwriteEndsPin) && edit.is_unconditional_write();
         let is_lock =
             record.could_be_lock() && (is_taken || (!ends_pin && self.records.traits(key).is_lock));
         match (&edit.kind, record.until) {
@@ -285,12 +295,12 @@ impl BackingMachine {
         let size = |record: &Record| if is_legacy { record.size(key) } else { record.cost(key) };
         loop {
             let (mut before, mut after) =
-                if is_legacy { (0, 0) } else { self.marks.sizes(key, mark) };
+                if is_legacy { (0, 0) } else { self.marks.current_and_new_size(key, mark) };
             if let Some(record) = record {
                 before += self.records.by_key.get(key).map_or(0, size);
                 after += size(record);
             }
-            let used = self.used();
+            let used = self.used_bytes();
             let limit = self.limit;
             if after <= before || limit == 0 || used.saturating_add(after - before) <= limit {
                 return Ok(());
@@ -304,11 +314,12 @@ impl BackingMachine {
         }
     }
 
-    pub(super) fn claim(&mut self, key: &Key, id: WriteId, lease_ms: u64) -> CommandResult {
+    pub(super) fn claim_load(&mut self, key: &Key, id: WriteId, lease_ms: u64) -> CommandResult {
         let now = self.now_ms;
         // Until the current view has been taken over, versions that may be lost have not been
         // skipped yet.
-        let is_serving = self.gate.serving() != 0 && self.gate.serving() == self.view.epoch;
+        let is_serving =
+            self.gate.serving_epoch() != 0 && self.gate.serving_epoch() == self.view.epoch;
         if !is_serving && !self.is_ordered() {
             return CommandResult::Fenced;
         }
@@ -317,13 +328,13 @@ impl BackingMachine {
         if self.records.get(now, key).is_some() || mark.load.is_some_and(|load| load.holder != id) {
             return CommandResult::Is(false);
         }
-        let next = self.gate.versions().saturating_add(1);
+        let next = self.gate.latest_version().saturating_add(1);
         let ticket = mark.load.map_or(next, |load| load.ticket);
         mark.load = Some(Load { ticket, holder: id, until: now.saturating_add(lease_ms) });
         if let Err(full) = self.make_room(key, None, &mark) {
             return full;
         }
-        self.gate.took(ticket);
+        self.gate.record_write(ticket);
         self.marks.put(key, mark);
         CommandResult::Claimed(ticket)
     }
@@ -363,7 +374,7 @@ impl BackingMachine {
     pub(super) fn remove_key(&mut self, key: &Key) {
         self.records.remove(key);
         let mut mark = self.marks.get(self.now_ms, key);
-        mark.outlive(Some(self.now_ms));
+        mark.set_fence_expiry_after_key(Some(self.now_ms));
         self.marks.put(key, mark);
     }
 }

@@ -50,11 +50,11 @@ fn view(epoch: u64, members: &[&Member]) -> View {
 #[test]
 fn empty_store_does_not_prove_that_no_leases_exist() {
     let mut sim = three_node_cluster();
-    sim.fault(&Fault::CutOff(0, true));
-    sim.fault(&Fault::CutOff(1, true));
-    sim.fault(&Fault::CutOff(2, true));
-    sim.fault(&Fault::Restart(Kept::Nothing));
-    sim.fault(&start(3, false));
+    sim.inject_fault(&Fault::CutOff(0, true));
+    sim.inject_fault(&Fault::CutOff(1, true));
+    sim.inject_fault(&Fault::CutOff(2, true));
+    sim.inject_fault(&Fault::Restart(Kept::Nothing));
+    sim.inject_fault(&start(3, false));
     sim.advance(sim.now + 3 * LEASE);
     assert_eq!(sim.broken, None, "{}", sim.failure_report());
 }
@@ -64,11 +64,11 @@ fn empty_store_does_not_prove_that_no_leases_exist() {
 fn starting_node_ignores_the_old_heartbeat_of_a_dead_node() {
     let mut sim = three_node_cluster();
     let dead = sim.runs[2].standing.me().clone();
-    sim.fault(&Fault::Crash(2));
+    sim.inject_fault(&Fault::Crash(2));
     sim.advance(sim.now + 3 * LEASE);
     let before = sim.views().len();
-    sim.fault(&Fault::Crash(0));
-    sim.fault(&start(0, false));
+    sim.inject_fault(&Fault::Crash(0));
+    sim.inject_fault(&start(0, false));
     sim.advance(sim.now + 4 * LEASE);
     assert!(sim.agreed_epoch().is_some(), "{}", sim.failure_report());
     let again = sim.views()[before..].iter().any(|view| view.members.contains(&dead));
@@ -79,7 +79,7 @@ fn starting_node_ignores_the_old_heartbeat_of_a_dead_node() {
 #[test]
 fn second_process_with_the_same_name_does_not_change_the_view() {
     let mut sim = three_node_cluster();
-    sim.fault(&start(0, true));
+    sim.inject_fault(&start(0, true));
     sim.advance(sim.now + 2 * LEASE);
     let before = sim.views().len();
     sim.advance(sim.now + 20 * LEASE);
@@ -171,10 +171,10 @@ fn view_from_a_restarted_store_does_not_renew_the_lease() {
     let a = member("a", 1);
     let mut node = Membership::new(a.clone());
     node.on_store_read(0, 10, &heartbeat_reply(&view(7, &[&a]), &[]));
-    assert_eq!(node.until(), LEASE);
+    assert_eq!(node.lease_end(), LEASE);
     let other = HeartbeatReply { run: "s".to_owned(), ..heartbeat_reply(&view(7, &[&a]), &[]) };
     let actions = node.on_store_read(100, 110, &other);
-    assert_eq!(node.until(), LEASE, "it is not renewed");
+    assert_eq!(node.lease_end(), LEASE, "it is not renewed");
     let [MembershipAction::Replace(7, next)] = actions.as_slice() else { panic!("{actions:?}") };
     assert_eq!((next.epoch, next.run.as_str(), &next.silent), (8, "s", &vec![a]));
 }
@@ -213,7 +213,7 @@ fn homes_wait_for_no_second_lease_after_a_dead_node_is_excluded() {
     // Node 2 crashes, and restarts while the view still lists its first run as silent.
     for fault in [Fault::Crash(2), start(2, false)] {
         let before = sim.views().len();
-        sim.fault(&fault);
+        sim.inject_fault(&fault);
         while sim.views().len() == before {
             sim.advance(sim.now + 1);
         }

@@ -67,7 +67,7 @@ fn run(plan: &Plan) -> Result<u64, String> {
     for (pause, fault) in &plan.faults {
         sim.advance(sim.now + pause);
         if sim.broken.is_none() {
-            sim.fault(fault);
+            sim.inject_fault(fault);
         }
     }
     sim.advance(sim.now + LONGEST);

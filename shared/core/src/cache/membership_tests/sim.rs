@@ -190,7 +190,7 @@ impl Sim {
         self.runs.iter().rposition(|run| run.standing.me().node.as_str() == name)
     }
 
-    pub(super) fn fault(&mut self, fault: &Fault) {
+    pub(super) fn inject_fault(&mut self, fault: &Fault) {
         self.log_event(&format!("{fault:?}"));
         match *fault {
             Fault::Start { node, elsewhere, lease, back } => {
@@ -270,11 +270,11 @@ impl Sim {
         let of_run = matches!(what, Payload::Do(_)).then(|| run.backing.clone());
         let message = Message { from: run.standing.me().clone(), to, run: of_run, what };
         if !run.cut_off {
-            self.post(message);
+            self.enqueue_with_loss_and_delay(message);
         }
     }
 
-    fn post(&mut self, message: Message) {
+    fn enqueue_with_loss_and_delay(&mut self, message: Message) {
         if self.random(100) < self.travel.lost_percent {
             return;
         }
@@ -374,7 +374,7 @@ impl Sim {
                 run.standing.on_store_read(sent, clock, &seen)
             }
             Payload::TookOver(epoch) => {
-                run.standing.took_over(epoch);
+                run.standing.on_takeover_confirmed(epoch);
                 Vec::new()
             }
             Payload::Replaced => {
@@ -436,7 +436,7 @@ impl Sim {
                 let beats = others.cloned().chain(before).collect();
                 let stamp = |(node, beat): (&Name, _)| (node.clone(), hash_of(0, &(&run, beat)));
                 let status = self.backing.heartbeat_status(self.beats.iter().map(stamp).collect());
-                let serving = self.backing.serving();
+                let serving = self.backing.serving_epoch();
                 let news = Some(status);
                 let seen = HeartbeatReply { view, serving, run, beats, news };
                 Payload::Seen { count, sent, seen }
@@ -451,11 +451,16 @@ impl Sim {
             | Payload::Prepare(_)
             | Payload::Acts(_) => return,
         };
-        self.post(Message { from: from.clone(), to: Some(from), run: None, what: answer });
+        self.enqueue_with_loss_and_delay(Message {
+            from: from.clone(),
+            to: Some(from),
+            run: None,
+            what: answer,
+        });
     }
 
     fn execute_command(&mut self, command: &Command) -> Option<Payload> {
-        let before = self.backing.serving();
+        let before = self.backing.serving_epoch();
         if self.random(4) == 0 {
             self.older = self.backing.clone();
         }

@@ -68,7 +68,7 @@ impl Setup {
         let opening = world.sessions.open(&node, (0, number), 0);
         let OpenResult::Opened { session, ended } = opening else { return None };
         if let Some(ended) = ended {
-            self.home(world, |home, _, _| home.session_over(&node, ended));
+            self.step_home(world, |home, _, _| home.on_session_end(&node, ended));
         }
         Some(session)
     }
@@ -94,7 +94,7 @@ impl Setup {
             !matches!(message, Message::Lease(to, Lease::Opened { session: of, .. } | Lease::Renewed(of))
                 if (*to, *of) == (node, session))
         });
-        self.home(world, |home, _, _| home.session_over(&node, session));
+        self.step_home(world, |home, _, _| home.on_session_end(&node, session));
         Some(())
     }
 

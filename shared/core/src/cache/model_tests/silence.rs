@@ -67,7 +67,7 @@ fn view(epoch: u64) -> View {
 }
 
 impl World {
-    fn takes_over(&self) -> bool {
+    fn can_observer_take_over(&self) -> bool {
         let view = view(self.observed_epoch);
         !view.silent.is_empty()
             && self.silence.last_lease_end(&view).is_some_and(|end| end <= self.now)
@@ -119,7 +119,7 @@ impl Model for Setup {
                 if epoch > world.observed_epoch {
                     let is_wrong = *self == Self::MissedViewsIgnored;
                     let before = if is_wrong { epoch - 1 } else { world.observed_epoch };
-                    world.silence.adopt(&view(before), &view(epoch));
+                    world.silence.switch_view(&view(before), &view(epoch));
                     (world.observed_epoch, world.seen_at) = (epoch, world.now);
                 }
                 world.silence.observe(world.now, &view(epoch), &stamps);
@@ -132,10 +132,10 @@ impl Model for Setup {
         vec![
             Property::always(SAFE, |_, world: &World| {
                 let mut earlier = (0..world.observed_epoch).zip(world.leases);
-                !world.takes_over() || earlier.all(|(_, until)| until <= world.now)
+                !world.can_observer_take_over() || earlier.all(|(_, until)| until <= world.now)
             }),
             Property::sometimes("no second wait", |_, world: &World| {
-                world.takes_over() && world.seen_at == world.now && world.leases[0] > 0
+                world.can_observer_take_over() && world.seen_at == world.now && world.leases[0] > 0
             }),
         ]
     }

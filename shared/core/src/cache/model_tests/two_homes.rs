@@ -16,7 +16,7 @@ impl Setup {
         let most = &self.most;
         let at = &world.nodes[node];
         let epoch = at.epoch;
-        let usable = at.usable().is_some();
+        let usable = at.usable_session().is_some();
         let home = world.home(epoch);
         let known = home.sessions.get(&node).copied();
         acts.push(Act::Read(node));
@@ -26,10 +26,10 @@ impl Setup {
         if used.writes < most.writes && usable {
             acts.push(Act::Write(node));
         }
-        if used.executes < most.executes && world.serves(epoch) {
+        if used.executes < most.executes && world.is_home_serving(epoch) {
             acts.push(Act::Execute(node));
         }
-        if at.session.is_none() && at.own && world.serves(epoch) {
+        if at.session.is_none() && at.own && world.is_home_serving(epoch) {
             acts.push(Act::Open(node));
         }
         let lapses = used.lapses < most.lapses;
@@ -45,7 +45,7 @@ impl Setup {
         if let Some(session) = at.session {
             if known != Some(session) {
                 acts.push(Act::Over(node));
-            } else if !at.live && world.serves(epoch) {
+            } else if !at.live && world.is_home_serving(epoch) {
                 acts.push(Act::Renewed(node));
             }
         }
@@ -63,7 +63,7 @@ impl Setup {
         if world.view == 2 && epoch == 1 {
             acts.push(Act::Adopt(node));
         }
-        if used.expiries < most.expiries && at.right().is_some() {
+        if used.expiries < most.expiries && at.current_right().is_some() {
             acts.push(Act::Tick(node));
         }
     }
@@ -141,32 +141,34 @@ impl Model for Setup {
         vec![
             Property::always("no stale read", |_, world: &World| world.bad.is_none()),
             Property::always("one writer, or readers", |_, world: &World| {
-                let rights: Vec<Right> = world.nodes.iter().filter_map(NodeState::right).collect();
+                let rights: Vec<Right> =
+                    world.nodes.iter().filter_map(NodeState::current_right).collect();
                 rights.len() < 2 || !rights.contains(&Right::Exclusive)
             }),
             Property::sometimes("two share", |_, world: &World| {
-                world.nodes.iter().filter(|at| at.right().is_some()).count() > 1
+                world.nodes.iter().filter(|at| at.current_right().is_some()).count() > 1
             }),
             Property::sometimes("a home caches", |_, world: &World| {
                 let home = world.home(1);
-                world.nodes[home.host].right().is_some() && world.seen > 1
+                world.nodes[home.host].current_right().is_some() && world.seen > 1
             }),
             Property::sometimes("the old home grants after the change", |_, world: &World| {
                 let old = |one: &Message| matches!(one, Message::Granted { session, .. } if session.epoch == 1);
-                world.view == 2 && world.serves(1) && world.net.iter().any(old)
+                world.view == 2 && world.is_home_serving(1) && world.net.iter().any(old)
             }),
             Property::sometimes("the new home grants", |_, world: &World| {
-                world.nodes.iter().any(|at| at.epoch == 2 && at.right().is_some())
+                world.nodes.iter().any(|at| at.epoch == 2 && at.current_right().is_some())
             }),
             Property::sometimes("a write of the old epoch is refused", |_, world: &World| {
-                world.backing.gate.serving() == 2 && has_store_reply_in_flight(world, Said::Fenced)
+                world.backing.gate.serving_epoch() == 2
+                    && has_store_reply_in_flight(world, Said::Fenced)
             }),
             Property::sometimes("a value is over and known to be", |_, world: &World| {
                 world.seen > 1 && world.seen % 2 == 1
             }),
             Property::sometimes("over at the memory, read at a node", |_, world: &World| {
                 world.backing.item().value.is_none()
-                    && world.nodes.iter().any(|at| at.right().is_some())
+                    && world.nodes.iter().any(|at| at.current_right().is_some())
             }),
             Property::sometimes(RECALLED, |_, world: &World| world.used.recalls > 0),
             Property::sometimes("nobody knows", |_, world: &World| {
@@ -209,7 +211,7 @@ impl World {
                 *epoch > 0 && !self.homes[home_index(*epoch)].gone
             }
             Message::HomeFences { epoch, .. } => {
-                *epoch == self.backing.gate.serving() && !self.home(*epoch).gone
+                *epoch == self.backing.gate.serving_epoch() && !self.home(*epoch).gone
             }
             Message::Revoke { node, revocation } => {
                 self.nodes[*node].session == Some(revocation.session)
@@ -245,7 +247,7 @@ fn search(setup: &Setup) -> (String, Vec<&'static str>) {
     (text, never)
 }
 
-fn setup(most: Budget) -> Setup {
+fn two_node_setup(most: Budget) -> Setup {
     Setup { nodes: 2, most, direct: most.expiries == 0, wrong: None }
 }
 
@@ -265,7 +267,7 @@ fn budget(writes: u8, requests: u8) -> Budget {
 #[test]
 fn two_homes() {
     assert_properties_hold(
-        &setup(Budget { views: 1, ..budget(1, 2) }),
+        &two_node_setup(Budget { views: 1, ..budget(1, 2) }),
         &[CACHES, OLD, NEW, REFUSED],
     );
 }
@@ -273,36 +275,42 @@ fn two_homes() {
 #[test]
 fn write_at_a_home_stays_coherent_across_a_view_change() {
     assert_properties_hold(
-        &setup(Budget { views: 1, executes: 1, ..budget(0, 2) }),
+        &two_node_setup(Budget { views: 1, executes: 1, ..budget(0, 2) }),
         &[CACHES, OLD, NEW],
     );
 }
 
 #[test]
 fn a_home_that_crashes_with_its_lines() {
-    assert_properties_hold(&setup(Budget { views: 1, crashes: 1, ..budget(1, 2) }), &[CACHES, NEW]);
+    assert_properties_hold(
+        &two_node_setup(Budget { views: 1, crashes: 1, ..budget(1, 2) }),
+        &[CACHES, NEW],
+    );
 }
 
 #[test]
 fn leases_that_end_and_come_back() {
-    assert_properties_hold(&setup(Budget { lapses: 2, ..budget(1, 2) }), &[SHARE, CACHES]);
+    assert_properties_hold(&two_node_setup(Budget { lapses: 2, ..budget(1, 2) }), &[SHARE, CACHES]);
 }
 
 #[test]
 fn values_that_are_over() {
-    assert_properties_hold(&setup(Budget { expiries: 2, ..budget(1, 3) }), &[SHARE, OVER, APART]);
+    assert_properties_hold(
+        &two_node_setup(Budget { expiries: 2, ..budget(1, 3) }),
+        &[SHARE, OVER, APART],
+    );
 }
 
 #[test]
 fn answers_that_are_lost() {
     let most = Budget { lost: 1, full: 1, unread: 1, lapses: 1, ..budget(1, 2) };
-    assert_properties_hold(&setup(most), &[UNKNOWN, NOT]);
+    assert_properties_hold(&two_node_setup(most), &[UNKNOWN, NOT]);
 }
 
 #[test]
 fn recent_items_with_expiry() {
     assert_properties_hold(
-        &setup(Budget { recalls: 2, expiries: 2, ..budget(1, 3) }),
+        &two_node_setup(Budget { recalls: 2, expiries: 2, ..budget(1, 3) }),
         &[RECALLED, OVER],
     );
 }
@@ -310,7 +318,7 @@ fn recent_items_with_expiry() {
 #[test]
 fn recent_items_with_writes_at_the_home_and_flushes() {
     assert_properties_hold(
-        &setup(Budget { recalls: 2, executes: 2, ..budget(0, 2) }),
+        &two_node_setup(Budget { recalls: 2, executes: 2, ..budget(0, 2) }),
         &[RECALLED, OVER],
     );
 }
@@ -318,13 +326,16 @@ fn recent_items_with_writes_at_the_home_and_flushes() {
 /// This needs two writes: the key starts out absent, and a home does not cache an absent key.
 #[test]
 fn recent_items_that_an_owner_overwrites() {
-    assert_properties_hold(&setup(Budget { recalls: 1, executes: 1, ..budget(1, 2) }), &[RECALLED]);
+    assert_properties_hold(
+        &two_node_setup(Budget { recalls: 1, executes: 1, ..budget(1, 2) }),
+        &[RECALLED],
+    );
 }
 
 #[test]
 fn recent_items_with_an_expired_owner() {
     assert_properties_hold(
-        &setup(Budget { recalls: 1, executes: 1, lapses: 1, ..budget(1, 2) }),
+        &two_node_setup(Budget { recalls: 1, executes: 1, lapses: 1, ..budget(1, 2) }),
         &[RECALLED],
     );
 }
@@ -332,7 +343,7 @@ fn recent_items_with_an_expired_owner() {
 #[test]
 fn recent_items_with_a_view_change_and_a_restore() {
     assert_properties_hold(
-        &setup(Budget { recalls: 2, views: 1, executes: 1, ..budget(0, 2) }),
+        &two_node_setup(Budget { recalls: 2, views: 1, executes: 1, ..budget(0, 2) }),
         &[RECALLED, OLD, NEW],
     );
 }
@@ -344,7 +355,7 @@ fn checker_finds_a_violation_for_each_wrong_assumption() {
     let views = Budget { views: 1, ..budget(1, 2) };
     let over = Budget { expiries: 1, ..budget(1, 2) };
     let lost = Budget { lost: 1, ..budget(1, 2) };
-    let wrong = |wrong, most, direct| Setup { wrong: Some(wrong), direct, ..setup(most) };
+    let wrong = |wrong, most, direct| Setup { wrong: Some(wrong), direct, ..two_node_setup(most) };
     let setups = [
         wrong(Wrong::NoWait, views, true),
         wrong(Wrong::LateCopies, Budget { writes: 2, ..lost }, false),

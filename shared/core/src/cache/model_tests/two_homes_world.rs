@@ -87,7 +87,7 @@ pub(super) struct Budget {
     pub(super) views: u8,
     /// Expiries of the value, at the backing store or at a node.
     pub(super) expiries: u8,
-    /// Answers of the backing store that are lost.
+    /// The number of replies from the backing store that are lost.
     pub(super) lost: u8,
     /// Writes that the backing store refuses because it is full.
     pub(super) full: u8,
@@ -132,7 +132,7 @@ pub(super) enum Act {
 pub(super) enum Wrong {
     /// The second home serves while leases of the first epoch may still be valid.
     NoWait,
-    /// A copy of a write comes after the write was answered.
+    /// A duplicate of a write arrives after the write was answered.
     LateCopies,
     /// Nodes read the backing store directly, although values may expire.
     DirectOfExpiring,
@@ -154,12 +154,12 @@ pub(super) fn rank(item: &Item<()>) -> u64 {
 }
 
 impl NodeState {
-    pub(super) fn usable(&self) -> Option<Session> {
+    pub(super) fn usable_session(&self) -> Option<Session> {
         self.session.filter(|_| self.own && self.live)
     }
 
-    pub(super) fn right(&self) -> Option<Right> {
-        self.line.readable(self.now, self.usable()).map(|(_, right)| right)
+    pub(super) fn current_right(&self) -> Option<Right> {
+        self.line.readable(self.now, self.usable_session()).map(|(_, right)| right)
     }
 }
 
@@ -196,7 +196,7 @@ impl World {
     }
 
     /// Returns whether the home of `epoch` accepts requests.
-    pub(super) fn serves(&self, epoch: u64) -> bool {
+    pub(super) fn is_home_serving(&self, epoch: u64) -> bool {
         let home = self.home(epoch);
         let host = &self.nodes[home.host];
         home.serving && !home.gone && host.own && host.epoch == epoch
@@ -247,7 +247,7 @@ impl Setup {
         step: impl FnOnce(&mut KeyLine, &mut Env<'_>) -> Vec<Effect<(), Touch>>,
     ) -> Option<()> {
         let at = &mut world.nodes[node];
-        let session = if gives_up { at.session } else { at.usable() };
+        let session = if gives_up { at.session } else { at.usable_session() };
         let policy = WritePolicy::Through;
         let now = at.now;
         let ids = &mut at.ids;
@@ -287,7 +287,7 @@ impl Setup {
     }
 
     /// Runs one step of a home, and sends the resulting messages.
-    fn home(
+    fn step_home(
         world: &mut World,
         epoch: u64,
         step: impl FnOnce(
@@ -327,7 +327,7 @@ impl Setup {
         }
     }
 
-    fn ask_home(
+    fn submit_request_to_home(
         world: &mut World,
         epoch: u64,
         asks: (Node, u64, Option<Session>),
@@ -338,8 +338,8 @@ impl Setup {
         let id = home.requests;
         home.asked.insert(id, asks);
         let by = asks.2.map(|session| (asks.0, session));
-        Self::home(world, epoch, |entry, numbers, live| {
-            entry.request(numbers, &live, Request { id, by, want })
+        Self::step_home(world, epoch, |entry, numbers, live| {
+            entry.on_request(numbers, &live, Request { id, by, want })
         });
     }
 
@@ -348,14 +348,21 @@ impl Setup {
         match message.clone() {
             Message::Get { node, request, right, session } => {
                 let epoch = session.epoch;
-                if world.serves(epoch) && world.home(epoch).sessions.get(&node) == Some(&session) {
+                if world.is_home_serving(epoch)
+                    && world.home(epoch).sessions.get(&node) == Some(&session)
+                {
                     let asks = (node, request, Some(session));
-                    Self::ask_home(world, epoch, asks, HomeRequest::Line(right));
+                    Self::submit_request_to_home(world, epoch, asks, HomeRequest::Line(right));
                 }
             }
             Message::Execute { epoch } => {
-                if world.serves(epoch) {
-                    Self::ask_home(world, epoch, (0, 0, None), HomeRequest::Execute(Touch));
+                if world.is_home_serving(epoch) {
+                    Self::submit_request_to_home(
+                        world,
+                        epoch,
+                        (0, 0, None),
+                        HomeRequest::Execute(Touch),
+                    );
                 }
             }
             Message::Revoke { node, revocation } => {
@@ -368,7 +375,9 @@ impl Setup {
                 if let Some(item) = item.filter(|it| entry.record_version(&node, id, it.version)) {
                     self.remember_item(world, epoch, item);
                 }
-                Self::home(world, epoch, |entry, _, _| entry.acknowledged(&node, id, kept));
+                Self::step_home(world, epoch, |entry, _, _| {
+                    entry.on_revocation_ack(&node, id, kept)
+                });
             }
             Message::Granted { node, request, right, item, gid, session } => {
                 let until = (self.most.expiries > 0).then(|| world.nodes[node].now + 1);
@@ -377,7 +386,8 @@ impl Setup {
                 self.step_line(world, node, false, |line, env| line.granted(env, grant))?;
             }
             Message::Write { node, id, session, again } => {
-                let said = Self::write(world, &Writer::Holder(node, session), (node, id));
+                let said =
+                    Self::write_to_backing_store(world, &Writer::Holder(node, session), (node, id));
                 let said = if said == Said::Fenced && again { Said::Unknown } else { said };
                 world.net.insert(Message::Written { node, id, said });
             }
@@ -397,26 +407,34 @@ impl Setup {
             Message::HomeReads { epoch } => {
                 let item = world.backing.item().clone();
                 self.remember_item(world, epoch, item.clone());
-                Self::home(world, epoch, |entry, numbers, live| entry.read(numbers, &live, &item));
+                Self::step_home(world, epoch, |entry, numbers, live| {
+                    entry.on_store_read(numbers, &live, &item)
+                });
             }
             Message::HomeWrites { epoch, request } => {
                 let by = (self.nodes + home_index(epoch), request);
-                if let Said::Done(version) = Self::write(world, &Writer::Home(epoch), by) {
+                if let Said::Done(version) =
+                    Self::write_to_backing_store(world, &Writer::Home(epoch), by)
+                {
                     world.seen = world.seen.max(2 * version);
                     self.remember_item(world, epoch, Item { version, value: Some(()) });
                 }
-                Self::home(world, epoch, |entry, numbers, live| entry.executed(numbers, &live));
+                Self::step_home(world, epoch, |entry, numbers, live| {
+                    entry.on_change_executed(numbers, &live)
+                });
             }
             Message::HomeFences { epoch, node, session } => {
                 if world.backing.gate.fence(&(), &node, session, 0) {
-                    Self::home(world, epoch, |entry, _, _| entry.fenced(&node, session));
+                    Self::step_home(world, epoch, |entry, _, _| {
+                        entry.on_session_fenced(&node, session)
+                    });
                 }
             }
         }
         Some(())
     }
 
-    fn write(world: &mut World, by: &Writer<Node>, id: (Node, u64)) -> Said {
+    fn write_to_backing_store(world: &mut World, by: &Writer<Node>, id: (Node, u64)) -> Said {
         match world.backing.write(by, id, &Change::Apply(Touch)) {
             WriteResult::Done { item, .. } => Said::Done(item.version),
             WriteResult::Fenced | WriteResult::Unknown | WriteResult::Not(()) => Said::Fenced,
@@ -468,12 +486,16 @@ impl Setup {
             Act::AnswerLost(Message::Write { node, id, session, .. }) => {
                 world.used.lost += 1;
                 world.net.remove(&Message::Write { node, id, session, again: false });
-                Self::write(world, &Writer::Holder(node, session), (node, id));
+                Self::write_to_backing_store(world, &Writer::Holder(node, session), (node, id));
                 world.net.insert(Message::Write { node, id, session, again: true });
             }
             Act::AnswerLost(Message::HomeWrites { epoch, request }) => {
                 world.used.lost += 1;
-                Self::write(world, &Writer::Home(epoch), (self.nodes + home_index(epoch), request));
+                Self::write_to_backing_store(
+                    world,
+                    &Writer::Home(epoch),
+                    (self.nodes + home_index(epoch), request),
+                );
             }
             Act::Full(message) => {
                 world.used.full += 1;
@@ -484,9 +506,11 @@ impl Setup {
             Act::Unread(epoch) => {
                 world.used.unread += 1;
                 world.net.remove(&Message::HomeReads { epoch });
-                Self::home(world, epoch, |entry, numbers, live| entry.unread(numbers, &live));
+                Self::step_home(world, epoch, |entry, numbers, live| {
+                    entry.on_store_read_failed(numbers, &live)
+                });
             }
-            Act::Recent(act) => self.recent_step(world, act)?,
+            Act::Recent(act) => self.apply_recent_item_action(world, act)?,
             other => Self::step_lease(world, &other)?,
         }
         Some(())

@@ -139,9 +139,9 @@ pub(super) enum Wrong {
     NoLease,
     /// A new home serves while leases of the old home may still be valid.
     NoWait,
-    /// The backing store compares versions, and nothing else.
+    /// The backing store checks only the version of a write, and does not fence the writer.
     VersionOnly,
-    /// A node keeps the session that it had while it asks for another.
+    /// A node keeps using its old session while it requests a new one.
     NotGivenUp,
 }
 
@@ -188,7 +188,7 @@ impl Setup {
     }
 
     /// Returns how many versions to skip when some may be lost.
-    fn skip(&self) -> u64 {
+    fn versions_to_skip(&self) -> u64 {
         if self.policy == WritePolicy::Back { SKIP } else { 0 }
     }
 
@@ -212,7 +212,7 @@ impl Setup {
         session: Option<Session>,
         step: impl FnOnce(&mut KeyLine, &mut Env<'_>) -> Vec<Effect<(), Touch>>,
     ) -> Option<()> {
-        let base = world.version_at(node);
+        let base = world.readable_version_at(node);
         let at = &mut world.nodes[node];
         let ids = &mut at.ids;
         let noting = &mut InfallibleJournal;
@@ -268,7 +268,7 @@ impl Setup {
     }
 
     /// Runs one step of the home and performs its effects.
-    pub(super) fn home(
+    pub(super) fn step_home(
         &self,
         world: &mut World,
         step: impl FnOnce(
@@ -287,12 +287,12 @@ impl Setup {
                     world.net.insert(Message::Revoke { node, revocation });
                 }
                 HomeEffect::Fence { node, session } => {
-                    world.backing.gate.fence(&(), &node, session, self.skip());
-                    todo.extend(world.home.fenced(&node, session));
+                    world.backing.gate.fence(&(), &node, session, self.versions_to_skip());
+                    todo.extend(world.home.on_session_fenced(&node, session));
                 }
                 HomeEffect::Read { .. } => {
                     let item = world.backing.item().clone();
-                    todo.extend(world.home.read(&mut world.numbers, &live, &item));
+                    todo.extend(world.home.on_store_read(&mut world.numbers, &live, &item));
                 }
                 HomeEffect::Execute { request, change } => {
                     let by = Writer::Home(world.epoch);
@@ -301,13 +301,13 @@ impl Setup {
                     if let WriteResult::Done { item, .. } = written {
                         self.acknowledge(world, item.version);
                     }
-                    todo.extend(world.home.executed(&mut world.numbers, &live));
+                    todo.extend(world.home.on_change_executed(&mut world.numbers, &live));
                 }
                 HomeEffect::Grant { request, right, item, gid } => {
                     let Some((node, request, Some(session))) = world.asked.remove(&request) else {
                         continue;
                     };
-                    let items = (item.version, world.backing.gate.versions());
+                    let items = (item.version, world.backing.gate.latest_version());
                     let granted = Message::Granted { node, request, right, items, gid, session };
                     world.net.insert(granted);
                 }
@@ -318,7 +318,7 @@ impl Setup {
         }
     }
 
-    fn ask_home(
+    fn submit_request_to_home(
         &self,
         world: &mut World,
         node: Node,
@@ -330,8 +330,8 @@ impl Setup {
         let id = world.requests;
         world.asked.insert(id, (node, request, session));
         let by = session.map(|session| (node, session));
-        self.home(world, |home, numbers, live| {
-            home.request(numbers, &live, Request { id, by, want })
+        self.step_home(world, |home, numbers, live| {
+            home.on_request(numbers, &live, Request { id, by, want })
         });
     }
 
@@ -340,12 +340,18 @@ impl Setup {
         match *message {
             Message::Get { node, request, right, session } => {
                 if world.ready && world.sessions.live(&node) == Some(session) {
-                    self.ask_home(world, node, request, HomeRequest::Line(right), Some(session));
+                    self.submit_request_to_home(
+                        world,
+                        node,
+                        request,
+                        HomeRequest::Line(right),
+                        Some(session),
+                    );
                 }
             }
             Message::Execute { node, epoch } => {
                 if world.ready && epoch == world.epoch {
-                    self.ask_home(world, node, 0, HomeRequest::Execute(Touch), None);
+                    self.submit_request_to_home(world, node, 0, HomeRequest::Execute(Touch), None);
                 }
             }
             Message::Revoke { node, revocation } => {
@@ -358,7 +364,7 @@ impl Setup {
             }
             Message::Acknowledge { node, id, kept, epoch } => {
                 if epoch == world.epoch {
-                    self.home(world, |home, _, _| home.acknowledged(&node, id, kept));
+                    self.step_home(world, |home, _, _| home.on_revocation_ack(&node, id, kept));
                 }
             }
             Message::Granted { node, request, right, items: (version, after), gid, session } => {
@@ -367,7 +373,7 @@ impl Setup {
                 self.step_line(world, node, |line, env| line.granted(env, grant))?;
             }
             Message::Write { node, id, session, put, base } => {
-                let version = self.write(world, (node, id), session, put, base);
+                let version = self.write_to_backing_store(world, (node, id), session, put, base);
                 let put = put.is_some();
                 world.net.insert(Message::Written { node, id, version, put });
             }
@@ -384,7 +390,7 @@ impl Setup {
         Some(())
     }
 
-    fn write(
+    fn write_to_backing_store(
         &self,
         world: &mut World,
         id: (Node, u64),
@@ -454,7 +460,7 @@ impl Setup {
             Act::HomeMoves => world.move_home(),
             Act::HomeReady => {
                 world.ready = true;
-                world.backing.gate.take_over(world.epoch, self.skip());
+                world.backing.gate.take_over(world.epoch, self.versions_to_skip());
             }
             Act::Deliver(message) => self.deliver(world, &message)?,
         }
@@ -466,11 +472,11 @@ impl World {
     /// Returns the lowest version that a read which begins now may return.
     pub(super) fn lowest_readable(&self) -> u64 {
         let dirty = (0..self.nodes.len()).filter(|node| self.nodes[*node].line.is_dirty());
-        let dirty = dirty.filter_map(|node| self.version_at(node)).max().unwrap_or(0);
+        let dirty = dirty.filter_map(|node| self.readable_version_at(node)).max().unwrap_or(0);
         self.backing.item().version.max(dirty)
     }
 
-    pub(super) fn version_at(&self, node: Node) -> Option<u64> {
+    pub(super) fn readable_version_at(&self, node: Node) -> Option<u64> {
         let at = &self.nodes[node];
         at.line.readable(0, at.live()).map(|(item, _)| item.version)
     }
@@ -487,7 +493,7 @@ impl World {
             }
             Message::Acknowledge { node, id, kept, epoch } => {
                 let mut home = self.home.clone();
-                home.acknowledged::<()>(node, *id, *kept);
+                home.on_revocation_ack::<()>(node, *id, *kept);
                 *epoch == self.epoch && home != self.home
             }
             Message::Granted { node, request, .. } => self.nodes[*node].line.awaits(*request),

@@ -42,11 +42,11 @@ impl Touched {
 /// The changes that a node has applied, and that it does not know to be stable.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// Every key may have changed at this index.
+    /// The log index at which every key is assumed to have changed.
     floor: u64,
     /// The index of the last change, by the hash of the key. A collision only makes a read wait.
     by_key: BTreeMap<u64, u64>,
-    /// Indexes and hashes, oldest first.
+    /// The log index and key hash of each tracked change, oldest first.
     order: VecDeque<(u64, u64)>,
 }
 
@@ -83,12 +83,12 @@ impl Changes {
     }
 
     /// Returns the index that every result depends on.
-    pub const fn of_all_keys(&self) -> u64 {
+    pub const fn dependency_of_all_keys(&self) -> u64 {
         self.floor
     }
 
     /// Returns the index that a key depends on, unless the key has expired.
-    pub fn of_unexpired_key(&self, key: &str) -> u64 {
+    pub fn dependency_of_unexpired_key(&self, key: &str) -> u64 {
         if self.by_key.is_empty() {
             return self.floor;
         }
@@ -96,16 +96,16 @@ impl Changes {
     }
 
     /// Returns the index that the result of a query depends on.
-    pub fn of_query(&self, machine: &BackingMachine, query: &Query) -> u64 {
+    pub fn dependency_of_query(&self, machine: &BackingMachine, query: &Query) -> u64 {
         if !machine.is_ordered() {
             return self.floor;
         }
         match query {
             Query::Get(key) | Query::Loading(key) | Query::ValueVersion(key) => {
-                self.of_key(machine, key)
+                self.dependency_of_key(machine, key)
             }
             Query::Items(keys) => {
-                keys.iter().map(|key| self.of_key(machine, key)).max().unwrap_or(0)
+                keys.iter().map(|key| self.dependency_of_key(machine, key)).max().unwrap_or(0)
             }
             Query::Keys { .. } | Query::KeysAndExpired { .. } | Query::Size | Query::Removal(_) => {
                 machine.index()
@@ -117,21 +117,21 @@ impl Changes {
 
     /// Returns the index that the result of a command depends on. The result of a batch names its
     /// own index, and the node that sent it waits for that.
-    pub fn of_command(&self, machine: &BackingMachine, command: &Command) -> u64 {
+    pub fn dependency_of_command(&self, machine: &BackingMachine, command: &Command) -> u64 {
         if let Command::Claim { key, .. } = command
             && machine.is_ordered()
         {
-            return self.of_key(machine, key);
+            return self.dependency_of_key(machine, key);
         }
         if matches!(command, Command::Batch(_)) { 0 } else { self.floor }
     }
 
-    fn of_key(&self, machine: &BackingMachine, key: &Key) -> u64 {
+    fn dependency_of_key(&self, machine: &BackingMachine, key: &Key) -> u64 {
         // Any entry that advances the time can hide a key without touching it.
         if machine.has_expired_record(key) {
             machine.index()
         } else {
-            self.of_unexpired_key(key.as_str())
+            self.dependency_of_unexpired_key(key.as_str())
         }
     }
 }

@@ -36,7 +36,8 @@ pub struct Grantor {
     /// Until this time, a node that was removed may have a lease from an earlier leader.
     removed_until: u64,
     holders: VecMap<RaftId, Holder>,
-    /// When the leader applied which index, for the last [`LAG_MS`], oldest first.
+    /// The time and log index of the entries that the leader applied in the last [`LAG_MS`], oldest
+    /// first.
     recent: VecDeque<(u64, u64)>,
     /// The last index that the leader applied before those in `recent`.
     overdue: u64,
@@ -47,9 +48,9 @@ struct Holder {
     /// The highest index that the node has reported. A restart may set the node back, but its next
     /// lease is usable only from an index that is at least as high.
     applied: u64,
-    /// When the leases of this leader end.
+    /// When the leases that this leader granted to the node expire.
     until: u64,
-    /// When the leases of earlier leaders end.
+    /// When the leases that earlier leaders may have granted to the node expire.
     inherited_until: u64,
     /// The incarnation and the number of the node's last request or release.
     last: (u64, u64),
@@ -73,13 +74,14 @@ impl Grantor {
                 let inherited_until = now + with_margin(lengths.longest_of(node));
                 holders.insert(node, Holder { inherited_until, ..Holder::default() });
             }
-            removed_until = members_changed_at + with_margin(lengths.longest_outside(members));
+            removed_until =
+                members_changed_at + with_margin(lengths.longest_lease_of_non_members(members));
         }
         let recent = VecDeque::new();
         Self { term, me, applied: 0, stable: 0, removed_until, holders, recent, overdue: 0 }
     }
 
-    /// Returns the term.
+    /// Returns the Raft term in which this leader grants leases.
     pub const fn term(&self) -> u64 {
         self.term
     }

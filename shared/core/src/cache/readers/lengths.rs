@@ -36,13 +36,13 @@ impl LeaseLengths {
     }
 
     /// Returns how much of the requested length may be granted now.
-    pub fn allowed(&self, holder: SenderId, requested_ms: u64) -> u64 {
+    pub fn allowed_lease_ms(&self, holder: SenderId, requested_ms: u64) -> u64 {
         let logged = self.0.get(&holder.node).filter(|it| it.incarnation == holder.incarnation);
         requested_ms.min(logged.map_or(DEFAULT_LEASE_MS, |length| length.lease_ms))
     }
 
     /// Returns the command that logs the requested length, if that is necessary.
-    pub fn update(&self, holder: SenderId, lease_ms: u64) -> Option<Command> {
+    pub fn command_to_record_length(&self, holder: SenderId, lease_ms: u64) -> Option<Command> {
         let is_needed = match self.0.get(&holder.node) {
             Some(known) => known.incarnation < holder.incarnation,
             None => lease_ms > DEFAULT_LEASE_MS,
@@ -52,7 +52,11 @@ impl LeaseLengths {
 
     /// Returns a command that forgets a node that was removed, once its lease is over. The
     /// membership has not changed for `unchanged_ms`.
-    pub fn cleanup(&self, members: &[RaftId], unchanged_ms: u64) -> Option<Command> {
+    pub fn command_to_forget_removed_node(
+        &self,
+        members: &[RaftId],
+        unchanged_ms: u64,
+    ) -> Option<Command> {
         let (node, _) = self
             .0
             .iter()
@@ -67,7 +71,7 @@ impl LeaseLengths {
     }
 
     /// Returns the longest lease that a node outside `members` may have.
-    pub(super) fn longest_outside(&self, members: &[RaftId]) -> u64 {
+    pub(super) fn longest_lease_of_non_members(&self, members: &[RaftId]) -> u64 {
         let outside = self.0.iter().filter(|(node, _)| !members.contains(node));
         outside.map(|(_, length)| length.lease_ms).max().unwrap_or(DEFAULT_LEASE_MS)
     }

@@ -8,7 +8,7 @@ use crate::cache::stream::SenderId;
 /// the stable index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
-    /// The node.
+    /// The node that sends the report.
     pub sender: SenderId,
     /// The index of the last entry that the node has applied.
     pub applied: u64,
@@ -43,13 +43,13 @@ pub enum Wish {
 pub struct ReportReply {
     /// The leader's term.
     pub term: u64,
-    /// An index that is stable.
+    /// A log index that the leader knows to be stable.
     pub stable: u64,
     /// The lease, if the node has asked for one and may have it.
     pub grant: Option<Grant>,
 }
 
-/// A lease.
+/// A read lease that the leader has granted to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
     /// The lease is usable once the node has applied this index.
@@ -60,7 +60,7 @@ pub struct Grant {
     pub time: Time,
 }
 
-/// A moment, by both clocks that keys can expire by.
+/// A point in time, expressed in both clocks by which keys can expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Time {
     /// The cluster time, which stops while there is no leader.
@@ -70,7 +70,7 @@ pub struct Time {
 }
 
 impl Time {
-    pub(super) const fn after(self, ms: u64) -> Self {
+    pub(super) const fn advanced_by(self, ms: u64) -> Self {
         Self {
             cluster_ms: self.cluster_ms.saturating_add(ms),
             unix_ms: self.unix_ms.saturating_add(ms),

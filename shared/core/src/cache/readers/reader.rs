@@ -19,7 +19,7 @@ pub struct Reader {
     number: u64,
     /// The number of the last release.
     released: u64,
-    /// The highest term in a reply.
+    /// The highest Raft term that the node has seen in a reply from a leader.
     term: u64,
     /// The last lease that became usable. It may have ended.
     usable: Option<Lease>,
@@ -49,7 +49,7 @@ impl Reader {
     }
 
     /// Returns a request for a lease, which must be sent no earlier than `now`.
-    pub const fn request(
+    pub const fn request_lease(
         &mut self,
         applied: u64,
         lease_ms: u64,
@@ -75,7 +75,7 @@ impl Reader {
     }
 
     /// Returns the report that asks the leader to reply once `awaited` is stable.
-    pub const fn report(&self, applied: u64, awaited: u64) -> Report {
+    pub const fn stable_index_request(&self, applied: u64, awaited: u64) -> Report {
         Report { sender: self.sender, applied, wish: Wish::Stable(awaited) }
     }
 
@@ -99,7 +99,7 @@ impl Reader {
     /// Returns an upper bound of the leader's time if the node may read its replica. Call this
     /// before looking into the replica.
     pub fn lease_time(&self, now: u64) -> Option<Time> {
-        self.lease_left(now).and_then(|_| self.time(now))
+        self.lease_left(now).and_then(|_| self.leader_time_upper_bound(now))
     }
 
     /// Returns for how much longer the node may read its replica.
@@ -111,11 +111,11 @@ impl Reader {
     /// Returns how long ago the replica was last known to be current, and an upper bound of the
     /// leader's time.
     pub fn staleness(&self, now: u64) -> Option<(u64, Time)> {
-        Some((now.saturating_sub(self.usable?.until), self.time(now)?))
+        Some((now.saturating_sub(self.usable?.until), self.leader_time_upper_bound(now)?))
     }
 
-    fn time(&self, now: u64) -> Option<Time> {
+    fn leader_time_upper_bound(&self, now: u64) -> Option<Time> {
         let lease = self.usable?;
-        Some(lease.time.after(with_margin(now.saturating_sub(lease.sent_at))))
+        Some(lease.time.advanced_by(with_margin(now.saturating_sub(lease.sent_at))))
     }
 }

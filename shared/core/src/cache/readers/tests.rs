@@ -11,7 +11,7 @@ use crate::cache::snapshot::RAFT_RUN;
 use crate::cache::store::hash_of;
 use crate::cache::stream::{Outbox, SenderId, Transaction, Write};
 use crate::cache::view::{ORDERED_RUN, View};
-use crate::limits::tunable_limit::draw;
+use crate::limits::tunable_limit::override_limits_from_seed;
 use crate::protocol::name::Name;
 use crate::raft::LogPosition;
 use crate::resp::step::{End, SetReply, Step, When};
@@ -44,7 +44,7 @@ fn set(name: &str, value: u64, end: End) -> Write {
 
 /// Returns the value as of the machine's last entry, or an error if it uses the directory.
 fn value_at_leader(machine: &BackingMachine, name: &str) -> Result<Option<Value>, ()> {
-    let found = machine.look(0, &Query::Items(vec![key(name)]));
+    let found = machine.execute_query(0, &Query::Items(vec![key(name)]));
     let QueryResult::Items(items) = found else { panic!("{found:?}") };
     items.and_then(|mut all| all.pop()).map(|held| held.value).ok_or(())
 }
@@ -74,7 +74,7 @@ impl History {
     fn write(&mut self, write: Write) {
         self.outbox.submit(vec![write], 0, 0);
         let batch = self.outbox.send(0).unwrap();
-        self.outbox.give_up_batch();
+        self.outbox.abandon_batch();
         self.apply(vec![Command::Batch(batch)], 0);
     }
 
@@ -108,7 +108,7 @@ impl History {
             10 => {
                 let version =
                     self.machine().read_unexpired(Time::default(), name).map(|it| it.version);
-                let by = self.machine().serving();
+                let by = self.machine().serving_epoch();
                 let keys = vec![(key(name), version.unwrap_or(0))];
                 self.apply(vec![Command::Evict { by: Writer::Home(by), keys }], 0);
             }
@@ -118,7 +118,7 @@ impl History {
                 let backup = self.states[usize::try_from(other).unwrap()].backup(0);
                 self.replace(self.machine().restore_backup(backup, 0).unwrap());
             }
-            13 => self.replace(BackingMachine::restore(self.machine().frozen()).unwrap()),
+            13 => self.replace(BackingMachine::restore(self.machine().take_snapshot()).unwrap()),
             14..=16 => self.apply(Vec::new(), 100),
             _ => self.stable = index.saturating_sub(other % 3).max(self.stable),
         }
@@ -134,7 +134,7 @@ impl History {
 fn no_holder_contradicts_a_result_whose_index_is_stable() {
     let (mut local_reads, mut unaffected_reads) = (0, 0);
     for seed in 0..300 {
-        let _limits = draw(seed);
+        let _limits = override_limits_from_seed(seed);
         let mut history = History::new();
         for number in 0..60 {
             history.random_step(hash_of(seed, &number));
@@ -142,10 +142,11 @@ fn no_holder_contradicts_a_result_whose_index_is_stable() {
             let changes = &history.changes;
             for name in KEYS {
                 let expected = value_at_leader(machine, name);
-                let mut dependency = changes.of_query(machine, &Query::Items(vec![key(name)]));
+                let mut dependency =
+                    changes.dependency_of_query(machine, &Query::Items(vec![key(name)]));
                 if let Some(held) = machine.read_unexpired(Time::default(), name) {
                     assert_eq!(Ok(held.value), expected, "seed {seed}, step {number}: {name}");
-                    dependency = dependency.min(changes.of_unexpired_key(name));
+                    dependency = dependency.min(changes.dependency_of_unexpired_key(name));
                     local_reads += 1;
                 }
                 unaffected_reads += u32::from(dependency.max(history.stable) < machine.index());
@@ -177,7 +178,11 @@ fn a_node_that_lags_gets_no_lease_until_it_has_kept_up() {
     let mut grantor = Grantor::new(1, 1, None, 0);
     let mut reader = Reader::new(SENDER);
     let mut ask = |grantor: &mut Grantor, applied, now| {
-        grantor.admit(&reader.request(applied, DEFAULT_LEASE_MS, now).0, DEFAULT_LEASE_MS, now)
+        grantor.admit(
+            &reader.request_lease(applied, DEFAULT_LEASE_MS, now).0,
+            DEFAULT_LEASE_MS,
+            now,
+        )
     };
     grantor.record_applied(1, 1, 0);
     assert!(ask(&mut grantor, 1, 0));
@@ -195,17 +200,31 @@ fn a_node_that_lags_gets_no_lease_until_it_has_kept_up() {
 fn a_long_lease_is_granted_only_while_its_length_is_logged() {
     let mut lengths = LeaseLengths::default();
     let restarted = SenderId { incarnation: 2, ..SENDER };
-    assert_eq!((lengths.allowed(SENDER, 100), lengths.update(SENDER, 100)), (100, None));
-    assert_eq!(lengths.allowed(SENDER, 5_000), DEFAULT_LEASE_MS);
-    assert!(lengths.update(SENDER, 5_000).is_some());
+    assert_eq!(
+        (lengths.allowed_lease_ms(SENDER, 100), lengths.command_to_record_length(SENDER, 100)),
+        (100, None)
+    );
+    assert_eq!(lengths.allowed_lease_ms(SENDER, 5_000), DEFAULT_LEASE_MS);
+    assert!(lengths.command_to_record_length(SENDER, 5_000).is_some());
     lengths.record(SENDER, 5_000);
-    assert_eq!((lengths.allowed(SENDER, 5_000), lengths.update(SENDER, 5_000)), (5_000, None));
-    assert_eq!(lengths.allowed(restarted, 5_000), DEFAULT_LEASE_MS);
+    assert_eq!(
+        (lengths.allowed_lease_ms(SENDER, 5_000), lengths.command_to_record_length(SENDER, 5_000)),
+        (5_000, None)
+    );
+    assert_eq!(lengths.allowed_lease_ms(restarted, 5_000), DEFAULT_LEASE_MS);
     lengths.record(restarted, 9_000);
     lengths.record(SENDER, 100);
     assert_eq!(lengths.longest_of(SENDER.node), 9_000, "a delayed command of the earlier run");
-    assert_eq!([lengths.cleanup(&[2], 60_000), lengths.cleanup(&[1], 9_000)], [None, None]);
-    let Some(Command::RecordLease { holder, lease_ms }) = lengths.cleanup(&[1], 60_000) else {
+    assert_eq!(
+        [
+            lengths.command_to_forget_removed_node(&[2], 60_000),
+            lengths.command_to_forget_removed_node(&[1], 9_000)
+        ],
+        [None, None]
+    );
+    let Some(Command::RecordLease { holder, lease_ms }) =
+        lengths.command_to_forget_removed_node(&[1], 60_000)
+    else {
         panic!("the removed node is not forgotten")
     };
     lengths.record(holder, lease_ms);

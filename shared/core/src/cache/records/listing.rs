@@ -14,7 +14,7 @@ static SKIPPED_KEYS_MAX: tunable_limit::TunableLimit =
 
 impl Records {
     /// Returns all records whose keys do not begin with `prefix`, and possibly a few that do.
-    pub(in crate::cache) fn outside<'a>(
+    pub(in crate::cache) fn records_outside_prefix<'a>(
         &'a self,
         prefix: &'a str,
         after: Option<&Key>,

@@ -1,6 +1,6 @@
 //! Decodes the replies of the scripts.
 
-use super::record::{member, outcome, parse_removal, tags, view};
+use super::record::{decode_member, decode_outcome, decode_tags, decode_view, parse_removal};
 use crate::cache::command::{
     Command, CommandResult, KeyView, Query, QueryResult, Size, StoreReply, StoreRequest,
     WritePayload,
@@ -104,7 +104,7 @@ fn decode_sample(reply: Reply) -> Read<Vec<Candidate>> {
 
 /// Returns the request that continues a listing, if this call found no matching key in its range
 /// and more keys follow.
-pub fn go_on(request: &StoreRequest, reply: &Reply) -> Option<StoreRequest> {
+pub fn next_page_request(request: &StoreRequest, reply: &Reply) -> Option<StoreRequest> {
     let StoreRequest::Look(query @ (Query::Keys { .. } | Query::KeysAndExpired { .. })) = request
     else {
         return None;
@@ -150,7 +150,7 @@ fn decode_command_result(write: Option<&WritePayload>, reply: Reply) -> Read<Com
         (other, _) => return Err(format!("the cache script returned an unknown reply: {other:?}")),
     };
     let version = next().count()?;
-    let outcome = outcome(&next().text()?)?;
+    let outcome = decode_outcome(&next().text()?)?;
     let ttl_ms = if kind == "a" { None } else { next().count_or_none()? };
     let value = match kind.as_str() {
         "s" => Some(sent_value(write)),
@@ -161,7 +161,7 @@ fn decode_command_result(write: Option<&WritePayload>, reply: Reply) -> Read<Com
 }
 
 fn decode_value(bytes: Reply, of: Reply) -> Read<Value> {
-    Ok(Value { bytes: bytes.bytes()?.into(), tags: tags(&of.text()?)? })
+    Ok(Value { bytes: bytes.bytes()?.into(), tags: decode_tags(&of.text()?)? })
 }
 
 /// An item with its remaining time to live, or with the time since it expired.
@@ -191,7 +191,7 @@ fn decode_key_view(reply: Reply) -> Read<KeyView> {
         version: version.count()?,
         bytes: bytes.count()?,
         ttl_ms: ttl.count_or_none()?,
-        tags: tags(&of.text()?)?,
+        tags: decode_tags(&of.text()?)?,
     })
 }
 
@@ -199,11 +199,11 @@ fn decode_heartbeat_reply(run: &str, reply: Reply) -> Read<HeartbeatReply> {
     let [view_is, serving, all, more] = reply.array()?;
     let mut beats = Vec::new();
     for (count, of) in decode_pairs(all)? {
-        beats.push(MemberHeartbeat { member: member(&of.bytes()?)?, count: count.count()? });
+        beats.push(MemberHeartbeat { member: decode_member(&of.bytes()?)?, count: count.count()? });
     }
     // Redis returns the heartbeats in no particular order.
     beats.sort();
-    let view = view(&view_is.bytes()?)?;
+    let view = decode_view(&view_is.bytes()?)?;
     let news =
         if matches!(more, Reply::List(_)) { Some(decode_store_status(run, more)?) } else { None };
     Ok(HeartbeatReply { view, serving: serving.count()?, run: run.to_owned(), beats, news })

@@ -39,7 +39,7 @@ impl Gathered {
 
 /// Splits the reply to a batch into one reply per write. `None` means that the write was not
 /// executed, and must be sent separately.
-pub fn gathered_replies(reply: Reply, writes: usize) -> Vec<Option<Reply>> {
+pub fn split_batch_reply(reply: Reply, writes: usize) -> Vec<Option<Reply>> {
     if writes == 1 {
         return vec![Some(reply)];
     }

@@ -23,9 +23,9 @@ mod record;
 
 use std::sync::LazyLock;
 
-pub use decode::{decode, go_on};
+pub use decode::{decode, next_page_request};
 pub use encode::encode;
-pub use gather::{Gathered, gathered_replies};
+pub use gather::{Gathered, split_batch_reply};
 
 use super::command::StoreRequest;
 use super::view::Member;
@@ -62,10 +62,10 @@ pub const KEY: &str = "dsync:{dsync-cache}:s";
 pub const HEARTBEAT_KEYS: &str = "dsync:{dsync-cache}:b";
 
 /// Decodes the member from a stored heartbeat. Returns `None` if the heartbeat is malformed.
-pub(crate) fn sign(value: &[u8]) -> Option<Member> {
+pub(crate) fn decode_heartbeat_member(value: &[u8]) -> Option<Member> {
     // Skip the time and the counter, each of which is followed by a space.
     let of = value.splitn(3, |byte| *byte == b' ').nth(2)?;
-    record::member(of).ok()
+    record::decode_member(of).ok()
 }
 
 /// Returns the script for the call that [`encode`] creates.

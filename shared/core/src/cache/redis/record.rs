@@ -7,18 +7,18 @@ use crate::cache::op::{Outcome, Tag};
 use crate::cache::removal::{Removal, Scope};
 use crate::cache::view::{Member, View};
 use crate::protocol::name::Name;
-use crate::redis::bytes::{Bytes, put, put_sized};
+use crate::redis::bytes::{Bytes, put_big_endian, put_length_prefix};
 use crate::redis::reply::Read;
 
 /// The first byte of a view: the version of its format.
 const VIEW_FORMAT: u64 = 1;
 
 fn put_text(into: &mut Vec<u8>, text: &str) {
-    put_sized(into, 2, text.len());
+    put_length_prefix(into, 2, text.len());
     into.extend(text.as_bytes());
 }
 
-pub(super) fn member_bytes(member: &Member) -> Vec<u8> {
+pub(super) fn encode_member(member: &Member) -> Vec<u8> {
     let mut bytes = Vec::new();
     put_member(&mut bytes, member);
     bytes
@@ -26,72 +26,73 @@ pub(super) fn member_bytes(member: &Member) -> Vec<u8> {
 
 fn put_member(into: &mut Vec<u8>, member: &Member) {
     put_text(into, member.node.as_str());
-    put(into, 8, member.incarnation);
+    put_big_endian(into, 8, member.incarnation);
     put_text(into, &member.address);
-    put(into, 8, member.lease_ms);
-    put(into, 1, u64::from(member.writes_back));
+    put_big_endian(into, 8, member.lease_ms);
+    put_big_endian(into, 1, u64::from(member.writes_back));
 }
 
 fn read_member(bytes: &mut Bytes<'_>) -> Read<Member> {
     let node = Name::parse("NODE_ID", &bytes.text(2)?).map_err(|fault| fault.message)?;
     Ok(Member {
         node,
-        incarnation: bytes.number(8)?,
+        incarnation: bytes.read_u64(8)?,
         address: bytes.text(2)?,
-        lease_ms: bytes.number(8)?,
-        writes_back: bytes.number(1)? == 1,
+        lease_ms: bytes.read_u64(8)?,
+        writes_back: bytes.read_u64(1)? == 1,
     })
 }
 
-/// Reads the member that [`member_bytes`] wrote.
-pub(super) fn member(bytes: &[u8]) -> Read<Member> {
+/// Decodes a member from the format in which it is stored in Redis.
+pub(super) fn decode_member(bytes: &[u8]) -> Read<Member> {
     read_member(&mut Bytes(bytes))
 }
 
-pub(super) fn view_bytes(view: &View) -> Vec<u8> {
+pub(super) fn encode_view(view: &View) -> Vec<u8> {
     let mut bytes = Vec::new();
-    put(&mut bytes, 1, VIEW_FORMAT);
-    put(&mut bytes, 8, view.epoch);
+    put_big_endian(&mut bytes, 1, VIEW_FORMAT);
+    put_big_endian(&mut bytes, 8, view.epoch);
     put_text(&mut bytes, &view.run);
     for list in [&view.members, &view.silent] {
-        put_sized(&mut bytes, 2, list.len());
+        put_length_prefix(&mut bytes, 2, list.len());
         for member in list {
             put_member(&mut bytes, member);
         }
     }
-    put(&mut bytes, 1, u64::from(view.back));
+    put_big_endian(&mut bytes, 1, u64::from(view.back));
     bytes
 }
 
-/// Reads the view that [`view_bytes`] wrote. Empty input gives the default view, with epoch 0.
-pub(super) fn view(bytes: &[u8]) -> Read<View> {
+/// Decodes a view from the format in which it is stored in Redis. Empty input gives the default
+/// view, with epoch 0.
+pub(super) fn decode_view(bytes: &[u8]) -> Read<View> {
     if bytes.is_empty() {
         return Ok(View::default());
     }
     let mut bytes = Bytes(bytes);
-    let form = bytes.number(1)?;
+    let form = bytes.read_u64(1)?;
     if form != VIEW_FORMAT {
         return Err(format!(
             "the cache view in Redis has format {form}: another version of dsd wrote it"
         ));
     }
-    let epoch = bytes.number(8)?;
+    let epoch = bytes.read_u64(8)?;
     let run = bytes.text(2)?;
     let mut list = || {
-        let count = bytes.number(2)?;
+        let count = bytes.read_u64(2)?;
         (0..count).map(|_| read_member(&mut bytes)).collect::<Read<_>>()
     };
     let (members, silent) = (list()?, list()?);
-    Ok(View { epoch, run, members, silent, back: bytes.number(1)? == 1 })
+    Ok(View { epoch, run, members, silent, back: bytes.read_u64(1)? == 1 })
 }
 
-pub(super) fn tags_text(tags: &[Tag]) -> Vec<u8> {
+pub(super) fn encode_tags(tags: &[Tag]) -> Vec<u8> {
     let tags: Vec<&str> = tags.iter().map(Tag::as_str).collect();
     tags.join("\n").into_bytes()
 }
 
-/// Reads the tags that [`tags_text`] wrote.
-pub(super) fn tags(text: &str) -> Read<Arc<[Tag]>> {
+/// Decodes a list of tags that are separated by line feeds.
+pub(super) fn decode_tags(text: &str) -> Read<Arc<[Tag]>> {
     let tags = text.split('\n').filter(|tag| !tag.is_empty());
     tags.map(|tag| Name::parse("tag", tag).map_err(|fault| fault.message)).collect()
 }
@@ -129,7 +130,7 @@ pub(super) fn parse_removal(id: u64, text: &str) -> Option<Removal> {
 }
 
 /// Reads the outcome of a write in the script's format.
-pub(super) fn outcome(text: &str) -> Read<Option<Outcome>> {
+pub(super) fn decode_outcome(text: &str) -> Read<Option<Outcome>> {
     let bad = || format!("the cache script returned an invalid outcome: {text:?}");
     let outcome = match text.split_at_checked(1).ok_or_else(bad)? {
         ("P", "") => return Ok(None),
@@ -174,15 +175,15 @@ mod tests {
             silent: vec![a_member("c", true)],
             back: true,
         };
-        let bytes = view_bytes(&one);
-        assert_eq!(view(&bytes), Ok(one));
-        assert_eq!(view(&[]), Ok(View::default()));
-        assert!(view(&bytes[..bytes.len() - 1]).is_err() && view(&[9]).is_err());
-        assert_eq!(member(&member_bytes(&a_member("x", true))), Ok(a_member("x", true)));
+        let bytes = encode_view(&one);
+        assert_eq!(decode_view(&bytes), Ok(one));
+        assert_eq!(decode_view(&[]), Ok(View::default()));
+        assert!(decode_view(&bytes[..bytes.len() - 1]).is_err() && decode_view(&[9]).is_err());
+        assert_eq!(decode_member(&encode_member(&a_member("x", true))), Ok(a_member("x", true)));
         for bad in ["", "Z", "Nx", "D2", "S1", "ü"] {
-            assert!(outcome(bad).is_err(), "{bad}");
+            assert!(decode_outcome(bad).is_err(), "{bad}");
         }
-        let min = outcome(&format!("N{}", i64::MIN));
+        let min = decode_outcome(&format!("N{}", i64::MIN));
         assert_eq!(min, Ok(Some(Outcome::Number(i64::MIN))), "no double");
     }
 }

@@ -27,10 +27,10 @@ impl<K: Hash + Eq, V> Shard<K, V> {
             }
         }
         let protected = self.slab.list(Segment::Protected);
-        if self.capacities.protected.exceeded(protected.bytes, protected.len) {
+        if self.capacities.protected.is_exceeded_by(protected.bytes, protected.len) {
             return Err(format!("protected has too much: {protected:?}"));
         }
-        if !self.is_over() && self.window_is_over() {
+        if !self.is_over_limit() && self.is_window_over_limit() {
             return Err("the window has too much though there is room".to_owned());
         }
         Ok(())

@@ -26,7 +26,7 @@ pub struct Limits {
 pub struct Config {
     /// The eviction policy.
     pub policy: Policy,
-    /// The limits.
+    /// The limits on the size and the number of entries.
     pub limits: Limits,
     /// Seed of the hash function. If it is secret, others cannot choose keys that collide. Shards
     /// with the same seed and the same calls behave identically.
@@ -57,9 +57,9 @@ pub enum Refused {
 pub struct Counters {
     /// Lookups that found an entry.
     pub hits: u64,
-    /// Lookups that found none.
+    /// The number of lookups that found no entry.
     pub misses: u64,
-    /// Inserted keys, without replaced values.
+    /// The number of keys that were inserted. Replacing a value does not count.
     pub insertions: u64,
     /// Evicted entries.
     pub evictions: u64,
@@ -77,11 +77,11 @@ pub(super) struct SegmentCapacity {
 impl SegmentCapacity {
     const UNLIMITED: Self = Self { bytes: u64::MAX, entries: u64::MAX };
 
-    pub(super) const fn exceeded(self, bytes: u64, entries: u64) -> bool {
+    pub(super) const fn is_exceeded_by(self, bytes: u64, entries: u64) -> bool {
         bytes > self.bytes || entries > self.entries
     }
 
-    const fn percent(self, percent: u64) -> Self {
+    const fn scale_by_percent(self, percent: u64) -> Self {
         Self { bytes: percent_of(self.bytes, percent), entries: percent_of(self.entries, percent) }
     }
 }
@@ -117,13 +117,13 @@ impl Capacities {
                 protected: SegmentCapacity::UNLIMITED,
             };
         }
-        let share = all.percent(WINDOW_PERCENT);
+        let share = all.scale_by_percent(WINDOW_PERCENT);
         let window = SegmentCapacity { entries: share.entries.max(1), ..share };
         let main = SegmentCapacity {
             bytes: subtract_from_limit(all.bytes, window.bytes),
             entries: subtract_from_limit(all.entries, window.entries),
         };
-        Self { all, window, protected: main.percent(PROTECTED_PERCENT) }
+        Self { all, window, protected: main.scale_by_percent(PROTECTED_PERCENT) }
     }
 }
 

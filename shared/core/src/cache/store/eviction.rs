@@ -1,9 +1,9 @@
-//! Eviction: proposals, and the decisions of the owner.
+//! Eviction, in which the shard proposes entries to evict and its owner accepts or declines each.
 
 use super::shard::Shard;
 use super::slab::{NONE, Segment};
 
-/// The owner's decision about a proposal.
+/// The decision of the shard's owner about an entry that was proposed for eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Verdict {
     /// Evict the entry.
@@ -12,16 +12,16 @@ pub enum Verdict {
     Decline,
 }
 
-/// Why an entry was proposed.
+/// Why an entry was proposed for eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Cause {
-    /// To free space.
+    /// The shard needs to free space.
     Evicted,
     /// The entry is new, and was not used more often than the entry it would displace.
     Rejected,
 }
 
-/// The result of a proposal.
+/// The result of proposing an entry for eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proposed<K, V> {
     /// The entry was evicted.
@@ -35,7 +35,7 @@ pub enum Proposed<K, V> {
         /// Why the entry was proposed.
         cause: Cause,
     },
-    /// The owner declined.
+    /// The shard's owner declined to evict the entry.
     Declined,
 }
 
@@ -68,7 +68,7 @@ impl<K, V> Shard<K, V> {
 
     /// Passes the entries in the next `most` slots to `decide`, regardless of their use, and
     /// removes those that it rejects. This removes useless entries before space is needed.
-    pub fn inspect(
+    pub fn sweep_slots(
         &mut self,
         most: usize,
         mut decide: impl FnMut(&K, &mut V) -> Verdict,
@@ -104,15 +104,18 @@ impl<K, V> Shard<K, V> {
     }
 
     fn next_proposal(&mut self) -> Option<(u32, Cause)> {
-        if !self.is_over() {
+        if !self.is_over_limit() {
             self.drain_window();
             return None;
         }
         let victim = self
             .oldest_undeclined(Segment::Probation)
             .or_else(|| self.oldest_undeclined(Segment::Protected));
-        let candidate =
-            if self.window_is_over() { self.oldest_undeclined(Segment::Window) } else { None };
+        let candidate = if self.is_window_over_limit() {
+            self.oldest_undeclined(Segment::Window)
+        } else {
+            None
+        };
         match (candidate, victim) {
             (Some(candidate), Some(victim))
                 if self.frequency(candidate) > self.frequency(victim) =>

@@ -3,7 +3,7 @@
 use super::shard::Shard;
 use super::slab::{Segment, to_index};
 
-/// An entry in a list.
+/// An entry as it appears in a listing of the shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryView<'a, K, V> {
     /// The entry's slot, which never changes.
@@ -20,7 +20,7 @@ pub struct EntryView<'a, K, V> {
     pub frequency: u64,
 }
 
-/// One page of a list.
+/// One page of a listing of the shard's entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<'a, K, V> {
     /// Entries, sorted by slot.

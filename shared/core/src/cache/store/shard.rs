@@ -70,9 +70,9 @@ impl<K, V> Shard<K, V> {
         self.slab.bytes()
     }
 
-    /// Returns whether the shard exceeds a limit, so that there are proposals.
-    pub const fn is_over(&self) -> bool {
-        self.capacities.all.exceeded(self.bytes(), self.len())
+    /// Returns whether the shard exceeds a limit, in which case it proposes entries for eviction.
+    pub const fn is_over_limit(&self) -> bool {
+        self.capacities.all.is_exceeded_by(self.bytes(), self.len())
     }
 
     /// Returns the counters since the shard was created.
@@ -81,8 +81,8 @@ impl<K, V> Shard<K, V> {
     }
 
     /// Enables use counting, sized for at least `keys` keys, whether or not they have an entry.
-    pub fn count_uses(&mut self, keys: u64) {
-        self.sketch.get_or_insert_with(Sketch::new).ensure(keys);
+    pub fn enable_use_counting(&mut self, keys: u64) {
+        self.sketch.get_or_insert_with(Sketch::new).ensure_capacity(keys);
     }
 
     /// Removes all entries and the usage statistics; the counters continue.
@@ -92,7 +92,7 @@ impl<K, V> Shard<K, V> {
         *self = Self { counters, round, ..Self::new(self.config) };
     }
 
-    /// Starts a new round, in which all entries may be proposed again.
+    /// Starts a new eviction round, in which declined entries may be proposed again.
     pub(super) const fn begin_round(&mut self) {
         self.round = self.round.wrapping_add(1);
     }
@@ -105,16 +105,17 @@ impl<K, V> Shard<K, V> {
             Segment::Window | Segment::Protected => self.slab.move_to_head(slot, segment),
             Segment::Probation => {
                 self.slab.move_to_head(slot, Segment::Protected);
-                self.demote();
+                self.demote_excess_protected();
             }
         }
     }
 
     /// Moves entries from protected to probation until protected is within its limit.
-    fn demote(&mut self) {
+    fn demote_excess_protected(&mut self) {
         loop {
             let list = *self.slab.list(Segment::Protected);
-            if list.tail == NONE || !self.capacities.protected.exceeded(list.bytes, list.len) {
+            if list.tail == NONE || !self.capacities.protected.is_exceeded_by(list.bytes, list.len)
+            {
                 return;
             }
             self.slab.move_to_head(list.tail, Segment::Probation);
@@ -123,17 +124,17 @@ impl<K, V> Shard<K, V> {
 
     /// Moves entries from the window to the main part, while there is space.
     pub(super) fn drain_window(&mut self) {
-        while !self.is_over() && self.window_is_over() {
+        while !self.is_over_limit() && self.is_window_over_limit() {
             self.slab.move_to_head(self.slab.list(Segment::Window).tail, Segment::Probation);
         }
     }
 
-    pub(super) const fn window_is_over(&self) -> bool {
+    pub(super) const fn is_window_over_limit(&self) -> bool {
         let list = self.slab.list(Segment::Window);
-        self.capacities.window.exceeded(list.bytes, list.len)
+        self.capacities.window.is_exceeded_by(list.bytes, list.len)
     }
 
-    fn sample(&mut self, hash: u64) {
+    fn record_use_in_sketch(&mut self, hash: u64) {
         if let Some(sketch) = &mut self.sketch {
             sketch.add(hash);
         }
@@ -169,11 +170,11 @@ impl<K: Hash + Eq, V> Shard<K, V> {
     {
         let hash = self.hash(key);
         let Some(slot) = self.find_usable(hash, key, usable) else {
-            self.sample(hash);
+            self.record_use_in_sketch(hash);
             self.counters.misses += 1;
             return None;
         };
-        self.use_slot(hash, slot)
+        self.record_hit(hash, slot)
     }
 
     /// Like `get_if`, but does not count a miss, because the caller will look the key up again.
@@ -184,7 +185,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
     {
         let hash = self.hash(key);
         let slot = self.find_usable(hash, key, usable)?;
-        self.use_slot(hash, slot)
+        self.record_hit(hash, slot)
     }
 
     fn find_usable<Q>(&self, hash: u64, key: &Q, usable: impl FnOnce(&V) -> bool) -> Option<u32>
@@ -196,8 +197,8 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         self.find(hash, key).filter(usable)
     }
 
-    fn use_slot(&mut self, hash: u64, slot: u32) -> Option<&V> {
-        self.sample(hash);
+    fn record_hit(&mut self, hash: u64, slot: u32) -> Option<&V> {
+        self.record_use_in_sketch(hash);
         self.counters.hits += 1;
         self.touch(slot);
         self.slab.entry(slot).map(|entry| &entry.value)
@@ -235,10 +236,10 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         let weight = self.weigh(bytes)?;
         let hash = self.hash(&key);
         if let Some(slot) = self.find(hash, &key) {
-            self.sample(hash);
+            self.record_use_in_sketch(hash);
             self.slab.set_weight(slot, weight);
             self.touch(slot);
-            self.demote();
+            self.demote_excess_protected();
             self.drain_window();
             let entry = self.slab.entry_mut(slot);
             return Ok(entry.map(|entry| std::mem::replace(&mut entry.value, value)));
@@ -251,7 +252,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         // A shard that exceeds its limit for a moment does not need a sketch of twice the size.
         let most = self.len().min(self.capacities.all.entries);
         if let Some(sketch) = &mut self.sketch {
-            sketch.ensure(most);
+            sketch.ensure_capacity(most);
         }
         self.drain_window();
         Ok(None)
@@ -271,7 +272,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         let weight = self.weigh(bytes)?;
         self.slab.set_weight(slot, weight);
         self.begin_round();
-        self.demote();
+        self.demote_excess_protected();
         self.drain_window();
         Ok(true)
     }
@@ -292,11 +293,11 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         K: Borrow<Q>,
         Q: Hash + ?Sized,
     {
-        self.sample(self.hash(key));
+        self.record_use_in_sketch(self.hash(key));
     }
 
     /// Returns how often a key was used recently, from 0 to 15. The estimate may be too high.
-    pub fn uses<Q>(&self, key: &Q) -> u64
+    pub fn estimated_use_count<Q>(&self, key: &Q) -> u64
     where
         K: Borrow<Q>,
         Q: Hash + ?Sized,

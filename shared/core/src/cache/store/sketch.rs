@@ -11,11 +11,11 @@ use super::slab::to_index;
 #[repr(align(64))]
 struct Block([u64; 8]);
 
-/// Maximum count.
+/// The value at which a counter saturates.
 const MAX: u64 = 15;
 /// Entries per block: 16 counters per entry.
 const ENTRIES_PER_BLOCK: u64 = 8;
-/// Samples per entry between two halvings.
+/// How many uses are recorded per entry before all counters are halved.
 const SAMPLES_PER_ENTRY: u64 = 10;
 /// Initial capacity in entries.
 const INITIAL_ENTRIES: u64 = 64;
@@ -41,7 +41,7 @@ impl Sketch {
 
     /// Grows the sketch to fit `entries`. Counts are kept: the doubled table repeats the old one,
     /// because the low bits of the hash select the block of a key.
-    pub(super) fn ensure(&mut self, entries: u64) {
+    pub(super) fn ensure_capacity(&mut self, entries: u64) {
         if entries <= self.entries {
             return;
         }
@@ -67,7 +67,7 @@ impl Sketch {
         if least < MAX {
             for (counter, count) in own.into_iter().zip(counts) {
                 if count == least {
-                    block.raise(counter);
+                    block.increment(counter);
                 }
             }
         }
@@ -94,7 +94,7 @@ impl Block {
         self.0.get(counter.word).map_or(0, |word| (word >> counter.shift) & MAX)
     }
 
-    fn raise(&mut self, counter: Counter) {
+    fn increment(&mut self, counter: Counter) {
         if let Some(word) = self.0.get_mut(counter.word) {
             *word += 1 << counter.shift;
         }
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn counts_saturate_at_15_and_are_never_too_low() {
         let mut sketch = Sketch::new();
-        sketch.ensure(1_000);
+        sketch.ensure_capacity(1_000);
         for key in 0..200 {
             for _ in 0..key % 20 {
                 sketch.add(hash(key));
@@ -151,7 +151,7 @@ mod tests {
             sketch.add(hash(1));
         }
         for entries in [65, 1_000, 100_000] {
-            sketch.ensure(entries);
+            sketch.ensure_capacity(entries);
             assert_eq!(sketch.count(hash(1)), 9);
         }
         assert_eq!(sketch.blocks.len(), 16_384, "8 bytes an entry, up to a power of two");

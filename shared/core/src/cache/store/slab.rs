@@ -11,11 +11,12 @@ pub(super) fn to_index(number: u32) -> usize {
 /// The segment of an entry in the eviction policy. With LRU, all entries are in the window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Segment {
-    /// New, not compared with others yet.
+    /// The entry is new, and its frequency has not been compared with that of other entries yet.
     Window,
-    /// Not used again since it left the window, or only long ago: evicted first.
+    /// The entry has not been used since it left the window, or only long ago. Such entries are
+    /// evicted first.
     Probation,
-    /// Used again since it left the window.
+    /// The entry was used again after it left the window.
     Protected,
 }
 

@@ -38,7 +38,7 @@ pub(super) const BYTES_MAX: usize = 16 << 20;
 /// a value of an earlier term is newer, so a very old delete would remove current data.
 pub const AGE_MAX_MS: u64 = 600_000;
 
-/// The age of a value, compared with a late write.
+/// Whether a stored value is older or newer than a late write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Age {
     /// The value was stored before the caller left, by a write that the same node accepted earlier,

@@ -51,7 +51,7 @@ pub struct WriteBatch {
 pub struct Request {
     /// How long before this copy was sent the node accepted the request.
     pub age_ms: u64,
-    /// Set if the caller has gone.
+    /// The position of the request, which is set only if its caller is no longer waiting for it.
     pub late: Option<Late>,
     /// How much of [`REPLY_BYTES`] the results of its writes in earlier batches have used.
     pub reply_bytes: usize,
@@ -194,7 +194,7 @@ impl Write {
     }
 
     /// Returns an estimate of the memory that the write needs if all of its keys are new.
-    pub(super) fn growth(&self) -> u64 {
+    pub(super) fn estimated_memory_growth(&self) -> u64 {
         let of_value = |bytes: usize| cost::ENTRY_OVERHEAD + u64::try_from(bytes).unwrap_or(0);
         match self {
             Self::Change(_, op) if adds_data(op) => of_value(self.size()),
@@ -208,10 +208,10 @@ impl Write {
 
     /// Returns whether the write removes a value. Such a write is finished even if its caller gets
     /// an error, because frameworks ignore errors and would then read the old value.
-    pub fn removes(&self) -> bool {
+    pub fn removes_value(&self) -> bool {
         match self {
             Self::Change(_, op) => op.action.edit().deletes(),
-            Self::Transaction(transaction) => transaction.removes(),
+            Self::Transaction(transaction) => transaction.removes_value(),
             Self::Remove { .. } | Self::Refused(_) => true,
         }
     }
@@ -220,7 +220,7 @@ impl Write {
     pub(super) fn discard_values(&mut self) {
         match self {
             Self::Change(_, op) if super::late::outdates_value(&op.action.edit()) => {
-                *op = abandoned::removal(op, u64::MAX);
+                *op = abandoned::outdated_value_removal(op, u64::MAX);
             }
             Self::Change(..) => *self = Self::Refused(Vec::new()),
             Self::Transaction(transaction) => transaction.discard_values(),

@@ -47,7 +47,7 @@ impl Model for Setup {
 fn order_properties() -> Vec<Property<Setup>> {
     vec![
         Property::always("W1 once", |_, world: &World| {
-            world.history.iter().all(|letter| world.executions(*letter) == 1)
+            world.history.iter().all(|letter| world.execution_count(*letter) == 1)
         }),
         Property::always(
             "W1 an acknowledged write was executed",
@@ -55,7 +55,7 @@ fn order_properties() -> Vec<Property<Setup>> {
                 let acknowledged = |at: &usize| world.callers[*at] == Caller::Answered;
                 let mut letters =
                     (0..world.callers.len()).filter(acknowledged).flat_map(|at| setup.letters(at));
-                letters.all(|letter| world.executions(letter) == 1)
+                letters.all(|letter| world.execution_count(letter) == 1)
             },
         ),
         Property::always("W2 order", |setup: &Setup, world: &World| {
@@ -67,7 +67,7 @@ fn order_properties() -> Vec<Property<Setup>> {
             let withdrawn = |at: &usize| world.callers[*at] == Caller::Withdrawn;
             let mut letters =
                 (0..world.callers.len()).filter(withdrawn).flat_map(|at| setup.letters(at));
-            letters.all(|letter| world.executions(letter) == 0)
+            letters.all(|letter| world.execution_count(letter) == 0)
         }),
         Property::always("W4 atomicity", |_, world: &World| world.value("a") == world.value("b")),
         Property::always("W7 one mode", |_, world: &World| !world.has_written_while_closed),
@@ -93,7 +93,7 @@ fn late_write_properties() -> Vec<Property<Setup>> {
         }),
         Property::always("W5 writes at one node evict nothing", |setup: &Setup, world: &World| {
             let sets_at_first_node = |(node, writes): &(usize, Vec<Write>)| {
-                *node == 0 && !writes.iter().any(Write::removes)
+                *node == 0 && !writes.iter().any(Write::removes_value)
             };
             !setup.requests.iter().all(sets_at_first_node) || world.value("a").is_some()
         }),
@@ -120,13 +120,13 @@ fn set(number: u8, when: When) -> Write {
     command(Step::Set([number].as_slice().into(), when, End::Never, SetReply::Status))
 }
 
-fn appends(faults: Faults) -> Setup {
+fn append_setup(faults: Faults) -> Setup {
     let requests =
         vec![(0, vec![append(0), append(1)]), (0, vec![append(2)]), (1, vec![append(3)])];
     Setup { requests, faults, ..Setup::default() }
 }
 
-fn one_client(requests: Vec<(usize, Vec<Write>)>) -> Setup {
+fn single_client_setup(requests: Vec<(usize, Vec<Write>)>) -> Setup {
     let faults =
         Faults { copies: 1, elections: 1, departures: 2, renewals: 1, ..Faults::default() };
     Setup { requests, faults, is_one_client: true, ..Setup::default() }
@@ -134,18 +134,18 @@ fn one_client(requests: Vec<(usize, Vec<Write>)>) -> Setup {
 
 #[test]
 fn resends_elections_and_restarts() {
-    check(appends(Faults { copies: 1, elections: 1, restarts: 1, ..Faults::default() }));
+    check(append_setup(Faults { copies: 1, elections: 1, restarts: 1, ..Faults::default() }));
 }
 
 #[test]
 fn writes_stay_ordered_when_callers_leave_and_keys_expire() {
-    check(appends(Faults { copies: 1, departures: 1, expiries: 1, ..Faults::default() }));
+    check(append_setup(Faults { copies: 1, departures: 1, expiries: 1, ..Faults::default() }));
 }
 
 #[test]
 fn writes_stay_ordered_across_restores_and_mode_switches() {
-    check(appends(Faults { copies: 1, restores: 1, ..Faults::default() }));
-    check(appends(Faults { departures: 1, switches: 2, ..Faults::default() }));
+    check(append_setup(Faults { copies: 1, restores: 1, ..Faults::default() }));
+    check(append_setup(Faults { departures: 1, switches: 2, ..Faults::default() }));
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn writes_stay_ordered_when_batches_execute_in_parts() {
     for limits in 1..=4 {
         check(Setup {
             limits,
-            ..appends(Faults { copies: 1, departures: 1, ..Faults::default() })
+            ..append_setup(Faults { copies: 1, departures: 1, ..Faults::default() })
         });
     }
 }
@@ -161,7 +161,7 @@ fn writes_stay_ordered_when_batches_execute_in_parts() {
 #[test]
 fn a_late_write_survives_a_renewal_of_the_old_value() {
     for when in [When::Always, When::Present] {
-        check(one_client(vec![(0, vec![set(0, when)])]));
+        check(single_client_setup(vec![(0, vec![set(0, when)])]));
     }
 }
 
@@ -177,9 +177,12 @@ fn a_client_that_gives_up_and_writes_again_at_any_node() {
     let delete = command(Step::Delete(When::Always));
     for node in 0..2 {
         for second in [set(1, When::Always), set(1, When::Present), delete.clone(), flush.clone()] {
-            check(one_client(vec![(0, vec![set(0, When::Always)]), (node, vec![second])]));
+            check(single_client_setup(vec![(0, vec![set(0, When::Always)]), (node, vec![second])]));
         }
-        check(one_client(vec![(0, vec![delete.clone()]), (node, vec![set(1, When::Always)])]));
+        check(single_client_setup(vec![
+            (0, vec![delete.clone()]),
+            (node, vec![set(1, When::Always)]),
+        ]));
     }
 }
 
@@ -187,7 +190,8 @@ fn a_client_that_gives_up_and_writes_again_at_any_node() {
 fn abandoned_pipeline_leaves_no_value_without_its_ttl() {
     let pipeline = vec![set(0, When::Always), command(Step::Expire(End::In(60_000), Vec::new()))];
     for limits in 0..=4 {
-        let mut setup = Setup { limits, sets_ttl: true, ..one_client(vec![(0, pipeline.clone())]) };
+        let mut setup =
+            Setup { limits, sets_ttl: true, ..single_client_setup(vec![(0, pipeline.clone())]) };
         setup.faults.renewals = 0;
         check(setup);
     }

@@ -18,7 +18,7 @@ pub type Ticket = u64;
 struct Pending {
     ticket: Ticket,
     accepted_ms: u64,
-    /// What the leader is told if the caller goes away.
+    /// The position of the request, which is sent to the leader if the caller stops waiting.
     position: Late,
     writes: Vec<Write>,
     /// The results of the writes that were executed, and are no longer in `writes`.
@@ -58,7 +58,7 @@ pub struct Outbox {
     number: u64,
     last_ticket: Ticket,
     queue: VecDeque<Pending>,
-    /// How many writes of each of the first requests are in the current batch.
+    /// For each request at the front of the queue, the number of its writes in the current batch.
     batch: Vec<usize>,
     /// How many copies of the current batch may have reached a leader. While there is none, the
     /// batch can still change.
@@ -147,7 +147,7 @@ impl Outbox {
     }
 
     /// Returns a copy of the current batch to send, or `None` if there is nothing to send. The copy
-    /// counts as delivered until [`Self::not_delivered`] is called.
+    /// counts as delivered until [`Self::record_failed_delivery`] is called.
     pub fn send(&mut self, now_ms: u64) -> Option<WriteBatch> {
         if self.copies == 0 {
             self.fill_batch(now_ms);
@@ -171,23 +171,29 @@ impl Outbox {
 
     /// Returns an estimate of the memory that the next batch needs in the store, or 0 if the batch
     /// may have been executed already.
-    pub fn next_growth(&mut self, now_ms: u64) -> u64 {
+    pub fn next_batch_memory_growth(&mut self, now_ms: u64) -> u64 {
         if self.copies > 0 {
             return 0;
         }
         self.fill_batch(now_ms);
         let requests = self.queue.iter().zip(&self.batch);
-        requests.flat_map(|(it, count)| it.writes.iter().take(*count)).map(Write::growth).sum()
+        requests
+            .flat_map(|(it, count)| it.writes.iter().take(*count))
+            .map(Write::estimated_memory_growth)
+            .sum()
     }
 
     /// Records that the last copy certainly did not reach the log.
-    pub fn not_delivered(&mut self) {
+    pub fn record_failed_delivery(&mut self) {
         self.copies = self.copies.saturating_sub(1);
     }
 
     /// Handles the results of the current batch, and returns the requests that are now finished.
     /// The writes without a result were not executed, and go into the next batch.
-    pub fn answered(&mut self, results: &[Vec<WriteResult>]) -> Vec<(Ticket, Vec<WriteResult>)> {
+    pub fn handle_batch_results(
+        &mut self,
+        results: &[Vec<WriteResult>],
+    ) -> Vec<(Ticket, Vec<WriteResult>)> {
         for (pending, mut results) in self.queue.iter_mut().zip(results.iter().map(Vec::as_slice)) {
             // No caller is left to split a large transaction, and a late one needs no reply.
             if let ([earlier @ .., WriteResult::TooLarge], Some(_)) = (results, pending.late) {
@@ -199,7 +205,7 @@ impl Outbox {
         let mut finished = Vec::new();
         for pending in self.end_batch().into_iter().rev() {
             if pending.is_finished() {
-                self.release(&pending);
+                self.subtract_late_load(&pending);
                 finished.push((pending.ticket, pending.results));
             } else {
                 self.queue.push_front(pending);
@@ -210,17 +216,17 @@ impl Outbox {
     }
 
     /// Gives up the requests of the current batch, whose outcome will never be known.
-    pub fn give_up_batch(&mut self) -> Vec<Ticket> {
+    pub fn abandon_batch(&mut self) -> Vec<Ticket> {
         let requests = self.end_batch();
         for pending in &requests {
-            self.release(pending);
+            self.subtract_late_load(pending);
         }
         requests.into_iter().map(|pending| pending.ticket).collect()
     }
 
     /// Removes all requests, because the cache has switched to the directory. Returns each with the
     /// results of the writes that were executed. Does nothing while a batch is unanswered.
-    pub fn give_back(&mut self) -> Vec<(Ticket, Vec<WriteResult>)> {
+    pub fn drain_requests(&mut self) -> Vec<(Ticket, Vec<WriteResult>)> {
         if self.copies > 0 {
             return Vec::new();
         }
@@ -246,7 +252,7 @@ impl Outbox {
             && let Some(overdue) = self.queue.pop_front()
         {
             self.dropped += overdue.writes.len();
-            self.release(&overdue);
+            self.subtract_late_load(&overdue);
         }
         self.batch.clear();
         let mut bytes = 0;
@@ -271,7 +277,7 @@ impl Outbox {
         self.queue.drain(..count).collect()
     }
 
-    fn release(&mut self, pending: &Pending) {
+    fn subtract_late_load(&mut self, pending: &Pending) {
         let load = pending.late.unwrap_or_default();
         self.late.writes -= load.writes;
         self.late.bytes -= load.bytes;

@@ -62,7 +62,11 @@ impl Cache {
             let Some(CommandResult::Batch(BatchResult::Done { results, .. })) = result else {
                 panic!("{result:?}")
             };
-            last = self.outbox.answered(&results).pop().map_or(last, |(_, results)| results);
+            last = self
+                .outbox
+                .handle_batch_results(&results)
+                .pop()
+                .map_or(last, |(_, results)| results);
         }
         last
     }
@@ -77,7 +81,8 @@ impl Cache {
     }
 
     fn length(&self, name: &str) -> Option<usize> {
-        let QueryResult::Item { item, .. } = self.machine.look(0, &Query::Get(key(name))) else {
+        let QueryResult::Item { item, .. } = self.machine.execute_query(0, &Query::Get(key(name)))
+        else {
             return None;
         };
         Some(item.value?.bytes.as_slice().len())
@@ -88,13 +93,13 @@ impl Cache {
 fn a_transaction_that_does_not_fit_changes_no_key() {
     let mut cache = Cache::new(Policy::Refuse, 10_000);
     cache.run(vec![transaction([set("kept", 1), set("deleted", 1)])]);
-    let used = cache.machine.used();
+    let used = cache.machine.used_bytes();
     let delete = (key("deleted"), Step::Delete(When::Always));
     let results =
         cache.run(vec![transaction([set("kept", 2), set("new", 1), delete, set("large", 9_500)])]);
     assert!(matches!(results[..], [WriteResult::Changed(Outcome::Full { .. }, _)]), "{results:?}");
     let lengths = ["kept", "new", "deleted", "large"].map(|name| cache.length(name));
-    assert_eq!((lengths, cache.machine.used()), ([Some(1), None, Some(1), None], used));
+    assert_eq!((lengths, cache.machine.used_bytes()), ([Some(1), None, Some(1), None], used));
 }
 
 #[test]
@@ -107,7 +112,7 @@ fn transaction_never_evicts_its_own_keys() {
     let results = cache.run(vec![transaction([set("large", 8_000), append])]);
     assert_eq!(results, [WriteResult::Steps(vec![StepResult::Ok, StepResult::Integer(2)])]);
     assert_eq!([cache.length("large"), cache.length(&survivor)], [Some(8_000), Some(2)]);
-    assert!(cache.machine.used() <= 10_000);
+    assert!(cache.machine.used_bytes() <= 10_000);
 }
 
 #[test]
@@ -125,13 +130,14 @@ fn a_removal_hides_its_keys_at_once_and_counts_them_later() {
     assert!(cache.machine.keys() > 4_000 && cache.length("k998").is_none());
     let all = Query::Keys { of: Selector::Prefix("k99".to_owned()), after: None, limit: 100 };
     assert!(
-        matches!(cache.machine.look(0, &all), QueryResult::Keys { keys, .. } if keys.len() == 1)
+        matches!(cache.machine.execute_query(0, &all), QueryResult::Keys { keys, .. } if keys.len() == 1)
     );
 
     let copy = BackingMachine::restore(
-        postcard::from_bytes(&postcard::to_stdvec(&cache.machine.frozen()).unwrap()).unwrap(),
+        postcard::from_bytes(&postcard::to_stdvec(&cache.machine.take_snapshot()).unwrap())
+            .unwrap(),
     );
-    assert_eq!(copy.unwrap().frozen(), cache.machine.frozen());
+    assert_eq!(copy.unwrap().take_snapshot(), cache.machine.take_snapshot());
     while cache.machine.next_deadline().is_some() {
         cache.apply(Vec::new());
     }
@@ -184,7 +190,7 @@ fn a_full_leader_still_answers_a_repeated_batch_with_its_results() {
 fn late_writes_beyond_the_limits_evict_or_are_dropped() {
     let mut cache = Cache::new(Policy::Evict, 0);
     cache.fill("k", 41);
-    let known = cache.machine.versions();
+    let known = cache.machine.latest_version();
     for n in 0..40 {
         let ticket =
             cache.outbox.submit(vec![transaction([set(&format!("k{n}"), VALUE_MAX)])], known, 0);
@@ -216,7 +222,7 @@ fn a_late_transaction_with_a_missing_key_is_never_half_applied() {
         for (policy, expected) in [(Policy::Evict, evicting), (Policy::Refuse, refusing)] {
             let mut cache = Cache::new(policy, 0);
             cache.fill("k", 2);
-            let known = cache.machine.versions();
+            let known = cache.machine.latest_version();
             cache.run(vec![transaction([delete("k1")])]);
             cache.outbox.submit_late(vec![transaction(steps.clone())], known, 0);
             cache.send_all(0);
@@ -248,7 +254,7 @@ fn repeated_flushes_do_not_pile_up() {
 fn late_write_from_a_stalled_pipeline_evicts_instead_of_overwriting() {
     let mut cache = Cache::new(Policy::Evict, 0);
     cache.fill("k", 1);
-    let known = cache.machine.versions();
+    let known = cache.machine.latest_version();
     cache.run(vec![transaction([set("k0", 3)])]);
     cache.outbox.submit_late(vec![transaction([set("k0", 2)])], known, 0);
     cache.send_all(0);
@@ -259,7 +265,7 @@ fn late_write_from_a_stalled_pipeline_evicts_instead_of_overwriting() {
 fn late_write_keeps_a_value_from_another_node_despite_a_local_edit() {
     let mut cache = Cache::new(Policy::Refuse, 0);
     let append = transaction([(key("k"), Step::Append(b"y".as_slice().into()))]);
-    let known = cache.machine.versions();
+    let known = cache.machine.latest_version();
     cache.outbox.submit(vec![append], known, 0);
     let late = cache.outbox.submit(vec![transaction([set("k", 1)])], known, 0);
     cache.outbox.abandon(late);

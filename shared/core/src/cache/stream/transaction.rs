@@ -57,7 +57,7 @@ impl Transaction {
     }
 
     /// Returns whether a step removes a value unconditionally.
-    pub fn removes(&self) -> bool {
+    pub fn removes_value(&self) -> bool {
         self.steps.iter().any(|(_, step)| step.is_removal())
     }
 
@@ -65,7 +65,7 @@ impl Transaction {
     /// `now_ms` is the Unix time.
     pub fn evaluate_reads(&self, held: &[Held], now_ms: i64) -> WriteResult {
         if let Some((_, unchanged)) = &self.watched
-            && held.last().is_none_or(|watched| watched.unchanged() != *unchanged)
+            && held.last().is_none_or(|watched| watched.unchanged_condition() != *unchanged)
         {
             return WriteResult::WatchFailed;
         }

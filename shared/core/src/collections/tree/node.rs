@@ -1,4 +1,4 @@
-//! The nodes of a tree: all leaves are equally deep.
+//! The nodes of a B-tree, in which all leaves are at the same depth.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -194,15 +194,15 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    pub(super) fn all_mut<'a>(&'a mut self, all: &mut Vec<(&'a K, &'a mut V)>) {
+    pub(super) fn collect_entries_mut<'a>(&'a mut self, all: &mut Vec<(&'a K, &'a mut V)>) {
         match self {
             Self::Leaf(items) => {
                 all.extend(items.iter_mut().map(|(key, value)| (&*key, value)));
             }
             Self::Inner { first, rest } => {
-                Arc::make_mut(first).all_mut(all);
+                Arc::make_mut(first).collect_entries_mut(all);
                 for (_, node) in rest {
-                    Arc::make_mut(node).all_mut(all);
+                    Arc::make_mut(node).collect_entries_mut(all);
                 }
             }
         }

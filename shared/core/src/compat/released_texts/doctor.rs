@@ -66,7 +66,7 @@ pub fn format_exit_notice(seconds_ago: u64, reason: &str) -> String {
 /// Parses the output of [`format_exit_notice`] into the milliseconds since the exit and the reason.
 pub fn parse_exit_notice(error: &str) -> Option<(u64, Explanation)> {
     let (ago, why) = error.split_once(ENDED.0)?.1.split_once(ENDED.1)?;
-    Some((ago.parse::<u64>().ok()?.saturating_mul(1_000), exit_reason(why)))
+    Some((ago.parse::<u64>().ok()?.saturating_mul(1_000), parse_exit_reason(why)))
 }
 
 /// Formats a DNS lookup result, to be appended to the detail of a connection attempt.
@@ -121,7 +121,7 @@ pub fn is_aof_fsync_disabled(redis: &RedisObservation) -> bool {
 /// Classifies a failed Redis check by its detail, which quotes Redis or the operating system. Used
 /// when the observation's class is not specific enough.
 pub fn classify_redis_check_error(redis: &RedisObservation) -> KnownError {
-    let in_our_words = super::redis_failure(&redis.detail).map(|failure| failure.kind);
+    let in_our_words = super::parse_redis_failure(&redis.detail).map(|failure| failure.kind);
     in_our_words.unwrap_or_else(|| KnownError::classify(&redis.detail))
 }
 
@@ -230,7 +230,7 @@ pub fn parse_explanation(message: &str) -> Explanation {
 }
 
 /// Parses the message with which a node exited.
-pub fn exit_reason(why: &str) -> Explanation {
+pub fn parse_exit_reason(why: &str) -> Explanation {
     let fix = split_cause_and_advice(why).1.map(|advice| {
         if advice.contains("start ") {
             advice.into()
@@ -245,7 +245,7 @@ pub fn exit_reason(why: &str) -> Explanation {
 pub fn convert_legacy_exit_report(
     Departure { node, role, address, why, ms_ago }: Departure,
 ) -> ExitReport {
-    ExitReport { node, role, address, ms_ago, reason: exit_reason(&why) }
+    ExitReport { node, role, address, ms_ago, reason: parse_exit_reason(&why) }
 }
 
 /// Returns the exit reason at the end of a node's log output, if there is one.
@@ -260,8 +260,8 @@ pub fn parse_exit_reason_from_log(log: &str) -> Option<Explanation> {
     Some(match after("1. ").zip(after(FIX_IN_LIST)) {
         Some((problem, fix)) => Explanation::new(problem)
             .with_consequence("its configuration is not valid")
-            .advise(Fix::start(fix)),
-        None => exit_reason(reason),
+            .with_fix_in_message(Fix::start(fix)),
+        None => parse_exit_reason(reason),
     })
 }
 
@@ -275,7 +275,7 @@ fn trim_summary_to_redis_error(mut what: Explanation) -> Explanation {
 /// Fills in the cause and hint of a probe error from a format 3 node by parsing its message.
 pub fn convert_legacy_probe_fault(fault: crate::Fault) -> CausedFault {
     let advice = || split_cause_and_advice(&fault.message).1.map(str::to_owned);
-    let cause = super::cause_of(&fault).map(Box::new);
+    let cause = super::infer_cause_from_text(&fault).map(Box::new);
     let hint = fault.hint.clone().or_else(advice);
     CausedFault { hint, cause, ..fault.into() }
 }
@@ -290,7 +290,7 @@ fn convert_legacy_problem(problem: NodeProblem) -> Problem {
     if about == About::Store {
         what = trim_summary_to_redis_error(what);
         // A format 3 node misreports a newer format in Redis as Redis not answering.
-        let failure = super::redis_failure(&cause);
+        let failure = super::parse_redis_failure(&cause);
         if let Some(later) = failure.filter(|it| it.kind == KnownError::LaterFormat) {
             return Problem { since_ms, ..Problem::from_redis_failure(&later, what) };
         }
@@ -328,7 +328,7 @@ pub fn parse_status_problem(message: &str, is_serving: bool) -> Problem {
     if matches!(what.condition, Condition::StateDiffers { .. }) {
         return Problem::failure("DS-RAFT-015", what).about(About::Group);
     }
-    if let Some(failure) = super::redis_failure(message) {
+    if let Some(failure) = super::parse_redis_failure(message) {
         return Problem::from_redis_failure(&failure, trim_summary_to_redis_error(what));
     }
     if is_serving
@@ -378,7 +378,7 @@ mod tests {
             ),
             ("DATA_DIR d belongs to a lock node, this is a cache node", Condition::Other),
         ] {
-            assert_eq!(exit_reason(why).condition, condition, "{why}");
+            assert_eq!(parse_exit_reason(why).condition, condition, "{why}");
         }
     }
 

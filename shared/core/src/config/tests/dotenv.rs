@@ -1,7 +1,7 @@
 use crate::config::dotenv::{FILE_MAX, LINE_MAX, convert_parser_result, prepare};
 
 /// Prepares a file, and returns the lines for the parser and the problems.
-fn lines(bytes: &[u8]) -> (Vec<(usize, String)>, Vec<String>) {
+fn prepare_lines(bytes: &[u8]) -> (Vec<(usize, String)>, Vec<String>) {
     let (lines, problems) = prepare("x.env", bytes);
     (
         lines.into_iter().map(|line| (line.number, line.text)).collect(),
@@ -37,7 +37,7 @@ fn a_value_reaches_the_parser_escaped_and_in_double_quotes() {
         ("K=a=b", r#"K="a=b""#),
         ("K=é", r#"K="é""#),
     ] {
-        assert_eq!(lines(text.as_bytes()), (vec![(1, meant.to_owned())], vec![]), "{text}");
+        assert_eq!(prepare_lines(text.as_bytes()), (vec![(1, meant.to_owned())], vec![]), "{text}");
     }
 }
 
@@ -63,7 +63,7 @@ fn ambiguous_lines_are_rejected() {
         ("K=a\u{1b}[31m", "control character '\\u{1b}'"),
         ("K=a\rL=b\n# more", "control character '\\r'"),
     ] {
-        let (good, bad) = lines(text.as_bytes());
+        let (good, bad) = prepare_lines(text.as_bytes());
         assert_eq!(good, [], "{text}");
         assert_eq!(bad.len(), 1, "{text}: {bad:?}");
         assert!(bad[0].starts_with("x.env:1: ") && bad[0].contains(why), "{text}: {bad:?}");
@@ -73,7 +73,7 @@ fn ambiguous_lines_are_rejected() {
 #[test]
 fn errors_do_not_quote_an_invalid_line() {
     for text in ["hunter2-is-the-password", "REDIS_PASSWORD hunter2", "REDIS_PASSWORD: hunter2"] {
-        let (_, bad) = lines(text.as_bytes());
+        let (_, bad) = prepare_lines(text.as_bytes());
         assert!(!bad[0].contains("hunter2"), "{bad:?}");
     }
     assert!(
@@ -83,13 +83,13 @@ fn errors_do_not_quote_an_invalid_line() {
 
 #[test]
 fn lines_may_end_with_cr_alone() {
-    assert_eq!(lines(b"# a node\rA=1\rB=2\r"), lines(b"# a node\nA=1\nB=2\n"));
+    assert_eq!(prepare_lines(b"# a node\rA=1\rB=2\r"), prepare_lines(b"# a node\nA=1\nB=2\n"));
 }
 
 #[test]
 fn lines_after_an_invalid_line_are_still_read() {
     let text = b"\xef\xbb\xbfA=1\r\n\r\n  # no\r\nB\xff=2\r\nC=3\nD='\nE=5";
-    let (good, bad) = lines(text);
+    let (good, bad) = prepare_lines(text);
     let numbers: Vec<usize> = good.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, [1, 5, 7]);
     assert_eq!(
@@ -106,28 +106,29 @@ fn a_huge_line_is_refused_with_its_number() {
     let mut text = b"A=1\nB=".to_vec();
     text.extend(vec![b'x'; 1 << 20]);
     text.extend(b"\nC=3\n");
-    let (good, bad) = lines(&text);
+    let (good, bad) = prepare_lines(&text);
     assert_eq!(good.len(), 2);
     assert_eq!(bad, ["x.env:2: the line has 1048578 bytes, the limit is 32768"]);
     let fits = format!("A={}", "x".repeat(LINE_MAX - 2));
-    assert_eq!(lines(fits.as_bytes()).1, Vec::<String>::new());
-    assert_eq!(lines(format!("{fits}x").as_bytes()).1.len(), 1);
+    assert_eq!(prepare_lines(fits.as_bytes()).1, Vec::<String>::new());
+    assert_eq!(prepare_lines(format!("{fits}x").as_bytes()).1.len(), 1);
 }
 
 #[test]
 fn problems_and_sizes_are_capped_and_other_encodings_are_handled() {
-    let (good, bad) = lines(&b"\x7fELF\n".repeat(100_000));
+    let (good, bad) = prepare_lines(&b"\x7fELF\n".repeat(100_000));
     assert_eq!((good.len(), bad.len()), (0, 21));
-    let (good, bad) = lines(&b"A=1\n".repeat(100_000));
+    let (good, bad) = prepare_lines(&b"A=1\n".repeat(100_000));
     assert_eq!((good.len(), bad.len()), (1_024, 1));
-    let (good, bad) =
-        lines("K=v".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>().as_slice());
+    let (good, bad) = prepare_lines(
+        "K=v".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>().as_slice(),
+    );
     assert_eq!(good.len(), 0, "{bad:?}");
-    let clean = lines(b"K=v").0;
+    let clean = prepare_lines(b"K=v").0;
     for saved in
         [&b"\xff\xfeK\0=\0v\0"[..], b"\xfe\xff\0K\0=\0v", b"\xef\xbb\xbfK=v", b"K=v # f\xfcr"]
     {
-        assert_eq!(lines(saved).0, clean, "{saved:?}");
+        assert_eq!(prepare_lines(saved).0, clean, "{saved:?}");
     }
-    assert_eq!(lines(&vec![b'\n'; FILE_MAX + 1]).1.len(), 1);
+    assert_eq!(prepare_lines(&vec![b'\n'; FILE_MAX + 1]).1.len(), 1);
 }

@@ -1,4 +1,4 @@
-//! Precedence, and several files.
+//! Tests of the precedence of configuration sources, and of using several files.
 
 use super::{GOOD, file, problems, setting, warnings};
 use crate::config::{Flag, Inputs, Key, Problem, resolve};

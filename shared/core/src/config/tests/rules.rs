@@ -12,7 +12,7 @@ fn basic_node_file_resolves_with_defaults() {
     .unwrap();
     let config = &resolved.config;
     assert_eq!((config.node_id.as_str(), config.role), ("lock-node-1", Role::Lock));
-    assert_eq!(config.listen(), "10.0.0.1:8001");
+    assert_eq!(config.listen_address(), "10.0.0.1:8001");
     assert_eq!(config.advertise, "10.0.0.1:8001");
     assert_eq!(config.peers, ["10.0.0.2:8001", "10.0.0.3:8001"]);
     assert_eq!(config.cluster, Vec::<String>::new());
@@ -148,8 +148,8 @@ fn advertised_address_is_derived_from_host_unless_set() {
     };
     assert_eq!(at("").config.advertise, "127.0.0.1:8001");
     assert_eq!(at("NODE_HOST=::1").config.advertise, "[::1]:8001");
-    assert_eq!(at("NODE_HOST=[::1]").config.listen(), "[::1]:8001");
-    assert_eq!(at("NODE_HOST=localhost").config.listen(), "127.0.0.1:8001");
+    assert_eq!(at("NODE_HOST=[::1]").config.listen_address(), "[::1]:8001");
+    assert_eq!(at("NODE_HOST=localhost").config.listen_address(), "127.0.0.1:8001");
     assert_eq!(at("NODE_ADVERTISE=node_lock_1").config.advertise, "node_lock_1:8001");
     assert_eq!(at("NODE_ADVERTISE=http://Node:9/").config.advertise, "node:9");
     assert_eq!(at("NODE_ADVERTISE=::1").config.advertise, "[::1]:8001");
@@ -168,7 +168,7 @@ fn peers_may_share_a_port_on_different_loopback_addresses() {
     )
     .unwrap();
     assert_eq!(resolved.config.peers, ["127.0.0.1:8001", "127.0.0.3:8001"]);
-    assert_eq!(resolved.config.members().len(), 3);
+    assert_eq!(resolved.config.member_addresses().len(), 3);
     assert_eq!(warnings(&resolved), [""; 0]);
 }
 
@@ -212,7 +212,7 @@ fn kubernetes_service_variables_are_ignored_with_a_warning() {
 fn members_are_equal_however_they_are_spelt() {
     let members = |port: u16, peers: &str| {
         let text = format!("NODE_ID=a\nNODE_TYPE=lock\nNODE_PORT={port}\nPEER_ADDRESSES={peers}");
-        resolve_file(&text).unwrap().config.members()
+        resolve_file(&text).unwrap().config.member_addresses()
     };
     let first = members(8001, "localhost:8002,127.0.0.1:8003");
     assert_eq!(first, ["127.0.0.1:8001", "127.0.0.1:8002", "127.0.0.1:8003"]);
@@ -295,14 +295,14 @@ fn node_id_auto_generates_a_name_from_the_host_name() {
     let mut resolved = resolve_file("NODE_ID=auto\nNODE_TYPE=queue\nNODE_PORT=9001\n").unwrap();
     assert!(resolved.needs_name());
     assert_eq!(resolved.config.data_dir, "data/queue/auto-box-9001");
-    let name = resolved.new_name(0x1f);
+    let name = resolved.generate_node_name(0x1f);
     assert_eq!(name, "box-0000001f");
-    resolved.name_node(&name).unwrap();
+    resolved.set_node_name(&name).unwrap();
     assert!(!resolved.needs_name());
     assert_eq!(resolved.config.node_id, "box-0000001f");
     assert_eq!(setting(&resolved, Key::NodeId), ("box-0000001f", "node.env:1"));
     for bad in ["", "a\nb", "../x"] {
-        assert!(resolved.name_node(bad).is_err(), "{bad:?}");
+        assert!(resolved.set_node_name(bad).is_err(), "{bad:?}");
     }
     resolved.config.node_id.clear();
 }

@@ -1,10 +1,12 @@
 //! Access control: invalid values, and missing settings.
 
 use super::{GOOD, file, problems, resolve_with_valid_node, warnings};
-use crate::config::{Inputs, LimitsConfig, files_to_read, is_exposed, resolve, secret_files};
+use crate::config::{
+    Inputs, LimitsConfig, files_to_read, is_accessible_to_others, resolve, secret_files,
+};
 
 /// Returns the problems that `lines` cause in an otherwise valid node file.
-fn told(lines: &str) -> Vec<String> {
+fn problems_for_lines(lines: &str) -> Vec<String> {
     let refused = resolve_with_valid_node(lines).unwrap_err();
     assert!(refused.problems.iter().all(|problem| !problem.fix.is_empty()), "{refused}");
     problems(&refused)
@@ -27,7 +29,7 @@ fn limits_are_validated_against_their_ranges() {
         ("WRITE_STALL_MS", "1e4", 100, 86_400_000),
     ] {
         let why = format!("{key}: \"{value}\" is not a whole number from {least} to {most}");
-        assert_eq!(told(&format!("{key}={value}")), [format!("node.env:5: {why}")]);
+        assert_eq!(problems_for_lines(&format!("{key}={value}")), [format!("node.env:5: {why}")]);
     }
     let lines = "MAX_CLIENTS=1\nMAX_UNGREETED=2\nMAX_UNGREETED_PER_ADDRESS=3\nMAX_IN_FLIGHT=4\n\
                  MAX_NODES=5\nMAX_ARRIVING_BYTES=5000000\nMAX_MEMORY_BYTES=2GiB\n\
@@ -51,7 +53,7 @@ fn limits_are_validated_against_their_ranges() {
     // The discovery connections of two peers would leave none for the leader's log.
     for few in [1, 4] {
         let why = format!("MAX_NODES={few} is too small for the nodes in PEER_ADDRESSES");
-        let found = told(&format!("MAX_NODES={few}"));
+        let found = problems_for_lines(&format!("MAX_NODES={few}"));
         assert!(
             found.len() == 1 && found[0].starts_with(&format!("node.env:5: {why}")),
             "{found:?}"
@@ -68,7 +70,11 @@ fn secret_files_lists_every_file_that_holds_a_secret() {
     let settings = resolve(inputs).unwrap().settings;
     let files = secret_files(&settings);
     assert_eq!(files, [("REDIS_PASSWORD_FILE", "p"), ("CLUSTER_SECRET", "node.env")]);
-    assert!(is_exposed(0o644) && is_exposed(0o602) && !is_exposed(0o660));
+    assert!(
+        is_accessible_to_others(0o644)
+            && is_accessible_to_others(0o602)
+            && !is_accessible_to_others(0o660)
+    );
 }
 
 #[test]
@@ -102,10 +108,10 @@ fn incomplete_or_conflicting_security_settings_are_rejected() {
         ),
         ("DSYNC_INSECURE=2", "node.env:5: DSYNC_INSECURE: \"2\" is neither true nor false"),
     ] {
-        assert_eq!(told(lines), [why], "{lines}");
+        assert_eq!(problems_for_lines(lines), [why], "{lines}");
     }
     for lines in ["NODE_HOST=0.0.0.0\nNODE_ADVERTISE=a:1", "METRICS_ADDR=0.0.0.0:9"] {
-        let [open] = &told(lines)[..] else { panic!("{lines}: one problem") };
+        let [open] = &problems_for_lines(lines)[..] else { panic!("{lines}: one problem") };
         assert!(open.contains("=0.0.0.0 without CLUSTER_SECRET would give access"), "{open}");
         assert!(resolve_with_valid_node(&format!("{lines}\nDSYNC_INSECURE=1")).is_ok());
     }

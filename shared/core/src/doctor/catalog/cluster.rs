@@ -1,10 +1,10 @@
 //! Checks of a running cluster.
 
 use super::Category::{Network, Raft, Security};
-use super::{Entry, check};
+use super::{Entry, define_check};
 
 pub(super) const CHECKS: &[Entry] = &[
-    check(
+    define_check(
         "DS-NET-001",
         Network,
         60,
@@ -13,7 +13,7 @@ pub(super) const CHECKS: &[Entry] = &[
          endpoints are wrong: without -e, dsctl uses 127.0.0.1 with ports 8001-8003, 9001-9003 \
          and 7001-7003.",
     ),
-    check(
+    define_check(
         "DS-NET-002",
         Network,
         30,
@@ -23,7 +23,7 @@ pub(super) const CHECKS: &[Entry] = &[
          CLUSTER_ADDRESSES where nothing has answered since the other nodes started is only a \
          warning: perhaps there is no such node yet.",
     ),
-    check(
+    define_check(
         "DS-NET-003",
         Network,
         10,
@@ -31,7 +31,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node is running, but not at the address that the other nodes have in PEER_ADDRESSES. \
          Either its NODE_PORT or NODE_HOST is wrong, or their lists are, as after a move.",
     ),
-    check(
+    define_check(
         "DS-NET-004",
         Network,
         40,
@@ -39,7 +39,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node lists another one that does not list it. In a Raft group every node must know all \
          others: PEER_ADDRESSES of each node must list all other nodes of its type.",
     ),
-    check(
+    define_check(
         "DS-NET-005",
         Network,
         11,
@@ -47,7 +47,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "An address in PEER_ADDRESSES leads back to the node itself, under another name of its \
          machine. The node is then counted twice.",
     ),
-    check(
+    define_check(
         "DS-NET-006",
         Network,
         12,
@@ -56,14 +56,14 @@ pub(super) const CHECKS: &[Entry] = &[
          NODE_ID=auto. A node that has run at the same time as a voter with the same name can \
          take over that membership only with `dsctl raft replace`.",
     ),
-    check(
+    define_check(
         "DS-NET-007",
         Network,
         41,
         "no node is listed twice",
         "Two addresses in PEER_ADDRESSES lead to the same node, which is then counted twice.",
     ),
-    check(
+    define_check(
         "DS-NET-008",
         Network,
         13,
@@ -74,7 +74,7 @@ pub(super) const CHECKS: &[Entry] = &[
          that one. Two clusters of one type grant the same locks. Nodes of other types keep using \
          the cluster that they already serve, until you run `dsctl cluster accept`.",
     ),
-    check(
+    define_check(
         "DS-NET-009",
         Network,
         31,
@@ -83,7 +83,7 @@ pub(super) const CHECKS: &[Entry] = &[
          route, or a host name that resolves differently there. If only the large packets of a \
          node are lost, the cause is an MTU that is too large for the path.",
     ),
-    check(
+    define_check(
         "DS-NET-010",
         Network,
         5,
@@ -91,7 +91,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Inside a container, localhost is the container itself. PEER_ADDRESSES and NODE_ADVERTISE \
          must be service names, such as node_lock_2:8002, and NODE_HOST must be 0.0.0.0.",
     ),
-    check(
+    define_check(
         "DS-NET-011",
         Network,
         14,
@@ -99,7 +99,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Something other than a compatible dsd answers: Redis, a web server, a program that \
          closes each connection, or a dsd of another version. The host or the port is wrong.",
     ),
-    check(
+    define_check(
         "DS-NET-012",
         Network,
         29,
@@ -107,7 +107,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "The connection is accepted, but no answer comes, or nothing after the greeting: the \
          process hangs (SIGSTOP, swapping, a blocked disk), or packets are dropped on the way.",
     ),
-    check(
+    define_check(
         "DS-NET-013",
         Network,
         15,
@@ -118,7 +118,7 @@ pub(super) const CHECKS: &[Entry] = &[
          use the names of services on the same network; the name of a stopped container does not \
          resolve.",
     ),
-    check(
+    define_check(
         "DS-NET-014",
         Network,
         90,
@@ -126,14 +126,14 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node answers but does not serve requests, for a reason that no other check covers. The \
          evidence shows what the node reports.",
     ),
-    check(
+    define_check(
         "DS-NET-015",
         Network,
         90,
         "all nodes run the same version",
         "Nodes run different versions. This is normal only during an upgrade.",
     ),
-    check(
+    define_check(
         "DS-NET-016",
         Network,
         91,
@@ -143,7 +143,7 @@ pub(super) const CHECKS: &[Entry] = &[
          the cache are not active. It is a failure if a node runs that does not support the active \
          format: it cannot serve.",
     ),
-    check(
+    define_check(
         "DS-NET-017",
         Network,
         28,
@@ -153,7 +153,7 @@ pub(super) const CHECKS: &[Entry] = &[
          that before you start it again. Delete the address of a removed member from every list \
          except JOIN.",
     ),
-    check(
+    define_check(
         "DS-NET-018",
         Network,
         39,
@@ -162,7 +162,7 @@ pub(super) const CHECKS: &[Entry] = &[
          members then differ, and no cluster forms. Without NODE_ADVERTISE, a node takes over the \
          address that the others use, if it can reach itself there.",
     ),
-    check(
+    define_check(
         "DS-NET-019",
         Network,
         48,
@@ -170,7 +170,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node is close to its limit of client connections, and will then refuse new ones. The \
          limit is MAX_CLIENTS, or less if the process may not open enough files.",
     ),
-    check(
+    define_check(
         "DS-RAFT-001",
         Raft,
         50,
@@ -178,7 +178,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "There is no leader, so nothing can be changed. To elect one, a majority of the voters \
          must reach each other.",
     ),
-    check(
+    define_check(
         "DS-RAFT-002",
         Raft,
         45,
@@ -186,7 +186,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Fewer than a majority of the voters can be reached; a majority is two of three, or three \
          of five. Start the nodes that are down; no data is lost meanwhile.",
     ),
-    check(
+    define_check(
         "DS-RAFT-003",
         Raft,
         70,
@@ -194,7 +194,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "With one or two voters, losing any one of them stops the cluster. Three voters can lose \
          one, five can lose two.",
     ),
-    check(
+    define_check(
         "DS-RAFT-004",
         Raft,
         44,
@@ -203,7 +203,7 @@ pub(super) const CHECKS: &[Entry] = &[
          list the same nodes. With JOIN, it forms when you run `dsctl cluster init`. Until then \
          there is no leader.",
     ),
-    check(
+    define_check(
         "DS-RAFT-005",
         Raft,
         47,
@@ -212,14 +212,14 @@ pub(super) const CHECKS: &[Entry] = &[
          within the election timeout. The usual cause is a slow disk or an overloaded CPU; you \
          can also raise RAFT_ELECTION_MIN_MS and RAFT_ELECTION_MAX_MS, equally on all nodes.",
     ),
-    check(
+    define_check(
         "DS-RAFT-006",
         Raft,
         32,
         "voters reach each other",
         "dsctl can reach the nodes, but they cannot reach each other.",
     ),
-    check(
+    define_check(
         "DS-RAFT-007",
         Raft,
         20,
@@ -228,7 +228,7 @@ pub(super) const CHECKS: &[Entry] = &[
          not noticed the new leader yet, and cannot commit anything. If the terms are the same, \
          this is a serious bug: stop one of them and keep its data.",
     ),
-    check(
+    define_check(
         "DS-RAFT-008",
         Raft,
         43,
@@ -237,14 +237,14 @@ pub(super) const CHECKS: &[Entry] = &[
          majority. The disk is slow, throttled, or busy with other work. The flushes of the last \
          10 minutes count, but the finding clears after a minute of fast ones.",
     ),
-    check(
+    define_check(
         "DS-RAFT-009",
         Raft,
         34,
         "nodes have free disk space",
         "A node cannot write its log. Free space on the disk of DATA_DIR.",
     ),
-    check(
+    define_check(
         "DS-RAFT-010",
         Raft,
         42,
@@ -252,7 +252,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node was replaced, and then started with an older copy of its data. It neither follows \
          nor votes, and counts as missing. `dsctl raft replace` admits it again.",
     ),
-    check(
+    define_check(
         "DS-RAFT-011",
         Raft,
         28,
@@ -261,7 +261,7 @@ pub(super) const CHECKS: &[Entry] = &[
          controller or a network file system hangs. The other nodes continue if they are a \
          majority; this node acknowledges nothing.",
     ),
-    check(
+    define_check(
         "DS-RAFT-012",
         Raft,
         33,
@@ -270,7 +270,7 @@ pub(super) const CHECKS: &[Entry] = &[
          it can from memory and continues, but if it finds damage at a start, it refuses to \
          start. Replace the disk.",
     ),
-    check(
+    define_check(
         "DS-RAFT-013",
         Raft,
         27,
@@ -279,7 +279,7 @@ pub(super) const CHECKS: &[Entry] = &[
          again automatically. If a majority has lost its data, no leader can be elected: \
          acknowledged writes are on the disks that were moved away, and on the remaining nodes.",
     ),
-    check(
+    define_check(
         "DS-RAFT-014",
         Raft,
         26,
@@ -290,7 +290,7 @@ pub(super) const CHECKS: &[Entry] = &[
          member of its old cluster; with NODE_ID=auto, this also happens after a change of the \
          host name.",
     ),
-    check(
+    define_check(
         "DS-RAFT-015",
         Raft,
         21,
@@ -300,7 +300,7 @@ pub(super) const CHECKS: &[Entry] = &[
          restored from a disk image, faulty memory, or a bug. Save the data of the node that \
          differs from the majority, and let it copy the state of the others.",
     ),
-    check(
+    define_check(
         "DS-RAFT-016",
         Raft,
         26,
@@ -311,7 +311,7 @@ pub(super) const CHECKS: &[Entry] = &[
          new node with `dsctl cluster remove`. A change that is half done needs a majority of the \
          old and of the new voters, and cannot be rolled back.",
     ),
-    check(
+    define_check(
         "DS-RAFT-017",
         Raft,
         26,
@@ -321,7 +321,7 @@ pub(super) const CHECKS: &[Entry] = &[
          second cluster, which grants the same locks. Give it JOIN in place of \
          PEER_ADDRESSES.",
     ),
-    check(
+    define_check(
         "DS-RAFT-018",
         Raft,
         34,
@@ -331,7 +331,7 @@ pub(super) const CHECKS: &[Entry] = &[
          less memory may be killed before that. Start consumers, purge what is not needed, or \
          give the nodes more memory.",
     ),
-    check(
+    define_check(
         "DS-SEC-001",
         Security,
         3,
@@ -340,7 +340,7 @@ pub(super) const CHECKS: &[Entry] = &[
          each other's certificates. Perhaps a node was skipped in a change of the secret, or a \
          context was not exported again.",
     ),
-    check(
+    define_check(
         "DS-SEC-002",
         Security,
         4,
@@ -348,7 +348,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "The cluster requires a token, and the token of dsctl is missing, unknown or expired. \
          dsctl takes it from its context, DSCTL_TOKEN or CLUSTER_SECRET_FILE.",
     ),
-    check(
+    define_check(
         "DS-SEC-003",
         Security,
         4,
@@ -357,7 +357,7 @@ pub(super) const CHECKS: &[Entry] = &[
          dsctl uses the context of a cluster with TLS for one without (--context - uses no \
          context).",
     ),
-    check(
+    define_check(
         "DS-SEC-004",
         Security,
         2,
@@ -367,7 +367,7 @@ pub(super) const CHECKS: &[Entry] = &[
          If you provide the certificates (TLS_CERT), a node warns 14 days before they expire, or \
          in the last quarter of their lifetime if that is shorter.",
     ),
-    check(
+    define_check(
         "DS-SEC-005",
         Security,
         70,
@@ -375,7 +375,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "With DSYNC_INSECURE, a node without a secret can listen on a public address: anyone who \
          can reach it can take every lock and delete every job.",
     ),
-    check(
+    define_check(
         "DS-SEC-006",
         Security,
         71,
@@ -383,7 +383,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Clients of the nodes need a token, but Redis needs no password: anyone who can reach \
          Redis can read and change jobs and cached values.",
     ),
-    check(
+    define_check(
         "DS-SEC-007",
         Security,
         72,
@@ -391,7 +391,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Anyone who can read the file with the secret, or write to the list of tokens, gets \
          access to the cluster: on a shared machine, that can be every user.",
     ),
-    check(
+    define_check(
         "DS-SEC-008",
         Security,
         73,
@@ -400,7 +400,7 @@ pub(super) const CHECKS: &[Entry] = &[
          keeps using the last list that it could read, so tokens revoked since then are still \
          accepted.",
     ),
-    check(
+    define_check(
         "DS-SEC-009",
         Security,
         74,
@@ -411,7 +411,7 @@ pub(super) const CHECKS: &[Entry] = &[
          hard-linked or mounted on its own, the node does not notice when it is replaced: mount \
          the folder instead.",
     ),
-    check(
+    define_check(
         "DS-SEC-010",
         Security,
         75,

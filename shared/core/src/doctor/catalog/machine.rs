@@ -1,10 +1,10 @@
 //! Checks of files and machines.
 
 use super::Category::{Config, Docker, Host};
-use super::{Entry, check};
+use super::{Entry, define_check};
 
 pub(super) const CHECKS: &[Entry] = &[
-    check(
+    define_check(
         "DS-CONF-001",
         Config,
         10,
@@ -12,7 +12,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node would not start with this file. Each line of the evidence shows the line, the \
          value, and what is wrong with it.",
     ),
-    check(
+    define_check(
         "DS-CONF-002",
         Config,
         15,
@@ -20,28 +20,28 @@ pub(super) const CHECKS: &[Entry] = &[
         "The file has an unknown key, probably a misspelled one, or a value that works but is \
          probably a mistake.",
     ),
-    check(
+    define_check(
         "DS-CONF-003",
         Config,
         11,
         "every NODE_ID is unique",
         "Two files have the same NODE_ID. DS-NET-006 describes the consequences.",
     ),
-    check(
+    define_check(
         "DS-CONF-004",
         Config,
         12,
         "every address is unique",
         "Two nodes would listen at the same address, so the second one could not start.",
     ),
-    check(
+    define_check(
         "DS-CONF-005",
         Config,
         20,
         "PEER_ADDRESSES agree",
         "PEER_ADDRESSES of each node must list all other nodes of its type, and no others.",
     ),
-    check(
+    define_check(
         "DS-CONF-006",
         Config,
         70,
@@ -49,14 +49,14 @@ pub(super) const CHECKS: &[Entry] = &[
         "The file has a byte order mark or Windows line endings (CR LF). dsd can read it, but \
          Compose (env_file) and shells treat these characters as parts of keys and values.",
     ),
-    check(
+    define_check(
         "DS-CONF-007",
         Config,
         71,
         "lists have no spaces",
         "dsd accepts spaces in lists, but other programs that read the file stop at the first one.",
     ),
-    check(
+    define_check(
         "DS-CONF-008",
         Config,
         46,
@@ -65,28 +65,28 @@ pub(super) const CHECKS: &[Entry] = &[
          cluster behaves differently depending on which node leads or is asked. This is normal \
          only while you change a setting node by node.",
     ),
-    check(
+    define_check(
         "DS-DOCK-001",
         Docker,
         80,
         "docker is installed",
         "docker is the command that talks to the engine. Without it, only the files are checked.",
     ),
-    check(
+    define_check(
         "DS-DOCK-002",
         Docker,
         5,
         "the engine answers",
         "The Docker engine is not running, or docker connects to another address (DOCKER_HOST).",
     ),
-    check(
+    define_check(
         "DS-DOCK-003",
         Docker,
         6,
         "this user can use the engine",
         "Only root and the group docker can use the socket of the engine.",
     ),
-    check(
+    define_check(
         "DS-DOCK-004",
         Docker,
         81,
@@ -94,7 +94,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Version 1 is the program docker-compose, version 2 is a plugin of docker. Engines from \
          version 25 on need version 2.",
     ),
-    check(
+    define_check(
         "DS-DOCK-005",
         Docker,
         16,
@@ -102,21 +102,21 @@ pub(super) const CHECKS: &[Entry] = &[
         "RUN --mount, COPY --link and similar instructions need BuildKit, which docker uses \
          through the plugin buildx. The Dockerfile of dsync does not need it.",
     ),
-    check(
+    define_check(
         "DS-DOCK-010",
         Docker,
         10,
         "the compose file can be read",
         "It is not valid YAML, or has a key that Compose does not know.",
     ),
-    check(
+    define_check(
         "DS-DOCK-011",
         Docker,
         11,
         "networks, volumes and services are defined",
         "A service refers to a network, a volume or a service that the file does not define.",
     ),
-    check(
+    define_check(
         "DS-DOCK-012",
         Docker,
         20,
@@ -124,7 +124,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Containers can reach each other by name only on a common network: dist_sys_net in the \
          included file, or the default network of Compose.",
     ),
-    check(
+    define_check(
         "DS-DOCK-013",
         Docker,
         12,
@@ -132,35 +132,35 @@ pub(super) const CHECKS: &[Entry] = &[
         "A path in `build:` does not exist. context is relative to the compose file, dockerfile \
          is relative to the context.",
     ),
-    check(
+    define_check(
         "DS-DOCK-014",
         Docker,
         21,
         "published ports are unique",
         "Two services publish the same port of the host, so the second one cannot start.",
     ),
-    check(
+    define_check(
         "DS-DOCK-015",
         Docker,
         22,
         "scaled services have no container_name",
         "Only one container can have a given container_name, so --scale fails.",
     ),
-    check(
+    define_check(
         "DS-DOCK-016",
         Docker,
         23,
         "every node has its own NODE_ID",
         "Two services have the same NODE_ID: see DS-NET-006. Replicas need NODE_ID=auto.",
     ),
-    check(
+    define_check(
         "DS-DOCK-017",
         Docker,
         24,
         "nodes listen at their published ports",
         "The container port in `ports:` is not NODE_PORT, so connections do not reach the node.",
     ),
-    check(
+    define_check(
         "DS-DOCK-018",
         Docker,
         25,
@@ -168,14 +168,14 @@ pub(super) const CHECKS: &[Entry] = &[
         "An address has the name of a service that does not exist, or a port where that service \
          does not listen.",
     ),
-    check(
+    define_check(
         "DS-DOCK-019",
         Docker,
         26,
         "REDIS_HOST is the service redis",
         "With Compose, nodes must use the service name of Redis.",
     ),
-    check(
+    define_check(
         "DS-DOCK-020",
         Docker,
         27,
@@ -183,7 +183,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A service depends on the health of another one that has no health check, or a check \
          needs curl or wget, which the image does not have.",
     ),
-    check(
+    define_check(
         "DS-DOCK-021",
         Docker,
         17,
@@ -191,7 +191,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "The variables of each node are checked as dsd reads them: with an invalid value the node \
          does not start, and a misspelled key has no effect.",
     ),
-    check(
+    define_check(
         "DS-DOCK-022",
         Docker,
         29,
@@ -199,7 +199,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "PEER_ADDRESSES of each node with a Raft group must list all other nodes of its type: no \
          cluster forms until all lists agree.",
     ),
-    check(
+    define_check(
         "DS-DOCK-030",
         Docker,
         13,
@@ -207,21 +207,21 @@ pub(super) const CHECKS: &[Entry] = &[
         "A Dockerfile has an unknown instruction, one before FROM, an unknown stage, or a line \
          that ends with \\ and has no continuation.",
     ),
-    check(
+    define_check(
         "DS-DOCK-031",
         Docker,
         14,
         "files that Dockerfiles copy exist",
         "A source of COPY is missing in the build context, or .dockerignore excludes it.",
     ),
-    check(
+    define_check(
         "DS-DOCK-032",
         Docker,
         15,
         "build dependencies are available",
         "--locked needs a Cargo.lock, and crates that link system libraries need their packages.",
     ),
-    check(
+    define_check(
         "DS-DOCK-040",
         Docker,
         60,
@@ -229,7 +229,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A release build needs up to 2 GiB per job. If memory runs out, the kernel kills the \
          build (exit code 137).",
     ),
-    check(
+    define_check(
         "DS-DOCK-041",
         Docker,
         61,
@@ -238,7 +238,7 @@ pub(super) const CHECKS: &[Entry] = &[
          old build data; `docker system prune -a --volumes` would destroy the data of your \
          volumes.",
     ),
-    check(
+    define_check(
         "DS-DOCK-050",
         Docker,
         28,
@@ -246,7 +246,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A container has stopped, or is restarted again and again. Its log says why; exit code \
          137 usually means that it ran out of memory.",
     ),
-    check(
+    define_check(
         "DS-DOCK-051",
         Docker,
         49,
@@ -255,14 +255,14 @@ pub(super) const CHECKS: &[Entry] = &[
          secret, a missing or shared data volume, a different user, very little memory, or a \
          NODE_PORT that is not the advertised one.",
     ),
-    check(
+    define_check(
         "DS-HOST-001",
         Host,
         20,
         "ports of nodes are not used by other programs",
         "Another program uses the port of a node file, so the node cannot start.",
     ),
-    check(
+    define_check(
         "DS-HOST-002",
         Host,
         30,
@@ -270,7 +270,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Each connection is an open file. dsd raises its soft limit to the hard limit \
          automatically.",
     ),
-    check(
+    define_check(
         "DS-HOST-003",
         Host,
         10,
@@ -278,14 +278,14 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node cannot write its log, and stops serving, if the disk is full or has no free \
          inodes.",
     ),
-    check(
+    define_check(
         "DS-HOST-004",
         Host,
         40,
         "there is free memory",
         "The kernel kills processes when memory runs out.",
     ),
-    check(
+    define_check(
         "DS-HOST-005",
         Host,
         82,
@@ -293,7 +293,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "This clock is used only for the times shown in listings; the safety of locks and jobs \
          does not depend on it.",
     ),
-    check(
+    define_check(
         "DS-HOST-006",
         Host,
         95,
@@ -301,7 +301,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node has logged the same warning at least five times over 15 s or more, and still does. \
          The finding has its text; `dsctl logs --level warn` has all of them.",
     ),
-    check(
+    define_check(
         "DS-HOST-007",
         Host,
         45,

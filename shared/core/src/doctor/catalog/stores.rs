@@ -1,17 +1,17 @@
 //! Checks of Redis, writes and queues.
 
 use super::Category::{Queue, Redis, Write};
-use super::{Entry, check};
+use super::{Entry, define_check};
 
 pub(super) const CHECKS: &[Entry] = &[
-    check(
+    define_check(
         "DS-REDIS-001",
         Redis,
         25,
         "Redis answers",
         "Redis does not answer at the REDIS_HOST and REDIS_PORT of the node.",
     ),
-    check(
+    define_check(
         "DS-REDIS-002",
         Redis,
         6,
@@ -19,7 +19,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Inside a container, localhost is the container itself. With Compose, set REDIS_HOST to \
          `redis`.",
     ),
-    check(
+    define_check(
         "DS-REDIS-003",
         Redis,
         21,
@@ -27,21 +27,21 @@ pub(super) const CHECKS: &[Entry] = &[
         "Redis requires a password, or a different one than REDIS_PASSWORD. In a node file a \
          value is literal, but Compose and shells expand `$`: write `$$` in a compose file.",
     ),
-    check(
+    define_check(
         "DS-REDIS-004",
         Redis,
         16,
         "the server at REDIS_HOST is Redis",
         "Something other than Redis answers at REDIS_HOST and REDIS_PORT.",
     ),
-    check(
+    define_check(
         "DS-REDIS-005",
         Redis,
         22,
         "Redis accepts writes",
         "Redis is a replica, or refuses writes for another reason.",
     ),
-    check(
+    define_check(
         "DS-REDIS-006",
         Redis,
         23,
@@ -49,7 +49,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "In protected mode, Redis accepts only connections from its own machine; an ACL can also \
          forbid commands.",
     ),
-    check(
+    define_check(
         "DS-REDIS-007",
         Redis,
         24,
@@ -57,7 +57,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "After a start, Redis loads its data, and answers no other request meanwhile. Wait until \
          it has finished.",
     ),
-    check(
+    define_check(
         "DS-REDIS-008",
         Redis,
         26,
@@ -65,7 +65,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "At maxmemory, Redis refuses writes. Raise maxmemory, or remove unneeded data: see `dsctl \
          queue stats` and `dsctl cache stats`.",
     ),
-    check(
+    define_check(
         "DS-REDIS-009",
         Redis,
         27,
@@ -73,7 +73,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "The last write of its append-only file or its snapshot failed: if Redis stops now, \
          recent writes are lost. The usual cause is a full disk.",
     ),
-    check(
+    define_check(
         "DS-REDIS-010",
         Redis,
         80,
@@ -81,7 +81,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Without it, if Redis is killed, all jobs and cache changes since its last snapshot are \
          lost.",
     ),
-    check(
+    define_check(
         "DS-REDIS-011",
         Redis,
         28,
@@ -89,7 +89,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "If maxmemory-policy is not noeviction, Redis deletes jobs when its memory is full. With \
          REDIS_ALLOW_UNSAFE=true, this is only a warning.",
     ),
-    check(
+    define_check(
         "DS-REDIS-012",
         Redis,
         33,
@@ -97,7 +97,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "dsync needs Redis 6.2 or later. With REDIS_ALLOW_UNSAFE=true, an older one is only a \
          warning.",
     ),
-    check(
+    define_check(
         "DS-REDIS-013",
         Redis,
         17,
@@ -105,7 +105,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Nodes of one type use different Redis servers or databases, or some use Raft \
          (STORE=raft): data written through one node is missing at another.",
     ),
-    check(
+    define_check(
         "DS-REDIS-014",
         Redis,
         81,
@@ -113,7 +113,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "The leases, delays and lifetimes of jobs use the clock of the Redis host: if it jumps \
          forward, leases end early and jobs run twice. Locks and the cache do not depend on it.",
     ),
-    check(
+    define_check(
         "DS-REDIS-015",
         Redis,
         18,
@@ -121,7 +121,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "Nodes of different clusters use the same database, so they share queues and keys, and \
          take each other's jobs. Give each cluster its own REDIS_DB, or its own Redis.",
     ),
-    check(
+    define_check(
         "DS-REDIS-016",
         Redis,
         29,
@@ -130,7 +130,7 @@ pub(super) const CHECKS: &[Entry] = &[
          without its files, or is a different server. Restore a backup. The finding clears when \
          that server is restarted.",
     ),
-    check(
+    define_check(
         "DS-REDIS-017",
         Redis,
         79,
@@ -138,7 +138,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A node cannot subscribe to a Sentinel, so it learns late of a failover that this \
          Sentinel leads: writes that the old master acknowledges meanwhile are lost.",
     ),
-    check(
+    define_check(
         "DS-WRITE-001",
         Write,
         55,
@@ -146,21 +146,21 @@ pub(super) const CHECKS: &[Entry] = &[
         "A write did not finish within the timeout of the client. Its outcome is unknown: repeat \
          it with the same --request-id.",
     ),
-    check(
+    define_check(
         "DS-WRITE-002",
         Write,
         51,
         "the leader's disk is fast",
         "Most of the time of a write is spent on flushing the leader's log.",
     ),
-    check(
+    define_check(
         "DS-WRITE-003",
         Write,
         52,
         "followers acknowledge in time",
         "Most of the time of a write is spent waiting for a majority of the followers.",
     ),
-    check(
+    define_check(
         "DS-WRITE-004",
         Write,
         42,
@@ -168,14 +168,14 @@ pub(super) const CHECKS: &[Entry] = &[
         "Entries are committed but not applied: the state machine of the node hangs. Restart the \
          node; nothing is lost, because its log has all entries.",
     ),
-    check(
+    define_check(
         "DS-WRITE-005",
         Write,
         56,
         "the client timeout is long enough",
         "The timeout of the client is shorter than the time that writes take.",
     ),
-    check(
+    define_check(
         "DS-WRITE-006",
         Write,
         54,
@@ -184,7 +184,7 @@ pub(super) const CHECKS: &[Entry] = &[
          fails, although the leader itself accepts writes; or a node cannot reach the nodes of \
          another type, which it finds by its JOIN or CLUSTER_ADDRESSES.",
     ),
-    check(
+    define_check(
         "DS-WRITE-007",
         Write,
         58,
@@ -193,7 +193,7 @@ pub(super) const CHECKS: &[Entry] = &[
          acknowledges a job, or sets and gets a key. One of these failed; the finding has the \
          error that a client would get.",
     ),
-    check(
+    define_check(
         "DS-WRITE-008",
         Write,
         57,
@@ -202,7 +202,7 @@ pub(super) const CHECKS: &[Entry] = &[
          keys (small values set with NX and a TTL) and fences use half of it, or the maxmemory of its Redis is below \
          CACHE_MEMORY_BYTES. `dsctl cache policy` shows the figures.",
     ),
-    check(
+    define_check(
         "DS-WRITE-009",
         Write,
         90,
@@ -210,7 +210,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A cache from before format 3 refuses writes when it is full, counts less memory than it \
          uses, and has no limit of its own in Redis, until `dsctl cache set-policy` is run.",
     ),
-    check(
+    define_check(
         "DS-QUEUE-001",
         Queue,
         57,

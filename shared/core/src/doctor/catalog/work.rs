@@ -1,10 +1,10 @@
 //! Checks of jobs, locks and clients.
 
 use super::Category::Work;
-use super::{Entry, check};
+use super::{Entry, define_check};
 
 pub(super) const CHECKS: &[Entry] = &[
-    check(
+    define_check(
         "DS-WORK-001",
         Work,
         55,
@@ -14,7 +14,7 @@ pub(super) const CHECKS: &[Entry] = &[
          reason immediately. If the wait is intended, `dsctl queue limit Q --warn-after 1h` \
          allows more time, and 0 disables all warnings for the queue.",
     ),
-    check(
+    define_check(
         "DS-WORK-002",
         Work,
         55,
@@ -22,7 +22,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A queue has reached its max-jobs limit, and has refused or dropped several jobs in the \
          last few minutes.",
     ),
-    check(
+    define_check(
         "DS-WORK-003",
         Work,
         55,
@@ -32,7 +32,7 @@ pub(super) const CHECKS: &[Entry] = &[
          inactive consumer with a long lease, whose job is blocked until the lease expires, and a \
          job that has run for five minutes, and ten times as long as any before it.",
     ),
-    check(
+    define_check(
         "DS-WORK-004",
         Work,
         55,
@@ -42,7 +42,7 @@ pub(super) const CHECKS: &[Entry] = &[
          deliveries in a row have failed; or one worker has failed ten jobs in a row while others \
          succeed.",
     ),
-    check(
+    define_check(
         "DS-WORK-005",
         Work,
         55,
@@ -51,7 +51,7 @@ pub(super) const CHECKS: &[Entry] = &[
          while: a schedule never moves backwards, so it waits for the run time that it computed \
          then.",
     ),
-    check(
+    define_check(
         "DS-WORK-006",
         Work,
         55,
@@ -60,7 +60,7 @@ pub(super) const CHECKS: &[Entry] = &[
          holder with a max hold, or with a note and at most ten minutes of lease, is assumed to hold the lock intentionally, as an \
          elected leader does.",
     ),
-    check(
+    define_check(
         "DS-WORK-007",
         Work,
         55,
@@ -70,7 +70,7 @@ pub(super) const CHECKS: &[Entry] = &[
          lock that the client has lost. Many programs swallow such errors. The finding clears a \
          minute after the last refusal, or later if the refusals were infrequent.",
     ),
-    check(
+    define_check(
         "DS-WORK-008",
         Work,
         55,

@@ -150,7 +150,7 @@ mod tests {
             differences_of(&["a: b c", "b: a c", "c: a"]),
             [expected_difference(2, "b", "")]
         );
-        // Everybody knows the first one only.
+        // The other nodes list only the first node.
         assert_eq!(
             differences_of(&["a: b c", "b: a", "c: a"]),
             [expected_difference(1, "c", ""), expected_difference(2, "b", "")]
@@ -180,7 +180,7 @@ mod tests {
             differences_of(&["a: b c x", "b: a c", "c: a b"]),
             [expected_difference(0, "", "x")]
         );
-        // The node itself has another address than the others think.
+        // The third node's own address differs from the one that the other nodes list for it.
         assert_eq!(
             differences_of(&["a: b c", "b: a c", "x: a b"]),
             [expected_difference(0, "x", "c"), expected_difference(1, "x", "c")]

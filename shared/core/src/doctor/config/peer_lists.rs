@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::agreement::{Difference, Members, differences};
 use crate::collections::vec_map::VecSet;
-use crate::config::{NodeConfig, Store, spelt};
-use crate::doctor::{Check, list};
+use crate::config::{NodeConfig, Store, normalize_member_address};
+use crate::doctor::{Check, format_list};
 use crate::node::Role;
 
 /// A valid node file.
@@ -37,7 +37,7 @@ impl Node {
 /// Infers the address at which the other nodes reach each node, and stores it in `own`.
 pub(super) fn infer_addresses(nodes: &mut [Node]) {
     for node in nodes.iter_mut().filter(|node| node.tells) {
-        node.own = vec![spelt(&node.config.advertise)];
+        node.own = vec![normalize_member_address(&node.config.advertise)];
     }
     // Repeat until nothing changes, because locating one node rules out its address for the others.
     for _ in 0..nodes.len() {
@@ -92,7 +92,7 @@ pub(super) fn checks(nodes: &[Node]) -> Vec<Check> {
         let group: Vec<&Node> = group
             .filter(|node| node.config.store == Store::Raft && !node.config.has_join_addresses())
             .collect();
-        let lists: Vec<Members> = group.iter().map(|node| members(nodes, node)).collect();
+        let lists: Vec<Members> = group.iter().map(|node| member_list_of(nodes, node)).collect();
         let different = differences(&lists).into_iter();
         found.extend(
             different.filter_map(|one| Some(difference_finding(&group, group.get(one.at)?, &one))),
@@ -117,13 +117,16 @@ fn check_peer_roles(nodes: &[Node], node: &Node) -> Vec<Check> {
             let text = format!("{id} has a {} node in PEER_ADDRESSES", other.config.role);
             Check::fail("DS-CONF-005", text)
                 .at(id)
-                .because(format!("{file}: {peer} is {} of {}", other.config.node_id, other.file))
-                .fix(format!("move {peer} to CLUSTER_ADDRESSES in {file}"))
+                .with_evidence(format!(
+                    "{file}: {peer} is {} of {}",
+                    other.config.node_id, other.file
+                ))
+                .with_fix(format!("move {peer} to CLUSTER_ADDRESSES in {file}"))
         })
         .collect()
 }
 
-fn members(nodes: &[Node], node: &Node) -> Members {
+fn member_list_of(nodes: &[Node], node: &Node) -> Members {
     let is_peer = |peer: &&String| {
         node_at(nodes, peer).is_none_or(|other| other.config.role == node.config.role)
     };
@@ -144,29 +147,30 @@ fn difference_finding(group: &[&Node], node: &Node, difference: &Difference) -> 
         it.map_or_else(|| member.clone(), |one| one.config.node_id.clone())
     };
     let text = if difference.lacks.is_empty() {
-        let extra = list(&difference.extra);
+        let extra = format_list(&difference.extra);
         format!("{id} has {extra} in PEER_ADDRESSES, and the other nodes do not")
     } else {
         let lacks: Vec<String> = difference.lacks.iter().map(named).collect();
-        format!("{id} does not have {} in PEER_ADDRESSES", list(&lacks))
+        format!("{id} does not have {} in PEER_ADDRESSES", format_list(&lacks))
     };
-    let peers = if node.peers.is_empty() { "no other node".to_owned() } else { list(&node.peers) };
+    let peers =
+        if node.peers.is_empty() { "no other node".to_owned() } else { format_list(&node.peers) };
     let mut check =
-        Check::warn("DS-CONF-005", text).at(id).because(format!("{file} lists {peers}"));
+        Check::warn("DS-CONF-005", text).at(id).with_evidence(format!("{file} lists {peers}"));
     for other in group.iter().filter(|one| one.file != node.file) {
         let has = difference.lacks.iter().filter(|member| other.peers.contains(member));
         let has: Vec<String> = has.cloned().collect();
         if !has.is_empty() {
-            check = check.because(format!("{} lists {}", other.file, list(&has)));
+            check = check.with_evidence(format!("{} lists {}", other.file, format_list(&has)));
         }
     }
     if node.own.len() > 1 {
-        let own = list(&node.own);
-        check = check.because(format!(
+        let own = format_list(&node.own);
+        check = check.with_evidence(format!(
             "one of {own} is {id} itself: a node may list its own address in PEER_ADDRESSES"
         ));
     }
-    check.fix(difference.fix(&format!("in {file}"), str::to_owned))
+    check.with_fix(difference.fix(&format!("in {file}"), str::to_owned))
 }
 
 /// Reports a node that its peers list with a port other than its own. A container or a router may
@@ -236,7 +240,7 @@ mod tests {
         let found = findings(&["a 8001 b:8001,c:8001", "b 8001 a:8001"]);
         let lacking = "lock-2 does not have c:8001 in PEER_ADDRESSES";
         assert_eq!(found, [(lacking.to_owned(), add("c:8001", "lock-2.env"))]);
-        // Files that do not say where the nodes are.
+        // These files listen on all addresses, so they do not say on which machines the nodes run.
         let ports = ["0.0.0.0 8001 h:8002,h:8003", "0.0.0.0 8002 h:8001", "0.0.0.0 8003 h:8001"];
         let wanted =
             [lacks(2, 3, add("h:8003", "lock-2.env")), lacks(3, 2, add("h:8002", "lock-3.env"))];

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Check, ports};
-use crate::doctor::list;
+use crate::doctor::format_list;
 use crate::doctor::network::is_loopback;
 
 /// The network of all nodes.
@@ -93,8 +93,11 @@ impl Service {
     }
 
     /// Returns the value of a variable, or an empty string if it is unset or cannot be expanded.
-    pub(super) fn value(&self, key: &str) -> &str {
-        self.environment.get(key).filter(|value| is_known(value)).map_or("", String::as_str)
+    pub(super) fn environment_value(&self, key: &str) -> &str {
+        self.environment
+            .get(key)
+            .filter(|value| is_fully_expanded(value))
+            .map_or("", String::as_str)
     }
 
     /// Returns whether other services on the same network can reach this service as `name`.
@@ -105,7 +108,7 @@ impl Service {
 
     /// Returns whether both services can run at the same time. Services in different profiles are
     /// usually alternatives to each other.
-    pub(super) fn runs_with(&self, other: &Self) -> bool {
+    pub(super) fn can_run_with(&self, other: &Self) -> bool {
         let is_shared = |profile| other.profiles.contains(profile);
         self.profiles.is_empty() || other.profiles.is_empty() || self.profiles.iter().any(is_shared)
     }
@@ -128,7 +131,7 @@ impl Service {
 
 /// Expands a value like Compose: `${A:-b}` is the value of A in `known`, or b. An unknown variable
 /// remains as `$A`, and values that contain `$` are not checked.
-pub fn expanded(text: &str, known: &dyn Fn(&str) -> Option<String>) -> String {
+pub fn expand_variables(text: &str, known: &dyn Fn(&str) -> Option<String>) -> String {
     expand_at_depth(text, known, 0)
 }
 
@@ -195,7 +198,7 @@ fn expand_variable(inside: &str, known: &dyn Fn(&str) -> Option<String>, depth: 
 }
 
 /// Returns whether a value is fully expanded, that is, contains no `$`.
-pub(super) fn is_known(text: &str) -> bool {
+pub(super) fn is_fully_expanded(text: &str) -> bool {
     !text.contains('$')
 }
 
@@ -205,7 +208,7 @@ impl Compose {
     }
 
     /// The services that an address may lead to, as seen from another service.
-    pub(super) fn all_at(
+    pub(super) fn services_at_address(
         &self,
         from: &Service,
         address: &str,
@@ -214,7 +217,7 @@ impl Compose {
         let in_host = from.uses_host_network() && is_loopback(address);
         self.services.iter().filter(move |service| {
             if in_host {
-                service.uses_host_network() && service.value("NODE_PORT") == port
+                service.uses_host_network() && service.environment_value("NODE_PORT") == port
             } else {
                 service.has_host_name(host)
             }
@@ -224,8 +227,8 @@ impl Compose {
     /// Returns the service that `address` refers to. If several match, prefers one that can run
     /// together with `from`.
     pub(super) fn at(&self, from: &Service, address: &str) -> Option<&Service> {
-        let mut all = self.all_at(from, address);
-        all.clone().find(|service| service.runs_with(from)).or_else(|| all.next())
+        let mut all = self.services_at_address(from, address);
+        all.clone().find(|service| service.can_run_with(from)).or_else(|| all.next())
     }
 }
 
@@ -234,8 +237,8 @@ pub(super) fn checks(compose: &Compose, path: &str) -> Vec<Check> {
     if compose.services.is_empty() {
         found.push(
             Check::fail("DS-DOCK-010", format!("{path} has no services"))
-                .because("services: is missing or empty")
-                .fix(
+                .with_evidence("services: is missing or empty")
+                .with_fix(
                     "give the path of the Compose file: dsctl doctor docker --file \
                      docker/docker-compose.yml",
                 ),
@@ -253,10 +256,10 @@ pub(super) fn checks(compose: &Compose, path: &str) -> Vec<Check> {
             found.push(
                 Check::fail("DS-DOCK-015", format!("{} cannot be scaled", service.name))
                     .at(&service.name)
-                    .because(format!(
+                    .with_evidence(format!(
                         "container_name: {name}: only one container can have this name"
                     ))
-                    .fix(format!("remove container_name from {}", service.name)),
+                    .with_fix(format!("remove container_name from {}", service.name)),
             );
         }
     }
@@ -269,13 +272,14 @@ pub(super) fn checks(compose: &Compose, path: &str) -> Vec<Check> {
 /// Reports nodes that are not on the network that most nodes use.
 fn check_common_network(compose: &Compose) -> Vec<Check> {
     let nodes: Vec<&Service> = compose.services.iter().filter(|one| one.is_node()).collect();
-    let known =
-        |one: &&&Service| one.network_mode.is_none() && one.networks.iter().all(|n| is_known(n));
+    let known = |one: &&&Service| {
+        one.network_mode.is_none() && one.networks.iter().all(|n| is_fully_expanded(n))
+    };
     let mut on: BTreeMap<String, usize> = BTreeMap::new();
     for network in nodes.iter().filter(known).flat_map(|one| one.effective_networks()) {
         *on.entry(network).or_default() += 1;
     }
-    // If two networks have the same number of nodes, prefer that of the included file.
+    // If two networks have the same number of nodes, prefer dsync's standard network.
     let most = on.into_iter().max_by_key(|(network, count)| (*count, network == NETWORK));
     let Some((common, _)) = most else { return Vec::new() };
     let apart =
@@ -288,8 +292,11 @@ fn check_common_network(compose: &Compose) -> Vec<Check> {
                 format!("{name} is not on {common}, where the other nodes are"),
             )
             .at(name)
-            .because(format!("networks of {name}: {}", list(&service.effective_networks())))
-            .fix(format!("networks: [{common}] for {name}"))
+            .with_evidence(format!(
+                "networks of {name}: {}",
+                format_list(&service.effective_networks())
+            ))
+            .with_fix(format!("networks: [{common}] for {name}"))
         })
         .collect()
 }
@@ -299,30 +306,30 @@ fn check_undefined_references(compose: &Compose, service: &Service) -> Vec<Check
     let mut found = Vec::new();
     let networks =
         service.networks.iter().filter(|one| !compose.networks.contains(*one) && *one != "default");
-    for network in networks.filter(|one| is_known(one)) {
+    for network in networks.filter(|one| is_fully_expanded(one)) {
         found.push(
             Check::fail(
                 "DS-DOCK-011",
                 format!("{} is on a network that is not defined", service.name),
             )
             .at(&service.name)
-            .because(format!("{network} is not listed under networks:"))
-            .fix(format!(
+            .with_evidence(format!("{network} is not listed under networks:"))
+            .with_fix(format!(
                 "define {network} under networks:, or write {}",
-                list(&compose.networks.iter().cloned().collect::<Vec<_>>())
+                format_list(&compose.networks.iter().cloned().collect::<Vec<_>>())
             )),
         );
     }
     let volumes = service.volumes.iter().filter(|one| !compose.volumes.contains(*one));
-    for volume in volumes.filter(|one| is_known(one)) {
+    for volume in volumes.filter(|one| is_fully_expanded(one)) {
         found.push(
             Check::fail(
                 "DS-DOCK-011",
                 format!("{} mounts a volume that is not defined", service.name),
             )
             .at(&service.name)
-            .because(format!("{volume} is not listed under volumes:"))
-            .fix(format!("define {volume} under volumes:")),
+            .with_evidence(format!("{volume} is not listed under volumes:"))
+            .with_fix(format!("define {volume} under volumes:")),
         );
     }
     found
@@ -338,8 +345,8 @@ fn check_dependencies_and_health(compose: &Compose, service: &Service) -> Vec<Ch
                     format!("{} depends on a service that does not exist", service.name),
                 )
                 .at(&service.name)
-                .because(format!("depends_on: {other}"))
-                .fix(format!("correct the name {other}")),
+                .with_evidence(format!("depends_on: {other}"))
+                .with_fix(format!("correct the name {other}")),
             );
             continue;
         };
@@ -353,8 +360,10 @@ fn check_dependencies_and_health(compose: &Compose, service: &Service) -> Vec<Ch
                     ),
                 )
                 .at(&service.name)
-                .because(format!("depends_on: {other}: condition: service_healthy"))
-                .fix(format!("add a healthcheck to {other}, or use the condition service_started")),
+                .with_evidence(format!("depends_on: {other}: condition: service_healthy"))
+                .with_fix(format!(
+                    "add a healthcheck to {other}, or use the condition service_started"
+                )),
             );
         }
     }
@@ -370,8 +379,8 @@ fn check_dependencies_and_health(compose: &Compose, service: &Service) -> Vec<Ch
                 ),
             )
             .at(&service.name)
-            .because(format!("test: {test}"))
-            .fix("test: [\"CMD\", \"/usr/local/bin/dsd\", \"healthcheck\", \"--ready\"]"),
+            .with_evidence(format!("test: {test}"))
+            .with_fix("test: [\"CMD\", \"/usr/local/bin/dsd\", \"healthcheck\", \"--ready\"]"),
         );
     }
     found
@@ -381,10 +390,11 @@ fn check_dependencies_and_health(compose: &Compose, service: &Service) -> Vec<Ch
 fn check_node_service(compose: &Compose, service: &Service) -> Vec<Check> {
     let mut found = Vec::new();
     let name = &service.name;
-    let port = service.value("NODE_PORT");
+    let port = service.environment_value("NODE_PORT");
     for one in &service.ports {
-        let known = !port.is_empty() && is_known(&one.target) && !one.target.contains('-');
-        let metrics = service.value("METRICS_ADDR").rsplit(':').next().unwrap_or_default();
+        let known = !port.is_empty() && is_fully_expanded(&one.target) && !one.target.contains('-');
+        let metrics =
+            service.environment_value("METRICS_ADDR").rsplit(':').next().unwrap_or_default();
         if known && ![port, metrics, "9464"].contains(&one.target.as_str()) {
             found.push(
                 Check::fail(
@@ -392,8 +402,8 @@ fn check_node_service(compose: &Compose, service: &Service) -> Vec<Check> {
                     format!("{name} publishes a port on which it does not listen"),
                 )
                 .at(name)
-                .because(format!("NODE_PORT={port}, ports: …:{}", one.target))
-                .fix(format!(
+                .with_evidence(format!("NODE_PORT={port}, ports: …:{}", one.target))
+                .with_fix(format!(
                     "ports: [\"{}:{port}\"] for {name}",
                     one.published.as_deref().unwrap_or(port)
                 )),
@@ -401,11 +411,14 @@ fn check_node_service(compose: &Compose, service: &Service) -> Vec<Check> {
         }
     }
     for key in ["PEER_ADDRESSES", "CLUSTER_ADDRESSES"] {
-        for address in service.value(key).split(',').map(str::trim).filter(|one| !one.is_empty()) {
+        for address in
+            service.environment_value(key).split(',').map(str::trim).filter(|one| !one.is_empty())
+        {
             let bare = address.trim_end_matches('/').rsplit('/').next().unwrap_or(address);
             let (host, at) = bare.rsplit_once(':').unwrap_or((bare, ""));
-            // With the network of another container or the host, other addresses apply; names with
-            // a dot belong to other machines.
+            // A missing service is not an error if this service uses the network of the host or of
+            // another container, where other addresses apply, or if the name has a dot and so
+            // belongs to another machine.
             let elsewhere =
                 service.network_mode.is_some() || host.contains('.') && !is_loopback(bare);
             let why = match compose.at(service, bare) {
@@ -415,7 +428,7 @@ fn check_node_service(compose: &Compose, service: &Service) -> Vec<Check> {
                 Some(other) => {
                     let port = other.environment.get("NODE_PORT").map_or("", String::as_str);
                     let why = format!("{host} has NODE_PORT={port}");
-                    (port != at && is_known(port) && !other.extends).then_some(why)
+                    (port != at && is_fully_expanded(port) && !other.extends).then_some(why)
                 }
             };
             if let Some(why) = why {
@@ -425,13 +438,13 @@ fn check_node_service(compose: &Compose, service: &Service) -> Vec<Check> {
                         format!("{name} has an address at which there is no node"),
                     )
                     .at(name)
-                    .because(format!("{key} of {name} has {address}: {why}"))
-                    .fix(format!("use service names and their ports in {key} of {name}")),
+                    .with_evidence(format!("{key} of {name} has {address}: {why}"))
+                    .with_fix(format!("use service names and their ports in {key} of {name}")),
                 );
             }
         }
     }
-    let redis = service.value("REDIS_HOST");
+    let redis = service.environment_value("REDIS_HOST");
     let is_there = compose.services.iter().any(|one| one.has_host_name(redis));
     let elsewhere = service.network_mode.is_some() || redis.contains('.') && !is_loopback(redis);
     if !redis.is_empty() && !is_there && !elsewhere && compose.service("redis").is_some() {
@@ -441,8 +454,8 @@ fn check_node_service(compose: &Compose, service: &Service) -> Vec<Check> {
                 format!("{name} does not use the service redis as its Redis"),
             )
             .at(name)
-            .because(format!("REDIS_HOST={redis}"))
-            .fix(format!("REDIS_HOST: redis for {name}")),
+            .with_evidence(format!("REDIS_HOST={redis}"))
+            .with_fix(format!("REDIS_HOST: redis for {name}")),
         );
     }
     found

@@ -4,7 +4,7 @@ use crate::compat::released_texts::doctor::parse_exit_reason_from_log;
 use std::collections::BTreeMap;
 
 use super::super::network::is_loopback;
-use super::super::{Check, list};
+use super::super::{Check, format_list};
 use super::compose::{Compose, NETWORK};
 use super::oddities;
 use crate::problem::Explanation;
@@ -76,7 +76,7 @@ impl ContainerObservation {
     }
 
     /// Returns whether this container was never started because `init` failed.
-    fn waits_for(&self, init: &Self) -> bool {
+    fn is_blocked_by_init(&self, init: &Self) -> bool {
         self.state == "created" && self.project == init.project && init.is_failed_init()
     }
 
@@ -96,7 +96,7 @@ impl ContainerObservation {
     /// Returns a description of the container's problem and a fix, or `None` if it runs normally on
     /// the right network.
     pub(in super::super) fn describe_problem(&self, all: &[Self]) -> Option<(String, String)> {
-        if let Some(init) = all.iter().find(|init| self.waits_for(init)) {
+        if let Some(init) = all.iter().find(|init| self.is_blocked_by_init(init)) {
             return Some(init.describe_init_failure());
         }
         let Self { name, exit_code, restarts, .. } = self;
@@ -163,7 +163,7 @@ impl ContainerObservation {
     }
 
     fn format_networks(&self) -> String {
-        if self.networks.is_empty() { "no network".to_owned() } else { list(&self.networks) }
+        if self.networks.is_empty() { "no network".to_owned() } else { format_list(&self.networks) }
     }
 }
 
@@ -173,8 +173,8 @@ fn is_project_prefix(before: &str) -> bool {
 
 /// Checks the containers that were created from a Compose file, if that can be read.
 pub fn check_containers(compose: Option<&Compose>, all: &[ContainerObservation]) -> Vec<Check> {
-    let staying = all.iter().filter(|one| !is_done(compose, one));
-    let waits = |one: &&ContainerObservation| all.iter().any(|init| one.waits_for(init));
+    let staying = all.iter().filter(|one| !has_completed_task(compose, one));
+    let waits = |one: &&ContainerObservation| all.iter().any(|init| one.is_blocked_by_init(init));
     let (inits, others): (Vec<_>, Vec<_>) =
         staying.clone().filter(|one| !waits(one)).partition(|one| one.is_failed_init());
     let has_begun = inits.is_empty() && !all.is_empty();
@@ -214,14 +214,14 @@ fn check_missing_containers(compose: &Compose, all: &[ContainerObservation]) -> 
         compose.services.iter().map(|service| &service.name).filter(|name| !has_one(name));
     let finding = |name: &String| {
         let check = Check::fail("DS-DOCK-050", format!("the service {name} has no container"));
-        let check = check.at(name).because(format!("{} needs it", needs(name)?.name));
-        Some(check.fix(format!("docker compose up -d {name}")))
+        let check = check.at(name).with_evidence(format!("{} needs it", needs(name)?.name));
+        Some(check.with_fix(format!("docker compose up -d {name}")))
     };
     missing.filter_map(finding).collect()
 }
 
 /// Returns whether the container has successfully finished a task that other services depend on.
-fn is_done(compose: Option<&Compose>, one: &ContainerObservation) -> bool {
+fn has_completed_task(compose: Option<&Compose>, one: &ContainerObservation) -> bool {
     let mut waits = compose.iter().flat_map(|it| &it.services).flat_map(|one| &one.depends_on);
     let is_awaited = |(service, condition): &(String, String)| {
         *service == one.service && condition == "service_completed_successfully"
@@ -233,8 +233,8 @@ fn failed_init_finding(init: &ContainerObservation) -> Check {
     let (said, fix) = init.describe_init_failure();
     Check::fail("DS-DOCK-050", format!("{INIT} has failed, so Compose starts no other service"))
         .at(INIT)
-        .because(said)
-        .fix(fix)
+        .with_evidence(said)
+        .with_fix(fix)
 }
 
 fn check_container_state(compose: Option<&Compose>, one: &ContainerObservation) -> Option<Check> {
@@ -253,5 +253,5 @@ fn check_container_state(compose: Option<&Compose>, one: &ContainerObservation) 
         (false, false) => Check::fail("DS-DOCK-050", text),
     };
     let said = format!("state {state}, exit code {exit_code}, restarts {restarts}");
-    Some(check.at(service).because(said).fix(fix))
+    Some(check.at(service).with_evidence(said).with_fix(fix))
 }

@@ -52,7 +52,7 @@ struct Instruction {
 
 /// Parses the instructions, joining continued lines. `Err`: the line of a continuation at the end
 /// of the file.
-fn instructions(text: &str) -> Result<Vec<Instruction>, usize> {
+fn parse_instructions(text: &str) -> Result<Vec<Instruction>, usize> {
     let mut all = Vec::new();
     let mut open: Option<(usize, String)> = None;
     let mut lines = (1..).zip(text.lines());
@@ -92,9 +92,9 @@ fn heredoc_end_marker(word: &str) -> Option<&str> {
     (!end.is_empty() && !end.contains('<')).then_some(end)
 }
 
-/// The files copied from the build context.
-pub fn copies(text: &str) -> Vec<Copy> {
-    let all = instructions(text).unwrap_or_default();
+/// Returns the sources that the Dockerfile copies from the build context.
+pub fn parse_copy_sources(text: &str) -> Vec<Copy> {
+    let all = parse_instructions(text).unwrap_or_default();
     let copying = all.iter().filter(|one| matches!(one.name.as_str(), "COPY" | "ADD"));
     copying
         .filter(|one| !one.rest.contains("--from="))
@@ -112,7 +112,7 @@ pub fn copies(text: &str) -> Vec<Copy> {
 }
 
 /// The first instruction that needs `BuildKit`, with its line.
-pub(super) fn asks_for_buildkit(text: &str) -> Option<(usize, String)> {
+pub(super) fn find_buildkit_instruction(text: &str) -> Option<(usize, String)> {
     let asks = |one: &&Instruction| match one.name.as_str() {
         "RUN" => one.rest.starts_with("--") || one.rest.starts_with("<<"),
         "COPY" | "ADD" => {
@@ -120,7 +120,7 @@ pub(super) fn asks_for_buildkit(text: &str) -> Option<(usize, String)> {
         }
         _ => false,
     };
-    let all = instructions(text).ok()?;
+    let all = parse_instructions(text).ok()?;
     all.iter().find(asks).map(|one| (one.line, format!("{} {}", one.name, one.rest)))
 }
 
@@ -130,8 +130,8 @@ pub(super) fn checks(service: &str, file: &DockerfileObservation) -> Vec<Check> 
         return vec![
             Check::fail("DS-DOCK-013", format!("the build context of {service} does not exist"))
                 .at(service)
-                .because(path.clone())
-                .fix(format!(
+                .with_evidence(path.clone())
+                .with_fix(format!(
                     "correct build: context: of {service}; it is relative to the compose file"
                 )),
         ];
@@ -140,20 +140,20 @@ pub(super) fn checks(service: &str, file: &DockerfileObservation) -> Vec<Check> 
         return vec![
             Check::fail("DS-DOCK-013", format!("the Dockerfile of {service} does not exist"))
                 .at(service)
-                .because(format!("there is no {path}"))
-                .fix(format!(
+                .with_evidence(format!("there is no {path}"))
+                .with_fix(format!(
                     "correct build: dockerfile: of {service}; it is relative to its context"
                 )),
         ];
     };
-    let all = match instructions(text) {
+    let all = match parse_instructions(text) {
         Ok(all) => all,
         Err(line) => {
             return vec![
                 Check::fail("DS-DOCK-030", format!("{path} ends in the middle of an instruction"))
                     .at(service)
-                    .because(format!("{path}:{line}: the last line ends with \\"))
-                    .fix("remove the last \\"),
+                    .with_evidence(format!("{path}:{line}: the last line ends with \\"))
+                    .with_fix("remove the last \\"),
             ];
         }
     };
@@ -167,8 +167,8 @@ pub(super) fn checks(service: &str, file: &DockerfileObservation) -> Vec<Check> 
                 format!("{path} builds with --locked, but there is no Cargo.lock"),
             )
             .at(service)
-            .because(format!("{path}:{}: {}", one.line, one.rest))
-            .fix("cargo generate-lockfile, and commit Cargo.lock"),
+            .with_evidence(format!("{path}:{}: {}", one.line, one.rest))
+            .with_fix("cargo generate-lockfile, and commit Cargo.lock"),
         );
     }
     found.extend(check_system_libraries(service, file, &all));
@@ -192,14 +192,16 @@ fn check_system_libraries(
             let text = format!("{} builds {package} without installing its library", file.path);
             Check::warn("DS-DOCK-032", text)
                 .at(service)
-                .because(format!("{package} is in Cargo.lock, but nothing installs {library}"))
-                .fix(format!("RUN apt-get install -y {library} pkg-config"))
+                .with_evidence(format!(
+                    "{package} is in Cargo.lock, but nothing installs {library}"
+                ))
+                .with_fix(format!("RUN apt-get install -y {library} pkg-config"))
         })
         .collect()
 }
 
 /// Names of the packages in a Cargo.lock.
-pub fn locked(text: &str) -> BTreeSet<String> {
+pub fn parse_locked_packages(text: &str) -> BTreeSet<String> {
     let named = text.lines().filter_map(|line| line.strip_prefix("name = "));
     named.map(|name| name.trim_matches('"').to_owned()).collect()
 }
@@ -210,8 +212,8 @@ fn check_structure(service: &str, path: &str, all: &[Instruction]) -> Vec<Check>
     let wrong = |line: usize, what: String, fix: String| {
         Check::fail("DS-DOCK-030", format!("{path} is not valid"))
             .at(service)
-            .because(format!("{path}:{line}: {what}"))
-            .fix(fix)
+            .with_evidence(format!("{path}:{line}: {what}"))
+            .with_fix(fix)
     };
     let mut stages: BTreeSet<String> = BTreeSet::new();
     let mut begun = false;
@@ -256,13 +258,14 @@ fn check_structure(service: &str, path: &str, all: &[Instruction]) -> Vec<Check>
         }
         let from = one.rest.split_whitespace().find_map(|word| word.strip_prefix("--from="));
         if let Some(from) = from.filter(|_| one.name == "COPY") {
-            // The value of a variable is not known here.
+            // Treat a name with a variable as an image, because the variable's value is not known
+            // here.
             let image = from.contains([':', '/', '.', '$']);
             if !image && !stages.contains(&from.to_lowercase()) {
                 let known: Vec<String> = stages.iter().cloned().collect();
                 let what = format!(
                     "there is no stage {from} above; existing stages: {}",
-                    crate::doctor::list(&known)
+                    crate::doctor::format_list(&known)
                 );
                 found.push(wrong(one.line, what, format!("name the stage: FROM … AS {from}")));
             }
@@ -300,7 +303,7 @@ fn nearest_instruction(name: &str) -> Option<&'static str> {
 
 fn check_copy_sources(service: &str, file: &DockerfileObservation, text: &str) -> Vec<Check> {
     let mut found = Vec::new();
-    for Copy { line, source } in copies(text) {
+    for Copy { line, source } in parse_copy_sources(text) {
         let Some((there, ignored)) = file.sources.get(&source) else { continue };
         let why = match (there, ignored) {
             (false, _) => format!("there is no {source} in the build context"),
@@ -318,8 +321,8 @@ fn check_copy_sources(service: &str, file: &DockerfileObservation, text: &str) -
         found.push(
             Check::fail("DS-DOCK-031", format!("{} copies a file that does not exist", file.path))
                 .at(service)
-                .because(format!("{}:{line}: {why}", file.path))
-                .fix(fix),
+                .with_evidence(format!("{}:{line}: {why}", file.path))
+                .with_fix(fix),
         );
     }
     found

@@ -23,7 +23,7 @@ pub fn is_ignored(patterns: &str, path: &str) -> bool {
             None => (false, line),
         };
         let pattern = pattern.trim_start_matches("./").trim_matches('/');
-        if covers(pattern, path) {
+        if matches_path_or_parent(pattern, path) {
             ignored = !takes_in;
         }
         again |= takes_in && pattern.strip_prefix(path).is_some_and(|rest| rest.starts_with('/'));
@@ -32,7 +32,7 @@ pub fn is_ignored(patterns: &str, path: &str) -> bool {
 }
 
 /// True if the pattern matches the path or a parent folder.
-fn covers(pattern: &str, path: &str) -> bool {
+fn matches_path_or_parent(pattern: &str, path: &str) -> bool {
     let wanted: Vec<&str> = pattern.split('/').collect();
     let parts: Vec<&str> = path.split('/').collect();
     (1..=parts.len())

@@ -11,9 +11,9 @@ mod ports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use compose::{Build, Compose, Port, Service, expanded};
+pub use compose::{Build, Compose, Port, Service, expand_variables};
 pub use containers::{ContainerObservation, check_containers};
-pub use dockerfile::{Copy, copies, locked};
+pub use dockerfile::{Copy, parse_copy_sources, parse_locked_packages};
 pub use ignore::is_ignored;
 
 use super::{Check, Report};
@@ -25,7 +25,7 @@ const LEAST_DISK: u64 = 8 * 1024 * 1024 * 1024;
 /// Number of files that a build needs, with its crates and layers.
 const LEAST_INODES: u64 = 200_000;
 
-/// The state of a tool.
+/// Whether a Docker tool is installed and usable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tool {
     /// The tool works. Holds its version.
@@ -47,8 +47,8 @@ pub struct DockerfileObservation {
     pub text: Option<String>,
     /// True if the build context exists.
     pub context: bool,
-    /// Sources of its COPY instructions: whether each exists, and whether .dockerignore excludes
-    /// it.
+    /// The sources of the Dockerfile's `COPY` instructions, each with whether it exists and whether
+    /// `.dockerignore` excludes it.
     pub sources: BTreeMap<String, (bool, bool)>,
     /// Names of the packages in the Cargo.lock of its context; `None`: there is no such file.
     pub locked: Option<BTreeSet<String>>,
@@ -57,11 +57,11 @@ pub struct DockerfileObservation {
 /// All observations about Docker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DockerObservation {
-    /// The program `docker`.
+    /// The state of the `docker` command-line client.
     pub client: Tool,
-    /// The engine.
+    /// The state of the Docker engine.
     pub engine: Tool,
-    /// Compose, version 1 or 2.
+    /// The state of Compose, version 1 or 2.
     pub compose_tool: Tool,
     /// The command: `docker compose` or `docker-compose`.
     pub compose_command: &'static str,
@@ -91,8 +91,8 @@ pub fn check_docker(observed: &DockerObservation) -> Report {
     match &observed.compose {
         Err(why) => checks.push(
             Check::fail("DS-DOCK-010", format!("{} cannot be read", observed.path))
-                .because(why.clone())
-                .fix(format!(
+                .with_evidence(why.clone())
+                .with_fix(format!(
                     "correct {}; check it with {} -f {} config -q",
                     observed.path, observed.compose_command, observed.path
                 )),
@@ -124,7 +124,7 @@ pub fn check_docker(observed: &DockerObservation) -> Report {
             checks.push(Check::pass(id, text));
         }
     }
-    Report::of(checks)
+    Report::from_checks(checks)
 }
 
 /// Checks the tools in order: if one is missing, the checks that need it are skipped.
@@ -150,24 +150,26 @@ fn check_tools(observed: &DockerObservation) -> Vec<Check> {
         }
         Tool::Denied(why) => {
             Check::fail("DS-DOCK-003", "this user is not allowed to use the engine")
-                .because(why.clone())
-                .fix("sudo usermod -aG docker \"$USER\", then log in again; or run it with sudo")
+                .with_evidence(why.clone())
+                .with_fix(
+                    "sudo usermod -aG docker \"$USER\", then log in again; or run it with sudo",
+                )
         }
         Tool::Missing => Check::skip("DS-DOCK-002", "the engine was not checked"),
         Tool::Down(why) => Check::fail("DS-DOCK-002", "no Docker engine answers")
-            .because(why.clone())
-            .fix("start it: sudo systemctl start docker, or Docker Desktop"),
+            .with_evidence(why.clone())
+            .with_fix("start it: sudo systemctl start docker, or Docker Desktop"),
     });
     found.push(match &observed.compose_tool {
         Tool::There(version) if is_compose_too_old_for_engine(version, &observed.engine) => {
             let text =
                 format!("docker-compose {version} cannot recreate containers with this engine");
             Check::warn("DS-DOCK-004", text)
-                .because(
+                .with_evidence(
                     "it fails with KeyError: 'ContainerConfig', a field that engines from version \
                      25 on do not send",
                 )
-                .fix(
+                .with_fix(
                     "install Compose 2 (the package docker-compose-plugin or docker-compose-v2), \
                      and run it as docker compose",
                 )
@@ -192,7 +194,7 @@ fn is_compose_too_old_for_engine(compose: &str, engine: &Tool) -> bool {
 /// enough.
 fn check_buildx(observed: &DockerObservation) -> Check {
     let asks = |file: &DockerfileObservation| {
-        let (line, what) = dockerfile::asks_for_buildkit(file.text.as_deref()?)?;
+        let (line, what) = dockerfile::find_buildkit_instruction(file.text.as_deref()?)?;
         Some(format!("{}:{line}: {what}", file.path))
     };
     match (&observed.buildx, observed.dockerfiles.values().find_map(asks)) {
@@ -202,8 +204,8 @@ fn check_buildx(observed: &DockerObservation) -> Check {
         }
         (_, Some(place)) => {
             Check::fail("DS-DOCK-005", "a Dockerfile needs BuildKit, but buildx is not installed")
-                .because(place)
-                .fix("install the package docker-buildx-plugin (Debian: docker-buildx)")
+                .with_evidence(place)
+                .with_fix("install the package docker-buildx-plugin (Debian: docker-buildx)")
         }
     }
 }
@@ -215,11 +217,11 @@ fn check_resources(observed: &DockerObservation) -> Vec<Check> {
             format!("the engine has {cores} cores and {} MiB of memory", memory / 1024 / 1024);
         found.push(if memory < LEAST_MEMORY {
             Check::warn("DS-DOCK-040", format!("{text}: not enough memory to build on all cores"))
-                .because(
+                .with_evidence(
                     "the linker of a release build needs up to 2 GiB; with less, the build fails \
                      with exit code 137",
                 )
-                .fix(format!(
+                .with_fix(format!(
                     "build with one job: {} -f {} build --build-arg CARGO_BUILD_JOBS=1",
                     observed.compose_command, observed.path
                 ))
@@ -234,12 +236,12 @@ fn check_resources(observed: &DockerObservation) -> Vec<Check> {
         );
         found.push(if free < LEAST_DISK {
             let mut check = Check::warn("DS-DOCK-041", text)
-                .because("a clean build temporarily needs about 8 GiB")
-                .fix("docker builder prune --filter until=168h");
+                .with_evidence("a clean build temporarily needs about 8 GiB")
+                .with_fix("docker builder prune --filter until=168h");
             if !observed.volumes.is_empty() {
-                check = check.because(format!(
+                check = check.with_evidence(format!(
                     "never `docker system prune -a --volumes`: it would destroy {}",
-                    super::list(&observed.volumes)
+                    super::format_list(&observed.volumes)
                 ));
             }
             check
@@ -253,8 +255,8 @@ fn check_resources(observed: &DockerObservation) -> Vec<Check> {
         );
         found.push(
             Check::warn("DS-DOCK-041", text)
-                .because("no space left on device, though df shows some: see df -i")
-                .fix("docker builder prune --filter until=168h"),
+                .with_evidence("no space left on device, though df shows some: see df -i")
+                .with_fix("docker builder prune --filter until=168h"),
         );
     }
     found

@@ -1,10 +1,10 @@
 //! The settings of nodes in a Compose file, evaluated like `dsd` does.
 
 use super::Check;
-use super::compose::{Compose, Service, is_known};
+use super::compose::{Compose, Service, is_fully_expanded};
 use crate::config::{self, EnvFile, EnvLine, Flag, Inputs, Key, NodeConfig, Store, files_to_read};
 use crate::doctor::config::agreement::{Difference, Members, differences};
-use crate::doctor::list;
+use crate::doctor::format_list;
 use crate::node::Role;
 
 /// Settings in the image of the nodes.
@@ -17,7 +17,8 @@ pub(super) fn checks(compose: &Compose) -> Vec<Check> {
     for service in compose.services.iter().filter(|service| service.is_node()) {
         found.extend(check_misspelled_keys(service));
         found.extend(check_env_files(service));
-        // Files inside the container, and other Compose files, are not known here.
+        // Skip services whose settings come from a file inside the container or from another
+        // Compose file, because those files are not known here.
         let known = |command: &String| !command.contains("--env-file");
         if !service.extends && service.command.as_ref().is_none_or(known) {
             match resolve_config(service) {
@@ -34,7 +35,7 @@ pub(super) fn checks(compose: &Compose) -> Vec<Check> {
 /// unknown, and a finding if it is invalid.
 fn resolve_config(service: &Service) -> Result<Option<NodeConfig>, Box<Check>> {
     let (given, unknown): (Vec<_>, Vec<_>) =
-        service.environment.iter().partition(|(_, value)| is_known(value));
+        service.environment.iter().partition(|(_, value)| is_fully_expanded(value));
     let line = |(key, value): (Key, &str)| EnvLine {
         number: 1,
         key: key.name().to_owned(),
@@ -46,7 +47,7 @@ fn resolve_config(service: &Service) -> Result<Option<NodeConfig>, Box<Check>> {
     let given = given.into_iter().map(|(key, value)| (key.clone(), value.clone()));
     let image = EnvFile { name: "image".to_owned(), lines: IMAGE_DEFAULTS.map(line).into() };
     let mut inputs = Inputs {
-        flags: flags(service.command.as_deref().unwrap_or_default()),
+        flags: parse_config_flags(service.command.as_deref().unwrap_or_default()),
         environment: given.chain(secrets).collect(),
         files: vec![image],
         // Other containers reach the node by its service name.
@@ -74,14 +75,14 @@ fn resolve_config(service: &Service) -> Result<Option<NodeConfig>, Box<Check>> {
     Err(Box::new(
         Check::fail("DS-DOCK-021", text)
             .at(name)
-            .because(said)
-            .evidence(rest)
-            .fix(format!("{name}: {}", first.fix)),
+            .with_evidence(said)
+            .with_evidence_lines(rest)
+            .with_fix(format!("{name}: {}", first.fix)),
     ))
 }
 
 /// The flags of `dsd` in a command that set configuration keys.
-fn flags(command: &str) -> Vec<Flag> {
+fn parse_config_flags(command: &str) -> Vec<Flag> {
     let mut words = command.split_whitespace().peekable();
     let mut found = Vec::new();
     while let Some(word) = words.next() {
@@ -109,8 +110,8 @@ fn check_misspelled_keys(service: &Service) -> Vec<Check> {
         .map(|(key, meant)| {
             Check::fail("DS-DOCK-021", format!("{name} has {key}, which is not a setting"))
                 .at(name)
-                .because(format!("{key} of {name} has no effect"))
-                .fix(format!("write {} instead of {key} in {name}", meant.name()))
+                .with_evidence(format!("{key} of {name} has no effect"))
+                .with_fix(format!("write {} instead of {key} in {name}", meant.name()))
         })
         .collect()
 }
@@ -120,15 +121,16 @@ fn check_env_files(service: &Service) -> Option<Check> {
     let name = &service.name;
     let first = service.file_problems.first()?;
     let text = format!("an env_file of {name} cannot be used");
-    let check =
-        Check::fail("DS-DOCK-021", text).at(name).evidence(service.file_problems.iter().cloned());
-    Some(check.fix(format!("correct env_file of {name}: {first}")))
+    let check = Check::fail("DS-DOCK-021", text)
+        .at(name)
+        .with_evidence_lines(service.file_problems.iter().cloned());
+    Some(check.with_fix(format!("correct env_file of {name}: {first}")))
 }
 
 /// A service that is a node, and its configuration.
 type Node<'a> = (&'a Service, NodeConfig);
 
-fn named<'a>(nodes: &'a [Node<'a>], name: &str) -> Option<&'a Node<'a>> {
+fn find_node_by_service_name<'a>(nodes: &'a [Node<'a>], name: &str) -> Option<&'a Node<'a>> {
     nodes.iter().find(|(service, _)| service.name == name)
 }
 
@@ -142,9 +144,11 @@ fn check_peer_lists(compose: &Compose, nodes: &[Node<'_>]) -> Vec<Check> {
         };
         let group: Vec<&Node<'_>> = nodes.iter().filter(|(_, node)| is_one(node)).collect();
         let members = |(service, node): &&Node<'_>| {
-            let peers = node.peers.iter().flat_map(|peer| compose.all_at(service, peer));
             let peers =
-                peers.filter(|one| named(nodes, &one.name).is_none_or(|(_, node)| is_one(node)));
+                node.peers.iter().flat_map(|peer| compose.services_at_address(service, peer));
+            let peers = peers.filter(|one| {
+                find_node_by_service_name(nodes, &one.name).is_none_or(|(_, node)| is_one(node))
+            });
             let peers = peers.map(|one| one.name.clone()).collect();
             Members { own: vec![service.name.clone()], peers }
         };
@@ -163,7 +167,7 @@ fn check_peer_roles(
 ) -> Vec<Check> {
     let name = &service.name;
     let others = node.peers.iter().filter_map(|peer| {
-        let (other, config) = named(nodes, &compose.at(service, peer)?.name)?;
+        let (other, config) = find_node_by_service_name(nodes, &compose.at(service, peer)?.name)?;
         (config.role != node.role).then_some((peer, &other.name, config.role))
     });
     others
@@ -171,8 +175,8 @@ fn check_peer_roles(
             let text = format!("{name} has {other}, a {role} node, in PEER_ADDRESSES");
             Check::fail("DS-DOCK-022", text)
                 .at(name)
-                .because(format!("{name} is a {} node", node.role))
-                .fix(format!("move {peer} to CLUSTER_ADDRESSES of {name}"))
+                .with_evidence(format!("{name} is a {} node", node.role))
+                .with_fix(format!("move {peer} to CLUSTER_ADDRESSES of {name}"))
         })
         .collect()
 }
@@ -182,25 +186,30 @@ fn difference_finding(
     (service, node): &Node<'_>,
     mut difference: Difference,
 ) -> Option<Check> {
-    let runs = |(other, _): &Node<'_>| other.runs_with(service);
-    difference.lacks.retain(|member| named(nodes, member).is_none_or(runs));
+    let runs = |(other, _): &Node<'_>| other.can_run_with(service);
+    difference.lacks.retain(|member| find_node_by_service_name(nodes, member).is_none_or(runs));
     let (name, Difference { lacks, extra, .. }) = (&service.name, &difference);
     let text = match (lacks.as_slice(), extra.as_slice()) {
         ([], []) => return None,
         ([], extra) => {
-            format!("{name} has {} in PEER_ADDRESSES, and the other nodes do not", list(extra))
+            format!(
+                "{name} has {} in PEER_ADDRESSES, and the other nodes do not",
+                format_list(extra)
+            )
         }
-        (lacks, _) => format!("{name} does not have {} in PEER_ADDRESSES", list(lacks)),
+        (lacks, _) => format!("{name} does not have {} in PEER_ADDRESSES", format_list(lacks)),
     };
     let address = |member: &str| {
-        named(nodes, member).map_or(member, |(_, node)| node.advertise.as_str()).to_owned()
+        find_node_by_service_name(nodes, member)
+            .map_or(member, |(_, node)| node.advertise.as_str())
+            .to_owned()
     };
     Some(
         Check::fail("DS-DOCK-022", text)
             .at(name)
-            .because(format!("PEER_ADDRESSES of {name}: {}", node.peers.join(",")))
-            .because("no cluster forms until all lists agree")
-            .fix(difference.fix(&format!("of {name}"), address)),
+            .with_evidence(format!("PEER_ADDRESSES of {name}: {}", node.peers.join(",")))
+            .with_evidence("no cluster forms until all lists agree")
+            .with_fix(difference.fix(&format!("of {name}"), address)),
     )
 }
 

@@ -13,9 +13,9 @@ const ANONYMOUS_VOLUME_NAME_LEN: usize = 64;
 /// The kind of finding that a container difference can cause.
 #[derive(Debug)]
 enum Effect {
-    /// A node that does not answer.
+    /// A finding that the node does not answer.
     Silence,
-    /// File errors that mention `at` and, if `is_shared` is set, also authentication errors.
+    /// File errors that mention `at` and, if `may_have_remote_consumers` is set, also authentication errors.
     Files { at: String, is_shared: bool },
 }
 
@@ -49,7 +49,7 @@ impl Oddity {
     /// Creates a standalone warning about this difference.
     pub(super) fn finding(&self, of: &ContainerObservation) -> Check {
         let check = Check::warn("DS-DOCK-051", &self.said).at(&of.service);
-        check.because(format!("docker inspect {}", of.name)).fix(self.fix(of))
+        check.with_evidence(format!("docker inspect {}", of.name)).with_fix(self.fix(of))
     }
 }
 
@@ -60,7 +60,7 @@ impl ContainerObservation {
 
     /// Returns whether this container runs the node with the given NODE_ID, service name or
     /// address.
-    pub(in super::super) fn has_node(&self, name: &str) -> bool {
+    pub(in super::super) fn runs_node(&self, name: &str) -> bool {
         self.variable("NODE_ID") == name || self.service == name || self.is_at(name)
     }
 
@@ -80,7 +80,8 @@ pub(in super::super) fn find_differences(
     one: &ContainerObservation,
     all: &[ContainerObservation],
 ) -> Vec<Oddity> {
-    // Scaled nodes keep no data.
+    // Scaled nodes, which have no fixed NODE_ID, keep no data, so only their memory limit is
+    // checked.
     let is_fixed = |it: &ContainerObservation| !["", AUTO].contains(&it.variable("NODE_ID"));
     let mut found = Vec::from_iter(check_memory_limit(one));
     if !is_fixed(one) {

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use super::Check;
-use super::compose::{Compose, Port, Service, is_known};
+use super::compose::{Compose, Port, Service, is_fully_expanded};
 
 /// Ports of the host that a service publishes.
 struct Published<'a> {
@@ -19,8 +19,8 @@ struct Published<'a> {
 impl<'a> Published<'a> {
     /// Parses a published port or range. Returns `None` if the engine chooses the port or the value
     /// is unknown.
-    fn of(service: &'a Service, port: &'a Port) -> Option<Self> {
-        let published = port.published.as_deref().filter(|text| is_known(text))?;
+    fn parse(service: &'a Service, port: &'a Port) -> Option<Self> {
+        let published = port.published.as_deref().filter(|text| is_fully_expanded(text))?;
         let (host, ports) = published.rsplit_once(':').unwrap_or(("", published));
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let host = if host.is_empty() { None } else { Some(host.parse().ok()?) };
@@ -46,7 +46,7 @@ impl<'a> Published<'a> {
         let is_shared = is_same_host
             && self.protocol == other.protocol
             && first <= self.last.min(other.last)
-            && self.service.runs_with(other.service);
+            && self.service.can_run_with(other.service);
         is_shared.then_some(first)
     }
 }
@@ -54,7 +54,7 @@ impl<'a> Published<'a> {
 /// Reports host ports that are published twice.
 pub(super) fn check_duplicate_ports(compose: &Compose) -> Vec<Check> {
     let published = compose.services.iter().flat_map(|service| {
-        service.ports.iter().filter_map(move |port| Published::of(service, port))
+        service.ports.iter().filter_map(move |port| Published::parse(service, port))
     });
     let published: Vec<Published<'_>> = published.collect();
     let mut found = Vec::new();
@@ -71,8 +71,8 @@ pub(super) fn check_duplicate_ports(compose: &Compose) -> Vec<Check> {
         found.push(
             Check::fail("DS-DOCK-014", text)
                 .at(name)
-                .because(format!("{other} and {name}"))
-                .fix(format!("publish {name} on another port")),
+                .with_evidence(format!("{other} and {name}"))
+                .with_fix(format!("publish {name} on another port")),
         );
     }
     found
@@ -83,7 +83,7 @@ pub(super) fn check_node_ids(compose: &Compose) -> Vec<Check> {
     let nodes: Vec<&Service> = compose.services.iter().filter(|one| one.is_node()).collect();
     let mut found = Vec::new();
     for (at, service) in nodes.iter().enumerate() {
-        let id = service.value("NODE_ID");
+        let id = service.environment_value("NODE_ID");
         let name = &service.name;
         if id.is_empty() || id == "auto" {
             let is_set = service.environment.get("NODE_ID").is_some_and(|id| !id.is_empty());
@@ -91,21 +91,22 @@ pub(super) fn check_node_ids(compose: &Compose) -> Vec<Check> {
                 found.push(
                     Check::fail("DS-DOCK-016", format!("replicas of {name} would have no NODE_ID"))
                         .at(name)
-                        .because("NODE_ID is not set")
-                        .fix(format!("NODE_ID: auto for {name}")),
+                        .with_evidence("NODE_ID is not set")
+                        .with_fix(format!("NODE_ID: auto for {name}")),
                 );
             }
             continue;
         }
         let mut earlier = nodes.iter().take(at);
-        let is_double =
-            |other: &&&Service| other.value("NODE_ID") == id && other.runs_with(service);
+        let is_double = |other: &&&Service| {
+            other.environment_value("NODE_ID") == id && other.can_run_with(service)
+        };
         if let Some(other) = earlier.find(is_double) {
             found.push(
                 Check::fail("DS-DOCK-016", format!("two services have NODE_ID {id}"))
                     .at(name)
-                    .because(format!("{} and {name}", other.name))
-                    .fix(format!("give {name} another NODE_ID")),
+                    .with_evidence(format!("{} and {name}", other.name))
+                    .with_fix(format!("give {name} another NODE_ID")),
             );
         }
     }

@@ -19,7 +19,7 @@ pub(super) fn check_any_node_answers(observed: &Observations) -> Option<Check> {
     if is_any_unresponsive(observed) {
         return None;
     }
-    if let Some(check) = rejected_caller(observed) {
+    if let Some(check) = rejected_caller_finding(observed) {
         return Some(check);
     }
     let tried = observed.reach.iter().map(|one| format!("{}: {}", one.address, one.dial.detail));
@@ -46,8 +46,9 @@ pub(super) fn check_any_node_answers(observed: &Observations) -> Option<Check> {
     };
     let full = observed.reach.iter().find(|one| one.dial.class == DialClass::Busy);
     if let Some(full) = full {
-        let check = Check::fail("DS-NET-001", "no node accepts more connections").evidence(tried);
-        return Some(check.fix(Absence::TurnedAway.advice(&full.address)));
+        let check = Check::fail("DS-NET-001", "no node accepts more connections")
+            .with_evidence_lines(tried);
+        return Some(check.with_fix(Absence::TurnedAway.advice(&full.address)));
     }
     let fix = match (ended.first(), down.as_slice()) {
         (None, _) if all(DialClass::Dns) => {
@@ -72,13 +73,13 @@ pub(super) fn check_any_node_answers(observed: &Observations) -> Option<Check> {
         }
     };
     let check = Check::fail("DS-NET-001", "no node answers")
-        .evidence(tried.chain(ended.into_iter().map(|(said, _)| said)))
-        .fix(fix);
+        .with_evidence_lines(tried.chain(ended.into_iter().map(|(said, _)| said)))
+        .with_fix(fix);
     Some(check)
 }
 
 /// Returns the finding for nodes that reject the credentials of this caller.
-fn rejected_caller(observed: &Observations) -> Option<Check> {
+fn rejected_caller_finding(observed: &Observations) -> Option<Check> {
     let knocked = observed
         .reach
         .iter()
@@ -87,15 +88,15 @@ fn rejected_caller(observed: &Observations) -> Option<Check> {
     if one.dial.class == DialClass::Secret {
         // No node accepts this caller, so the nodes are probably not at fault.
         let text = "no node accepts the secret or context used here";
-        check = Check::fail("DS-SEC-001", text).fix(any_token_hint());
+        check = Check::fail("DS-SEC-001", text).with_fix(any_token_hint());
     }
     if one.dial.class == DialClass::Plain {
         // Nodes without TLS are no error by themselves: this caller has the wrong credentials.
         let text = "the nodes do not use TLS, but dsctl uses the context of a cluster with TLS";
         check = Check::fail("DS-SEC-003", text)
-            .fix("run dsctl --context -, or set CLUSTER_SECRET_FILE on every node");
+            .with_fix("run dsctl --context -, or set CLUSTER_SECRET_FILE on every node");
     }
-    Some(check.because(format!("from here: {}: {}", one.address, one.dial.detail)))
+    Some(check.with_evidence(format!("from here: {}: {}", one.address, one.dial.detail)))
 }
 
 /// True if some address accepts connections but does not answer.
@@ -114,16 +115,17 @@ pub(super) fn absent_node_finding(
     address: &str,
     dial: &Dial,
 ) -> Check {
-    // The proxy of Docker accepts connections also for a container that has ended.
+    // Docker's proxy accepts connections even for a container that has exited.
     let may_have_ended = dial.class.is_nobody() || dial.class.is_mute();
-    let ended = exit_reason::finding(observed, name, address).filter(|_| may_have_ended);
+    let ended =
+        exit_reason::exit_reason_finding(observed, name, address).filter(|_| may_have_ended);
     ended.unwrap_or_else(|| {
-        with_container(observed, address, failed_dial_finding(name, address, dial).at(name))
+        add_container_state(observed, address, failed_dial_finding(name, address, dial).at(name))
     })
 }
 
 /// Adds the state of the container at that address, which is closer to the cause.
-pub(in super::super) fn with_container(
+pub(in super::super) fn add_container_state(
     observed: &Observations,
     address: &str,
     check: Check,
@@ -134,8 +136,8 @@ pub(in super::super) fn with_container(
         return check;
     };
     Check { summary: format!("{}: {said}", check.summary), is_vague: false, ..check }
-        .because(said)
-        .fix(fix)
+        .with_evidence(said)
+        .with_fix(fix)
 }
 
 fn failed_dial_finding(name: &str, address: &str, dial: &Dial) -> Check {
@@ -148,13 +150,13 @@ fn failed_dial_finding(name: &str, address: &str, dial: &Dial) -> Check {
     let where_ = if name == address { String::new() } else { format!(" ({address})") };
     match dial.class {
         DialClass::Parse => Check::fail("DS-NET-013", format!("{address} is not an address"))
-            .fix(format!("write host:port instead of {address}")),
+            .with_fix(format!("write host:port instead of {address}")),
         DialClass::Timeout => links::dropped_packets_finding(name, &where_, address),
         DialClass::Unreachable => links::no_route_finding(name, &where_, address),
         class if class.is_mute() => {
 // If no node name is known for the address, another program may be listening there.
 let doubt = if name == address { "check that this is the address of a dsd, and not of another program; if so, " } else { "" };
-            Check::fail("DS-NET-012", format!("{name}{where_} is running but does not answer")).fix(
+            Check::fail("DS-NET-012", format!("{name}{where_} is running but does not answer")).with_fix(
                 format!("{doubt}{}", Absence::Slow.advice(name)),
             )
         }
@@ -162,15 +164,15 @@ let doubt = if name == address { "check that this is the address of a dsd, and n
             "DS-NET-002",
             format!("{name}{where_} cannot be found: its host name does not resolve"),
         )
-        .fix(format!("start {name} (with Compose: up -d); if it is running, check DNS, and the host in {address}")),
+        .with_fix(format!("start {name} (with Compose: up -d); if it is running, check DNS, and the host in {address}")),
         DialClass::Busy => {
             let text = format!("{name}{where_} accepts no more connections: {}", dial.detail);
-            Check::warn("DS-NET-012", text).fix(Absence::TurnedAway.advice(name))
+            Check::warn("DS-NET-012", text).with_fix(Absence::TurnedAway.advice(name))
         }
         _ => {
             // If no node knows a name for this address, the missing node may be using another port.
             let keys = if name == address { "NODE_PORT" } else { "JOIN and NODE_HOST" };
-            Check::fail("DS-NET-002", format!("{name}{where_} is down")).fix(format!(
+            Check::fail("DS-NET-002", format!("{name}{where_} is down")).with_fix(format!(
                 "start {name}; if it stops again, the last lines of its log say why; if it is running, correct its {keys}"
             ))
         }
@@ -192,5 +194,6 @@ fn other_program_finding(name: &str, address: &str, dial: &Dial) -> Check {
             "stop the program at {address} (ss -ltnp), and start {meant}; or correct that port"
         ),
     };
-    Check::fail("DS-NET-011", format!("{what} answers at {address} instead of {meant}")).fix(fix)
+    Check::fail("DS-NET-011", format!("{what} answers at {address} instead of {meant}"))
+        .with_fix(fix)
 }

@@ -23,7 +23,7 @@ pub enum LookUp {
     Failed(u64, String),
 }
 
-fn fix(node: &NodeObservation, address: &str) -> String {
+fn dns_fix(node: &NodeObservation, address: &str) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     format!(
         "check DNS on the machine of {}: the name servers in /etc/resolv.conf, and `time getent \
@@ -35,7 +35,7 @@ fn fix(node: &NodeObservation, address: &str) -> String {
 /// Creates the finding for a running peer whose host name `node` cannot resolve.
 pub(super) fn unresolved_host_finding(node: &NodeObservation, peer: &str, name: &str) -> Check {
     let text = format!("{} cannot resolve the host name of {name}, which is running", node.node);
-    Check::fail("DS-NET-013", text).at(&node.node).fix(fix(node, peer))
+    Check::fail("DS-NET-013", text).at(&node.node).with_fix(dns_fix(node, peer))
 }
 
 /// Checks the lookups of nodes that answer. The name of a node that is down may have been removed.
@@ -61,7 +61,7 @@ pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
                 released::format_dns_lookup(look_up)
             );
             let check = Check::warn("DS-NET-013", text).at(&node.node);
-            checks.push(check.because(said).fix(fix(node, address)));
+            checks.push(check.with_evidence(said).with_fix(dns_fix(node, address)));
         }
     }
     let is_clean = checks.is_empty() && found.iter().all(|check| check.id != "DS-NET-013");

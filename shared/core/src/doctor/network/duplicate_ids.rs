@@ -16,13 +16,13 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
                 let source = one.sources.get("NODE_ID").map_or("NODE_ID", String::as_str);
                 format!("{} answers as {} ({source}), process {}", one.reached, one.node, one.run.1)
             });
-            found.push(finding(&node.node, &later.address).evidence(said));
+            found.push(duplicate_id_finding(&node.node, &later.address).with_evidence_lines(said));
         }
     }
     let files = observed.reach.iter().filter(|one| one.listed == AddressSource::File);
     let files: Vec<&DialResult> = files.collect();
     for one in &files {
-        // Detect a copy of a running node's file whose own node is not running.
+        // Detect two node files with the same NODE_ID when only one of their nodes is running.
         let has_name = |other: &&&DialResult| other.node == one.node && other.dial.node == one.node;
         let first = files.iter().find(has_name).filter(|_| one.dial.class.is_nobody());
         if let Some((name, first)) = one.node.as_ref().zip(first) {
@@ -30,15 +30,15 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
                 "the node files for {} and {} have the same NODE_ID",
                 first.address, one.address
             );
-            found.push(finding(name, &one.address).because(said));
+            found.push(duplicate_id_finding(name, &one.address).with_evidence(said));
         }
     }
     found
 }
 
 /// Creates the finding for a node at `address` that uses the NODE_ID of another node.
-pub(super) fn finding(name: &str, address: &str) -> Check {
-    Check::fail("DS-NET-006", format!("two nodes have the NODE_ID {name}")).at(name).fix(
+pub(super) fn duplicate_id_finding(name: &str, address: &str) -> Check {
+    Check::fail("DS-NET-006", format!("two nodes have the NODE_ID {name}")).at(name).with_fix(
         Fix::start(format!(
             "give the node at {address} its own NODE_ID, and a new, empty DATA_DIR if that is set"
         )),

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::observations::{NodeObservation, Observations};
-use super::super::{Check, ExitReport, UNNAMED, list, replicas};
+use super::super::{Check, ExitReport, UNNAMED, format_list, replicas};
 use super::{duplicate_ids, node_id_at};
 use crate::compat::released_texts::doctor::parse_exit_reason_from_log;
-use crate::config::spelt;
+use crate::config::normalize_member_address;
 use crate::problem::{Condition, Fix};
 
 /// Tolerance for comparing ages that a node reported in answers to two separate requests.
@@ -36,9 +36,13 @@ pub(super) fn find_exit_report<'a>(
     // Another node may have reused the address of a removed member.
     let is_former =
         |one: &ExitReport| is_from_removed_member(one) && ![address, &one.node].contains(&name);
-    latest(&|one| spelt(&one.address) == spelt(address) && !is_intruder(one) && !is_former(one))
-        .or_else(|| latest(&|one| one.node == name))
-        .or_else(|| find_report_with_wrong_address(observed, missing?, name, address))
+    latest(&|one| {
+        normalize_member_address(&one.address) == normalize_member_address(address)
+            && !is_intruder(one)
+            && !is_former(one)
+    })
+    .or_else(|| latest(&|one| one.node == name))
+    .or_else(|| find_report_with_wrong_address(observed, missing?, name, address))
 }
 
 /// Finds the exit report of a node that reported another address because its port was wrong.
@@ -66,13 +70,18 @@ fn find_report_with_wrong_address<'a>(
         observed.exits.iter().filter(is_stray).map(|one| (one.node.as_str(), one)).collect();
     let is_down = |peer: &String| node.dials.get(peer).is_some_and(|dial| dial.class.is_nobody());
     let missed: BTreeSet<String> = node.peers().into_iter().filter(is_down).collect();
-    // Names and addresses are usually numbered alike.
+    // Pair the sorted addresses with the reports in order, because node names and addresses are
+    // usually numbered in the same order.
     let mut pairs = missed.iter().zip(strays.values()).filter(|_| missed.len() == strays.len());
     pairs.find(|(missed, _)| *missed == address).map(|(_, words)| *words)
 }
 
 /// Returns the finding for the missing node at `address`, if its exit reason is known.
-pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Option<Check> {
+pub(super) fn exit_reason_finding(
+    observed: &Observations,
+    name: &str,
+    address: &str,
+) -> Option<Check> {
     let container = observed.containers.iter().find(|one| one.is_at(address));
     let logged = container.and_then(|one| parse_exit_reason_from_log(&one.log));
     let words = find_exit_report(observed, name, address);
@@ -87,7 +96,7 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
     if let Some(told) =
         told.filter(is_twin).filter(|_| reason.condition.is_address_or_data_dir_unavailable())
     {
-        return Some(duplicate_ids::finding(told, address).because(said));
+        return Some(duplicate_ids::duplicate_id_finding(told, address).with_evidence(said));
     }
     let name = told.filter(|told| name == address && !is_twin(told)).unwrap_or(name);
 
@@ -112,7 +121,7 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
     };
     let where_ = if name == address { String::new() } else { format!(" ({address})") };
     let check = Check::fail("DS-NET-017", format!("{name}{where_} is down: {}", reason.summary));
-    Some(check.at(name).because(said).fix(fix))
+    Some(check.at(name).with_evidence(said).with_fix(fix))
 }
 
 fn is_from_removed_member(words: &ExitReport) -> bool {
@@ -132,7 +141,7 @@ fn removed_member_finding(observed: &Observations, name: &str, address: &str) ->
         };
         let nodes = observed.nodes.iter().filter(|node| lists(key, node)).filter(counts);
         let names: Vec<String> = nodes.map(|node| node.node.clone()).collect();
-        (!names.is_empty()).then(|| format!("{key} of {}, and from ", list(&names)))
+        (!names.is_empty()).then(|| format!("{key} of {}, and from ", format_list(&names)))
     });
     let fix = format!(
         "remove {address} from {}the endpoints and node files of dsctl",
@@ -140,5 +149,5 @@ fn removed_member_finding(observed: &Observations, name: &str, address: &str) ->
     );
     Check::warn("DS-NET-017", format!("{name} ({address}) was removed from its cluster"))
         .at(name)
-        .fix(fix)
+        .with_fix(fix)
 }

@@ -32,7 +32,10 @@ pub(super) fn check_blocked_link(
              NODE_HOST, and the host name in {peer}"
         );
         return Some(
-            check.at(name).because(format!("{name} answers at {}", itself.reached)).fix(fix),
+            check
+                .at(name)
+                .with_evidence(format!("{name} answers at {}", itself.reached))
+                .with_fix(fix),
         );
     }
     let text = format!("{} cannot reach {name}, which is running", node.node);
@@ -41,14 +44,14 @@ pub(super) fn check_blocked_link(
         |by| format!("{} reaches {peer}", by.node),
     );
     let fix = format!("check firewalls, routes and host names between {} and {peer}", node.node);
-    Some(Check::fail("DS-NET-009", text).at(&node.node).because(by).fix(fix))
+    Some(Check::fail("DS-NET-009", text).at(&node.node).with_evidence(by).with_fix(fix))
 }
 
 /// Creates the finding for a connection timeout. Packets must be getting lost, because the
 /// operating system would still accept connections for a hung process.
 pub(super) fn dropped_packets_finding(name: &str, where_: &str, address: &str) -> Check {
     let text = format!("no reply from {name}{where_}: packets are dropped, or its machine is off");
-    Check::fail("DS-NET-012", text).fix(format!(
+    Check::fail("DS-NET-012", text).with_fix(format!(
         "check that the machine of {name} is running, and that its firewall allows {address} \
          (iptables -L -n, nft list ruleset)"
     ))
@@ -56,7 +59,7 @@ pub(super) fn dropped_packets_finding(name: &str, where_: &str, address: &str) -
 
 /// Creates the finding for an address to which there is no route.
 pub(super) fn no_route_finding(name: &str, where_: &str, address: &str) -> Check {
-    Check::fail("DS-NET-009", format!("there is no route to {name}{where_}")).fix(format!(
+    Check::fail("DS-NET-009", format!("there is no route to {name}{where_}")).with_fix(format!(
         "check the network of the machines: cables, interfaces, and the route to {address} (ip \
          route get)"
     ))
@@ -84,11 +87,11 @@ pub(super) fn check_advertised_address(
     let is_lost =
         others().any(|other| other.dials.get(told).is_some_and(|dial| dial.class.is_nobody()));
     // Before the cluster has formed, the comparison of member lists reports this problem.
-    let has_formed = node.raft_now().is_none_or(|raft| !raft.voters.is_empty());
+    let has_formed = node.latest_raft_state().is_none_or(|raft| !raft.voters.is_empty());
     ((is_inside || is_lost) && has_formed).then(|| {
         let text = format!("{name} advertises {told}, where the other nodes do not find it");
         let check = Check::fail("DS-NET-018", text).at(name);
-        let check = check.because(format!("{} reaches it at {listed}", by.node));
-        check.fix(Fix::restart(format!("NODE_ADVERTISE={listed} for {name}")))
+        let check = check.with_evidence(format!("{} reaches it at {listed}", by.node));
+        check.with_fix(Fix::restart(format!("NODE_ADVERTISE={listed} for {name}")))
     })
 }

@@ -2,8 +2,8 @@
 
 use super::super::dial::{AddressSource, DialClass};
 use super::super::observations::{NodeObservation, Observations};
-use super::super::{Check, list};
-use super::{absent_node_finding, exit_reason, node_id_at, with_container};
+use super::super::{Check, format_list};
+use super::{absent_node_finding, add_container_state, exit_reason, node_id_at};
 use crate::collections::vec_map::VecMap;
 
 /// Checks the nodes in CLUSTER_ADDRESSES. A missing node that was reachable before is a failure.
@@ -25,19 +25,21 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
             }
             let said = format!("{} connected to {address}: {}", node.node, dial.detail);
             let Some(name) = name else {
-                if let Some(ended) = exit_reason::finding(observed, &address, &address) {
-                    found.push(ended.because(said));
+                if let Some(ended) = exit_reason::exit_reason_finding(observed, &address, &address)
+                {
+                    found.push(ended.with_evidence(said));
                     continue;
                 }
                 if dial.class.is_nobody() || dial.class == DialClass::Timeout {
                     unheard.get_or_default(address).push(said);
                     continue;
                 }
-                let check = absent_node_finding(observed, &address, &address, dial).because(said);
-                found.push(if dial.class.is_shut() { check } else { check.only_warns() });
+                let check =
+                    absent_node_finding(observed, &address, &address, dial).with_evidence(said);
+                found.push(if dial.class.is_shut() { check } else { check.downgrade_to_warning() });
                 continue;
             };
-            found.push(absent_node_finding(observed, &name, &address, dial).because(said));
+            found.push(absent_node_finding(observed, &name, &address, dial).with_evidence(said));
         }
     }
     // Addresses that the user asked for explicitly are reported individually by another check.
@@ -63,15 +65,17 @@ fn never_answered_finding(
     };
     let listing: Vec<String> =
         observed.nodes.iter().filter(lists).map(|node| node.node.clone()).collect();
-    let text =
-        format!("nothing has answered at {} since the other nodes started", list(&addresses));
+    let text = format!(
+        "nothing has answered at {} since the other nodes started",
+        format_list(&addresses)
+    );
     let check = Check::warn("DS-NET-002", text)
         .at(first)
-        .evidence(unheard.into_values().flatten())
-        .fix(format!(
+        .with_evidence_lines(unheard.into_values().flatten())
+        .with_fix(format!(
             "start the nodes there; if there are none, correct or delete the addresses in \
                  CLUSTER_ADDRESSES of {}",
-            list(&listing)
+            format_list(&listing)
         ));
-    Some(with_container(observed, first, check))
+    Some(add_container_state(observed, first, check))
 }

@@ -1,10 +1,10 @@
-//! Passed checks: those without a finding.
+//! Creates the results for the network checks that produced no finding.
 
 use std::collections::BTreeSet;
 
 use super::super::dial::DialClass;
 use super::super::observations::{NodeObservation, Observations};
-use super::super::{Check, Status, list};
+use super::super::{Check, Status, format_list};
 
 /// Returns a result for each network check without a finding: passed, or unknown if it could not be
 /// performed.
@@ -24,22 +24,23 @@ pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
         ("DS-NET-012", "running nodes answer"),
     ];
     let passes = passes.into_iter().map(|(id, text)| match (id, unseen.as_slice()) {
-        ("DS-NET-002" | "DS-NET-012", [_, ..]) => {
-            Check::unknown(id, format!("it is not known whether a node runs at {}", list(&unseen)))
-        }
+        ("DS-NET-002" | "DS-NET-012", [_, ..]) => Check::unknown(
+            id,
+            format!("it is not known whether a node runs at {}", format_list(&unseen)),
+        ),
         _ => Check::pass(id, text),
     });
     passes.chain([summarize_connections(observed)]).filter(|check| clean(check.id)).collect()
 }
 
 /// The addresses in the lists of a node.
-fn listed(node: &NodeObservation) -> BTreeSet<String> {
+fn listed_addresses(node: &NodeObservation) -> BTreeSet<String> {
     node.peers().into_iter().chain(node.addresses("CLUSTER_ADDRESSES")).collect()
 }
 
 /// Listed addresses that no node has connected to, and at which no node was found.
 fn unchecked_addresses(observed: &Observations) -> Vec<String> {
-    let all: BTreeSet<String> = observed.nodes.iter().flat_map(listed).collect();
+    let all: BTreeSet<String> = observed.nodes.iter().flat_map(listed_addresses).collect();
     let is_seen = |address: &String| {
         observed
             .nodes
@@ -54,7 +55,10 @@ fn summarize_connections(observed: &Observations) -> Check {
     let good = checked.clone().filter(|dial| dial.class == DialClass::Ok).count();
     let checked = checked.count();
     let left = |node: &NodeObservation| {
-        listed(node).into_iter().filter(|address| !node.dials.contains_key(address)).count()
+        listed_addresses(node)
+            .into_iter()
+            .filter(|address| !node.dials.contains_key(address))
+            .count()
     };
     let left: usize = observed.nodes.iter().map(left).sum();
     let (status, text) = match (checked, left) {

@@ -3,9 +3,9 @@
 use super::super::config::agreement::{Difference, Members, differences};
 use super::super::dial::{Dial, DialClass};
 use super::super::observations::{NodeObservation, Observations};
-use super::super::{Check, list};
-use super::{absent_node_finding, exit_reason, label, node_id_at};
-use crate::config::spelt;
+use super::super::{Check, format_list};
+use super::{absent_node_finding, exit_reason, node_id_at, node_id_or_address};
+use crate::config::normalize_member_address;
 use crate::node::Role;
 use crate::problem::Fix;
 
@@ -19,7 +19,7 @@ fn is_found_by_redis(node: &NodeObservation) -> bool {
 }
 
 /// Returns whether an address in the peer list of `from` refers to the node `to`.
-pub(super) fn lists(from: &NodeObservation, to: &NodeObservation) -> bool {
+pub(super) fn is_in_peer_list(from: &NodeObservation, to: &NodeObservation) -> bool {
     let leads = |peer: &String| {
         *peer == to.address
             || from.dials.get(peer).and_then(|dial| dial.node.as_ref()) == Some(&to.node)
@@ -36,8 +36,8 @@ pub(super) fn check_address_mismatch(
     dial: &Dial,
 ) -> Option<Check> {
     // A member that uses JOIN takes its peers from the Raft log, so it has no list to correct.
-    let has_no_list =
-        node.has_join_setting() && node.raft_now().is_some_and(|raft| !raft.voters.is_empty());
+    let has_no_list = node.has_join_setting()
+        && node.latest_raft_state().is_some_and(|raft| !raft.voters.is_empty());
     let key = if node.has_join_setting() { "JOIN" } else { "PEER_ADDRESSES" };
     if has_no_list
         || !dial.class.is_nobody()
@@ -61,16 +61,18 @@ pub(super) fn check_address_mismatch(
         if port(&moved.listen) == port(peer) {
             let text = format!("{} listens at {}, not at {peer}", moved.node, moved.listen);
             let fix = format!("set NODE_HOST of {} so that it listens at {peer}", moved.node);
-            return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(Fix::restart(fix)));
+            return Some(
+                Check::fail("DS-NET-003", text).at(&moved.node).with_fix(Fix::restart(fix)),
+            );
         }
-        return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(Fix::restart(fix)));
+        return Some(Check::fail("DS-NET-003", text).at(&moved.node).with_fix(Fix::restart(fix)));
     }
     let (_, meant) =
         find_wrong_addresses(observed, node).into_iter().find(|(address, _)| address == peer)?;
     let text =
         format!("{} looks for {} at {peer} instead of {}", node.node, meant.node, meant.address);
     let fix = format!("replace {peer} with {} in {key} of {}", meant.address, node.node);
-    Some(Check::fail("DS-NET-003", text).at(&node.node).fix(Fix::restart(fix)))
+    Some(Check::fail("DS-NET-003", text).at(&node.node).with_fix(Fix::restart(fix)))
 }
 
 /// Reports outdated peer lists if the Raft log already has the new address of the node that moved.
@@ -81,19 +83,19 @@ fn check_outdated_lists(
 ) -> Option<Check> {
     let name = &moved.node;
     let new = &moved.address;
-    moved.raft_now()?.voters.iter().find(|(voter, at)| voter == name && at == new)?;
+    moved.latest_raft_state()?.voters.iter().find(|(voter, at)| voter == name && at == new)?;
     let outdated = observed.nodes.iter().filter(|node| node.peers().iter().any(|peer| peer == old));
-    let outdated = list(&outdated.map(|node| node.node.clone()).collect::<Vec<_>>());
+    let outdated = format_list(&outdated.map(|node| node.node.clone()).collect::<Vec<_>>());
     let text = format!("{name} has moved to {new}, but PEER_ADDRESSES of {outdated} has {old}");
     let fix = format!(
         "{}, and restart each of these in turn; or, if the move was a mistake, start {name} at {old} again",
         replace_address_fix(old, new, &outdated)
     );
-    Some(Check::fail("DS-NET-003", text).at(name).fix(fix))
+    Some(Check::fail("DS-NET-003", text).at(name).with_fix(fix))
 }
 
 /// True if some node lists that address, but the intended node runs elsewhere.
-pub(super) fn is_elsewhere(observed: &Observations, address: &str) -> bool {
+pub(super) fn has_node_moved_from(observed: &Observations, address: &str) -> bool {
     observed.nodes.iter().filter(|node| node.peers().iter().any(|peer| peer == address)).any(
         |node| {
             node.dials
@@ -138,8 +140,9 @@ fn find_wrong_addresses<'a>(
             && !others.iter().any(|other| other.peers().contains(peer))
     };
     let is_lacking = |other: &&NodeObservation| {
-        let has = |third: &&NodeObservation| third.node != other.node && lists(third, other);
-        !lists(node, other) && others.iter().any(has)
+        let has =
+            |third: &&NodeObservation| third.node != other.node && is_in_peer_list(third, other);
+        !is_in_peer_list(node, other) && others.iter().any(has)
     };
     let lacking = others.iter().copied().filter(is_lacking);
     node.peers().into_iter().filter(is_stray).zip(lacking).collect()
@@ -160,7 +163,10 @@ fn resolve_member(observed: &Observations, node: &NodeObservation, peer: &str) -
     }
     let may_be =
         |dial: &Dial| dial.class == DialClass::Ok || dial.class.is_nobody() || dial.class.is_mute();
-    dial.is_none_or(may_be).then(|| name.cloned().unwrap_or_else(|| label(observed, &spelt(peer))))
+    dial.is_none_or(may_be).then(|| {
+        name.cloned()
+            .unwrap_or_else(|| node_id_or_address(observed, &normalize_member_address(peer)))
+    })
 }
 
 /// Checks that the nodes of one type list each other: all of them, and no others.
@@ -194,17 +200,20 @@ fn difference_finding(
 ) -> Option<Check> {
     let known = |member: &str| nodes.iter().find(|other| other.node == member);
     let is_forming =
-        |one: &NodeObservation| one.raft_now().is_some_and(|raft| raft.voters.is_empty());
+        |one: &NodeObservation| one.latest_raft_state().is_some_and(|raft| raft.voters.is_empty());
     // A new node only needs to list one existing member, and is then added with `cluster add`.
-    let is_member =
-        |other: &&NodeObservation| other.raft_now().is_some_and(|raft| !raft.voters.is_empty());
-    if is_forming(node) && nodes.iter().any(|other| is_member(other) && lists(node, other)) {
+    let is_member = |other: &&NodeObservation| {
+        other.latest_raft_state().is_some_and(|raft| !raft.voters.is_empty())
+    };
+    if is_forming(node)
+        && nodes.iter().any(|other| is_member(other) && is_in_peer_list(node, other))
+    {
         return None;
     }
     // A formed cluster keeps its own member list, so unreachable nodes only matter during
     // formation.
     if !is_forming(node) {
-        let voters = node.raft_now().map_or(&[][..], |raft| &raft.voters);
+        let voters = node.latest_raft_state().map_or(&[][..], |raft| &raft.voters);
         let is_latecomer =
             |member: &String| voters.len() >= 3 && voters.iter().all(|(it, _)| it != member);
         difference.lacks.retain(|member| known(member).is_some() && !is_latecomer(member));
@@ -213,12 +222,13 @@ fn difference_finding(
         }
     }
     let text = if difference.lacks.is_empty() {
-        let extra = list(&difference.extra);
+        let extra = format_list(&difference.extra);
         format!("{} has {extra} in PEER_ADDRESSES, and the other nodes do not", node.node)
     } else {
-        format!("{} does not have {} in PEER_ADDRESSES", node.node, list(&difference.lacks))
+        format!("{} does not have {} in PEER_ADDRESSES", node.node, format_list(&difference.lacks))
     };
-    // Without a cluster, this is the reason for the missing leader.
+    // If no cluster has formed yet, an incomplete list is why there is no leader, so it is a
+    // failure.
     let new = |member: &String| known(member).is_none_or(|other| is_forming(other));
     let check: fn(&'static str, String) -> Check =
         if is_forming(node) && difference.lacks.iter().all(new) {
@@ -229,16 +239,20 @@ fn difference_finding(
     let mut check = check("DS-NET-004", text).at(&node.node);
     for member in &difference.lacks {
         if let Some(by) =
-            nodes.iter().find(|other| known(member).is_some_and(|it| lists(other, it)))
+            nodes.iter().find(|other| known(member).is_some_and(|it| is_in_peer_list(other, it)))
         {
-            check = check.because(format!("{} lists {member}", by.node));
+            check = check.with_evidence(format!("{} lists {member}", by.node));
         }
     }
     let address = |member: &str| known(member).map_or(member, |other| &other.address).to_owned();
     Some(
         check
-            .because(format!("PEER_ADDRESSES of {}: {}", node.node, list(&node.peers())))
-            .fix(Fix::restart(difference.fix(&format!("of {}", node.node), address))),
+            .with_evidence(format!(
+                "PEER_ADDRESSES of {}: {}",
+                node.node,
+                format_list(&node.peers())
+            ))
+            .with_fix(Fix::restart(difference.fix(&format!("of {}", node.node), address))),
     )
 }
 
@@ -255,9 +269,9 @@ pub(super) fn check_unlisted_nodes(observed: &Observations) -> Vec<Check> {
                     || one.dials.get(address).is_some_and(|dial| dial.class == DialClass::Ok)
             };
             if !observed.nodes.iter().any(reaches) {
-                let name = label(observed, address);
+                let name = node_id_or_address(observed, address);
                 let said = format!("{} connected to {address}: {}", node.node, dial.detail);
-                found.push(absent_node_finding(observed, &name, address, dial).because(said));
+                found.push(absent_node_finding(observed, &name, address, dial).with_evidence(said));
             }
         }
     }
@@ -268,12 +282,12 @@ pub(super) fn check_unlisted_nodes(observed: &Observations) -> Vec<Check> {
 mod tests {
     use super::*;
     use crate::doctor::Status;
-    use crate::doctor::tests::healthy;
+    use crate::doctor::tests::healthy_cluster;
 
     /// Returns the findings for three lock nodes with these peer lists. If `led` is set, they have
     /// formed a cluster.
     fn findings_for(lists: [&str; 3], led: bool) -> Vec<(Status, String, String)> {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         let known: Vec<(String, String)> =
             observed.nodes.iter().map(|node| (node.address.clone(), node.node.clone())).collect();
         for (node, list) in observed.nodes.iter_mut().zip(lists) {

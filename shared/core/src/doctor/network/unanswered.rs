@@ -4,7 +4,7 @@
 use super::super::Check;
 use super::super::dial::{Dial, DialClass, DialResult};
 use super::super::observations::{NodeObservation, Observations};
-use super::label;
+use super::node_id_or_address;
 
 /// Returns whether `dsctl` completed the handshake at this address, but got no answer to its
 /// request.
@@ -28,7 +28,7 @@ fn check_unanswered_request(observed: &Observations, one: &DialResult) -> Option
     if dial.class != DialClass::Ok {
         return None;
     }
-    let name = dial.node.clone().unwrap_or_else(|| label(observed, address));
+    let name = dial.node.clone().unwrap_or_else(|| node_id_or_address(observed, address));
     let answers = |node: &NodeObservation| node.address == *address || node.node == name;
     if observed.nodes.iter().any(answers) {
         return None;
@@ -42,8 +42,8 @@ fn check_unanswered_request(observed: &Observations, one: &DialResult) -> Option
     let check = Check::fail("DS-NET-012", text).at(&name);
     Some(
         check
-            .because(format!("{by} connected to {address}: {}", dial.detail))
-            .because(format!("{by} asked for its state: {}", silence.why))
-            .fix(fix),
+            .with_evidence(format!("{by} connected to {address}: {}", dial.detail))
+            .with_evidence(format!("{by} asked for its state: {}", silence.why))
+            .with_fix(fix),
     )
 }

@@ -21,7 +21,8 @@ fn set_forming(observed: &mut Observations) {
     for node in &mut observed.nodes {
         let mut members = node.peers();
         members.push(node.address.clone());
-        let members: Vec<String> = members.iter().map(|one| crate::config::spelt(one)).collect();
+        let members: Vec<String> =
+            members.iter().map(|one| crate::config::normalize_member_address(one)).collect();
         for raft in &mut node.raft {
             raft.state = "forming".to_owned();
             raft.voters.clear();
@@ -32,7 +33,7 @@ fn set_forming(observed: &mut Observations) {
 
 #[test]
 fn peer_missing_from_one_list_is_the_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001".to_owned());
     observed.nodes[2].dials.remove("h:8002");
     set_forming(&mut observed);
@@ -43,7 +44,7 @@ fn peer_missing_from_one_list_is_the_root_cause() {
 /// A node with an empty list formed a cluster of one, and the others wait for it.
 #[test]
 fn node_that_formed_a_cluster_alone_is_the_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), String::new());
     observed.nodes[2].dials.clear();
     for (at, node) in observed.nodes.iter_mut().enumerate() {
@@ -71,7 +72,7 @@ fn node_that_formed_a_cluster_alone_is_the_root_cause() {
 /// Three nodes with empty PEER_ADDRESSES: each leads a cluster of its own, in the same term.
 #[test]
 fn separate_clusters_are_not_one_with_three_leaders() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for (node, id) in observed.nodes.iter_mut().zip(1..) {
         node.cluster = Some(ClusterId(id));
         node.settings.insert("PEER_ADDRESSES".to_owned(), String::new());
@@ -83,7 +84,7 @@ fn separate_clusters_are_not_one_with_three_leaders() {
     }
     let fix = "name the other nodes in PEER_ADDRESSES";
     assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-NET-008", Some("lock-2"), fix);
-    let report = report(&observed);
+    let report = diagnose_and_validate(&observed);
     let ids: Vec<&str> = findings(&report).iter().map(|(id, _)| *id).collect();
     assert_eq!(ids, ["DS-NET-008", "DS-RAFT-003"], "{report:#?}");
 }
@@ -91,7 +92,7 @@ fn separate_clusters_are_not_one_with_three_leaders() {
 /// A member comes back with the data of another cluster, whose log is longer.
 #[test]
 fn member_with_another_clusters_data_is_the_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for (node, id) in observed.nodes.iter_mut().zip(1..) {
         for raft in &mut node.raft {
             (raft.id, raft.voter_ids) = (id, vec![1, 2, 3]);
@@ -105,7 +106,7 @@ fn member_with_another_clusters_data_is_the_root_cause() {
     }
     let fix = "start lock-3 with the right DATA_DIR";
     assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-NET-008", Some("lock-3"), fix);
-    let report = report(&observed);
+    let report = diagnose_and_validate(&observed);
     let found = findings(&report);
     assert_eq!(found, [("DS-NET-008", Some("lock-3")), ("DS-RAFT-002", Some("lock-3"))]);
     // Without peers, an empty DATA_DIR would only make the node form yet another cluster.
@@ -117,7 +118,7 @@ fn member_with_another_clusters_data_is_the_root_cause() {
 /// The host name or NODE_ID was changed, and the cluster still expects the old name.
 #[test]
 fn renamed_member_is_told_to_restore_its_node_id() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for (at, node) in observed.nodes.iter_mut().enumerate() {
         for raft in &mut node.raft {
             (raft.id, raft.voter_ids) = (u64::try_from(at).unwrap() + 1, vec![1, 2, 3]);
@@ -140,7 +141,7 @@ fn renamed_member_is_told_to_restore_its_node_id() {
 /// The peer lists are correct, but one node advertises an address that differs from its entry.
 #[test]
 fn mismatched_advertised_address_is_the_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[0].address = "4f2a:8001".to_owned();
     set_forming(&mut observed);
     assert_root_cause_and_fix(
@@ -158,15 +159,15 @@ fn dropped_packets_and_missing_routes_get_network_fixes() {
         (DialClass::Timeout, "DS-NET-012", "firewall"),
         (DialClass::Unreachable, "DS-NET-009", "ip route get"),
     ] {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         take_node_down(&mut observed, 3, class);
         assert_root_cause_and_fix(&observed, Verdict::Failed, id, Some("lock-3"), fix);
         assert_eq!(fix_of(&observed, "DS-RAFT-002"), fix_of(&observed, id));
-        let root = report(&observed).root_cause.unwrap();
+        let root = diagnose_and_validate(&observed).root_cause.unwrap();
         assert!(!root.fix.contains("kill -CONT") && !root.fix.starts_with("start"), "{root:?}");
     }
     // If every address is unreachable, the network of this machine is at fault.
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     (observed.nodes, observed.write) = (Vec::new(), None);
     observed.reach.iter_mut().for_each(|one| one.dial = failed_dial(DialClass::Unreachable));
     assert_root_cause_and_fix(
@@ -179,13 +180,13 @@ fn dropped_packets_and_missing_routes_get_network_fixes() {
 }
 
 fn fix_of(observed: &Observations, id: &str) -> String {
-    fix(&report(observed), id)
+    fix_of_first_finding(&diagnose_and_validate(observed), id)
 }
 
 /// One machine's firewall blocks all incoming connections. The other nodes must not be blamed.
 #[test]
 fn node_that_no_peer_can_reach_is_blamed_for_its_firewall() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for at in [0, 1] {
         observed.nodes[at].dials.insert(address(3), failed_dial(DialClass::Timeout));
     }
@@ -201,13 +202,13 @@ fn node_that_no_peer_can_reach_is_blamed_for_its_firewall() {
 /// The node completes every handshake, but answers no request.
 #[test]
 fn node_that_is_silent_after_the_handshake_is_reported_as_hung() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes.pop();
     let why = "no answer within 1000 ms".to_owned();
     for (listed, through) in [(AddressSource::Endpoint, None), (AddressSource::Told, Some(name(1)))]
     {
         let silence = Some(Unanswered { through, why: why.clone() });
-        observed.reach[2] = DialResult { silence, ..reach(3, listed) };
+        observed.reach[2] = DialResult { silence, ..dial_result(3, listed) };
         assert_root_cause_and_fix(
             &observed,
             Verdict::Failed,
@@ -219,12 +220,12 @@ fn node_that_is_silent_after_the_handshake_is_reported_as_hung() {
     }
     // A node is not reported as hung if the forwarding node could not connect to it.
     observed.nodes[0].dials.insert(address(3), failed_dial(DialClass::Timeout));
-    assert!(findings(&report(&observed)).iter().all(|(id, _)| *id != "DS-NET-012"));
+    assert!(findings(&diagnose_and_validate(&observed)).iter().all(|(id, _)| *id != "DS-NET-012"));
     // The hung node is the only endpoint.
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     (observed.nodes, observed.write) = (Vec::new(), None);
     let silence = Some(Unanswered { through: None, why });
-    observed.reach = vec![DialResult { silence, ..reach(1, AddressSource::Endpoint) }];
+    observed.reach = vec![DialResult { silence, ..dial_result(1, AddressSource::Endpoint) }];
     assert_root_cause_and_fix(
         &observed,
         Verdict::Failed,
@@ -232,12 +233,12 @@ fn node_that_is_silent_after_the_handshake_is_reported_as_hung() {
         Some("lock-1"),
         "kill -CONT",
     );
-    assert_eq!(findings(&report(&observed)).len(), 1);
+    assert_eq!(findings(&diagnose_and_validate(&observed)).len(), 1);
 }
 
 #[test]
 fn clock_skew_that_invalidates_certificates_is_the_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[2].clock_ahead_ms = Some(-864_000_000);
     for at in [0, 1] {
         observed.nodes[at].dials.insert(address(3), failed_dial(DialClass::Clock));
@@ -251,7 +252,7 @@ fn clock_skew_that_invalidates_certificates_is_the_root_cause() {
 #[test]
 fn node_with_a_different_secret_is_the_root_cause() {
     for odd in 0..3 {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         for other in (0..3).filter(|other| *other != odd) {
             observed.nodes[other].dials.insert(address(odd + 1), failed_dial(DialClass::Secret));
             observed.nodes[odd].dials.insert(address(other + 1), failed_dial(DialClass::Secret));
@@ -281,7 +282,7 @@ fn node_with_a_different_secret_is_the_root_cause() {
 
 #[test]
 fn outlier_secret_is_blamed_even_if_dsctl_shares_it() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes.truncate(1);
     for other in [2, 3] {
         observed.nodes[0].dials.insert(address(other), failed_dial(DialClass::Secret));
@@ -298,7 +299,7 @@ fn outlier_secret_is_blamed_even_if_dsctl_shares_it() {
 /// dsctl has the context of a cluster with TLS, as it does after `dsctl init`.
 #[test]
 fn tls_context_for_a_plaintext_cluster_is_blamed_on_dsctl() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     (observed.nodes, observed.write) = (Vec::new(), None);
     observed.reach.iter_mut().for_each(|one| one.dial = failed_dial(DialClass::Plain));
     assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-SEC-003", None, "--context -");
@@ -307,7 +308,7 @@ fn tls_context_for_a_plaintext_cluster_is_blamed_on_dsctl() {
 /// No election has a winner, and slow disks are the only finding about individual nodes.
 #[test]
 fn slow_disks_on_all_nodes_explain_a_missing_leader() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     remove_leader(&mut observed);
     for raft in observed.nodes.iter_mut().flat_map(|node| &mut node.raft) {
         raft.fsync_p99_us = 900_000;
@@ -337,13 +338,13 @@ fn slow_disks_on_all_nodes_explain_a_missing_leader() {
 /// Nodes with generated names are in no list, but are still checked.
 #[test]
 fn unlisted_node_is_reported_if_hung_but_not_if_stopped() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let at = "h:9004".to_owned();
     observed.nodes[0].dials.insert(at.clone(), failed_dial(DialClass::Silent));
     let told = DialResult {
         address: at.clone(),
         node: Some("box-1f".to_owned()),
-        ..reach(1, AddressSource::Told)
+        ..dial_result(1, AddressSource::Told)
     };
     observed.reach.push(DialResult { dial: failed_dial(DialClass::Silent), ..told });
     assert_root_cause_and_fix(
@@ -355,13 +356,13 @@ fn unlisted_node_is_reported_if_hung_but_not_if_stopped() {
     );
     // A refused connection means that the node was scaled down.
     observed.nodes[0].dials.insert(at, failed_dial(DialClass::Refused));
-    assert_eq!(findings(&report(&observed)), []);
+    assert_eq!(findings(&diagnose_and_validate(&observed)), []);
 }
 
 /// Forming the cluster again would lose every lock that it has granted.
 #[test]
 fn extra_node_is_blamed_instead_of_the_formed_cluster() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let mut fourth = NodeObservation { cluster: None, ..node(4) };
     for raft in &mut fourth.raft {
         (raft.state, raft.committed) = ("forming".to_owned(), 0);
@@ -375,7 +376,12 @@ fn extra_node_is_blamed_instead_of_the_formed_cluster() {
         Some("lock-4"),
         "stop lock-4",
     );
-    assert_eq!(findings(&report(&observed)).len(), 1, "{:#?}", report(&observed));
+    assert_eq!(
+        findings(&diagnose_and_validate(&observed)).len(),
+        1,
+        "{:#?}",
+        diagnose_and_validate(&observed)
+    );
 }
 
 #[test]
@@ -383,7 +389,7 @@ fn an_own_certificate_that_has_expired_is_not_blamed_on_a_clock() {
     const DAY: u64 = 86_400;
     let at = |day| Problem::certificate_expiry("n.pem", "DATE", 0, 90 * DAY, day * DAY);
     assert_eq!(at(70), None);
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes.iter_mut().for_each(|node| set(node, "TLS_CERT", "n.pem"));
     observed.nodes[2].problems = at(80).into_iter().collect();
     assert_root_cause_and_fix(
@@ -410,7 +416,7 @@ fn an_own_certificate_that_has_expired_is_not_blamed_on_a_clock() {
 fn fixes_use_systemd_or_kubernetes_commands() {
     use crate::doctor::Supervisor::{Kubernetes, Systemd};
     for (is_pod, fix) in [(false, "systemctl restart dsd@lock"), (true, "kubectl logs lock-3")] {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         take_node_down(&mut observed, 3, DialClass::Refused);
         for node in &mut observed.nodes {
             let pod = node.node.clone();

@@ -44,7 +44,7 @@ fn healthy_project() -> DockerObservation {
         context: true,
         sources: [("Cargo.toml".to_owned(), (true, false)), ("src".to_owned(), (true, false))]
             .into(),
-        locked: Some(locked("[[package]]\nname = \"tokio\"\n")),
+        locked: Some(parse_locked_packages("[[package]]\nname = \"tokio\"\n")),
     };
     DockerObservation {
         client: there("28.0"),
@@ -216,7 +216,7 @@ fn variables_are_expanded_and_unknown_ones_cause_no_finding() {
         ("${HOST:+yes}", "$HOST"),
     ] {
         let known = |name: &str| (name == "HOST").then(|| "db".to_owned());
-        assert_eq!(expanded(text, &known), value);
+        assert_eq!(expand_variables(text, &known), value);
     }
     let mut docker = healthy_project();
     for key in ["REDIS_HOST", "PEER_ADDRESSES", "NODE_ID", "NODE_PORT"] {
@@ -385,7 +385,7 @@ fn dockerfile_mistakes_are_reported() {
         docker.dockerfiles.get_mut("node_1").unwrap().text = Some(text.to_owned());
         let report = check_docker(&docker);
         assert!(report.is_healthy(), "{report:#?}");
-        assert!(copies(text).is_empty(), "{text}");
+        assert!(parse_copy_sources(text).is_empty(), "{text}");
     }
     let source = |file: &mut DockerfileObservation, docker: (bool, bool)| {
         file.sources.insert("src".to_owned(), docker);
@@ -401,7 +401,8 @@ fn dockerfile_mistakes_are_reported() {
 fn missing_system_library_of_a_crate_is_a_warning() {
     let lock = |text: &'static str| {
         move |docker: &mut DockerObservation| {
-            docker.dockerfiles.get_mut("node_1").unwrap().locked = Some(locked(text));
+            docker.dockerfiles.get_mut("node_1").unwrap().locked =
+                Some(parse_locked_packages(text));
         }
     };
     let linked = lock("name = \"openssl-sys\"\n");
@@ -505,11 +506,11 @@ fn a_failed_init_explains_the_containers_that_wait_for_it() {
         assert_eq!(root.summary, "init has failed, so Compose starts no other service");
         assert!(root.fix.starts_with(fix), "{root:?}");
 
-        let mut docker = healthy();
+        let mut docker = healthy_cluster();
         (docker.nodes, docker.write, docker.containers) = (Vec::new(), None, containers);
         let address = "127.0.0.1:8001".to_owned();
         let dial = failed_dial(DialClass::Refused);
-        docker.reach = vec![DialResult { address, dial, ..reach(1, AddressSource::Default) }];
+        docker.reach = vec![DialResult { address, dial, ..dial_result(1, AddressSource::Default) }];
         let root =
             assert_root_cause_is(&docker, Verdict::Failed, "DS-NET-001", None).root_cause.unwrap();
         assert!(root.fix.starts_with(fix), "{root:?}");

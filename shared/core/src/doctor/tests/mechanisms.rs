@@ -23,9 +23,11 @@ fn probes(role: Role, results: &[(&str, Option<&CausedFault>)]) -> Vec<ClientPro
 
 #[test]
 fn problem_reported_by_a_node_becomes_a_finding_with_its_text() {
-    let mut observed = healthy();
-    observed.nodes[1].problems =
-        vec![Problem::failure("DS-NEW-001", Explanation::new("a fan stands").advise("check it"))];
+    let mut observed = healthy_cluster();
+    observed.nodes[1].problems = vec![Problem::failure(
+        "DS-NEW-001",
+        Explanation::new("a fan stands").with_fix_in_message("check it"),
+    )];
     let root = assert_failed_root_cause(&observed, NOT_SERVING, "lock-2");
     assert_eq!((&*root.summary, &*root.fix), ("lock-2: a fan stands", "lock-2: check it"));
 }
@@ -52,7 +54,7 @@ fn failed_probe_reports_the_error_that_a_client_would_get() {
             .contains("CLUSTER_ADDRESSES of lock-1")
     );
     observed.probes[0].fault = Some(CausedFault::unknown("it was sent, and not answered"));
-    assert!(report(&observed).is_healthy());
+    assert!(diagnose_and_validate(&observed).is_healthy());
     observed.probes[0].fault = Some(CausedFault::new(Code::WrongRole, "it has no address"));
     assert_root_cause_is(&observed, Verdict::Degraded, "DS-WRITE-006", Some("lock-1"));
 }
@@ -63,7 +65,7 @@ fn timed_out_checks_are_unknown_and_do_not_hide_a_stopped_node() {
     observed.nodes[3].redis.as_mut().unwrap().class = RedisClass::Timeout;
     observed.probes = probes(Role::Lock, &[("lock-1", Some(&CausedFault::unknown("no answer")))]);
     observed.probes[0].is_hurried = true;
-    let report = report(&observed);
+    let report = diagnose_and_validate(&observed);
     let unknown = report.checks.iter().filter(|check| check.status == Status::Unknown);
     assert_eq!(unknown.map(|check| check.id).collect::<Vec<_>>(), ["DS-REDIS-001", "DS-WRITE-007"]);
     assert!(report.is_healthy());
@@ -82,14 +84,14 @@ fn root_cause_is_the_finding_that_explains_most_regardless_of_rank() {
 
 #[test]
 fn outlier_setting_is_reported_with_both_values_and_its_source() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for node in &mut observed.nodes {
         node.settings.insert("LOCK_DELAY_MS".to_owned(), "1000".to_owned());
     }
     // `LOG_LEVEL` may differ between nodes, and lock nodes do not use `CACHE_BYTES`.
     set(&mut observed.nodes[0], "LOG_LEVEL", "debug");
     set(&mut observed.nodes[0], "CACHE_BYTES", "1");
-    assert!(report(&observed).is_healthy());
+    assert!(diagnose_and_validate(&observed).is_healthy());
     set(&mut observed.nodes[0], "LOCK_DELAY_MS", "0");
     for count in [3, 2] {
         observed.nodes.truncate(count);
@@ -103,40 +105,44 @@ fn outlier_setting_is_reported_with_both_values_and_its_source() {
 
 #[test]
 fn a_node_with_the_wrong_role_is_blamed_and_not_its_peers() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[2].role = Role::Queue;
     observed.nodes[2].raft.clear();
     assert!(
         assert_failed_root_cause(&observed, "DS-NET-008", "lock-3").fix.contains("NODE_TYPE=lock")
     );
-    assert!(findings(&report(&observed)).iter().all(|(_, node)| *node == Some("lock-3")));
+    assert!(
+        findings(&diagnose_and_validate(&observed)).iter().all(|(_, node)| *node == Some("lock-3"))
+    );
 }
 
 #[test]
 fn exit_reports_are_matched_despite_a_wrong_name_or_port() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 3, DialClass::Refused);
-    let in_use = Explanation::new("taken").of(Condition::DataDirInUse);
-    observed.exits = vec![exit("lock-1", "h:8003", in_use)];
+    let in_use = Explanation::new("taken").with_condition(Condition::DataDirInUse);
+    observed.exits = vec![exit_report("lock-1", "h:8003", in_use)];
     assert!(
         assert_failed_root_cause(&observed, "DS-NET-006", "lock-1")
             .fix
             .contains("node at h:8003 its own NODE_ID")
     );
-    observed.exits = vec![exit(
+    observed.exits = vec![exit_report(
         "lock-3",
         "h:8001",
-        Explanation::new("taken").of(Condition::CannotListen { is_in_use: true }),
+        Explanation::new("taken").with_condition(Condition::CannotListen { is_in_use: true }),
     )];
     assert!(
         assert_failed_root_cause(&observed, "DS-NET-017", "lock-3").fix.contains("NODE_PORT=8003")
     );
     // The exit reports of unrelated nodes are not attributed to this node.
-    let other =
-        |address| ExitReport { role: Role::Cache, ..exit("other", address, "its disk is full") };
+    let other = |address| ExitReport {
+        role: Role::Cache,
+        ..exit_report("other", address, "its disk is full")
+    };
     observed.exits = vec![other("h:1"), other("h:8003")];
     assert_failed_root_cause(&observed, "DS-NET-002", "lock-3");
-    observed.exits = vec![exit(UNNAMED, "h:1", "NODE_ID is missing")];
+    observed.exits = vec![exit_report(UNNAMED, "h:1", "NODE_ID is missing")];
     assert_failed_root_cause(&observed, "DS-NET-017", "lock-3");
     observed.nodes[0].heard_ms_ago.insert(address(3), 500);
     observed.nodes[1].heard_ms_ago.insert(address(3), 500);
@@ -195,7 +201,7 @@ fn paused_missing_unaliased_and_misconfigured_containers_get_fixes() {
         Compose { services: ["a", "b", "spare"].map(service).into(), ..Compose::default() };
     let root = |b: Option<ContainerObservation>| {
         let all: Vec<_> = [container("a", "running")].into_iter().chain(b).collect();
-        Report::of(check_containers(Some(&compose), &all)).root_cause
+        Report::from_checks(check_containers(Some(&compose), &all)).root_cause
     };
     assert_eq!(root(Some(container("b", "running"))), None);
     assert_eq!(root(Some(container("b", "paused"))).unwrap().fix, "docker unpause p-b-1");
@@ -211,7 +217,7 @@ fn paused_missing_unaliased_and_misconfigured_containers_get_fixes() {
 }
 
 /// The three lock nodes, each in its container.
-fn in_containers() -> Observations {
+fn healthy_cluster_in_containers() -> Observations {
     let of = |number: usize| {
         let pairs = |all: &[(&str, String)]| {
             all.iter().map(|(a, b)| ((*a).to_owned(), b.clone())).collect()
@@ -228,7 +234,7 @@ fn in_containers() -> Observations {
             ..container(&service, "running")
         }
     };
-    Observations { containers: [1, 2, 3].map(of).into(), ..healthy() }
+    Observations { containers: [1, 2, 3].map(of).into(), ..healthy_cluster() }
 }
 
 #[test]
@@ -252,28 +258,33 @@ fn container_differences_explain_node_failures() {
             "mount a volume of its own",
         ),
     ];
-    assert!(Report::of(check_containers(None, &in_containers().containers)).is_healthy());
+    assert!(
+        Report::from_checks(check_containers(None, &healthy_cluster_in_containers().containers))
+            .is_healthy()
+    );
     for (change, class, fix) in cases {
-        let mut observed = in_containers();
+        let mut observed = healthy_cluster_in_containers();
         change(&mut observed.containers[2]);
         take_node_down(&mut observed, 3, class);
         if class == DialClass::Dns {
-            observed.exits = vec![exit("lock-3", "h:8003", "DATA_DIR /data is not its own")];
+            observed.exits = vec![exit_report("lock-3", "h:8003", "DATA_DIR /data is not its own")];
         }
-        let root = report(&observed).root_cause.unwrap();
+        let root = diagnose_and_validate(&observed).root_cause.unwrap();
         assert!(root.fix.starts_with(fix) && root.fix.ends_with("up -d node_3"), "{root:?}");
-        let alone = Report::of(check_containers(None, &observed.containers));
+        let alone = Report::from_checks(check_containers(None, &observed.containers));
         assert_eq!(findings(&alone), [("DS-DOCK-051", Some("node_3"))]);
     }
 }
 
 #[test]
 fn a_fix_says_how_a_changed_setting_takes_effect() {
-    for (mut observed, end) in [(healthy(), "; then restart it"), (in_containers(), "up -d node_3")]
-    {
+    for (mut observed, end) in [
+        (healthy_cluster(), "; then restart it"),
+        (healthy_cluster_in_containers(), "up -d node_3"),
+    ] {
         set(&mut observed.nodes[2], "PEER_ADDRESSES", "h:8001");
         observed.nodes[2].dials.remove("h:8002");
-        let fix = fix(&report(&observed), "DS-NET-004");
+        let fix = fix_of_first_finding(&diagnose_and_validate(&observed), "DS-NET-004");
         assert!(fix.contains("add h:8002") && fix.ends_with(end), "{fix}");
     }
 }
@@ -290,9 +301,9 @@ fn specific_redis_finding_outranks_a_vague_timeout() {
 
 #[test]
 fn loopback_address_advertised_from_a_container_is_reported() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[2].address = "localhost:8003".to_owned();
-    assert!(report(&observed).is_healthy(), "on one machine, both names lead to it");
+    assert!(diagnose_and_validate(&observed).is_healthy(), "on one machine, both names lead to it");
     observed.nodes[2].container = Some(true);
     assert!(
         assert_failed_root_cause(&observed, "DS-NET-018", "lock-3")
@@ -303,7 +314,7 @@ fn loopback_address_advertised_from_a_container_is_reported() {
 
 #[test]
 fn probe_error_is_not_blamed_on_redis_because_of_its_text() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 2, DialClass::Refused);
     take_node_down(&mut observed, 3, DialClass::Refused);
     remove_leader(&mut observed);
@@ -317,16 +328,16 @@ fn probe_error_is_not_blamed_on_redis_because_of_its_text() {
 fn exit_fix_depends_on_the_condition_and_fix_kind_not_the_text() {
     let fix = |mut observed: Observations, reason: Explanation| {
         take_node_down(&mut observed, 3, DialClass::Refused);
-        observed.exits = vec![exit("lock-3", "h:8003", reason)];
+        observed.exits = vec![exit_report("lock-3", "h:8003", reason)];
         assert_failed_root_cause(&observed, "DS-NET-017", "lock-3").fix
     };
     // These phrases have a special meaning in the messages of released nodes, but must not here.
     let words = format!("{}; cannot listen on; belongs to node \"lock-1\"", released::CONTRADICTED);
-    let plain = Explanation::new(words).advise(Fix::start("start over"));
-    assert_eq!(fix(healthy(), plain.clone()), "lock-3: start over; then start it");
+    let plain = Explanation::new(words).with_fix_in_message(Fix::start("start over"));
+    assert_eq!(fix(healthy_cluster(), plain.clone()), "lock-3: start over; then start it");
     let anew = "in the compose file: lock-3: start over; then docker compose up -d node_3";
-    assert_eq!(fix(in_containers(), plain), anew);
-    let of = |condition| fix(healthy(), Explanation::new("?").of(condition));
+    assert_eq!(fix(healthy_cluster_in_containers(), plain), anew);
+    let of = |condition| fix(healthy_cluster(), Explanation::new("?").with_condition(condition));
     assert!(of(Condition::Diverged).starts_with("save what lock-3 has"));
     let owned_by = |node: &str| of(Condition::DataDirOfNode { node: node.to_owned() });
     assert!(owned_by("lock-1").starts_with("give lock-3 a DATA_DIR of its own"));

@@ -87,7 +87,7 @@ fn node(number: usize) -> NodeObservation {
     }
 }
 
-fn reach(number: usize, listed: AddressSource) -> DialResult {
+fn dial_result(number: usize, listed: AddressSource) -> DialResult {
     let (node, role, silence) = (None, None, None);
     DialResult {
         address: address(number),
@@ -111,9 +111,9 @@ fn probe() -> ProbeObservation {
 }
 
 /// Returns the observations of three healthy lock nodes.
-pub(super) fn healthy() -> Observations {
+pub(super) fn healthy_cluster() -> Observations {
     Observations {
-        reach: (1..=3).map(|n| reach(n, AddressSource::Endpoint)).collect(),
+        reach: (1..=3).map(|n| dial_result(n, AddressSource::Endpoint)).collect(),
         nodes: (1..=3).map(node).collect(),
         write: Some(WriteObservation {
             probes: vec![probe()],
@@ -136,7 +136,7 @@ fn take_node_down(observed: &mut Observations, number: usize, class: DialClass) 
     }
 }
 
-fn exit(node: &str, address: &str, reason: impl Into<Explanation>) -> ExitReport {
+fn exit_report(node: &str, address: &str, reason: impl Into<Explanation>) -> ExitReport {
     let node = node.to_owned();
     let address = address.to_owned();
     let reason = reason.into();
@@ -169,10 +169,10 @@ fn remove_leader(observed: &mut Observations) {
 /// Findings that need no evidence, because their summary says everything.
 const IDS_WITHOUT_EVIDENCE: [&str; 1] = ["DS-RAFT-003"];
 
-fn report(observed: &Observations) -> Report {
+fn diagnose_and_validate(observed: &Observations) -> Report {
     let report = diagnose(observed, Scope::Cluster);
     for check in &report.checks {
-        assert!(entry(check.id).is_some(), "{} is in the catalogue", check.id);
+        assert!(find_catalog_entry(check.id).is_some(), "{} is in the catalogue", check.id);
         assert!(!check.is_finding() || check.fix.is_some(), "{check:?} has a fix");
         assert!(
             !check.is_finding()
@@ -197,7 +197,7 @@ fn assert_root_cause_is(
     id: &str,
     node: Option<&str>,
 ) -> Report {
-    let report = report(observed);
+    let report = diagnose_and_validate(observed);
     let root = report.root_cause.clone().unwrap_or_else(|| panic!("{report:#?}"));
     assert_eq!((report.verdict, root.id, root.node.as_deref()), (verdict, id, node), "{report:#?}");
     report
@@ -205,7 +205,7 @@ fn assert_root_cause_is(
 
 #[test]
 fn a_healthy_cluster_has_no_finding() {
-    let report = report(&healthy());
+    let report = diagnose_and_validate(&healthy_cluster());
     assert_eq!((report.verdict, findings(&report)), (Verdict::Healthy, Vec::new()), "{report:#?}");
     assert!(report.root_cause.is_none() && report.is_healthy());
 }
@@ -216,13 +216,13 @@ fn ids_are_unique_and_have_pages() {
         assert!(catalog().skip(at + 1).all(|other| other.id != entry.id), "{}", entry.id);
         assert!(!entry.title.is_empty() && !entry.page.is_empty());
     }
-    assert_eq!(entry("ds-net-002").map(|entry| entry.id), Some("DS-NET-002"));
-    assert_eq!(entry("DS-NET-999"), None);
+    assert_eq!(find_catalog_entry("ds-net-002").map(|entry| entry.id), Some("DS-NET-002"));
+    assert_eq!(find_catalog_entry("DS-NET-999"), None);
 }
 
 #[test]
 fn no_reachable_node_yields_a_single_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes.clear();
     observed.write = None;
     for one in &mut observed.reach {
@@ -240,7 +240,7 @@ fn no_reachable_node_yields_a_single_root_cause() {
 
 #[test]
 fn scoped_report_includes_causes_from_other_categories() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 3, DialClass::Refused);
     let report = diagnose(&observed, Scope::Raft);
     let ids: Vec<&str> = report.checks.iter().map(|check| check.id).collect();
@@ -250,7 +250,7 @@ fn scoped_report_includes_causes_from_other_categories() {
 
 #[test]
 fn a_queue_whose_counts_are_wrong_is_a_warning() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let why = "leases and holders: 2 against 1".to_owned();
     let queues = observed.queues.as_mut().unwrap();
     queues
@@ -284,8 +284,8 @@ fn incomplete_queue_audit_reports_what_was_skipped() {
             "queue audit mails",
         ),
     ] {
-        let observed = Observations { queues: Some(queues), ..healthy() };
-        let report = report(&observed);
+        let observed = Observations { queues: Some(queues), ..healthy_cluster() };
+        let report = diagnose_and_validate(&observed);
         let found = report.checks.iter().find(|check| check.id == "DS-QUEUE-001").unwrap();
         assert!(found.status == status && found.summary.contains(says), "{found:?}");
     }
@@ -294,7 +294,7 @@ fn incomplete_queue_audit_reports_what_was_skipped() {
 /// A scope also reports what it depends on, because nothing works without access or a leader.
 #[test]
 fn scoped_report_finds_a_root_cause_outside_its_scope() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     remove_leader(&mut observed);
     for (at, raft) in observed.nodes.iter_mut().flat_map(|node| &mut node.raft).enumerate() {
         raft.state = "forming".to_owned();
@@ -304,7 +304,7 @@ fn scoped_report_finds_a_root_cause_outside_its_scope() {
     let root = diagnose(&observed, Scope::Write).root_cause.unwrap();
     assert_eq!(root.id, "DS-RAFT-004", "{root:?}");
     assert!(diagnose(&observed, Scope::Redis).is_healthy());
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     (observed.nodes, observed.write) = (Vec::new(), None);
     observed.reach.iter_mut().for_each(|one| one.dial = failed_dial(DialClass::Secret));
     let root = diagnose(&observed, Scope::Network).root_cause.unwrap();
@@ -313,7 +313,7 @@ fn scoped_report_finds_a_root_cause_outside_its_scope() {
 
 #[test]
 fn clock_skew_of_a_node_is_a_warning() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[1].clock_ahead_ms = Some(-3_599_999);
     let report = assert_root_cause_is(&observed, Verdict::Degraded, "DS-HOST-005", Some("lock-2"));
     let found = report.checks.iter().find(|check| check.id == "DS-HOST-005").unwrap();
@@ -324,18 +324,21 @@ fn clock_skew_of_a_node_is_a_warning() {
 /// explains it.
 #[test]
 fn node_that_is_not_serving_is_the_root_cause_unless_explained() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[1].state = "no-leader".to_owned();
     observed.nodes[1].problems = vec![Problem::waiting("something new")];
     assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-014", Some("lock-2"));
     take_node_down(&mut observed, 3, DialClass::Refused);
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
-    assert_eq!(fix(&report, "DS-NET-014"), fix(&report, "DS-NET-002"));
+    assert_eq!(
+        fix_of_first_finding(&report, "DS-NET-014"),
+        fix_of_first_finding(&report, "DS-NET-002")
+    );
 }
 
-/// The fix of the first finding of that check.
+/// Returns the fix of the first finding that has the check id `id`.
 #[track_caller]
-fn fix(report: &Report, id: &str) -> String {
+fn fix_of_first_finding(report: &Report, id: &str) -> String {
     let found = report.checks.iter().find(|check| check.id == id && check.is_finding());
     let fix = found.and_then(|check| check.fix.as_ref());
     fix.map_or_else(|| panic!("{report:#?}"), Fix::to_string)

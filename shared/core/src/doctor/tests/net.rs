@@ -3,7 +3,7 @@ use crate::compat::format::{Format, Member, Upgrade};
 
 #[test]
 fn stopped_node_is_the_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 3, DialClass::Refused);
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
     assert_eq!(
@@ -16,7 +16,7 @@ fn stopped_node_is_the_root_cause() {
 
 #[test]
 fn two_stopped_nodes_are_reported_together_with_recovery_advice() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 2, DialClass::Refused);
     take_node_down(&mut observed, 3, DialClass::Refused);
     remove_leader(&mut observed);
@@ -45,24 +45,24 @@ fn unfinished_upgrade_warns_and_missed_upgrade_fails() {
         by_itself: false,
         members: vec![member],
     };
-    let observed = Observations { upgrades: vec![open.clone()], ..healthy() };
+    let observed = Observations { upgrades: vec![open.clone()], ..healthy_cluster() };
     let report = assert_root_cause_is(&observed, Verdict::Degraded, "DS-NET-016", None);
     let fix = "start this version on every node, then: dsctl cluster upgrade --finish";
     assert_eq!(report.root_cause.unwrap().fix, fix);
     let check = report.checks.iter().find(|check| check.is_finding()).unwrap();
     assert!(check.evidence[1].starts_with("lock-3 runs an earlier version"), "{check:?}");
     let missed = Upgrade { in_force: Format(2), ..open.clone() };
-    let observed = Observations { upgrades: vec![missed.clone()], ..healthy() };
+    let observed = Observations { upgrades: vec![missed.clone()], ..healthy_cluster() };
     assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-016", None);
     for closed in [Upgrade { members: Vec::new(), ..missed }, Upgrade { by_itself: true, ..open }] {
-        let observed = Observations { upgrades: vec![closed], ..healthy() };
+        let observed = Observations { upgrades: vec![closed], ..healthy_cluster() };
         assert!(diagnose(&observed, Scope::Cluster).is_healthy());
     }
 }
 
 #[test]
 fn node_listening_on_the_wrong_port_is_the_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let moved = &mut observed.nodes[1];
     moved.address = "h:8012".to_owned();
     moved.reached = "h:8012".to_owned();
@@ -79,7 +79,7 @@ fn node_listening_on_the_wrong_port_is_the_root_cause() {
 
 #[test]
 fn after_a_move_the_lists_of_the_others_are_outdated() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let moved = &mut observed.nodes[1];
     (moved.address, moved.reached) = ("new:8002".to_owned(), "new:8002".to_owned());
     for raft in observed.nodes.iter_mut().flat_map(|node| &mut node.raft) {
@@ -90,33 +90,35 @@ fn after_a_move_the_lists_of_the_others_are_outdated() {
     }
     observed.reach[1].dial = failed_dial(DialClass::Refused);
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-2"));
-    let said = fix(&report, "DS-NET-003");
+    let said = fix_of_first_finding(&report, "DS-NET-003");
     assert!(said.starts_with("replace h:8002 with new:8002 in PEER_ADDRESSES of lock-1"), "{said}");
     assert!(said.contains("lock-3, and restart each"), "{said}");
 }
 
 #[test]
 fn fix_for_a_removed_member_is_to_delete_its_endpoint() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let dial = failed_dial(DialClass::Refused);
-    observed.reach.push(DialResult { dial, ..reach(4, AddressSource::Endpoint) });
-    assert!(fix(&report(&observed), "DS-NET-002").starts_with("start "));
-    observed.exits.push(exit(
+    observed.reach.push(DialResult { dial, ..dial_result(4, AddressSource::Endpoint) });
+    assert!(
+        fix_of_first_finding(&diagnose_and_validate(&observed), "DS-NET-002").starts_with("start ")
+    );
+    observed.exits.push(exit_report(
         "lock-4",
         "h:8004",
-        Explanation::new("removed").of(Condition::Removed),
+        Explanation::new("removed").with_condition(Condition::Removed),
     ));
-    let report = report(&observed);
+    let report = diagnose_and_validate(&observed);
     assert_eq!(findings(&report), [("DS-NET-017", Some("lock-4"))]);
     assert_eq!(
-        fix(&report, "DS-NET-017"),
+        fix_of_first_finding(&report, "DS-NET-017"),
         "remove h:8004 from the endpoints and node files of dsctl"
     );
 }
 
 #[test]
 fn a_wrong_port_in_a_list_is_the_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,h:8012".to_owned());
     observed.nodes[2].dials.remove("h:8002");
     observed.nodes[2].dials.insert("h:8012".to_owned(), failed_dial(DialClass::Refused));
@@ -124,16 +126,19 @@ fn a_wrong_port_in_a_list_is_the_root_cause() {
     // Passing the wrong address as an endpoint must not add a finding about a missing node.
     let address = "h:8012".to_owned();
     let dial = failed_dial(DialClass::Refused);
-    observed.reach.push(DialResult { address, dial, ..reach(1, AddressSource::Endpoint) });
+    observed.reach.push(DialResult { address, dial, ..dial_result(1, AddressSource::Endpoint) });
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-3"));
     assert_eq!(findings(&report), [("DS-NET-003", Some("lock-3")), ("DS-NET-004", Some("lock-3"))]);
-    assert_eq!([fix(&report, "DS-NET-003"), fix(&report, "DS-NET-004")], [right, right]);
+    assert_eq!(
+        [fix_of_first_finding(&report, "DS-NET-003"), fix_of_first_finding(&report, "DS-NET-004")],
+        [right, right]
+    );
 }
 
 /// An unlisted node with a generated name must not be mistaken for the node that is down.
 #[test]
 fn stopped_node_is_not_confused_with_an_unlisted_node() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let unlisted =
         NodeObservation { node: "new".to_owned(), address: "h:8004".to_owned(), ..node(2) };
     observed.nodes.push(NodeObservation { raft: Vec::new(), run: (1, 9), ..unlisted });
@@ -143,7 +148,7 @@ fn stopped_node_is_not_confused_with_an_unlisted_node() {
 
 /// Returns a cluster whose lock nodes list an unreachable cache node in CLUSTER_ADDRESSES.
 fn with_unreachable_cache(node: Option<&str>) -> Observations {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let address = "h:7001".to_owned();
     for one in &mut observed.nodes {
         one.settings.insert("CLUSTER_ADDRESSES".to_owned(), address.clone());
@@ -151,7 +156,7 @@ fn with_unreachable_cache(node: Option<&str>) -> Observations {
     }
     let node = node.map(str::to_owned);
     let dial = failed_dial(DialClass::Refused);
-    observed.reach.push(DialResult { address, node, dial, ..reach(1, AddressSource::Told) });
+    observed.reach.push(DialResult { address, node, dial, ..dial_result(1, AddressSource::Told) });
     observed
 }
 
@@ -160,19 +165,20 @@ fn missing_node_of_another_role_fails_only_if_it_answered_before() {
     let gone = with_unreachable_cache(Some("cache-1"));
     let report = assert_root_cause_is(&gone, Verdict::Failed, "DS-NET-002", Some("cache-1"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
-    // Perhaps this cluster never had a cache; or all other nodes were restarted, and it is down.
+    // A cache that never answered is only a warning. The cluster may never have had one, or it may
+    // be down while all other nodes were restarted.
     let never = with_unreachable_cache(None);
     let report = assert_root_cause_is(&never, Verdict::Degraded, "DS-NET-002", Some("h:7001"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
     // One node reaches the cache, so it is up. Container names just do not resolve for dsctl.
     let mut observed = gone;
     observed.nodes[1].dials.insert("h:7001".to_owned(), successful_dial("cache-1"));
-    assert_eq!(findings(&self::report(&observed)), []);
+    assert_eq!(findings(&diagnose_and_validate(&observed)), []);
 }
 
 #[test]
 fn node_that_lists_itself_as_a_peer_is_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[1].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,alias:8002".to_owned());
     observed.nodes[1].dials.insert("alias:8002".to_owned(), successful_dial("lock-2"));
     assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-005", Some("lock-2"));
@@ -180,7 +186,7 @@ fn node_that_lists_itself_as_a_peer_is_a_failure() {
 
 #[test]
 fn duplicate_node_id_is_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let twin = NodeObservation { node: name(2), ..node(3) };
     observed.nodes[2] = twin;
     assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
@@ -189,7 +195,7 @@ fn duplicate_node_id_is_a_failure() {
 /// A queue node has the same name as a lock node, but must not be mistaken for a peer.
 #[test]
 fn duplicate_node_id_across_roles_is_not_reported_as_a_wrong_peer() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let role = Role::Queue;
     let at = "h:9002".to_owned();
     let twin = NodeObservation { role, address: at.clone(), reached: at, run: (1, 77), ..node(2) };
@@ -204,11 +210,11 @@ fn duplicate_node_id_across_roles_is_not_reported_as_a_wrong_peer() {
 #[test]
 fn unchecked_connections_are_reported_as_unknown() {
     let status = |observed: &Observations, id: &str| {
-        let report = report(observed);
+        let report = diagnose_and_validate(observed);
         let found = report.checks.into_iter().find(|check| check.id == id);
         found.unwrap_or_else(|| panic!("{id}"))
     };
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes.pop();
     observed.reach.truncate(2);
     observed.nodes.iter_mut().for_each(|node| node.dials.clear());
@@ -226,7 +232,7 @@ fn unchecked_connections_are_reported_as_unknown() {
 
 #[test]
 fn peer_listed_under_two_addresses_is_a_warning() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[0]
         .settings
         .insert("PEER_ADDRESSES".to_owned(), "h:8002,b:8002,h:8003".to_owned());
@@ -236,7 +242,7 @@ fn peer_listed_under_two_addresses_is_a_warning() {
 
 #[test]
 fn running_peer_of_another_role_is_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let queue = NodeObservation {
         node: "queue-1".to_owned(),
         role: Role::Queue,
@@ -259,7 +265,7 @@ fn running_peer_of_another_role_is_a_failure() {
 #[test]
 fn other_program_at_a_node_address_is_a_failure() {
     for class in [DialClass::Http, DialClass::Redis, DialClass::Foreign, DialClass::Tls] {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         take_node_down(&mut observed, 3, class);
         assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-011", Some("lock-3"));
     }
@@ -268,7 +274,7 @@ fn other_program_at_a_node_address_is_a_failure() {
 #[test]
 fn unresponsive_node_is_a_failure() {
     for class in [DialClass::Silent, DialClass::Reset, DialClass::Timeout] {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         take_node_down(&mut observed, 3, class);
         assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-012", Some("lock-3"));
     }
@@ -277,37 +283,43 @@ fn unresponsive_node_is_a_failure() {
 /// The processes are running, so advice to start them would not help.
 #[test]
 fn hung_nodes_are_reported_even_if_no_node_answers() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     (observed.nodes, observed.write) = (Vec::new(), None);
     for one in &mut observed.reach {
         one.dial = failed_dial(DialClass::Silent);
     }
     observed.reach[2].dial = failed_dial(DialClass::Refused);
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-012", Some("h:8001"));
-    assert!(fix(&report, "DS-NET-012").contains("kill -CONT"), "{report:#?}");
+    assert!(fix_of_first_finding(&report, "DS-NET-012").contains("kill -CONT"), "{report:#?}");
     let also = [("DS-NET-002", Some("h:8003")), ("DS-NET-012", Some("h:8001"))];
     assert_eq!(findings(&report)[..2], also);
 }
 
 #[test]
 fn fix_is_to_resume_a_hung_node_and_to_start_a_stopped_one() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 3, DialClass::Silent);
-    assert!(fix(&report(&observed), "DS-RAFT-002").contains("kill -CONT"));
+    assert!(
+        fix_of_first_finding(&diagnose_and_validate(&observed), "DS-RAFT-002")
+            .contains("kill -CONT")
+    );
     take_node_down(&mut observed, 3, DialClass::Refused);
-    assert!(fix(&report(&observed), "DS-RAFT-002").starts_with("start lock-3"));
+    assert!(
+        fix_of_first_finding(&diagnose_and_validate(&observed), "DS-RAFT-002")
+            .starts_with("start lock-3")
+    );
 }
 
 #[test]
 fn one_way_connection_failure_is_reported() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[0].dials.insert("h:8003".to_owned(), failed_dial(DialClass::Timeout));
     assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-009", Some("lock-1"));
 }
 
 #[test]
 fn loopback_peers_in_a_container_are_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for node in &mut observed.nodes {
         node.container = Some(true);
     }
@@ -321,13 +333,13 @@ fn loopback_peers_in_a_container_are_a_failure() {
     assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-010", Some("lock-1"));
     // If the whole cluster runs in one container, localhost is correct.
     observed.nodes[0].address = "127.0.0.1:8001".to_owned();
-    let report = report(&observed);
+    let report = diagnose_and_validate(&observed);
     assert!(findings(&report).iter().all(|(id, _)| *id != "DS-NET-010"), "{report:#?}");
 }
 
 #[test]
 fn incomplete_peer_list_in_a_formed_cluster_is_a_warning() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001".to_owned());
     observed.nodes[2].dials.remove("h:8002");
     assert_root_cause_is(&observed, Verdict::Degraded, "DS-NET-004", Some("lock-3"));
@@ -336,19 +348,19 @@ fn incomplete_peer_list_in_a_formed_cluster_is_a_warning() {
 #[test]
 fn dns_is_blamed_only_for_the_names_of_running_nodes() {
     let with = |look_up: LookUp| {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         observed.nodes[0].look_ups.insert("h:8002".to_owned(), look_up);
         observed
     };
-    assert_eq!(findings(&report(&with(LookUp::Took(299)))), []);
+    assert_eq!(findings(&diagnose_and_validate(&with(LookUp::Took(299)))), []);
     for bad in [LookUp::Took(300), LookUp::Running(500), LookUp::Failed(1, "x".to_owned())] {
         assert_root_cause_is(&with(bad), Verdict::Degraded, "DS-NET-013", Some("lock-1"));
     }
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[0].dials.insert("h:8002".to_owned(), failed_dial(DialClass::Dns));
     assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-013", Some("lock-1"));
-    // The name of a stopped container is gone with it.
-    let mut observed = healthy();
+    // The host name of a stopped container no longer resolves.
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 3, DialClass::Dns);
     assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
 }
@@ -356,17 +368,17 @@ fn dns_is_blamed_only_for_the_names_of_running_nodes() {
 /// Container names do not resolve on the host, so the nodes' own observations decide.
 #[test]
 fn addresses_that_only_dsctl_cannot_reach_cause_no_finding() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for one in &mut observed.reach {
         one.listed = AddressSource::Told;
         one.dial = failed_dial(DialClass::Dns);
     }
     observed.reach.push(DialResult {
         address: "127.0.0.1:9001".to_owned(),
-        ..reach(1, AddressSource::Default)
+        ..dial_result(1, AddressSource::Default)
     });
     observed.reach[3].dial = failed_dial(DialClass::Refused);
-    let report = report(&observed);
+    let report = diagnose_and_validate(&observed);
     assert_eq!(findings(&report), [], "{report:#?}");
 }
 
@@ -374,12 +386,15 @@ fn addresses_that_only_dsctl_cannot_reach_cause_no_finding() {
 #[test]
 fn another_program_at_a_port_that_was_only_guessed_is_no_failure() {
     for class in [DialClass::Http, DialClass::Silent] {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         let address = "127.0.0.1:9001".to_owned();
-        let guessed =
-            DialResult { address: address.clone(), node: None, ..reach(1, AddressSource::Default) };
+        let guessed = DialResult {
+            address: address.clone(),
+            node: None,
+            ..dial_result(1, AddressSource::Default)
+        };
         observed.reach.push(DialResult { dial: failed_dial(class), ..guessed });
-        let report = report(&observed);
+        let report = diagnose_and_validate(&observed);
         assert_eq!(report.verdict, Verdict::Degraded, "{report:#?}");
         assert_eq!(report.root_cause.unwrap().node, Some(address));
     }
@@ -387,13 +402,13 @@ fn another_program_at_a_port_that_was_only_guessed_is_no_failure() {
 
 #[test]
 fn unreachable_explicit_endpoint_is_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let address = "127.0.0.1:9999".to_owned();
     let dial = failed_dial(DialClass::Refused);
     observed.reach.push(DialResult {
         address: address.clone(),
         dial,
-        ..reach(1, AddressSource::Endpoint)
+        ..dial_result(1, AddressSource::Endpoint)
     });
     assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some(&address));
 }
@@ -402,7 +417,7 @@ fn unreachable_explicit_endpoint_is_a_failure() {
 /// fix.
 #[track_caller]
 fn assert_container_explains_outage(container: ContainerObservation, evidence: &str, fix: &str) {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 3, DialClass::Refused);
     observed.containers = vec![ContainerObservation {
         project: "docker".to_owned(),
@@ -459,13 +474,13 @@ fn container_state_explains_why_its_node_is_down() {
 
 #[test]
 fn containers_that_all_ended_explain_why_nobody_answers() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes.clear();
     observed.write = None;
     observed.reach = vec![DialResult {
         address: "127.0.0.1:8001".to_owned(),
         dial: failed_dial(DialClass::Refused),
-        ..reach(1, AddressSource::Default)
+        ..dial_result(1, AddressSource::Default)
     }];
     let container = |port: &str| ContainerObservation {
         project: "docker".to_owned(),

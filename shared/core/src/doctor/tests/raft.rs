@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn stopped_peers_explain_why_no_cluster_has_formed() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 2, DialClass::Refused);
     take_node_down(&mut observed, 3, DialClass::Refused);
     remove_leader(&mut observed);
@@ -16,7 +16,7 @@ fn stopped_peers_explain_why_no_cluster_has_formed() {
 
 #[test]
 fn differing_member_lists_are_reported_as_an_unformed_cluster() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     remove_leader(&mut observed);
     for (at, node) in observed.nodes.iter_mut().enumerate() {
         for raft in &mut node.raft {
@@ -31,7 +31,7 @@ fn differing_member_lists_are_reported_as_an_unformed_cluster() {
 /// All nodes answer, and another check reports why they cannot form a cluster.
 #[test]
 fn duplicate_node_id_explains_an_unformed_cluster() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[2] = NodeObservation { node: name(2), ..node(3) };
     remove_leader(&mut observed);
     for raft in observed.nodes.iter_mut().flat_map(|node| &mut node.raft) {
@@ -41,12 +41,15 @@ fn duplicate_node_id_explains_an_unformed_cluster() {
     }
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
     let found = report.checks.iter().find(|check| check.id == "DS-RAFT-004").unwrap();
-    assert_eq!(found.fix.as_ref().map(Fix::to_string), Some(fix(&report, "DS-NET-006")));
+    assert_eq!(
+        found.fix.as_ref().map(Fix::to_string),
+        Some(fix_of_first_finding(&report, "DS-NET-006"))
+    );
 }
 
 #[test]
 fn repeated_elections_without_a_winner_are_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     remove_leader(&mut observed);
     for node in &mut observed.nodes {
         node.raft[1].term += 4;
@@ -58,14 +61,14 @@ fn repeated_elections_without_a_winner_are_a_failure() {
 /// dsctl reaches all of them, and a node is cut off from the others.
 #[test]
 fn partition_between_nodes_is_blamed_on_the_network() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     remove_leader(&mut observed);
     for number in [2, 3] {
         observed.nodes[0].dials.insert(address(number), failed_dial(DialClass::Timeout));
         observed.nodes[number - 1].dials.insert(address(1), failed_dial(DialClass::Timeout));
     }
     observed.nodes[1].dials.insert(address(3), failed_dial(DialClass::Timeout));
-    let report = report(&observed);
+    let report = diagnose_and_validate(&observed);
     let root = report.root_cause.clone().unwrap();
     assert_eq!(root.id, "DS-NET-009", "{report:#?}");
     assert!(findings(&report).iter().any(|(id, _)| *id == "DS-RAFT-006"), "{report:#?}");
@@ -73,7 +76,7 @@ fn partition_between_nodes_is_blamed_on_the_network() {
 
 #[test]
 fn two_leaders_warn_in_different_terms_and_fail_in_the_same_term() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for raft in &mut observed.nodes[1].raft {
         *raft = super::raft(true);
         raft.term = 4;
@@ -87,7 +90,7 @@ fn two_leaders_warn_in_different_terms_and_fail_in_the_same_term() {
 
 #[test]
 fn slow_disk_is_a_warning_and_full_disk_is_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for raft in &mut observed.nodes[2].raft {
         raft.fsync_p99_us = 240_000;
     }
@@ -99,7 +102,7 @@ fn slow_disk_is_a_warning_and_full_disk_is_a_failure() {
 /// The slow disk is only a warning, but it is still the root cause of the failed write.
 #[test]
 fn a_slow_disk_explains_a_write_that_does_not_end() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     let failures = vec!["lock-1: no answer within 3000 ms".to_owned()];
     observed.write =
         Some(WriteObservation { failures, timeout_ms: 5_000, ..WriteObservation::default() });
@@ -110,27 +113,27 @@ fn a_slow_disk_explains_a_write_that_does_not_end() {
 
 #[test]
 fn skipped_test_write_is_not_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.write = Some(WriteObservation { timeout_ms: 5_000, ..WriteObservation::default() });
-    assert!(report(&observed).is_healthy());
+    assert!(diagnose_and_validate(&observed).is_healthy());
     // A read-only caller cannot run the test write, which is not a problem of the cluster.
     observed.write = Some(WriteObservation { denied: true, ..WriteObservation::default() });
-    assert!(report(&observed).is_healthy());
+    assert!(diagnose_and_validate(&observed).is_healthy());
     remove_leader(&mut observed);
-    let report = report(&observed);
+    let report = diagnose_and_validate(&observed);
     let found = report.checks.iter().find(|check| check.id == "DS-WRITE-001").unwrap();
     assert_eq!(found.summary, "no write was tried: there is no leader");
 }
 
 #[test]
 fn member_on_an_outdated_copy_of_its_data_is_reported() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for (node, own) in observed.nodes.iter_mut().zip(1..) {
         for raft in &mut node.raft {
             (raft.id, raft.voter_ids) = (own, vec![1, 2, 3]);
         }
     }
-    assert!(report(&observed).is_healthy());
+    assert!(diagnose_and_validate(&observed).is_healthy());
     for raft in &mut observed.nodes[2].raft {
         (raft.id, raft.voter_ids, raft.committed) = (9, vec![1, 2, 9], 1);
     }
@@ -139,7 +142,7 @@ fn member_on_an_outdated_copy_of_its_data_is_reported() {
 
 #[test]
 fn single_voter_is_a_warning() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes.truncate(1);
     observed.reach.truncate(1);
     observed.nodes[0].settings.insert("PEER_ADDRESSES".to_owned(), String::new());
@@ -152,7 +155,7 @@ fn single_voter_is_a_warning() {
 
 #[test]
 fn committed_entries_that_are_not_applied_are_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[1].raft[0].committed = 150;
     observed.nodes[1].raft[1].committed = 180;
     assert_root_cause_is(&observed, Verdict::Failed, "DS-WRITE-004", Some("lock-2"));
@@ -161,7 +164,7 @@ fn committed_entries_that_are_not_applied_are_a_failure() {
 #[test]
 fn slow_writes_are_blamed_on_their_stage() {
     let slow = |change: fn(&mut ProbeObservation)| {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         let mut probe = ProbeObservation { trip_us: 800_000, ..probe() };
         change(&mut probe);
         observed.write = Some(WriteObservation {
@@ -194,7 +197,7 @@ fn slow_writes_are_blamed_on_their_stage() {
 #[test]
 fn slow_or_failed_forwarding_of_writes_is_a_warning() {
     for trip_us in [Ok(900_000), Err("no answer".to_owned())] {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         let handed = ForwardedWrite { by: name(2), leader: name(1), trip_us };
         observed.write.as_mut().unwrap().handed = vec![handed];
         assert_root_cause_is(&observed, Verdict::Degraded, "DS-WRITE-006", Some("lock-2"));
@@ -211,7 +214,7 @@ fn slow_or_failed_forwarding_of_writes_is_a_warning() {
 /// A hung flush takes priority over a stopped follower as the root cause.
 #[test]
 fn corrupting_disk_is_a_warning_and_hung_disk_is_a_failure() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     observed.nodes[0].problems = vec![Problem::warning("DS-RAFT-012", "corrupted").fix("replace")];
     assert_root_cause_is(&observed, Verdict::Degraded, "DS-RAFT-012", Some("lock-1"));
     observed.nodes[0].problems = vec![Problem::failure("DS-RAFT-011", "it hangs").fix("stop it")];
@@ -222,7 +225,7 @@ fn corrupting_disk_is_a_warning_and_hung_disk_is_a_failure() {
 /// One node with a new disk can recover from the leader. With two, no leader can be elected.
 #[test]
 fn lost_data_is_a_warning_on_one_voter_and_a_failure_on_a_majority() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for (at, node) in observed.nodes.iter_mut().enumerate() {
         for raft in &mut node.raft {
             raft.id = u64::try_from(at).unwrap() + 1;
@@ -249,7 +252,7 @@ fn lost_data_is_a_warning_on_one_voter_and_a_failure_on_a_majority() {
 #[test]
 fn a_replacement_that_has_the_data_is_reported_until_it_votes() {
     for is_joint in [false, true] {
-        let mut observed = healthy();
+        let mut observed = healthy_cluster();
         for (node, id) in observed.nodes.iter_mut().zip([1, 2, 93]) {
             for raft in &mut node.raft {
                 (raft.id, raft.voter_ids) = (id, vec![1, 2, 3]);
@@ -266,14 +269,17 @@ fn a_replacement_that_has_the_data_is_reported_until_it_votes() {
 /// The reason that a node reported before it exited is the root cause, and provides the fix.
 #[test]
 fn exit_reason_of_a_node_is_the_root_cause() {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     take_node_down(&mut observed, 2, DialClass::Refused);
     let words = "the Raft log has stopped: cannot write \
                  /data/log/log-1.seg: No space left on device (os error 28) (free space on that disk, then \
                  start the node again)";
-    observed.exits = vec![exit(&name(2), &address(2), released::exit_reason(words))];
+    observed.exits = vec![exit_report(&name(2), &address(2), released::parse_exit_reason(words))];
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-017", Some("lock-2"));
-    assert_eq!(fix(&report, "DS-RAFT-002"), fix(&report, "DS-NET-017"));
+    assert_eq!(
+        fix_of_first_finding(&report, "DS-RAFT-002"),
+        fix_of_first_finding(&report, "DS-NET-017")
+    );
     let root = report.root_cause.unwrap();
     assert!(root.summary.contains("No space left on device"), "{root:?}");
     assert_eq!(root.fix, "lock-2: free space on that disk, then start the node again");
@@ -282,9 +288,10 @@ fn exit_reason_of_a_node_is_the_root_cause() {
 /// Returns a cluster in which the first node of each pair reports that the second one's state
 /// differs.
 fn with_differing_states(pairs: &[(usize, usize)]) -> Observations {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for (one, other) in pairs {
-        let what = Explanation::new("differs").of(Condition::StateDiffers { member: name(*other) });
+        let what = Explanation::new("differs")
+            .with_condition(Condition::StateDiffers { member: name(*other) });
         observed.nodes[one - 1]
             .problems
             .push(Problem::failure("DS-RAFT-015", what).about(About::Group));
@@ -297,7 +304,10 @@ fn the_node_that_differs_from_the_majority_is_named() {
     let observed = with_differing_states(&[(1, 2), (2, 1), (2, 3), (3, 2)]);
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
-    assert!(fix(&report, "DS-RAFT-015").starts_with("stop lock-2, and save what lock-2 has"));
+    assert!(
+        fix_of_first_finding(&report, "DS-RAFT-015")
+            .starts_with("stop lock-2, and save what lock-2 has")
+    );
     let mut observed = with_differing_states(&[(1, 2), (3, 2)]);
     take_node_down(&mut observed, 2, DialClass::Refused);
     assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
@@ -312,6 +322,6 @@ fn without_a_majority_that_agrees_no_node_is_blamed() {
             "DS-RAFT-015",
             None,
         );
-        assert!(fix(&report, "DS-RAFT-015").contains("choose the state to keep"));
+        assert!(fix_of_first_finding(&report, "DS-RAFT-015").contains("choose the state to keep"));
     }
 }

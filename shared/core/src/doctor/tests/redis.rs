@@ -38,7 +38,7 @@ fn queue(number: usize, redis: RedisObservation) -> NodeObservation {
 }
 
 pub(super) fn with_redis(change: impl Fn(&mut RedisObservation)) -> Observations {
-    let mut observed = healthy();
+    let mut observed = healthy_cluster();
     for number in 1..=3 {
         let mut one = redis("aaa");
         change(&mut one);
@@ -49,7 +49,7 @@ pub(super) fn with_redis(change: impl Fn(&mut RedisObservation)) -> Observations
 
 #[test]
 fn healthy_redis_has_no_finding() {
-    let report = report(&with_redis(|_| {}));
+    let report = diagnose_and_validate(&with_redis(|_| {}));
     assert_eq!(findings(&report), [], "{report:#?}");
     assert!(report.checks.iter().any(|check| check.id == "DS-REDIS-001"));
 }
@@ -138,7 +138,9 @@ fn two_clusters_sharing_a_redis_database_is_a_warning() {
     // A node without peers finds the others through Redis, and chained lists form one cluster.
     for peers in [["h:9002", "h:9001", ""], ["h:9002", "h:9003", "h:9009"]] {
         lists(&mut observed, peers);
-        assert!(findings(&report(&observed)).iter().all(|(id, _)| *id != "DS-REDIS-015"));
+        assert!(
+            findings(&diagnose_and_validate(&observed)).iter().all(|(id, _)| *id != "DS-REDIS-015")
+        );
     }
 }
 
@@ -216,7 +218,7 @@ fn unchecked_redis_is_reported_as_unknown() {
     let mut observed = with_redis(|_| {});
     for at in 3..=5 {
         observed.nodes[at].redis = None;
-        let report = report(&observed);
+        let report = diagnose_and_validate(&observed);
         let found = report.checks.iter().find(|check| check.id == "DS-REDIS-001").unwrap();
         assert_eq!(found.status, Status::Unknown, "{report:#?}");
     }
@@ -254,7 +256,7 @@ fn missing_redis_details_cause_no_finding() {
             ping_us: None,
         };
     });
-    assert_eq!(findings(&report(&observed)), []);
+    assert_eq!(findings(&diagnose_and_validate(&observed)), []);
 }
 
 #[test]

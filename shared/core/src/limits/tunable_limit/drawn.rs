@@ -11,7 +11,7 @@ thread_local! {
 }
 
 impl TunableLimit {
-    /// The normal value, unless a test has set another one on this thread.
+    /// Returns the normal value of the limit, unless a test has overridden it on this thread.
     pub fn get(&self) -> usize {
         match SEED.get() {
             0 => self.usual,
@@ -35,7 +35,7 @@ impl TunableLimit {
 
 /// Derives all limits on this thread from a seed, until the returned guard is dropped.
 #[must_use]
-pub fn draw(seed: u64) -> LimitOverride {
+pub fn override_limits_from_seed(seed: u64) -> LimitOverride {
     let before = SEED.replace(seed.max(1));
     LimitOverride { before, on_this_thread: PhantomData }
 }
@@ -62,7 +62,7 @@ mod tests {
         let bound = TunableLimit::new("test", 2, 1_000);
         let drawn: Vec<usize> = (1..200)
             .map(|seed| {
-                let _drawn = draw(seed);
+                let _drawn = override_limits_from_seed(seed);
                 bound.get()
             })
             .collect();

@@ -21,7 +21,7 @@ pub struct Wait {
     stage: Stage,
     /// When the call in flight was sent.
     sent: Option<Duration>,
-    /// No call is made before this time.
+    /// The earliest time at which the next call to the cluster may be sent.
     not_before: Duration,
     /// When the first poll in the current run of consecutive failures was sent.
     failing_since: Option<Duration>,
@@ -74,7 +74,12 @@ enum Renewal {
 impl Wait {
     /// Creates a wait that sends `request` in a session that outlives it. `lease` is the short
     /// lease to renew while the request is queued, if there is one.
-    pub fn ask(request: Request, session: SessionId, lease: Option<Lease>, limits: Limits) -> Self {
+    pub fn with_unsent_request(
+        request: Request,
+        session: SessionId,
+        lease: Option<Lease>,
+        limits: Limits,
+    ) -> Self {
         let wait = Self::new(request.key, limits);
         Self { stage: Stage::Ask, request: Some(request), session, lease, ..wait }
     }
@@ -127,7 +132,8 @@ impl Wait {
             Status::Queued => {}
             Status::Decided => self.renewal = Renewal::Suspended,
             Status::Granted { grants, asked, may_be_repeated } => {
-                let is_fresh = !may_be_repeated && lease.ttl >= asked && !lease.left(now).is_zero();
+                let is_fresh =
+                    !may_be_repeated && lease.ttl >= asked && !lease.time_remaining(now).is_zero();
                 self.on_granted(grants, is_fresh.then_some(lease));
             }
         }
@@ -150,7 +156,10 @@ impl Wait {
                 let due = lease.renew_at().max(earliest);
                 if due <= now {
                     self.renewal = Renewal::Sent(now);
-                    return Next::Renew { session: self.session, timeout: lease.attempt() };
+                    return Next::Renew {
+                        session: self.session,
+                        timeout: lease.keep_alive_timeout(),
+                    };
                 }
                 Some(due)
             }
@@ -337,7 +346,8 @@ impl Wait {
         }
     }
 
-    /// Handles granted locks. `fresh` is their lease if it needs no confirmation.
+    /// Handles the grant of the requested locks. `fresh` holds their lease if that lease needs no
+    /// confirmation.
     fn on_granted(&mut self, grants: Vec<Grant>, fresh: Option<Lease>) {
         if !self.matches_requested_locks(&grants) {
             // The key was reused, so the session belongs to another request and must stay open.
@@ -362,7 +372,7 @@ impl Wait {
     }
 
     fn on_grants_confirmed(&mut self, grants: Vec<Grant>, lease: Lease, now: Duration) {
-        if lease.left(now).is_zero() {
+        if lease.time_remaining(now).is_zero() {
             return self.end(End::Lapsed);
         }
         self.mark_cancel_unnecessary();

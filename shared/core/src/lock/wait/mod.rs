@@ -100,7 +100,7 @@ pub enum Next {
         /// How long to wait for the reply.
         timeout: Duration,
     },
-    /// Wait for a reply, but no longer than until this time, if one is given.
+    /// The driver should wait for a pending reply, or until this time if one is given.
     Idle(Option<Duration>),
     /// The wait has ended with this result.
     End(End),

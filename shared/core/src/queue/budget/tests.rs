@@ -30,7 +30,7 @@ impl Leader {
     }
 
     fn run(&mut self, queue: &str, mut command: Command) -> Outcome {
-        if !BUDGET.keeps_errors(&self.machine, &name(queue)) {
+        if !BUDGET.can_store_full_errors(&self.machine, &name(queue)) {
             command = command.with_error_class_only().unwrap_or(command);
         }
         let outcome = self.apply(name(queue), command);
@@ -41,7 +41,7 @@ impl Leader {
     }
 
     fn push(&mut self, queue: &str, is_follow_up: bool) -> bool {
-        let is_admitted = BUDGET.admits(&self.machine, &name(queue), is_follow_up, 0);
+        let is_admitted = BUDGET.can_accept_push(&self.machine, &name(queue), is_follow_up, 0);
         if is_admitted {
             self.pushed += 1;
             self.needs_deletions =
@@ -123,7 +123,7 @@ fn distinct_errors_use_bounded_memory_and_leave_room_for_other_queues() {
         });
         let used = leader.machine.memory();
         assert!(!BUDGET.is_far_over_limit(used), "{used}");
-        assert!(BUDGET.keeps_errors(&leader.machine, &name("other")));
+        assert!(BUDGET.can_store_full_errors(&leader.machine, &name("other")));
         assert!(leader.push_until_refused("other", false) > 400);
     }
 }

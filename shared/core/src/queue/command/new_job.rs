@@ -10,10 +10,11 @@ pub struct NewJob {
     /// Identifies the job: pushing the same id again within the dedup window does not add a second
     /// job.
     pub id: JobId,
-    /// Any data of at most [`PAYLOAD_MAX`](crate::queue::PAYLOAD_MAX) bytes.
+    /// The job's payload, which is arbitrary data of at most
+    /// [`PAYLOAD_MAX`](crate::queue::PAYLOAD_MAX) bytes.
     #[serde(with = "crate::queue::bytes")]
     pub payload: Vec<u8>,
-    /// 0 to 9; jobs with 9 are delivered first.
+    /// The job's priority, from 0 to 9. Jobs with priority 9 are delivered first.
     pub priority: u8,
     /// Delay before the first delivery, or 0 for no delay.
     pub delay_ms: u64,

@@ -63,7 +63,7 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// Infers the status of a job that was pushed without one. `is_limited` is whether the queue
+    /// Infers the status of a job that was pushed without one. `is_prefix_limited` is whether the queue
     /// has a group limit.
     pub const fn infer(is_due: bool, was_delivered: bool, is_limited: bool) -> Self {
         if was_delivered && is_limited {
@@ -148,7 +148,7 @@ impl From<Submission> for PushItem {
 
 impl Push {
     /// Returns the oldest format that can represent this push.
-    pub(super) fn first_format(&self) -> Format {
+    pub(super) fn min_required_format(&self) -> Format {
         self.since().max(if self.is_basic { Format::FIRST } else { Rule::JobOptions.since() })
     }
 

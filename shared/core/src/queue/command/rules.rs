@@ -47,7 +47,7 @@ impl JobChange {
 enum Items<'a> {
     /// The number of new jobs in a push.
     Jobs(usize),
-    /// Deliveries that end, or are extended.
+    /// The receipts of the deliveries that the command ends or extends.
     Receipts(&'a [Receipt]),
     /// Deliveries whose jobs go back into the queue, unless they move to the dead letters.
     Returned(&'a [Receipt]),
@@ -70,7 +70,7 @@ impl Command {
         let settle = |name, since| Spec::new(name, Writer, Settle, Idempotent, since);
         let internal = |rule, name| management_spec(rule, name, Admin, Idempotent).unaudited();
         match self {
-            Self::Enqueue(all) => push_spec(all.submissions(), all.first_format()),
+            Self::Enqueue(all) => push_spec(all.submissions(), all.min_required_format()),
             Self::Push { .. } => push_spec([], FIRST),
             Self::Submit { jobs } => push_spec(jobs, Rule::JobOptions.since()),
             // A pop with a shorter lease is forgotten earlier, but its jobs have been requeued by
@@ -82,9 +82,8 @@ impl Command {
             }
             // These commands are idempotent, because each receipt identifies one delivery and is
             // never reused.
-            Self::Finish(ack) => {
-                settle("queue ack", ack.since()).prioritized_if_small(ack.optional_fields_size())
-            }
+            Self::Finish(ack) => settle("queue ack", ack.since())
+                .with_release_priority_for_size(ack.optional_fields_size()),
             Self::Ack { .. } => settle("queue ack", FIRST).with_release_priority(),
             Self::Nack { .. } => settle("queue nack", FIRST).with_release_priority(),
             Self::Reject { .. } => settle("queue reject", FIRST).with_release_priority(),
@@ -109,9 +108,8 @@ impl Command {
             Self::Once { .. } => {
                 Spec::new("queue once", Admin, Manage, WITHIN_ONCE, Rule::Once.since()).unaudited()
             }
-            Self::Complete { result, .. } => {
-                settle("queue ack", Rule::JobResults.since()).prioritized_if_small(result.0.len())
-            }
+            Self::Complete { result, .. } => settle("queue ack", Rule::JobResults.since())
+                .with_release_priority_for_size(result.0.len()),
             Self::Progress { .. } => settle("queue progress", Rule::JobResults.since()),
             Self::ChangeJob { change, .. } => change.spec(),
             Self::Configure { .. } => {
@@ -129,7 +127,7 @@ impl Command {
             Self::Adjust(change) => {
                 let is_limit = change.changes_limits();
                 let name = if is_limit { "queue limit" } else { "queue configure" };
-                Spec::new(name, Admin, Manage, WITHIN_ONCE, change.first_format())
+                Spec::new(name, Admin, Manage, WITHIN_ONCE, change.min_required_format())
             }
             Self::Postpone(_) => {
                 settle("queue release", Rule::DelayedRelease.since()).with_release_priority()
@@ -333,9 +331,10 @@ impl Command {
 }
 
 impl Command {
-    /// Wraps the command in [`Command::Once`] if repeating it would have another result. `request`
-    /// is the request id, which stays the same when the request is forwarded; another command with
-    /// the same id is another request.
+    /// Wraps the command in [`Command::Once`] if it is not idempotent.
+    ///
+    /// `request` is the request id, which stays the same when the request is forwarded. A different
+    /// command with the same id counts as a separate request.
     #[must_use]
     #[doc(hidden)]
     pub fn once(self, queue: &Name, request: u128) -> Self {

@@ -80,7 +80,7 @@ impl SettingsChange {
     }
 
     /// Returns the first format that supports the update.
-    pub(super) fn first_format(&self) -> Format {
+    pub(super) fn min_required_format(&self) -> Format {
         self.since().max(Rule::AdjustSettings.since())
     }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::decode::{PartialOutcome, ScriptResult, decode_piece, is_partial};
-use super::encode::encode_at;
+use super::encode::encode_for_format;
 use crate::compat::format::Format;
 use crate::protocol::name::Name;
 use crate::queue::reply_cache::SLICE_MS;
@@ -53,7 +53,7 @@ impl<'a> Calls<'a> {
     /// `now_ms`.
     pub fn call(&self, now_ms: Option<u64>) -> Call {
         let resumed = self.begun.as_ref().map(|begun| begun.pushed.len());
-        encode_at(self.format, self.queue, &self.left, resumed, now_ms, self.deadline_ms)
+        encode_for_format(self.format, self.queue, &self.left, resumed, now_ms, self.deadline_ms)
     }
 
     /// Returns whether any of the commands has been executed, fully or in part.

@@ -263,7 +263,8 @@ impl PartialOutcome {
             Outcome::Pushed(some) => self.pushed.extend(some),
             Outcome::Settled(some) => return Outcome::Settled([self.settled, some].concat()),
             Outcome::Moved(some) => return Outcome::Moved(self.moved + some),
-            // These outcomes would wrongly claim that nothing was changed.
+            // Earlier calls have already pushed jobs, so refuse only the remaining ones. Returning
+            // the error itself would wrongly claim that nothing was changed.
             Outcome::LimitReached(why) | Outcome::Invalid(why) if !self.pushed.is_empty() => {
                 self.pushed.extend(std::iter::repeat_n(Pushed::Refused(why), rest.items()));
             }
@@ -305,7 +306,7 @@ fn decode_push(
 }
 
 fn next_number(numbers: &mut impl Iterator<Item = Reply>) -> Read<u64> {
-    Bytes(&numbers.next().unwrap_or(Reply::Nil).bytes()?).number(8)
+    Bytes(&numbers.next().unwrap_or(Reply::Nil).bytes()?).read_u64(8)
 }
 
 /// Decodes the result of pushing one job. `larger` yields the fencing tokens that caused refusals,
@@ -373,7 +374,7 @@ fn decode_pop(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
                 let tail = rest.split_off(rest.len().min(5));
                 let [token, id, lease, record, history] = Reply::List(rest).array()?;
                 rest = tail;
-                let token = Bytes(&token.bytes()?).number(8)?;
+                let token = Bytes(&token.bytes()?).read_u64(8)?;
                 popped.jobs.push(decode_delivery(
                     &id.bytes()?,
                     record,
@@ -398,7 +399,7 @@ fn decode_delivery(
     now: u64,
 ) -> Read<Delivery> {
     let record = Record::read(id, record.bytes()?)?;
-    let mut history = DeliveryHistory::read(history.option().map(Reply::bytes).transpose()?)?;
+    let mut history = DeliveryHistory::read(history.non_nil().map(Reply::bytes).transpose()?)?;
     Ok(Delivery {
         receipt: Receipt { id: record.id, token },
         payload: record.payload,

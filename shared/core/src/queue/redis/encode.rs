@@ -16,7 +16,7 @@ use crate::queue::{
     ScheduleSwap, Trim, truncate_error,
 };
 use crate::redis::Call;
-use crate::redis::bytes::{put, put_sized};
+use crate::redis::bytes::{put_big_endian, put_length_prefix};
 use crate::superseded_queue_command;
 
 /// How the script executes a command.
@@ -87,7 +87,7 @@ pub fn is_long(command: &Command) -> bool {
 /// # Limits
 /// Redis does nothing else meanwhile, so a call may leave commands to [the next](super::Calls).
 pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
-    encode_at(
+    encode_for_format(
         Format::LATEST,
         queue,
         &Command::upgrade_legacy_commands(commands),
@@ -97,9 +97,9 @@ pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
     )
 }
 
-/// Encodes commands for the active `format`. `resumed` is set if they remain from an earlier call,
-/// and is the number of jobs of the first command's push that were already answered.
-pub(super) fn encode_at(
+/// Encodes commands for the active `format`. If the commands continue an earlier call, `resumed` is
+/// the number of jobs in the first command that already have an outcome.
+pub(super) fn encode_for_format(
     format: Format,
     queue: &Name,
     commands: &[Command],
@@ -145,10 +145,10 @@ fn script_part_letter(command: &Command) -> Option<u8> {
 
 /// Encodes a number in decimal, or `None` as an empty argument.
 pub(super) fn optional_number(value: Option<u64>) -> Vec<u8> {
-    value.map(number).unwrap_or_default()
+    value.map(encode_decimal).unwrap_or_default()
 }
 
-pub(super) fn number<T: TryInto<u64>>(value: T) -> Vec<u8> {
+pub(super) fn encode_decimal<T: TryInto<u64>>(value: T) -> Vec<u8> {
     value.try_into().unwrap_or(u64::MAX).to_string().into_bytes()
 }
 
@@ -167,14 +167,14 @@ fn encode_run(args: &mut Vec<Vec<u8>>, commands: &[Command], run: &Run) {
     if run.kind != Kind::Single
         && let Some(count) = args.get_mut(head)
     {
-        *count = number(items);
+        *count = encode_decimal(items);
     }
-    // Number of arguments to skip if the answer is already known.
+    // Tell the script how many arguments to skip if it finds a cached reply for this run.
     let length = args.len() + 1 - head;
     if run.once
         && let Some(passed) = head.checked_sub(2).and_then(|at| args.get_mut(at))
     {
-        *passed = number(length);
+        *passed = encode_decimal(length);
     }
 }
 
@@ -184,7 +184,7 @@ fn key_bytes(command: &Command) -> Vec<u8> {
         return Vec::new();
     };
     let mut bytes = key.to_be_bytes().to_vec();
-    put_sized(&mut bytes, 4, command.items());
+    put_length_prefix(&mut bytes, 4, command.items());
     bytes
 }
 
@@ -195,7 +195,7 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
             for one in &push.jobs {
                 if push.is_basic {
                     let job = &one.submission.job;
-                    encode_job(args, job_head(job, &job.headers), job, &job.headers);
+                    encode_job(args, encode_job_header(job, &job.headers), job, &job.headers);
                 } else {
                     encode_push_item(args, one);
                 }
@@ -204,7 +204,7 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         }
         Command::Finish(Ack { receipts, result, .. }) => {
             if let Some(result) = result {
-                args.extend([result.0.clone(), number(1)]);
+                args.extend([result.0.clone(), encode_decimal(1)]);
             }
             args.extend(receipts.iter().map(receipt_bytes));
             return receipts.len();
@@ -216,22 +216,22 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::Configure { settings } => args.push(settings_bytes(settings)),
         Command::ClearFence { name } => args.push(name_bytes(name.as_ref()).into()),
         Command::Trim(trim @ Trim::Results { keep, .. }) => {
-            args.extend([number(trim.batch()), number(*keep)]);
+            args.extend([encode_decimal(trim.batch_size()), encode_decimal(*keep)]);
         }
         Command::Trim(trim @ Trim::Errors { .. }) => {
-            args.extend([number(trim.batch()), Vec::new()]);
+            args.extend([encode_decimal(trim.batch_size()), Vec::new()]);
         }
         Command::Trim(trim @ Trim::DeadLetters { .. }) => {
-            args.extend([number(trim.batch()), b"dead".to_vec()]);
+            args.extend([encode_decimal(trim.batch_size()), b"dead".to_vec()]);
         }
         Command::Adjust(change) => args.extend(encode_settings_change(change)),
         Command::SwapSchedule(swap) => encode_swap(args, swap, swap.job.clone().map(Into::into)),
         Command::Fire(fire) => encode_swap(args, &fire.swap, fire.item()),
         Command::Pop { request, max, lease_ms, ack, consumer } => {
             let mut wish = Vec::with_capacity(13);
-            put(&mut wish, 4, u64::from(*max));
-            put(&mut wish, 8, *lease_ms);
-            put(&mut wish, 1, u64::from(*ack));
+            put_big_endian(&mut wish, 4, u64::from(*max));
+            put_big_endian(&mut wish, 8, *lease_ms);
+            put_big_endian(&mut wish, 1, u64::from(*ack));
             args.extend([request_bytes(*request), wish, consumer.as_str().into()]);
         }
         Command::Nack { receipts, delay_ms, error } => {
@@ -250,7 +250,7 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::Resume | Command::Purge | Command::Delete | Command::SetClock { .. } => {}
         Command::Limit { limits } => args.push(limits_bytes(limits)),
         Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
-            args.extend([number(*max), number(ids.len())]);
+            args.extend([encode_decimal(*max), encode_decimal(ids.len())]);
             args.extend(ids.iter().map(id_bytes));
         }
         Command::GiveBack { request } => args.extend([request_bytes(*request), Vec::new()]),
@@ -265,7 +265,7 @@ fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
     let (kind, one, other) = match change {
         JobChange::Cancel => ("c", Vec::new(), Vec::new()),
         JobChange::Reschedule { delay_ms, at_ms } => {
-            ("s", number(*delay_ms), optional_number(*at_ms))
+            ("s", encode_decimal(*delay_ms), optional_number(*at_ms))
         }
         JobChange::ForceRelease { reason, token } => {
             ("f", truncate_error(&force_release_message(reason)).into(), optional_u64_bytes(*token))
@@ -277,7 +277,12 @@ fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
 fn encode_swap(args: &mut Vec<Vec<u8>>, swap: &ScheduleSwap, job: Option<PushItem>) {
     let ScheduleSwap { name, expected, new, .. } = swap;
     let new = new.as_ref().map(schedule_bytes).unwrap_or_default();
-    args.extend([name.as_str().into(), optional_u64_bytes(*expected), new, number(job.is_some())]);
+    args.extend([
+        name.as_str().into(),
+        optional_u64_bytes(*expected),
+        new,
+        encode_decimal(job.is_some()),
+    ]);
     if let Some(one) = job {
         encode_push_item(args, &one);
     }
@@ -288,16 +293,20 @@ fn optional_u64_bytes(number: Option<u64>) -> Vec<u8> {
 }
 
 /// Encodes the JOB header (see `lua/common.lua`) with the fields that all formats share.
-pub(super) fn job_head(job: &NewJob, headers: &[(String, String)]) -> Vec<u8> {
+pub(super) fn encode_job_header(job: &NewJob, headers: &[(String, String)]) -> Vec<u8> {
     let mut head = id_bytes(&job.id);
-    put(&mut head, 4, job.delay_ms);
-    put(&mut head, 1, u64::from(job.priority));
-    put_sized(&mut head, 4, job.payload.len());
-    put_sized(&mut head, 2, headers.iter().map(|(name, value)| name.len() + value.len()).sum());
-    put(&mut head, 4, u64::from(job.max_attempts));
-    put(&mut head, 4, job.backoff.base_ms);
-    put(&mut head, 4, job.backoff.max_ms);
-    put(&mut head, 4, job.ttl_ms);
+    put_big_endian(&mut head, 4, job.delay_ms);
+    put_big_endian(&mut head, 1, u64::from(job.priority));
+    put_length_prefix(&mut head, 4, job.payload.len());
+    put_length_prefix(
+        &mut head,
+        2,
+        headers.iter().map(|(name, value)| name.len() + value.len()).sum(),
+    );
+    put_big_endian(&mut head, 4, u64::from(job.max_attempts));
+    put_big_endian(&mut head, 4, job.backoff.base_ms);
+    put_big_endian(&mut head, 4, job.backoff.max_ms);
+    put_big_endian(&mut head, 4, job.ttl_ms);
     head
 }
 
@@ -309,15 +318,15 @@ pub(super) fn encode_job(
 ) {
     let mut headers = Vec::new();
     for text in given.iter().flat_map(|(name, value)| [name, value]) {
-        put_sized(&mut headers, 2, text.len());
+        put_length_prefix(&mut headers, 2, text.len());
         headers.extend(text.as_bytes());
     }
     // The 16 bytes are sufficient if the id is their hexadecimal form.
     let text = if job.id.random_bits().is_some() { "" } else { job.id.as_str() };
     let mut rest = Vec::with_capacity(3 + text.len() + headers.len() + job.payload.len());
-    put_sized(&mut rest, 1, text.len());
+    put_length_prefix(&mut rest, 1, text.len());
     rest.extend(text.as_bytes());
-    put_sized(&mut rest, 2, headers.len());
+    put_length_prefix(&mut rest, 2, headers.len());
     rest.extend(headers);
     rest.extend(&job.payload);
     args.extend([head, rest]);
@@ -334,7 +343,7 @@ fn encode_settle(
         kind.into(),
         optional_number(ms),
         truncate_error(error).into(),
-        number(receipts.len()),
+        encode_decimal(receipts.len()),
     ]);
     args.extend(receipts.iter().map(receipt_bytes));
 }
@@ -356,12 +365,12 @@ fn receipt_bytes(receipt: &Receipt) -> Vec<u8> {
 /// Encodes `limits` in the binary layout that the Lua script expects.
 pub(super) fn limits_bytes(limits: &Limits) -> Vec<u8> {
     let mut bytes = Vec::new();
-    put(&mut bytes, 8, limits.max_jobs);
-    put(&mut bytes, 1, u64::from(limits.overflow == Overflow::DropOldest));
-    put(&mut bytes, 4, u64::from(limits.max_in_flight));
-    put(&mut bytes, 4, u64::from(limits.rate_per_s));
-    put(&mut bytes, 4, u64::from(limits.burst));
-    put(&mut bytes, 8, limits.dedup_ms);
+    put_big_endian(&mut bytes, 8, limits.max_jobs);
+    put_big_endian(&mut bytes, 1, u64::from(limits.overflow == Overflow::DropOldest));
+    put_big_endian(&mut bytes, 4, u64::from(limits.max_in_flight));
+    put_big_endian(&mut bytes, 4, u64::from(limits.rate_per_s));
+    put_big_endian(&mut bytes, 4, u64::from(limits.burst));
+    put_big_endian(&mut bytes, 8, limits.dedup_ms);
     bytes
 }
 

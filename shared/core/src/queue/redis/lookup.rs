@@ -13,18 +13,18 @@ use crate::redis::bytes::Bytes;
 use crate::redis::reply::{Read, Reply};
 
 fn decode_token(reply: Reply) -> Read<u64> {
-    Bytes(&reply.bytes()?).number(8)
+    Bytes(&reply.bytes()?).read_u64(8)
 }
 
 fn optional_text(reply: Reply) -> Read<Option<String>> {
-    reply.option().map(Reply::text).transpose()
+    reply.non_nil().map(Reply::text).transpose()
 }
 
 fn decode_job_details(answer: Reply, now: u64) -> Read<JobDetails> {
     let [found, held, group, waits, timeout, retention, ttl, at, progress, cancelled, successor] =
         answer.array()?;
     let (view, backoff, life) = decode_job_view(found, now)?;
-    let token = held.option().map(decode_token).transpose()?;
+    let token = held.non_nil().map(decode_token).transpose()?;
     Ok(JobDetails {
         view,
         token,
@@ -45,7 +45,7 @@ fn decode_job_details(answer: Reply, now: u64) -> Read<JobDetails> {
 }
 
 pub(super) fn decode_lookup(answer: Reply, now: u64) -> Read<JobLookup> {
-    let Some(answer) = answer.option() else {
+    let Some(answer) = answer.non_nil() else {
         return Ok(JobLookup::Unknown);
     };
     let Reply::Bytes(end) = answer else {
@@ -55,8 +55,8 @@ pub(super) fn decode_lookup(answer: Reply, now: u64) -> Read<JobLookup> {
         return Ok(JobLookup::Ended(JobEnd::REMEMBERED));
     }
     let mut bytes = Bytes(&end);
-    let at_ms = bytes.number(6)?;
-    let until_ms = bytes.number(6)?;
+    let at_ms = bytes.read_u64(6)?;
+    let until_ms = bytes.read_u64(6)?;
     let how = bytes.take(1)?;
     // Skip the generation, which is present if the status letter `how` is uppercase.
     bytes.take(if how.iter().all(u8::is_ascii_uppercase) { 8 } else { 0 })?;
@@ -72,7 +72,7 @@ pub(super) fn decode_scan(answer: Reply, now: u64) -> Read<QueryResult> {
     let [items, next] = answer.array()?;
     let items =
         items.list()?.into_iter().map(|one| decode_job_details(one, now)).collect::<Read<_>>()?;
-    Ok(QueryResult::Scan { items, next: next.option().map(Reply::bytes).transpose()? })
+    Ok(QueryResult::Scan { items, next: next.non_nil().map(Reply::bytes).transpose()? })
 }
 
 pub(super) fn decode_census(answer: Reply) -> Read<CensusPage> {
@@ -81,11 +81,11 @@ pub(super) fn decode_census(answer: Reply) -> Read<CensusPage> {
         let job = job.bytes()?;
         let mut bytes = Bytes(&job);
         Ok(Counted {
-            number: bytes.number(6)?,
+            number: bytes.read_u64(6)?,
             key: JobKey(bytes.take(16)?.to_vec()),
-            priority: bytes.narrow(1)?,
-            state: decode_state(bytes.narrow(1)?)?,
-            time_ms: bytes.number(8)?,
+            priority: bytes.read_integer(1)?,
+            state: decode_state(bytes.read_integer(1)?)?,
+            time_ms: bytes.read_u64(8)?,
             group: parse_optional_name(&bytes.text(1)?)?,
         })
     };
@@ -94,7 +94,7 @@ pub(super) fn decode_census(answer: Reply) -> Read<CensusPage> {
         jobs: jobs.list()?.into_iter().map(counted).collect::<Read<_>>()?,
         ready: ready.bytes()?.chunks(16).map(|id| (priority, JobKey(id.to_vec()))).collect(),
         redriven: redriven.count()?,
-        next: next.option().map(Reply::bytes).transpose()?,
+        next: next.non_nil().map(Reply::bytes).transpose()?,
     })
 }
 
@@ -108,7 +108,7 @@ pub(super) fn decode_exported_jobs(answer: Reply, now_ms: u64) -> Read<Fetched> 
             is_superseded: superseded.count()? > 0,
         })
     };
-    let jobs = answer.list()?.into_iter().map(|job| job.option().map(exported).transpose());
+    let jobs = answer.list()?.into_iter().map(|job| job.non_nil().map(exported).transpose());
     Ok(Fetched { now_ms, jobs: jobs.collect::<Read<_>>()? })
 }
 
@@ -122,7 +122,7 @@ pub(super) fn decode_queue_details(answer: Reply) -> Read<QueueDetails> {
     }
     fences.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(QueueDetails {
-        settings: packed.option().map(|packed| decode_settings(&packed.bytes()?)).transpose()?,
+        settings: packed.non_nil().map(|packed| decode_settings(&packed.bytes()?)).transpose()?,
         waiting_for_group: waiting.count()?,
         schedules: schedules.count()?,
         fences,
@@ -139,13 +139,13 @@ pub(super) fn decode_queue_diagnostics(
     let [warn_after, paused_by, paused_for, has_groups] = notes.array()?;
     let [leased, first_waiting, group, in_group] = places.array()?;
     let [next_due, last_dead, died, oldest_dead] = ends.array()?;
-    let one = |job: Reply| job.option().map(|job| decode_job_details(job, now)).transpose();
+    let one = |job: Reply| job.non_nil().map(|job| decode_job_details(job, now)).transpose();
     let all = |jobs: Reply| {
         jobs.list()?.into_iter().map(|job| decode_job_details(job, now)).collect::<Read<_>>()
     };
     Ok(Box::new(QueueFacts {
         stats: decode_stats(queue.clone(), of_stats)?,
-        settings: packed.option().map(|packed| decode_settings(&packed.bytes()?)).transpose()?,
+        settings: packed.non_nil().map(|packed| decode_settings(&packed.bytes()?)).transpose()?,
         waiting_for_group: waiting.count()?,
         schedules: schedules.count()?,
         warn_after_ms: warn_after.count_or_none()?,

@@ -15,8 +15,8 @@ pub const HEARTBEAT_KEYS: &str = "dsync:members";
 const FORGET_MS: u64 = 60_000;
 
 /// Encodes the call with which a node sends a heartbeat, or reports that it is leaving. It has no
-/// effect if another process [uses the same name](Heartbeat::forbids).
-pub fn encode_beat(node: &Name, incarnation: u64, address: &str, leaves: bool) -> Call {
+/// effect if another process [uses the same name](Heartbeat::is_name_conflict).
+pub fn encode_heartbeat(node: &Name, incarnation: u64, address: &str, leaves: bool) -> Call {
     let what = if leaves { "leave" } else { "beat" };
     let args = [
         what.to_owned(),
@@ -36,7 +36,7 @@ pub fn encode_beat(node: &Name, incarnation: u64, address: &str, leaves: bool) -
 ///
 /// # Errors
 /// A reply that the script never sends; the text is for the log.
-pub fn decode_beats(reply: Reply) -> Read<Vec<Heartbeat>> {
+pub fn decode_heartbeats(reply: Reply) -> Read<Vec<Heartbeat>> {
     let beat = |one: Reply| {
         let [node, incarnation, address, age] = one.array()?;
         let node = Name::parse("NODE_ID", &node.text()?).map_err(|fault| fault.message)?;
@@ -63,7 +63,7 @@ mod tests {
         let one = Reply::List(vec![text("n"), text("7"), text("a:1"), Reply::Int(5)]);
         let node = Name::parse("node", "n").unwrap();
         let beat = Heartbeat { node, incarnation: 7, address: "a:1".into(), age_ms: 5 };
-        assert_eq!(decode_beats(Reply::List(vec![one])), Ok(vec![beat]));
-        assert!(decode_beats(Reply::List(vec![Reply::Nil])).is_err());
+        assert_eq!(decode_heartbeats(Reply::List(vec![one])), Ok(vec![beat]));
+        assert!(decode_heartbeats(Reply::List(vec![Reply::Nil])).is_err());
     }
 }

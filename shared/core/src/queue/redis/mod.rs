@@ -42,8 +42,8 @@ pub use calls::{Calls, StoredAnswers};
 pub use coalesce::Kind;
 pub use decode::{ScriptResult, decode};
 pub use encode::{encode, is_long};
-pub use members::{HEARTBEAT_KEYS, MEMBERS, decode_beats, encode_beat};
-pub use query::{decode_query, encode_query, go_on};
+pub use members::{HEARTBEAT_KEYS, MEMBERS, decode_heartbeats, encode_heartbeat};
+pub use query::{decode_query, encode_query, follow_up_call};
 
 pub use crate::redis::{Call, Reply};
 
@@ -107,7 +107,7 @@ pub(crate) fn names_key(partition: u16) -> Vec<u8> {
 
 /// Returns the marker key that nodes keep in each partition of a Redis Cluster. If the key is
 /// missing, its server has lost its data.
-pub fn mark_key(partition: u16) -> String {
+pub fn data_loss_marker_key(partition: u16) -> String {
     format!("{}mark", prefix(partition))
 }
 
@@ -131,7 +131,11 @@ mod tests {
         assert_eq!(seen("mail"), ["dsync:{p063}:mail:c", "dsync:{p063}:queues"]);
         assert_eq!(seen("a:b"), ["dsync:{p089}:a:b:c", "dsync:{p089}:queues"]);
         assert_eq!(seen("übung {x}"), ["dsync:{p139}:übung {x}:c", "dsync:{p139}:queues"]);
-        assert_eq!(mark_key(63), "dsync:{p063}:mark", "which is no key of a queue either");
+        assert_eq!(
+            data_loss_marker_key(63),
+            "dsync:{p063}:mark",
+            "which is no key of a queue either"
+        );
     }
 
     #[test]

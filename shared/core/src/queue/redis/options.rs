@@ -1,7 +1,7 @@
 //! Encodes and decodes the Redis data that format 3 added: JOB, OPTIONS, SETTINGS and SCHEDULE in
 //! `lua/common.lua`.
 
-use super::encode::{encode_job, job_head, limits_bytes};
+use super::encode::{encode_job, encode_job_header, limits_bytes};
 use super::record::Record;
 use crate::compat::format::Format;
 use crate::compat::record::Record as _;
@@ -10,7 +10,7 @@ use crate::queue::{
     Backoff, DELAY_MAX_MS, History, IfExists, JobOptions, Limits, NewJob, PushItem, Rate, Settings,
     SettingsChange, SqsSettings, Standing, StoredSchedule, Submission,
 };
-use crate::redis::bytes::{Bytes, put, put_sized};
+use crate::redis::bytes::{Bytes, put_big_endian, put_length_prefix};
 use crate::redis::reply::Read;
 
 const IF_EXISTS: [IfExists; 4] =
@@ -20,15 +20,15 @@ pub(super) const STANDINGS: [Standing; 3] = [Standing::Outside, Standing::Joined
 
 /// Appends an optional number, encoded as its value plus 1, or as 0 for `None`.
 fn put_option(into: &mut Vec<u8>, number: Option<u64>) {
-    put(into, 6, number.map_or(0, |number| number.saturating_add(1)));
+    put_big_endian(into, 6, number.map_or(0, |number| number.saturating_add(1)));
 }
 
 fn read_option(bytes: &mut Bytes<'_>) -> Read<Option<u64>> {
-    Ok(bytes.number(6)?.checked_sub(1))
+    Ok(bytes.read_u64(6)?.checked_sub(1))
 }
 
 fn put_bytes(into: &mut Vec<u8>, width: usize, bytes: &[u8]) {
-    put_sized(into, width, bytes.len());
+    put_length_prefix(into, width, bytes.len());
     into.extend(bytes);
 }
 
@@ -56,26 +56,30 @@ pub(super) fn encode_push_item(args: &mut Vec<Vec<u8>>, item: &PushItem) {
     let is_plain = is_plain(item);
     let added = (!is_plain).then(|| options.headers(&job.headers));
     let headers = added.as_ref().unwrap_or(&job.headers);
-    let mut head = job_head(job, headers);
+    let mut head = encode_job_header(job, headers);
     head.push(u8::from(options.default_attempts) + 2 * u8::from(options.default_backoff));
     if !is_plain {
         put_options(&mut head, job, options);
     }
     if item.since() > Format::FIRST {
-        put(&mut head, 8, item.generation);
-        put(&mut head, 6, item.redrive_ttl_ms);
+        put_big_endian(&mut head, 8, item.generation);
+        put_big_endian(&mut head, 6, item.redrive_ttl_ms);
         let standing = STANDINGS.iter().position(|one| Some(*one) == item.standing);
-        put_sized(&mut head, 1, standing.map_or(0, |at| at + 1));
+        put_length_prefix(&mut head, 1, standing.map_or(0, |at| at + 1));
     }
     encode_job(args, head, job, headers);
 }
 
 fn put_options(head: &mut Vec<u8>, job: &NewJob, options: &JobOptions) {
-    put_sized(head, 1, IF_EXISTS.iter().position(|one| *one == options.if_exists).unwrap_or(0));
-    put(head, 6, job.delay_ms);
-    put(head, 6, job.ttl_ms);
+    put_length_prefix(
+        head,
+        1,
+        IF_EXISTS.iter().position(|one| *one == options.if_exists).unwrap_or(0),
+    );
+    put_big_endian(head, 6, job.delay_ms);
+    put_big_endian(head, 6, job.ttl_ms);
     put_option(head, options.at_ms);
-    put(head, 4, options.timeout_ms);
+    put_big_endian(head, 4, options.timeout_ms);
     put_option(head, options.retention_ms);
     put_bytes(head, 1, name_bytes(options.group.as_ref()));
     let fence = options.fence.as_ref();
@@ -94,7 +98,7 @@ fn encode_marks(history: &History) -> Option<Vec<u8>> {
     // Zero the field for the receipt that ended the last lease, because there is none.
     marks.extend([0; 9]);
     put_bytes(&mut marks, 1, consumer.as_str().as_bytes());
-    put_sized(&mut marks, 1, history.errors.len());
+    put_length_prefix(&mut marks, 1, history.errors.len());
     history.errors.iter().for_each(|error| put_bytes(&mut marks, 2, error.as_bytes()));
     Some(marks)
 }
@@ -102,20 +106,20 @@ fn encode_marks(history: &History) -> Option<Vec<u8>> {
 /// Decodes a successor, which is added when the current job with its id ends.
 pub(super) fn decode_successor(value: &[u8]) -> Read<Submission> {
     let mut rest = Bytes(value);
-    let mut head = rest.sized(4)?;
+    let mut head = rest.read_length_prefixed(4)?;
     let id = head.take(16)?;
     head.take(4)?;
     // A record begins with three numbers that the script adds, so fill them with zeros.
     let record = Record::read(id, [&[0; 18], head.take(23)?, rest.0].concat())?;
-    let defaults = head.number(1)?;
+    let defaults = head.read_u64(1)?;
     head.take(1)?;
-    let (delay_ms, ttl_ms) = (head.number(6)?, head.number(6)?);
+    let (delay_ms, ttl_ms) = (head.read_u64(6)?, head.read_u64(6)?);
     let options = JobOptions {
         default_attempts: defaults & 1 > 0,
         default_backoff: defaults & 2 > 0,
         if_exists: IfExists::Again,
         at_ms: read_option(&mut head)?,
-        timeout_ms: head.number(4)?,
+        timeout_ms: head.read_u64(4)?,
         retention_ms: read_option(&mut head)?,
         group: parse_optional_name(&head.text(1)?)?,
         fence: None,
@@ -133,14 +137,14 @@ pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
     put_option(&mut bytes, lease_ms);
     put_option(&mut bytes, max_attempts.map(u64::from));
     put_option(&mut bytes, backoff.map(|backoff| backoff.base_ms));
-    put(&mut bytes, 4, backoff.map_or(0, |backoff| backoff.max_ms));
+    put_big_endian(&mut bytes, 4, backoff.map_or(0, |backoff| backoff.max_ms));
     put_option(&mut bytes, retention_ms);
-    put(&mut bytes, 4, max_per_group.into());
+    put_big_endian(&mut bytes, 4, max_per_group.into());
     for number in [sqs.delay_s, sqs.wait_s, sqs.ttl_s, sqs.message_bytes] {
-        put(&mut bytes, 4, number.into());
+        put_big_endian(&mut bytes, 4, number.into());
     }
-    put(&mut bytes, 4, rate.map_or(0, |rate| rate.jobs.into()));
-    put(&mut bytes, 4, rate.map_or(0, |rate| rate.per_ms));
+    put_big_endian(&mut bytes, 4, rate.map_or(0, |rate| rate.jobs.into()));
+    put_big_endian(&mut bytes, 4, rate.map_or(0, |rate| rate.per_ms));
     bytes
 }
 
@@ -193,20 +197,20 @@ pub(super) fn decode_settings(value: &[u8]) -> Read<Settings> {
     let mut bytes = Bytes(value);
     let (lease_ms, attempts) = (read_option(&mut bytes)?, read_option(&mut bytes)?);
     let base_ms = read_option(&mut bytes)?;
-    let max_ms = bytes.number(4)?;
+    let max_ms = bytes.read_u64(4)?;
     Ok(Settings {
         lease_ms,
         max_attempts: attempts.map(|count| u32::try_from(count).unwrap_or(u32::MAX)),
         backoff: base_ms.map(|base_ms| Backoff { base_ms, max_ms }),
         retention_ms: read_option(&mut bytes)?,
-        max_per_group: bytes.narrow(4)?,
+        max_per_group: bytes.read_integer(4)?,
         sqs: SqsSettings {
-            delay_s: bytes.narrow(4)?,
-            wait_s: bytes.narrow(4)?,
-            ttl_s: bytes.narrow(4)?,
-            message_bytes: bytes.narrow(4)?,
+            delay_s: bytes.read_integer(4)?,
+            wait_s: bytes.read_integer(4)?,
+            ttl_s: bytes.read_integer(4)?,
+            message_bytes: bytes.read_integer(4)?,
         },
-        rate: Some(Rate { jobs: bytes.narrow(4)?, per_ms: bytes.number(4)? })
+        rate: Some(Rate { jobs: bytes.read_integer(4)?, per_ms: bytes.read_u64(4)? })
             .filter(|rate| rate.jobs > 0),
     })
 }
@@ -220,7 +224,7 @@ pub(super) fn schedule_bytes(schedule: &StoredSchedule) -> Vec<u8> {
 
 pub(super) fn decode_schedule(value: &[u8]) -> Read<StoredSchedule> {
     let mut bytes = Bytes(value);
-    let stamp = bytes.number(8)?;
+    let stamp = bytes.read_u64(8)?;
     let next_ms = read_option(&mut bytes)?;
     Ok(StoredSchedule { stamp, next_ms, definition: bytes.0.to_vec() })
 }

@@ -1,7 +1,7 @@
 //! Encodes the calls of the read script, and decodes its replies.
 
 use super::decode::decode_state;
-use super::encode::{id_bytes, number, optional_number};
+use super::encode::{encode_decimal, id_bytes, optional_number};
 use super::lookup::{
     decode_census, decode_exported_jobs, decode_lookup, decode_memory, decode_queue_details,
     decode_queue_diagnostics, decode_scan, decode_schedules,
@@ -51,7 +51,7 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
                     "Q".into(),
                     from.clone().into(),
                     to.clone(),
-                    number(limit),
+                    encode_decimal(limit),
                     prefix(partition).into(),
                 ],
             };
@@ -61,22 +61,25 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
         Query::Peek { queue, state, skip, limit } => {
             let limit = (*limit).clamp(1, JOBS_PAGE);
             let state = state_letter(*state).into();
-            one(queue, vec!["V".into(), Vec::new(), state, number(*skip), number(limit)])
+            one(
+                queue,
+                vec!["V".into(), Vec::new(), state, encode_decimal(*skip), encode_decimal(limit)],
+            )
         }
         Query::Job { queue, id } => one(queue, vec!["J".into(), id_bytes(id)]),
         Query::Audit { queue } => one(queue, vec!["C".into()]),
         Query::Lookup { queue, id, whole } => {
-            one(queue, vec!["L".into(), id_bytes(id), number(*whole)])
+            one(queue, vec!["L".into(), id_bytes(id), encode_decimal(*whole)])
         }
         Query::Scan { queue, state, cursor, whole } => one(
             queue,
-            vec!["A".into(), cursor.clone(), state_letter(*state).into(), number(*whole)],
+            vec!["A".into(), cursor.clone(), state_letter(*state).into(), encode_decimal(*whole)],
         ),
         Query::Awaited { queue, id, generation } => {
             one(queue, vec!["G".into(), id_bytes(id), generation.to_be_bytes().to_vec()])
         }
         Query::Census { queue, cursor, with_dead } => {
-            one(queue, vec!["I".into(), cursor.clone(), number(*with_dead)])
+            one(queue, vec!["I".into(), cursor.clone(), encode_decimal(*with_dead)])
         }
         Query::Fetch { queue, keys } => {
             let keys = keys.iter().take(FETCH_MAX).map(|key| key.0.clone());
@@ -85,7 +88,10 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
         Query::Successor { queue, id } => one(queue, vec!["N".into(), id_bytes(id)]),
         Query::Facts { queue, group, lately_ms } => {
             let group = name_bytes(group.as_ref()).into();
-            one(queue, vec!["E".into(), group, number(*lately_ms), number(WARN_AFTER_MS)])
+            one(
+                queue,
+                vec!["E".into(), group, encode_decimal(*lately_ms), encode_decimal(WARN_AFTER_MS)],
+            )
         }
         Query::Memory(queues) => {
             queues.iter().take(BATCH_MAX).flat_map(|queue| one(queue, vec!["M".into()])).collect()
@@ -97,7 +103,7 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
                 ScheduleFilter::After(name) => {
                     ("a", name.as_ref().map(|name| name.as_str().into()).unwrap_or_default())
                 }
-                ScheduleFilter::DueBy(ms) => ("d", number(INSTANT_MAX_MS.min(*ms))),
+                ScheduleFilter::DueBy(ms) => ("d", encode_decimal(INSTANT_MAX_MS.min(*ms))),
             };
             one(queue, vec!["Y".into(), how.into(), which])
         }
@@ -116,7 +122,7 @@ fn state_letter(state: State) -> &'static str {
 
 /// Returns the follow-up to a call that stopped early to avoid blocking Redis, or `None` if the
 /// query is complete. The follow-up may return the rest of a page.
-pub fn go_on(call: &Call, reply: &Reply) -> Option<Call> {
+pub fn follow_up_call(call: &Call, reply: &Reply) -> Option<Call> {
     let Reply::List(parts) = reply else {
         return None;
     };
@@ -134,7 +140,7 @@ pub fn go_on(call: &Call, reply: &Reply) -> Option<Call> {
         let read = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<usize>().ok();
         let passed = read(skip)? + found.len();
         let wanted = read(limit)?.checked_sub(found.len())?;
-        (*skip, *limit) = (number(passed), number(wanted));
+        (*skip, *limit) = (encode_decimal(passed), encode_decimal(wanted));
     }
     Some(next)
 }
@@ -164,11 +170,11 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
     let (now, answer) = answers.pop().ok_or("Redis returned no answer to the query")?;
     match query {
         Query::Stats { queue } => {
-            let stats = answer.option().map(|answer| decode_stats(queue.clone(), answer));
+            let stats = answer.non_nil().map(|answer| decode_stats(queue.clone(), answer));
             Ok(QueryResult::Stats(stats.transpose()?))
         }
         Query::Job { .. } => {
-            let found = answer.option().map(|answer| decode_job_view(answer, now)).transpose()?;
+            let found = answer.non_nil().map(|answer| decode_job_view(answer, now)).transpose()?;
             Ok(QueryResult::Job(found.map(|(view, ..)| view)))
         }
         Query::Lookup { .. } | Query::Awaited { .. } => {
@@ -179,15 +185,15 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
         Query::Scan { .. } => decode_scan(answer, now),
         Query::Successor { .. } => {
             let found =
-                answer.option().map(|value| decode_successor(&value.bytes()?)).transpose()?;
+                answer.non_nil().map(|value| decode_successor(&value.bytes()?)).transpose()?;
             Ok(QueryResult::Successor(found.map(Box::new)))
         }
         Query::Details { .. } => {
-            Ok(QueryResult::Details(answer.option().map(decode_queue_details).transpose()?))
+            Ok(QueryResult::Details(answer.non_nil().map(decode_queue_details).transpose()?))
         }
         Query::Schedules { .. } => decode_schedules(answer),
         Query::Facts { queue, .. } => Ok(QueryResult::Facts(
-            answer.option().map(|all| decode_queue_diagnostics(queue, all, now)).transpose()?,
+            answer.non_nil().map(|all| decode_queue_diagnostics(queue, all, now)).transpose()?,
         )),
         Query::Audit { .. } | Query::Queues { .. } | Query::Peek { .. } | Query::Memory(_) => {
             let words = answer.list()?.into_iter().map(Reply::text);
@@ -243,8 +249,8 @@ pub(super) fn decode_stats(queue: Name, answer: Reply) -> Read<Stats> {
         dead: dead.count()?,
         oldest_ms: oldest.count_or_none()?,
         bytes,
-        paused: paused.option().map(Reply::text).transpose()?,
-        limits: decode_limits(of_limits.option().map(Reply::bytes).transpose()?)?,
+        paused: paused.non_nil().map(Reply::text).transpose()?,
+        limits: decode_limits(of_limits.non_nil().map(Reply::bytes).transpose()?)?,
         totals,
     })
 }
@@ -254,8 +260,8 @@ pub(super) fn decode_job_view(answer: Reply, now: u64) -> Read<(JobView, Backoff
     let [id, letter, record, history, time, holder, cause] = answer.array()?;
     let state = decode_state(letter.bytes()?.first().copied().unwrap_or(0))?;
     let record = Record::read(&id.bytes()?, record.bytes()?)?;
-    let history = DeliveryHistory::read(history.option().map(Reply::bytes).transpose()?)?;
-    let holder = holder.option().map(Reply::text).transpose()?;
+    let history = DeliveryHistory::read(history.non_nil().map(Reply::bytes).transpose()?)?;
+    let holder = holder.non_nil().map(Reply::text).transpose()?;
     let view = JobView {
         id: record.id,
         state,
@@ -266,7 +272,7 @@ pub(super) fn decode_job_view(answer: Reply, now: u64) -> Read<(JobView, Backoff
         time_ms: time.count()?,
         consumer: holder.map(|text| parse_consumer(&text)).transpose()?.or(history.consumer),
         errors: history.errors,
-        cause: cause.option().map(Reply::text).transpose()?,
+        cause: cause.non_nil().map(Reply::text).transpose()?,
         headers: record.headers,
         payload: record.payload,
         payload_bytes: record.payload_bytes,

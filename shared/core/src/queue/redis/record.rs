@@ -16,7 +16,7 @@ pub(super) struct Record {
     pub(super) life: Life,
     pub(super) headers: Vec<(String, String)>,
     pub(super) payload: Vec<u8>,
-    /// Size of the whole payload. This record may have only its start.
+    /// The size of the whole payload, of which this record may hold only a prefix.
     pub(super) payload_bytes: u32,
 }
 
@@ -31,14 +31,14 @@ impl Record {
     pub(super) fn read(id16: &[u8], mut record: Vec<u8>) -> Read<Self> {
         let mut bytes = Bytes(&record);
         bytes.take(6)?;
-        let pushed_ms = bytes.number(6)?;
-        let expires_ms = bytes.number(6)?;
-        let priority = bytes.narrow(1)?;
-        let payload_bytes = bytes.narrow(4)?;
+        let pushed_ms = bytes.read_u64(6)?;
+        let expires_ms = bytes.read_u64(6)?;
+        let priority = bytes.read_integer(1)?;
+        let payload_bytes = bytes.read_integer(4)?;
         bytes.take(2)?;
-        let max_attempts = bytes.narrow(4)?;
-        let backoff = Backoff { base_ms: bytes.number(4)?, max_ms: bytes.number(4)? };
-        let life = Life { ttl_ms: bytes.number(4)?, expires_ms };
+        let max_attempts = bytes.read_integer(4)?;
+        let backoff = Backoff { base_ms: bytes.read_u64(4)?, max_ms: bytes.read_u64(4)? };
+        let life = Life { ttl_ms: bytes.read_u64(4)?, expires_ms };
         let text = bytes.text(1)?;
         let id = if text.is_empty() {
             let bits =
@@ -47,7 +47,7 @@ impl Record {
         } else {
             JobId::parse(&text).map_err(|fault| fault.message)?
         };
-        let mut list = bytes.sized(2)?;
+        let mut list = bytes.read_length_prefixed(2)?;
         let mut headers = Vec::new();
         while !list.0.is_empty() {
             headers.push((list.text(2)?, list.text(2)?));
@@ -83,11 +83,11 @@ impl DeliveryHistory {
             return Ok(Self::default());
         };
         let mut bytes = Bytes(&history);
-        let attempts = bytes.narrow(4)?;
+        let attempts = bytes.read_integer(4)?;
         bytes.take(9)?;
         let consumer = Some(parse_consumer(&bytes.text(1)?)?);
         let mut errors = Vec::new();
-        for _ in 0..bytes.number(1)? {
+        for _ in 0..bytes.read_u64(1)? {
             errors.push(bytes.text(2)?);
         }
         Ok(Self { attempts, consumer, errors })
@@ -105,12 +105,12 @@ pub(super) fn decode_limits(bytes: Option<Vec<u8>>) -> Read<Limits> {
     };
     let mut bytes = Bytes(&bytes);
     Ok(Limits {
-        max_jobs: bytes.number(8)?,
-        overflow: if bytes.number(1)? == 1 { Overflow::DropOldest } else { Overflow::Reject },
-        max_in_flight: bytes.narrow(4)?,
-        rate_per_s: bytes.narrow(4)?,
-        burst: bytes.narrow(4)?,
-        dedup_ms: bytes.number(8)?,
+        max_jobs: bytes.read_u64(8)?,
+        overflow: if bytes.read_u64(1)? == 1 { Overflow::DropOldest } else { Overflow::Reject },
+        max_in_flight: bytes.read_integer(4)?,
+        rate_per_s: bytes.read_integer(4)?,
+        burst: bytes.read_integer(4)?,
+        dedup_ms: bytes.read_u64(8)?,
     })
 }
 
@@ -119,19 +119,19 @@ pub(super) fn decode_counters(packed: &[u8]) -> Read<(u64, Totals)> {
     let mut bytes = Bytes(packed);
     // Skip the token, the next number and the next due time.
     bytes.take(24)?;
-    let payloads = bytes.number(8)? + bytes.number(8)?;
+    let payloads = bytes.read_u64(8)? + bytes.read_u64(8)?;
     bytes.take(40)?;
     let totals = Totals {
-        pushed: bytes.number(8)?,
-        duplicates: bytes.number(8)?,
-        refused: bytes.number(8)?,
-        delivered: bytes.number(8)?,
-        acked: bytes.number(8)?,
-        failed: bytes.number(8)?,
-        expired: bytes.number(8)?,
-        died: bytes.number(8)?,
-        redriven: bytes.number(8)?,
-        purged: bytes.number(8)?,
+        pushed: bytes.read_u64(8)?,
+        duplicates: bytes.read_u64(8)?,
+        refused: bytes.read_u64(8)?,
+        delivered: bytes.read_u64(8)?,
+        acked: bytes.read_u64(8)?,
+        failed: bytes.read_u64(8)?,
+        expired: bytes.read_u64(8)?,
+        died: bytes.read_u64(8)?,
+        redriven: bytes.read_u64(8)?,
+        purged: bytes.read_u64(8)?,
     };
     Ok((payloads, totals))
 }

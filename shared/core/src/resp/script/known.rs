@@ -122,6 +122,6 @@ fn recognise_if_owned(words: &str) -> Option<Meaning> {
 }
 
 /// Returns the library script with this lowercase SHA-1 digest.
-pub fn by_digest(digest: &str) -> Option<Script> {
+pub fn find_by_digest(digest: &str) -> Option<Script> {
     DIGESTS.iter().find(|(known, _)| *known == digest).map(|(_, meaning)| Script::OnKey(*meaning))
 }

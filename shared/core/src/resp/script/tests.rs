@@ -3,7 +3,7 @@ use super::{Meaning, Script, ScriptCall, recognise};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::Expiry;
 use crate::cache::op::{Condition, Outcome, Value};
-use crate::resp::plan::{Held, Plan, after_reading, plan_for_unwatched_key, without_reading};
+use crate::resp::plan::{Held, Plan, plan_after_read, plan_for_unwatched_key, plan_without_read};
 use crate::resp::reply::Reply;
 use crate::resp::step::Step;
 
@@ -44,20 +44,20 @@ fn a_counter_that_returns_its_sum_needs_no_read() {
         (Counter::CASHEWS, "1 60", increment(1, Expiry::AfterIfNone(60))),
         (Counter::CASHEWS, "2 60", increment(2, Expiry::Kept)),
     ] {
-        let plan = without_reading(&call(Meaning::Count(counter), arguments), 0).unwrap();
+        let plan = plan_without_read(&call(Meaning::Count(counter), arguments), 0).unwrap();
         assert_eq!(plan.edit, Some(edit));
         assert_eq!(reply(plan.clone(), Outcome::NotANumber), Reply::not_an_integer());
         assert_eq!(reply(plan, Outcome::Number(9)), Reply::Integer(9));
     }
     for arguments in ["0 1", "-1 1", "soon 1", "60 one", "60", "9223372036854775807 1"] {
-        assert_eq!(without_reading(&call(LIMITS, arguments), 0), None, "{arguments}");
+        assert_eq!(plan_without_read(&call(LIMITS, arguments), 0), None, "{arguments}");
     }
 }
 
 #[test]
 fn counter_that_returns_its_ttl_is_incremented_without_a_version_check() {
     let steps = call(FLEXIBLE, "2 60");
-    assert_eq!(without_reading(&steps, 0), None);
+    assert_eq!(plan_without_read(&steps, 0), None);
     for (read, sum, left) in [
         (Held::default(), 8, 60_000),
         (existing_key("4", Some(500)), 8, 500),
@@ -82,9 +82,9 @@ fn counter_that_returns_its_ttl_is_incremented_without_a_version_check() {
 #[test]
 fn watched_counter_keeps_its_version_check_and_is_not_stored_as_a_lock() {
     for steps in [call(FLEXIBLE, "1 60"), call(EXPRESS, "0 60000"), call(LIMITS, "60 1")] {
-        let edit = after_reading(&steps, existing_key("4", Some(500)), 0).edit.unwrap();
+        let edit = plan_after_read(&steps, existing_key("4", Some(500)), 0).edit.unwrap();
         assert_eq!((edit.condition, edit.expiry), (Condition::Version(7), Expiry::Kept));
-        let edit = after_reading(&steps, Held::default(), 0).edit.unwrap();
+        let edit = plan_after_read(&steps, Held::default(), 0).edit.unwrap();
         assert_eq!((edit.kind, edit.expiry), (EditKind::Store(value("1")), Expiry::After(60_000)));
     }
 }
@@ -103,7 +103,7 @@ fn redis_manual_counter_is_recognised_with_any_name_and_window() {
                 if n == 1 then redis.call('EXPIRE', KEYS[1], 30) end return n";
     let run = |text: String| {
         let Script::OnKey(meaning) = recognise(text.as_bytes())? else { return None };
-        let plan = without_reading(&call(meaning, "5"), 0).unwrap();
+        let plan = plan_without_read(&call(meaning, "5"), 0).unwrap();
         Some((plan.edit.clone().unwrap().expiry, reply(plan, Outcome::Number(3))))
     };
     for (from, to, ms, reply) in [
@@ -151,7 +151,7 @@ fn a_lock_is_taken_if_missing_and_renewed_only_by_its_owner() {
         (Meaning::TimeLeftOr(-3), "you", mine(), None, Reply::Integer(-3)),
         (Meaning::ValueAndTime, "", mine(), None, both),
     ] {
-        let plan = after_reading(&call(meaning, arguments), read, 0);
+        let plan = plan_after_read(&call(meaning, arguments), read, 0);
         let edit = plan.edit.clone().map(|edit| (edit.kind, edit.expiry));
         assert_eq!((edit, reply(plan, Outcome::Set)), (change, answer), "{meaning:?} {arguments}");
     }

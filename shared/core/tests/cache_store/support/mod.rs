@@ -11,12 +11,12 @@ pub(crate) type Small = Shard<u64, u64>;
 
 /// Accepts every eviction proposal, and returns the evicted keys in order.
 pub(crate) fn drain(shard: &mut Small) -> Vec<u64> {
-    drain_but(shard, |_| false)
+    evict_unpinned(shard, |_| false)
 }
 
 /// Accepts every eviction proposal for a key that is not pinned, and returns the evicted keys in
 /// order.
-pub(crate) fn drain_but(shard: &mut Small, pinned: impl Fn(u64) -> bool) -> Vec<u64> {
+pub(crate) fn evict_unpinned(shard: &mut Small, pinned: impl Fn(u64) -> bool) -> Vec<u64> {
     let (mut gone, mut seen) = (Vec::new(), Vec::new());
     let most = shard.len();
     let judge = |seen: &mut Vec<u64>, key: u64| {

@@ -48,7 +48,7 @@ impl SlowLfu {
 
     /// Looks up a key, and inserts it on a miss. Returns true on a hit.
     pub(crate) fn access(&mut self, key: u64) -> bool {
-        self.count(key);
+        self.record_use(key);
         match self.places.get(&key).map(|(place, _)| *place) {
             Some(Region::Window) => self.put(key, Region::Window),
             Some(Region::Protected) => self.put(key, Region::Protected),
@@ -113,7 +113,7 @@ impl SlowLfu {
         self.counts.get(&key).copied().unwrap_or(0)
     }
 
-    fn count(&mut self, key: u64) {
+    fn record_use(&mut self, key: u64) {
         let count = self.counts.entry(key).or_default();
         *count = (*count + 1).min(COUNT_MAX);
         self.samples += 1;

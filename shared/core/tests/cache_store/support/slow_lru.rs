@@ -38,17 +38,17 @@ impl SlowLru {
         self.entries.iter().map(|entry| entry.2).sum()
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_over_limit(&self) -> bool {
         self.bytes() > self.max_bytes || self.entries.len() as u64 > self.max_entries
     }
 
     /// Evicts entries until the list is within its limits, and returns their keys in order. Pinned
     /// entries become the most recently used instead.
-    pub(crate) fn drain_but(&mut self, pinned: impl Fn(u64) -> bool) -> Vec<u64> {
+    pub(crate) fn evict_unpinned(&mut self, pinned: impl Fn(u64) -> bool) -> Vec<u64> {
         let order: Vec<u64> = self.entries.iter().map(|entry| entry.0).collect();
         let mut gone = Vec::new();
         for key in order {
-            if !self.is_over() {
+            if !self.is_over_limit() {
                 break;
             }
             if pinned(key) {

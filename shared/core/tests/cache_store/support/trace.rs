@@ -1,4 +1,4 @@
-//! Seeded sequences of keys.
+//! Generates reproducible sequences of cache keys from a fixed seed.
 #![expect(clippy::cast_precision_loss, reason = "ranks and draws are far below 2^52")]
 
 /// A Splitmix64 pseudorandom number generator.
@@ -14,7 +14,7 @@ impl Draw {
         z ^ (z >> 31)
     }
 
-    fn unit(&mut self) -> f64 {
+    fn next_fraction(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }
@@ -36,13 +36,13 @@ impl Zipf {
     }
 
     pub(crate) fn draw(&self, draw: &mut Draw) -> u64 {
-        let at = draw.unit() * self.sums.last().unwrap();
+        let at = draw.next_fraction() * self.sums.last().unwrap();
         self.sums.partition_point(|sum| *sum < at) as u64
     }
 }
 
 /// Returns a trace of keys that are drawn from one Zipf distribution.
-pub(crate) fn zipf(keys: u64, exponent: f64, length: usize) -> Vec<u64> {
+pub(crate) fn zipf_trace(keys: u64, exponent: f64, length: usize) -> Vec<u64> {
     let zipf = Zipf::new(keys, exponent);
     let mut draw = Draw(1);
     (0..length).map(|_| zipf.draw(&mut draw)).collect()
@@ -50,7 +50,7 @@ pub(crate) fn zipf(keys: u64, exponent: f64, length: usize) -> Vec<u64> {
 
 /// Returns a Zipf trace in which every `pause` requests are followed by a scan of `scan` keys that
 /// are never requested again.
-pub(crate) fn scans(keys: u64, pause: usize, scan: u64, length: usize) -> Vec<u64> {
+pub(crate) fn trace_with_scans(keys: u64, pause: usize, scan: u64, length: usize) -> Vec<u64> {
     let zipf = Zipf::new(keys, 1.0);
     let mut draw = Draw(2);
     let mut trace = Vec::new();
@@ -65,12 +65,12 @@ pub(crate) fn scans(keys: u64, pause: usize, scan: u64, length: usize) -> Vec<u6
 }
 
 /// Returns a trace that loops over the same keys.
-pub(crate) fn rounds(keys: u64, length: usize) -> Vec<u64> {
+pub(crate) fn looping_trace(keys: u64, length: usize) -> Vec<u64> {
     (0..keys).cycle().take(length).collect()
 }
 
 /// Returns a Zipf trace that switches to a new set of keys after every `every` requests.
-pub(crate) fn shifting(keys: u64, every: usize, length: usize) -> Vec<u64> {
+pub(crate) fn shifting_trace(keys: u64, every: usize, length: usize) -> Vec<u64> {
     let zipf = Zipf::new(keys, 1.0);
     let mut draw = Draw(3);
     let key = |at: usize| ((at / every) as u64) << 40 | zipf.draw(&mut draw);

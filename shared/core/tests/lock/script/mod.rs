@@ -75,14 +75,14 @@ impl Script {
     }
 
     fn run_line(&mut self, line: &str, out: &mut String) {
-        match parse::line(line, self.settings) {
+        match parse::parse_line(line, self.settings) {
             Line::Time(pause) => self.t_ms += pause,
             Line::Clock(t_ms) => self.t_ms = t_ms,
             Line::Term(term) => self.term = term,
             Line::Format(format) => self.set_format(Format(format)),
             Line::Settings(settings) => self.settings = settings,
             Line::Entry(batch) => self.apply(&batch, out),
-            Line::Read(read) => self.read(&read, out),
+            Line::Read(read) => self.run_query(&read, out),
             Line::Restart => {
                 let bytes = postcard::to_stdvec(&self.machine.frozen()).unwrap();
                 let snapshot: Snapshot = postcard::from_bytes(&bytes).unwrap();
@@ -109,17 +109,19 @@ impl Script {
             writeln!(out, "alive {}: {left}", session.0).unwrap();
         }
         for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
-            writeln!(out, "{}: {}", render::key(request.key), render::outcome(outcome)).unwrap();
+            writeln!(out, "{}: {}", render::key(request.key), render::format_outcome(outcome))
+                .unwrap();
         }
         for (key, outcome) in &applied.settled {
-            writeln!(out, "settled {}: {}", render::key(*key), render::outcome(outcome)).unwrap();
+            writeln!(out, "settled {}: {}", render::key(*key), render::format_outcome(outcome))
+                .unwrap();
         }
         for event in &applied.events {
-            writeln!(out, "event {}", render::event(&event.kind)).unwrap();
+            writeln!(out, "event {}", render::format_event(&event.kind)).unwrap();
         }
     }
 
-    fn read(&self, read: &Read, out: &mut String) {
+    fn run_query(&self, read: &Read, out: &mut String) {
         let m = &self.machine;
         match read {
             Read::Get(lock) => match m.get(lock) {
@@ -132,26 +134,27 @@ impl Script {
                 writeln!(out, "more: {more}").unwrap();
             }
             Read::Validate(lock, token) => match m.validate(lock, *token) {
-                Some(holder) => writeln!(out, "valid: {}", render::holder(&holder)).unwrap(),
+                Some(holder) => writeln!(out, "valid: {}", render::format_holder(&holder)).unwrap(),
                 None => writeln!(out, "not valid").unwrap(),
             },
             Read::Lookup(key) => {
-                writeln!(out, "{}: {}", render::key(*key), render::lookup(&m.lookup(key))).unwrap();
+                writeln!(out, "{}: {}", render::key(*key), render::format_lookup(&m.lookup(key)))
+                    .unwrap();
             }
             Read::Holders(locks) => {
                 for HolderDetails { lock, holder, note, held_ms, .. } in m.holders(locks, 10) {
-                    let holder = render::holder(&holder);
+                    let holder = render::format_holder(&holder);
                     writeln!(out, "{lock}: {holder}, note {note:?}, held {held_ms:?}").unwrap();
                 }
             }
             Read::Graph => {
                 for step in m.wait_graph().0 {
-                    writeln!(out, "{}", render::step(&step)).unwrap();
+                    writeln!(out, "{}", render::format_cycle_step(&step)).unwrap();
                 }
             }
             Read::Sessions => {
                 for view in m.sessions(dsync_core::lock::SessionId(0), 100).0 {
-                    writeln!(out, "{}", render::session(&view)).unwrap();
+                    writeln!(out, "{}", render::format_session(&view)).unwrap();
                 }
             }
             Read::Counts => writeln!(out, "{:?}", m.counts()).unwrap(),

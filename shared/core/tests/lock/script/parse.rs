@@ -8,7 +8,7 @@
 //! `KEY open OWNER [ttl=] [ephemeral]`, `KEY close`,
 //! `KEY acquire a,b:shared,c:2/3 [owner=] [wait=] [policy=] [age=] [hold=]`, `KEY cancel KEY`,
 //! `KEY take a,b:shared [owner=] [wait=] [ttl=] [policy=] [line=1,2] [keeps] [label]`,
-//! `acquire` with `[note=] [waiting=]`, `KEY take-in a,b [wait=] [line=] [keeps] [hold=] [note=]`,
+//! `parse_acquire` with `[note=] [waiting=]`, `KEY take-in a,b [wait=] [line=] [keeps] [hold=] [note=]`,
 //! `KEY close-later MS`, `KEY release L [token=] [session=] [owner=] [all]`,
 //! `KEY renew L token= [session=] [ttl=]`,
 //! `KEY convert L token= to= [wait=]`, `KEY force L token= reason=`.
@@ -74,7 +74,7 @@ impl<'a> Words<'a> {
 }
 
 /// Parses one input line.
-pub(crate) fn line(text: &str, settings: Settings) -> Line {
+pub(crate) fn parse_line(text: &str, settings: Settings) -> Line {
     let words = Words(text.split_whitespace().collect());
     match words.at(0) {
         "clock" => Line::Clock(words.at(1).parse().unwrap()),
@@ -113,7 +113,7 @@ pub(crate) fn line(text: &str, settings: Settings) -> Line {
             if let Some(pause) = first.strip_prefix('+') {
                 return Line::Time(pause.parse().unwrap());
             }
-            let requests = text.split(" | ").map(request).collect();
+            let requests = text.split(" | ").map(parse_request).collect();
             Line::Entry(Batch { settings, keep_alives: Vec::new(), requests })
         }
     }
@@ -140,7 +140,7 @@ fn ids(text: &str) -> impl Iterator<Item = u128> {
     text.split(',').map(|id| id.parse().unwrap())
 }
 
-fn mode(text: &str) -> Mode {
+fn parse_mode(text: &str) -> Mode {
     match text {
         "exclusive" => Mode::Exclusive,
         "shared" => Mode::Shared,
@@ -151,18 +151,18 @@ fn mode(text: &str) -> Mode {
     }
 }
 
-fn want(text: &str) -> LockSpec {
+fn parse_lock_spec(text: &str) -> LockSpec {
     let (lock, how) = text.split_once(':').unwrap_or((text, "exclusive"));
-    LockSpec { lock: name(lock), mode: mode(how) }
+    LockSpec { lock: name(lock), mode: parse_mode(how) }
 }
 
-fn request(text: &str) -> Request {
+fn parse_request(text: &str) -> Request {
     let words = Words(text.split_whitespace().collect());
     let (key, first_outstanding) = key(words.at(0));
     Request { key, first_outstanding, command: command(&words) }
 }
 
-fn policy(words: &Words<'_>) -> Policy {
+fn parse_policy(words: &Words<'_>) -> Policy {
     match words.value("policy") {
         Some("wound-wait") => Policy::WoundWait,
         Some("wait-die") => Policy::WaitDie,
@@ -172,16 +172,16 @@ fn policy(words: &Words<'_>) -> Policy {
 
 /// Builds a `Take`. With `keeps` it is the request of the current `lock run`, and with `label` that
 /// of an earlier version.
-fn take(words: &Words<'_>) -> Command {
+fn parse_take(words: &Words<'_>) -> Command {
     let labelled = words.has("keeps") || words.has("label");
     let take = Command::Take {
-        wants: words.at(2).split(',').map(want).collect(),
+        wants: words.at(2).split(',').map(parse_lock_spec).collect(),
         owner: name(words.value("owner").unwrap_or("me")),
         meta: if labelled { SELF_RENEWING_LABELS[0].to_owned() } else { String::new() },
         ttl_ms: words.number("ttl", 15_000),
         waiting_ttl_ms: words.number("ttl", 15_000).min(5_000),
         wait_ms: words.number("wait", 0),
-        policy: policy(words),
+        policy: parse_policy(words),
         line: words.value("line").into_iter().flat_map(ids).collect(),
     };
     if words.has("keeps") {
@@ -191,10 +191,10 @@ fn take(words: &Words<'_>) -> Command {
     }
 }
 
-fn acquire(words: &Words<'_>) -> Command {
-    let wants = words.at(2).split(',').filter(|w| !w.is_empty()).map(want).collect();
+fn parse_acquire(words: &Words<'_>) -> Command {
+    let wants = words.at(2).split(',').filter(|w| !w.is_empty()).map(parse_lock_spec).collect();
     let owner = name(words.value("owner").unwrap_or("me"));
-    let policy = policy(words);
+    let policy = parse_policy(words);
     let [wait_ms, age, max_hold_ms, waiting_ttl_ms] =
         ["wait", "age", "hold", "waiting"].map(|name| words.number(name, 0));
     let note = words.value("note").unwrap_or_default().to_owned();
@@ -213,18 +213,18 @@ fn command(words: &Words<'_>) -> Command {
             ephemeral: words.has("ephemeral"),
         },
         "close" => Command::CloseSession,
-        "acquire" => acquire(words),
+        "acquire" => parse_acquire(words),
         "take-in" => Command::TakeInSession {
-            wants: words.at(2).split(',').map(want).collect(),
+            wants: words.at(2).split(',').map(parse_lock_spec).collect(),
             waiting_ttl_ms: 5_000,
             wait_ms: words.number("wait", 0),
-            policy: policy(words),
+            policy: parse_policy(words),
             line: words.value("line").into_iter().flat_map(ids).collect(),
             self_renewing: words.has("keeps"),
             max_hold_ms: words.number("hold", 0),
             note: words.value("note").unwrap_or_default().to_owned(),
         },
-        "take" => take(words),
+        "take" => parse_take(words),
         "close-later" => {
             Command::CloseLater { after_ms: words.at(2).parse().unwrap(), meta: String::new() }
         }
@@ -254,7 +254,7 @@ fn command(words: &Words<'_>) -> Command {
         "convert" => Command::Convert {
             lock: name(words.at(2)),
             token: words.token(),
-            to: mode(words.value("to").unwrap()),
+            to: parse_mode(words.value("to").unwrap()),
             wait_ms: words.number("wait", 0),
         },
         "force" => Command::ForceRelease {

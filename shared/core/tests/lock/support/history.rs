@@ -95,7 +95,7 @@ pub(crate) enum Op {
     NewCluster,
 }
 
-/// What a command does with its level of a grant.
+/// An action of a nested command on its level of a grant.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Act {
     KeepAlive,
@@ -120,7 +120,7 @@ pub(crate) struct Event {
     pub(crate) op: Op,
 }
 
-fn op() -> impl Strategy<Value = Op> {
+fn operation_strategy() -> impl Strategy<Value = Op> {
     let n = any::<u8>;
     let wants = prop::collection::vec((0..5_u8, n()), 1..=3);
     let acquire = (n(), 0..2_u8, wants, n(), 0..8_u8, 0..4_u8, n());
@@ -175,7 +175,7 @@ fn op() -> impl Strategy<Value = Op> {
 /// Returns a strategy for histories of at most `length` events.
 pub(crate) fn history(length: usize) -> impl Strategy<Value = Vec<Event>> {
     let pause = prop_oneof![3 => Just(0_u8), 2 => 1..20_u8, 1 => any::<u8>()];
-    let event = (pause, prop::bool::weighted(0.2), op());
+    let event = (pause, prop::bool::weighted(0.2), operation_strategy());
     prop::collection::vec(
         event.prop_map(|(pause, joined, op)| Event { pause, joined, op }),
         1..length,
@@ -211,13 +211,13 @@ impl Clients {
         if let Op::Level { level, act: Act::KeepAlive } = op {
             batch.keep_alives.extend(pick(&self.levels, *level).map(|(.., session)| session));
         }
-        if let Some(request) = self.request(op) {
+        if let Some(request) = self.build_request(op) {
             self.requests.push(request.clone());
             batch.requests.push(request);
         }
     }
 
-    fn request(&mut self, op: &Op) -> Option<Request> {
+    fn build_request(&mut self, op: &Op) -> Option<Request> {
         self.next += 1;
         let next = self.next;
         let detached = RequestKey::Detached(u128::from(next));
@@ -232,9 +232,9 @@ impl Clients {
             Op::Close { session } => (of(*pick(&self.sessions, *session)?), Command::CloseSession),
             Op::Acquire { session, .. } => {
                 let session = *pick(&self.sessions, *session)?;
-                (of(session), acquire(session, op)?)
+                (of(session), acquire_command(session, op)?)
             }
-            Op::Take { .. } => (detached, take(next, op)?),
+            Op::Take { .. } => (detached, take_command(next, op)?),
             Op::Level { level, act } => {
                 let (command, session) = level_command(pick(&self.levels, *level)?.clone(), *act)?;
                 (session.map_or(detached, of), command)
@@ -247,8 +247,8 @@ impl Clients {
             },
             Op::Release { session, label, lock, all } => {
                 let session = *pick(&self.sessions, *session)?;
-                let lock = lock_of(*lock);
-                let owner = Some(label_of(session, *label));
+                let lock = lock_from_number(*lock);
+                let owner = Some(owner_label(session, *label));
                 (of(session), Command::Release { lock, token: None, owner, all: *all })
             }
             Op::ReleaseToken { grant, as_session } => {
@@ -260,7 +260,7 @@ impl Clients {
             }
             Op::Renew { grant, ttl } => {
                 let (lock, token, _) = pick(&self.grants, *grant)?.clone();
-                (detached, Command::Renew { lock, token, ttl_ms: ttl_of(*ttl) })
+                (detached, Command::Renew { lock, token, ttl_ms: ttl_from_number(*ttl) })
             }
             Op::Convert { grant, to, wait, detached: without } => {
                 let (lock, token, session) = pick(&self.grants, *grant)?.clone();
@@ -278,9 +278,12 @@ impl Clients {
             Op::Retry { request } => return pick(&self.requests, *request).cloned(),
             Op::Acknowledge { session } => {
                 let session = *pick(&self.sessions, *session)?;
-                (of(session), Command::Acknowledge { awaited: self.awaited(session, next) })
+                (
+                    of(session),
+                    Command::Acknowledge { awaited: self.awaited_sequence_numbers(session, next) },
+                )
             }
-            Op::RaiseToken { by } => (detached, self.raise_token(*by)),
+            Op::RaiseToken { by } => (detached, self.raise_token_command(*by)),
             Op::KeepAlive { .. }
             | Op::Tick
             | Op::NewTerm { .. }
@@ -291,14 +294,14 @@ impl Clients {
         Some(Request { key, first_outstanding: first_outstanding(key, next), command })
     }
 
-    fn raise_token(&self, by: u8) -> Command {
+    fn raise_token_command(&self, by: u8) -> Command {
         let last = self.grants.last().map_or(0, |(_, token, _)| token.0);
         Command::RaiseToken { to: Token(last + u64::from(by)) }
     }
 
     /// Returns the sequence numbers to list as awaited: about a third of the session's requests,
     /// and the number before `next`. All sessions share one counter.
-    fn awaited(&self, session: SessionId, next: u64) -> Vec<u64> {
+    fn awaited_sequence_numbers(&self, session: SessionId, next: u64) -> Vec<u64> {
         let of = |request: &Request| match request.key {
             RequestKey::Session { session: other, seq } if other == session => Some(seq),
             _ => None,
@@ -380,7 +383,7 @@ impl Clients {
     }
 }
 
-fn take(next: u64, op: &Op) -> Option<Command> {
+fn take_command(next: u64, op: &Op) -> Option<Command> {
     let Op::Take { wants, wait, policy, ttl, line, keeps } = op else { return None };
     let line = line.and_then(|line| pick(&LINES, line)).map_or(Vec::new(), |line| line.to_vec());
     let meta = if line.is_empty() { "t" } else { NESTED }.to_owned();
@@ -389,7 +392,7 @@ fn take(next: u64, op: &Op) -> Option<Command> {
     let ttl_ms = 1_000 + u64::from(*ttl) * 30;
     let waiting_ttl_ms = 1_000 + u64::from(*wait.min(ttl)) * 10;
     let wait_ms = wait_ms(*wait);
-    let policy = policy_of(*policy);
+    let policy = policy_from_number(*policy);
     Some(if *keeps {
         Command::TakeAndKeep { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
     } else {
@@ -407,7 +410,7 @@ fn level_command(
         Act::Close => (Command::CloseSession, Some(session)),
         Act::Release => (Command::ReleaseLevel { lock, token, session }, None),
         Act::Renew(ttl) => {
-            (Command::RenewLevel { lock, token, session, ttl_ms: ttl_of(ttl) }, None)
+            (Command::RenewLevel { lock, token, session, ttl_ms: ttl_from_number(ttl) }, None)
         }
         Act::Hold(time) => {
             let after_ms = u64::from(time) * 10;
@@ -426,17 +429,17 @@ fn first_outstanding(key: RequestKey, next: u64) -> u64 {
     }
 }
 
-fn ttl_of(number: u8) -> Option<u64> {
+fn ttl_from_number(number: u8) -> Option<u64> {
     number.is_multiple_of(2).then_some(1_000 + u64::from(number) * 10)
 }
 
-fn acquire(session: SessionId, op: &Op) -> Option<Command> {
+fn acquire_command(session: SessionId, op: &Op) -> Option<Command> {
     let Op::Acquire { label, wants, wait, policy, age, hold, .. } = op else { return None };
     let wants = distinct_lock_specs(wants);
-    let owner = label_of(session, *label);
+    let owner = owner_label(session, *label);
     let age = u64::from(*age);
     let wait_ms = wait_ms(*wait);
-    let policy = policy_of(*policy);
+    let policy = policy_from_number(*policy);
     let note = format!("note {hold}");
     let max_hold_ms = if hold % 8 == 0 { 100 + u64::from(*hold) * 10 } else { 0 };
     let waiting_ttl_ms = 1_000 + u64::from(*hold) * 4;
@@ -469,7 +472,7 @@ fn wait_ms(wait: u8) -> u64 {
     if wait.is_multiple_of(5) { 0 } else { u64::from(wait) * 40 }
 }
 
-fn policy_of(number: u8) -> Policy {
+fn policy_from_number(number: u8) -> Policy {
     match number {
         0 | 1 => Policy::WoundWait,
         2 => Policy::WaitDie,
@@ -477,18 +480,18 @@ fn policy_of(number: u8) -> Policy {
     }
 }
 
-fn lock_of(number: u8) -> Name {
+fn lock_from_number(number: u8) -> Name {
     name(["a", "b", "c", "d", "pool"][usize::from(number % 5)])
 }
 
-fn label_of(session: SessionId, label: u8) -> Name {
+fn owner_label(session: SessionId, label: u8) -> Name {
     name(&format!("s{}{}", session.0, ["x", "y"][usize::from(label % 2)]))
 }
 
 fn distinct_lock_specs(wants: &[(u8, u8)]) -> Vec<LockSpec> {
     let mut named: Vec<LockSpec> = Vec::new();
     for (lock, mode) in wants {
-        let lock = lock_of(*lock);
+        let lock = lock_from_number(*lock);
         let mode = match (lock.as_str(), mode % 16) {
             (_, 0) => Mode::Permits { take: 1, of: 2 },
             ("pool", m) if m < 15 => Mode::Permits { take: 1 + u32::from(m % 3), of: 3 },

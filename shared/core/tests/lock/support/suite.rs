@@ -13,7 +13,7 @@ use super::reference::Reference;
 /// A failed check, with the name of the checker that detected it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Violation {
-    /// `L1` … `L9`, `reference` or `snapshot`.
+    /// The name of the checker: `L1` to `L9`, `reference` or `snapshot`.
     pub(crate) checker: &'static str,
     pub(crate) what: String,
 }
@@ -29,10 +29,10 @@ pub(crate) const SETTINGS: Settings = Settings {
 /// Selects which checks a run performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Judge {
-    /// The invariants, then the reference model and the snapshots.
+    /// Checks the invariants, then compares with the reference model and checks the snapshots.
     #[default]
     All,
-    /// The invariants alone.
+    /// Checks only the invariants.
     Invariants,
 }
 
@@ -51,20 +51,20 @@ pub(crate) fn run(history: &[Event], judge: Judge) -> Result<Run, Violation> {
         match &event.op {
             Op::NewTerm { clock_behind } => {
                 run.term += 1;
-                run.flush_now(&mut batch, u64::from(*clock_behind) * 10)?;
+                run.apply_and_check_batch(&mut batch, u64::from(*clock_behind) * 10)?;
             }
-            Op::Tick => run.flush_now(&mut batch, 0)?,
-            Op::Restore if judge == Judge::All => run.restore()?,
+            Op::Tick => run.apply_and_check_batch(&mut batch, 0)?,
+            Op::Restore if judge == Judge::All => run.check_snapshot_round_trip()?,
             Op::Restore => {}
             Op::Backup { take } => {
-                run.flush_now(&mut batch, 0)?;
-                run.backup(*take)?;
-                run.flush_now(&mut batch, 0)?;
+                run.apply_and_check_batch(&mut batch, 0)?;
+                run.take_or_restore_backup(*take)?;
+                run.apply_and_check_batch(&mut batch, 0)?;
             }
             Op::NewCluster => run.replace_cluster()?,
             Op::Retry { .. } => {
                 // Time does not advance, so any effect must come from the repeated request.
-                run.flush_now(&mut batch, 0)?;
+                run.apply_and_check_batch(&mut batch, 0)?;
                 run.clients.add_to_batch(&event.op, &mut batch);
                 run.checkers.expect_no_effect = true;
                 run.flush(&mut batch)?;
@@ -121,26 +121,30 @@ impl Run {
         if batch.requests.is_empty() && batch.keep_alives.is_empty() {
             return Ok(());
         }
-        self.flush_now(batch, 0)
+        self.apply_and_check_batch(batch, 0)
     }
 
-    fn flush_now(&mut self, batch: &mut Batch, behind_ms: u64) -> Result<(), Violation> {
+    fn apply_and_check_batch(
+        &mut self,
+        batch: &mut Batch,
+        behind_ms: u64,
+    ) -> Result<(), Violation> {
         self.index += 1;
         let t_ms = self.t_ms.saturating_sub(behind_ms);
         let at = LogPosition { index: self.index, term: self.term, t_ms };
         let applied = self.machine.apply(at, batch);
-        self.seen.count(&applied);
+        self.seen.count_outcomes(&applied);
         self.checkers.check(at, batch, &applied, &self.machine)?;
         self.clients.record_outcomes(batch, &applied);
         if self.judge == Judge::All {
-            self.compare(at, batch, &applied)?;
+            self.compare_with_reference(at, batch, &applied)?;
         }
         batch.requests.clear();
         batch.keep_alives.clear();
         Ok(())
     }
 
-    fn compare(
+    fn compare_with_reference(
         &mut self,
         at: LogPosition,
         batch: &Batch,
@@ -161,7 +165,7 @@ impl Run {
     }
 
     /// Checks that a machine restored from a snapshot equals the original, including its indexes.
-    fn restore(&mut self) -> Result<(), Violation> {
+    fn check_snapshot_round_trip(&mut self) -> Result<(), Violation> {
         let violation = |what: String| Violation { checker: "snapshot", what };
         let bytes = postcard::to_stdvec(&self.machine.frozen()).unwrap();
         let snapshot: Snapshot = postcard::from_bytes(&bytes).unwrap();
@@ -179,7 +183,7 @@ impl Run {
     }
 
     /// Takes a backup, or restores the last one. A restore must not affect live clients.
-    fn backup(&mut self, take: bool) -> Result<(), Violation> {
+    fn take_or_restore_backup(&mut self, take: bool) -> Result<(), Violation> {
         if take {
             (self.backup, self.foreign) = (Some(self.machine.snapshot()), None);
             return Ok(());
@@ -206,7 +210,7 @@ impl Run {
 
     /// Replaces the cluster with an empty one, keeping only a backup.
     fn replace_cluster(&mut self) -> Result<(), Violation> {
-        self.backup(true)?;
+        self.take_or_restore_backup(true)?;
         self.foreign = Some(std::mem::take(&mut self.reference));
         (self.machine, self.checkers, self.index) = (LockMachine::new(), Checkers::default(), 0);
         self.clients.reset_from(&self.machine);
@@ -218,7 +222,7 @@ impl Run {
         for _ in 0..1_000 {
             let Some(next) = self.machine.next_deadline() else { break };
             self.t_ms = self.t_ms.max(next);
-            self.flush_now(&mut Batch { settings: SETTINGS, ..Batch::default() }, 0)?;
+            self.apply_and_check_batch(&mut Batch { settings: SETTINGS, ..Batch::default() }, 0)?;
         }
         let counts = self.machine.counts();
         if (counts.sessions, counts.locks, counts.grants, counts.tickets) != (0, 0, 0, 0) {
@@ -230,7 +234,7 @@ impl Run {
 }
 
 impl Coverage {
-    fn count(&mut self, applied: &Applied) {
+    fn count_outcomes(&mut self, applied: &Applied) {
         self.closed += u32::try_from(victims(applied).count()).unwrap();
         for outcome in applied.outcomes.iter().chain(applied.settled.iter().map(|(_, o)| o)) {
             if let Outcome::Taken { grants, .. } = outcome {
@@ -266,7 +270,7 @@ fn victims(applied: &Applied) -> impl Iterator<Item = RequestKey> {
 /// Clears the details that the reference model does not reproduce, such as error messages and the
 /// steps of a reported cycle.
 fn clear_unmodeled_details(applied: &mut Applied) {
-    // Only watchers and metrics read these, and the reference models the rules alone.
+    // Only watchers and metrics read the notes, and the reference models only the locking rules.
     applied.notes.clear();
     applied.held_ms.clear();
     applied.waited_ms.clear();

@@ -1,4 +1,4 @@
-//! A driver of one wait in the simulated [`World`], which checks what the wait reports.
+//! A simulated client that drives one lock wait in the [`World`], and checks what the wait reports.
 
 use dsync_core::Fault;
 use dsync_core::compat::format::Rule;
@@ -10,7 +10,7 @@ use dsync_core::lock::{
 use dsync_core::protocol::name::Name;
 
 use super::network::{LOCKS, World};
-use super::{ms, name, wants};
+use super::{lock_specs, ms, name};
 
 /// The requested lease duration. It never expires within a run, so expiry cannot hide a leaked
 /// grant.
@@ -48,7 +48,7 @@ pub(super) struct Client {
     session: SessionId,
     wait: Wait,
     phase: Phase,
-    /// The id and the deadline of the call in flight, and likewise of the renewal.
+    /// The id and the deadline of the call in flight. `renewal` holds the same for a lease renewal.
     call: Option<(u64, u64)>,
     renewal: Option<(u64, u64)>,
     asleep_until: u64,
@@ -81,7 +81,7 @@ impl Client {
         let kinds = [Kind::Take, Kind::Session, Kind::ShortLease, Kind::Ticket];
         let known = if world.machine.format().has(Rule::AcquireOptions) { 4 } else { 2 };
         let kind = kinds[usize::try_from(world.random_below(known)).unwrap()];
-        let wants = wants(
+        let wants = lock_specs(
             [&LOCKS[..1], &LOCKS[1..], &LOCKS][usize::try_from(world.random_below(3)).unwrap()],
         );
         let ending = String::new();
@@ -101,8 +101,12 @@ impl Client {
         let short = Lease { confirmed: ms(world.now), ttl: ms(SHORT_MS) };
         let (mut wait, phase) = match kind {
             Kind::Take | Kind::Ticket => (Wait::new(key, limits), Phase::Asks(request, world.now)),
-            Kind::Session => (Wait::ask(request, session, None, limits), Phase::Waits),
-            Kind::ShortLease => (Wait::ask(request, session, Some(short), limits), Phase::Waits),
+            Kind::Session => {
+                (Wait::with_unsent_request(request, session, None, limits), Phase::Waits)
+            }
+            Kind::ShortLease => {
+                (Wait::with_unsent_request(request, session, Some(short), limits), Phase::Waits)
+            }
         };
         if kind == Kind::Ticket {
             wait.on_session_opened(session);
@@ -127,15 +131,15 @@ impl Client {
         }
     }
 
-    pub(super) fn is_gone(&self) -> bool {
+    pub(super) fn has_stopped(&self) -> bool {
         matches!(self.phase, Phase::Gone)
     }
 
     pub(super) fn tick(&mut self, world: &mut World) {
         match &self.phase {
-            Phase::Gone => self.check_gone(world),
+            Phase::Gone => self.check_nothing_leaked(world),
             Phase::Holds(grants, until) => {
-                self.check_held(world, grants);
+                self.check_grants_held(world, grants);
                 if *until <= world.now {
                     for Grant { lock, token, .. } in grants.clone() {
                         let token = Some(token);
@@ -154,7 +158,7 @@ impl Client {
         }
     }
 
-    fn check_gone(&self, world: &World) {
+    fn check_nothing_leaked(&self, world: &World) {
         for view in LOCKS.iter().filter_map(|lock| world.machine.get(lock)) {
             let holders = view.holders.iter().map(|holder| &holder.owner);
             let mut all = holders.chain(view.waiters.iter().map(|waiter| &waiter.owner));
@@ -162,7 +166,7 @@ impl Client {
         }
     }
 
-    fn check_held(&self, world: &World, grants: &[Grant]) {
+    fn check_grants_held(&self, world: &World, grants: &[Grant]) {
         for Grant { lock, token, .. } in grants {
             let forced = world.forced.get(token);
             if forced.is_none_or(|at| self.confirming_since.is_some_and(|since| *at < since)) {
@@ -279,7 +283,7 @@ impl Client {
             End::Decided(refusal) => return self.give_up(world, &format!("{refusal:?}")),
             other => return self.give_up(world, &format!("{other:?}")),
         };
-        self.check_held(world, &grants);
+        self.check_grants_held(world, &grants);
         ending.clone_into(&mut self.ending);
         self.phase = Phase::Holds(grants, world.now + world.random_below(12_000));
     }

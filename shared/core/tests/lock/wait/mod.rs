@@ -17,6 +17,6 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-fn wants(locks: &[&str]) -> Vec<LockSpec> {
+fn lock_specs(locks: &[&str]) -> Vec<LockSpec> {
     locks.iter().map(|lock| LockSpec { lock: name(lock), mode: Mode::Exclusive }).collect()
 }

@@ -23,11 +23,11 @@ pub(super) struct World {
     pub(super) now: u64,
     /// Whether faults are injected.
     pub(super) is_rough: bool,
-    /// When grants were taken away by force.
+    /// The time at which each force-released grant was revoked, by token.
     pub(super) forced: BTreeMap<Token, u64>,
     random: u64,
     last_id: u64,
-    /// Time of arrival, id of the message, and its content.
+    /// The calls in flight, each with its arrival time and message id.
     calls: Vec<(u64, u64, Call)>,
     replies: Vec<(u64, u64, Result<Reply, Fault>)>,
 }
@@ -171,7 +171,10 @@ fn collect_endings(seeds: std::ops::Range<u64>, is_rough: bool) -> Vec<String> {
     for seed in seeds {
         let mut world = World::new(seed, is_rough);
         let mut clients = Vec::new();
-        while clients.len() < 5 || !clients.iter().all(Client::is_gone) || !world.calls.is_empty() {
+        while clients.len() < 5
+            || !clients.iter().all(Client::has_stopped)
+            || !world.calls.is_empty()
+        {
             assert!(world.now < 600_000, "seed {seed}: a wait does not end");
             world.tick();
             if clients.len() < 5 && world.random_below(30) == 0 {
@@ -188,7 +191,7 @@ fn collect_endings(seeds: std::ops::Range<u64>, is_rough: bool) -> Vec<String> {
 
 #[test]
 fn faulty_network_never_leaks_a_grant_or_reports_one_that_is_not_held() {
-    // All of these must occur, or the faults are too mild to prove anything.
+    // Every one of these endings must occur, or the injected faults are too mild to prove anything.
     let expected = [
         "Cancelled",
         "Dropped",
@@ -204,7 +207,7 @@ fn faulty_network_never_leaks_a_grant_or_reports_one_that_is_not_held() {
     assert_eq!(collect_endings(0..1_000, true), expected);
 }
 
-/// Waits last several times as long as their short lease.
+/// The waits in this test last several times as long as their short lease, so they must renew it.
 #[test]
 fn without_faults_no_waiter_loses_its_place() {
     assert_eq!(collect_endings(0..100, false), ["Granted", "Held", "Timeout"]);

@@ -30,7 +30,7 @@ pub(crate) fn job(text: &str) -> NewJob {
     }
 }
 
-/// A machine and its clock.
+/// A queue machine with a clock that the test controls.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Bench {
     pub(crate) machine: QueueMachine,

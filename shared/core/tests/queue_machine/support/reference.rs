@@ -54,7 +54,7 @@ impl Reference {
             }
             Command::Ack { receipts } => self.settle_each(receipts, "ack", Self::ack),
             Command::Nack { receipts, delay_ms, error } => {
-                self.settle_each(receipts, "nack", |me, at| me.fail(at, error, *delay_ms))
+                self.settle_each(receipts, "nack", |me, at| me.fail_job(at, error, *delay_ms))
             }
             Command::Reject { receipts, error } => {
                 self.settle_each(receipts, "reject", |me, at| {
@@ -64,7 +64,7 @@ impl Reference {
                 })
             }
             Command::Release { receipts } => self.settle_each(receipts, "release", Self::release),
-            Command::GiveBack { request } => Outcome::Moved(self.give_back(*request)),
+            Command::GiveBack { request } => Outcome::Moved(self.release_unclaimed_pop(*request)),
             Command::Extend { receipts, lease_ms } => {
                 let until = self.now + lease_ms;
                 Outcome::Settled(receipts.iter().map(|r| self.extend(r, until)).collect())
@@ -124,7 +124,7 @@ impl Reference {
         self.pops = pops;
     }
 
-    fn give_back(&mut self, request: u128) -> u64 {
+    fn release_unclaimed_pop(&mut self, request: u128) -> u64 {
         let given = self.pops.iter().position(|(id, _, _, claimed)| *id == request && !claimed);
         let Some((_, _, receipts, _)) = given.map(|at| self.pops.remove(at)) else {
             return 0;
@@ -184,7 +184,7 @@ impl Reference {
             }
             match kind {
                 0 => {
-                    self.fail(at, "the lease of worker ran out", Some(0));
+                    self.fail_job(at, "the lease of worker ran out", Some(0));
                 }
                 1 => self.jobs[at].at = JobState::Dead(now),
                 _ => self.move_to_tail(at),
@@ -401,7 +401,7 @@ impl Reference {
         self.done.push((job.new.id, token, self.now + self.limits.dedup_ms));
     }
 
-    fn fail(&mut self, at: usize, error: &str, delay: Option<u64>) -> Settled {
+    fn fail_job(&mut self, at: usize, error: &str, delay: Option<u64>) -> Settled {
         let now = self.now;
         let job = &mut self.jobs[at];
         job.errors.push(error.to_owned());

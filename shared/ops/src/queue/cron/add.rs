@@ -7,7 +7,7 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::JobId;
 use dsync_core::schedule::{Missed, Schedule, ScheduleChange, Timing};
 
-use super::{QueueScheduleChange, change};
+use super::{QueueScheduleChange, change_schedule};
 use crate::parameters::word_parameters;
 use crate::queue::JobFlags;
 use crate::{Backend, Error, Operation, Parameters, Result, Route, human, parse};
@@ -100,6 +100,6 @@ impl Operation for Add {
             schedule.forbid_overlap();
         }
         let put = ScheduleChange::Put(Box::new(schedule.into()));
-        change(backend, &self.queue, &self.schedule, put).await
+        change_schedule(backend, &self.queue, &self.schedule, put).await
     }
 }

@@ -5,7 +5,7 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::JobId;
 use dsync_core::schedule::ScheduleChange;
 
-use super::{QueueScheduleChange, change};
+use super::{QueueScheduleChange, change_schedule};
 use crate::{Backend, Operation, Parameters, Result, Route, parse};
 
 /// Declares a verb that takes only a queue and a schedule name, and sends the `ScheduleChange`
@@ -29,7 +29,7 @@ macro_rules! verb {
             type Answer = QueueScheduleChange;
 
             async fn run(self, backend: &dyn Backend) -> Result<QueueScheduleChange> {
-                change(backend, &self.queue, &self.schedule, ScheduleChange::$verb).await
+                change_schedule(backend, &self.queue, &self.schedule, ScheduleChange::$verb).await
             }
         }
     };

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::queue::{Payload, headers};
+use crate::queue::{Payload, headers_to_json};
 use crate::view::{Cell, Table, View};
 use crate::{Answer, human};
 
@@ -54,17 +54,17 @@ pub(super) struct ScheduleFields {
 
 /// Formats a time as it appears in the ids of scheduled jobs: in UTC, omitting zero milliseconds.
 fn format_schedule_time(ms: u64) -> String {
-    human::utc(ms).replace(".000Z", "Z")
+    human::format_utc(ms).replace(".000Z", "Z")
 }
 
 impl ScheduleFields {
-    pub(super) fn of(view: &ScheduleView) -> Self {
+    pub(super) fn from_view(view: &ScheduleView) -> Self {
         let (expression, tz, every_ms) = match view.schedule.timing.clone() {
             Timing::Cron { expression, zone } => (Some(expression), Some(zone), None),
             Timing::Every { interval_ms } => (None, None, Some(interval_ms)),
         };
         let Submission { job, options } = &view.schedule.job;
-        let mut headers = headers(&job.headers);
+        let mut headers = headers_to_json(&job.headers);
         headers.shift_remove(NO_OVERLAP_HEADER);
         Self {
             expression,
@@ -76,7 +76,7 @@ impl ScheduleFields {
             next: view.next_ms.iter().copied().map(format_schedule_time).collect(),
             last: view.last_ms.map(format_schedule_time),
             problem: view.problem.clone(),
-            payload: Payload::of(&job.payload, false),
+            payload: Payload::from_bytes(&job.payload, false),
             priority: job.priority,
             max_attempts: (!options.default_attempts).then_some(job.max_attempts),
             backoff_ms: (!options.default_backoff).then_some(job.backoff.base_ms),
@@ -91,18 +91,18 @@ impl ScheduleFields {
     pub(super) fn timing_cell(&self) -> Cell {
         let cron = self.expression.as_ref().zip(self.tz.as_ref());
         let cron = cron.map(|(expression, zone)| format!("{expression} {zone}"));
-        Cell::or_none(
+        Cell::from_option(
             cron.or(self.every_ms.map(|ms| format!("every {}", human::ms(ms)))),
             Cell::text,
         )
     }
 
     pub(super) fn next_time_cell(&self) -> Cell {
-        Cell::or_none(self.next.first(), Cell::text)
+        Cell::from_option(self.next.first(), Cell::text)
     }
 
     pub(super) fn overlap_cell(&self) -> Cell {
-        Cell::or_none(self.no_overlap.then_some("never"), Cell::text)
+        Cell::from_option(self.no_overlap.then_some("never"), Cell::text)
     }
 
     pub(super) fn state_cell(&self) -> Cell {
@@ -130,7 +130,7 @@ pub struct QueueScheduleChange {
 }
 
 impl QueueScheduleChange {
-    pub(super) fn of(
+    pub(super) fn new(
         queue: &Name,
         name: &JobId,
         status: &ScheduleStatus,
@@ -141,7 +141,7 @@ impl QueueScheduleChange {
             schedule: name.to_string(),
             status: status.as_str(),
             id: if let ScheduleStatus::Pushed(id) = status { Some(id.to_string()) } else { None },
-            fields: view.map(ScheduleFields::of),
+            fields: view.map(ScheduleFields::from_view),
         }
     }
 }
@@ -153,12 +153,14 @@ impl Answer for QueueScheduleChange {
         let document = self.document();
         if self.id.is_some() {
             let columns = "QUEUE:queue,SCHEDULE:schedule,STATUS:status,ID:id";
-            return View::from(document).columns(columns).named("id");
+            return View::from(document).with_column_table(columns).with_name_field("id");
         }
-        let table =
-            Table::of(document.records(), "QUEUE:queue,SCHEDULE:schedule,STATUS:status,NEXT")
-                .fill("NEXT", self.fields.iter().map(ScheduleFields::next_time_cell));
-        let view = View::from(document).table(table).named("schedule");
+        let table = Table::from_documents(
+            document.records(),
+            "QUEUE:queue,SCHEDULE:schedule,STATUS:status,NEXT",
+        )
+        .fill("NEXT", self.fields.iter().map(ScheduleFields::next_time_cell));
+        let view = View::from(document).table(table).with_name_field("schedule");
         if self.fields.is_none() && self.status == ScheduleStatus::Unchanged.as_str() {
             return view.note(format!("there is no schedule {}", self.schedule));
         }

@@ -38,7 +38,7 @@ impl Operation for List {
         let items = views.iter().map(|view| QueueSchedule {
             queue: self.queue.to_string(),
             schedule: view.name.to_string(),
-            fields: ScheduleFields::of(view),
+            fields: ScheduleFields::from_view(view),
         });
         Ok(QueueScheduleList { items: items.collect(), more })
     }
@@ -69,16 +69,18 @@ impl Answer for QueueScheduleList {
     fn view(&self) -> View {
         let document = self.document();
         let all = || self.items.iter().map(|item| &item.fields);
-        let table =
-            Table::of(document.records(), "SCHEDULE:schedule,WHEN,NEXT,LAST:last,STATE,PAYLOAD")
-                .fill("WHEN", all().map(ScheduleFields::timing_cell))
-                .fill("NEXT", all().map(ScheduleFields::next_time_cell))
-                .fill("STATE", all().map(ScheduleFields::state_cell))
-                .fill("PAYLOAD", all().map(|fields| fields.payload.cell()));
-        let overlap = Table::of(document.records(), "OVERLAP")
+        let table = Table::from_documents(
+            document.records(),
+            "SCHEDULE:schedule,WHEN,NEXT,LAST:last,STATE,PAYLOAD",
+        )
+        .fill("WHEN", all().map(ScheduleFields::timing_cell))
+        .fill("NEXT", all().map(ScheduleFields::next_time_cell))
+        .fill("STATE", all().map(ScheduleFields::state_cell))
+        .fill("PAYLOAD", all().map(|fields| fields.payload.cell()));
+        let overlap = Table::from_documents(document.records(), "OVERLAP")
             .fill("OVERLAP", all().map(ScheduleFields::overlap_cell));
-        let wider = table.clone().beside(overlap).style_columns("OVERLAP", Look::IfAny);
+        let wider = table.clone().with_columns_from(overlap).style_columns("OVERLAP", Look::IfAny);
         let wider = vec![Section::Table(wider)];
-        View::from(document).table(table).with_terminal_sections(wider).named("schedule")
+        View::from(document).table(table).with_terminal_sections(wider).with_name_field("schedule")
     }
 }

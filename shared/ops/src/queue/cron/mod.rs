@@ -1,4 +1,4 @@
-//! The verbs of schedules.
+//! The verbs that manage the cron schedules of a queue.
 
 mod add;
 mod control;
@@ -38,15 +38,15 @@ async fn send_schedule_request(
     queue: &Name,
     request: ScheduleRequest,
 ) -> Result<Served<ScheduleReply>> {
-    request.check().map_err(Error::unsent)?;
+    request.check().map_err(Error::from_validation_fault)?;
     let request = QueueRequest::Schedule { queue: queue.clone(), request };
-    let Served { reply, by } = backend.queue(request, Call::of(backend)).await?;
-    let QueueReply::Schedule(reply) = reply else { return Err(Error::unexpected(&by)) };
+    let Served { reply, by } = backend.queue(request, Call::for_backend(backend)).await?;
+    let QueueReply::Schedule(reply) = reply else { return Err(Error::unexpected_reply(&by)) };
     Ok(Served { reply, by })
 }
 
 /// Changes a schedule.
-pub async fn change(
+pub async fn change_schedule(
     backend: &dyn Backend,
     queue: &Name,
     name: &JobId,
@@ -62,7 +62,7 @@ pub async fn change(
             .http_hint("cron-list lists the schedules"),
         // A node that is itself out of capacity sends its own hint, which must be kept.
         fault if is_run && fault.code == Code::LimitReached && fault.hint.is_none() => {
-            super::queue_full(queue, &fault.message)
+            super::queue_full_error(queue, &fault.message)
         }
         _ => error,
     };
@@ -70,9 +70,9 @@ pub async fn change(
     let Served { reply, by } =
         send_schedule_request(backend, queue, request).await.map_err(explained)?;
     let ScheduleReply::Changed { status, schedule } = reply else {
-        return Err(Error::unexpected(&by));
+        return Err(Error::unexpected_reply(&by));
     };
-    Ok(QueueScheduleChange::of(queue, name, &status, schedule.as_deref()))
+    Ok(QueueScheduleChange::new(queue, name, &status, schedule.as_deref()))
 }
 
 /// Fetches one page of the schedules whose names sort after `after`, and returns whether more
@@ -84,7 +84,9 @@ async fn fetch_page(
 ) -> Result<(Vec<ScheduleView>, bool)> {
     let Served { reply, by } =
         send_schedule_request(backend, queue, ScheduleRequest::List { after }).await?;
-    let ScheduleReply::Page { items, more } = reply else { return Err(Error::unexpected(&by)) };
+    let ScheduleReply::Page { items, more } = reply else {
+        return Err(Error::unexpected_reply(&by));
+    };
     Ok((items, more))
 }
 

@@ -52,7 +52,7 @@ impl Operation for List {
             fits
         };
         let next = self.filter.scan(backend, &self.queue, self.skip, accept).await?;
-        let mut jobs = QueueJobViewList::of(&self.queue, &matches, next.is_some());
+        let mut jobs = QueueJobViewList::from_jobs(&self.queue, &matches, next.is_some());
         jobs.add_missing_kinds(backend, &self.queue, matches).await?;
         Ok(QueueDeadLetterList { jobs, next })
     }
@@ -76,7 +76,9 @@ impl Answer for QueueDeadLetterList {
     fn view(&self) -> View {
         let document = self.document();
         let columns = "ID:id,DEAD FOR,ATTEMPTS,CAUSE:cause,PAYLOAD";
-        let table = self.jobs.fill(Table::of(document.records(), columns), "DEAD FOR");
+        let table = self
+            .jobs
+            .fill_computed_columns(Table::from_documents(document.records(), columns), "DEAD FOR");
         // Print the kinds and errors below the table, so that `-o plain` keeps its columns.
         let why = |job: &serde_json::Value| {
             let parts: Vec<&str> = ["id", "job_kind", "error_summary"]
@@ -91,6 +93,6 @@ impl Answer for QueueDeadLetterList {
             .into_iter()
             .chain(lines)
             .chain(self.jobs.more.then(|| "There are more dead letters: raise --max.".to_owned()))
-            .fold(View::from(document).table(table).named("id"), View::note)
+            .fold(View::from(document).table(table).with_name_field("id"), View::note)
     }
 }

@@ -1,4 +1,4 @@
-//! The verbs of dead letters.
+//! The verbs that inspect, redrive and purge the dead letters of a queue.
 
 mod errors;
 mod filter;

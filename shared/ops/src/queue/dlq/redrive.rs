@@ -8,7 +8,7 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{BATCH_MAX, Command, JobId, JobView, Stats};
 
 use super::filter::Filter;
-use crate::queue::service::{execute_as, get};
+use crate::queue::service::{execute_with_options, get};
 use crate::queue::{QueueChange, django_id};
 use crate::{Backend, Call, Error, Operation, Parameters, Result, Route, parse};
 
@@ -123,7 +123,7 @@ impl DeadLetters {
         let before = get(backend, &self.queue).await?.found;
         if self.all {
             let moved = move_oldest(backend, &before, command).await?;
-            return Ok(QueueChange::of(&self.queue, action, moved));
+            return Ok(QueueChange::new(&self.queue, action, moved));
         }
         let size = match self.ids.len() {
             _ if backend.is_paged() => usize::MAX,
@@ -140,7 +140,7 @@ impl DeadLetters {
                 missed.extend(ids.first());
             }
         }
-        let mut answer = QueueChange::of(&self.queue, action, moved);
+        let mut answer = QueueChange::new(&self.queue, action, moved);
         let failed = u64::try_from(self.ids.len()).unwrap_or(u64::MAX).saturating_sub(moved);
         answer.failed = Some(failed);
         if failed > 0 {
@@ -176,8 +176,9 @@ impl DeadLetters {
             moved +=
                 send_move_command(backend, &self.queue, command(batch.to_vec(), BATCH), 0).await?;
         }
-        let mut answer = QueueChange::of(&self.queue, action, moved);
-        // The matches have left the list, so the remaining dead letters have moved forward.
+        let mut answer = QueueChange::new(&self.queue, action, moved);
+        // The matching jobs were removed from the dead letters, so the positions of the remaining
+        // ones have shifted down.
         let removed = u32::try_from(ids.len()).unwrap_or(u32::MAX);
         answer.next = next.map(|position| position.saturating_sub(removed));
         Ok(answer)
@@ -207,7 +208,7 @@ impl DeadLetters {
         let error = Error::new(Code::NotFound, message)
             .hint("`dsctl queue dlq list QUEUE` lists the dead letters")
             .http_hint("GET /v1/queue/dlq-list/QUEUE lists the dead letters");
-        if moved > 0 { error.done() } else { error }
+        if moved > 0 { error.with_effect_done() } else { error }
     }
 }
 
@@ -265,7 +266,7 @@ async fn send_move_command(
 ) -> Result<u64> {
     backend.renew_time();
     let call = Call::with_id(backend.request_id() ^ (number << 96));
-    execute_as(backend, queue, command, call, None).await?.moved()
+    execute_with_options(backend, queue, command, call, None).await?.moved_count()
 }
 
 #[cfg(test)]

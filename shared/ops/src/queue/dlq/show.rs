@@ -5,7 +5,7 @@ use dsync_core::Code;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, State};
 
-use crate::queue::peek::{QueueJobView, job};
+use crate::queue::peek::{QueueJobView, fetch_job};
 use crate::{Backend, Error, Operation, Parameters, Result, Route, parse};
 
 /// Show one dead letter with its history
@@ -27,7 +27,7 @@ impl Operation for Show {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobView> {
         let Self { queue, id } = self;
-        let job = job(backend, &queue, &id).await?;
+        let job = fetch_job(backend, &queue, &id).await?;
         if job.state != State::Dead {
             let text =
                 format!("{id} is not a dead letter of {queue}: it is {}", job.state.as_str());
@@ -35,6 +35,6 @@ impl Operation for Show {
                 .hint("`dsctl queue peek QUEUE --id ID` shows it")
                 .http_hint("GET /v1/queue/peek/QUEUE?id=ID shows it"));
         }
-        Ok(QueueJobView::of(&queue, &job))
+        Ok(QueueJobView::from_view(&queue, &job))
     }
 }

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::NamedJob;
-use super::show::status;
+use super::show::fetch_job_status;
 use crate::queue::job::Due;
 use crate::queue::service::execute;
 use crate::view::View;
@@ -122,12 +122,12 @@ impl NamedJob {
         let command = Command::ChangeJob { id: id.clone(), change: change.clone() };
         let reply = execute(backend, &queue, command).await?;
         let Outcome::JobChanged { before, is_changed } = reply.outcome else {
-            return Err(reply.unexpected());
+            return Err(reply.unexpected_outcome_error());
         };
         let Some(state) = before else {
-            let state = status(backend, &queue, &id, false).await?.state;
+            let state = fetch_job_status(backend, &queue, &id, false).await?.state;
             let text = format!("{queue}: job {id} was not in the queue; it is {state}");
-            return Err(Error::new(Code::NotFound, text).with("state", state.into()));
+            return Err(Error::new(Code::NotFound, text).with_field("state", state.into()));
         };
         if !is_changed {
             let text = format!(
@@ -135,8 +135,8 @@ impl NamedJob {
                 state.as_str(),
                 refusal_reason(&change, state)
             );
-            let error = Error::new(Code::Conflict, text).because(Reason::WrongState);
-            return Err(error.with("state", state.as_str().into()));
+            let error = Error::new(Code::Conflict, text).with_reason(Reason::WrongState);
+            return Err(error.with_field("state", state.as_str().into()));
         }
         let action = match change {
             JobChange::Cancel if state == State::Leased => "cancelling",
@@ -178,6 +178,8 @@ impl Answer for QueueJobChange {
     const KIND: &'static str = "QueueJobChange";
 
     fn view(&self) -> View {
-        View::from(self.document()).columns("QUEUE:queue,ID:id,ACTION:action,WAS:state").named("id")
+        View::from(self.document())
+            .with_column_table("QUEUE:queue,ID:id,ACTION:action,WAS:state")
+            .with_name_field("id")
     }
 }

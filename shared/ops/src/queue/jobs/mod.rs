@@ -1,4 +1,4 @@
-//! The verbs of one job that is named by its id.
+//! The verbs that act on a single job, which is selected by its id.
 
 mod change;
 mod show;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{NamedJob, QueueJobStatus};
 use crate::documents::obstacles::Obstacle;
 use crate::parameters::{Parameter, Shape};
-use crate::queue::service::{query, report};
+use crate::queue::service::{fetch_report, query};
 use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict, parse};
 
@@ -49,7 +49,7 @@ impl Operation for Show {
         // Ignore errors from the queue report, so that the job is still shown without obstacles.
         if let JobLookup::Present(job) = &found
             && job.view.state != State::Dead
-            && let Ok(Some(report)) = report(backend, queue, job.group.clone()).await
+            && let Ok(Some(report)) = fetch_report(backend, queue, job.group.clone()).await
         {
             obstacles = Some(Obstacle::from_findings(queue, &explain_job(job, report.findings)));
         }
@@ -142,7 +142,7 @@ impl Answer for QueueJobEnd {
 }
 
 /// Fetches the status of a job. Fails if the queue has no record of it.
-pub(super) async fn status(
+pub(super) async fn fetch_job_status(
     backend: &dyn Backend,
     queue: &Name,
     id: &JobId,
@@ -171,8 +171,8 @@ pub(in crate::queue) async fn send_lookup(
 
 fn status_from_lookup(queue: &Name, id: &JobId, found: JobLookup) -> Result<QueueJobStatus> {
     match found {
-        JobLookup::Present(job) => Ok(QueueJobStatus::present(queue, &job)),
-        JobLookup::Ended(end) => Ok(QueueJobStatus::ended(queue, id, end)),
+        JobLookup::Present(job) => Ok(QueueJobStatus::from_queued_job(queue, &job)),
+        JobLookup::Ended(end) => Ok(QueueJobStatus::from_ended_job(queue, id, end)),
         JobLookup::Unknown => Err(Error::new(Code::NotFound, format!("{queue} has no job {id}"))
             .hint("the job was never pushed, was purged, or has ended and its result is no longer kept")),
     }

@@ -80,13 +80,13 @@ struct End {
 
 impl QueueJobStatus {
     /// Builds the status of a job that is still in its queue.
-    pub fn present(queue: &Name, job: &JobDetails) -> Self {
+    pub fn from_queued_job(queue: &Name, job: &JobDetails) -> Self {
         let present = Present {
-            facts: JobFacts::detailed(job),
+            facts: JobFacts::from_details(job),
             progress: job.progress.clone(),
             group: job.group.as_ref().map(Name::to_string),
             waits_for_group: job.waits_for_group,
-            at: job.at_ms.map(human::utc),
+            at: job.at_ms.map(human::format_utc),
             backoff_ms: job.backoff.base_ms,
             backoff_max_ms: job.backoff.max_ms,
             // The time to live does not apply to a dead letter.
@@ -109,7 +109,7 @@ impl QueueJobStatus {
     }
 
     /// Builds the status of a job that is done or cancelled.
-    pub fn ended(queue: &Name, id: &JobId, end: JobEnd) -> Self {
+    pub fn from_ended_job(queue: &Name, id: &JobId, end: JobEnd) -> Self {
         let (result, result_base64) =
             match end.result.as_ref().map(|all| text_or_base64(&all.0, false)) {
                 Some(Ok(text)) => (Some(text.to_owned()), None),
@@ -146,12 +146,12 @@ impl QueueJobStatus {
         let error = |code, what: &str| Error::new(code, format!("{queue}: job {id} {what}"));
         Some(match (*state, &self.present) {
             ("done", _) => return None,
-            (_, None) => error(Code::Conflict, "was cancelled").because(Reason::JobCancelled),
+            (_, None) => error(Code::Conflict, "was cancelled").with_reason(Reason::JobCancelled),
             ("dead", Some(job)) => error(
                 Code::Conflict,
                 &format!("is a dead letter: {}", job.facts.cause_and_last_error()),
             )
-            .because(Reason::JobDead)
+            .with_reason(Reason::JobDead)
             .hint("`dsctl queue dlq redrive QUEUE ID` runs it again"),
             (_, Some(_)) => error(Code::Timeout, &format!("has not ended in time: it is {state}"))
                 .hint("the job stays in the queue; `dsctl queue job wait QUEUE ID` waits again"),
@@ -205,7 +205,7 @@ impl Answer for QueueJobStatus {
         fields.extend(self.present.iter().flat_map(Present::fields));
         fields.extend(self.ended.iter().flat_map(End::fields));
         Obstacle::append_notes(
-            View::from(self.document()).fields(fields).named("id"),
+            View::from(self.document()).fields(fields).with_name_field("id"),
             self.obstacles.as_deref().unwrap_or_default(),
         )
     }

@@ -1,4 +1,4 @@
-//! Requests about keys of any length, and their forms for earlier versions.
+//! Requests about cache keys of any length, and their conversion for nodes of earlier versions.
 
 use dsync_core::cache::stream::Transaction;
 use dsync_core::compat::format::{Format, Rule};
@@ -37,9 +37,9 @@ pub enum KeyRequest {
     Keys {
         /// Selects the keys by prefix or tag.
         of: Selector,
-        /// Only keys after this one.
+        /// If set, the page starts after this key.
         after: Option<LongKey>,
-        /// Maximum number.
+        /// Maximum number of keys to return.
         limit: u32,
     },
     /// Reads a key. If it is missing, makes the caller its loader, or waits for the current loader.
@@ -68,7 +68,8 @@ pub enum KeyRequest {
         /// The key.
         key: LongKey,
     },
-    /// Deletes all keys but those with a prefix, and ends all loads. The reply is [`CacheReply::Invalidated`].
+    /// Deletes all keys that do not start with `prefix`, and ends all loads. The reply is
+    /// [`CacheReply::Invalidated`].
     InvalidateExcept {
         /// Keys with this prefix are kept.
         prefix: String,
@@ -94,8 +95,8 @@ pub enum KeyRequest {
         /// The commands.
         #[doc(hidden)]
         transactions: Vec<Transaction>,
-        /// Set if the client has gone: a version that the cache had reached before it left. The
-        /// node then replies at once, and finishes the commands later.
+        /// If the client has disconnected, a version that the cache had reached before then. The
+        /// node then replies immediately, and finishes the commands later.
         #[doc(hidden)]
         late: Option<u64>,
     },

@@ -1,4 +1,4 @@
-//! Tests of the error that ends a call.
+//! Tests which error a call returns when it gives up.
 
 use dsync_core::protocol::error::Cause;
 
@@ -23,7 +23,7 @@ async fn final_timeout_keeps_the_error_cause_of_an_earlier_attempt() {
         result: Err(CausedFault::unknown("the request timed out").because(progress.clone())),
         fields: ReplyFields::default(),
     };
-    call.classify::<CacheRequest>(&link, answer);
+    call.classify_answer::<CacheRequest>(&link, answer);
     call.record_missing_reply(&link, &CallError::TimedOut(ATTEMPT_TIME_MIN));
-    assert_eq!(call.give_up().cause(), Some(&progress));
+    assert_eq!(call.build_final_fault().cause(), Some(&progress));
 }

@@ -24,7 +24,7 @@ fn swapped(old: &str, new: &str) -> Observed {
     set_over(Value(old.to_owned()), new)
 }
 
-fn perhaps(value: &str) -> Observed {
+fn unconfirmed_write(value: &str) -> Observed {
     Observed::Perhaps(value.to_owned())
 }
 
@@ -64,11 +64,11 @@ fn linearizable_unversioned_histories_pass() {
         with_overlapping(set("b"), [set("a"), found_value("a"), found_value("b")]),
         with_overlapping(Removed, [set("a"), found_value("a"), Found(Nothing)]),
         // A request without an answer can take effect much later.
-        sequential([perhaps("a"), set("b"), Removed, Found(Something), found_value("a")]),
+        sequential([unconfirmed_write("a"), set("b"), Removed, Found(Something), found_value("a")]),
         sequential([PerhapsDeleted, set("a"), found_value("a"), Found(Nothing)]),
         sequential([with_ttl("a", 30), set("a"), found_value("a"), Found(Nothing)]),
         sequential([wrote("a", 1), with_ttl("b", 10), set("b"), Absent(2)]),
-        sequential([with_ttl("b", 10), perhaps("b"), set("a"), Found(Nothing)]),
+        sequential([with_ttl("b", 10), unconfirmed_write("b"), set("a"), Found(Nothing)]),
         sequential([
             Found(Nothing),
             Counted(1, 7),
@@ -92,7 +92,7 @@ fn a_stale_read_is_caught() {
         sequential([wrote("a", 1), Removed, read(1, "a")]),
         sequential([set("a"), Deleted(2), found_value("a")]),
         sequential([set("a"), set("b"), swapped("a", "c")]),
-        sequential([perhaps("a"), found_value("a"), set("b"), found_value("a")]),
+        sequential([unconfirmed_write("a"), found_value("a"), set("b"), found_value("a")]),
         sequential([with_ttl("a", 10), set("a"), Found(Nothing), found_value("a")]),
         with_overlapping(set("b"), [set("a"), found_value("b"), found_value("a")]),
         with_overlapping(set("a"), [found_value("a"), set("b"), found_value("a")]),
@@ -184,8 +184,8 @@ fn linearizable_history(seed: u64) -> Vec<Entry> {
             (4, true) => Removed,
             _ => Found(before),
         };
-        if seen == Removed || seen.written().is_some() {
-            held = seen.written().map(str::to_owned);
+        if seen == Removed || seen.written_value().is_some() {
+            held = seen.written_value().map(str::to_owned);
         }
         entries.push(entry(moment - rng.random_range(0..5), moment + rng.random_range(0..5), seen));
     }

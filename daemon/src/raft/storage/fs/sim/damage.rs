@@ -25,11 +25,11 @@ impl SimFs {
     }
 
     /// Replaces the content of a file, durably.
-    pub fn put(&self, path: &Path, bytes: &[u8]) {
+    pub fn overwrite_file(&self, path: &Path, bytes: &[u8]) {
         let mut state = self.0.lock();
         let id = match state.names.get(path) {
             Some(id) => *id,
-            None => state.add(path),
+            None => state.create_inode(path),
         };
         state.durable_names.insert(path.to_path_buf(), id);
         let (current, durable) = (bytes.to_vec(), bytes.to_vec());
@@ -48,7 +48,7 @@ impl SimFs {
     }
 
     /// Restores an image, while no program uses the disk.
-    pub fn put_back(&self, Image(old): &Image) {
+    pub fn restore_image(&self, Image(old): &Image) {
         let mut state = self.0.lock();
         let generation = state.generation.max(old.generation) + 1;
         *state = State { generation, ..old.clone() };

@@ -50,7 +50,7 @@ fn a_flipped_bit_in_an_older_segment_is_refused() {
                     if named == path(sequence) && place <= u64::try_from(offset).unwrap() => {}
                 Err(other) => misplaced.push(format!("segment {sequence}, byte {offset}: {other}")),
             }
-            rig.fs.put(&path(sequence), &good);
+            rig.fs.overwrite_file(&path(sequence), &good);
         }
     }
     assert_eq!(undetected, 0, "the log opens with a flipped bit");
@@ -71,7 +71,7 @@ fn a_flipped_bit_before_the_last_batch_is_refused() {
         let error = rig.open().unwrap_err();
         assert!(matches!(&error, LogError::Damaged { path, .. } if *path == last), "{error}");
         assert_eq!(read_all(&rig.fs, &last).unwrap()[..offset], good[..offset], "it was changed");
-        rig.fs.put(&last, &good);
+        rig.fs.overwrite_file(&last, &good);
         refused += 1;
     }
     assert!(refused > 100);
@@ -91,7 +91,7 @@ fn zeroed_records_are_refused() {
     let rig = three_segment_log();
     let good = read_all(&rig.fs, &path(1)).unwrap();
     let blank = [&good[..100], &vec![0; good.len() - 100]].concat();
-    rig.fs.put(&path(1), &blank);
+    rig.fs.overwrite_file(&path(1), &blank);
     let error = rig.open().unwrap_err().to_string();
     assert!(error.contains("log-000000000000000"), "{error}");
 }
@@ -112,7 +112,7 @@ fn missing_files_are_refused() {
 #[test]
 fn file_without_the_segment_magic_is_refused() {
     let rig = three_segment_log();
-    rig.fs.put(&path(2), b"hello, world");
+    rig.fs.overwrite_file(&path(2), b"hello, world");
     let error = rig.open().unwrap_err().to_string();
     assert!(error.contains("does not begin like a log segment"), "{error}");
 }
@@ -125,7 +125,7 @@ fn purged_segments_that_reappear_are_removed() {
     let purge = [Op::Purge(1), Op::Settle, Op::Append(1, 1), Op::Settle];
     let run = rig.run(first.states.last().unwrap(), &purge);
     assert!(rig.fs.open(&path(1)).is_err() && rig.fs.open(&path(2)).is_err());
-    rig.fs.put(&path(1), &old);
+    rig.fs.overwrite_file(&path(1), &old);
     rig.check(&run).unwrap();
     assert!(rig.fs.open(&path(1)).is_err());
 }

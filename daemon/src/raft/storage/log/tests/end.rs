@@ -44,7 +44,7 @@ fn newest(rig: &Rig) -> PathBuf {
 }
 
 /// Writes a log and closes it cleanly.
-fn closed() -> (Rig, Arc<Kept>, Run) {
+fn cleanly_closed_log() -> (Rig, Arc<Kept>, Run) {
     let mut rig = Rig::new();
     let kept = Arc::<Kept>::default();
     rig.keeper = Some(Arc::<Kept>::clone(&kept));
@@ -57,7 +57,7 @@ fn closed() -> (Rig, Arc<Kept>, Run) {
 /// case loses entries, which the log alone cannot reveal.
 #[test]
 fn truncated_or_missing_newest_segment_is_refused() {
-    let (rig, kept, run) = closed();
+    let (rig, kept, run) = cleanly_closed_log();
     let path = newest(&rig);
     let known = kept.known().unwrap();
     let good = read_all(&rig.fs, &path).unwrap();
@@ -68,7 +68,7 @@ fn truncated_or_missing_newest_segment_is_refused() {
             if bytes.starts_with(&good[..known.bytes]) {
                 continue;
             }
-            rig.fs.put(&path, &bytes);
+            rig.fs.overwrite_file(&path, &bytes);
             let error = rig.open().unwrap_err();
             let (LogError::Shorter { path: named, .. } | LogError::Damaged { path: named, .. }) =
                 &error
@@ -83,20 +83,20 @@ fn truncated_or_missing_newest_segment_is_refused() {
     let error = rig.open().unwrap_err().to_string();
     assert!(error.contains(" is missing"), "{error}");
     assert!(error.contains("If the other nodes have a leader"), "{error}");
-    rig.fs.put(&path, &good);
+    rig.fs.overwrite_file(&path, &good);
     rig.check(&run).unwrap();
 }
 
 /// The older copy is valid in itself, so only the stored end position reveals the loss.
 #[test]
 fn an_older_copy_of_the_newest_file_is_refused() {
-    let (rig, kept, run) = closed();
+    let (rig, kept, run) = cleanly_closed_log();
     let path = newest(&rig);
     let older = kept.known();
     let copy = read_all(&rig.fs, &path).unwrap();
     let again = rig.run(run.states.last().unwrap(), &[Op::Vote(1), Op::Settle]);
     assert!(!again.failed && kept.known() != older && newest(&rig) == path);
-    rig.fs.put(&path, &copy);
+    rig.fs.overwrite_file(&path, &copy);
     let error = rig.open().unwrap_err();
     assert!(matches!(error, LogError::Shorter { .. }), "{error}");
 }
@@ -105,7 +105,7 @@ fn an_older_copy_of_the_newest_file_is_refused() {
 /// damage.
 #[test]
 fn losing_writes_after_the_stored_end_is_not_damage() {
-    let (rig, kept, run) = closed();
+    let (rig, kept, run) = cleanly_closed_log();
     let known = kept.known();
     rig.fs.cut_power_after(40);
     let cut = rig.run(run.states.last().unwrap(), &[Op::Append(2, 60), Op::Settle]);
@@ -140,13 +140,13 @@ fn idle_writer_stores_the_log_end_and_the_committed_position() {
     rig.close(store);
     rig.fs.crash(Crash::Power);
     assert_eq!(rig.read().unwrap().1, Some(log_id));
-    rig.fs.put(&newest(&rig), &short);
+    rig.fs.overwrite_file(&newest(&rig), &short);
     assert!(matches!(rig.open(), Err(LogError::Shorter { .. })));
 }
 
 #[test]
 fn verify_detects_a_damaged_sealed_segment() {
-    let (rig, _, _) = closed();
+    let (rig, _, _) = cleanly_closed_log();
     let verify = || super::super::verify(&rig.fs, Path::new(DIR));
     verify().unwrap();
     let first = Path::new(DIR).join(segment::name(1));

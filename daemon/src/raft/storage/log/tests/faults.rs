@@ -40,7 +40,7 @@ async fn assert_all_calls_fail(store: &mut super::super::LogStore, needle: &str)
 fn failed_sync_stops_the_store_permanently() {
     let rig = Rig::new();
     let mut store = rig.open().unwrap();
-    let failed = store.watch().failed();
+    let failed = store.watch().watch_failure();
     rig.block_on(async {
         let (sender, receiver) = TypeConfig::oneshot();
         rig.fs.fail_sync(1);
@@ -85,9 +85,9 @@ fn log_recovers_after_the_disk_fills_at_any_byte() {
     let mut rig = Rig::new();
     for room in 0..script_bytes() {
         rig.reset();
-        rig.fs.full_after(Some(room));
+        rig.fs.limit_free_space(Some(room));
         let run = rig.run(&State::default(), SCRIPT);
-        rig.fs.full_after(None);
+        rig.fs.limit_free_space(None);
         rig.check(&run).unwrap_or_else(|why| panic!("room for {room}: {why}"));
     }
 }
@@ -96,7 +96,7 @@ fn log_recovers_after_the_disk_fills_at_any_byte() {
 fn a_full_disk_error_names_the_file_and_the_fix() {
     let rig = Rig::new();
     let mut store = rig.open().unwrap();
-    rig.fs.full_after(Some(5));
+    rig.fs.limit_free_space(Some(5));
     rig.block_on(async {
         let error = store.save_vote(&Vote::new(2, 1)).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
@@ -111,15 +111,15 @@ fn a_start_on_a_full_disk_leaves_no_file_behind() {
     let rig = Rig::new();
     let names = || rig.fs.list(Path::new("/data/log")).unwrap();
     for room in [0, 5, 20] {
-        rig.fs.full_after(Some(room));
+        rig.fs.limit_free_space(Some(room));
         let error = rig.open().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
         assert!(names().iter().all(|name| !name.contains(".seg")), "{:?}", names());
     }
-    rig.fs.full_after(None);
+    rig.fs.limit_free_space(None);
     rig.close(rig.open().unwrap());
     let before = names();
-    rig.fs.full_after(Some(5));
+    rig.fs.limit_free_space(Some(5));
     assert_eq!(rig.open().unwrap_err().kind(), io::ErrorKind::StorageFull);
     assert_eq!(names(), before);
 }

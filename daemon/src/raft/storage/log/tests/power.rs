@@ -42,7 +42,7 @@ fn a_cut_at_any_byte_loses_nothing_acknowledged() {
     for cut in 0..=script_bytes() {
         for crash in [Crash::Process, Crash::Power, Crash::Scattered(cut)] {
             rig.reset();
-            let state = rig.cut(SCRIPT, cut, crash);
+            let state = rig.run_with_power_cut(SCRIPT, cut, crash);
             let state = state.unwrap_or_else(|why| panic!("cut at {cut}, {crash:?}: {why}"));
             // The recovered log must accept further writes and survive another crash.
             let committed = rig.read().unwrap().1;

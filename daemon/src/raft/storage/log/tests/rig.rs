@@ -148,7 +148,7 @@ impl Rig {
     pub(super) fn open(&self) -> Result<LogStore, LogError> {
         let _inside = self.runtime.enter();
         let fs = Arc::new(self.fs.clone());
-        LogStore::open_kept(fs, Path::new(DIR), SMALL, self.keeper.clone())
+        LogStore::open_with_end_file(fs, Path::new(DIR), SMALL, self.keeper.clone())
     }
 
     /// Drops a store and waits until its writer has ended.
@@ -198,7 +198,12 @@ impl Rig {
     }
 
     /// Runs a script until `cut` bytes are written, crashes, reopens, and checks what is there.
-    pub(super) fn cut(&self, script: &[Op], cut: u64, crash: Crash) -> Result<State, String> {
+    pub(super) fn run_with_power_cut(
+        &self,
+        script: &[Op],
+        cut: u64,
+        crash: Crash,
+    ) -> Result<State, String> {
         self.fs.cut_power_after(cut);
         let run = self.run(&State::default(), script);
         self.fs.crash(crash);

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::roles::cache::directory::home_batches::VIEW_CHANGED;
 use crate::roles::cache::directory::outbox::BATCH_BYTES;
-use crate::roles::cache::shared::{Cache, count};
+use crate::roles::cache::shared::{Cache, increment_counter};
 
 /// Minimum time for which a partly answered batch is kept. Its sender normally asks for the
 /// remaining answers immediately.
@@ -142,7 +142,7 @@ impl Cache {
                     (false, shared.home.request_line(node, session, &key, right))
                 }
                 HomeCall::Execute(key, change) => {
-                    count(&shared.counters.executed);
+                    increment_counter(&shared.counters.executed);
                     (true, shared.home.execute(epoch, &key, change))
                 }
             };

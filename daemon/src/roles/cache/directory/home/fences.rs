@@ -34,7 +34,7 @@ impl Cache {
     /// Fences off a session that had the right to write this key, and then resumes the key's
     /// requests.
     pub(crate) async fn fence(&self, key: Key, node: Name, session: Session) -> Vec<HomeWork> {
-        let skip = self.shared.active.read().view.skip_of(&node);
+        let skip = self.shared.active.read().view.versions_to_skip_for_node(&node);
         let is_fenced = if skip == 0 {
             self.fence_off(partition_of(&key), &node, session, 0).await
         } else {
@@ -70,7 +70,8 @@ impl Cache {
             return true;
         }
         // If these partitions belong to a later epoch, `fence_off` sends nothing.
-        let mut partitions = self.shared.active.read().homes.beside(partition_of(key));
+        let mut partitions =
+            self.shared.active.read().homes.partitions_with_same_home(partition_of(key));
         let Some(skipping) = partitions.pop() else { return false };
         for some in
             partitions.chunks(FENCE_CONCURRENCY.min(FENCE_ENTRIES_MAX * BATCH_REQUESTS.get()))
@@ -98,7 +99,7 @@ impl Cache {
         skip: u64,
     ) -> bool {
         let command = Command::Fence { partition, node: node.clone(), session, skip };
-        let is_home = || self.is_home_in(session.epoch);
+        let is_home = || self.is_running_in_epoch(session.epoch);
         let mut pause = PAUSE;
         while is_home() {
             let (_, done, _) = self.send_command(command.clone(), is_home).await;

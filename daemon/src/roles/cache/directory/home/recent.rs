@@ -49,8 +49,8 @@ impl RecentItems {
             return;
         }
         // A missing key is not remembered, because its version is that of the whole store.
-        let Some(bytes) = recent.item.value.as_ref().map(cost::of_value) else { return };
-        if self.0.insert(key.clone(), recent, cost::of_key(key) + bytes).is_ok() {
+        let Some(bytes) = recent.item.value.as_ref().map(cost::value_bytes) else { return };
+        if self.0.insert(key.clone(), recent, cost::key_bytes(key) + bytes).is_ok() {
             while self.0.propose(|_, _| Verdict::Evict).is_some() {}
         }
     }
@@ -99,7 +99,7 @@ impl Home {
             return Vec::new();
         }
         keys.recent.insert(key, recent);
-        self.step(&mut keys, key, |entry, _, _| entry.acknowledged(node, id, true))
+        self.update_entry(&mut keys, key, |entry, _, _| entry.on_revocation_ack(node, id, true))
     }
 
     /// Answers the directory's read of `key` from the recent items. Returns `None` on a miss.

@@ -58,7 +58,7 @@ impl Cache {
     }
 
     /// Returns whether this node is running and its view still has this epoch.
-    pub(crate) fn is_home_in(&self, epoch: u64) -> bool {
+    pub(crate) fn is_running_in_epoch(&self, epoch: u64) -> bool {
         let active = self.shared.active.read();
         active.view.epoch == epoch && !self.shared.stop.is_cancelled()
     }
@@ -75,7 +75,7 @@ impl Cache {
         let session = revocation.session;
         let mut pause = PAUSE;
         // If the node does not answer, wait until its session has expired.
-        while self.is_home_in(epoch) && shared.home.is_live(&from, session) {
+        while self.is_running_in_epoch(epoch) && shared.home.is_live(&from, session) {
             let member = shared.active.read().view.member(&from).cloned();
             let Some(member) = member else { break };
             let answer = if member == shared.me {

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::RecentItem;
 use crate::roles::cache::directory::local::table::Revoked;
 use crate::roles::cache::directory::outbox::{BATCH_BYTES, BATCH_MAX, split_into_batches};
-use crate::roles::cache::shared::{Cache, count};
+use crate::roles::cache::shared::{Cache, increment_counter};
 use crate::task::spawn;
 
 /// A revocation that a home must deliver to the node `from`.
@@ -35,7 +35,9 @@ impl Cache {
         if !self.shared.backing.format().has(Rule::RevocationBatches) {
             spawn(cache.revoke_individually(pending));
         } else if self.shared.to_holders.put(pending) {
-            spawn(async move { cache.send_revocations(cache.shared.to_holders.take().await) });
+            spawn(async move {
+                cache.send_revocations(cache.shared.to_holders.collect_and_drain().await);
+            });
         }
     }
 
@@ -95,7 +97,7 @@ impl Cache {
         let mut bytes_left = u64::try_from(BATCH_BYTES).unwrap_or(0);
         let mut item_of = |key: &Key| {
             let found = self.with_context(false, |ctx| (table.peek(key, ctx), Vec::new()))?;
-            bytes_left = bytes_left.checked_sub(cost::of_value(found.0.value.as_ref()?))?;
+            bytes_left = bytes_left.checked_sub(cost::value_bytes(found.0.value.as_ref()?))?;
             Some(found)
         };
         let give_back = |(key, revocation): (Key, Revocation)| {
@@ -108,7 +110,7 @@ impl Cache {
                     return RevokeReply::Busy;
                 }
             };
-            count(&self.shared.counters.revoked);
+            increment_counter(&self.shared.counters.revoked);
             reply
         };
         all.into_iter().map(give_back).collect()

@@ -119,10 +119,10 @@ fn grants_of_an_old_session_are_released_before_a_new_one_opens() {
 fn full_directory_keeps_the_newest_keys() {
     // Find the first seed that limits each shard of the directory to a few keys.
     let seed = (1..1_000).find(|seed| {
-        let _drawn = dsync_core::limits::tunable_limit::draw(*seed);
+        let _drawn = dsync_core::limits::tunable_limit::override_limits_from_seed(*seed);
         (4..8).contains(&ENTRIES_MAX.get())
     });
-    let _drawn = dsync_core::limits::tunable_limit::draw(seed.unwrap());
+    let _drawn = dsync_core::limits::tunable_limit::override_limits_from_seed(seed.unwrap());
     let node = name("home");
     let address = "127.0.0.1:1".to_owned();
     let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: false };

@@ -18,7 +18,7 @@ impl Home {
         for shard in &*self.shards {
             let keys = shard.lock();
             let given = |(key, entry): (&Key, &KeyEntry)| {
-                let version = entry.given_to(node, session)?;
+                let version = entry.version_granted_to(node, session)?;
                 let node = node.clone();
                 Some(UnwrittenKey { node, key: key.clone(), version })
             };

@@ -162,7 +162,7 @@ impl Cache {
     }
 
     /// Triggers a new heartbeat and returns the view in its reply.
-    pub(crate) async fn refresh(&self) -> Option<View> {
+    pub(crate) async fn refresh_view_by_heartbeat(&self) -> Option<View> {
         let now = Instant::now();
         self.shared.notifier.request_heartbeat();
         self.wait_for_heartbeat_after(now).await
@@ -179,7 +179,9 @@ impl Cache {
     /// Waits until every node with a lease knows of the removals that are currently recorded.
     pub(crate) async fn announce_removals(&self) {
         let begun = Instant::now();
-        let Some(view) = self.refresh().await else { return std::future::pending().await };
+        let Some(view) = self.refresh_view_by_heartbeat().await else {
+            return std::future::pending().await;
+        };
         let until = begun + Duration::from_millis(with_margin(view.longest_lease()));
         let tell = async |member: Member| {
             let told = self.shared.peers.call(

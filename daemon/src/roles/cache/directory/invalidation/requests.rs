@@ -21,7 +21,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::roles::cache::shared::Cache;
-use crate::roles::cache::{BUDGET, CacheRole, INVALIDATION_TIMEOUT, may_ask_another};
+use crate::roles::cache::{BUDGET, CacheRole, INVALIDATION_TIMEOUT, can_retry_on_another_node};
 use crate::task::spawn;
 
 /// Maximum number of keys that are deleted in parallel, because other requests need the backing
@@ -82,10 +82,10 @@ impl CacheRole {
             () = self.cache.wait_for_departure(&member) => return None,
         };
         match answer {
-            Ok(answer) if may_ask_another(answer.result.as_ref().err()) => None,
+            Ok(answer) if can_retry_on_another_node(answer.result.as_ref().err()) => None,
             Ok(answer) => Some(answer),
-            Err(fault) if may_ask_another(Some(&fault)) => None,
-            Err(fault) => Some(self.forwarder.answer(Err(fault))),
+            Err(fault) if can_retry_on_another_node(Some(&fault)) => None,
+            Err(fault) => Some(self.forwarder.wrap_local_result(Err(fault))),
         }
     }
 
@@ -176,7 +176,7 @@ impl Cache {
     /// because a node learns of a format change late, while the scripts see it immediately.
     fn store_may_track_key_loads(&self) -> bool {
         self.shared.backing.format().has(Rule::CacheLoads)
-            || self.shared.backing.store() == Store::Redis
+            || self.shared.backing.store_kind() == Store::Redis
     }
 
     /// Deletes the keys in `scope` and returns their number. Signals `recorded` if the store has
@@ -230,7 +230,7 @@ impl Cache {
             } else {
                 Query::Keys { of: of.clone(), after, limit: PAGE_MAX }
             };
-            let listed = self.page(query, until).await;
+            let listed = self.query_key_page(query, until).await;
             let (page, more) = listed.map_err(|fault| partial_failure(deleted, fault))?;
             after = page.last().map(|view| view.key.clone());
             let deletions = page.into_iter().map(|view| delete(view, until));

@@ -30,10 +30,10 @@ use crate::telemetry::wall_ms;
 /// in the remainder of its lease, about a second, or lose them. 2 000 is too many for a busy
 /// machine.
 static DIRTY_MAX: TunableLimit = TunableLimit::new("cache: dirty keys", 1, 250);
-/// Size of an entry in a reply, besides its key and node.
+/// Size in bytes of one lost-key entry in a reply, excluding its key and node name.
 const ENTRY_BYTES: usize = 40;
 
-/// The list of losses, and its file.
+/// The journal of dirty keys and lost writes, and the file that persists it.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     kept: Mutex<JournalState>,
@@ -42,9 +42,9 @@ pub(crate) struct Journal {
 #[derive(Debug, Default)]
 struct JournalState {
     losses: Losses,
-    /// `None`: the list is only in memory.
+    /// The journal file, or `None` if the journal is only kept in memory.
     file: Option<NoteFile>,
-    /// No more keys may become dirty.
+    /// Whether the journal is closed, so that no more keys may become dirty.
     closed: bool,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct KeyJournal<'a>(pub(crate) &'a Journal, pub(crate) &'a Key);
 
 impl DirtyJournal for KeyJournal<'_> {
     fn dirty(&mut self, version: u64) -> bool {
-        self.0.dirty(self.1, version)
+        self.0.try_record_dirty(self.1, version)
     }
 }
 
@@ -68,9 +68,9 @@ impl Journal {
         let mut losses = Losses::default();
         let mut file = NoteFile::new(path);
         for note in &read_notes(&mut file, path) {
-            losses.take(note);
+            losses.apply_note(note);
         }
-        let keys = losses.over(node, wall_ms());
+        let keys = losses.mark_dirty_keys_possibly_lost(node, wall_ms());
         if keys > 0 {
             tracing::error!(
                 event = %NodeEvent::ChangesLost,
@@ -85,17 +85,17 @@ impl Journal {
 
     /// Records that the backing store may lack this version of the key and later ones. Returns
     /// false if it cannot be recorded, if there are too many dirty keys, or if the node stops.
-    fn dirty(&self, key: &Key, version: u64) -> bool {
+    fn try_record_dirty(&self, key: &Key, version: u64) -> bool {
         // Earlier versions could not read a long key in the list of losses.
         let Some(key) = key.as_name() else { return false };
         let note = Note::Dirty(key, version);
         let mut kept = self.kept.lock();
-        if kept.closed || kept.losses.dirty() >= DIRTY_MAX.get() {
+        if kept.closed || kept.losses.dirty_key_count() >= DIRTY_MAX.get() {
             return false;
         }
         let noted = kept.write(std::slice::from_ref(&note));
         if noted {
-            kept.losses.take(&note);
+            kept.losses.apply_note(&note);
         }
         noted
     }
@@ -109,8 +109,8 @@ impl Journal {
     pub(crate) fn mark_clean(&self, key: &Key) {
         let Some(note) = key.as_name().map(Note::Clean) else { return };
         let mut kept = self.kept.lock();
-        if kept.losses.take(&note) {
-            // If this fails, the key is listed although it is not lost.
+        if kept.losses.apply_note(&note) {
+            // If this write fails, the key may later be reported as lost although it was stored.
             kept.write(&[note]);
         }
     }
@@ -124,7 +124,7 @@ impl Journal {
         // yet.
         kept.write(&notes);
         for note in &notes {
-            kept.losses.take(note);
+            kept.losses.apply_note(note);
         }
     }
 
@@ -170,7 +170,7 @@ impl JournalState {
     /// Appends lines, and rewrites the file if it has become long.
     fn write(&mut self, notes: &[Note]) -> bool {
         let Some(file) = &mut self.file else { return true };
-        if self.losses.are_many(file.written()) {
+        if self.losses.should_compact(file.line_count()) {
             file.rewrite(self.losses.notes());
         }
         file.append(notes)
@@ -216,8 +216,10 @@ mod tests {
     fn dirty_keys_are_listed_as_possibly_lost_after_a_restart() {
         let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path, "n", true);
-        assert!(journal.dirty(&key("a"), 4) && journal.dirty(&key("b\\\"ü"), 5));
-        assert!(journal.dirty(&key("c"), 6) && journal.dirty(&key("d"), 7));
+        assert!(
+            journal.try_record_dirty(&key("a"), 4) && journal.try_record_dirty(&key("b\\\"ü"), 5)
+        );
+        assert!(journal.try_record_dirty(&key("c"), 6) && journal.try_record_dirty(&key("d"), 7));
         journal.mark_clean(&key("a"));
         journal.record_losses(vec![certain_loss("c", 9)]);
         assert_eq!(listed_losses(&journal), [("c".to_owned(), 9, true)]);
@@ -259,7 +261,7 @@ mod tests {
         let file = fs::File::create(&path).unwrap();
         file.set_len(2 << 30).unwrap();
         let journal = Journal::open(&path, "n", true);
-        assert!(!journal.dirty(&key("a"), 1), "it is written through");
+        assert!(!journal.try_record_dirty(&key("a"), 1), "it is written through");
         assert_eq!(fs::metadata(&path).unwrap().len(), 2 << 30, "and left as it is");
     }
 
@@ -276,7 +278,7 @@ mod tests {
     fn valid_records_survive_a_truncated_or_corrupt_journal_tail() {
         let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path, "n", true);
-        assert!(journal.dirty(&key("a"), 1) && journal.dirty(&key("b"), 2));
+        assert!(journal.try_record_dirty(&key("a"), 1) && journal.try_record_dirty(&key("b"), 2));
         drop(journal);
         let whole = fs::read(&path).unwrap();
         let first = whole.iter().position(|byte| *byte == b'\n').unwrap();
@@ -292,7 +294,7 @@ mod tests {
         {
             fs::write(&path, [&whole, garbage].concat()).unwrap();
             let journal = Journal::open(&path, "n", true);
-            assert!(journal.dirty(&key("d"), 3));
+            assert!(journal.try_record_dirty(&key("d"), 3));
             drop(journal);
             let journal = Journal::open(&path, "n", true);
             assert_eq!(listed_losses(&journal).len(), 3, "after {garbage:?}");
@@ -318,9 +320,9 @@ mod tests {
     fn journal_file_stays_small_after_many_writes() {
         let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path, "n", true);
-        assert!(journal.dirty(&key("stays"), 1));
+        assert!(journal.try_record_dirty(&key("stays"), 1));
         for version in 0..30_000 {
-            assert!(journal.dirty(&key("k"), version));
+            assert!(journal.try_record_dirty(&key("k"), version));
             journal.mark_clean(&key("k"));
         }
         assert!(fs::metadata(&path).unwrap().len() < 300_000);
@@ -334,18 +336,18 @@ mod tests {
     fn keys_cannot_become_dirty_if_the_journal_is_unwritable_or_closed() {
         let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path, "n", true);
-        assert!(journal.dirty(&key("a"), 1));
+        assert!(journal.try_record_dirty(&key("a"), 1));
         let full = fs::OpenOptions::new().append(true).open("/dev/full").unwrap();
-        let before = journal.kept.lock().file.as_mut().unwrap().replace(full);
-        assert!(!journal.dirty(&key("b"), 2), "the disk is full");
+        let before = journal.kept.lock().file.as_mut().unwrap().swap_file_handle(full);
+        assert!(!journal.try_record_dirty(&key("b"), 2), "the disk is full");
         journal.mark_clean(&key("a"));
-        journal.kept.lock().file.as_mut().unwrap().replace(before.unwrap());
-        assert!(journal.dirty(&key("c"), 3), "it is not full any more");
+        journal.kept.lock().file.as_mut().unwrap().swap_file_handle(before.unwrap());
+        assert!(journal.try_record_dirty(&key("c"), 3), "it is not full any more");
         let listed = listed_losses(&Journal::open(&path, "n", true));
         assert_eq!(listed, [("a".to_owned(), 1, false), ("c".to_owned(), 3, false)], "a in vain");
         journal.close();
-        assert!(!journal.dirty(&key("d"), 4), "the node stops");
+        assert!(!journal.try_record_dirty(&key("d"), 4), "the node stops");
         let nowhere = Journal::open(Path::new("/proc/none/cache-dirty.log"), "n", true);
-        assert!(!nowhere.dirty(&key("a"), 1), "nor is there a file");
+        assert!(!nowhere.try_record_dirty(&key("a"), 1), "nor is there a file");
     }
 }

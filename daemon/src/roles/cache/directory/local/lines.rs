@@ -64,7 +64,7 @@ pub(crate) fn state_index(state: LineState) -> usize {
 /// Homes are spread evenly, so each node has about as many entries as the average node has lines.
 fn weight(key: &Key, line: &KeyLine) -> u64 {
     let value = line.kept().and_then(|(item, ..)| item.value.as_ref());
-    2 * cost::of_key(key) + value.map_or(0, cost::of_value) + DIRECTORY_ENTRY
+    2 * cost::key_bytes(key) + value.map_or(0, cost::value_bytes) + DIRECTORY_ENTRY
 }
 
 impl Lines {
@@ -90,7 +90,7 @@ impl Lines {
     }
 
     /// Changes the state of a cache line, and handles the effects.
-    pub(crate) fn step(
+    pub(crate) fn update_line(
         &mut self,
         key: &Key,
         ctx: Ctx<'_>,
@@ -151,7 +151,7 @@ impl Lines {
         }
         let mut work = Vec::new();
         self.apply_effects(key, effects, &mut work);
-        if self.store.is_over() {
+        if self.store.is_over_limit() {
             self.drop_expired(ctx, EXPIRY_CHECKS_IF_FULL, &mut work);
             self.make_room(ctx, &mut work);
         } else if !known {
@@ -189,7 +189,7 @@ impl Lines {
         let (mut effects, mut given_up) = (Vec::new(), Vec::new());
         let ids = &mut self.ids;
         let journal = &self.journal;
-        let gone = self.store.inspect(most, |key, line| {
+        let gone = self.store.sweep_slots(most, |key, line| {
             let until = line.kept().map(|(_, gid, _, until)| (gid, until.unwrap_or(u64::MAX)));
             let state = line.state();
             // Cache lines with waiting requests, or with changes that are not written yet, are
@@ -286,7 +286,8 @@ impl Lines {
                 let session = ctx.session(key);
                 states = (state_index(line.state()), state_index(line.state()));
                 if line.is_dirty() && session.is_none() {
-                    // The lease may be renewed, and then the value can still be written.
+                    // Keep the dirty line, because its value can still be written if the lease is
+                    // renewed.
                     return Verdict::Decline;
                 }
                 let now = ctx.now;

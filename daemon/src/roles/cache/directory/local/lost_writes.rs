@@ -5,11 +5,11 @@ use std::sync::Arc;
 use dsync_core::cache::losses::LostKey;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::View;
-use dsync_core::doctor::is_probe;
+use dsync_core::doctor::is_probe_name;
 use dsync_core::logs::NodeEvent;
 use dsync_core::protocol::name::Name;
 
-use crate::roles::cache::shared::{Cache, count};
+use crate::roles::cache::shared::{Cache, increment_counter};
 use crate::telemetry::wall_ms;
 
 /// A key that a write-back node could change locally, and the version that it was granted.
@@ -25,7 +25,7 @@ impl Cache {
     /// false, it is unknown whether the change was stored.
     pub(crate) fn report_lost_change(&self, key: &Key, version: u64, certain: bool) {
         let shared = &*self.shared;
-        if is_probe(key.as_str()) {
+        if is_probe_name(key.as_str()) {
             return;
         }
         if certain {
@@ -41,7 +41,7 @@ impl Cache {
                 "an acknowledged change may be lost: the backing store did not confirm it"
             );
         }
-        count(&shared.counters.lost);
+        increment_counter(&shared.counters.lost);
         let key = key.shortened();
         let node = shared.me.node.to_string();
         shared.journal.record_losses(vec![LostKey {
@@ -58,7 +58,7 @@ impl Cache {
         let view = Arc::clone(&self.shared.active.read().view);
         let me = &self.shared.me;
         // A node knows its own unwritten changes.
-        let back = |node: &Name| *node != me.node && view.skip_of(node) > 0;
+        let back = |node: &Name| *node != me.node && view.versions_to_skip_for_node(node) > 0;
         let work = self.shared.home.expire_sessions(self.now(), back);
         self.perform_at_home(work);
     }
@@ -72,7 +72,7 @@ impl Cache {
         };
         // The lease counts from when the view was last confirmed in the backing store.
         let unseen_ms = self.now().saturating_sub(until.saturating_sub(me.lease_ms));
-        let gone = view.lost_with(next, me, unseen_ms).map(|member| &member.node);
+        let gone = view.lost_write_back_members(next, me, unseen_ms).map(|member| &member.node);
         // A node that is down may still be a member of the next view, and only be missing in the
         // one after it.
         let back = next.members.iter().filter(|member| member.writes_back && *member != me);
@@ -81,7 +81,7 @@ impl Cache {
     }
 
     fn report_possible_losses(&self, mut unwritten: Vec<UnwrittenKey>) {
-        unwritten.retain(|one| !is_probe(one.key.as_str()) && !one.key.is_long());
+        unwritten.retain(|one| !is_probe_name(one.key.as_str()) && !one.key.is_long());
         if unwritten.is_empty() {
             return;
         }

@@ -87,7 +87,7 @@ pub(crate) enum ReadResult {
         /// When the value expires.
         until: Option<u64>,
     },
-    /// The request must wait.
+    /// The value is not available locally, so the read must wait for the cache line.
     Waits(Waiting),
 }
 
@@ -126,7 +126,7 @@ impl Waiting {
     }
 
     /// Stops waiting; returns true if the request had not started.
-    pub(crate) fn give_up(&self) -> bool {
+    pub(crate) fn cancel_wait(&self) -> bool {
         let mut shard = self.table.shard(&self.key).lock();
         if shard.waiters.remove(&self.waiter).is_none() {
             // The request has just been answered, so the change is done.
@@ -138,7 +138,7 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        self.give_up();
+        self.cancel_wait();
     }
 }
 
@@ -244,7 +244,7 @@ impl Table {
         let waiter = shard.ids;
         let (sender, answer) = oneshot::channel();
         shard.waiters.insert(waiter, sender);
-        let work = shard.step(key, ctx, |line, env| step(line, env, waiter));
+        let work = shard.update_line(key, ctx, |line, env| step(line, env, waiter));
         if shard.store.peek(key).is_none() {
             // There was no room even for the key. Requests that were already answered are not
             // affected.
@@ -254,7 +254,7 @@ impl Table {
     }
 
     /// Returns the access that the node has to a key now.
-    pub(crate) fn right(&self, key: &Key, ctx: Ctx<'_>) -> Option<Right> {
+    pub(crate) fn access_right(&self, key: &Key, ctx: Ctx<'_>) -> Option<Right> {
         let shard = self.shard(key).lock();
         let line = shard.store.peek(key)?;
         // A change in progress shows that this node writes the key.
@@ -265,13 +265,13 @@ impl Table {
     }
 
     /// Changes the state of a cache line.
-    pub(crate) fn step(
+    pub(crate) fn update_line(
         &self,
         key: &Key,
         ctx: Ctx<'_>,
         step: impl FnOnce(&mut KeyLine, &mut Env<'_>) -> Vec<Effect<Value, Merged>>,
     ) -> Vec<Work> {
-        self.shard(key).lock().step(key, ctx, step)
+        self.shard(key).lock().update_line(key, ctx, step)
     }
 
     /// Handles a revocation by a home node.
@@ -292,7 +292,7 @@ impl Table {
         shard.ids += 1;
         let attempt = shard.ids;
         shard.acks.insert((key.clone(), revocation.id), (attempt, sender));
-        let work = shard.step(key, ctx, |line, env| line.revoke(env, revocation));
+        let work = shard.update_line(key, ctx, |line, env| line.revoke(env, revocation));
         let revoked = answer.try_recv().map_or(Revoked::Later(answer, attempt), Revoked::Now);
         (revoked, work)
     }
@@ -348,16 +348,16 @@ impl Table {
             let old = shard.dirty.iter().filter(|(_, since)| **since <= before);
             let keys: Vec<Key> = old.map(|(key, _)| key.clone()).collect();
             for key in keys {
-                work.extend(shard.step(&key, ctx, KeyLine::flush));
+                work.extend(shard.update_line(&key, ctx, KeyLine::flush));
             }
         }
         work
     }
 
     /// Enables use counting for at least `keys` keys, whether or not this node has copies of them.
-    pub(crate) fn count_reads(&self, keys: u64) {
+    pub(crate) fn enable_use_counting(&self, keys: u64) {
         let each = keys / u64::try_from(self.shards.len()).unwrap_or(1);
-        self.shards.iter().for_each(|shard| shard.lock().store.count_uses(each));
+        self.shards.iter().for_each(|shard| shard.lock().store.enable_use_counting(each));
     }
 
     /// Records a use of `key`, so that eviction considers writes as well as reads.
@@ -367,7 +367,9 @@ impl Table {
 
     /// Returns an estimate of how often each key was recently read or changed at this node.
     pub(crate) fn use_counts(&self, keys: &[Key]) -> Vec<u8> {
-        let reads = |key| u8::try_from(self.shard(key).lock().store.uses(key)).unwrap_or(u8::MAX);
+        let reads = |key| {
+            u8::try_from(self.shard(key).lock().store.estimated_use_count(key)).unwrap_or(u8::MAX)
+        };
         keys.iter().map(reads).collect()
     }
 
@@ -377,7 +379,7 @@ impl Table {
     }
 
     /// Returns the number of dirty cache lines.
-    pub(crate) fn dirty(&self) -> usize {
+    pub(crate) fn dirty_line_count(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().dirty.len()).sum()
     }
 
@@ -388,7 +390,7 @@ impl Table {
             let mut shard = shard.lock();
             let keys: Vec<Key> = shard.dirty.keys().cloned().collect();
             for key in keys {
-                work.extend(shard.step(&key, ctx, KeyLine::session_over));
+                work.extend(shard.update_line(&key, ctx, KeyLine::session_over));
             }
         }
         work

@@ -123,7 +123,7 @@ async fn open(redis: &Redis, known: &Server) -> Result<(RedisConnection, Server)
     if !server.runs.keys().eq(known.runs.keys()) {
         return Err(server_restarted_fault(&address));
     }
-    Ok((wire, server.after(known)))
+    Ok((wire, server.infer_first_rewrite(known)))
 }
 
 struct Task {
@@ -152,7 +152,7 @@ struct Disk {
 
 /// The result of one confirmation round.
 enum Round {
-    /// All writes up to this time are confirmed.
+    /// All writes that Redis had acknowledged by this time are confirmed as durable.
     Until(Instant),
     /// The server's sync behavior changed during the round, so it must be repeated.
     Again,
@@ -168,12 +168,12 @@ impl Task {
                 let Some(write) = self.arrivals.recv().await else { return };
                 self.waiting.push(write);
             }
-            let mut round = self.round().await;
+            let mut round = self.run_confirmation_round().await;
             if round.as_ref().is_err_and(|error| error.code().is_none()) {
                 // The server may have closed the idle connection, so reconnect once.
                 let Ok((wire, _)) = open(&self.redis, &self.server).await else { return };
                 self.wire = wire;
-                round = self.round().await;
+                round = self.run_confirmation_round().await;
             }
             match round {
                 Ok(Round::Until(then)) => {
@@ -188,7 +188,7 @@ impl Task {
         }
     }
 
-    async fn round(&mut self) -> RedisResult<Round> {
+    async fn run_confirmation_round(&mut self) -> RedisResult<Round> {
         let Some(mut disk) = self.disk else {
             let marked = self.write_marker().await?;
             let mut wait = redis::cmd("WAIT");
@@ -231,7 +231,7 @@ impl Task {
         }
         if !disk.believed && Instant::now() >= disk.next_probe {
             disk.next_probe = Instant::now() + PROBE;
-            disk.believed = self.probe().await?;
+            disk.believed = self.probe_waitaof_reliability().await?;
         }
         if disk.believed {
             sleep_until(disk.next_round).await;
@@ -266,7 +266,7 @@ impl Task {
 
     /// Returns whether `WAITAOF` can be trusted: the server was idle between two `INFO` calls, and
     /// still reports a write as not synced. A server with the bug reports it as synced by then.
-    async fn probe(&mut self) -> RedisResult<bool> {
+    async fn probe_waitaof_reliability(&mut self) -> RedisResult<bool> {
         // Try several times, because the first write after a pause is synced immediately, and other
         // clients may write in between.
         for _ in 0..5 {
@@ -298,7 +298,7 @@ impl Task {
     }
 
     async fn refresh_server(&mut self) -> RedisResult<()> {
-        let server = connect::query_server(&mut self.wire).await?.after(&self.server);
+        let server = connect::query_server(&mut self.wire).await?.infer_first_rewrite(&self.server);
         if server.file.delays != self.server.file.delays {
             self.delayed = Instant::now();
         }

@@ -31,7 +31,7 @@ impl Sim {
         let serving: Vec<View> = self
             .runs
             .iter()
-            .filter(|run| run.standing.serves(run.clock(self.now)).is_some())
+            .filter(|run| run.standing.serving_epoch(run.clock(self.now)).is_some())
             .map(|run| run.standing.view().clone())
             .collect();
         self.served += u64::from(!serving.is_empty());
@@ -62,7 +62,7 @@ impl Sim {
     pub(in super::super) fn agreed_epoch(&self) -> Option<u64> {
         let view = self.runs.first()?.standing.view();
         let fine = |run: &Run| {
-            run.standing.view() == view && run.standing.serves(run.clock(self.now)).is_some()
+            run.standing.view() == view && run.standing.serving_epoch(run.clock(self.now)).is_some()
         };
         let all = view.members.len() == self.runs.len() && self.runs.iter().all(fine);
         all.then_some(view.epoch)
@@ -73,7 +73,7 @@ impl Sim {
         let stands = self.runs.iter().map(|run| {
             let clock = run.clock(self.now);
             let view = format_view(run.standing.view());
-            let serves = run.standing.serves(clock);
+            let serves = run.standing.serving_epoch(clock);
             let me = run.standing.me();
             format!("{}/{} acts by {view}, serves {serves:?}", me.node, me.incarnation)
         });

@@ -14,7 +14,9 @@ impl Setup {
                 *generation += 1;
                 let session = Session { epoch, generation: *generation };
                 if let Some(before) = home.sessions.insert(node, session) {
-                    Self::home(world, epoch, |entry, _, _| entry.session_over(&node, before));
+                    Self::step_home(world, epoch, |entry, _, _| {
+                        entry.on_session_end(&node, before)
+                    });
                 }
                 (world.nodes[node].session, world.nodes[node].live) = (Some(session), true);
             }
@@ -37,7 +39,9 @@ impl Setup {
                     let over = known.filter(|known| at.session != Some(*known) || !at.live);
                     if let Some(session) = over {
                         world.homes[home_index(epoch)].sessions.remove(&node);
-                        Self::home(world, epoch, |entry, _, _| entry.session_over(&node, session));
+                        Self::step_home(world, epoch, |entry, _, _| {
+                            entry.on_session_end(&node, session)
+                        });
                     }
                 }
             }

@@ -6,9 +6,9 @@ use super::{Act, Item, Message, Node, Said, Setup, World, Writer, home_index, ra
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in super::super) enum RecentAct {
-    /// The home of this epoch answers its read with the recent item.
+    /// The home of this epoch answers its own pending read from the item that it remembers.
     Recall(u64),
-    /// The change that the home executes is the delete of a flush.
+    /// The change that the home executes for this request is a delete that belongs to a flush.
     Flush { epoch: u64, request: u64 },
     /// The second epoch begins with data that no home has written.
     Restore,
@@ -31,26 +31,31 @@ impl Setup {
         }
     }
 
-    pub(super) fn recent_step(&self, world: &mut World, act: RecentAct) -> Option<()> {
+    pub(super) fn apply_recent_item_action(&self, world: &mut World, act: RecentAct) -> Option<()> {
         match act {
             RecentAct::Recall(epoch) => {
                 let item = world.home(epoch).recent.clone()?;
                 world.used.recalls += 1;
                 world.net.remove(&Message::HomeReads { epoch });
-                Self::home(world, epoch, |entry, numbers, live| entry.read(numbers, &live, &item));
+                Self::step_home(world, epoch, |entry, numbers, live| {
+                    entry.on_store_read(numbers, &live, &item)
+                });
             }
             RecentAct::Flush { epoch, request } => {
                 world.net.remove(&Message::HomeWrites { epoch, request });
                 let id = (self.nodes + home_index(epoch), request);
-                if let Said::Done(_) = Self::write(world, &Writer::Home(epoch), id) {
+                if let Said::Done(_) = Self::write_to_backing_store(world, &Writer::Home(epoch), id)
+                {
                     world.backing.expire();
                     world.seen = world.seen.max(rank(world.backing.item()));
                 }
-                Self::home(world, epoch, |entry, numbers, live| entry.executed(numbers, &live));
+                Self::step_home(world, epoch, |entry, numbers, live| {
+                    entry.on_change_executed(numbers, &live)
+                });
             }
             RecentAct::Restore => {
                 Self::step_lease(world, &Act::Ready)?;
-                Self::write(world, &Writer::Home(2), (Node::MAX, 0));
+                Self::write_to_backing_store(world, &Writer::Home(2), (Node::MAX, 0));
             }
         }
         Some(())
@@ -65,7 +70,7 @@ impl Setup {
     /// Returns the item that a node sends with the acknowledgement of a downgrade.
     pub(super) fn item_for_acknowledgement(&self, world: &World, node: Node) -> Option<Item<()>> {
         let at = &world.nodes[node];
-        let (item, _) = at.line.readable(at.now, at.usable())?;
+        let (item, _) = at.line.readable(at.now, at.usable_session())?;
         (self.most.recalls > 0 && item.value.is_some()).then(|| item.clone())
     }
 }

@@ -43,7 +43,8 @@ pub(super) enum Action {
     Tick,
     Apply(RaftId),
     InstallSnapshot(RaftId),
-    /// Takes the message at this position one step further, at this node if it goes to a leader.
+    /// Delivers the message at this position, or advances its handling by one step. If the message
+    /// is for a leader, the given node receives it.
     Deliver(usize, RaftId),
 }
 
@@ -87,7 +88,7 @@ pub(super) struct World {
     messages: Vec<(u64, Message)>,
 }
 
-fn position(number: u64) -> usize {
+fn to_index(number: u64) -> usize {
     usize::try_from(number).unwrap()
 }
 
@@ -111,7 +112,7 @@ impl World {
     }
 
     pub(super) fn applied(&self, node: RaftId) -> u64 {
-        self.nodes[position(node)].applied
+        self.nodes[to_index(node)].applied
     }
 
     pub(super) fn is_all_stable(&self) -> bool {
@@ -123,7 +124,7 @@ impl World {
     }
 
     fn entry(&self, index: u64) -> Entry {
-        self.log[position(index) - 1]
+        self.log[to_index(index) - 1]
     }
 
     pub(super) fn actions(&self, setup: &Setup) -> Vec<Action> {
@@ -140,7 +141,7 @@ impl World {
         ];
         let mut all: Vec<_> = events.into_iter().filter(|it| it.0 > 0).map(|it| it.1).collect();
         let matters =
-            |node: &RaftId| *node == setup.reader || self.nodes[position(*node)].elected_in > 0;
+            |node: &RaftId| *node == setup.reader || self.nodes[to_index(*node)].elected_in > 0;
         for node in NODES.into_iter().filter(matters) {
             if self.applied(node) < self.last_index() {
                 all.extend([Action::Apply(node), Action::InstallSnapshot(node)]);
@@ -160,13 +161,13 @@ impl World {
             }
             Action::Request => {
                 self.budget.requests -= 1;
-                let (report, sent) = self.reader.request(applied, setup.lease_ms, self.now);
+                let (report, sent) = self.reader.request_lease(applied, setup.lease_ms, self.now);
                 self.send(report, Some(sent));
             }
             Action::Report => {
                 self.budget.reports -= 1;
                 // To the leader, the reply to an append has the same effect as this report.
-                self.send(self.reader.report(applied, applied), None);
+                self.send(self.reader.stable_index_request(applied, applied), None);
             }
             Action::Release => {
                 self.budget.releases -= 1;
@@ -176,7 +177,7 @@ impl World {
             Action::Elect => {
                 self.budget.elections -= 1;
                 self.leader = 1 - self.leader;
-                self.nodes[position(self.leader)].elected_in = last.term + 1;
+                self.nodes[to_index(self.leader)].elected_in = last.term + 1;
                 self.log.push(Entry { term: last.term + 1, ..last });
             }
             Action::Remove => {
@@ -187,7 +188,7 @@ impl World {
                 self.budget.restarts -= 1;
                 self.sender.incarnation += 1;
                 self.reader = Reader::new(self.sender);
-                self.nodes[position(setup.reader)] = Node { applied: 1, ..Node::default() };
+                self.nodes[to_index(setup.reader)] = Node { applied: 1, ..Node::default() };
             }
             Action::Tick => {
                 self.budget.ticks -= 1;
@@ -210,7 +211,7 @@ impl World {
     fn apply(&mut self, setup: &Setup, id: RaftId, index: u64) {
         let before = self.entry(self.applied(id));
         let entry = self.entry(index);
-        let node = &mut self.nodes[position(id)];
+        let node = &mut self.nodes[to_index(id)];
         node.applied = index;
         if before.has_reader != entry.has_reader {
             node.members_changed_at = self.now;
@@ -243,7 +244,7 @@ impl World {
         let last = self.entry(self.last_index());
         let is_confirmed = id == self.leader && self.applied(id) == self.last_index();
         let index = self.applied(id);
-        let grantor = self.nodes[position(id)].grantor.as_mut();
+        let grantor = self.nodes[to_index(id)].grantor.as_mut();
         let reply = |term, grant| ReportReply { term, stable: 0, grant };
         self.messages[at].1 = match (message, grantor) {
             (Message::Sent(report, sent), Some(grantor)) => {

@@ -8,7 +8,7 @@ use crate::cache::machine::{BackingMachine, Batch};
 use crate::cache::op::Key;
 use crate::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Transaction, Write, WriteBatch};
 use crate::cache::view::{ORDERED_RUN, View};
-use crate::limits::tunable_limit::draw;
+use crate::limits::tunable_limit::override_limits_from_seed;
 use crate::raft::LogPosition;
 use crate::resp::step::{End, SetReply, Step, When};
 
@@ -108,7 +108,7 @@ struct Machine(BackingMachine);
 
 impl Hash for Machine {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        postcard::to_stdvec(&self.0.frozen()).unwrap().hash(state);
+        postcard::to_stdvec(&self.0.take_snapshot()).unwrap().hash(state);
     }
 }
 
@@ -143,7 +143,7 @@ impl World {
             now_ms: 0,
         };
         world.apply(vec![Command::SetPolicy { policy: Policy::Evict, if_none: false }]);
-        world.switch();
+        world.switch_mode();
         let empty =
             Step::Set([].as_slice().into(), When::Always, End::In(TTL_MS), SetReply::Status);
         world.run_for_other_client(1, vec![(key("a"), empty.clone()), (key("b"), empty)]);
@@ -151,18 +151,20 @@ impl World {
     }
 
     pub(super) fn value(&self, name: &str) -> Option<Vec<u8>> {
-        let QueryResult::Item { item, .. } = self.machine.0.look(0, &Query::Get(key(name))) else {
+        let QueryResult::Item { item, .. } =
+            self.machine.0.execute_query(0, &Query::Get(key(name)))
+        else {
             return None;
         };
         Some(item.value?.bytes.as_slice().to_vec())
     }
 
     pub(super) fn has_value_without_ttl(&self, name: &str) -> bool {
-        let found = self.machine.0.look(0, &Query::Get(key(name)));
+        let found = self.machine.0.execute_query(0, &Query::Get(key(name)));
         matches!(found, QueryResult::Item { item, ttl_ms: None, .. } if item.value.is_some())
     }
 
-    pub(super) fn executions(&self, letter: u8) -> usize {
+    pub(super) fn execution_count(&self, letter: u8) -> usize {
         self.history.iter().map(|it| usize::from(*it == letter)).sum()
     }
 
@@ -211,11 +213,11 @@ impl World {
     }
 
     pub(super) fn step(&mut self, setup: &Setup, action: Action) {
-        let _limits = (setup.limits > 0).then(|| draw(setup.limits));
+        let _limits = (setup.limits > 0).then(|| override_limits_from_seed(setup.limits));
         match action {
             Action::Submit(lags) => {
                 let (node, writes) = setup.requests[self.callers.len()].clone();
-                let known = if lags { 0 } else { self.machine.0.versions() };
+                let known = if lags { 0 } else { self.machine.0.latest_version() };
                 self.now_ms += 1;
                 self.callers.push(Caller::Waits(self.nodes[node].outbox.submit(
                     writes,
@@ -226,7 +228,7 @@ impl World {
             Action::Send(node) => self.send(node),
             Action::Deliver(copy, is_answered) => self.deliver(setup, copy, is_answered),
             Action::Withdraw(request) | Action::Abandon(request) => {
-                self.leave(setup, request, action == Action::Withdraw(request));
+                self.disconnect_caller(setup, request, action == Action::Withdraw(request));
             }
             Action::Elect => {
                 (self.term, self.left.elections) = (self.term + 1, self.left.elections - 1);
@@ -243,7 +245,7 @@ impl World {
             }
             Action::Switch => {
                 self.left.switches -= 1;
-                self.switch();
+                self.switch_mode();
             }
             Action::Expire => {
                 self.left.expiries -= 1;
@@ -288,16 +290,16 @@ impl World {
         let outbox = &mut self.nodes[node].outbox;
         let finished = match result {
             Some(CommandResult::Batch(BatchResult::Done { results, .. })) => {
-                outbox.answered(&results)
+                outbox.handle_batch_results(&results)
             }
-            Some(CommandResult::Batch(BatchResult::Closed)) => outbox.answered(&[]),
+            Some(CommandResult::Batch(BatchResult::Closed)) => outbox.handle_batch_results(&[]),
             other => panic!("the current batch of a node got {other:?}"),
         };
         let is_finished = |ticket| finished.iter().any(|(done, _)| *done == ticket);
         self.end_callers(setup, node, is_finished, Caller::Answered);
     }
 
-    fn leave(&mut self, setup: &Setup, request: usize, withdraws: bool) {
+    fn disconnect_caller(&mut self, setup: &Setup, request: usize, withdraws: bool) {
         let (Caller::Waits(ticket), node) = (self.callers[request], setup.requests[request].0)
         else {
             return;
@@ -337,7 +339,7 @@ impl World {
         self.apply(vec![Command::Batch(batch)]);
     }
 
-    fn switch(&mut self) {
+    fn switch_mode(&mut self) {
         let epoch = self.machine.0.view().epoch;
         let run = if self.machine.0.is_ordered() { "raft" } else { ORDERED_RUN }.to_owned();
         let view = View { epoch: epoch + 1, run, ..View::default() };

@@ -60,7 +60,7 @@ impl Checkers {
     }
 
     /// Records new and renewed leases.
-    pub(super) fn learn_leases(&mut self, batch: &Batch, applied: &Applied) {
+    pub(super) fn record_leases(&mut self, batch: &Batch, applied: &Applied) {
         for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
             if self.decided.contains_key(&request.key) || self.pending.contains_key(&request.key) {
                 continue;
@@ -84,7 +84,7 @@ impl Checkers {
 
     /// Reads the leases of nested sessions from the machine, because an action on one level may
     /// extend the other levels without any outcome reporting it.
-    pub(super) fn learn_shared_leases(&mut self, machine: &LockMachine) {
+    pub(super) fn record_shared_leases(&mut self, machine: &LockMachine) {
         for view in machine.sessions(SessionId(0), 10_000).0 {
             if let Some(lease) = self.leases.get_mut(&view.session)
                 && is_nested(&view.owner)

@@ -31,7 +31,7 @@ struct ObservedGrant {
     mode: Mode,
 }
 
-/// A request that was told to wait.
+/// A request that the machine has queued, and that has no final outcome yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Waiting {
     session: SessionId,
@@ -65,12 +65,12 @@ fn violation(checker: &'static str, what: impl Into<String>) -> Violation {
     Violation { checker, what: what.into() }
 }
 
-fn conflict(a: Mode, b: Mode) -> bool {
+fn modes_conflict(a: Mode, b: Mode) -> bool {
     (a, b) != (Mode::Shared, Mode::Shared)
 }
 
 impl Checkers {
-    /// Checks one entry.
+    /// Checks all invariants after one log entry was applied.
     pub(crate) fn check(
         &mut self,
         at: LogPosition,
@@ -80,17 +80,17 @@ impl Checkers {
     ) -> Result<(), Violation> {
         let pending_before = self.pending.clone();
         self.advance_time(at, batch, applied);
-        self.learn_downgrades(applied);
+        self.record_downgrades(applied);
         for event in &applied.events {
             self.check_token_order(event)?;
             self.check_no_early_expiry(event)?;
             self.check_mutual_exclusion(event, batch, applied)?;
         }
-        self.learn_leases(batch, applied);
-        self.learn_shared_leases(machine);
+        self.record_leases(batch, applied);
+        self.record_shared_leases(machine);
         let before = std::mem::replace(&mut self.locks, machine.list("", false, None, 10_000).0);
         self.check_idempotency(batch, applied)?;
-        self.learn_owners(machine);
+        self.record_owners(machine);
         self.check_views_match_events()?;
         self.check_no_overdue_lease(machine)?;
         self.check_no_stale_waiters(machine)?;
@@ -100,7 +100,7 @@ impl Checkers {
         self.check_no_grantable_waiter()
     }
 
-    fn learn_owners(&mut self, machine: &LockMachine) {
+    fn record_owners(&mut self, machine: &LockMachine) {
         let sessions = machine.sessions(SessionId(0), 10_000).0;
         self.owners = sessions.into_iter().map(|view| (view.session, view.owner)).collect();
     }
@@ -121,7 +121,7 @@ impl Checkers {
             }
         }
         (self.held, self.locks) = (now, locks);
-        self.learn_owners(machine);
+        self.record_owners(machine);
         for view in machine.sessions(SessionId(0), 10_000).0 {
             let is_anew = self.brought.contains(&view.session) && view.expires_in_ms == view.ttl_ms;
             if is_anew || !self.leases.contains_key(&view.session) {
@@ -129,13 +129,13 @@ impl Checkers {
                 self.brought.insert(view.session);
             }
         }
-        // Time stands still until the next entry, which begins a term.
+        // Cluster time does not advance until the next log entry, which begins a new term.
         (self.stands_still, self.term) = (true, 0);
         self.check_no_stale_waiters(machine)
     }
 
     /// Records downgrades from their outcomes, because they produce no event.
-    fn learn_downgrades(&mut self, applied: &Applied) {
+    fn record_downgrades(&mut self, applied: &Applied) {
         for outcome in &applied.outcomes {
             if let Outcome::Converted(grant) = outcome
                 && grant.mode == Mode::Shared

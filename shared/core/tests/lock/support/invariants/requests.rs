@@ -19,9 +19,9 @@ impl Checkers {
         }
         for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
             if let Outcome::Queued { .. } | Outcome::Waits { .. } = outcome {
-                self.note_queued(request, outcome)?;
+                self.check_and_record_queued(request, outcome)?;
             } else {
-                self.note_decided(request.key, outcome)?;
+                self.check_and_record_outcome(request.key, outcome)?;
             }
             if let (Command::Cancel { target }, Outcome::Cancelled) = (&request.command, outcome) {
                 self.decided.insert(*target, Outcome::Cancelled);
@@ -32,13 +32,17 @@ impl Checkers {
                 return Err(violation("L8", format!("{key:?} did not wait, got {outcome:?}")));
             }
             if self.decided.get(key) != Some(&Outcome::Cancelled) {
-                self.note_decided(*key, outcome)?;
+                self.check_and_record_outcome(*key, outcome)?;
             }
         }
         Ok(())
     }
 
-    fn note_queued(&mut self, request: &Request, outcome: &Outcome) -> Result<(), Violation> {
+    fn check_and_record_queued(
+        &mut self,
+        request: &Request,
+        outcome: &Outcome,
+    ) -> Result<(), Violation> {
         if let Some(first) = self.decided.get(&request.key) {
             return Err(violation("L8", format!("{request:?} waits again, was {first:?}")));
         }
@@ -79,7 +83,11 @@ impl Checkers {
         Ok(())
     }
 
-    fn note_decided(&mut self, key: RequestKey, outcome: &Outcome) -> Result<(), Violation> {
+    fn check_and_record_outcome(
+        &mut self,
+        key: RequestKey,
+        outcome: &Outcome,
+    ) -> Result<(), Violation> {
         match self.decided.get(&key) {
             None => {
                 self.decided.insert(key, outcome.clone());

@@ -10,7 +10,7 @@ use dsync_core::lock::{
 use dsync_core::protocol::name::Name;
 
 use super::super::suite::Violation;
-use super::{Checkers, Waiting, are_compatible, conflict, is_nested, is_upgrade, violation};
+use super::{Checkers, Waiting, are_compatible, is_nested, is_upgrade, modes_conflict, violation};
 
 fn is_same_owner(a: &Waiter, b: &Waiter) -> bool {
     a.session == b.session && a.owner == b.owner
@@ -53,7 +53,7 @@ impl Checkers {
                     (Mode::Permits { .. }, Mode::Permits { .. })
                 );
                 let behind = place.is_none_or(|w| w.position > passed.position);
-                let shares = !conflict(grant.mode, passed.mode)
+                let shares = !modes_conflict(grant.mode, passed.mode)
                     || (both_permits && !passed.group.is_empty());
                 if still && behind && !shares {
                     return Err(violation("L5", format!("{event:?} overtakes {passed:?}")));

@@ -1,4 +1,4 @@
-//! Restores in the reference model.
+//! Implements restoring a backup in the reference model.
 
 use std::collections::BTreeMap;
 

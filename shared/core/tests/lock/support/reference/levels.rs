@@ -3,7 +3,7 @@
 use dsync_core::lock::{EventKind, Grant, LockSpec, Outcome, SessionId, Token};
 use dsync_core::protocol::name::Name;
 
-use super::requests::covers;
+use super::requests::mode_covers;
 use super::{HeldGrant, Keeper, Reference, Session, Standing, Ticket};
 
 impl Session {
@@ -35,24 +35,25 @@ impl Reference {
     /// Returns the grant that a request for `lock` would re-enter, if any.
     pub(super) fn reenterable_grant(&self, ticket: &Ticket, lock: &Name) -> Option<&HeldGrant> {
         let of = |id| self.grants.iter().find(|g| g.lock == *lock && g.levels().contains(&id));
-        let own = self.held_by(ticket.session, &ticket.owner, lock);
+        let own = self.find_grant_of_owner(ticket.session, &ticket.owner, lock);
         own.or_else(|| self.enclosing_sessions(ticket.session).into_iter().find_map(of))
     }
 
-    pub(super) fn can_enter(&self, ticket: &Ticket, want: &LockSpec) -> bool {
-        self.reenterable_grant(ticket, &want.lock).is_some_and(|held| covers(held.mode, want.mode))
+    pub(super) fn can_reenter(&self, ticket: &Ticket, want: &LockSpec) -> bool {
+        self.reenterable_grant(ticket, &want.lock)
+            .is_some_and(|held| mode_covers(held.mode, want.mode))
     }
 
     /// Returns a refusal if the request can no longer re-enter a lock that it depends on.
     pub(super) fn refuse_if_reentry_lost(&self, ticket: &Ticket) -> Option<Outcome> {
         let entered = ticket.wants.iter().filter(|(_, standing)| *standing == Standing::Held);
-        let lost = entered.map(|(want, _)| want).find(|want| !self.can_enter(ticket, want));
-        lost.map(|want| self.not_holder(&want.lock))
+        let lost = entered.map(|(want, _)| want).find(|want| !self.can_reenter(ticket, want));
+        lost.map(|want| self.not_holder_outcome(&want.lock))
     }
 
-    pub(super) fn enter(&mut self, ticket: &Ticket, lock: &Name) -> Grant {
+    pub(super) fn reenter_grant(&mut self, ticket: &Ticket, lock: &Name) -> Grant {
         let token = self.reenterable_grant(ticket, lock).unwrap().token;
-        let held = self.held_mut(lock, token).unwrap();
+        let held = self.find_grant_mut(lock, token).unwrap();
         held.count += 1;
         if held.session != ticket.session {
             held.guests.push(ticket.session);
@@ -73,7 +74,7 @@ impl Reference {
     pub(super) fn with_reentrant_locks(&self, ticket: &Ticket) -> Ticket {
         let mut entering = ticket.clone();
         for (want, standing) in &mut entering.wants {
-            if *standing == Standing::Queued && self.can_enter(ticket, want) {
+            if *standing == Standing::Queued && self.can_reenter(ticket, want) {
                 *standing = Standing::Held;
             }
         }
@@ -85,7 +86,7 @@ impl Reference {
     pub(super) fn recheck_next_request(&mut self) -> bool {
         for (place, ticket) in self.tickets.clone().into_iter().enumerate() {
             if let Some(refusal) = self.refuse_if_reentry_lost(&ticket) {
-                self.settle(ticket.id, refusal);
+                self.settle_ticket(ticket.id, refusal);
                 return true;
             }
             let entering = self.with_reentrant_locks(&ticket);
@@ -102,15 +103,15 @@ impl Reference {
         let stuck = self.stuck_tickets(&[]);
         let chosen = self.victims.iter().find_map(|key| stuck.iter().find(|t| t.key == *key));
         let Some(id) = chosen.or(stuck.last()).map(|t| t.id) else { return false };
-        self.event(EventKind::Deadlock(Vec::new()));
-        self.settle(id, Outcome::Deadlock(Vec::new()));
+        self.emit_event(EventKind::Deadlock(Vec::new()));
+        self.settle_ticket(id, Outcome::Deadlock(Vec::new()));
         true
     }
 
     pub(super) fn transfer_grant(&mut self, lock: &Name, token: Token) {
         let heir = self.held(lock, token).unwrap().guests[0];
         let owner = self.session(heir).unwrap().owner.clone();
-        let held = self.held_mut(lock, token).unwrap();
+        let held = self.find_grant_mut(lock, token).unwrap();
         (held.session, held.owner) = (held.guests.remove(0), owner);
         held.count -= 1;
     }
@@ -125,33 +126,33 @@ impl Reference {
             self.levels_renewed_by_token(held).into_iter().cloned().collect();
         levels.sort_by_key(|s| (s.expires, s.id));
         if let Some(first) = held.expired.first() {
-            self.forget_expired(held, *first);
+            self.forget_expired_level(held, *first);
             for level in levels.iter().filter(|_| held.renewed) {
-                self.extend(level.id, levels.last().unwrap());
+                self.extend_lease_to_match(level.id, levels.last().unwrap());
             }
-            return self.not_holder(&held.lock);
+            return self.not_holder_outcome(&held.lock);
         }
         let Some(youngest) = levels.iter().max_by_key(|s| s.id) else {
             let is_left = |id: &SessionId| self.session(*id).unwrap().keeper == Keeper::Cluster;
             return match held.levels().into_iter().filter(is_left).max() {
                 Some(left) => self.end_level(held, left),
-                None => self.not_holder(&held.lock),
+                None => self.not_holder_outcome(&held.lock),
             };
         };
         for level in &levels {
-            self.extend(level.id, youngest);
+            self.extend_lease_to_match(level.id, youngest);
         }
         self.end_level(held, youngest.id)
     }
 
-    fn extend(&mut self, id: SessionId, like: &Session) {
+    fn extend_lease_to_match(&mut self, id: SessionId, like: &Session) {
         let session = self.session_mut(id).unwrap();
         session.expires = session.expires.max(like.expires);
         session.ttl = session.ttl.max(like.ttl);
     }
 
-    fn forget_expired(&mut self, held: &HeldGrant, id: SessionId) {
-        let held = self.held_mut(&held.lock, held.token).unwrap();
+    fn forget_expired_level(&mut self, held: &HeldGrant, id: SessionId) {
+        let held = self.find_grant_mut(&held.lock, held.token).unwrap();
         if let Some(place) = held.expired.iter().position(|expired| *expired == id) {
             held.expired.remove(place);
         }
@@ -186,11 +187,11 @@ impl Reference {
 
     pub(super) fn release_level(&mut self, lock: &Name, token: Token, id: SessionId) -> Outcome {
         let Some(held) = self.find_current_grant((lock, token), id) else {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         };
         if !held.levels().contains(&id) {
-            self.forget_expired(&held, id);
-            self.not_holder(lock)
+            self.forget_expired_level(&held, id);
+            self.not_holder_outcome(lock)
         } else if held.renewed && self.session(id).unwrap().is_renewed_by_token() {
             self.release_earliest_level(&held)
         } else {
@@ -202,30 +203,42 @@ impl Reference {
         let lock = &held.lock;
         let token = held.token;
         if held.guests.is_empty() {
-            return Outcome::Released { token, remaining: self.leave(lock, token, false).unwrap() };
+            return Outcome::Released {
+                token,
+                remaining: self.release_grant(lock, token, false).unwrap(),
+            };
         }
         self.lost_something.push(id);
         if id == held.session {
             self.transfer_grant(lock, token);
             self.end_dependent_request(held);
         } else {
-            let now = self.held_mut(lock, token).unwrap();
+            let now = self.find_grant_mut(lock, token).unwrap();
             now.guests.retain(|guest| *guest != id);
             now.count -= 1;
         }
         Outcome::Released { token, remaining: held.count - 1 }
     }
 
-    pub(super) fn renew_all(&mut self, lock: &Name, token: Token, ttl: Option<u64>) -> Outcome {
-        let Some(held) = self.held(lock, token).cloned() else { return self.not_holder(lock) };
+    pub(super) fn renew_levels_by_token(
+        &mut self,
+        lock: &Name,
+        token: Token,
+        ttl: Option<u64>,
+    ) -> Outcome {
+        let Some(held) = self.held(lock, token).cloned() else {
+            return self.not_holder_outcome(lock);
+        };
         let mut levels: Vec<_> = self.levels_renewed_by_token(&held).iter().map(|s| s.id).collect();
         if levels.is_empty() && held.expired.is_empty() {
             levels.push(held.session);
         }
         let is_alone = levels.len() == 1 && held.expired.is_empty();
         let left = levels.into_iter().map(|id| (self.renew_session(id, ttl, is_alone), id));
-        let Some((expires_in_ms, session)) = left.min() else { return self.not_holder(lock) };
-        self.held_mut(lock, token).unwrap().renewed |= !held.expired.is_empty();
+        let Some((expires_in_ms, session)) = left.min() else {
+            return self.not_holder_outcome(lock);
+        };
+        self.find_grant_mut(lock, token).unwrap().renewed |= !held.expired.is_empty();
         Outcome::Renewed { expires_in_ms, session }
     }
 
@@ -239,7 +252,7 @@ impl Reference {
             .find_current_grant((lock, token), session)
             .is_some_and(|held| held.levels().contains(&session))
         {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         }
         Outcome::Renewed { expires_in_ms: self.renew_session(session, ttl, true), session }
     }
@@ -253,7 +266,7 @@ impl Reference {
         self.keep_alive(id).unwrap()
     }
 
-    pub(super) fn close_later(&mut self, id: SessionId, after: u64, meta: &str) -> Outcome {
+    pub(super) fn close_session_later(&mut self, id: SessionId, after: u64, meta: &str) -> Outcome {
         let now = self.now;
         let after = after.max(1);
         let session = self.session_mut(id).unwrap();

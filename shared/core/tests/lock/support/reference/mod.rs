@@ -51,7 +51,7 @@ enum Kind {
     Take,
 }
 
-/// Who renews a session and ends it.
+/// The party that is responsible for renewing and ending a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Keeper {
     Token,
@@ -72,7 +72,8 @@ struct HeldGrant {
     wound: Option<(Name, u64)>,
     /// The sessions that have re-entered the grant, oldest first.
     guests: Vec<SessionId>,
-    /// Levels that have expired, and whether a renewal by token was confirmed beside one.
+    /// The sessions whose levels of this grant have expired. `renewed` records whether a renewal by
+    /// token succeeded while this list was not empty.
     expired: Vec<SessionId>,
     renewed: bool,
 }
@@ -148,7 +149,7 @@ fn are_compatible(modes: &[Mode]) -> bool {
     modes.iter().all(|m| matches!(m, Mode::Permits { of, .. } if sum <= *of))
 }
 
-fn conflict(a: Mode, b: Mode) -> bool {
+fn modes_conflict(a: Mode, b: Mode) -> bool {
     !(a == Mode::Shared && b == Mode::Shared)
 }
 
@@ -175,13 +176,13 @@ impl Reference {
         }
         self.process_deadlines();
         for request in &batch.requests {
-            let outcome = self.request(request);
+            let outcome = self.handle_request(request);
             self.applied.outcomes.push(outcome);
         }
         std::mem::take(&mut self.applied)
     }
 
-    fn event(&mut self, kind: EventKind) {
+    fn emit_event(&mut self, kind: EventKind) {
         self.applied.events.push(Event { index: self.index, at_ms: self.now, kind });
     }
 
@@ -197,11 +198,16 @@ impl Reference {
         self.grants.iter().find(|g| g.lock == *lock && g.token == token)
     }
 
-    fn held_mut(&mut self, lock: &Name, token: Token) -> Option<&mut HeldGrant> {
+    fn find_grant_mut(&mut self, lock: &Name, token: Token) -> Option<&mut HeldGrant> {
         self.grants.iter_mut().find(|g| g.lock == *lock && g.token == token)
     }
 
-    fn held_by(&self, session: SessionId, owner: &Name, lock: &Name) -> Option<&HeldGrant> {
+    fn find_grant_of_owner(
+        &self,
+        session: SessionId,
+        owner: &Name,
+        lock: &Name,
+    ) -> Option<&HeldGrant> {
         self.grants.iter().find(|g| g.session == session && g.owner == *owner && g.lock == *lock)
     }
 
@@ -240,7 +246,7 @@ impl Reference {
             due.sort();
             for (_, kind, session, lock, token) in due {
                 match (kind, lock) {
-                    (0, _) => self.expire(SessionId(session)),
+                    (0, _) => self.expire_session(SessionId(session)),
                     (3, _) => self.end_short_lease(SessionId(session)),
                     (1, Some(lock)) => {
                         if let Some(held) = self.held(&lock, token) {
@@ -263,7 +269,7 @@ impl Reference {
             self.tickets.iter().filter(|t| t.until <= now).map(|t| (t.until, t.id)).collect();
         over.sort_unstable();
         for (_, id) in over {
-            self.settle(id, Outcome::Timeout);
+            self.settle_ticket(id, Outcome::Timeout);
         }
         self.finish();
     }
@@ -283,18 +289,18 @@ impl Reference {
                 let place = self.sessions.iter().position(|s| s.id == id).unwrap();
                 let session = self.sessions.remove(place);
                 for (seq, outcome) in session.saved {
-                    self.remember(RequestKey::Session { session: id, seq }, outcome);
+                    self.remember_outcome(RequestKey::Session { session: id, seq }, outcome);
                 }
             }
         }
     }
 
-    fn remember(&mut self, key: RequestKey, outcome: Outcome) {
+    fn remember_outcome(&mut self, key: RequestKey, outcome: Outcome) {
         self.remembered.retain(|(k, _)| *k != key);
         self.remembered.push((key, outcome));
     }
 
-    fn expire(&mut self, id: SessionId) {
+    fn expire_session(&mut self, id: SessionId) {
         let Some(place) = self.sessions.iter().position(|s| s.id == id) else { return };
         let session = self.sessions.remove(place);
         if session.keeper == Keeper::Cluster {
@@ -305,7 +311,7 @@ impl Reference {
             shared.for_each(|g| g.expired.push(id));
         }
         self.end_session(id, &Outcome::SessionExpired, |reference| {
-            reference.event(EventKind::SessionExpired { session: id, owner: session.owner });
+            reference.emit_event(EventKind::SessionExpired { session: id, owner: session.owner });
         });
     }
 
@@ -315,7 +321,7 @@ impl Reference {
         tickets.sort_by_key(|t| t.owner.clone());
         let tickets: Vec<u64> = tickets.iter().map(|t| t.id).collect();
         for ticket in tickets {
-            self.settle(ticket, outcome.clone());
+            self.settle_ticket(ticket, outcome.clone());
         }
         for g in self.grants.iter_mut().filter(|g| g.guests.contains(&id)) {
             g.guests.retain(|guest| *guest != id);
@@ -349,7 +355,7 @@ impl Reference {
             let until = self.now + self.settings.lock_delay_ms;
             self.lost.push(Lost { lock: lock.clone(), token, mode: held.mode, until, reason });
         }
-        self.event(EventKind::Released {
+        self.emit_event(EventKind::Released {
             lock: lock.clone(),
             token,
             owner: held.owner.clone(),
@@ -371,7 +377,7 @@ impl Reference {
             && self.session(held.session).is_some()
         {
             let current = self.holders(lock);
-            self.settle(id, Outcome::NotHolder { current });
+            self.settle_ticket(id, Outcome::NotHolder { current });
         }
     }
 }

@@ -7,7 +7,7 @@ use dsync_core::protocol::name::Name;
 
 use super::{Keeper, Kind, Reference, Session, Standing, Ticket};
 
-pub(super) fn covers(held: Mode, wanted: Mode) -> bool {
+pub(super) fn mode_covers(held: Mode, wanted: Mode) -> bool {
     match (held, wanted) {
         (Mode::Exclusive, _) => true,
         (Mode::Permits { take, of }, Mode::Permits { take: less, of: same }) => {
@@ -24,12 +24,12 @@ impl Session {
     }
 }
 
-fn invalid() -> Outcome {
+fn invalid_outcome() -> Outcome {
     Outcome::Invalid(String::new())
 }
 
 impl Reference {
-    pub(super) fn request(&mut self, request: &Request) -> Outcome {
+    pub(super) fn handle_request(&mut self, request: &Request) -> Outcome {
         if let Some(known) = self.outcome_if_repeated(request) {
             return known;
         }
@@ -37,7 +37,7 @@ impl Reference {
         if !matches!(outcome, Outcome::Queued { .. } | Outcome::Waits { .. })
             && !self.save_if_known(request.key, outcome.clone())
         {
-            self.remember(request.key, outcome.clone());
+            self.remember_outcome(request.key, outcome.clone());
         }
         self.finish();
         outcome
@@ -70,7 +70,7 @@ impl Reference {
     /// Saves an outcome. Returns false if the key belongs to a session that has ended.
     pub(super) fn save_if_known(&mut self, key: RequestKey, outcome: Outcome) -> bool {
         match key {
-            RequestKey::Detached(_) => self.remember(key, outcome),
+            RequestKey::Detached(_) => self.remember_outcome(key, outcome),
             RequestKey::Session { session, seq } => {
                 let Some(live) = self.session_mut(session) else { return false };
                 live.saved.retain(|(s, _)| *s != seq);
@@ -87,7 +87,7 @@ impl Reference {
                 self.open_session(*ttl_ms, owner, meta, *ephemeral)
             }
             Command::CloseSession => {
-                let RequestKey::Session { session, .. } = key else { return invalid() };
+                let RequestKey::Session { session, .. } = key else { return invalid_outcome() };
                 self.sessions.retain(|s| s.id != session);
                 self.end_session(session, &Outcome::Cancelled, |_| {});
                 Outcome::SessionClosed
@@ -105,7 +105,7 @@ impl Reference {
             }
             Command::ForceRelease { lock, token, actor, reason } => {
                 if self.held(lock, *token).is_none() {
-                    return self.not_holder(lock);
+                    return self.not_holder_outcome(lock);
                 }
                 let why = format!("force-released by {actor}: {reason}");
                 self.end_grant(lock, *token, &why, Some(why.clone()));
@@ -117,7 +117,7 @@ impl Reference {
                 self.last_session = self.last_session.max(to.0);
                 Outcome::TokenRaised { last: Token(self.last_token) }
             }
-            Command::Take { .. } | Command::TakeAndKeep { .. } => self.take(key, command),
+            Command::Take { .. } | Command::TakeAndKeep { .. } => self.execute_take(key, command),
             Command::ReleaseLevel { lock, token, session } => {
                 self.release_level(lock, *token, *session)
             }
@@ -125,8 +125,8 @@ impl Reference {
                 self.renew_level((lock, *token), *session, *ttl_ms)
             }
             Command::CloseLater { after_ms, meta } => {
-                let RequestKey::Session { session, .. } = key else { return invalid() };
-                self.close_later(session, *after_ms, meta)
+                let RequestKey::Session { session, .. } = key else { return invalid_outcome() };
+                self.close_session_later(session, *after_ms, meta)
             }
         }
     }
@@ -137,13 +137,13 @@ impl Reference {
         else {
             unreachable!("{command:?}")
         };
-        let RequestKey::Session { session, seq } = key else { return invalid() };
+        let RequestKey::Session { session, seq } = key else { return invalid_outcome() };
         let waits = self.tickets.iter().any(|t| t.session == session && t.owner == *owner);
         if waits || !self.session(session).unwrap().line.is_empty() {
-            return invalid();
+            return invalid_outcome();
         }
         let age = if *age == 0 { session.0 } else { *age };
-        let ticket = self.ticket(key, session, owner, *wait_ms);
+        let ticket = self.new_ticket(key, session, owner, *wait_ms);
         let short = match command {
             Command::AcquireWith { waiting_ttl_ms: ttl @ 1.., .. } => Some(*ttl),
             _ => None,
@@ -161,7 +161,7 @@ impl Reference {
         outcome
     }
 
-    pub(super) fn ticket(
+    pub(super) fn new_ticket(
         &self,
         key: RequestKey,
         session: SessionId,
@@ -184,18 +184,20 @@ impl Reference {
     }
 
     fn grant_or_wait(&mut self, ticket: Ticket, wants: &[LockSpec], policy: Policy) -> Outcome {
-        let Some(ticket) = self.resolve_lock_statuses(ticket, wants) else { return invalid() };
+        let Some(ticket) = self.resolve_lock_statuses(ticket, wants) else {
+            return invalid_outcome();
+        };
         if self.is_grantable(&ticket) {
             self.grant_all(&ticket)
         } else if ticket.until == self.now {
-            self.would_block(&ticket)
+            self.would_block_outcome(&ticket)
         } else {
             self.wait(ticket, policy)
         }
     }
 
     /// Opens a dedicated session, and requests the locks in it.
-    fn take(&mut self, key: RequestKey, command: &Command) -> Outcome {
+    fn execute_take(&mut self, key: RequestKey, command: &Command) -> Outcome {
         let (Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
         | Command::TakeAndKeep {
             wants,
@@ -220,7 +222,7 @@ impl Reference {
         }
         let age = self.enclosing_sessions(session).into_iter().fold(session, SessionId::min).0;
         self.request_in_dedicated_session(
-            Ticket { age, ..self.ticket(key, session, owner, *wait_ms) },
+            Ticket { age, ..self.new_ticket(key, session, owner, *wait_ms) },
             wants,
             *policy,
         )
@@ -273,7 +275,7 @@ impl Reference {
     }
 
     fn acknowledge(&mut self, key: RequestKey, awaited: &[u64]) -> Outcome {
-        let RequestKey::Session { session, seq } = key else { return invalid() };
+        let RequestKey::Session { session, seq } = key else { return invalid_outcome() };
         let live = self.session_mut(session).unwrap();
         if seq > live.floor {
             let old = live.floor;
@@ -290,7 +292,7 @@ impl Reference {
     fn resolve_lock_statuses(&self, mut ticket: Ticket, wants: &[LockSpec]) -> Option<Ticket> {
         for want in wants {
             let standing = match self.reenterable_grant(&ticket, &want.lock) {
-                Some(held) if covers(held.mode, want.mode) => Standing::Held,
+                Some(held) if mode_covers(held.mode, want.mode) => Standing::Held,
                 Some(_) => return None,
                 None => Standing::Queued,
             };
@@ -324,14 +326,14 @@ impl Reference {
         };
         if key == target || (session_of(target).is_some() && session_of(target) != session_of(key))
         {
-            return invalid();
+            return invalid_outcome();
         }
         self.withdraw(target, "released")
     }
 
     pub(super) fn withdraw(&mut self, target: RequestKey, why: &str) -> Outcome {
         if let Some(id) = self.tickets.iter().find(|t| t.key == target).map(|t| t.id) {
-            self.settle(id, Outcome::Cancelled);
+            self.settle_ticket(id, Outcome::Cancelled);
             return Outcome::Cancelled;
         }
         let known = match target {
@@ -355,7 +357,7 @@ impl Reference {
             Some(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => {
                 for Grant { lock, token, .. } in grants {
                     if self.held(&lock, token).is_some_and(|held| held.count > 1) {
-                        self.leave(&lock, token, false);
+                        self.release_grant(&lock, token, false);
                     } else {
                         self.end_grant(&lock, token, why, None);
                     }
@@ -368,8 +370,8 @@ impl Reference {
         Outcome::Cancelled
     }
 
-    pub(super) fn leave(&mut self, lock: &Name, token: Token, all: bool) -> Option<u32> {
-        let held = self.held_mut(lock, token)?;
+    pub(super) fn release_grant(&mut self, lock: &Name, token: Token, all: bool) -> Option<u32> {
+        let held = self.find_grant_mut(lock, token)?;
         if held.count > 1 && !all {
             held.count -= 1;
             return Some(held.count);
@@ -379,7 +381,7 @@ impl Reference {
     }
 
     /// Returns the token if it holds the lock and the caller may use it.
-    fn own_token(&self, key: RequestKey, lock: &Name, token: Token) -> Option<Token> {
+    fn usable_token(&self, key: RequestKey, lock: &Name, token: Token) -> Option<Token> {
         let held = self.held(lock, token)?;
         match key {
             RequestKey::Session { session, .. } if session != held.session => None,
@@ -395,14 +397,14 @@ impl Reference {
         all: bool,
     ) -> Outcome {
         let token = match (token, key, owner) {
-            (Some(token), _, None) => self.own_token(key, lock, token),
+            (Some(token), _, None) => self.usable_token(key, lock, token),
             (Some(token), _, Some(owner)) => self
-                .own_token(key, lock, token)
+                .usable_token(key, lock, token)
                 .filter(|_| self.held(lock, token).unwrap().owner == *owner),
             (None, RequestKey::Session { session, .. }, Some(owner)) => {
-                self.held_by(session, owner, lock).map(|g| g.token)
+                self.find_grant_of_owner(session, owner, lock).map(|g| g.token)
             }
-            _ => return invalid(),
+            _ => return invalid_outcome(),
         };
         let held = token.and_then(|token| self.held(lock, token)).cloned();
         if let Some(held) = held.filter(|g| !all && g.guests.len() + g.expired.len() > 0) {
@@ -411,19 +413,19 @@ impl Reference {
                 RequestKey::Detached(_) => self.release_earliest_level(&held),
             };
         }
-        match token.and_then(|token| Some((token, self.leave(lock, token, all)?))) {
+        match token.and_then(|token| Some((token, self.release_grant(lock, token, all)?))) {
             Some((token, remaining)) => Outcome::Released { token, remaining },
-            None => self.not_holder(lock),
+            None => self.not_holder_outcome(lock),
         }
     }
 
     fn renew(&mut self, key: RequestKey, lock: &Name, token: Token, ttl: Option<u64>) -> Outcome {
-        match (self.own_token(key, lock, token), key) {
-            (None, _) => self.not_holder(lock),
+        match (self.usable_token(key, lock, token), key) {
+            (None, _) => self.not_holder_outcome(lock),
             (_, RequestKey::Session { session, .. }) => {
                 self.renew_level((lock, token), session, ttl)
             }
-            (_, RequestKey::Detached(_)) => self.renew_all(lock, token, ttl),
+            (_, RequestKey::Detached(_)) => self.renew_levels_by_token(lock, token, ttl),
         }
     }
 
@@ -435,12 +437,12 @@ impl Reference {
         to: Mode,
         wait_ms: u64,
     ) -> Outcome {
-        let Some(token) = self.own_token(key, lock, token) else {
-            return self.not_holder(lock);
+        let Some(token) = self.usable_token(key, lock, token) else {
+            return self.not_holder_outcome(lock);
         };
         let held = self.held(lock, token).unwrap().clone();
         if !held.expired.is_empty() {
-            return self.not_holder(lock);
+            return self.not_holder_outcome(lock);
         }
         if held.mode == to {
             let grant = Grant { lock: lock.clone(), mode: to, token, count: held.count };
@@ -448,7 +450,7 @@ impl Reference {
         }
         match (held.mode, to) {
             (Mode::Exclusive, Mode::Shared) => {
-                self.held_mut(lock, token).unwrap().mode = Mode::Shared;
+                self.find_grant_mut(lock, token).unwrap().mode = Mode::Shared;
                 let leaning = self.tickets.iter().find(|t| {
                     t.session == held.session
                         && t.owner == held.owner
@@ -458,19 +460,19 @@ impl Reference {
                 });
                 if let Some(id) = leaning.map(|t| t.id) {
                     let current = self.holders(lock);
-                    self.settle(id, Outcome::NotHolder { current });
+                    self.settle_ticket(id, Outcome::NotHolder { current });
                 }
                 let count = held.count;
                 Outcome::Converted(Grant { lock: lock.clone(), mode: to, token, count })
             }
             (Mode::Shared, Mode::Exclusive) => {
                 if self.tickets.iter().any(|t| t.session == held.session && t.owner == held.owner) {
-                    return invalid();
+                    return invalid_outcome();
                 }
                 let ticket = Ticket {
                     wants: vec![(LockSpec { lock: lock.clone(), mode: to }, Standing::Upgrade)],
                     age: held.age,
-                    ..self.ticket(key, held.session, &held.owner, wait_ms)
+                    ..self.new_ticket(key, held.session, &held.owner, wait_ms)
                 };
                 let second = self.tickets.iter().any(|t| {
                     t.wants.iter().any(|(w, s)| w.lock == *lock && *s == Standing::Upgrade)
@@ -479,11 +481,11 @@ impl Reference {
                     return Outcome::Converted(self.upgrade(lock, token));
                 }
                 if wait_ms == 0 && !second {
-                    return self.would_block(&ticket);
+                    return self.would_block_outcome(&ticket);
                 }
                 self.wait(ticket, Policy::Detect)
             }
-            _ => invalid(),
+            _ => invalid_outcome(),
         }
     }
 }

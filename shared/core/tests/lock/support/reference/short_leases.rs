@@ -57,7 +57,7 @@ impl Reference {
         (session.then, session.ttl) = (session.ttl, session.ttl.min(waiting));
         session.expires = now + session.ttl;
         let owner = session.owner.clone();
-        let ticket = Ticket { kind: Kind::Take, ..self.ticket(key, id, &owner, *wait_ms) };
+        let ticket = Ticket { kind: Kind::Take, ..self.new_ticket(key, id, &owner, *wait_ms) };
         self.request_in_dedicated_session(ticket, wants, *policy)
     }
 }

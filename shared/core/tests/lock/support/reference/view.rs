@@ -3,7 +3,7 @@
 use dsync_core::lock::{Delay, Holder, LockView, Outcome, SessionView, Waiter};
 use dsync_core::protocol::name::Name;
 
-use super::{HeldGrant, Reference, Standing, Ticket, conflict};
+use super::{HeldGrant, Reference, Standing, Ticket, modes_conflict};
 
 impl Reference {
     fn time_left(&self, until: u64) -> u64 {
@@ -33,7 +33,7 @@ impl Reference {
         self.grants_of_lock(lock).into_iter().take(16).map(|g| self.holder(g)).collect()
     }
 
-    pub(super) fn not_holder(&self, lock: &Name) -> Outcome {
+    pub(super) fn not_holder_outcome(&self, lock: &Name) -> Outcome {
         Outcome::NotHolder { current: self.holders(lock) }
     }
 
@@ -45,7 +45,7 @@ impl Reference {
             }
             for g in self.grants_of_lock(&want.lock) {
                 let own = g.session == ticket.session && g.owner == ticket.owner;
-                if !own && conflict(g.mode, want.mode) {
+                if !own && modes_conflict(g.mode, want.mode) {
                     found.push(self.holder(g));
                 }
             }
@@ -88,7 +88,7 @@ impl Reference {
         Outcome::Queued { position, blockers }
     }
 
-    fn delay(&self, lock: &Name) -> Option<Delay> {
+    fn lock_delay(&self, lock: &Name) -> Option<Delay> {
         let mut lost: Vec<_> = self.lost.iter().filter(|l| l.lock == *lock).collect();
         lost.sort_by_key(|l| (l.until, l.token));
         let last = lost.last()?;
@@ -96,9 +96,9 @@ impl Reference {
         Some(Delay { remaining_ms, reason: last.reason.clone() })
     }
 
-    pub(super) fn would_block(&self, ticket: &Ticket) -> Outcome {
+    pub(super) fn would_block_outcome(&self, ticket: &Ticket) -> Outcome {
         let holders = self.blockers(ticket);
-        let delays = ticket.wants.iter().filter_map(|(w, _)| self.delay(&w.lock));
+        let delays = ticket.wants.iter().filter_map(|(w, _)| self.lock_delay(&w.lock));
         let delay = delays.max_by_key(|d| d.remaining_ms).filter(|_| holders.is_empty());
         Outcome::WouldBlock { holders, delay }
     }
@@ -140,7 +140,7 @@ impl Reference {
             mode: self.grants_of_lock(name).first().map(|g| g.mode),
             holders: self.grants_of_lock(name).into_iter().map(|g| self.holder(g)).collect(),
             waiters: self.queue(name).iter().enumerate().map(waiter).collect(),
-            delay: self.delay(name),
+            delay: self.lock_delay(name),
             more_holders: 0,
             more_waiters: 0,
         }

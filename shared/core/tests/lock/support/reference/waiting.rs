@@ -1,9 +1,9 @@
-//! Queues of the reference model.
+//! Implements the wait queues of locks in the reference model.
 
 use dsync_core::lock::{EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
 use dsync_core::protocol::name::Name;
 
-use super::{HeldGrant, Kind, Reference, Standing, Ticket, are_compatible, conflict};
+use super::{HeldGrant, Kind, Reference, Standing, Ticket, are_compatible, modes_conflict};
 
 impl Ticket {
     fn queued_mode(&self, lock: &Name) -> Option<(Mode, Standing)> {
@@ -70,7 +70,7 @@ impl Reference {
                     outcome => outcome,
                 };
                 self.lost_something.push(ticket.session);
-                self.decide(&ticket, outcome);
+                self.record_ticket_outcome(&ticket, outcome);
             }
         }
     }
@@ -80,11 +80,11 @@ impl Reference {
         for (want, standing) in &ticket.wants {
             match standing {
                 Standing::Queued => grants.push(self.grant(ticket, want)),
-                Standing::Held => grants.push(self.enter(ticket, &want.lock)),
+                Standing::Held => grants.push(self.reenter_grant(ticket, &want.lock)),
                 Standing::Upgrade => {
                     let session = ticket.session;
                     let owner = &ticket.owner;
-                    let token = self.held_by(session, owner, &want.lock).unwrap().token;
+                    let token = self.find_grant_of_owner(session, owner, &want.lock).unwrap().token;
                     return Outcome::Converted(self.upgrade(&want.lock, token));
                 }
             }
@@ -112,32 +112,32 @@ impl Reference {
         let grant = Grant { lock: want.lock.clone(), mode: want.mode, token, count: 1 };
         let owner = ticket.owner.clone();
         let session = ticket.session;
-        self.event(EventKind::Granted { grant: grant.clone(), owner, session });
+        self.emit_event(EventKind::Granted { grant: grant.clone(), owner, session });
         grant
     }
 
     pub(super) fn upgrade(&mut self, lock: &Name, token: Token) -> Grant {
         self.last_token += 1;
         let new = Token(self.last_token);
-        let held = self.held_mut(lock, token).unwrap();
+        let held = self.find_grant_mut(lock, token).unwrap();
         held.token = new;
         held.mode = Mode::Exclusive;
         let owner = held.owner.clone();
         let session = held.session;
         let count = held.count;
         let grant = Grant { lock: lock.clone(), mode: Mode::Exclusive, token: new, count };
-        self.event(EventKind::Granted { grant: grant.clone(), owner, session });
+        self.emit_event(EventKind::Granted { grant: grant.clone(), owner, session });
         grant
     }
 
-    pub(super) fn settle(&mut self, id: u64, outcome: Outcome) {
+    pub(super) fn settle_ticket(&mut self, id: u64, outcome: Outcome) {
         let Some(place) = self.tickets.iter().position(|t| t.id == id) else { return };
         let ticket = self.tickets.remove(place);
         self.lost_something.push(ticket.session);
-        self.decide(&ticket, outcome);
+        self.record_ticket_outcome(&ticket, outcome);
     }
 
-    fn decide(&mut self, ticket: &Ticket, outcome: Outcome) {
+    fn record_ticket_outcome(&mut self, ticket: &Ticket, outcome: Outcome) {
         self.applied.settled.push((ticket.key, outcome.clone()));
         self.save_if_known(ticket.key, outcome);
     }
@@ -169,17 +169,17 @@ impl Reference {
         if self.stuck_tickets(&victims).iter().any(|t| t.id == ticket.id) {
             self.tickets.pop();
             self.lost_something.push(ticket.session);
-            self.event(EventKind::Deadlock(Vec::new()));
+            self.emit_event(EventKind::Deadlock(Vec::new()));
             return Outcome::Deadlock(Vec::new());
         }
         if ticket.until <= self.now {
             self.tickets.pop();
             self.lost_something.push(ticket.session);
-            return self.would_block(&ticket);
+            return self.would_block_outcome(&ticket);
         }
         victims.sort();
         for (lock, token) in victims {
-            self.wound(&lock, token, &ticket);
+            self.wound_grant(&lock, token, &ticket);
         }
         self.queued(&ticket)
     }
@@ -188,12 +188,13 @@ impl Reference {
         let mut holders: Vec<&HeldGrant> =
             self.grants.iter().filter(|g| g.lock == want.lock).collect();
         holders.sort_by_key(|g| g.token);
-        let holder = holders.iter().find(|g| g.age < ticket.age && conflict(g.mode, want.mode));
+        let holder =
+            holders.iter().find(|g| g.age < ticket.age && modes_conflict(g.mode, want.mode));
         let mut waiters: Vec<&Ticket> =
             self.tickets.iter().filter(|t| t.queued_mode(&want.lock).is_some()).collect();
         waiters.sort_by_key(|t| (t.queued_mode(&want.lock).unwrap().1 != Standing::Upgrade, t.id));
         let waiter = waiters.iter().find(|t| {
-            t.age < ticket.age && conflict(t.queued_mode(&want.lock).unwrap().0, want.mode)
+            t.age < ticket.age && modes_conflict(t.queued_mode(&want.lock).unwrap().0, want.mode)
         });
         holder.map(|g| g.owner.clone()).or_else(|| waiter.map(|t| t.owner.clone()))
     }
@@ -211,7 +212,9 @@ impl Reference {
         let all_permits = at.iter().all(|g| matches!(g.mode, Mode::Permits { .. }));
         let mut younger: Vec<&&HeldGrant> = at
             .iter()
-            .filter(|g| g.wound.is_none() && g.age > ticket.age && conflict(g.mode, want.mode))
+            .filter(|g| {
+                g.wound.is_none() && g.age > ticket.age && modes_conflict(g.mode, want.mode)
+            })
             .collect();
         younger.sort_by_key(|g| std::cmp::Reverse((g.age, g.token)));
         let mut free_later = 0;
@@ -240,28 +243,28 @@ impl Reference {
             t.wounds
                 && t.age < held.age
                 && (t.session, &t.owner) != (held.session, &held.owner)
-                && at.is_some_and(|(mode, _)| conflict(mode, held.mode))
+                && at.is_some_and(|(mode, _)| modes_conflict(mode, held.mode))
         });
         if wanted {
             return false;
         }
-        let wound = self.held_mut(lock, token).unwrap().wound.take();
+        let wound = self.find_grant_mut(lock, token).unwrap().wound.take();
         if self.stuck_tickets(&[]).iter().any(|ticket| self.is_held_up_by(&held, ticket)) {
-            self.held_mut(lock, token).unwrap().wound = wound;
+            self.find_grant_mut(lock, token).unwrap().wound = wound;
             return false;
         }
         true
     }
 
-    fn wound(&mut self, lock: &Name, token: Token, of: &Ticket) {
+    fn wound_grant(&mut self, lock: &Name, token: Token, of: &Ticket) {
         let by = &of.owner;
         let grace_ms = self.settings.wound_grace_ms;
         let until = self.now + grace_ms;
-        let held = self.held_mut(lock, token).unwrap();
+        let held = self.find_grant_mut(lock, token).unwrap();
         held.wound = Some((by.clone(), until));
         let held = held.clone();
         let session = held.session;
-        self.event(EventKind::Revoke {
+        self.emit_event(EventKind::Revoke {
             lock: lock.clone(),
             token,
             session,
@@ -270,7 +273,7 @@ impl Reference {
         });
         let waiting = self.tickets.iter().filter(|t| t.id != of.id && self.is_held_up_by(&held, t));
         for id in waiting.map(|t| t.id).collect::<Vec<_>>() {
-            self.settle(id, Outcome::Wounded { lock: lock.clone(), by: by.clone() });
+            self.settle_ticket(id, Outcome::Wounded { lock: lock.clone(), by: by.clone() });
         }
     }
 

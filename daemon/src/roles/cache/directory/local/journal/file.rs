@@ -34,7 +34,7 @@ impl NoteFile {
     }
 
     /// Returns the number of lines in the file, which decides when it is rewritten.
-    pub(super) fn written(&self) -> usize {
+    pub(super) fn line_count(&self) -> usize {
         self.written
     }
 
@@ -67,7 +67,8 @@ impl NoteFile {
     /// Appends records, and returns whether that succeeded.
     pub(super) fn append(&mut self, notes: &[Note]) -> bool {
         let mut bytes = if self.torn { vec![b'\n'] } else { Vec::new() };
-        // Records after an unreadable part would not be found again.
+        // Do not append to a file that could not be read, because records after the unreadable part
+        // would never be found again.
         let known = if self.known {
             Ok(())
         } else {
@@ -139,9 +140,9 @@ impl NoteFile {
         Ok(file)
     }
 
-    /// Writes to another file from now on.
+    /// Replaces the open file handle with `file`, and returns the previous handle.
     #[cfg(test)]
-    pub(super) fn replace(&mut self, file: File) -> Option<File> {
+    pub(super) fn swap_file_handle(&mut self, file: File) -> Option<File> {
         self.file.replace(file)
     }
 }
