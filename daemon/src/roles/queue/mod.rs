@@ -57,7 +57,7 @@ impl QueueRole {
     ///
     /// # Errors
     /// See [`CausedFault`]: after effect `Unknown` the same command may be repeated under its id, for
-    /// as long as it is [known](dsync_core::queue::Command::safe_resend_window).
+    /// as long as it is [known](dsync_core::queue::Command::known_for).
     ///
     /// # Cancel safety
     /// A command that reached the store may still be executed. The jobs of a dropped pop return

@@ -75,7 +75,7 @@ impl View {
     }
 
     /// Returns the removed runs that may still have a lease, without the members that count as
-    /// silent in a view that [may follow data loss](Self::may_follow_data_loss).
+    /// silent in a view that [may follow data loss](Self::is_anew).
     pub fn excluded_members(&self) -> impl Iterator<Item = &Member> {
         self.silent.iter().filter(|member| !self.members.contains(member))
     }
@@ -267,7 +267,7 @@ pub fn next_view(now: &View, live: &VecSet<Member>, settled: bool) -> View {
 /// Returns the next view for a backing store whose run or view differs from the proposer's.
 ///
 /// All nodes in either view may still have leases, and there may have been others. So the new view
-/// is marked as [possibly following data loss](View::may_follow_data_loss), unless the backing
+/// is marked as [possibly following data loss](View::is_anew), unless the backing
 /// store `keeps` its data and only the proposer is behind.
 pub fn next_view_after_store_mismatch(
     now: &View,

@@ -133,11 +133,11 @@ pub struct NodeConfig {
     /// NODE_ID: 1 to 64 letters, digits, `.`, `_` and `-`; safe as a directory name and in log
     /// lines.
     pub node_id: String,
-    /// The role of the node. With `NODE_TYPE=all`, this is `Lock` until [`Self::split_by_role`]
+    /// The role of the node. With `NODE_TYPE=all`, this is `Lock` until [`Self::roles`]
     /// splits the configuration by role.
     pub role: Role,
     /// True for `NODE_TYPE=all`. Each role then gets its own configuration from
-    /// [`Self::split_by_role`].
+    /// [`Self::roles`].
     pub has_all_roles: bool,
     /// NODE_HOST: the address to listen on, IPv6 without brackets.
     pub host: String,

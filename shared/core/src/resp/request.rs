@@ -148,7 +148,7 @@ pub struct Context<'a, S> {
     pub scripts: &'a S,
 }
 
-/// Parses the arguments of a command whose argument count was [checked](table::called).
+/// Parses the arguments of a command whose argument count was [checked](table::resolve_command).
 pub fn parse<S: LoadedScripts>(
     command: &Command,
     arguments: &[&[u8]],

@@ -11,7 +11,7 @@
 //! - **S2** Every scheduled time gets its job if a node processes it within [`GRACE_MS`]. After
 //!   that, [`Missed`] decides. A schedule that forbids overlap also skips times: see
 //!   [`Record::skip_if_unfinished`].
-//! - **S3** One wrong clock among three or more changes nothing: see [`time_of_day`].
+//! - **S3** One wrong clock among three or more changes nothing: see [`median_wall_clock_ms`].
 
 mod change;
 mod clock;

@@ -58,7 +58,7 @@ fn the_configuration_table_matches_the_keys_and_defaults_of_dsd() {
     let rows = table_rows(&user_pages(), "Configuration");
     let keys: Vec<&str> = rows.iter().map(|row| row[0].trim_matches('`')).collect();
     assert_eq!(keys, Key::ALL.map(Key::name), "keys, in order");
-    let set = "NODE_ID=n NODE_TYPE=lock NODE_PORT=8001 dsd --print-config";
+    let set = "NODE_ID=n NODE_TYPE=lock NODE_PORT=4001 dsd --print-config";
     let (code, said) = Terminal::new().run(set);
     assert_eq!(code, 0, "{said}");
     for row in &rows {
@@ -71,7 +71,7 @@ fn the_configuration_table_matches_the_keys_and_defaults_of_dsd() {
             text => text.trim_matches('`'),
         };
         let default = default.replace("NODE_TYPE", "lock").replace("NODE_ID", "n");
-        let default = default.replace("NODE_HOST", "127.0.0.1").replace("NODE_PORT", "8001");
+        let default = default.replace("NODE_HOST", "127.0.0.1").replace("NODE_PORT", "4001");
         let value = if words.len() == 3 { words[1] } else { "" };
         assert_eq!((key, value), (key, default.as_str()), "{line}");
     }

@@ -12,7 +12,7 @@
 //!   block renewals. A renewal never ends a wait: when a session ends, its requests are decided,
 //!   and the next poll returns the outcome.
 //! - **W3 Unknown.** Polls are linearizable, so an unknown request is not the result of a stale
-//!   read. A request created with [`Wait::ask`] is resent, because a live session keeps
+//!   read. A request created with [`Wait::with_unsent_request`] is resent, because a live session keeps
 //!   every reply that its client still awaits. Any other request may have been executed and
 //!   forgotten, and ends as [`End::Forgotten`].
 //! - **W4 Confirm.** A reply may be stale, because it was delayed or replayed. A grant with its own
