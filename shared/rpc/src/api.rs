@@ -193,7 +193,8 @@ pub enum AdminReply {
     Raft(Box<RaftStatus>),
     /// Reply to `RaftProbe`.
     Probe(Probe),
-    /// Reply to `RaftTransfer`, `RaftReplace`, `SnapshotWrite`, `Init`, `Found` and `Accept`.
+    /// Reply to `RaftTransfer`, `RaftReplace`, `SnapshotWrite`, `CheckRestore`, `Init`, `Found`
+    /// and `Accept`.
     Done(String),
     /// Reply to `SnapshotRead`.
     Snapshot {
