@@ -109,8 +109,11 @@ test("arguments of the wrong type are refused", async () => {
   await assert.rejects(client.work("no-handler", { drain: true }), TypeError);
   // @ts-expect-error An array is not a payload.
   await assert.rejects(client.push("types", [1]), TypeError);
-  // @ts-expect-error A duration is a number.
-  await assert.rejects(client.withLock("types", { ttl: "30s" }, () => {}), TypeError);
+  await assert.rejects(
+    // @ts-expect-error A duration is a number.
+    client.withLock("types", { ttl: "30s" }, () => {}),
+    TypeError,
+  );
 });
 
 test("a request that cannot be sent leaves no listener behind", async () => {
