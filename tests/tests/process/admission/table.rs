@@ -145,7 +145,8 @@ async fn find_unlisted_operations(nodes: &Nodes) -> Vec<String> {
     all.extend(commands.map(|name| format!("REDIS {name}")));
     let source =
         std::fs::read_to_string(root().join("daemon/src/gateways/http/sqs/mod.rs")).unwrap();
-    let actions = source.split_once("async fn act(").unwrap().1.split('"').skip(1).step_by(2);
+    let actions =
+        source.split_once("async fn dispatch_action(").unwrap().1.split('"').skip(1).step_by(2);
     let actions = actions.filter(|word| word.chars().all(char::is_alphabetic));
     all.extend(actions.map(|action| format!("SQS {action}")));
     assert!(["SQS PurgeQueue", "REDIS get", "get /v1/logs"].iter().all(|one| all.contains(*one)));
