@@ -124,8 +124,14 @@ class Supervisors(CrashCase):
         self.begun()
         (self.folder / "go").touch()
         self.ended(-9)
-        self.start("--threads", "4")
-        self.until(lambda: self.counts() == {"acked": 3, "dead": 1, "failed": 5})
+
+        def has_settled() -> bool:
+            # A process that outlives its supervisor may give the bad job back uncounted, so that it kills one more worker.
+            if self.pool.poll() is not None:
+                self.start("--threads", "4", "--lease", "5")
+            return self.counts() == {"acked": 3, "dead": 1, "failed": 5}
+
+        self.until(has_settled)
 
 
 class Estates(CrashCase):
