@@ -1,6 +1,7 @@
 //! Generates the requests of lock clients, which react to earlier answers and sometimes let their
 //! sessions expire.
 
+mod budgets;
 mod refusals;
 mod takes;
 mod third;
@@ -179,6 +180,10 @@ impl Source for Locks {
         self.sessions.extend(others.sessions.iter().take(2));
         self.takers.extend(others.takers.iter().cloned());
         self.foreign.clone_from(&others.held);
+    }
+
+    fn exercise_format_6(script: &mut Script<'_, LockMachine>) {
+        budgets::exceed_budgets(script);
     }
 
     fn exercise_format_5(script: &mut Script<'_, LockMachine>) {

@@ -1,5 +1,6 @@
 //! Generates the commands that the producers and consumers of a few queues send.
 
+mod budgets;
 mod history;
 
 use dsync_core::compat::format::{Format, Rule};
@@ -125,6 +126,11 @@ impl Source for Jobs {
                 _ => {}
             }
         }
+    }
+
+    fn exercise_format_6(script: &mut Script<'_, QueueMachine>) {
+        budgets::exceed_entry_budget(script);
+        history::trim_failed_jobs(script);
     }
 
     fn exercise_format_5(script: &mut Script<'_, QueueMachine>) {

@@ -8,7 +8,7 @@ use dsync_core::raft::LogPosition;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::covered::FIFTH;
+use super::covered::{FIFTH, SIXTH};
 use super::machine::Machine;
 use super::recording::{Entry, Input, PART, Part, Recording};
 use super::replay::{Outcome, with_format};
@@ -49,6 +49,8 @@ pub trait Source {
     fn join(&mut self, _others: &Self) {}
     /// Exercises the rules of format 5 that random commands do not reliably reach.
     fn exercise_format_5(script: &mut Script<'_, Self::Machine>);
+    /// Exercises the rules of format 6 that random commands do not reliably reach.
+    fn exercise_format_6(_script: &mut Script<'_, Self::Machine>) {}
     /// Returns the commands and outcomes that have not occurred yet.
     fn missing(&self) -> Vec<&'static str>;
 }
@@ -116,6 +118,9 @@ impl<S: Source> Cluster<S> {
         self.at.t_ms += 60_000;
         let mut script = Script::new(&mut self.machine, &mut self.at);
         script.start_term(origin);
+        if self.format >= SIXTH {
+            S::exercise_format_6(&mut script);
+        }
         S::exercise_format_5(&mut script);
         script.start_term(origin.advanced_to(second_ms));
         script.finish()

@@ -35,7 +35,7 @@ fn holder_count(outcome: &Outcome) -> Option<usize> {
     if let Outcome::WouldBlock { holders, .. } = outcome { Some(holders.len()) } else { None }
 }
 
-fn batch(requests: Vec<Request>) -> Batch {
+pub(super) fn batch(requests: Vec<Request>) -> Batch {
     Batch { settings: SETTINGS, keep_alives: Vec::new(), requests }
 }
 

@@ -1,9 +1,9 @@
-//! Exercises `Rule::TrimHistory` and `Rule::CountDroppedDeadLetters`.
+//! Exercises the rules that trim results, errors and dead letters.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Batch, Command, DEAD_MS, JobId, JobResult, NewJob, Outcome, QueueMachine, Receipt,
-    Request, Trim,
+    Request, SettingsChange, Trim,
 };
 
 use crate::released::script::Script;
@@ -36,6 +36,25 @@ pub(super) fn discard_history(script: &mut Script<'_, QueueMachine>) {
     );
 }
 
+/// Exercises `Rule::TrimKeepsSummary` and `Rule::DeleteDeadLetters`.
+pub(super) fn trim_failed_jobs(script: &mut Script<'_, QueueMachine>) {
+    let receipt = push_and_pop(script, "with-progress");
+    send(script, Command::Progress { receipt: receipt.clone(), text: "half done".to_owned() });
+    let error = format!("ValueError: {}\n\n{}", "long ".repeat(30), "frame\n".repeat(100));
+    send(script, Command::Reject { receipts: vec![receipt], error });
+    let trimmed = send(script, Command::Trim(Trim::Errors { count: 10 }));
+    script.require("progress and an error are trimmed", moved_job_count(&trimmed) == Some(2));
+
+    let trim = Command::Trim(Trim::DeadLetters { count: 1 });
+    let trimmed = send(script, trim.clone());
+    script.require("dead letters stay by default", moved_job_count(&trimmed) == Some(0));
+    let change = SettingsChange { deletes_dead_letters: Some(true), ..SettingsChange::default() };
+    send(script, Command::Adjust(Box::new(change)));
+    reject_job(script, "newer");
+    let trimmed = send(script, trim);
+    script.require("a dead letter is deleted", moved_job_count(&trimmed) == Some(1));
+}
+
 fn moved_job_count(outcome: &Outcome) -> Option<u64> {
     if let Outcome::Moved(count) = outcome { Some(*count) } else { None }
 }
@@ -51,8 +70,8 @@ fn complete_job(script: &mut Script<'_, QueueMachine>, id: &str) {
     send(script, Command::Complete { receipt, result: JobResult(b"done".to_vec()) });
 }
 
-fn push_and_pop(script: &mut Script<'_, QueueMachine>, id: &str) -> Receipt {
-    let job = NewJob {
+pub(super) fn new_job(id: &str) -> NewJob {
+    NewJob {
         id: job_id(id),
         payload: Vec::new(),
         priority: 0,
@@ -61,8 +80,11 @@ fn push_and_pop(script: &mut Script<'_, QueueMachine>, id: &str) -> Receipt {
         backoff: Backoff { base_ms: 1_000, max_ms: 1_000 },
         ttl_ms: 0,
         headers: Vec::new(),
-    };
-    send(script, Command::Push { jobs: vec![job] });
+    }
+}
+
+fn push_and_pop(script: &mut Script<'_, QueueMachine>, id: &str) -> Receipt {
+    send(script, Command::Push { jobs: vec![new_job(id)] });
     let request = u128::from(script.machine().index());
     let consumer = Name::parse("consumer", "worker").expect("the name is valid");
     let pop = Command::Pop { request, max: 1, lease_ms: 5_000, ack: false, consumer };
