@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
+import multiprocessing
 import os
 import re
 import signal
@@ -11,6 +13,7 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 
 from dsync_client import Client, Job, Reject, Retry, TimeLimitExceeded
 
@@ -85,9 +88,27 @@ def handle(job: Job) -> object:
         time.sleep(0.05)
     if "then" in job.headers:
         # As the kernel does when memory runs out: to one process, or to all of a container.
-        for pid in (os.getppid(), os.getpid())[job.headers["then"] != "kill all" :]:
-            os.kill(pid, signal.SIGKILL)
+        if job.headers["then"] == "kill all":
+            os.kill(os.getppid(), signal.SIGKILL)
+        if job.headers["then"] == "kill container":
+            _kill_other_processes()
+        os.kill(os.getpid(), signal.SIGKILL)
     return RESULTS.get(job.text)
+
+
+def _kill_other_processes() -> None:
+    """Kills the supervisor and its other children. All are stopped first, so that none can react to the death of another."""
+    supervisor = multiprocessing.parent_process()
+    assert supervisor and supervisor.pid
+    pids = [supervisor.pid]
+    for status in Path("/proc").glob("[0-9]*/status"):
+        with contextlib.suppress(OSError):  # The process has exited.
+            if f"\nPPid:\t{supervisor.pid}\n".encode() in status.read_bytes() and int(status.parent.name) != os.getpid():
+                pids.append(int(status.parent.name))
+    for number in (signal.SIGSTOP, signal.SIGKILL):
+        for pid in pids:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
 
 
 async def _clean_up() -> None:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import signal
+import time
+from typing import Optional
 
 from pool_case import PoolCase
 from proxy import Fault, always, once
 from support import LEASE, LONG
 
-from dsync_client import Job, NewJob, _notes
+from dsync_client import Job, NewJob, Queue, _notes
+from dsync_client._worker import IDLE
 
 
 class CrashCase(PoolCase):
@@ -132,6 +135,83 @@ class Supervisors(CrashCase):
             return self.counts() == {"acked": 3, "dead": 1, "failed": 5}
 
         self.until(has_settled)
+
+
+class Containers(PoolCase):
+    """A job whose lease has expired may have got all processes killed, so the worker must hold no other job while it runs."""
+
+    def expire(self, *jobs: NewJob, queue: Optional[Queue] = None, leases: int = 2) -> None:
+        """Pushes jobs and lets that many leases of each expire."""
+        queue = queue or self.queue
+        queue.push_many(jobs)
+        for _ in range(leases):
+            self.client.ask("POST", f"/v1/queue/pop/{queue.name}", {"max": len(jobs), "lease_ms": 500})
+            self.until(lambda: queue.stats()["ready"] == len(jobs))
+
+    def bad_job(self) -> NewJob:
+        return NewJob(str(self.folder / "kill"), id="bad", headers={"then": "kill container"})
+
+    def assert_only_the_bad_job_is_lost(self) -> None:
+        (self.folder / "kill").touch()
+        self.ended(-9)
+        self.assertEqual([job["id"] for job in self.jobs("leased")], ["bad"])
+
+    def check_that_no_job_is_taken_beside_a_suspect(self, *flags: str) -> None:
+        healthy = self.client.queue(self.name + "-other")
+        self.expire(NewJob("sleep"), queue=healthy)
+        self.expire(self.bad_job())
+        healthy.pause()
+        self.start("-q", healthy.name, *flags)
+        self.begun()
+        healthy.resume()
+        time.sleep(IDLE)
+        self.assert_only_the_bad_job_is_lost()
+        # Even a job that is released at once would lose an attempt if the worker were killed at that moment.
+        self.assertEqual(healthy.stats()["totals"]["delivered"], 2)
+
+    def test_other_threads_do_not_pop_another_suspect(self) -> None:
+        self.check_that_no_job_is_taken_beside_a_suspect("--threads", "2")
+
+    def test_other_processes_do_not_pop_another_suspect(self) -> None:
+        self.check_that_no_job_is_taken_beside_a_suspect("--processes", "2")
+
+    def test_no_pop_is_still_waiting_when_a_suspect_starts(self) -> None:
+        self.expire(self.bad_job())
+        self.start("--one-process", "--threads", "2")
+        self.begun()
+        self.queue.push("sleep")
+        self.assert_only_the_bad_job_is_lost()
+        self.assertEqual(self.queue.stats()["totals"]["delivered"], 3)
+
+    def test_a_suspect_waits_for_a_job_in_another_process(self) -> None:
+        other = self.client.queue(self.name + "-other")
+        other.push(str(self.folder / "go"))
+        self.expire(self.bad_job())
+        self.queue.pause()
+        self.start("-q", other.name)
+        self.begun()
+        (self.folder / "kill").touch()
+        self.queue.resume()
+        self.until(lambda: self.jobs("leased"))
+        time.sleep(1)
+        (self.folder / "go").touch()
+        self.ended(-9)
+        self.assertEqual(other.stats()["totals"]["acked"], 1)
+
+    def test_prefetched_jobs_are_released_before_a_suspect_starts(self) -> None:
+        self.expire(self.bad_job())
+        # The quick jobs come first and raise the prefetch, so that one pop returns both the suspect and the last job.
+        self.queue.push_many([NewJob("none", priority=9)] * 4 + [NewJob("sleep")])
+        (self.folder / "kill").touch()
+        self.start("--prefetch", "9")
+        self.assert_only_the_bad_job_is_lost()
+
+    def test_other_processes_resume_when_a_suspect_outlasts_its_trial(self) -> None:
+        self.expire(NewJob("sleep"))
+        self.start("--processes", "2")
+        self.begun()
+        self.queue.push("text")
+        self.assertEqual(self.begun()[0], "text")
 
 
 class Estates(CrashCase):
