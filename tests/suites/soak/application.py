@@ -3,6 +3,7 @@
 import os
 import subprocess
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 
 from shop.recipes import TOP, block
@@ -70,3 +71,7 @@ class Application:
         exited = [name for name, process in self._running.items() if process.poll() is not None]
         self.restarts.update(exited)
         self.start(*exited)
+
+    def refused_follow_ups(self, error: str) -> Iterator[str]:
+        """Yields the lines with which Celery's worker reports that error. The worker sends only the next tasks of chains."""
+        yield from (line for line in Path("celery.log").read_text().splitlines() if error in line)

@@ -1,11 +1,13 @@
 """Finds broken guarantees in the application's journal. Each check yields a description of every violation."""
 
 import bisect
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from itertools import pairwise
 
-from shop.journal import Events
+from shop.journal import Event, Events
+
+NO_TIME_TO_LIVE = -1
 
 
 def unfinished(events: Events, kind: str, before: float = float("inf")) -> set[str]:
@@ -15,7 +17,7 @@ def unfinished(events: Events, kind: str, before: float = float("inf")) -> set[s
 
 def lost_tasks(events: Events, stored: str) -> Iterator[str]:
     """`stored` is the text of the jobs that are still in the queues."""
-    for kind in "order", "mail", "broken":
+    for kind in "order", "mail", "newsletter", "reminder", "broken":
         yield from (f"{kind} {name} is lost" for name in unfinished(events, kind) if name not in stored)
     yield from (f"wrong result: {result}" for result in events["result"] if not result["correct"])
 
@@ -34,15 +36,27 @@ def double_grants(events: Events) -> Iterator[str]:
 
 def stale_reads(events: Events) -> Iterator[str]:
     """Each key has a single writer, whose versions increase."""
-    for key in {write["key"] for write in events["write"]}:
-        writes = [write for write in events["write"] if write["key"] == key]
-        acknowledged = {write["version"] for write in writes}
-        for read in events["read"]:
-            # A write that timed out may take effect at any later time, and a miss may be an eviction.
-            if read["key"] == key and read["version"] in acknowledged:
-                finished = bisect.bisect(writes, read["start"], key=lambda write: write["at"])
-                if finished and writes[finished - 1]["version"] > read["version"]:
-                    yield f"stale read: {read} after {writes[finished - 1]}"
+    writes: defaultdict[object, list[Event]] = defaultdict(list)
+    for write in events["write"]:
+        writes[write["key"]].append(write)
+    acknowledged = {(write["key"], write["version"]) for write in events["write"]}
+    for read in events["read"]:
+        # A write that timed out may take effect at any later time, and a miss may be an eviction.
+        if (read["key"], read["version"]) in acknowledged:
+            of_key = writes[read["key"]]
+            finished = bisect.bisect(of_key, read["start"], key=lambda write: write["at"])
+            if finished and of_key[finished - 1]["version"] > read["version"]:
+                yield f"stale read: {read} after {of_key[finished - 1]}"
+    yield from (f"a session outlived its logout: {logout}" for logout in events["logout"] if logout["page"] is not None)
+
+
+def torn_transactions(events: Events, since: float) -> Iterator[str]:
+    """Transactions are atomic over several keys once the upgrade is finished, at `since`. Either key may be evicted."""
+    for pair in events["pair"]:
+        if pair["start"] > since and None not in (pair["left"], pair["right"]) and pair["left"] != pair["right"]:
+            yield f"a transaction changed only one of its keys: {pair}"
+        if pair["start"] > since and pair["ttl"] == NO_TIME_TO_LIVE:
+            yield f"a transaction left a key without its time to live: {pair}"
 
 
 def lost_increments(events: Events) -> Iterator[str]:
@@ -58,7 +72,10 @@ def frequent_exceptions(events: Events, minutes: float) -> Iterator[str]:
         # A tenth of the writes are deletes.
         ("reads were hits", hits, len(events["read"]), 0.8),
         ("results were found", len(events["result"]), len(events["result"]) + len(events["result missing"]), 0.9),
-        ("Celery tasks finished", len(events["mail"]) - len(unfinished(events, "mail")), len(events["mail"]), 0.99),
+        *(
+            (f"chains of the kind {kind} finished", len(events[kind]) - len(unfinished(events, kind)), len(events[kind]), 0.99)
+            for kind in ("mail", "newsletter")
+        ),
         ("minutes had a cron job", len(events["cron"]), minutes, 0.75),
     ):
         if count <= total * share:

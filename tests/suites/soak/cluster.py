@@ -72,6 +72,12 @@ class Cluster:
         if machine.oom_kills():
             self.crashes.add(f"{machine.name} ran out of memory")
 
+    def provoke_log_line(self, machine: SmallMachine) -> None:
+        """Sends a request with an unknown token, which the node logs even if it has no majority."""
+        stranger = self._reader | {"DSCTL_TOKEN": self._reader["DSCTL_TOKEN"][:-4] + "0000"}
+        command = [str(self._dsctl), "-e", f"{machine.address}:8001", "lock", "list"]
+        subprocess.run(command, env=stranger, capture_output=True, timeout=60, check=False)
+
     def findings(self) -> list[dict[str, Any]]:
         """Returns the doctor's warnings and failures. It has a reader's token, so it cannot help the cluster to recover."""
         command = [str(self._dsctl), "-e", ",".join(NODES), "doctor", "cluster", "health", "-o", "json"]

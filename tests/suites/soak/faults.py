@@ -7,13 +7,14 @@ from typing import Any
 from application import WORKERS, Application
 from cluster import Cluster
 from hardware import DATA_DISK, MIB
+from log_reader import stopped_log_reader
 from plan import Fault, Kind
 from shop.journal import BACKLOG, BROKEN
 
 # It competes for the CPU, the page cache and the disk, where each of its writes takes 0.4 s.
 NEIGHBOR = f"sha256sum /dev/zero & while :; do dd if=/dev/zero of={DATA_DISK}/neighbor bs=16M count=12 oflag=dsync; done"
 NODE_DOWN = {"DS-NET-002", "DS-NET-009", "DS-NET-012"}
-# One of these findings must appear. A busy neighbor needs none, as long as the node keeps up.
+# One of these findings must appear. A busy neighbor and a stopped log reader need none, as long as the node keeps up.
 FINDINGS = {
     Kind.SLOW_DISK: {"DS-RAFT-008", "DS-RAFT-011"},
     Kind.HUNG_DISK: {"DS-RAFT-011"},
@@ -67,3 +68,7 @@ def injected(fault: Fault, cluster: Cluster, application: Application) -> Iterat
             BROKEN.touch()
             yield
             BROKEN.unlink()
+        case Kind.LOG_READER_STOPPED:
+            with stopped_log_reader(machine):
+                cluster.provoke_log_line(machine)
+                yield

@@ -14,6 +14,7 @@ class Kind(Enum):
     REPLACED = "replaced machine"
     WORKERS_DOWN = "workers down"
     FAILING_TASKS = "failing tasks"
+    LOG_READER_STOPPED = "stopped log reader"
 
 
 APPLICATION_FAULTS = {Kind.WORKERS_DOWN, Kind.FAILING_TASKS}
@@ -48,7 +49,7 @@ def rounds(seed: int) -> Iterator[list[Fault]]:
     """Yields pairs of faults. Each group of four rounds has every kind."""
     rng = random.Random(seed)
     while True:
-        kinds = [*Kind, rng.choice(list(Kind))]
+        kinds = list(Kind)
         rng.shuffle(kinds)
         faults = [Fault(kind, 0 if kind in APPLICATION_FAULTS else rng.randint(1, 3)) for kind in kinds]
         pairs = [faults[start : start + 2] for start in range(0, len(faults), 2)]

@@ -18,8 +18,11 @@ FAULT_SECONDS = 75
 LASTING_FINDINGS = {"DS-WORK-003", "DS-WORK-004", "DS-WORK-007", "DS-WORK-008"}
 # The doctor is right to report a machine whose power the soak has cut three times.
 REPEATED_POWER_CUTS = "its machine has rebooted"
+SQS_FULL = "OverLimit"
 PUSHES = {"enqueue_order", "send_mail"}
 CALLS = {*PUSHES, "write_price", "read_price", "cache_page", "count_request", "hold_lock"}
+# Their timeout is so short that they may fail throughout a fault.
+IMPATIENT_CALLS = {"write_pair", "read_pair", "visit"}
 
 
 class Scenario:
@@ -30,6 +33,7 @@ class Scenario:
         self._usage: dict[str, list[int]] = {"memory": [], "disk": []}
         self._step = "start"
         self._start = time.time()
+        self._upgraded = float("inf")
 
     def _begin(self, step: str) -> None:
         self._step = step
@@ -70,6 +74,10 @@ class Scenario:
 
         self._expect("every client is served", start, 60, unserved)
 
+    def _unfinished_django_tasks(self, before: float) -> set[str]:
+        events = self._journal.events()
+        return checks.unfinished(events, "order", before) | checks.unfinished(events, "reminder", before)
+
     def _expect_recovery(self) -> None:
         start = time.time()
 
@@ -81,8 +89,8 @@ class Scenario:
             findings = [finding for finding in self._findings() if finding["id"] not in LASTING_FINDINGS]
             return [finding for finding in findings if REPEATED_POWER_CUTS not in finding["summary"]]
 
-        self._expect_service(CALLS)
-        self._expect("the backlog is done", start, 600, lambda: checks.unfinished(self._journal.events(), "order", start))
+        self._expect_service(CALLS | IMPATIENT_CALLS)
+        self._expect("the backlog is done", start, 600, lambda: self._unfinished_django_tasks(start))
         self._expect("both workers finish tasks", start, 600, idle)
         self._expect("the doctor finds no fault", time.time(), 120, cluster_findings)
 
@@ -92,6 +100,7 @@ class Scenario:
         self._sleep(15)
         self.cluster.upgrade()
         self._expect_recovery()
+        self._upgraded = time.time()
 
     def round(self, pair: list[Fault]) -> None:
         self._begin(" + ".join(map(str, pair)))
@@ -101,7 +110,9 @@ class Scenario:
         visible = [fault for fault in pair if fault.kind in FINDINGS and not (workers_down and fault.kind == Kind.FAILING_TASKS)]
 
         def not_refused() -> set[str]:
-            return {"limit_reached"} - {error["code"] for error in self._journal.events()["error"] if error["start"] > start}
+            errors = [error for error in self._journal.events()["error"] if error["at"] > start]
+            refused = {error["code"] for error in errors} | {SQS_FULL for error in errors if SQS_FULL in error["error"]}
+            return {"limit_reached", SQS_FULL} - refused
 
         def unnamed() -> list[str]:
             findings = self._findings()
@@ -127,13 +138,14 @@ class Scenario:
         runs = len(self._journal.events()["cron"])
         self._expect("the cron job runs", start, 150, lambda: ["cron"] if len(self._journal.events()["cron"]) == runs else [])
         self.application.stop(*HOSTS)
-        self._sleep(15)
+        self._sleep(30)
         # Celery's lease is 30 minutes, so a task whose delivery was cut off may still be waiting for its retry.
         stored, events = self.cluster.stored_jobs(), self._journal.events()
         for machine in self.cluster.machines.values():
             self.cluster.collect_log(machine)
         violations = [checks.lost_tasks(events, stored), checks.double_grants(events), checks.stale_reads(events)]
         violations += [checks.lost_increments(events), checks.frequent_exceptions(events, (start - self._start) / 60)]
+        violations += [checks.torn_transactions(events, self._upgraded), self.application.refused_follow_ups(SQS_FULL)]
         for found in *violations, self.cluster.crashes:
             if problems := list(found):
                 self._fail(f"{len(problems)} problems, such as {problems[:5]}")
@@ -145,5 +157,6 @@ class Scenario:
             if checks.grows(samples):
                 self._fail(f"{name} usage keeps growing")
         print(f"  events: { {name: len(found) for name, found in sorted(events.items())} }")
-        print(f"  Celery tasks that wait for their lease to expire: {len(checks.unfinished(events, 'mail'))}")
+        waiting = checks.unfinished(events, "mail") | checks.unfinished(events, "newsletter")
+        print(f"  Celery tasks that wait for their lease to expire: {len(waiting)}")
         print(f"  restarts of Celery: {self.application.restarts['celery']}", flush=True)

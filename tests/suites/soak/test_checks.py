@@ -34,13 +34,22 @@ class Checks(unittest.TestCase):
             events = journal(write=writes, read=[{"key": 1, "version": version, "start": start}])
             self.assertEqual(len(list(checks.stale_reads(events))), violations)
 
+    def test_a_session_must_be_gone_after_its_logout(self) -> None:
+        for page, violations in (None, 0), (3, 1):
+            self.assertEqual(len(list(checks.stale_reads(journal(logout=[{"page": page}])))), violations)
+
+    def test_a_transaction_sets_both_keys_and_their_time_to_live(self) -> None:
+        for start, right, ttl, violations in (11, 7, 60, 0), (11, None, 60, 0), (11, 6, 60, 1), (11, 7, -1, 1), (9, 6, -1, 0):
+            events = journal(pair=[{"start": start, "left": 7, "right": right, "ttl": ttl}])
+            self.assertEqual(len(list(checks.torn_transactions(events, since=10))), violations)
+
     def test_a_count_is_unique_within_its_window(self) -> None:
         for window, violations in (60, 1), (120, 0):
             events = journal(count=[{"window": 60, "count": 1}, {"window": window, "count": 1}])
             self.assertEqual(len(list(checks.lost_increments(events))), violations)
 
     def test_a_run_without_hits_results_or_jobs_fails(self) -> None:
-        self.assertEqual(len(list(checks.frequent_exceptions(journal(read=[{"version": None}]), minutes=1))), 4)
+        self.assertEqual(len(list(checks.frequent_exceptions(journal(read=[{"version": None}]), minutes=1))), 5)
 
     def test_a_leak_differs_from_a_late_backlog(self) -> None:
         self.assertTrue(checks.grows([50, 200, 100, 250, 150, 300]))

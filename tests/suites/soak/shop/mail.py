@@ -17,3 +17,13 @@ def render(name: str) -> str:
 @app.task(name="send")
 def send(name: str) -> None:
     record("mail done", name=name)
+
+
+@app.task(name="render newsletter")
+def render_newsletter(name: str, attachment: str) -> str:
+    return name
+
+
+@app.task(name="send newsletter")
+def send_newsletter(name: str) -> None:
+    record("newsletter done", name=name)

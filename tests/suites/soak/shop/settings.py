@@ -13,3 +13,13 @@ for marker in "SENTINELS", "CONNECTION_POOL_KWARGS":
 
 globals()["TASKS"]["default"]["OPTIONS"] |= {"nodes": nodes, "token": TOKEN, "ca": "dsync.pem"}
 globals()["CACHES"]["default"]["OPTIONS"]["SENTINELS"] = [(host, int(port)) for host, port in (node.split(":") for node in nodes)]
+
+# A client that gives up early leaves commands behind, which the nodes must finish in the right order.
+default_cache = globals()["CACHES"]["default"]
+globals()["CACHES"]["impatient"] = default_cache | {
+    # django-redis keeps one connection pool for each location.
+    "LOCATION": default_cache["LOCATION"].replace("/0", "/1"),
+    "OPTIONS": default_cache["OPTIONS"] | {"SOCKET_TIMEOUT": 0.2},
+}
+SESSION_CACHE_ALIAS = "impatient"
+SECRET_KEY = "only for the soak"

@@ -21,7 +21,7 @@ from django.tasks import default_task_backend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django_ratelimit import core as ratelimit
 
-from shop import mail, tasks
+from shop import impatient, mail, tasks
 from shop.journal import BACKLOG, BROKEN, record
 from shop.recipes import block
 
@@ -71,6 +71,25 @@ def send_mail() -> None:
     name = uuid.uuid4().hex
     (mail.render.s(name) | mail.send.s()).delay()
     record("mail", name=name)
+
+
+def send_newsletters() -> None:
+    """Fills the memory with large Celery chains, which the worker must finish while it is full."""
+    while BACKLOG.exists():
+        name = uuid.uuid4().hex
+        (mail.render_newsletter.s(name, "x" * 100_000) | mail.send_newsletter.s()).delay()
+        record("newsletter", name=name)
+        time.sleep(0.5)
+
+
+def enqueue_reminder() -> None:
+    name = uuid.uuid4().hex
+    tasks.remind.enqueue(name, due=time.time() + 12)
+    record("reminder", name=name)
+
+
+def write_pair() -> None:
+    impatient.write_pair(HOST)
 
 
 def write_price() -> None:
@@ -142,6 +161,11 @@ TRAFFIC: list[tuple[Callable[[], None], float]] = [
     (enqueue_broken, 2),
     (read_result, 4),
     (send_mail, 4),
+    (send_newsletters, 2),
+    (enqueue_reminder, 15),
+    (write_pair, 1),
+    (impatient.read_pair, 1),
+    (impatient.visit, 3),
     (write_price, 1),
     (read_price, 0.2),
     (cache_page, 1),
