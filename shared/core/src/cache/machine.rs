@@ -381,7 +381,11 @@ impl BackingMachine {
             }
             Command::BeginRemoval { id, by, scope } => self.begin_removal(*id, by, scope),
             Command::EndRemoval(id) => {
-                self.end_removal(*id);
+                // A node that began the removal with the directory no longer sees the hidden keys,
+                // and takes it for finished. In the ordered mode, only the sweep ends a removal.
+                if !self.is_ordered() {
+                    self.end_removal(*id);
+                }
                 CommandResult::Is(true)
             }
             Command::SetClock(ahead) => {

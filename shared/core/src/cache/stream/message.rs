@@ -154,7 +154,10 @@ impl WriteBatch {
             match write {
                 Write::Change(_, op) if adds_data(op) => *write = Write::Refused(Vec::new()),
                 Write::Transaction(transaction) if transaction.may_add_data() => {
-                    *write = Write::Refused(transaction.outdated_keys().cloned().collect());
+                    // The watch may have failed, and the values may then be another client's.
+                    let is_certain = transaction.watched.is_none();
+                    let outdated = transaction.outdated_keys().filter(|_| is_certain);
+                    *write = Write::Refused(outdated.cloned().collect());
                 }
                 Write::Change(..)
                 | Write::Transaction(_)

@@ -4,7 +4,7 @@ use super::{BatchResult, Outbox, SenderId, Transaction, Write, WriteResult, late
 use crate::cache::command::{Command, CommandResult, Query, QueryResult, Selector};
 use crate::cache::eviction::Policy;
 use crate::cache::machine::{BackingMachine, Batch};
-use crate::cache::op::{Action, Key, Op, Outcome, VALUE_MAX};
+use crate::cache::op::{Action, Condition, Key, Op, Outcome, VALUE_MAX};
 use crate::cache::removal::Scope;
 use crate::cache::view::{ORDERED_RUN, View};
 use crate::protocol::name::Name;
@@ -148,6 +148,40 @@ fn a_removal_hides_its_keys_at_once_and_counts_them_later() {
         "a repetition"
     );
     assert_eq!(cache.run(vec![remove(2, "k")]), [WriteResult::Removed(Some(1))]);
+}
+
+#[test]
+fn a_removal_that_began_with_the_directory_is_finished_by_the_sweep() {
+    let mut cache = Cache::new(Policy::Refuse, 0);
+    cache.fill("k", 5_000);
+    let switch = |epoch, run: &str| {
+        let view = View { epoch: epoch + 1, run: run.to_owned(), ..View::default() };
+        vec![Command::Replace { epoch, view }, Command::TakeOver { epoch: epoch + 1, skip: 0 }]
+    };
+    cache.apply(switch(1, ""));
+    let Write::Remove { id, by, scope, .. } = remove(1, "k") else { unreachable!() };
+    cache.apply(vec![Command::BeginRemoval { id, by, scope }]);
+    assert_eq!(cache.length("k999"), Some(1), "with the directory, the nodes hide the keys");
+    cache.apply(switch(2, ORDERED_RUN));
+    cache.apply(vec![Command::EndRemoval(id)]);
+    assert_eq!(cache.length("k999"), None);
+    while cache.machine.next_deadline().is_some() {
+        cache.apply(Vec::new());
+    }
+    assert_eq!(cache.machine.keys(), 0);
+}
+
+#[test]
+fn a_full_leader_evicts_nothing_for_a_transaction_under_watch() {
+    let mut cache = Cache::new(Policy::Evict, 0);
+    cache.run(vec![transaction([set("lock", 1)])]);
+    let watched = Some((key("lock"), Condition::Absent));
+    let renewal = Transaction { steps: vec![set("lock", 2)], watched };
+    cache.outbox.submit(vec![Write::Transaction(renewal)], 0, 0);
+    let mut batch = cache.outbox.send(0).unwrap();
+    batch.refuse_new_data();
+    cache.apply(vec![Command::Batch(batch)]);
+    assert_eq!(cache.length("lock"), Some(1));
 }
 
 #[test]
