@@ -6,7 +6,7 @@ use dsync::api::{
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::cache::op::Key;
-use dsync_core::cache::stream::Transaction;
+use dsync_core::cache::stream::{Transaction, WriteResult};
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::{Hello, Role};
 use dsync_core::protocol::error::CausedFault;
@@ -50,10 +50,24 @@ impl RoleService {
 
     /// Counts each key of the Redis commands in one request as a request, as the directory does.
     /// `keys` has the number of reads and of changes for each command.
-    fn record_redis_key_metrics(&self, kind: RequestKind, keys: &[[u64; 2]], begun: Instant) {
+    fn record_redis_key_metrics(
+        &self,
+        kind: RequestKind,
+        keys: &[[u64; 2]],
+        results: &[WriteResult],
+        begun: Instant,
+    ) {
         let metrics = &self.parts.telemetry.metrics;
-        for (at, of) in [RequestKind::Get, RequestKind::Change].into_iter().enumerate() {
-            let mut count: u64 = keys.iter().filter_map(|counts| counts.get(at)).sum();
+        let (mut all_reads, mut accepted) = (0, 0);
+        for (&[reads, changes], result) in keys.iter().zip(results) {
+            all_reads += reads;
+            if let Some(code) = result.refusal() {
+                metrics.record_untimed_requests(RequestKind::Change, Outcome(Err(code)), changes);
+            } else {
+                accepted += changes;
+            }
+        }
+        for (of, mut count) in [(RequestKind::Get, all_reads), (RequestKind::Change, accepted)] {
             if of == kind && count > 0 {
                 metrics.record_request(kind, Outcome(Ok(())), begun.elapsed());
                 count -= 1;
@@ -151,7 +165,7 @@ impl NodeHandler for RoleService {
         if head.hops == 0
             && let Ok(CacheReply::Ran(results)) = &answer.result
         {
-            self.record_redis_key_metrics(kind, keys.get(..results.len()).unwrap_or(&keys), begun);
+            self.record_redis_key_metrics(kind, &keys, results, begun);
             return answer;
         }
         warn_if_outcome_unknown(&head, &call, &answer);

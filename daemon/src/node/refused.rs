@@ -3,6 +3,7 @@
 use dsync::api::{AdminReply, CacheReply, LockReply, QueueReply};
 use dsync_core::Code;
 use dsync_core::cache::op as cache;
+use dsync_core::cache::stream::WriteResult;
 use dsync_core::lock::{Lookup, Outcome};
 
 /// A reply to a request.
@@ -52,21 +53,33 @@ impl Reply for CacheReply {
         let Self::Done(all) = self else { return None };
         all.iter().find_map(|one| match one {
             Err(fault) => Some(fault.code),
-            Ok(changed) => match changed.outcome {
-                cache::Outcome::Unmet(_)
-                | cache::Outcome::StaleFence(_)
-                | cache::Outcome::Superseded
-                | cache::Outcome::BeingRemoved
-                | cache::Outcome::NotANumber
-                | cache::Outcome::Overflow => Some(Code::Conflict),
-                cache::Outcome::Full { .. }
-                | cache::Outcome::NoRoom(_)
-                | cache::Outcome::PinsFull => Some(Code::LimitReached),
-                cache::Outcome::Set | cache::Outcome::Deleted(_) | cache::Outcome::Number(_) => {
-                    None
-                }
-            },
+            Ok(changed) => changed.outcome.refusal(),
         })
+    }
+}
+
+impl Reply for WriteResult {
+    fn refusal(&self) -> Option<Code> {
+        match self {
+            Self::Changed(outcome, _) => outcome.refusal(),
+            Self::WatchFailed => Some(Code::Conflict),
+            Self::Steps(_) | Self::TooLarge | Self::Removed(_) | Self::Late => None,
+        }
+    }
+}
+
+impl Reply for cache::Outcome {
+    fn refusal(&self) -> Option<Code> {
+        match self {
+            Self::Unmet(_)
+            | Self::StaleFence(_)
+            | Self::Superseded
+            | Self::BeingRemoved
+            | Self::NotANumber
+            | Self::Overflow => Some(Code::Conflict),
+            Self::Full { .. } | Self::NoRoom(_) | Self::PinsFull => Some(Code::LimitReached),
+            Self::Set | Self::Deleted(_) | Self::Number(_) => None,
+        }
     }
 }
 

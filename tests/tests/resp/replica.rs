@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::node::http_get;
 use dsync_tests::process::resp::frame;
 use rustix::process::Signal;
 use tokio::time::timeout;
@@ -112,4 +113,27 @@ async fn statistics_count_local_reads_and_found_and_missing_keys() {
         |field: &str| stats.pointer(&format!("/items/1/{field}")).unwrap().as_u64().unwrap();
     assert_eq!(["found", "missing", "entries", "revoked"].map(count), [3, 2, 2, 0], "{stats}");
     assert_eq!(count("hits") + count("misses"), 5, "{stats}");
+}
+
+#[tokio::test]
+async fn writes_that_a_full_cache_refuses_are_counted_as_refused() {
+    let nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+    nodes.cluster.dsctl(&["cache", "set-policy", "refuse"]).await.expect(0);
+    let (mut client, value) = (connect(&nodes, 1).await, "x".repeat(400_000));
+    let mut refused = 0;
+    for key in ["a", "b", "c", "d", "e"] {
+        refused += u8::from(client.call(["SET", key, &value]).await.starts_with("-OOM"));
+    }
+    let mut counted = Vec::new();
+    for node in &nodes.cluster.nodes {
+        let metrics = http_get(&node.metrics, "/metrics").await;
+        let is_refusal = |line: &&str| {
+            line.starts_with("dsync_requests_total")
+                && line.contains("kind=\"change\"")
+                && line.contains("outcome=\"limit_reached\"")
+        };
+        let counts = metrics.lines().filter(is_refusal).filter_map(|line| line.rsplit(' ').next());
+        counted.extend(counts.filter(|count| *count != "0").map(str::to_owned));
+    }
+    assert_eq!(counted, [refused.to_string()]);
 }
