@@ -27,7 +27,7 @@ pub(super) fn apply_display_rules(
                 remove_column(&mut shown, at);
             }
             Look::Hidden => remove_column(&mut shown, at),
-            Look::IfAny | Look::NotInPlain | Look::Spare | Look::Headed(_) => {}
+            Look::IfAny | Look::Spare | Look::Headed(_) => {}
         }
     }
     for (heading, _) in table.for_people.iter().filter(|(_, look)| *look == Look::Spare) {

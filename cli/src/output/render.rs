@@ -4,7 +4,7 @@ use comfy_table::{
     Cell as Drawn, CellAlignment, Color, ContentArrangement, Table as Drawing, presets,
 };
 
-use super::view::{Cell, Look, Section, Severity, Table, View};
+use super::view::{Cell, Section, Severity, Table, View};
 use super::{fit, human};
 
 /// Renders a view as borderless tables with headings, for a terminal that is `width` columns wide.
@@ -34,13 +34,8 @@ pub(crate) fn render_plain_format(view: &View) -> String {
     for section in &view.sections {
         match section {
             Section::Table(table) => {
-                let is_left_out = |at: &usize| {
-                    let rule = table.columns.get(*at).map(|heading| (*heading, Look::NotInPlain));
-                    rule.is_some_and(|rule| table.for_people.contains(&rule))
-                };
                 for row in &table.rows {
-                    let shown = row.iter().enumerate().filter(|(at, _)| !is_left_out(at));
-                    let cells: Vec<_> = shown.map(|(_, cell)| plain_cell(cell)).collect();
+                    let cells: Vec<_> = row.iter().map(plain_cell).collect();
                     push_lines(&mut text, &cells.join("\t"));
                 }
             }

@@ -66,8 +66,6 @@ pub enum Look {
     IfAny,
     /// Hides the column.
     Hidden,
-    /// Leaves the column out of plain output, where scripts rely on the number of columns.
-    NotInPlain,
     /// Shows the column under this heading instead.
     Headed(&'static str),
     /// Replaces cell texts according to these `(original, replacement)` pairs.

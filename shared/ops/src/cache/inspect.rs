@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::send_request;
-use crate::view::{Cell, Look, Severity, Table, View, join_with_commas};
+use crate::view::{Cell, Look, Section, Severity, Table, View, join_with_commas};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
 /// Show a key's version, and which nodes can read it by themselves
@@ -184,12 +184,14 @@ impl Answer for CacheInspection {
             .style_columns("STATE", Look::Headed("COPY"))
             .style_columns("STATE", Look::Worded(STATE_LABELS));
         let view = View::from(document).note(self.describe_stored_value()).names(self.home.clone());
-        if self.is_read_from_replicas() {
-            let table = table.style_columns("PART", Look::Hidden);
-            return view
-                .note("every node with a lease reads the key from its own replica")
-                .table(table);
+        let view = view.note(self.describe_home()).table(table.clone());
+        if !self.is_read_from_replicas() {
+            return view;
         }
-        view.note(self.describe_home()).table(table)
+        view.with_terminal_sections(vec![
+            Section::Note(self.describe_stored_value()),
+            Section::Note("every node with a lease reads the key from its own replica".to_owned()),
+            Section::Table(table.style_columns("PART", Look::Hidden)),
+        ])
     }
 }

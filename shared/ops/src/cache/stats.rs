@@ -17,7 +17,7 @@ use super::service::{
 };
 use crate::documents::round_to_tenths;
 use crate::node::NodeReply;
-use crate::view::{Cell, Look, Severity, Table, View};
+use crate::view::{Cell, Look, Section, Severity, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
 
 /// Show the statistics of every cache node
@@ -290,15 +290,16 @@ impl Answer for CacheStatsList {
             let columns = "READS/S:reads_per_s,WRITES/S:writes_per_s";
             table = table.with_columns_from(Table::from_documents(document.records(), columns));
         }
-        if self.items.iter().any(|one| one.found.is_some()) {
-            let columns = "FOUND:found,MISSING:missing,FOUND %:found_percent";
-            table = style_for_replicas(
-                table.with_columns_from(Table::from_documents(document.records(), columns)),
-            );
-        }
         let table = table
             .style_columns("STORE,HOME OF,REVOKED,REJECTED,MISSES,UNSAVED,WRITES", Look::Spare);
-        let view = self.notes.iter().fold(View::from(document).table(table), View::note);
+        let columns = "FOUND:found,MISSING:missing,FOUND %:found_percent";
+        let lookups = Table::from_documents(document.records(), columns);
+        let mut view = View::from(document).table(table.clone());
+        if self.items.iter().any(|one| one.found.is_some()) {
+            let table = style_for_replicas(table.with_columns_from(lookups));
+            view = view.with_terminal_sections(vec![Section::Table(table)]);
+        }
+        let view = self.notes.iter().fold(view, View::note);
         view.names(self.items.iter().map(NodeStats::label))
     }
 
@@ -310,13 +311,12 @@ impl Answer for CacheStatsList {
     }
 }
 
-/// Adapts the human-readable table to nodes that read from replicas: it shows how many keys were
+/// Adapts the table on a terminal to nodes that read from replicas: it shows how many keys were
 /// found, and hides the columns about cached copies.
 fn style_for_replicas(table: Table) -> Table {
     table
         .style_columns("HITS,MISSES,EVICTED,REJECTED,REVOKED,HOME OF", Look::Hidden)
         .style_columns("UNSAVED,LOST", Look::IfAny)
-        .style_columns("FOUND,MISSING,FOUND %", Look::NotInPlain)
         .style_columns("HIT %", Look::Headed("LOCAL %"))
         .style_columns("FOUND", Look::Headed("HITS"))
         .style_columns("MISSING", Look::Headed("MISSES"))

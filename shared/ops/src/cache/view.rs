@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::send_request;
-use crate::view::{self, Cell, Look, Severity, Table};
+use crate::view::{self, Cell, Look, Section, Severity, Table};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
 
 /// Show which nodes form the cache
@@ -106,9 +106,11 @@ impl Answer for CacheView {
             };
             table.push_row([Cell::text(node), Cell::None, Cell::None, Cell::Number(0), state]);
         }
+        let mut view = view::View::from(document).table(table.clone());
         if self.reads_replicas {
-            table = table.style_columns("HOME OF", Look::Hidden);
+            let table = table.style_columns("HOME OF", Look::Hidden);
+            view = view.with_terminal_sections(vec![Section::Table(table)]);
         }
-        view::View::from(document).table(table).note(self.summary()).with_name_field("node")
+        view.note(self.summary()).with_name_field("node")
     }
 }

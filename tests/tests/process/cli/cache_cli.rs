@@ -423,3 +423,20 @@ async fn bench_cache_reports_results_and_leaves_no_keys() {
     missed.expect(1);
     assert!(items(&run_cache(&nodes, &["keys"]).await.ok()).is_empty(), "no key is left");
 }
+
+#[tokio::test]
+async fn piped_tables_keep_their_released_columns_when_nodes_read_replicas() {
+    let nodes = start_nodes().await;
+    run_cache(&nodes, &["set", "k", "x"]).await.ok();
+    let stats = "NODE STATE ENTRIES BYTES HITS MISSES HIT % WRITES EVICTED REJECTED REVOKED \
+                 HOME OF UNSAVED LOST STORE";
+    for (command, headings) in [
+        (&["cache", "stats"][..], stats),
+        (&["cache", "view"], "NODE ADDRESS INCARNATION HOME OF LIVE"),
+        (&["cache", "inspect", "k"], "NODE HOME COPY VERSION LEASE"),
+    ] {
+        let run = nodes.cluster.dsctl(command).await;
+        let has_headings = |line: &str| line.split_whitespace().eq(headings.split_whitespace());
+        assert!(run.expect(0).stdout.lines().any(has_headings), "{run}");
+    }
+}
