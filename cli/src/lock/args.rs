@@ -80,8 +80,8 @@ pub(crate) struct Run {
     /// After a loss of the locks, wait for them again and run the command again
     #[arg(long, conflicts_with_all = ["no_wait", "hold_at_least", "skip_exit_code"])]
     pub(crate) again: bool,
-    /// Time between TERM and KILL; shorter if the lock is being lost, and at most a third of
-    /// --max-hold [default: a third of the lease, at most 10s]
+    /// Time between TERM and KILL; shorter if the lock is being lost, or --max-hold is
+    /// reached [default: a third of the lease, at most 10s]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, allow_hyphen_values = true)]
     pub(crate) grace: Option<Duration>,
     /// Keep the command in the process group of dsctl; then only the command itself is signalled and

@@ -52,8 +52,8 @@ impl LeaseState {
     /// Returns the state at `now`, with the lease limited by the maximum hold time of the grants.
     pub(crate) fn with_max_hold(self, held: &Acquired, grace: Duration, now: Duration) -> Self {
         let Some(ends) = held.hold_ends else { return self };
-        // A long grace period must not use up a short hold.
-        let grace = grace.min(ends.saturating_sub(held.lease.confirmed) / 3);
+        // A long grace period must not shorten the time for which the command may run.
+        let grace = grace.min(held.lease.ttl.min(ends.saturating_sub(held.lease.confirmed)) / 3);
         // Limit the lease locally, because the cluster does not know the maximum hold time of a
         // command that re-entered a grant.
         let ttl = self.lease.ttl.min(ends.saturating_sub(self.lease.confirmed));

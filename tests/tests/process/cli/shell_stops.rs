@@ -92,6 +92,12 @@ async fn the_grace_period_may_exceed_the_lease_while_renewals_succeed() {
 }
 
 #[tokio::test]
+async fn a_long_grace_period_does_not_stop_a_command_long_before_its_max_hold() {
+    let script = "dsctl lock run l --ttl 6s --max-hold 24s --grace 24s -- sleep 17; echo $?";
+    assert_eq!(shell_with_worker().run(script).await.stdout, "0\n");
+}
+
+#[tokio::test]
 async fn an_earlier_sighup_does_not_delay_stopping_leftover_processes() {
     let job = "(trap : HUP; . ./worker) & trap \"touch reloaded\" HUP
         until [ -e reloaded ]; do sleep 0.05; done; exit 1";
