@@ -14,12 +14,11 @@ use tempfile::NamedTempFile;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::output::human;
+use crate::raft::snapshot::hash_snapshot;
 
 const CONTENTS: &str = "contents";
 const FIRST_LINE: &str = "dsync backup 1\n";
 const BLOCK_SIZE: u64 = 512;
-/// A snapshot ends with a checksum of this size.
-const CHECKSUM_SIZE: u64 = 8;
 
 /// The kind of data in one part of the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,21 +171,13 @@ pub(super) fn read_and_verify_parts(file: &File) -> io::Result<Vec<Part>> {
 /// Computes the hash of a part. For a snapshot, also verifies the trailing checksum that the node
 /// wrote.
 fn hash_and_verify_part(bytes: &mut impl Read, Part { kind, size, .. }: Part) -> io::Result<Xxh3> {
-    let mut hash = Xxh3::new();
-    let mut buffer = vec![0; 256 * 1024];
-    let mut trailer = Vec::new();
-    let mut body = bytes.by_ref().take(size.saturating_sub(CHECKSUM_SIZE));
-    while let count @ 1.. = body.read(&mut buffer)? {
-        hash.update(buffer.get(..count).unwrap_or_default());
-    }
-    bytes.read_to_end(&mut trailer)?;
-    if kind != Kind::Tokens && trailer != hash.digest().to_le_bytes() {
+    let (hash, is_intact) = hash_snapshot(bytes, size)?;
+    if kind != Kind::Tokens && !is_intact {
         return Err(invalid_data_error(format!(
             "the {} part is damaged or truncated",
             kind.as_str()
         )));
     }
-    hash.update(&trailer);
     Ok(hash)
 }
 

@@ -1,7 +1,7 @@
 //! `dsctl raft snapshot save|restore`.
 
 use std::fs::{self, File};
-use std::io::{Read as _, Seek as _, Write as _};
+use std::io::{self, Read, Seek as _, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ use dsync_ops::queue::service::none_if_unsupported;
 use dsync_ops::raft::{Restored, group_route};
 use dsync_ops::{Backend as _, Served};
 use serde_json::json;
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::error::{Failure, Result};
@@ -28,6 +29,8 @@ use crate::signals::{Signals, interrupted_error};
 
 /// Size of one chunk in bytes.
 const CHUNK_SIZE: usize = 256 * 1024;
+/// A snapshot ends with a checksum of this size.
+const CHECKSUM_SIZE: u64 = 8;
 /// Maximum time for a node to restore a snapshot: no request may take longer.
 const RESTORE_MAX: Duration = Duration::from_secs(590);
 /// Extra time, beyond the command's timeout, for a node to encode its state. It must suffice for
@@ -197,12 +200,43 @@ pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
     };
     let question = format!("Restore {what} from {} ({size})?", file.display());
     output::confirm(&question, ctx.settings.yes)?;
+    verify_snapshot(&mut from, file, total)?;
     ctx.renew_time();
     let route = group_route::route_for_role(role, ctx).await?.route;
     check_space_for_snapshot(&from, file, 0..total, its, &route, ctx).await?;
     let (report, served_by) = upload(&mut from, file, total, route, ctx).await?;
     ctx.out.show(&restore_result_view(file, total, its, &report, &served_by))?;
     Ok(Exit::Done)
+}
+
+/// Returns the hash of a snapshot of `size` bytes, and whether its trailing checksum matches.
+pub(crate) fn hash_snapshot(bytes: &mut impl Read, size: u64) -> io::Result<(Xxh3, bool)> {
+    let mut hash = Xxh3::new();
+    let mut buffer = vec![0; CHUNK_SIZE];
+    let mut trailer = Vec::new();
+    let mut body = bytes.by_ref().take(size.saturating_sub(CHECKSUM_SIZE));
+    while let count @ 1.. = body.read(&mut buffer)? {
+        hash.update(buffer.get(..count).unwrap_or_default());
+    }
+    bytes.read_to_end(&mut trailer)?;
+    let is_intact = trailer == hash.digest().to_le_bytes();
+    hash.update(&trailer);
+    Ok((hash, is_intact))
+}
+
+/// Fails if the file is damaged. The nodes would notice that only after they have deleted history to
+/// make room for it.
+fn verify_snapshot(from: &mut File, file: &Path, size: u64) -> Result<()> {
+    let hashed = hash_snapshot(from, size).and_then(|hashed| from.rewind().map(|()| hashed));
+    let (_, is_intact) = hashed.map_err(|error| file_error("read", file, &error))?;
+    if is_intact {
+        return Ok(());
+    }
+    let why =
+        "this backup cannot be restored: its checksum does not match: it is damaged or truncated";
+    Err(Failure::new(Code::InvalidArgument, why)
+        .with_exit_code(Exit::Data)
+        .hint("nothing was changed; use another copy of the file"))
 }
 
 /// Fails if the nodes have no room for the snapshot in this range of the file. An upload would find
@@ -364,11 +398,11 @@ fn chunk_upload_error(mut failure: Failure, offset: u64, is_last: bool) -> Failu
     }
 }
 
-pub(crate) fn file_error(what: &str, file: &Path, error: &std::io::Error) -> Failure {
+pub(crate) fn file_error(what: &str, file: &Path, error: &io::Error) -> Failure {
     let failure =
         Failure::new(Code::Internal, format!("cannot {what} {}: {error}", file.display()));
     match (what, error.kind()) {
-        (_, std::io::ErrorKind::NotFound) => failure.with_exit_code(Exit::NotFound),
+        (_, io::ErrorKind::NotFound) => failure.with_exit_code(Exit::NotFound),
         ("read", _) => failure.with_exit_code(Exit::Data),
         _ => failure,
     }

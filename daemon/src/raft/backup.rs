@@ -142,7 +142,7 @@ impl Transfers {
     /// # Errors
     /// `InvalidArgument`: it is not a backup, is damaged, or belongs to another role or a later
     /// format; `LimitReached`: the disks or the memory have no room for it; `Unavailable`: the
-    /// transfer was interrupted. Then nothing was changed.
+    /// transfer was interrupted. Then nothing was restored, but history may have been trimmed.
     pub async fn receive_backup_piece(
         &self,
         engine: &Core,

@@ -124,7 +124,7 @@ async fn backup_reports_the_roles_whose_data_is_in_redis() {
 
 #[tokio::test]
 async fn a_damaged_file_restores_nothing() {
-    let cluster = machines::start(1, "").await;
+    let mut cluster = machines::start(1, "").await;
     put(&cluster, "before").await;
     let file = backup_path(&cluster);
     cluster.dsctl(&["backup", &file]).await.expect(0);
@@ -150,6 +150,13 @@ async fn a_damaged_file_restores_nothing() {
     put(&cluster, "last").await;
     cluster.dsctl(&["restore", &file, "--yes"]).await.expect(0);
     assert_eq!(has(&cluster, "last").await, [true, true, false]);
+
+    // The nodes would trim history for a damaged snapshot, so it is refused without asking them.
+    let mut snapshot = fs::read(&file).unwrap();
+    *snapshot.last_mut().unwrap() ^= 1;
+    fs::write(&file, snapshot).unwrap();
+    cluster.stop_all().await;
+    cluster.dsctl(&["restore", &file, "--yes"]).await.expect(65);
 }
 
 #[tokio::test]
