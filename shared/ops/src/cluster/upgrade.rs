@@ -3,6 +3,7 @@
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::Code;
+use dsync_core::compat::format;
 use dsync_core::compat::released_texts::parse_pending_upgrade;
 use dsync_core::node::Role;
 use dsync_core::protocol::error::Cause;
@@ -97,8 +98,8 @@ async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<Clust
         if !refused.is_empty() {
             return Err(refused.swap_remove(0));
         }
-        let mut unfinished = told.iter().filter(|one| !one.upgrade.is_finished());
-        unfinished.try_for_each(|one| one.upgrade.check())?;
+        let roles: Vec<_> = told.iter().map(|one| one.upgrade.clone()).collect();
+        format::Upgrade::check_roles(&roles)?;
         for one in &mut told {
             match finish_role_upgrade(one, backend).await {
                 Ok(()) => {}

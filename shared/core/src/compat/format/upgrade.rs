@@ -85,6 +85,18 @@ impl Upgrade {
             .hint("start this version on each of them, or remove those that are lost, then finish the upgrade"))
     }
 
+    /// Checks that all roles can finish together. A role whose nodes are all old considers itself
+    /// finished, so each is checked against the format that the others are about to activate.
+    ///
+    /// # Errors
+    /// As for [`Self::check`].
+    #[doc(hidden)]
+    pub fn check_roles(roles: &[Self]) -> Result<(), Fault> {
+        let unfinished = roles.iter().filter(|role| !role.is_finished());
+        let Some(latest) = unfinished.map(|role| role.latest).max() else { return Ok(()) };
+        roles.iter().try_for_each(|role| Self { latest, ..role.clone() }.check())
+    }
+
     /// Returns the target of the upgrade: the highest format level that any member is known to
     /// support. This can exceed `latest` if the reporting node has not been upgraded yet.
     #[doc(hidden)]
@@ -145,6 +157,17 @@ mod tests {
                 "e is down and has not announced its format",
             ]
         );
+    }
+
+    #[test]
+    fn no_role_finishes_while_all_nodes_of_another_are_old() {
+        let old =
+            Upgrade { latest: Format(1), ..upgrade(Format(1), vec![member("q", Some(1), true)]) };
+        let new = |in_force| upgrade(in_force, vec![member("l", Some(2), true)]);
+        let refusal = Upgrade::check_roles(&[new(Format(1)), old.clone()]).unwrap_err();
+        assert!(refusal.message.contains("q runs an earlier version"), "{refusal}");
+        assert_eq!(Upgrade::check_roles(&[new(Format(1)), new(Format(2))]), Ok(()));
+        assert_eq!(Upgrade::check_roles(&[new(Format(2)), old]), Ok(()));
     }
 
     #[test]
