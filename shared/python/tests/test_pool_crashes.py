@@ -12,6 +12,7 @@ from proxy import Fault, always, once
 from support import LEASE, LONG
 
 from dsync_client import Job, NewJob, Queue, _notes
+from dsync_client._pool.trials import WAIT_MAX
 from dsync_client._worker import IDLE
 
 
@@ -144,9 +145,10 @@ class Containers(PoolCase):
         """Pushes jobs and lets that many leases of each expire."""
         queue = queue or self.queue
         queue.push_many(jobs)
+        count = queue.stats()["ready"]
         for _ in range(leases):
-            self.client.ask("POST", f"/v1/queue/pop/{queue.name}", {"max": len(jobs), "lease_ms": 500})
-            self.until(lambda: queue.stats()["ready"] == len(jobs))
+            self.client.ask("POST", f"/v1/queue/pop/{queue.name}", {"max": count, "lease_ms": 500})
+            self.until(lambda: queue.stats()["ready"] == count)
 
     def bad_job(self) -> NewJob:
         return NewJob(str(self.folder / "kill"), id="bad", headers={"then": "kill container"})
@@ -205,6 +207,21 @@ class Containers(PoolCase):
         (self.folder / "kill").touch()
         self.start("--prefetch", "9")
         self.assert_only_the_bad_job_is_lost()
+
+    def test_one_expired_lease_does_not_pause_the_worker(self) -> None:
+        other = self.client.queue(self.name + "-other")
+        other.push("sleep")
+        self.queue.push("sleep")
+        self.client.ask("POST", f"/v1/queue/nack/{self.name}", {"receipt": self.queue.pop()[0].receipt, "delay": "0s"})
+        self.expire(leases=1)
+        self.queue.pause()
+        self.start("-q", other.name)
+        self.begun()
+        self.queue.resume()
+        # A suspect would wait for the job of the other queue.
+        begun = time.monotonic()
+        self.begun()
+        self.assertLess(time.monotonic() - begun, WAIT_MAX / 2)
 
     def test_other_processes_resume_when_a_suspect_outlasts_its_trial(self) -> None:
         self.expire(NewJob("sleep"))
