@@ -374,6 +374,10 @@ impl<'a> Callers<'a> {
         (ledger.is_paused, ledger.imported) = (false, ledger.steps);
         ledger.release(|_, _| true);
         ledger.receipts.clear();
+        // Ready jobs in a group are imported in push order, even if a retry had sent them to the tail.
+        for entry in ledger.pushes.values_mut().filter(|entry| entry.sent.options.group.is_some()) {
+            entry.has_returned_late &= entry.not_before > ledger.now;
+        }
         ledger.last.retain(|_, serial| {
             ledger.pushes.get(serial).is_some_and(|entry| entry.stage != Stage::Gone)
         });
