@@ -83,14 +83,25 @@ pub(crate) async fn the_cache_is_full(cell: &Cell<'_>) {
     }
     driver.send_step(&format!("MSET first small c {large}"));
     driver.expect("failed").await;
-    // A transaction is refused as a whole, and it may use the room that it frees.
-    let writes = format!("multi SET second small ; SET c {large}");
-    driver.send_step(&writes);
-    driver.expect("failed none OutOfMemoryError").await;
-    assert_eq!(run_command(&driver, "MGET first second c d").await, "nil nil nil nil");
-    assert_eq!(run_command(&driver, &format!("{writes} ; DEL a")).await, "True True 1");
+    refuse_transaction(cell, &driver, &format!("multi SET second small ; SET c {large}")).await;
     assert_eq!(run_command(&driver, "MGET second a").await, "small nil");
     assert_eq!(cell.observer.value("b").await.map(|value| value.len()), Some(400_000));
+}
+
+/// Sends writes that do not fit, and then the same writes together with a delete that makes room.
+async fn refuse_transaction(cell: &Cell<'_>, driver: &Driver, writes: &str) {
+    let with_delete = format!("{writes} ; DEL a");
+    if cell.scenario.on_redis {
+        // A transaction is atomic for one key only, and reports what became of each.
+        assert_eq!(run_command(driver, &with_delete).await, "True failed:none 1");
+        assert_eq!(run_command(driver, "MGET c d").await, "nil nil");
+    } else {
+        // A transaction is refused as a whole, and it may use the room that it frees.
+        driver.send_step(writes);
+        driver.expect("failed none OutOfMemoryError").await;
+        assert_eq!(run_command(driver, "MGET first second c d").await, "nil nil nil nil");
+        assert_eq!(run_command(driver, &with_delete).await, "True True 1");
+    }
 }
 
 pub(crate) async fn all_nodes_refuse(cell: &Cell<'_>) {
