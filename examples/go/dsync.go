@@ -264,7 +264,8 @@ func (c *Client) Work(ctx context.Context, queue string, options WorkOptions, ha
 	stopped := func() bool { return isClosed(options.Stop) || ctx.Err() != nil }
 	for !stopped() {
 		var reply struct{ Items []delivery }
-		// A pop is not interrupted, and a failed one keeps its key, so that no job is left leased.
+		// A pop is not interrupted, and keeps its key until it returns a job. Otherwise a job would
+		// stay leased if an attempt that has timed out takes it later.
 		if err := c.Do(context.WithoutCancel(ctx), pop, &reply); err != nil {
 			var failure *Error
 			if !errors.As(err, &failure) || !failure.Retryable {
@@ -274,8 +275,8 @@ func (c *Client) Work(ctx context.Context, queue string, options WorkOptions, ha
 			sleep(ctx, time.Second)
 			continue
 		}
-		pop.Key = newID()
 		if len(reply.Items) > 0 {
+			pop.Key = newID()
 			c.process(ctx, queue, reply.Items[0], lease, stopped(), handler)
 		} else if options.Drain && c.isDrained(ctx, queue) {
 			break

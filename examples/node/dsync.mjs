@@ -262,11 +262,13 @@ export class Client {
     let key = randomUUID();
     while (!stopped()) {
       try {
-        // A pop is not interrupted, and a failed one keeps its key, so that no job is left leased.
+        // A pop is not interrupted, and keeps its key until it returns a job. Otherwise a job would
+        // stay leased if an attempt that has timed out takes it later.
         const { items } = await this.request({ route: "queue/pop", name: queue, params, key, wait: POLL_WAIT });
-        key = randomUUID();
-        if (items.length > 0) await this.#process(queue, items[0], lease, stopped() ? null : handler, signal);
-        else if (drain && (await this.#isDrained(queue))) return;
+        if (items.length > 0) {
+          key = randomUUID();
+          await this.#process(queue, items[0], lease, stopped() ? null : handler, signal);
+        } else if (drain && (await this.#isDrained(queue))) return;
       } catch (error) {
         if (!(error instanceof DsyncError && error.retryable)) throw error;
         warn("retrying")(error);
