@@ -38,7 +38,7 @@ export function verdict(me) {
 }
 
 /**
- * The cause to mend first, and how.
+ * The cause to repair first, and how.
  * @param {Caller} me
  */
 export function diagnosis(me) {

@@ -322,13 +322,13 @@ pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> 
 
 /// Returns faults in which a node that was removed from the view returns, and takes over keys from
 /// a node that has just been cut off.
-fn rejoin_during_partition(at: u64, mended: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
+fn rejoin_during_partition(at: u64, repaired: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let cut = at + lease_ms * 8 / 5;
     vec![
         (at, Fault::KillFollower),
         (cut, Fault::CutOffFollower),
         (cut + 10, Fault::StartAll),
-        (mended, Fault::Heal),
+        (repaired, Fault::Heal),
     ]
 }
 
@@ -339,9 +339,9 @@ pub fn moves_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Faul
     let mut plan = Vec::new();
     let mut at = 3_000;
     while at + 5 * lease_ms < until_ms {
-        let mended = at + lease_ms * 4 + random.random_range(0..lease_ms / 2);
-        plan.extend(rejoin_during_partition(at, mended, lease_ms));
-        at = mended + random.random_range(500..1_500);
+        let repaired = at + lease_ms * 4 + random.random_range(0..lease_ms / 2);
+        plan.extend(rejoin_during_partition(at, repaired, lease_ms));
+        at = repaired + random.random_range(500..1_500);
     }
     plan
 }

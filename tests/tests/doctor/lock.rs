@@ -102,11 +102,11 @@ async fn stopped_nodes_are_reported_by_name() {
     // With `--wait`, the doctor waits until the cluster is healthy again.
     let waiting = ["doctor", "cluster", "health", "--wait", "40s"];
     let wait = Diagnosis::run_command(&one, &waiting);
-    let mend = async {
+    let repair = async {
         sleep(Duration::from_secs(1)).await;
         cluster.spawn_all().await;
     };
-    let (report, ()) = tokio::join!(wait, mend);
+    let (report, ()) = tokio::join!(wait, repair);
     report.expect_healthy();
 }
 

@@ -205,7 +205,7 @@ async fn a_wrong_password_is_reported_but_not_logged() {
             })
             .await;
         assert!(fault.message.contains(what), "{fault:?}");
-        assert!(!fault.retryable, "waiting does not mend it: {fault:?}");
+        assert!(!fault.retryable, "waiting does not repair it: {fault:?}");
         assert!(fault.hint.unwrap_or_default().contains("REDIS_PASSWORD"));
         assert!(!cluster.node(0).logged().contains("hunter2"));
     }

@@ -367,7 +367,7 @@ pub(super) mod tests {
         assert_eq!(
             step("vvVl", &[4], &[2]),
             Some(Step::Voters([1, 2, 3, 4].into())),
-            "a newcomer mends that"
+            "a newcomer repairs that"
         );
         assert_eq!(step("vv", &[], &[1, 2]), STUCK, "never nobody");
     }

@@ -278,7 +278,11 @@ mod tests {
         assert_eq!(all.diverged_members().collect::<Vec<_>>(), [(1, 9), (2, 5)]);
         all.compare(1, &[hash_at(9, 90)]);
         all.keep_members(|id| id != 2);
-        assert_eq!(all.diverged_members().count(), 0, "one is mended, and the other one replaced");
+        assert_eq!(
+            all.diverged_members().count(),
+            0,
+            "one is repaired, and the other one replaced"
+        );
         (10..30).for_each(|index| all.add(hash_at(index, 0)));
         assert_eq!(
             all.own().map(|own| own.index).collect::<Vec<_>>(),

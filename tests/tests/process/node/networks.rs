@@ -122,10 +122,10 @@ async fn a_leader_whose_large_packets_are_dropped_is_replaced_and_reported() {
     diagnosis.expect("failed", "DS-NET-009", &cluster.nodes[leader].name);
     assert!(diagnosis.run.stdout.contains("check the MTU"), "{}", diagnosis.run);
     network.heal();
-    let mended = async || {
+    let repaired = async || {
         (!Diagnosis::of(&cluster.endpoints()).await.run.stdout.contains("MTU")).then_some(())
     };
-    cluster.wait_until("the end of the finding", mended).await;
+    cluster.wait_until("the end of the finding", repaired).await;
 }
 
 #[tokio::test]

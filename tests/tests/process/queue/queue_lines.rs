@@ -59,9 +59,9 @@ async fn lines_before_an_invalid_one_are_pushed_and_not_duplicated_on_retry() {
     let id = string_field(&said, "request_id");
     let hint = format!("repeat with --request-id {id}: lines already pushed are not duplicated");
     assert!(string_field(&said, "hint").contains(&hint), "{said:#}");
-    let mended = format!("{TWO_VALID_LINES}{{\"payload\":\"three\"}}\n");
+    let repaired = format!("{TWO_VALID_LINES}{{\"payload\":\"three\"}}\n");
     let again =
-        run_queue_with_stdin(&cluster, &["push", "q", "--jsonl", "--request-id", id], &mended)
+        run_queue_with_stdin(&cluster, &["push", "q", "--jsonl", "--request-id", id], &repaired)
             .await
             .ok();
     assert_eq!((&again["created"], &again["duplicates"]), (&1.into(), &2.into()));

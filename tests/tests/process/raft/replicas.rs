@@ -335,12 +335,12 @@ async fn assert_idle_divergent_node_is_detected(role: Role) {
     // Wipe the node, as the doctor advises.
     local.wipe(odd);
     local.run(odd).await;
-    let mended = async || {
+    let repaired = async || {
         (metric_of_all_nodes(&local, DIFFERING) == [0; 3]
             && metric_of_all_nodes(&local, COMPARED)[odd] > 0)
             .then_some(())
     };
-    wait_until("the difference to be gone", mended).await;
+    wait_until("the difference to be gone", repaired).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

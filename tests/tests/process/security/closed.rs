@@ -238,9 +238,9 @@ async fn doctor_reports_a_node_with_a_stale_or_invalid_tokens_file() {
     cluster.wait_until("the doctor to tell of it", broken).await;
     // Copying the current file over the broken one clears both findings.
     std::fs::copy(&file, &linked).unwrap();
-    let mended =
+    let repaired =
         async || (!cluster.dsctl(&health).await.stdout.contains("DS-SEC-00")).then_some(());
-    cluster.wait_until("the doctor to find nothing", mended).await;
+    cluster.wait_until("the doctor to find nothing", repaired).await;
 }
 
 /// Starts a proxy to `to`. Returns its address, and the bytes that each client has sent.

@@ -184,7 +184,7 @@ async fn damaged_snapshot_is_rebuilt_from_memory() {
     let current = machine.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(current.meta, built.meta);
     assert!(shared.snapshots.store.current().unwrap().is_some());
-    assert_eq!(shared.snapshots.active_problems.list(), [], "it is mended");
+    assert_eq!(shared.snapshots.active_problems.list(), [], "it is repaired");
 }
 
 #[tokio::test]
