@@ -166,6 +166,9 @@ fn spawn(
     can_guard: bool,
 ) -> Result<Child> {
     let program = command.first().map(OsString::as_os_str).unwrap_or_default();
+    // The child checks again before exec, but a guardian whose timer has expired can kill it before
+    // it reports that. The command would then seem to have started.
+    system::check_deadline(options.deadline).map_err(|error| start_failure(program, &error))?;
     let no_guardian = |error| run_failed_error(format!("cannot supervise the command: {error}"));
     let has_guardian = options.group && can_guard;
     if options.group {

@@ -22,6 +22,15 @@ pub(super) fn boot_time() -> Duration {
     Duration::try_from(clock_gettime(BOOT_CLOCK)).unwrap_or(Duration::MAX)
 }
 
+/// Fails with [`TOO_LATE`] if the boot clock has passed `deadline`. It allocates no memory, so it
+/// may be called between fork and exec.
+pub(super) fn check_deadline(deadline: Option<Duration>) -> io::Result<()> {
+    match deadline {
+        Some(deadline) if boot_time() >= deadline => Err(io::Error::from_raw_os_error(TOO_LATE)),
+        _ => Ok(()),
+    }
+}
+
 /// Installs a hook that runs between fork and exec. A child without a guardian is set to die with
 /// dsctl. The command does not start if the boot clock has passed `deadline`, which can happen
 /// after a suspend.
@@ -38,12 +47,7 @@ pub(super) fn install_pre_exec_hook(
             if !has_guardian {
                 die_with_parent(parent)?;
             }
-            match deadline {
-                Some(deadline) if boot_time() >= deadline => {
-                    Err(io::Error::from_raw_os_error(TOO_LATE))
-                }
-                _ => Ok(()),
-            }
+            check_deadline(deadline)
         });
     }
 }

@@ -95,7 +95,11 @@ async fn a_command_whose_lease_is_over_does_not_start() {
     let out = Output::new(Format::Table, Style::default());
     let options =
         SpawnOptions { variables: &[], group: true, deadline: Some(POLL_INTERVAL), out: &out };
-    assert_eq!(start(&command, &options).unwrap_err().exit.number(), 73);
+    // Repeated, because a guardian that is started with an expired timer would only sometimes kill
+    // the child before it can report why it does not start.
+    for _ in 0..1_000 {
+        assert_eq!(start(&command, &options).unwrap_err().exit.number(), 73);
+    }
     assert!(!file.exists());
 }
 
