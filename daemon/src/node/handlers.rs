@@ -6,7 +6,7 @@ use dsync::api::{
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::cache::op::Key;
-use dsync_core::cache::stream::{Transaction, WriteResult};
+use dsync_core::cache::stream::{StepCounts, WriteResult};
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::{Hello, Role};
 use dsync_core::protocol::error::CausedFault;
@@ -49,23 +49,25 @@ impl RoleService {
     }
 
     /// Counts each key of the Redis commands in one request as a request, as the directory does.
-    /// `keys` has the number of reads and of changes for each command.
     fn record_redis_key_metrics(
         &self,
         kind: RequestKind,
-        keys: &[[u64; 2]],
+        keys: &[StepCounts],
         results: &[WriteResult],
         begun: Instant,
     ) {
         let metrics = &self.parts.telemetry.metrics;
         let (mut all_reads, mut accepted) = (0, 0);
-        for (&[reads, changes], result) in keys.iter().zip(results) {
-            all_reads += reads;
-            if let Some(code) = result.refusal() {
-                metrics.record_untimed_requests(RequestKind::Change, Outcome(Err(code)), changes);
-            } else {
-                accepted += changes;
+        for (counts, result) in keys.iter().zip(results) {
+            let (code, refused) = result.refusal().map_or_else(
+                || (Code::Conflict, counts.conflicts(result)),
+                |code| (code, counts.changes),
+            );
+            if refused > 0 {
+                metrics.record_untimed_requests(RequestKind::Change, Outcome(Err(code)), refused);
             }
+            all_reads += counts.reads;
+            accepted += counts.changes - refused;
         }
         for (of, mut count) in [(RequestKind::Get, all_reads), (RequestKind::Change, accepted)] {
             if of == kind && count > 0 {
@@ -212,16 +214,11 @@ impl NodeHandler for RoleService {
 }
 
 /// Returns the number of reads and of changes in each Redis command of a request.
-fn count_redis_keys(request: &CacheRequest) -> Vec<[u64; 2]> {
+fn count_redis_keys(request: &CacheRequest) -> Vec<StepCounts> {
     let CacheRequest::Key(KeyRequest::Run { transactions, .. }) = request else {
         return Vec::new();
     };
-    let count = |transaction: &Transaction| {
-        let of_kind =
-            |is_read| transaction.steps.iter().filter(move |it| it.1.is_read() == is_read);
-        [true, false].map(|is_read| u64::try_from(of_kind(is_read).count()).unwrap_or(0))
-    };
-    transactions.iter().map(count).collect()
+    transactions.iter().map(StepCounts::new).collect()
 }
 
 fn warn_if_outcome_unknown<T>(head: &RequestHeader, call: &Call, answer: &NodeAnswer<T>) {

@@ -124,16 +124,38 @@ async fn writes_that_a_full_cache_refuses_are_counted_as_refused() {
     for key in ["a", "b", "c", "d", "e"] {
         refused += u8::from(client.call(["SET", key, &value]).await.starts_with("-OOM"));
     }
+    assert_eq!(counted_changes(&nodes, "limit_reached").await, [refused.to_string()]);
+}
+
+#[tokio::test]
+async fn writes_whose_condition_fails_are_counted_as_conflicts() {
+    let nodes = Nodes::start(false, false, "").await;
+    let mut client = connect(&nodes, 1).await;
+    client.call(["SET", "lock", "a", "NX"]).await;
+    client.call(["INCRBY", "counter", "0"]).await;
+    client.call(["DEL", "missing"]).await;
+    assert!(counted_changes(&nodes, "conflict").await.is_empty());
+    client.call(["SET", "lock", "b", "NX"]).await;
+    client.call(["SETNX", "lock", "b"]).await;
+    client.call(["SET", "missing", "b", "XX"]).await;
+    client.call(["EXPIRE", "missing", "60"]).await;
+    client.call(["INCR", "lock"]).await;
+    assert_eq!(counted_changes(&nodes, "conflict").await, ["5"]);
+}
+
+/// Returns the nonzero counts of changes with `outcome` in the metrics of all nodes.
+async fn counted_changes(nodes: &Nodes, outcome: &str) -> Vec<String> {
+    let outcome = format!("outcome=\"{outcome}\"");
     let mut counted = Vec::new();
     for node in &nodes.cluster.nodes {
         let metrics = http_get(&node.metrics, "/metrics").await;
-        let is_refusal = |line: &&str| {
+        let is_wanted = |line: &&str| {
             line.starts_with("dsync_requests_total")
                 && line.contains("kind=\"change\"")
-                && line.contains("outcome=\"limit_reached\"")
+                && line.contains(&outcome)
         };
-        let counts = metrics.lines().filter(is_refusal).filter_map(|line| line.rsplit(' ').next());
+        let counts = metrics.lines().filter(is_wanted).filter_map(|line| line.rsplit(' ').next());
         counted.extend(counts.filter(|count| *count != "0").map(str::to_owned));
     }
-    assert_eq!(counted, [refused.to_string()]);
+    counted
 }

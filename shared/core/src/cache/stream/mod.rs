@@ -26,6 +26,7 @@
 //!
 //! The model checker in `model_tests` runs the outbox and the machine against these invariants.
 
+mod counts;
 pub mod late;
 mod message;
 #[cfg(test)]
@@ -35,6 +36,7 @@ mod outbox;
 mod tests;
 mod transaction;
 
+pub use self::counts::StepCounts;
 pub use self::message::{
     BatchResult, Late, REPLY_BYTES, Request, SenderId, Write, WriteBatch, WriteResult,
 };
