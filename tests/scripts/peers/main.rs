@@ -130,7 +130,9 @@ async fn run_client(args: &Args, number: usize, ready: &tokio::sync::Barrier) ->
             let worker = stream.get_or_create_consumer(&name, worker).await?;
             repeat(run, async || {
                 nats.publish(name.clone(), PAYLOAD.into()).await?.await?;
-                let job = worker.fetch().max_messages(1).messages().await?.next().await;
+                // A replicated consumer may not have seen the message yet, so the request waits.
+                let request = worker.batch().max_messages(1).expires(Duration::from_secs(10));
+                let job = request.messages().await?.next().await;
                 job.ok_or("the stream is empty")??.double_ack().await
             })
             .await
