@@ -32,6 +32,8 @@ def handle(job: Job) -> object:
     os.write(1, f"{job.text} {os.getpid()}\n".encode())
     if job.text == "retry":
         raise Retry("later", delay=1e12)
+    if job.text == "postpone":
+        job.release(delay=0.2)
     if job.text == "reject":
         raise Reject("never")
     if job.text == "exit":

@@ -223,6 +223,19 @@ class Containers(PoolCase):
         self.begun()
         self.assertLess(time.monotonic() - begun, WAIT_MAX / 2)
 
+    def test_a_suspect_that_postpones_itself_pauses_the_worker_only_once(self) -> None:
+        other = self.client.queue(self.name + "-other")
+        self.expire(NewJob("postpone"))
+        self.start("-q", other.name)
+        self.begun()
+        other.push("sleep")
+        while self.begun()[0] != "sleep":
+            pass
+        # A suspect would wait for the job of the other queue.
+        begun = time.monotonic()
+        self.assertEqual([self.begun()[0], self.begun()[0]], ["postpone"] * 2)
+        self.assertLess(time.monotonic() - begun, WAIT_MAX / 2)
+
     def test_other_processes_resume_when_a_suspect_outlasts_its_trial(self) -> None:
         self.expire(NewJob("sleep"))
         self.start("--processes", "2")
