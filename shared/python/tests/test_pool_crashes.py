@@ -236,6 +236,11 @@ class Containers(PoolCase):
         self.assertEqual([self.begun()[0], self.begun()[0]], ["postpone"] * 2)
         self.assertLess(time.monotonic() - begun, WAIT_MAX / 2)
 
+    def test_a_suspect_that_postpones_itself_leaves_the_isolation_process(self) -> None:
+        self.expire(NewJob("postpone", max_attempts=2), leases=1)
+        self.start("--threads", "2")
+        self.assertNotEqual(self.begun()[1], self.begun()[1])
+
     def test_other_processes_resume_when_a_suspect_outlasts_its_trial(self) -> None:
         self.expire(NewJob("sleep"))
         self.start("--processes", "2")
