@@ -28,6 +28,8 @@ pub mod limits;
 pub mod lock;
 #[cfg_attr(promised, doc(hidden))]
 pub mod logs;
+#[doc(hidden)]
+pub mod migrate;
 #[cfg_attr(promised, doc(hidden))]
 pub mod node;
 #[cfg_attr(promised, doc(hidden))]

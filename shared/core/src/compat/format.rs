@@ -29,12 +29,15 @@ impl Format {
     /// The lowest level, which is assumed for nodes that do not announce one.
     pub const FIRST: Self = Self(1);
     /// The highest level that this program supports.
-    pub const LATEST: Self = Self(6);
+    pub const LATEST: Self = Self(7);
+    /// The lowest level that this program serves. Data of earlier levels is replayed and then
+    /// raised to this one, and their programs are refused in the handshake.
+    pub const OLDEST_SERVED: Self = Self(7);
 
     /// Returns whether `rule` applies in this format.
     #[doc(hidden)]
-    pub const fn has(self, rule: Rule) -> bool {
-        self.0 >= rule.since().0
+    pub fn has(self, rule: impl Introduced) -> bool {
+        self >= rule.since()
     }
 
     /// Checks that this program supports the level.
@@ -50,6 +53,18 @@ impl Format {
              run the later version on this node",
             Self::LATEST
         ))
+    }
+}
+
+/// A rule that one format introduces, and that all later formats keep.
+pub trait Introduced {
+    /// Returns the first format that has this rule.
+    fn since(self) -> Format;
+}
+
+impl Introduced for Rule {
+    fn since(self) -> Format {
+        Self::since(self)
     }
 }
 
@@ -412,6 +427,6 @@ mod tests {
     fn unsupported_format_is_refused_with_upgrade_advice() {
         assert_eq!(Format::LATEST.check(), Ok(Format::LATEST));
         let why = Format(Format::LATEST.0 + 1).check().unwrap_err();
-        assert!(why.contains("uses format 7") && why.contains("up to 6: run the later"), "{why}");
+        assert!(why.contains("uses format 8") && why.contains("up to 7: run the later"), "{why}");
     }
 }

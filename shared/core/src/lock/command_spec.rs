@@ -16,7 +16,7 @@ impl Command {
         use Right::{Admin, Writer};
         const FIRST: Format = Format::FIRST;
         const fn spec(name: &'static str, right: Right, kind: Kind, since: Format) -> Spec {
-            Spec::new(name, right, kind, Idempotency::for_ms(REMEMBER_MS), since)
+            Spec::new_since(name, right, kind, Idempotency::for_ms(REMEMBER_MS), since)
         }
         let acquire = |since| spec("lock acquire", Writer, Kind::Acquire, since).adds_data();
         match self {

@@ -44,6 +44,17 @@ impl Spec {
         right: Right,
         kind: RequestKind,
         idempotency: Idempotency,
+    ) -> Self {
+        Self::new_since(name, right, kind, idempotency, Format::FIRST)
+    }
+
+    /// Creates a description of a request that needs the format `since`.
+    #[inline]
+    pub const fn new_since(
+        name: &'static str,
+        right: Right,
+        kind: RequestKind,
+        idempotency: Idempotency,
         since: Format,
     ) -> Self {
         let is_audited = matches!(right, Right::Admin);

@@ -144,7 +144,7 @@ impl ScheduleRequest {
         let Self::Change { change, .. } = self else {
             let kind = RequestKind::Look;
             let read = Idempotency::ReadOnly;
-            return Spec::new("queue cron list", Reader, kind, read, Rule::Schedules.since());
+            return Spec::new_since("queue cron list", Reader, kind, read, Rule::Schedules.since());
         };
         let (name, right, adds_data) = match change {
             ScheduleChange::Put(_) => ("queue cron add", Admin, true),
@@ -159,7 +159,7 @@ impl ScheduleRequest {
         } else {
             (name, Rule::Schedules)
         };
-        let spec = Spec::new(name, right, RequestKind::Manage, RETRY_WINDOW, rule.since());
+        let spec = Spec::new_since(name, right, RequestKind::Manage, RETRY_WINDOW, rule.since());
         if adds_data { spec.adds_data() } else { spec }
     }
 

@@ -26,7 +26,7 @@ const FIRST: Format = Format::FIRST;
 
 /// Returns the spec of a read-only request that needs only the reader right.
 const fn read_only_spec(name: &'static str, kind: Kind, since: Format) -> Spec {
-    Spec::new(name, Reader, kind, ReadOnly, since)
+    Spec::new_since(name, Reader, kind, ReadOnly, since)
 }
 
 impl LockRequest {
@@ -51,10 +51,12 @@ impl ServiceRequest for LockRequest {
                 lock::RequestKey::Detached(_) => request.command.spec(),
             },
             Self::KeepAlive { .. } => {
-                Spec::new("lock keep-alive", Writer, Kind::KeepAlive, Idempotent, FIRST)
+                Spec::new_since("lock keep-alive", Writer, Kind::KeepAlive, Idempotent, FIRST)
                     .with_renewal_priority()
             }
-            Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly, FIRST),
+            Self::Await { .. } => {
+                Spec::new_since("lock await", Writer, Kind::Await, ReadOnly, FIRST)
+            }
             Self::Events { .. } => read_only_spec("lock events", Kind::Events, FIRST),
             Self::Skipped { .. } => {
                 read_only_spec("lock skipped", Kind::Read, Rule::SkippedLocks.since())
@@ -137,7 +139,7 @@ impl ServiceRequest for AdminRequest {
             idempotency: Idempotency,
             since: Format,
         ) -> Spec {
-            Spec::new(name, right, Kind::Admin, idempotency, since)
+            Spec::new_since(name, right, Kind::Admin, idempotency, since)
         }
         match self {
             Self::Ping => read_only_spec("ping", Kind::Admin, FIRST),
@@ -356,7 +358,7 @@ impl ServiceRequest for QueueRequest {
 const GET: Spec = read_only_spec("cache get", Kind::Get, FIRST);
 /// Cache changes are not idempotent, because a retry could undo a change that another client has
 /// made since.
-const CHANGE: Spec = Spec::new("cache change", Writer, Kind::Change, NotIdempotent, FIRST);
+const CHANGE: Spec = Spec::new_since("cache change", Writer, Kind::Change, NotIdempotent, FIRST);
 const INSPECT: Spec = read_only_spec("cache inspect", Kind::LookAtCache, FIRST);
 const LINE: Spec = read_only_spec("cache line", Kind::LookAtCache, FIRST);
 const KEYS: Spec = read_only_spec("cache keys", Kind::LookAtCache, FIRST);
@@ -377,22 +379,25 @@ fn key_request_spec(request: &KeyRequest) -> Spec {
         KeyRequest::Lookups => CacheRequest::Stats.spec(),
         // A retry is safe: a load that was claimed without its caller knowing only delays the next
         // loader.
-        KeyRequest::Load { .. } => Spec::new("cache load", Writer, Kind::Load, Idempotent, FIRST),
+        KeyRequest::Load { .. } => {
+            Spec::new_since("cache load", Writer, Kind::Load, Idempotent, FIRST)
+        }
         KeyRequest::RenewLoad { .. } => {
-            Spec::new("cache renew-load", Writer, Kind::Load, Idempotent, FIRST)
+            Spec::new_since("cache renew-load", Writer, Kind::Load, Idempotent, FIRST)
                 .with_renewal_priority()
         }
         // A retry could remove the fence of a later write.
         KeyRequest::ClearFence { .. } => {
-            Spec::new("cache clear-fence", Admin, Kind::Change, NotIdempotent, FIRST)
+            Spec::new_since("cache clear-fence", Admin, Kind::Change, NotIdempotent, FIRST)
         }
         KeyRequest::Flush { prefixes, outside: None, .. }
             if !prefixes.iter().any(String::is_empty) =>
         {
-            Spec::new("cache invalidate", Writer, Kind::Invalidate, NotIdempotent, FIRST).slow()
+            Spec::new_since("cache invalidate", Writer, Kind::Invalidate, NotIdempotent, FIRST)
+                .slow()
         }
         KeyRequest::Flush { .. } | KeyRequest::InvalidateExcept { .. } => {
-            Spec::new("cache invalidate --all", Admin, Kind::Invalidate, NotIdempotent, FIRST)
+            Spec::new_since("cache invalidate --all", Admin, Kind::Invalidate, NotIdempotent, FIRST)
                 .slow()
         }
     }
@@ -418,8 +423,14 @@ impl ServiceRequest for CacheRequest {
                     Selector::Prefix(_) | Selector::Tag(_) => ("cache invalidate", Writer),
                 };
                 // The request is slow, because the keys are deleted one by one.
-                Spec::new(name, right, Kind::Invalidate, Deduplicated(INVALIDATION_KNOWN), FIRST)
-                    .slow()
+                Spec::new_since(
+                    name,
+                    right,
+                    Kind::Invalidate,
+                    Deduplicated(INVALIDATION_KNOWN),
+                    FIRST,
+                )
+                .slow()
             }
             Self::Inspect { .. } => INSPECT,
             Self::Line { .. } => LINE,
@@ -434,7 +445,7 @@ impl ServiceRequest for CacheRequest {
             Self::Usage => {
                 read_only_spec("cache policy", Kind::LookAtCache, Rule::Eviction.since())
             }
-            Self::SetPolicy(_) => Spec::new(
+            Self::SetPolicy(_) => Spec::new_since(
                 "cache set-policy",
                 Admin,
                 Kind::Change,

@@ -122,7 +122,7 @@ impl Query {
     #[doc(hidden)]
     pub const fn spec(&self) -> Spec {
         const fn read(name: &'static str, since: Format) -> Spec {
-            Spec::new(name, Right::Reader, RequestKind::Look, Idempotency::ReadOnly, since)
+            Spec::new_since(name, Right::Reader, RequestKind::Look, Idempotency::ReadOnly, since)
         }
         match self {
             Self::Queues { .. } => read("queue list", Format::FIRST),

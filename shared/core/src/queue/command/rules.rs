@@ -20,7 +20,7 @@ const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
 
 /// Returns the [`Spec`] of a queue or job management command that requires `rule`.
 const fn management_spec(rule: Rule, name: &'static str, right: Right, known: Idempotency) -> Spec {
-    Spec::new(name, right, RequestKind::Manage, known, rule.since())
+    Spec::new_since(name, right, RequestKind::Manage, known, rule.since())
 }
 
 /// Returns the [`Spec`] of a push. If all jobs use `IfExists::Keep`, their ids make a retry safe
@@ -29,7 +29,7 @@ const fn management_spec(rule: Rule, name: &'static str, right: Right, known: Id
 fn push_spec<'a>(jobs: impl IntoIterator<Item = &'a Submission>, since: Format) -> Spec {
     let by_id = jobs.into_iter().all(|one| one.options.if_exists == IfExists::Keep);
     let known = if by_id { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
-    Spec::new("queue push", Right::Writer, RequestKind::Push, known, since).adds_data()
+    Spec::new_since("queue push", Right::Writer, RequestKind::Push, known, since).adds_data()
 }
 
 impl JobChange {
@@ -67,7 +67,7 @@ impl Command {
         use RequestKind::{Manage, Pop, Settle};
         use Right::{Admin, Writer};
         const FIRST: Format = Format::FIRST;
-        let settle = |name, since| Spec::new(name, Writer, Settle, Idempotent, since);
+        let settle = |name, since| Spec::new_since(name, Writer, Settle, Idempotent, since);
         let internal = |rule, name| management_spec(rule, name, Admin, Idempotent).unaudited();
         match self {
             Self::Enqueue(all) => push_spec(all.submissions(), all.min_required_format()),
@@ -78,7 +78,7 @@ impl Command {
             Self::Pop { ack, lease_ms, .. } => {
                 let known = if *ack { WITHIN_ONCE } else { Idempotency::for_ms(POP_MEMORY_MS) };
                 let since = if *lease_ms == 0 { Rule::QueueSettings.since() } else { FIRST };
-                Spec::new("queue pop", Writer, Pop, known, since)
+                Spec::new_since("queue pop", Writer, Pop, known, since)
             }
             // These commands are idempotent, because each receipt identifies one delivery and is
             // never reused.
@@ -92,21 +92,22 @@ impl Command {
             // `GiveBack` keeps the normal priority, so that it cannot overtake the pop that it
             // undoes.
             Self::GiveBack { .. } => settle("queue give-back", FIRST),
-            Self::Pause { .. } => Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, FIRST),
-            Self::Resume => Spec::new("queue resume", Admin, Manage, WITHIN_ONCE, FIRST),
-            Self::Limit { .. } => Spec::new("queue limit", Admin, Manage, WITHIN_ONCE, FIRST),
+            Self::Pause { .. } => Spec::new_since("queue pause", Admin, Manage, WITHIN_ONCE, FIRST),
+            Self::Resume => Spec::new_since("queue resume", Admin, Manage, WITHIN_ONCE, FIRST),
+            Self::Limit { .. } => Spec::new_since("queue limit", Admin, Manage, WITHIN_ONCE, FIRST),
             // Clients do not retry these commands; see `may_repeat`.
-            Self::Purge => Spec::new("queue purge", Admin, Manage, NotIdempotent, FIRST),
-            Self::Delete => Spec::new("queue delete", Admin, Manage, NotIdempotent, FIRST),
+            Self::Purge => Spec::new_since("queue purge", Admin, Manage, NotIdempotent, FIRST),
+            Self::Delete => Spec::new_since("queue delete", Admin, Manage, NotIdempotent, FIRST),
             Self::Redrive { .. } => {
-                Spec::new("queue dlq redrive", Writer, Manage, NotIdempotent, FIRST)
+                Spec::new_since("queue dlq redrive", Writer, Manage, NotIdempotent, FIRST)
             }
             Self::PurgeDead { .. } => {
-                Spec::new("queue dlq purge", Admin, Manage, NotIdempotent, FIRST)
+                Spec::new_since("queue dlq purge", Admin, Manage, NotIdempotent, FIRST)
             }
             // Nodes refuse this command if a client sends it.
             Self::Once { .. } => {
-                Spec::new("queue once", Admin, Manage, WITHIN_ONCE, Rule::Once.since()).unaudited()
+                Spec::new_since("queue once", Admin, Manage, WITHIN_ONCE, Rule::Once.since())
+                    .unaudited()
             }
             Self::Complete { result, .. } => settle("queue ack", Rule::JobResults.since())
                 .with_release_priority_for_size(result.0.len()),
@@ -127,15 +128,19 @@ impl Command {
             Self::Adjust(change) => {
                 let is_limit = change.changes_limits();
                 let name = if is_limit { "queue limit" } else { "queue configure" };
-                Spec::new(name, Admin, Manage, WITHIN_ONCE, change.min_required_format())
+                Spec::new_since(name, Admin, Manage, WITHIN_ONCE, change.min_required_format())
             }
             Self::Postpone(_) => {
                 settle("queue release", Rule::DelayedRelease.since()).with_release_priority()
             }
             Self::Abandon(_) => settle("queue give-back", Rule::AbandonPop.since()),
-            Self::Suspend(_) => {
-                Spec::new("queue pause", Admin, Manage, WITHIN_ONCE, Rule::PauseDetails.since())
-            }
+            Self::Suspend(_) => Spec::new_since(
+                "queue pause",
+                Admin,
+                Manage,
+                WITHIN_ONCE,
+                Rule::PauseDetails.since(),
+            ),
         }
     }
 

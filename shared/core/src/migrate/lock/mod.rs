@@ -1,0 +1,1 @@
+//! The old commands, algorithms and snapshots of locks.
