@@ -56,8 +56,6 @@ mod load;
 mod set;
 
 pub use crate::api::{CacheStats, Inspected, LineView, LostKey, Source, ViewMember, ViewReport};
-/// Use [`IncrementResult`] instead; this is its former name.
-pub use answer::IncrementResult as Sum;
 pub use answer::{Changed, Deleted, IncrementResult, LongPage, Page, Read};
 pub use client::CacheClient;
 pub use dsync_core::public_api::cache::{

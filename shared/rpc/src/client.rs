@@ -112,6 +112,7 @@ impl Client {
     ///
     /// Creates a client for a node that forwards the requests of its own clients. `name` is its
     /// NODE_ID, and its connections have the limits for nodes.
+    #[doc(hidden)]
     pub fn forwarding(config: ClientConfig, net: Net) -> Self {
         Self::from_routes(Routes::new(config, net, Plane::Forward))
     }
@@ -210,6 +211,7 @@ impl Client {
     ///
     /// Returns the handshake message that this client sends, for
     /// [`NodeConnection::open`](crate::NodeConnection::open).
+    #[doc(hidden)]
     pub fn hail(&self) -> &ClientHello {
         &self.routes.hail
     }
@@ -229,6 +231,7 @@ impl Client {
     /// # Cancel safety
     /// Dropping the future cancels the request, but it may have been executed. To get its outcome,
     /// repeat it with the same key.
+    #[doc(hidden)]
     pub async fn lock(
         &self,
         request: LockRequest,
@@ -244,6 +247,7 @@ impl Client {
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
+    #[doc(hidden)]
     pub async fn admin(
         &self,
         request: AdminRequest,
@@ -264,6 +268,7 @@ impl Client {
     /// # Cancel safety
     /// Like [`Self::lock`]. If a pop is dropped, its jobs return to the queue when their lease
     /// ends, or immediately if the node notices in time.
+    #[doc(hidden)]
     pub async fn queue(
         &self,
         request: QueueRequest,
@@ -281,6 +286,7 @@ impl Client {
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
+    #[doc(hidden)]
     pub async fn cache(
         &self,
         request: CacheRequest,
@@ -316,6 +322,7 @@ impl Client {
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
+    #[doc(hidden)]
     pub fn hand_on_lock(
         &self,
         head: RequestHeader,
@@ -334,6 +341,7 @@ impl Client {
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
+    #[doc(hidden)]
     pub fn hand_on_admin(
         &self,
         head: RequestHeader,
@@ -352,6 +360,7 @@ impl Client {
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].
+    #[doc(hidden)]
     pub fn hand_on_queue(
         &self,
         head: RequestHeader,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dsync_core::compat::format::{Format, Rule};
 use dsync_core::compat::released_texts::doctor as released;
+pub use dsync_core::doctor::DialClass as Class;
 use dsync_core::doctor::LookUp;
-pub use dsync_core::public_api::Class;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 

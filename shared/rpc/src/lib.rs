@@ -8,6 +8,7 @@
 //! | Connect to a cluster | [`Client::connect`] |
 //! | Acquire a lock | [`lock::Session::acquire`](crate::lock) |
 //! | Watch who holds a lock | [`lock::watch()`] |
+//! | List locks | [`lock::list()`] |
 //! | Push one job | [`queue::Producer::push`] |
 //! | Push many jobs | [`queue::Producer::push_many`] |
 //! | Detect a duplicate push | [`queue::Status`] |
@@ -21,7 +22,7 @@
 //! | List cached keys | [`cache::CacheClient::list`] |
 //!
 //! For TLS and access tokens, see [`secure`]. Most programs do not need the low-level modules
-//! [`message`], [`net`] and [`backup`].
+//! [`net`] and [`backup`].
 //!
 //! # Compatibility
 //! A program that uses only what these pages document compiles with every later version that Cargo
@@ -35,7 +36,6 @@
 pub mod backup;
 pub mod cache;
 pub mod lock;
-pub mod message;
 pub mod net;
 pub mod queue;
 pub mod secure;
@@ -68,8 +68,12 @@ pub mod transport;
 #[doc(hidden)]
 pub mod wait;
 
-pub use client::{CallOptions, Client, ClientConfig, DEFAULT_TIMEOUT};
+#[doc(hidden)]
+pub use client::{CallOptions, DEFAULT_TIMEOUT};
+pub use client::{Client, ClientConfig};
+#[doc(hidden)]
 pub use connection::{CallError, Connection, NodeConnection, PeerConnection};
+#[doc(hidden)]
 pub use dial::{Class, ConnectError};
 pub use dsync_core::public_api::{ClusterId, Code, Effect, Fault, Name, Role};
 

@@ -53,17 +53,20 @@ mod guard;
 mod holders;
 mod inner;
 mod keepalive;
+mod list;
 mod pending;
 mod seqs;
 mod session;
 mod watch;
 
 pub use dsync_core::public_api::lock::{
-    CycleStep, Delay, Grant, Holder, HolderDetails, Mode, Policy, SessionId, Token,
+    CycleStep, Delay, Grant, Holder, HolderDetails, LockView, Mode, Policy, SessionId, Token,
+    Waiter,
 };
 pub use error::LockError;
 pub use fencing::{FencingGuard, StaleToken};
 pub use guard::{LockGuard, Loss};
 pub use holders::holders;
+pub use list::list;
 pub use session::{Acquire, Session, SessionOptions};
 pub use watch::{Change, Watch, watch};

@@ -74,7 +74,7 @@ pub use dsync_core::public_api::queue::{
     Backoff, IfExists, JobDetails, JobEnd, JobId, JobLookup, JobResult, JobView, NewJob, Rate,
     Receipt, Settings, SqsSettings, State, Stats, Submission, Totals,
 };
-pub use dsync_core::public_api::queue::{Missed, ScheduleStatus, ScheduleView};
+pub use dsync_core::public_api::queue::{Missed, Schedule, ScheduleStatus, ScheduleView, Timing};
 pub use error::{PushAllError, QueueError};
 pub use guard::{Delivered, JobGuard};
 pub use handle::{Finished, Queue};

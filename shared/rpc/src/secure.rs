@@ -40,6 +40,4 @@ pub use network::{Acceptor, Credentials, SecureNetwork, member_of};
 pub(crate) use network::{NoHandshake, stream_under_tls};
 pub use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 pub use secret::{ClusterSecret, Fingerprint, Token};
-/// Use [`TlsError`] instead; this is its former name.
-pub use trust::TlsError as Trouble;
 pub use trust::{TlsError, Trust, authorities_in, cluster_in, member_in};

@@ -227,3 +227,31 @@ fn view_report() -> ViewReport {
         lease_ms: any::<Option<u64>>(),
     }
 }
+
+fn key_view() -> KeyView {
+    KeyView {
+        key: any::<Key>(),
+        version: any::<u64>(),
+        bytes: any::<u64>(),
+        ttl_ms: any::<Option<u64>>(),
+        tags: any::<std::sync::Arc<[Tag]>>(),
+    }
+}
+
+fn lost_key() -> LostKey {
+    LostKey {
+        key: any::<Key>(),
+        version: any::<u64>(),
+        at_ms: any::<u64>(),
+        node: any::<String>(),
+        certain: any::<bool>(),
+    }
+}
+
+fn selector() -> [Selector; 2] {
+    [Selector::Prefix(any::<String>()), Selector::Tag(any::<Tag>())]
+}
+
+fn size() -> Size {
+    Size { keys: any::<u64>(), bytes: any::<u64>(), limit: any::<u64>() }
+}

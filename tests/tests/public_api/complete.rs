@@ -103,9 +103,13 @@ fn public_names(sources: &[Source]) -> BTreeSet<String> {
     all
 }
 
-/// Returns the module and the name (possibly `A as B`) of each item that a file re-exports.
+/// Returns the module and the name (possibly `A as B`) of each documented item that a file
+/// re-exports.
 fn reexports(code: &str) -> impl Iterator<Item = (&str, &str)> {
-    let statements = code.split("pub use ").skip(1).filter_map(|rest| rest.split(';').next());
+    let parts = || code.split("pub use ");
+    let shown = parts().zip(parts().skip(1));
+    let shown = shown.filter(|(before, _)| !before.trim_end().ends_with("#[doc(hidden)]"));
+    let statements = shown.filter_map(|(_, rest)| rest.split(';').next());
     statements.flat_map(|statement| {
         let (from, names) = statement.rsplit_once("::").unwrap_or_default();
         // This assumes that a list in braces contains only names, not paths.
@@ -185,7 +189,7 @@ fn member_names(body: &str, is_enum: bool, is_trait: bool) -> Vec<&str> {
         .collect()
 }
 
-/// A variant without fields has no types to check, and `tests/suites/api` detects its removal.
+/// A variant without fields has no types to check.
 fn is_unit_variant(line: &str) -> bool {
     line.ends_with(',') && !line.contains(['(', '{', ':'])
 }

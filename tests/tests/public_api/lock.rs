@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dsync::lock::{
     Acquire, Change, CycleStep, Delay, FencingGuard, Grant, Holder, HolderDetails, LockError,
-    LockGuard, Loss, Mode, Policy, Session, SessionId, SessionOptions, StaleToken, Token, Watch,
-    holders, watch,
+    LockGuard, LockView, Loss, Mode, Policy, Session, SessionId, SessionOptions, StaleToken, Token,
+    Waiter, Watch, holders, list, watch,
 };
 use dsync::{Client, Fault, Name};
 
@@ -26,6 +26,7 @@ async fn use_session(client: &Client) -> Result<(), LockError> {
     let leader: Session = session.with_note("10.0.0.7:443");
     drop(leader.acquire("leader", &Acquire::exclusive().max_hold(Duration::from_secs(60))).await?);
     drop::<Vec<HolderDetails>>(holders(client, "leader").await?);
+    drop::<Vec<LockView>>(list(client, "lead").await?);
     let mut follower: Watch = watch(client, "leader").await?;
     let Change { is_granted, owner, token, note, time, .. } = follower.next().await?;
     drop::<(bool, String, Token, Option<String>, Option<std::time::SystemTime>)>((
@@ -100,4 +101,66 @@ fn session_options() -> SessionOptions {
 
 fn stale_token() -> StaleToken {
     StaleToken { token: any::<Token>(), largest: any::<Token>() }
+}
+
+fn lock_view() -> LockView {
+    LockView {
+        name: any::<Name>(),
+        mode: any::<Option<Mode>>(),
+        holders: any::<Vec<Holder>>(),
+        waiters: any::<Vec<Waiter>>(),
+        delay: any::<Option<Delay>>(),
+        more_holders: any::<u32>(),
+        more_waiters: any::<u32>(),
+    }
+}
+
+fn waiter() -> Waiter {
+    Waiter {
+        owner: any::<Name>(),
+        session: any::<SessionId>(),
+        mode: any::<Mode>(),
+        position: any::<u32>(),
+        waiting_ms: any::<u64>(),
+        group: any::<Vec<Name>>(),
+        upgrade: any::<bool>(),
+    }
+}
+
+fn holder_details() -> HolderDetails {
+    HolderDetails {
+        lock: any::<Name>(),
+        holder: any::<Holder>(),
+        note: any::<Option<String>>(),
+        held_ms: any::<Option<u64>>(),
+        hold_left_ms: any::<Option<u64>>(),
+    }
+}
+
+fn cycle_step() -> CycleStep {
+    CycleStep {
+        waiter: any::<Name>(),
+        session: any::<SessionId>(),
+        lock: any::<Name>(),
+        holder: any::<Name>(),
+    }
+}
+
+fn delay() -> Delay {
+    Delay { remaining_ms: any::<u64>(), reason: any::<String>() }
+}
+
+fn grant() -> Grant {
+    Grant { lock: any::<Name>(), mode: any::<Mode>(), token: any::<Token>(), count: any::<u32>() }
+}
+
+fn holder() -> Holder {
+    Holder {
+        owner: any::<Name>(),
+        session: any::<SessionId>(),
+        mode: any::<Mode>(),
+        token: any::<Token>(),
+        count: any::<u32>(),
+        expires_in_ms: any::<u64>(),
+    }
 }

@@ -1,17 +1,15 @@
-//! Uses every public name of the crate `dsync` as a user's program would.
+//! Uses every documented name of the crate `dsync` as a user's program would.
 //!
-//! The code is compiled but not run, so removing a name or changing its type breaks the build. Add
-//! new names here, and never remove any. `complete.rs` reports the names that are missing.
+//! The code is compiled but not run, so removing a name or changing its type breaks the build.
+//! `complete.rs` reports the names that are missing. The wire messages are not public API.
 //!
-//! Enum variants without fields need not be listed, because `tests/suites/api` checks them.
+//! `tests/suites/api` compiles the programs that the manuals of earlier releases show.
 #![expect(dead_code, reason = "it is enough that it compiles")]
 
 mod cache;
 mod client;
 mod complete;
-mod former_names;
 mod lock;
-mod message;
 mod queue;
 mod schedules;
 mod secure;

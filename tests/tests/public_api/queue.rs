@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 use dsync::lock::Token;
 use dsync::queue::{
     Backoff, Batcher, Consumer, ConsumerOptions, Delivered, Durability, Failure, Finished,
-    IfExists, Job, JobGuard, JobId, JobLookup, JobView, NewJob, Producer, PushAllError, Pushed,
-    Queue, QueueError, Receipt, Settings, State, Stats, Status, StopReason, Submission,
-    SubmissionBatcher, Totals,
+    IfExists, Job, JobDetails, JobEnd, JobGuard, JobId, JobLookup, JobResult, JobView, NewJob,
+    Producer, PushAllError, Pushed, Queue, QueueError, Rate, Receipt, Settings, SqsSettings, State,
+    Stats, Status, StopReason, Submission, SubmissionBatcher, Totals,
 };
 use dsync::{Client, Fault, Name};
 
@@ -200,4 +200,131 @@ fn status() -> [Status; 7] {
         Status::Exists(any::<State>()),
         Status::StaleFence(any::<u64>()),
     ]
+}
+
+fn backoff() -> Backoff {
+    Backoff { base_ms: any::<u64>(), max_ms: any::<u64>() }
+}
+
+fn job_view() -> JobView {
+    JobView {
+        id: any::<JobId>(),
+        state: any::<State>(),
+        priority: any::<u8>(),
+        attempts: any::<u32>(),
+        max_attempts: any::<u32>(),
+        age_ms: any::<u64>(),
+        time_ms: any::<u64>(),
+        consumer: any::<Option<Name>>(),
+        errors: any::<Vec<String>>(),
+        cause: any::<Option<String>>(),
+        headers: any::<Vec<(String, String)>>(),
+        payload: any::<Vec<u8>>(),
+        payload_bytes: any::<u32>(),
+    }
+}
+
+fn new_job() -> NewJob {
+    NewJob {
+        id: any::<JobId>(),
+        payload: any::<Vec<u8>>(),
+        priority: any::<u8>(),
+        delay_ms: any::<u64>(),
+        max_attempts: any::<u32>(),
+        backoff: any::<Backoff>(),
+        ttl_ms: any::<u64>(),
+        headers: any::<Vec<(String, String)>>(),
+    }
+}
+
+fn receipt() -> Receipt {
+    Receipt { id: any::<JobId>(), token: any::<u64>() }
+}
+
+fn stats() -> Stats {
+    Stats {
+        queue: any::<Name>(),
+        ready: any::<u64>(),
+        delayed: any::<u64>(),
+        leased: any::<u64>(),
+        dead: any::<u64>(),
+        oldest_ms: any::<Option<u64>>(),
+        bytes: any::<u64>(),
+        paused: any::<Option<String>>(),
+        limits: any(),
+        totals: any::<Totals>(),
+    }
+}
+
+fn totals() -> Totals {
+    Totals {
+        pushed: any::<u64>(),
+        duplicates: any::<u64>(),
+        refused: any::<u64>(),
+        delivered: any::<u64>(),
+        acked: any::<u64>(),
+        failed: any::<u64>(),
+        expired: any::<u64>(),
+        died: any::<u64>(),
+        redriven: any::<u64>(),
+        purged: any::<u64>(),
+    }
+}
+
+fn job_lookup() -> [JobLookup; 3] {
+    [
+        JobLookup::Unknown,
+        JobLookup::Present(any::<Box<JobDetails>>()),
+        JobLookup::Ended(any::<JobEnd>()),
+    ]
+}
+
+fn job_details() -> JobDetails {
+    JobDetails {
+        view: any::<JobView>(),
+        token: any::<Option<u64>>(),
+        leased_for_ms: any::<Option<u64>>(),
+        backoff: any::<Backoff>(),
+        ttl_ms: any::<u64>(),
+        ttl_left_ms: any::<Option<u64>>(),
+        at_ms: any::<Option<u64>>(),
+        group: any::<Option<Name>>(),
+        waits_for_group: any::<bool>(),
+        timeout_ms: any::<u64>(),
+        retention_ms: any::<Option<u64>>(),
+        progress: any::<Option<String>>(),
+        is_cancelled: any::<bool>(),
+        has_successor: any::<bool>(),
+    }
+}
+
+fn job_end() -> JobEnd {
+    JobEnd {
+        is_cancelled: any::<bool>(),
+        result: Some(JobResult(any::<Vec<u8>>())),
+        ago_ms: any::<Option<u64>>(),
+        kept_ms: any::<Option<u64>>(),
+    }
+}
+
+fn settings() -> Settings {
+    Settings {
+        lease_ms: any::<Option<u64>>(),
+        max_attempts: any::<Option<u32>>(),
+        backoff: any::<Option<Backoff>>(),
+        retention_ms: any::<Option<u64>>(),
+        max_per_group: any::<u32>(),
+        rate: Some(Rate { jobs: any::<u32>(), per_ms: any::<u64>() }),
+        sqs: SqsSettings {
+            delay_s: any::<u32>(),
+            wait_s: any::<u32>(),
+            ttl_s: any::<u32>(),
+            message_bytes: any::<u32>(),
+        },
+    }
+}
+
+fn parse_id_and_receipt(text: &str) -> Result<(u128, Receipt), Fault> {
+    let _: &str = JobId::parse(text)?.as_str();
+    Ok((JobId::random(17).bits(), Receipt::parse(text)?))
 }

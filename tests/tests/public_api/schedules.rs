@@ -1,15 +1,12 @@
-//! Uses the public API and the messages of schedules.
+//! Uses the public API of schedules.
 
 use std::time::Duration;
 
-use dsync::message::queue::{
-    NewSchedule, QueueReply, QueueRequest, Schedule, ScheduleChange, ScheduleReply,
-    ScheduleRequest, Timing,
-};
+use dsync::Client;
 use dsync::queue::{
-    Job, JobId, Missed, QueueError, Recurring, ScheduleStatus, ScheduleView, Schedules, Submission,
+    Job, JobId, Missed, QueueError, Recurring, Schedule, ScheduleStatus, ScheduleView, Schedules,
+    Submission, Timing,
 };
-use dsync::{Client, Name};
 
 use super::any;
 
@@ -43,43 +40,8 @@ fn timing() -> [Timing; 2] {
     ]
 }
 
-fn new_schedule() -> NewSchedule {
-    NewSchedule {
-        schedule: Schedule {
-            timing: any::<Timing>(),
-            missed: any::<Missed>(),
-            job: any::<Submission>(),
-        },
-        is_paused: any::<Option<bool>>(),
-        next_ms: any::<Option<u64>>(),
-        last_ms: any::<Option<u64>>(),
-    }
-}
-
-fn change() -> [ScheduleChange; 5] {
-    use ScheduleChange::{Delete, Pause, Put, Resume, Run};
-    [Put(any::<Box<NewSchedule>>()), Pause, Resume, Run, Delete]
-}
-
-fn request() -> [QueueRequest; 3] {
-    let about = |request| QueueRequest::Schedule { queue: any::<Name>(), request };
-    [
-        about(ScheduleRequest::Change { name: any::<JobId>(), change: any::<ScheduleChange>() }),
-        about(ScheduleRequest::List { after: any::<Option<JobId>>() }),
-        QueueRequest::Clock,
-    ]
-}
-
-fn reply() -> [QueueReply; 3] {
-    let status = any::<ScheduleStatus>();
-    let schedule = any::<Option<Box<ScheduleView>>>();
-    let items = any::<Vec<ScheduleView>>();
-    let more = any::<bool>();
-    [
-        QueueReply::Schedule(ScheduleReply::Changed { status, schedule }),
-        QueueReply::Schedule(ScheduleReply::Page { items, more }),
-        QueueReply::Clock { wall_ms: any::<u64>() },
-    ]
+fn schedule() -> Schedule {
+    Schedule { timing: any::<Timing>(), missed: any::<Missed>(), job: any::<Submission>() }
 }
 
 fn status() -> [ScheduleStatus; 7] {

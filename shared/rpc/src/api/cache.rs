@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use dsync_core::cache::op::{Action, Outcome, Value};
 pub use dsync_core::public_api::cache::LostKey;
-use dsync_core::public_api::cache::{
-    Action, Key, KeyView, LongKeyView, Outcome, Policy, Selector, Size, Usage, Value,
-};
+use dsync_core::public_api::cache::{Key, KeyView, LongKeyView, Policy, Selector, Size, Usage};
 use serde::{Deserialize, Serialize};
 
 mod keys;

@@ -1,8 +1,9 @@
 //! Requests about cache keys of any length, and their conversion for nodes of earlier versions.
 
+use dsync_core::cache::op::Action;
 use dsync_core::cache::stream::Transaction;
 use dsync_core::compat::format::{Format, Rule};
-use dsync_core::public_api::cache::{Action, LongKey, LongKeyView, Selector};
+use dsync_core::public_api::cache::{LongKey, LongKeyView, Selector};
 use serde::{Deserialize, Serialize};
 
 use super::{CacheReply, CacheRequest, GetResult};
