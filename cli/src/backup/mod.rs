@@ -232,14 +232,12 @@ async fn restore_part(
     let failed = |error: io::Error| file_error("read", file, &error);
     from.seek(SeekFrom::Start(offset)).map_err(failed)?;
     if let Kind::State(role) = kind {
-        let (report, _) =
+        let (count, _) =
             snapshot::upload(from, file, size, find_required_raft_route(role, ctx).await?, ctx)
                 .await?;
-        let back = Restored::parse_report(role, &report);
         // Restoring locks only adds to them: existing locks are left unchanged.
         let how = if role == Role::Lock { " added" } else { "" };
-        let text = back.map_or(report, |back| format!("{back}{how}"));
-        return Ok((back.map(|back| back.count), text));
+        return Ok((Some(count), format!("{}{how}", Restored { role, count })));
     }
     tokens::restore(&io::read_to_string(from.take(size)).map_err(failed)?, ctx).await
 }

@@ -51,9 +51,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let examinees: Vec<_> = met.iter().map(|one| RemoteNode(ctx, one)).collect();
     let writes_redis = plan.writes && covers(Scope::Redis);
     let mut samples = NodeSamples::observe_nodes(&examinees, writes_redis).await;
-    // Skip the probes if a node may run an earlier version, which would show the probes' data in
-    // its listings.
-    let probes = (writes_redis || plan.writes && covers(Scope::Write)) && samples.have_all_reported;
+    let probes = writes_redis || plan.writes && covers(Scope::Write);
     let infos = met.iter().map(|one| &one.info).collect::<Vec<_>>();
     let nodes = &samples.nodes;
     let lacks_redis =

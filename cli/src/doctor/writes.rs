@@ -6,7 +6,6 @@ use std::time::Duration;
 use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, CacheReply, CacheRequest};
 use dsync::cache::Usage;
-use dsync_core::compat::released_texts::doctor as released;
 use dsync_core::doctor::{
     ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, ProbeRequest, WriteObservation,
 };
@@ -48,16 +47,13 @@ pub(super) async fn probe_roles(
     let all = all.filter(|(one, role)| one.route.role.is_none_or(|its| its == *role));
     let probes = all.map(async |(one, role)| {
         let request =
-            AdminRequest::RoleProbe(ProbeRequest { role, within_ms: human::millis(within) });
-        let fault = match one.route.ask(ctx, request, within + REPLY_MARGIN).await {
-            Ok(AdminReply::RoleProbe(report)) => report.into_fault(),
-            Ok(AdminReply::Probed(fault)) => fault.map(released::convert_legacy_probe_fault),
-            _ => return None,
-        };
+            AdminRequest::ClientProbe(ProbeRequest { role, within_ms: human::millis(within) });
+        let reply = one.route.ask(ctx, request, within + REPLY_MARGIN).await;
+        let Ok(AdminReply::ClientProbe(report)) = reply else { return None };
         Some(ClientProbe {
             by: one.info.node.clone(),
             role,
-            fault,
+            fault: report.into_fault(),
             is_hurried: within < PROBE_TIMEOUT,
         })
     });

@@ -204,8 +204,8 @@ pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
     ctx.renew_time();
     let route = group_route::route_for_role(role, ctx).await?.route;
     check_space_for_snapshot(&from, file, 0..total, its, &route, ctx).await?;
-    let (report, served_by) = upload(&mut from, file, total, route, ctx).await?;
-    ctx.out.show(&restore_result_view(file, total, its, &report, &served_by))?;
+    let (count, served_by) = upload(&mut from, file, total, route, ctx).await?;
+    ctx.out.show(&restore_result_view(file, total, Restored { role: its, count }, &served_by))?;
     Ok(Exit::Done)
 }
 
@@ -265,14 +265,14 @@ pub(crate) async fn check_space_for_snapshot(
 }
 
 /// Uploads and restores a snapshot of `total` bytes, read from the current position of `from`.
-/// Returns the node's report and the node's name.
+/// Returns the number of restored items and the node's name.
 pub(crate) async fn upload(
     from: &mut File,
     file: &Path,
     total: u64,
     mut route: NodeRoute,
     ctx: &Ctx,
-) -> Result<(String, String)> {
+) -> Result<(u64, String)> {
     let id = rand::random::<u64>().max(1);
     let mut offset = 0_u64;
     let bar = progress::bytes(&ctx.out, total, "restoring".to_owned());
@@ -295,14 +295,14 @@ pub(crate) async fn upload(
         let answer = send_and_pin_route(&mut route, request, ctx).await;
         let (reply, served_by) =
             answer.map_err(|failure| chunk_upload_error(failure, offset, done))?;
-        let AdminReply::Done(report) = reply else {
-            return Err(unexpected_reply_failure(&served_by));
-        };
         offset += length;
         bar.set_position(offset);
-        if done {
+        if done && let AdminReply::Restored { count } = reply {
             bar.finish_and_clear();
-            return Ok((report, served_by));
+            return Ok((count, served_by));
+        }
+        if done || !matches!(reply, AdminReply::Done(_)) {
+            return Err(unexpected_reply_failure(&served_by));
         }
     }
 }
@@ -341,9 +341,8 @@ pub(crate) fn save_result_view(file: &Path, bytes: u64, role: Role, by: &str) ->
 }
 
 /// Builds the output of `raft snapshot restore`, including the count that the node reported.
-fn restore_result_view(file: &Path, bytes: u64, role: Role, report: &str, by: &str) -> View {
-    let back = Restored::parse_report(role, report);
-    let count = back.map(|back| back.count);
+fn restore_result_view(file: &Path, bytes: u64, restored: Restored, by: &str) -> View {
+    let Restored { role, count } = restored;
     let document = snapshot_document("RaftRestore", file, bytes, role, by)
         .with_fields(json!({"restored": count}));
     let table = Table::from_documents(
@@ -351,7 +350,7 @@ fn restore_result_view(file: &Path, bytes: u64, role: Role, report: &str, by: &s
         "FILE:file,SIZE,RESTORED,SERVED BY:served_by,ROLE:role",
     )
     .fill("SIZE", [Cell::text(human::bytes(bytes))])
-    .fill("RESTORED", [Cell::from_option(back, |back| Cell::text(back.to_string()))]);
+    .fill("RESTORED", [Cell::text(restored.to_string())]);
     View::from(document).table(table).with_name_field("file")
 }
 

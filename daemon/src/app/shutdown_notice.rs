@@ -6,8 +6,6 @@ use std::time::Duration;
 use dsync::PeerConnection;
 use dsync::net::Net;
 use dsync::preamble::Plane;
-use dsync_core::compat::format::{Format, Rule};
-use dsync_core::compat::released_texts::doctor::STOPPED;
 use dsync_core::config::NodeConfig;
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::{DirectoryEntry, Role};
@@ -51,7 +49,7 @@ impl ShutdownNotice {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn send_exit_reason(&self, reason: Explanation) {
-        self.send(&self.to, reason, Format::FIRST).await;
+        self.send(&self.to, reason).await;
     }
 
     /// Notifies the `known` nodes of a clean shutdown, so that they remove this node from their
@@ -62,25 +60,19 @@ impl ShutdownNotice {
     pub async fn announce_clean_shutdown(&self, known: Vec<DirectoryEntry>) {
         let others = known.into_iter().filter(|entry| entry.node != self.node);
         let to: Vec<String> = others.map(|entry| entry.address).collect();
-        self.send(
-            &to,
-            Explanation::new(STOPPED).with_condition(Condition::Stopped),
-            Rule::LeaveNotices.since(),
-        )
-        .await;
+        let reason = Explanation::new("it was stopped").with_condition(Condition::Stopped);
+        self.send(&to, reason).await;
     }
 
-    async fn send(&self, to: &[String], reason: Explanation, since: Format) {
+    async fn send(&self, to: &[String], reason: Explanation) {
         let hail = OwnHello::new(self.node.as_str()).client_hello(Plane::Peer);
         let node = self.node.to_string();
         let address = self.address.clone();
         let exit = ExitReport { node, role: self.role, address, ms_ago: 0, reason };
         let telling = to.iter().map(|address| async {
             // Unreachable nodes are skipped.
-            if let Ok(peer) = PeerConnection::open(&self.net, address, &hail, SEND_TIMEOUT).await
-                && peer.format() >= since
-            {
-                drop(peer.ends(exit.clone(), SEND_TIMEOUT).await);
+            if let Ok(peer) = PeerConnection::open(&self.net, address, &hail, SEND_TIMEOUT).await {
+                drop(peer.exits(exit.clone(), SEND_TIMEOUT).await);
             }
         });
         drop(tokio::time::timeout(SEND_TIMEOUT, join_few(telling)).await);

@@ -4,9 +4,9 @@ use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::process::ExitCode;
 
-use dsync_core::compat::released_texts::doctor::NO_ENV_FILE;
 use dsync_core::config::{NodeConfig, Refused};
 use dsync_core::node::Role;
+use dsync_core::problem::phrases::NO_ENV_FILE;
 use dsync_core::problem::{Explanation, Fix};
 use futures::FutureExt as _;
 

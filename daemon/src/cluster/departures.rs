@@ -1,6 +1,5 @@
 //! The exit reports of other nodes, kept until those nodes come back.
 
-use dsync_core::compat::released_texts::doctor::format_exit_notice;
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::Hello;
 use parking_lot::Mutex;
@@ -61,7 +60,7 @@ impl Departures {
     pub(super) fn exit_reason_message(&self, node: &str, address: &str) -> Option<String> {
         let all = self.0.lock();
         let Entry { at, exit, .. } = all.iter().find(|entry| entry.is_about(node, address))?;
-        Some(format_exit_notice(at.elapsed().as_secs(), &exit.reason.message))
+        Some(format!("it ended {} s ago: {}", at.elapsed().as_secs(), exit.reason.message))
     }
 
     pub(super) fn list(&self) -> Vec<ExitReport> {

@@ -139,7 +139,10 @@ impl RoleService {
         if done && let RunningRole::Cache(role) = &parts.role {
             role.wait_for_restore(until.saturating_duration_since(Instant::now())).await?;
         }
-        Ok(AdminReply::Done(written))
+        Ok(written.map_or_else(
+            || AdminReply::Done("taken".to_owned()),
+            |count| AdminReply::Restored { count },
+        ))
     }
 
     async fn replace_voter(&self, node: String) -> Result<String, CausedFault> {
@@ -236,20 +239,11 @@ impl RoleService {
                 let filter = LogFilter { after, level, events_only, limit };
                 Ok(AdminReply::Logs(self.logs(filter, wait_ms, until).await))
             }
-            AdminRequest::SelfReport => {
-                Ok(AdminReply::SelfReport(Box::pin(self.self_report()).await.into()))
-            }
-            AdminRequest::ClientProbe { role, within_ms } => {
-                let within = within.min(Duration::from_millis(within_ms));
-                Ok(AdminReply::Probed(
-                    Box::pin(self.probe(role, within)).await.err().map(Into::into),
-                ))
-            }
             AdminRequest::Report => Ok(AdminReply::Report(Box::pin(self.report()).await.into())),
-            AdminRequest::RoleProbe(ProbeRequest { role, within_ms }) => {
+            AdminRequest::ClientProbe(ProbeRequest { role, within_ms }) => {
                 let within = within.min(Duration::from_millis(within_ms));
                 let fault = Box::pin(self.probe(role, within)).await.err();
-                Ok(AdminReply::RoleProbe(Box::new(ProbeReport::new(fault))))
+                Ok(AdminReply::ClientProbe(Box::new(ProbeReport::new(fault))))
             }
             AdminRequest::Members(request) => Box::pin(self.change_members(request)).await,
             AdminRequest::Init => Box::pin(self.init(until)).await,

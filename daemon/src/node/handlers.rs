@@ -294,7 +294,7 @@ impl PeerHandler for RoleService {
         Ok(me)
     }
 
-    async fn ends(&self, call: Call, exit: ExitReport) -> Result<(), CausedFault> {
+    async fn exits(&self, call: Call, exit: ExitReport) -> Result<(), CausedFault> {
         check_certificate_identity(
             &call,
             dsync_core::protocol::name::Name::parse("NODE_ID", &exit.node)?.as_str(),

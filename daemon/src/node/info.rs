@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync::api::{DialReport, NodeInfo, Setting};
 use dsync::preamble::Plane as HailPlane;
-use dsync_core::compat::released_texts::pending_upgrade_message;
+use dsync_core::compat::format::pending_upgrade_message;
 use dsync_core::config::Key;
 
 use super::RoleService;
@@ -44,9 +44,11 @@ impl RoleService {
         let hello = self.own_hello().await;
         let mut problems: Vec<String> =
             self.problems_with_ages().into_iter().map(|one| one.what.message).collect();
-        if let Some(raft) = parts.storage.raft() {
-            problems.extend(raft.pending_format().await.map(pending_upgrade_message));
-        }
+        let pending_format = match parts.storage.raft() {
+            Some(raft) => raft.pending_format().await,
+            None => None,
+        };
+        problems.extend(pending_format.map(pending_upgrade_message));
         // A node that lost its data first receives the log, and only then votes; until then, do not
         // count on it.
         let votes = hello.voters.is_empty()
@@ -72,6 +74,7 @@ impl RoleService {
             uptime_ms: u64::try_from(me.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             state: state.to_owned(),
             problems,
+            pending_format,
             settings,
             peers: parts.discovery.peer_views(),
             warnings: parts.telemetry.recent.warnings(),

@@ -203,7 +203,7 @@ impl PeerHandler for RoleDispatcher {
         self.service_for(None).security()?.merge_peer_tokens(&news)
     }
 
-    fn ends(&self, call: Call, exit: ExitReport) -> impl Future<Output = Result<(), CausedFault>> {
-        self.service_for(call.caller.role).ends(call, exit)
+    fn exits(&self, call: Call, exit: ExitReport) -> impl Future<Output = Result<(), CausedFault>> {
+        self.service_for(call.caller.role).exits(call, exit)
     }
 }

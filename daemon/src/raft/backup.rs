@@ -149,7 +149,7 @@ impl Transfers {
         role: Role,
         upload: Upload,
         within: Duration,
-    ) -> Result<String, CausedFault> {
+    ) -> Result<Option<u64>, CausedFault> {
         let id = upload.id;
         let is_first = upload.offset == 0;
         let written = self.write_piece(engine, role, upload, within).await;
@@ -166,7 +166,7 @@ impl Transfers {
         role: Role,
         upload: Upload,
         within: Duration,
-    ) -> Result<String, CausedFault> {
+    ) -> Result<Option<u64>, CausedFault> {
         let id = upload.id;
         let done = upload.done;
         let until = Instant::now() + within;
@@ -183,15 +183,17 @@ impl Transfers {
         engine.check_disks_for_restore(bytes)?;
         make_room(engine, bytes, until).await?;
         let whole = if done { self.into.end(id) } else { None };
-        let Some((_place, whole)) = whole else { return Ok("taken".to_owned()) };
+        let Some((_place, whole)) = whole else { return Ok(None) };
         let opened = engine.run_blocking(move || open(whole, role)).await;
         let (header, state) = opened.map_err(|error| internal_error(&error))??;
         let end = state.pieces.last_bytes();
         make_room(engine, memory_needed_for(end, state.pieces.len()), until).await?;
         let count = replicate_backup(engine, state, until).await?;
-        let text = Restored { role, count }.format_report(header.index);
+        let restored = Restored { role, count };
+        let text =
+            format!("restored the state of log index {}: {restored} came back", header.index);
         tracing::warn!(event = %NodeEvent::SnapshotRestored, "{text}");
-        Ok(text)
+        Ok(Some(count))
     }
 
     /// Adds a piece to its upload, and returns the number of bytes received so far.

@@ -272,7 +272,7 @@ impl RaftGroup {
         super::backup::check_restore(&self.engine, backup)
     }
 
-    /// Receives a piece of a backup.
+    /// Receives a piece of a backup. After the last one, returns the number of restored items.
     ///
     /// # Errors
     /// The piece or the whole backup is refused, or was not committed.
@@ -280,7 +280,7 @@ impl RaftGroup {
         &self,
         piece: Upload,
         within: Duration,
-    ) -> Result<String, CausedFault> {
+    ) -> Result<Option<u64>, CausedFault> {
         self.backups.receive_backup_piece(&self.engine, self.role, piece, within).await
     }
 

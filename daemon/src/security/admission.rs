@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::access::{Member, Right};
-use dsync_core::compat::released_texts::{derived_token_identity, named_token_identity};
 
 use super::tokens::ValidToken;
 
@@ -114,4 +113,16 @@ pub(super) fn admit(
             denied(format!("plane={plane} is only for nodes with a certificate"))
         }
     }
+}
+
+/// Returns the caller identity for the token called `name`. Stored request ids and session owners
+/// are derived from this text, so it must not change.
+fn named_token_identity(name: impl std::fmt::Display) -> String {
+    format!("token {name}")
+}
+
+/// Returns the caller identity for a token that is derived from the cluster's secret. Like
+/// [`named_token_identity`], it must not change.
+fn derived_token_identity(right: Right) -> String {
+    format!("the cluster's {right} token")
 }

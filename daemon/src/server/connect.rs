@@ -95,7 +95,7 @@ async fn serve_rpc_connection<N: NodeHandler, P: PeerHandler>(
     placement: Placement,
 ) {
     let RpcConnection { stream, hail, admission, leftover, slot_permit } = welcome;
-    let Hail { hello: ClientHello { plane, id, version, .. }, format, role } = hail;
+    let Hail { hello: ClientHello { plane, id, version, .. }, role, .. } = hail;
     let caller =
         Arc::new(Caller { id, version, plane, role, address: from, connection, admission });
     tracing::debug!(%from, id = %caller.id, %plane, connection, "connected");
@@ -115,7 +115,7 @@ async fn serve_rpc_connection<N: NodeHandler, P: PeerHandler>(
     });
     let inbound_budget =
         (plane == Plane::Client).then(|| shared.intake.budget_for_right(caller.admission.right));
-    let link = Link { stream, leftover, peer_format: format, stall_timeouts, inbound_budget };
+    let link = Link { stream, leftover, stall_timeouts, inbound_budget };
     let scope = Scope {
         protocol: "dsync",
         caller: Arc::clone(&caller),

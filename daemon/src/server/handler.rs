@@ -126,7 +126,7 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
     }
 
     /// Handles another node's report that it is exiting.
-    fn ends(
+    fn exits(
         &self,
         call: Call,
         exit: ExitReport,

@@ -9,8 +9,8 @@ use dsync::preamble::{ClientHello, Malformed, Refusal, format_of, role_of};
 use dsync::protocol_sniff::{self, HttpHead, Protocol};
 use dsync::secure::{Acceptor, TlsError};
 use dsync_core::compat::format::Format;
-use dsync_core::compat::released_texts;
 use dsync_core::node::Role;
+use dsync_core::redis::errors::TLS_REQUIRED;
 use dsync_core::resp::table::is_redis;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -80,7 +80,7 @@ pub(super) async fn accept_tls(
     }
     let protocol = protocol_sniff::client_protocol(&head);
     let answer = if protocol != Protocol::Http && is_redis(&head) == Some(true) {
-        resp::refuse(released_texts::CLOSED)
+        resp::refuse(TLS_REQUIRED)
     } else {
         protocol_sniff::answer(protocol, "")
     };

@@ -396,9 +396,9 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
                 .into()
             }),
             PeerRequest::Exits { exit } => Box::pin(async move {
-                let handled = pin!(handler.ends(call, exit));
+                let handled = pin!(handler.exits(call, exit));
                 Box::new(PeerResponse::Exits(
-                    scope.run_handler_catching_panics("ends", None, handled, Err).await,
+                    scope.run_handler_catching_panics("exits", None, handled, Err).await,
                 ))
                 .into()
             }),
@@ -411,13 +411,6 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
             }),
             PeerRequest::ScanCursor { cursor } => Box::pin(async move {
                 Box::new(PeerResponse::ScanCursor(Ok(resp.key_for_cursor(cursor)))).into()
-            }),
-            PeerRequest::Ends { words } => Box::pin(async move {
-                let handled = pin!(handler.ends(call, words.into()));
-                Box::new(PeerResponse::Ends(
-                    scope.run_handler_catching_panics("ends", None, handled, Err).await,
-                ))
-                .into()
             }),
         }
     }

@@ -2,9 +2,8 @@
 //!
 //! Append only: the position of a method or variant is its number on the wire (golden-byte tests).
 
-use dsync_core::Fault;
-use dsync_core::compat::format::Upgrade;
-use dsync_core::doctor::{self, SelfReport};
+use dsync_core::compat::format::{Format, Upgrade};
+use dsync_core::doctor;
 use dsync_core::node::{ALL_ROLES, ClusterId, DirectoryEntry, RaftId, Role};
 use dsync_core::raft::change::{MemberList, MemberRequest};
 use serde::{Deserialize, Serialize};
@@ -141,26 +140,15 @@ pub enum AdminRequest {
     Formats,
     /// Activates the latest format, if every member has announced it. Forwarded to the leader.
     FinishUpgrade,
-    /// Returns the node's problems, and the reasons why other nodes have exited. Since format 3.
-    SelfReport,
-    /// Tests a role by sending typical client requests through this node, under a reserved name.
-    /// Since format 3.
-    ClientProbe {
-        /// The role to test.
-        role: Role,
-        /// The timeout of the probe, at most 5 s.
-        within_ms: u64,
-    },
-    /// Shows or changes the members of the node's Raft group. Forwarded to the leader. Since format 3.
+    /// Shows or changes the members of the node's Raft group. Forwarded to the leader.
     Members(MemberRequest),
-    /// Returns the same information as `SelfReport`, as structured data. Since format 4.
+    /// Returns the node's problems, and the reasons why other nodes have exited.
     #[doc(hidden)]
     Report,
-    /// Like `ClientProbe`, but the error in the reply includes its cause. Since format 4.
+    /// Tests a role by sending typical client requests through this node, under a reserved name.
     #[doc(hidden)]
-    RoleProbe(doctor::ProbeRequest),
-    /// Creates the clusters of the nodes that are listed in the receiver's `JOIN`. Since format 4,
-    /// like all later variants.
+    ClientProbe(doctor::ProbeRequest),
+    /// Creates the clusters of the nodes that are listed in the receiver's `JOIN`.
     #[doc(hidden)]
     Init,
     /// Performs `Init` for one role. It is sent to the first of the nodes that will form that
@@ -175,7 +163,6 @@ pub enum AdminRequest {
     #[doc(hidden)]
     Tokens(TokenChange),
     /// Checks that there is room to restore a backup, and changes nothing. Forwarded to the leader.
-    /// Since format 6.
     #[doc(hidden)]
     CheckRestore(RestoreCheck),
 }
@@ -193,8 +180,8 @@ pub enum AdminReply {
     Raft(Box<RaftStatus>),
     /// Reply to `RaftProbe`.
     Probe(Probe),
-    /// Reply to `RaftTransfer`, `RaftReplace`, `SnapshotWrite`, `CheckRestore`, `Init`, `Found`
-    /// and `Accept`.
+    /// Reply to `RaftTransfer`, `RaftReplace`, `CheckRestore`, `Init`, `Found` and `Accept`, and to
+    /// every `SnapshotWrite` but the last.
     Done(String),
     /// Reply to `SnapshotRead`.
     Snapshot {
@@ -213,21 +200,22 @@ pub enum AdminReply {
     Logs(LogPage),
     /// Reply to `Formats` and `FinishUpgrade`.
     Formats(Box<Upgrade>),
-    /// Reply to `SelfReport`.
-    SelfReport(SelfReport),
-    /// Reply to `ClientProbe`: the error that a client would have received, if any.
-    Probed(Option<Fault>),
     /// Reply to `Members`.
     Members(Box<MemberList>),
     /// Reply to `Report`.
     #[doc(hidden)]
     Report(Box<doctor::NodeReport>),
-    /// Reply to `RoleProbe`.
+    /// Reply to `ClientProbe`.
     #[doc(hidden)]
-    RoleProbe(Box<doctor::ProbeReport>),
+    ClientProbe(Box<doctor::ProbeReport>),
     /// Reply to `Tokens`.
     #[doc(hidden)]
     Tokens(TokenReport),
+    /// Reply to the last `SnapshotWrite`.
+    Restored {
+        /// The number of locks, jobs or keys that were restored.
+        count: u64,
+    },
 }
 
 /// A configuration value and its source.
@@ -279,6 +267,8 @@ pub struct NodeInfo {
     pub state: String,
     /// Current problems, as text.
     pub problems: Vec<String>,
+    /// The format whose activation is in the node's log, but not committed.
+    pub pending_format: Option<Format>,
     /// Effective configuration.
     pub settings: Vec<Setting>,
     /// The node's view of each of its peers.

@@ -1,9 +1,7 @@
 //! Encoding of messages. A frame is the length of its body (four bytes, big-endian), the CRC-32C of
 //! its body (four bytes), and the body in postcard format.
 //!
-//! Since format 4, a reply may be followed in its frame by [`ReplyFields`], which carry the cause
-//! of an error. They are not sent to a peer that announces an older format, and the causes of that
-//! peer's errors are inferred from the error messages.
+//! A reply may be followed in its frame by [`ReplyFields`], which carry the cause of an error.
 //!
 //! Both directions have a limit:
 //! - A request that is too large fails only for its caller, before anything is sent.
@@ -26,8 +24,6 @@ use std::io;
 use std::marker::PhantomData;
 
 use bytes::{Buf, BufMut, BytesMut};
-use dsync_core::compat::format::{Format, Rule};
-use dsync_core::compat::released_texts::{self};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use postcard::ser_flavors::Flavor;
@@ -75,7 +71,6 @@ pub enum Inbound<In, Out> {
 #[derive(Debug)]
 pub struct ClientCodec<Req, Resp> {
     frame_max: usize,
-    peer_format: Format,
     kinds: PhantomData<fn(Req) -> Resp>,
 }
 
@@ -83,25 +78,22 @@ pub struct ClientCodec<Req, Resp> {
 #[derive(Debug)]
 pub struct ServerCodec<Req, Resp> {
     frame_max: usize,
-    peer_format: Format,
     /// True if the current long message was already reported.
     reported: bool,
     kinds: PhantomData<fn(Req) -> Resp>,
 }
 
 impl<Req, Resp> ClientCodec<Req, Resp> {
-    /// Creates a codec for frames of up to `frame_max` bytes, for a peer that announced
-    /// `peer_format`.
-    pub const fn new(frame_max: usize, peer_format: Format) -> Self {
-        Self { frame_max, peer_format, kinds: PhantomData }
+    /// Creates a codec for frames of up to `frame_max` bytes.
+    pub const fn new(frame_max: usize) -> Self {
+        Self { frame_max, kinds: PhantomData }
     }
 }
 
 impl<Req, Resp> ServerCodec<Req, Resp> {
-    /// Creates a codec for frames of up to `frame_max` bytes, for a peer that announced
-    /// `peer_format`.
-    pub const fn new(frame_max: usize, peer_format: Format) -> Self {
-        Self { frame_max, peer_format, reported: false, kinds: PhantomData }
+    /// Creates a codec for frames of up to `frame_max` bytes.
+    pub const fn new(frame_max: usize) -> Self {
+        Self { frame_max, reported: false, kinds: PhantomData }
     }
 }
 
@@ -125,8 +117,7 @@ impl<Req, Resp: DeserializeOwned + Reply> Decoder for ClientCodec<Req, Resp> {
     type Error = io::Error;
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Self::Item>> {
         let Some(frame) = next_frame(from, self.frame_max)? else { return Ok(None) };
-        let decoded =
-            verified_body(from, &frame).and_then(|bytes| decode_response(bytes, self.peer_format));
+        let decoded = verified_body(from, &frame).and_then(decode_response);
         from.advance(HEADER + frame.length);
         decoded.map(|message| Some(Inbound::Message(message)))
     }
@@ -137,12 +128,11 @@ impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
     fn encode(&mut self, mut item: Response<Resp>, to: &mut BytesMut) -> io::Result<()> {
         let mut fields = reply_fields_mut(&mut item).map(std::mem::take).unwrap_or_default();
         fields.cause = reply_fault_mut(&mut item).and_then(|fault| fault.cause.take());
-        let written =
-            if fields == ReplyFields::default() || !self.peer_format.has(Rule::ErrorCauses) {
-                write_frame(&item, self.frame_max, to)
-            } else {
-                write_frame(&(&item, fields), self.frame_max, to)
-            };
+        let written = if fields == ReplyFields::default() {
+            write_frame(&item, self.frame_max, to)
+        } else {
+            write_frame(&(&item, fields), self.frame_max, to)
+        };
         let fault = match written {
             Ok(()) => return Ok(()),
             Err(PutError::TooLarge(size)) => CausedFault {
@@ -257,19 +247,12 @@ fn undecodable_frame_error(error: &postcard::Error) -> io::Error {
 }
 
 /// Decodes a reply and its optional fields. If the reply is an error, also restores its cause.
-fn decode_response<Resp: DeserializeOwned + Reply>(
-    bytes: &[u8],
-    peer_format: Format,
-) -> io::Result<Response<Resp>> {
+fn decode_response<Resp: DeserializeOwned + Reply>(bytes: &[u8]) -> io::Result<Response<Resp>> {
     let (mut response, rest) =
         postcard::take_from_bytes(bytes).map_err(|error| undecodable_frame_error(&error))?;
     let mut fields = if rest.is_empty() { ReplyFields::default() } else { decode_exact(rest)? };
     if let Some(fault) = reply_fault_mut(&mut response) {
-        fault.cause = if peer_format.has(Rule::ErrorCauses) {
-            fields.cause.take()
-        } else {
-            released_texts::infer_cause_from_text(&fault.clone().into()).map(Box::new)
-        };
+        fault.cause = fields.cause.take();
     }
     if let Some(place) = reply_fields_mut(&mut response) {
         *place = fields;

@@ -1,13 +1,10 @@
 use std::time::Duration;
 
-use dsync_core::compat::format::Rule;
 use dsync_core::protocol::error::Cause;
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::{
-    AdminRequest, Answer, LockReply, NodeAnswer, NodeRequest, NodeResponse, RequestHeader,
-};
+use crate::api::{AdminRequest, LockReply, NodeAnswer, NodeRequest, NodeResponse, RequestHeader};
 
 type Server = ServerCodec<NodeRequest, NodeResponse>;
 type Client = ClientCodec<NodeRequest, NodeResponse>;
@@ -37,7 +34,7 @@ fn ping() -> Vec<u8> {
 }
 
 fn time_left(bytes: &mut BytesMut) -> Duration {
-    match Server::new(1_024, Format::LATEST).decode(bytes).unwrap().unwrap() {
+    match Server::new(1_024).decode(bytes).unwrap().unwrap() {
         Inbound::Message(ClientMessage::Request(request)) => {
             assert_eq!(request.id, 7);
             request
@@ -65,7 +62,7 @@ fn hostile_deadlines_are_clamped() {
 
 #[test]
 fn incomplete_long_message_is_reported_once() {
-    let mut codec = Server::new(FRAME_MAX_CLIENT, Format::LATEST);
+    let mut codec = Server::new(FRAME_MAX_CLIENT);
     let text = postcard::to_stdvec(&(9_u8, "x".repeat(2 * LONG))).unwrap();
     let mut whole = request_bytes(5, 0, &text);
     for _ in 0..2 {
@@ -84,7 +81,7 @@ fn incomplete_long_message_is_reported_once() {
 
 #[test]
 fn unknown_request_gets_an_error_reply_and_garbage_fails_decoding() {
-    let mut codec = Server::new(1_024, Format::LATEST);
+    let mut codec = Server::new(1_024);
     for unknown in [&[9_u8, 1, 2, 3][..], &[]] {
         let mut bytes = request_bytes(5, 0, unknown);
         match codec.decode(&mut bytes).unwrap().unwrap() {
@@ -123,22 +120,22 @@ fn an_altered_frame_is_never_decoded() {
         Ok(LockReply::Events { items: Vec::new(), next_index: 1, gap: false }),
     );
     let response = Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) };
-    Server::new(1_000, Format::LATEST).encode(response, &mut reply).unwrap();
+    Server::new(1_000).encode(response, &mut reply).unwrap();
     for bit in LENGTH * 8..request.len() * 8 {
         let mut bytes = request.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        altered(Server::new(1_000, Format::LATEST).decode(&mut bytes).unwrap_err());
+        altered(Server::new(1_000).decode(&mut bytes).unwrap_err());
     }
     for bit in LENGTH * 8..reply.len() * 8 {
         let mut bytes = reply.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        altered(Client::new(1_000, Format::LATEST).decode(&mut bytes).unwrap_err());
+        altered(Client::new(1_000).decode(&mut bytes).unwrap_err());
     }
     // A shorter length fails the checksum. A longer one would only make the decoder wait for more
     // bytes.
     let mut bytes = request;
     bytes[LENGTH - 1] -= 1;
-    altered(Server::new(1_000, Format::LATEST).decode(&mut bytes).unwrap_err());
+    altered(Server::new(1_000).decode(&mut bytes).unwrap_err());
 }
 
 /// Other programs may rely on this frame layout.
@@ -149,7 +146,7 @@ fn frame_header_holds_the_length_and_crc32c_of_the_body() {
         message: Err(ServerError::new(io::ErrorKind::Other, String::new())),
     };
     let mut bytes = BytesMut::new();
-    Server::new(100, Format::LATEST).encode(message, &mut bytes).unwrap();
+    Server::new(100).encode(message, &mut bytes).unwrap();
     let body = bytes.split_off(8);
     assert_eq!(bytes[..4], u32::try_from(body.len()).unwrap().to_be_bytes());
     assert_eq!(bytes[4..], crc32c::crc32c(&body).to_be_bytes());
@@ -159,7 +156,7 @@ fn frame_header_holds_the_length_and_crc32c_of_the_body() {
 
 #[test]
 fn frame_size_limit_is_inclusive() {
-    let mut codec = Server::new(100, Format::LATEST);
+    let mut codec = Server::new(100);
     let mut whole = request_bytes(5, 0, &ping());
     let mut half = whole.split_to(10);
     assert!(codec.decode(&mut half).unwrap().is_none());
@@ -176,17 +173,16 @@ fn frame_size_limit_is_inclusive() {
     assert!(codec.decode(&mut bytes).unwrap().is_none(), "the limit itself is allowed");
 }
 
-/// Encodes an error reply for a peer that announced `peer_format`.
-fn error_frame(fault: CausedFault, peer_format: Format) -> BytesMut {
+fn error_frame(fault: CausedFault) -> BytesMut {
     let answer = NodeAnswer::new("n1".into(), "a:1".into(), Err(fault));
     let response = Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) };
     let mut bytes = BytesMut::new();
-    Server::new(1_000, peer_format).encode(response, &mut bytes).unwrap();
+    Server::new(1_000).encode(response, &mut bytes).unwrap();
     bytes
 }
 
-fn decode_cause(mut frame: BytesMut, peer_format: Format) -> Option<Cause> {
-    let decoded = Client::new(1_000, peer_format).decode(&mut frame).unwrap().unwrap();
+fn decode_cause(mut frame: BytesMut) -> Option<Cause> {
+    let decoded = Client::new(1_000).decode(&mut frame).unwrap().unwrap();
     let Inbound::Message(mut response) = decoded else { panic!("{decoded:?}") };
     reply_fault_mut(&mut response).unwrap().cause().cloned()
 }
@@ -197,41 +193,23 @@ fn cut_off_cause() -> Cause {
 
 #[test]
 fn error_cause_is_transmitted_independently_of_the_message() {
-    let frame = error_frame(
-        CausedFault::unavailable("any words").because(cut_off_cause()),
-        Rule::ErrorCauses.since(),
-    );
+    let frame = error_frame(CausedFault::unavailable("any words").because(cut_off_cause()));
     assert!(frame.ends_with(&[1, 1, 5, 1, 1, 2, b'n', b'1']), "{frame:?}");
-    assert_eq!(decode_cause(frame, Rule::ErrorCauses.since()), Some(cut_off_cause()));
+    assert_eq!(decode_cause(frame), Some(cut_off_cause()));
 }
 
 #[test]
-fn cause_is_inferred_from_the_message_only_for_old_peers() {
-    let frame = error_frame(
-        CausedFault::unavailable(cut_off_cause().to_string()),
-        Rule::ErrorCauses.since(),
-    );
-    assert_eq!(decode_cause(frame.clone(), Rule::ErrorCauses.since()), None);
-    assert_eq!(decode_cause(frame, Format(3)), Some(cut_off_cause()));
-}
-
-#[test]
-fn old_peer_receives_the_answer_without_optional_fields() {
-    let fault = CausedFault::outage(cut_off_cause());
-    let result = Err::<LockReply, _>(fault.clone().into());
-    let answer = Answer { served_by: "n1".into(), address: "a:1".into(), result };
-    // The id, `Ok`, and the variant `Lock`.
-    let released = framed(&postcard::to_stdvec(&(3_u64, 0_u32, 0_u32, answer)).unwrap());
-    assert_eq!(error_frame(fault, Format(3)), released);
+fn cause_is_not_inferred_from_the_message() {
+    let frame = error_frame(CausedFault::unavailable(cut_off_cause().to_string()));
+    assert_eq!(decode_cause(frame), None);
 }
 
 #[test]
 fn a_cause_of_a_later_version_is_skipped() {
-    let mut body = error_frame(CausedFault::unavailable("any words"), Rule::ErrorCauses.since())
-        .split_off(HEADER);
+    let mut body = error_frame(CausedFault::unavailable("any words")).split_off(HEADER);
     // Two fields: a cause with the number 100, and one with the tag 2.
     body.extend_from_slice(&[2, 1, 2, 1, 100, 2, 1, 7]);
-    assert_eq!(decode_cause(framed(&body), Format(5)), None);
+    assert_eq!(decode_cause(framed(&body)), None);
 }
 
 #[test]
@@ -253,10 +231,10 @@ fn a_reply_that_is_too_large_becomes_a_fault() {
     };
     let mut bytes = BytesMut::from(&b"before"[..]);
     let response = Response { request_id: 3, message: Ok(answer(vec![event; 10])) };
-    Server::new(1_000, Format::LATEST).encode(response, &mut bytes).unwrap();
+    Server::new(1_000).encode(response, &mut bytes).unwrap();
     assert!(bytes.starts_with(b"before"));
     bytes.advance(6);
-    match Client::new(1_000, Format::LATEST).decode(&mut bytes).unwrap().unwrap() {
+    match Client::new(1_000).decode(&mut bytes).unwrap().unwrap() {
         Inbound::Message(Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) }) => {
             let fault = answer.result.unwrap_err();
             assert_eq!((fault.code, fault.effect), (Code::LimitReached, Effect::Done));
@@ -275,9 +253,7 @@ fn oversized_request_leaves_the_write_buffer_unchanged() {
     let message = NodeRequest::Admin { head, request: AdminRequest::Ping };
     let request = tarpc::Request { context: tarpc::context::current(), id: 1, message };
     let mut bytes = BytesMut::from(&b"before"[..]);
-    let error = Client::new(100, Format::LATEST)
-        .encode(ClientMessage::Request(request), &mut bytes)
-        .unwrap_err();
+    let error = Client::new(100).encode(ClientMessage::Request(request), &mut bytes).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
     assert_eq!(&bytes[..], b"before");
 }
@@ -289,11 +265,11 @@ proptest! {
         seconds in any::<u64>(), nanos in any::<u32>(),
     ) {
         let mut raw = BytesMut::from(&bytes[..]);
-        drop(Server::new(1_024, Format::LATEST).decode(&mut raw));
-        drop(Client::new(1_024, Format::LATEST).decode(&mut BytesMut::from(&bytes[..])));
-        drop(Server::new(1_024, Format::LATEST).decode(&mut request_bytes(seconds, nanos, &bytes)));
-        drop(Server::new(1_024, Format::LATEST).decode(&mut framed(&bytes)));
-        drop(Client::new(1_024, Format::LATEST).decode(&mut framed(&bytes)));
+        drop(Server::new(1_024).decode(&mut raw));
+        drop(Client::new(1_024).decode(&mut BytesMut::from(&bytes[..])));
+        drop(Server::new(1_024).decode(&mut request_bytes(seconds, nanos, &bytes)));
+        drop(Server::new(1_024).decode(&mut framed(&bytes)));
+        drop(Client::new(1_024).decode(&mut framed(&bytes)));
     }
 
     /// Inserts length fields of up to 2^64-1 at various positions of a message.
@@ -303,6 +279,6 @@ proptest! {
         let (before, after) = body.split_at(at.min(body.len() - 1));
         let claim = postcard::to_stdvec(&claim).unwrap();
         let hostile = [before, &claim, after].concat();
-        drop(Server::new(1_024, Format::LATEST).decode(&mut framed(&hostile)));
+        drop(Server::new(1_024).decode(&mut framed(&hostile)));
     }
 }

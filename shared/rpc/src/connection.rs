@@ -320,7 +320,7 @@ where
     };
     let turns = PollCount::default();
     let Greeted { stream, leftover, greeting, format } = greeted;
-    let codec = ClientCodec::new(frame_max, format);
+    let codec = ClientCodec::new(frame_max);
     let wire = Transport::new(stream, leftover, codec, StallTimeouts::default(), turns.clone());
     let mut config = Config::default();
     config.max_in_flight_requests = in_flight;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dsync_core::compat::format::{Format, Rule};
-use dsync_core::compat::released_texts::doctor as released;
 pub use dsync_core::doctor::DialClass as Class;
 use dsync_core::doctor::LookUp;
 use tokio::io::AsyncWriteExt;
@@ -87,7 +86,7 @@ pub async fn check(net: &Net, address: &str, hello: &ClientHello, limit: Duratio
     if report.class != Class::Dns.as_str()
         && let Some(look_up) = net.look_up(address, within).await
     {
-        report.detail = format!("{}; {}", report.detail, released::format_dns_lookup(&look_up));
+        report.detail = format!("{}; {look_up}", report.detail);
     }
     report
 }
@@ -355,36 +354,6 @@ mod tests {
             let report = check(&net, &address, &hello, Duration::from_secs(1)).await;
             assert_eq!(report.class, Class::Silent.as_str(), "{}", report.detail);
             assert!(report.detail.ends_with("or it hangs"), "{}", report.detail);
-            assert_eq!(
-                released::classify_dial_error(&report.detail),
-                Some(Class::Silent),
-                "{}",
-                report.detail
-            );
         }
-    }
-
-    #[test]
-    fn older_doctor_versions_can_classify_dial_error_messages() {
-        let name = NameError { host: "box".to_owned(), why: "unknown".to_owned() };
-        for (class, detail, _) in [
-            closed_without_reply("end of stream"),
-            foreign_protocol_failure(b"-ERR unknown command 'DSYNC/1'\r\n"),
-            foreign_protocol_failure(b"HTTP/1.1 400 Bad Request\r\n"),
-            foreign_protocol_failure(b"SSH-2.0-OpenSSH_9.2p1\r\n"),
-            dial_failure(&io::Error::from(io::ErrorKind::ConnectionRefused)),
-            dial_failure(&io::Error::from_raw_os_error(113)),
-            dial_failure(&io::Error::other(name)),
-            dns_failure("box:1", "at its last known address: no answer within 1 ms".to_owned()),
-        ] {
-            assert_eq!(released::classify_dial_error(&detail), Some(class), "{detail}");
-        }
-        for tls in [TlsError::Plain, TlsError::Stranger, TlsError::Refused, TlsError::Clock] {
-            assert!(
-                released::classify_dial_error(tls.as_str()).is_some_and(Class::is_shut),
-                "{tls:?}"
-            );
-        }
-        assert_eq!(released::classify_dial_error("two nodes are lock-2"), None);
     }
 }

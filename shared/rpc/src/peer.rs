@@ -8,11 +8,9 @@ use bytes::Bytes;
 use dsync_core::cache::op::Key;
 #[cfg(doc)]
 use dsync_core::compat::format::Rule;
-use dsync_core::compat::released_texts::doctor::parse_exit_reason;
 use dsync_core::doctor::ExitReport;
-use dsync_core::node::{ClusterId, Hello, RaftId, Role};
+use dsync_core::node::{ClusterId, Hello, RaftId};
 use dsync_core::protocol::error::CausedFault;
-use dsync_core::protocol::name::Name;
 use dsync_core::raft::replicas::StateHash;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -34,13 +32,11 @@ pub trait Peer {
     async fn raft(to: Destination, call: RaftCall) -> Result<RaftReply, CausedFault>;
     /// A call between cache nodes.
     async fn cache(from: CacheSender, call: CacheCall) -> Result<CacheAnswer, CausedFault>;
-    /// Reports why a node stops or cannot start. Since [`Rule::ShutdownNotices`].
-    async fn ends(words: ShutdownReason) -> Result<(), CausedFault>;
-    /// Like `ends`, but reports the reason as structured data. Since format 4.
+    /// Reports why a node stops or cannot start.
     async fn exits(exit: ExitReport) -> Result<(), CausedFault>;
-    /// Compares the cluster's access token list with the peer's copy. Since format 4.
+    /// Compares the cluster's access token list with the peer's copy.
     async fn tokens(news: TokenNews) -> Result<TokenNews, CausedFault>;
-    /// Returns the last key that a `SCAN` cursor has passed, if the receiver issued it. Since format 5.
+    /// Returns the last key that a `SCAN` cursor has passed, if the receiver issued it.
     async fn scan_cursor(cursor: u64) -> Result<Option<Key>, CausedFault>;
 }
 
@@ -52,35 +48,6 @@ impl PeerClient {
         request: PeerRequest,
     ) -> BoxFuture<'_, Result<PeerResponse, RpcError>> {
         Box::pin(self.0.call(context, request))
-    }
-}
-
-/// The reason why a node is down, in the form that nodes of formats 2 and 3 report.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShutdownReason {
-    /// The `NODE_ID` of the node that is down.
-    pub node: Name,
-    /// The node's role.
-    pub role: Role,
-    /// The node's address, for peers that started later and never connected to it.
-    pub address: String,
-    /// A human-readable reason why the node is down.
-    pub why: String,
-}
-
-impl TryFrom<&ExitReport> for ShutdownReason {
-    type Error = dsync_core::Fault;
-
-    fn try_from(exit: &ExitReport) -> Result<Self, Self::Error> {
-        let node = Name::parse("NODE_ID", &exit.node)?;
-        let why = exit.reason.message.clone();
-        Ok(Self { node, role: exit.role, address: exit.address.clone(), why })
-    }
-}
-
-impl From<ShutdownReason> for ExitReport {
-    fn from(ShutdownReason { node, role, address, why }: ShutdownReason) -> Self {
-        Self { node: node.to_string(), role, address, ms_ago: 0, reason: parse_exit_reason(&why) }
     }
 }
 

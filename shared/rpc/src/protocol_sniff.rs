@@ -1,6 +1,6 @@
 //! Detects other protocols from the first bytes of a connection, without doing any I/O.
 
-use dsync_core::compat::released_texts::NOT_REDIS;
+use dsync_core::redis::errors::NOT_REDIS;
 
 use crate::preamble::MAGIC;
 

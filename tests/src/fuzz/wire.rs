@@ -10,7 +10,6 @@ use dsync::preamble::{ClientHello, LINE_MAX, MAGIC, parse_reply};
 use dsync::protocol_sniff::{
     Protocol, answer, begins_tls, client_protocol, may_be_ours, server_protocol,
 };
-use dsync_core::compat::format::Format;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_util::codec::Decoder;
@@ -84,34 +83,15 @@ const FRAME_MAX: usize = 4_096;
 pub fn frames(bytes: &[u8]) {
     let Some((first, rest)) = bytes.split_first() else { return };
     if *first == u8::MAX {
-        let mut codec =
-            ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX_CLIENT, Format::LATEST);
+        let mut codec = ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX_CLIENT);
         return drop(codec.decode(&mut frame(rest).as_slice().into()));
     }
     let piece = usize::from(first >> 1) * 8 + 1;
     let stream = if first & 1 == 0 { rest.to_vec() } else { frame_bodies(rest) };
-    // Also cover the first format, in which a peer's errors are recognized by their text.
-    let format = if piece % 2 == 0 { Format::FIRST } else { Format::LATEST };
-    decode_in_chunks(
-        &mut ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format),
-        &stream,
-        piece,
-    );
-    decode_in_chunks(
-        &mut ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format),
-        &stream,
-        piece,
-    );
-    decode_in_chunks(
-        &mut ServerCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format),
-        &stream,
-        piece,
-    );
-    decode_in_chunks(
-        &mut ClientCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format),
-        &stream,
-        piece,
-    );
+    decode_in_chunks(&mut ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX), &stream, piece);
+    decode_in_chunks(&mut ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX), &stream, piece);
+    decode_in_chunks(&mut ServerCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX), &stream, piece);
+    decode_in_chunks(&mut ClientCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX), &stream, piece);
 }
 
 /// Wraps length-prefixed bodies in frames with valid checksums.

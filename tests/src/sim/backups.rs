@@ -81,7 +81,9 @@ pub(super) async fn restore(client: &Client, backup: &[u8]) -> bool {
         let done = next == backup.len();
         let offset_64 = u64::try_from(offset).unwrap_or(u64::MAX);
         let request = AdminRequest::SnapshotWrite { id, offset: offset_64, data, done };
-        let Some((AdminReply::Done(_), node)) = ask(client, request, at).await else {
+        let Some((AdminReply::Done(_) | AdminReply::Restored { .. }, node)) =
+            ask(client, request, at).await
+        else {
             return false;
         };
         (offset, at) = (next, Some(node));

@@ -8,7 +8,6 @@ use dsd::raft::{Engine, Leadership, Progress};
 use dsd::roles::lock::LockState;
 use dsync::Client;
 use dsync::api::RaftStatus;
-use dsync_core::compat::released_texts::doctor::parse_mismatched_member;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -37,7 +36,7 @@ pub(super) async fn ask_and_compare(
         let said = ask_all(client, nodes, trace).await;
         let states: Vec<_> = said.iter().map(|node| (node.applied, node.state_hash)).collect();
         let mut problems = said.iter().flat_map(|node| &node.problems);
-        let found = problems.find(|problem| parse_mismatched_member(problem).is_some());
+        let found = problems.find(|problem| problem.starts_with("its state differs from"));
         assert!(found.is_none(), "seed {seed}: a node says {found:?}");
         if have_converged(&states, seed) {
             return said;

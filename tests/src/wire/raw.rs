@@ -9,7 +9,6 @@ use dsync::api::{NodeRequest, NodeResponse};
 use dsync::codec::{ClientCodec, FRAME_MAX_CLIENT, Inbound};
 use dsync::net::{Net, Stream};
 use dsync::preamble::ClientHello;
-use dsync_core::compat::format::Format;
 use tarpc::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -126,8 +125,7 @@ impl Raw {
     /// # Errors
     /// If the read fails. The error is `UnexpectedEof` if the node has closed the connection.
     pub async fn read_reply(&mut self) -> io::Result<Response<NodeResponse>> {
-        let mut codec =
-            ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX_CLIENT, Format::LATEST);
+        let mut codec = ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX_CLIENT);
         loop {
             if let Some(Inbound::Message(reply)) = codec.decode(&mut self.buffer)? {
                 return Ok(reply);

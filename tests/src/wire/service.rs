@@ -199,7 +199,7 @@ impl PeerHandler for Service {
         Ok(RaftReply::Appended)
     }
 
-    async fn ends(&self, _: Call, _: ExitReport) -> Result<(), CausedFault> {
+    async fn exits(&self, _: Call, _: ExitReport) -> Result<(), CausedFault> {
         Ok(())
     }
 

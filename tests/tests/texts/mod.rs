@@ -6,9 +6,9 @@ use std::path::Path;
 
 use dsync_tests::source::{Source, blank_test_items, blank_texts, root, sources};
 
-/// The modules that may parse messages: those of released nodes, and those of Redis.
-const READERS: [&str; 2] =
-    ["shared/core/src/compat/released_texts", "shared/core/src/redis/errors"];
+/// The modules that may parse messages: exit messages in the log of a container, and the errors of
+/// Redis.
+const READERS: [&str; 2] = ["shared/core/src/doctor/exit_message", "shared/core/src/redis/errors"];
 
 /// Other files that may search text: the path, the number of such lines, and what they search.
 const OTHER_TEXTS: &[(&str, usize, &str)] = &[

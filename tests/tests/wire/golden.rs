@@ -339,13 +339,11 @@ pub(super) fn all_admin_requests() -> Vec<AdminRequest> {
         golden_logs::request(),
         AdminRequest::Formats,
         AdminRequest::FinishUpgrade,
-        AdminRequest::SelfReport,
-        AdminRequest::ClientProbe { role: Role::Queue, within_ms: 1 },
         AdminRequest::Members(MemberRequest::Show),
         AdminRequest::Members(MemberRequest::Add(vec!["a".into()])),
         AdminRequest::Members(MemberRequest::Remove(vec!["r".into()])),
         AdminRequest::Report,
-        AdminRequest::RoleProbe(ProbeRequest { role: Role::Queue, within_ms: 1 }),
+        AdminRequest::ClientProbe(ProbeRequest { role: Role::Queue, within_ms: 1 }),
         AdminRequest::Init,
         AdminRequest::Found(RoleRequest { role: Role::Queue }),
         AdminRequest::Accept(RoleRequest { role: Role::Cache }),
@@ -360,8 +358,8 @@ fn admin_requests() {
     insta::assert_snapshot!(golden(
         &samples,
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
-            SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade SelfReport
-            ClientProbe Members Report RoleProbe Init Found Accept Tokens CheckRestore)
+            SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade
+            Members Report ClientProbe Init Found Accept Tokens CheckRestore)
     ));
 }
 
@@ -404,20 +402,19 @@ fn admin_replies() {
         AdminReply::Surroundings(Box::new(golden_logs::sample_node_environment())),
         AdminReply::Logs(golden_logs::page()),
         AdminReply::Formats(Box::new(golden_logs::upgrade())),
-        AdminReply::SelfReport(golden_logs::self_report()),
-        AdminReply::Probed(None),
         AdminReply::Members(Box::new(golden_logs::members())),
         AdminReply::Report(Box::new(golden_logs::node_report())),
-        AdminReply::RoleProbe(Box::new(ProbeReport::new(Some(
+        AdminReply::ClientProbe(Box::new(ProbeReport::new(Some(
             dsync_core::protocol::error::CausedFault::unavailable("m")
                 .because(dsync_core::protocol::error::Cause::Stopping),
         )))),
         AdminReply::Tokens(TokenReport { list: "l".into(), accepted: "a".into() }),
+        AdminReply::Restored { count: 1 },
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(AdminReply: Pong Node Directory Raft Probe Done Snapshot Dial Surroundings Logs
-            Formats SelfReport Probed Members Report RoleProbe Tokens)
+            Formats Members Report ClientProbe Tokens Restored)
     ));
 }
 
@@ -458,8 +455,6 @@ fn services() {
     let call = RaftCall::Vote { vote: vote(), last: None, pre: false, transfer: true };
     let lock = LockRequest::WaitGraph;
     let admin = AdminRequest::Ping;
-    let words =
-        ShutdownReason { node: name("n"), role: Role::Lock, address: "a".into(), why: "w".into() };
     let lines = [
         encode_hex(&NodeRequest::Lock { head: head(), request: lock }),
         encode_hex(&NodeRequest::Admin { head: head(), request: admin }),
@@ -469,8 +464,6 @@ fn services() {
         encode_hex(&PeerRequest::Raft { to, call }),
         encode_hex(&PeerResponse::Hello(Ok(hello()))),
         encode_hex(&PeerResponse::Raft(Ok(RaftReply::Conflict))),
-        encode_hex(&PeerRequest::Ends { words }),
-        encode_hex(&PeerResponse::Ends(Ok(()))),
         encode_hex(&PeerRequest::Exits { exit: golden_logs::exit() }),
         encode_hex(&PeerResponse::Exits(Ok(()))),
         encode_hex(&PeerRequest::Tokens { news: TokenNews { digest: 1, list: "l".into() } }),

@@ -2,10 +2,9 @@
 
 use dsync::api::*;
 use dsync_core::compat::format::{Format, Member, Upgrade};
-use dsync_core::doctor::{Departure, NodeProblem, RedisClass, RedisObservation, SelfReport};
 use dsync_core::doctor::{ExitReport, LookUp, NodeReport, PeerReport};
+use dsync_core::doctor::{RedisClass, RedisObservation};
 use dsync_core::node::{ClusterId, Role};
-use dsync_core::problem::About;
 use dsync_core::problem::{Condition, Explanation, Fix, FixKind, Problem};
 use dsync_core::raft::change::{MemberList, MemberState, MemberView};
 use dsync_tests::variants;
@@ -51,6 +50,7 @@ pub(super) fn node_info() -> NodeInfo {
             last_hello_ms_ago: Some(3),
             last_error: Some("e".into()),
         }],
+        pending_format: Some(Format(8)),
         warnings: vec!["w".into()],
         connections: 4,
         pid: 5,
@@ -122,24 +122,6 @@ pub(super) fn node_report() -> NodeReport {
     }
 }
 
-pub(super) fn self_report() -> SelfReport {
-    let problem = |about| NodeProblem {
-        check: "c".into(),
-        about,
-        is_failure: true,
-        cause: "w".into(),
-        fix: "f".into(),
-        since_ms: 1,
-    };
-    let node = "n".into();
-    let address = "a:1".into();
-    let why = "w".into();
-    SelfReport {
-        problems: [About::Node, About::Store, About::Group].map(problem).into(),
-        departures: vec![Departure { node, role: Role::Cache, address, why, ms_ago: 2 }],
-    }
-}
-
 pub(super) fn sample_node_environment() -> NodeEnvironment {
     NodeEnvironment {
         container: true,
@@ -151,6 +133,9 @@ pub(super) fn sample_node_environment() -> NodeEnvironment {
             address: "r:1".into(),
             class: RedisClass::Ok,
             detail: "d".into(),
+            error: Some(dsync_core::redis::errors::KnownError::Busy),
+            valkey_version: Some("8".into()),
+            never_syncs: true,
             run_id: Some("i".into()),
             version: Some("7".into()),
             replica: Some(false),

@@ -7,10 +7,10 @@ use std::sync::atomic::AtomicBool;
 
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::view::Member;
-use dsync_core::compat::released_texts::doctor::IN_USE;
 use dsync_core::config::{CacheConfig, NodeConfig, Store};
 use dsync_core::limits::memory::Share;
 use dsync_core::node::Role;
+use dsync_core::problem::phrases::IN_USE;
 use dsync_core::problem::{Condition, Explanation, Fix};
 use dsync_core::protocol::name::Name;
 use tokio_util::sync::CancellationToken;

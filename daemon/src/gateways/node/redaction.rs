@@ -137,9 +137,8 @@ pub(super) fn redact_admin_reply(reply: &mut AdminReply) {
         | AdminReply::Snapshot { .. }
         | AdminReply::Dial(_)
         | AdminReply::Surroundings(_)
-        | AdminReply::SelfReport(_)
-        | AdminReply::Probed(_)
-        | AdminReply::RoleProbe(_)
+        | AdminReply::Restored { .. }
+        | AdminReply::ClientProbe(_)
         | AdminReply::Tokens(_)
         | AdminReply::Logs(_) => *reply = AdminReply::Pong,
     }

@@ -156,9 +156,7 @@ pub(super) const fn admin_request_scope(request: &AdminRequest) -> NameScope<'_>
         AdminRequest::Logs { .. }
         | AdminRequest::DialCheck { .. }
         | AdminRequest::Surroundings { .. }
-        | AdminRequest::SelfReport
-        | AdminRequest::ClientProbe { .. }
-        | AdminRequest::RoleProbe(_)
+        | AdminRequest::ClientProbe(_)
         | AdminRequest::SnapshotRead { .. }
         | AdminRequest::SnapshotWrite { .. }
         | AdminRequest::CheckRestore(_)

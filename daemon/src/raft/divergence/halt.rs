@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use dsync_core::compat::released_texts::doctor::CONTRADICTED;
+use dsync_core::problem::phrases::CONTRADICTED;
 use dsync_core::problem::{Condition, Explanation};
 
 use crate::raft::engine::Core;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use dsync::PeerConnection;
 use dsync::peer::{Landmark, LogId, RaftCall, RaftReply, Vote};
 use dsync_core::compat::format::Rule;
-use dsync_core::compat::released_texts::doctor::CONTRADICTED;
 use dsync_core::node::RaftId;
+use dsync_core::problem::phrases::CONTRADICTED;
 
 use super::halt::Halt;
 use crate::raft::engine::Core;

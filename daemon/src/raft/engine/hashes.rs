@@ -5,7 +5,6 @@ use std::time::Duration;
 use dsync::PeerConnection;
 use dsync::peer::{RaftCall, RaftReply};
 use dsync_core::compat::format::Rule;
-use dsync_core::compat::released_texts::doctor::format_state_mismatch;
 use dsync_core::node::RaftId;
 use dsync_core::problem::{Condition, Explanation};
 use dsync_core::raft::replicas::StateHash;
@@ -112,4 +111,8 @@ impl Core {
     pub(crate) fn compared_index(&self) -> u64 {
         self.inner.shared.hashes.compared.lock().last_compared_index()
     }
+}
+
+fn format_state_mismatch(member: &str, index: u64) -> String {
+    format!("its state differs from that of {member} after entry {index}")
 }

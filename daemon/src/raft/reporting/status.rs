@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dsync::api::{Probe, RaftStatus, Replication};
 use dsync_core::Code;
-use dsync_core::compat::released_texts::doctor::{LEADER_SILENT, MAJORITY_SILENT, NO_LEADER};
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::problem::{About, Explanation, Problem};
 use dsync_core::protocol::error::CausedFault;
@@ -164,19 +163,19 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
             && age > patience
         {
             found.push(Problem::waiting(format!(
-                "{MAJORITY_SILENT} its last quorum acknowledgement is {} ms old",
+                "leads, but its last quorum acknowledgement is {} ms old",
                 millis(age)
             )));
         }
     } else if waiting_for.is_empty() && m.current_leader.is_none() {
-        found.push(Problem::waiting(NO_LEADER));
+        found.push(Problem::waiting("knows no leader"));
     }
     let heard = engine.transport().last_leader_contact();
     if let (ServerState::Follower, Some((leader, at))) = (m.state, heard)
         && at.elapsed() > patience
     {
         let name = engine.transport().name_of(leader);
-        let cause = format!("{LEADER_SILENT} of {name} for {} ms", millis(at.elapsed()));
+        let cause = format!("heard nothing of {name} for {} ms", millis(at.elapsed()));
         found.push(Problem::waiting(cause));
     }
     found

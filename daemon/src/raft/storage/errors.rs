@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use dsync_core::compat::released_texts::doctor::{BELONGS_TO, IN_USE};
+use dsync_core::problem::phrases::{BELONGS_TO, IN_USE};
 use dsync_core::problem::{Condition, Explanation, Fix};
 
 use super::fs::REJOIN;

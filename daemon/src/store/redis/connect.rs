@@ -4,7 +4,6 @@ use std::fmt;
 use std::time::Duration;
 
 use dsync_core::compat::format::Format;
-use dsync_core::compat::released_texts::REDIS_AT;
 use dsync_core::config::Redis;
 use dsync_core::problem::{Explanation, Fix};
 use dsync_core::protocol::error::CausedFault;
@@ -305,7 +304,7 @@ pub(super) async fn connect(
     if let Some(kind) = kinds.last().filter(|_| !redis.allow_unsafe) {
         let found = found.join("; ");
         let text =
-            format!("{REDIS_AT}{address} may lose data: {found}; or set REDIS_ALLOW_UNSAFE=true");
+            format!("Redis at {address} may lose data: {found}; or set REDIS_ALLOW_UNSAFE=true");
         return Err(refusal_error(kind.at(address), text));
     }
     check_script_support(&mut wire, &address).await?;
@@ -321,7 +320,7 @@ pub(super) async fn connect(
         identify.await.map_err(|error| temporary_error(&address, &error))?;
     let store = store.parse().map_err(|_| {
         let text =
-            format!("dsync:store in {REDIS_AT}{address} is {store:?}: it was not written by dsync");
+            format!("dsync:store in Redis at {address} is {store:?}: it was not written by dsync");
         refusal_error(KnownError::Rejected.at(&address), text)
     })?;
     // The remembered state applies only if this is still the same store.
@@ -448,11 +447,11 @@ fn merge_least_safe_settings(servers: Vec<Server>) -> Server {
 
 fn unknown_layout_error(address: &str, layout: &str) -> CannotConnect {
     let (kind, why) = match formats::parse_layout_format(layout).map(Format::check) {
-        Some(Err(why)) => (KnownError::LaterFormat, format!("{REDIS_AT}{address}: {why}")),
+        Some(Err(why)) => (KnownError::LaterFormat, format!("Redis at {address}: {why}")),
         Some(Ok(_)) | None => (
             KnownError::Rejected,
             format!(
-                "the data in {REDIS_AT}{address} has layout {layout:?}, but this version expects \
+                "the data in Redis at {address} has layout {layout:?}, but this version expects \
                  {:?}: it was not written by dsync",
                 formats::layout(Format::LATEST)
             ),

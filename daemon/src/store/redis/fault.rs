@@ -5,7 +5,6 @@ use std::io;
 use std::sync::Arc;
 
 use dsync::net::NameError;
-use dsync_core::compat::released_texts::REDIS_AT;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::{KnownError, RedisFailure, effective_error_code};
 use dsync_core::{Code, Effect};
@@ -96,16 +95,20 @@ pub(super) fn unreachable_fault(server: &str, error: &RedisError) -> CausedFault
 }
 
 fn classify_transport_error(error: &RedisError) -> KnownError {
-    let inner = wrapped_error(error);
-    if let Some(failure) = inner.and_then(|inner| inner.downcast_ref::<CausedFault>()?.redis()) {
-        failure.kind
+    if let Some(kind) = wrapped_failure_kind(error) {
+        kind
     } else if error.is_connection_refusal()
-        || inner.is_some_and(<dyn Error + Send + Sync>::is::<NameError>)
+        || wrapped_error(error).is_some_and(<dyn Error + Send + Sync>::is::<NameError>)
     {
         KnownError::Unreachable
     } else {
         KnownError::from_phrase(&error_message(error)).unwrap_or(KnownError::Silent)
     }
+}
+
+/// Returns the kind of failure, if `error` wraps a fault of ours.
+pub(super) fn wrapped_failure_kind(error: &RedisError) -> Option<KnownError> {
+    Some(wrapped_error(error)?.downcast_ref::<CausedFault>()?.redis()?.kind)
 }
 
 /// Extracts the custom error that we wrapped in an I/O error to pass it through the client library.
@@ -116,7 +119,7 @@ fn wrapped_error(error: &RedisError) -> Option<&(dyn Error + Send + Sync + 'stat
 
 /// Returns a retryable Redis error that uses `what` instead of the default description.
 pub(super) fn unavailable_fault(failure: RedisFailure, what: &str) -> CausedFault {
-    CausedFault::unavailable(format!("{REDIS_AT}{} {what}", failure.server)).because(failure)
+    CausedFault::unavailable(format!("Redis at {} {what}", failure.server)).because(failure)
 }
 
 fn outage_fault_with_hint(failure: RedisFailure) -> CausedFault {

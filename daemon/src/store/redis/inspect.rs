@@ -4,10 +4,9 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use dsync_core::collections::vec_map::VecMap;
-use dsync_core::compat::released_texts::doctor::UNSYNCED;
-use dsync_core::compat::released_texts::is_error_from_dsync_node;
 use dsync_core::config::Redis;
 use dsync_core::doctor::{RedisClass, RedisObservation};
+use dsync_core::redis::errors::is_error_from_dsync_node;
 use futures::future::select_ok;
 use redis::RedisError;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
@@ -16,12 +15,14 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::Cluster;
-use super::connect::{client_for_master, connection_options, find_master, query_master_infos};
+use super::connect::{
+    CannotConnect, client_for_master, connection_options, find_master, query_master_infos,
+};
 use super::dns::Names;
-use super::fault::error_message;
+use super::fault::{error_message, wrapped_failure_kind};
 use super::losses::read_store_id;
 use super::sentinel::split_host_port;
-use super::server::{Flush, Server, parse_version, release_from_info};
+use super::server::{Flush, Server, parse_version};
 use crate::telemetry::wall_ms;
 
 /// A key that is written to test whether Redis accepts writes. It expires after a second.
@@ -74,32 +75,25 @@ async fn observe(
     limit: Duration,
 ) -> RedisObservation {
     let mut observed = RedisObservation { address: name(redis), ..RedisObservation::default() };
-    let mut end = |class: RedisClass, detail: String| {
-        observed.class = class;
-        observed.detail = detail;
-    };
     let is_cluster = !redis.cluster.is_empty();
     let found = if is_cluster {
         locate_cluster_server(redis, servers).await
     } else {
-        locate_server(redis).await
+        match find_master(redis).await {
+            Ok(master) => check_server(redis, master).await,
+            Err(why) => return failed_to_connect(observed, &why),
+        }
     };
     let one = match found {
         Ok(one) => one,
-        Err((class, why)) => {
-            end(class, why);
-            return observed;
-        }
+        Err((class, detail)) => return RedisObservation { class, detail, ..observed },
     };
     if !is_cluster {
         observed.address = format!("{}:{}", one.host, one.port);
     }
     let (client, _) = match client_for_master(&one).await {
         Ok(client) => client,
-        Err(why) => {
-            end(RedisClass::Other, why.to_string());
-            return observed;
-        }
+        Err(why) => return failed_to_connect(observed, &why),
     };
     let config = connection_options(redis, limit, limit);
     let asked = async {
@@ -119,6 +113,7 @@ async fn observe(
         let (class, detail) = classify(&error);
         observed.class = class;
         observed.detail = detail;
+        observed.error = wrapped_failure_kind(&error);
     }
     observed
 }
@@ -126,29 +121,31 @@ async fn observe(
 /// Why Redis cannot be examined.
 type InspectError = (RedisClass, String);
 
-/// Finds the current address of the server, and checks that it answers there. Returns the settings
-/// with that address.
-async fn locate_server(redis: &Redis) -> Result<Redis, InspectError> {
-    let found = find_master(redis).await.map_err(|why| (RedisClass::Other, why.to_string()))?;
-    let (host, port) = found;
+fn failed_to_connect(observed: RedisObservation, why: &CannotConnect) -> RedisObservation {
+    let (CannotConnect::NotNow(fault) | CannotConnect::Refused(fault)) = why;
+    let error = fault.redis().map(|failure| failure.kind);
+    RedisObservation { class: RedisClass::Other, detail: fault.to_string(), error, ..observed }
+}
+
+/// Checks that a server answers at this address. Returns the settings with that address.
+async fn check_server(redis: &Redis, (host, port): (String, u16)) -> Result<Redis, InspectError> {
     let stream = connect(redis, &host, port).await?;
     // Skip the plaintext PING with TLS, where the server identifies itself with a certificate.
     if !redis.tls {
         check_ping_reply(stream).await?;
     }
-    Ok(Redis { host, port, sentinels: Vec::new(), ..redis.clone() })
+    Ok(Redis { host, port, sentinels: Vec::new(), cluster: Vec::new(), ..redis.clone() })
 }
 
 /// Returns the settings for the first server of a Redis Cluster that answers. The others may be
 /// down.
 async fn locate_cluster_server(redis: &Redis, learned: &[String]) -> Result<Redis, InspectError> {
     let servers = redis.cluster.iter().chain(learned).filter_map(|server| split_host_port(server));
-    let one = |(host, port)| Redis { host, port, cluster: Vec::new(), ..redis.clone() };
-    let servers: Vec<Redis> = servers.map(one).collect();
+    let servers: Vec<_> = servers.collect();
     if servers.is_empty() {
         return Err((RedisClass::Dns, "REDIS_CLUSTER has no address".to_owned()));
     }
-    let greeted = select_ok(servers.iter().map(|one| Box::pin(locate_server(one))));
+    let greeted = select_ok(servers.into_iter().map(|one| Box::pin(check_server(redis, one))));
     Ok(greeted.await?.0)
 }
 
@@ -253,9 +250,7 @@ async fn inspect_server(
     // Ignore errors, because hosted Redis servers may forbid `CONFIG GET`.
     let pairs: Vec<String> =
         config.arg("GET").arg("*appendfsync*").query_async(to).await.unwrap_or_default();
-    if Server::parse(&info, &pairs).flush == Flush::Never {
-        observed.detail.push_str(UNSYNCED);
-    }
+    observed.never_syncs = Server::parse(&info, &pairs).flush == Flush::Never;
     if info.contains("\nloading:1") {
         observed.class = RedisClass::Loading;
         "the server is loading its data from disk".clone_into(&mut observed.detail);
@@ -285,9 +280,18 @@ async fn inspect_cluster(
         one
     });
     if let Some(weakest) = servers.reduce(|a, b| merge_least_safe_values(&a, &b)) {
-        let RedisObservation { address, class, detail, clock_ahead_ms, ping_us, .. } =
-            observed.clone();
-        *observed = RedisObservation { address, class, detail, clock_ahead_ms, ping_us, ..weakest };
+        let RedisObservation {
+            address, class, detail, never_syncs, clock_ahead_ms, ping_us, ..
+        } = observed.clone();
+        *observed = RedisObservation {
+            address,
+            class,
+            detail,
+            never_syncs,
+            clock_ahead_ms,
+            ping_us,
+            ..weakest
+        };
     }
     // Each server has its own run id, but all of them have the same store.
     observed.run_id = read_store_id(all).await?;
@@ -314,12 +318,15 @@ fn merge_least_safe_values(a: &RedisObservation, b: &RedisObservation) -> RedisO
         (Some(used), Some(limit)) if limit > 0 => u128::from(used) * 1_000 / u128::from(limit),
         _ => 0,
     };
-    let number = |one: &RedisObservation| parse_version(one.version.as_deref().unwrap_or_default());
+    let number = |one: &RedisObservation| {
+        parse_version(one.valkey_version.as_deref().or(one.version.as_deref()).unwrap_or_default())
+    };
     let older = if number(b) < number(a) { b } else { a };
     let fuller = if usage(b) > usage(a) { b } else { a };
     let evicting = if evicts(b) { b } else { a };
     RedisObservation {
         version: older.version.clone(),
+        valkey_version: older.valkey_version.clone(),
         replica: a.replica.max(b.replica),
         aof: a.aof.min(b.aof),
         disk_fault: a.disk_fault.clone().or_else(|| b.disk_fault.clone()),
@@ -353,7 +360,8 @@ fn parse_info(info: &str, observed: &mut RedisObservation) {
     let get = |name: &str| fields.get(name).map(|value| (*value).to_owned());
     let number = |name: &str| fields.get(name).and_then(|value| value.parse().ok());
     observed.run_id = get("run_id");
-    observed.version = release_from_info(&fields);
+    observed.version = get("redis_version");
+    observed.valkey_version = get("valkey_version");
     observed.replica = get("role").map(|role| role == "slave");
     observed.aof = get("aof_enabled").map(|on| on == "1");
     observed.eviction = get("maxmemory_policy");

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dsync_core::Effect;
 use dsync_core::compat::format::Rule;
-use dsync_core::compat::released_texts::REDIS_AT;
 use dsync_core::config::Redis;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, data_id};
@@ -293,7 +292,7 @@ impl RedisLink {
     /// one.
     pub fn name(&self) -> String {
         match self.current_connection() {
-            Ok(up) => format!("{REDIS_AT}{}", up.checked.address),
+            Ok(up) => format!("Redis at {}", up.checked.address),
             Err(_) => self.shared.redis.describe_location(),
         }
     }

@@ -1,9 +1,7 @@
 //! Information about a Redis server, and whether it is safe for data.
 
 use dsync_core::collections::vec_map::VecMap;
-use dsync_core::compat::released_texts::doctor::VALKEY;
-use dsync_core::compat::released_texts::{NOT_REDIS, REDIS_EVICTS, REDIS_TOO_OLD};
-use dsync_core::redis::errors::KnownError;
+use dsync_core::redis::errors::{KnownError, NOT_REDIS};
 use std::collections::BTreeMap;
 
 /// When a server writes its data to disk.
@@ -174,12 +172,12 @@ impl Server {
         let mut found = Vec::new();
         if self.version < OLDEST {
             let (major, minor, patch) = self.version;
-            let text = format!("its version is {major}.{minor}.{patch}: {REDIS_TOO_OLD} or later");
+            let text = format!("its version is {major}.{minor}.{patch}: dsync needs 6.2 or later");
             found.push((KnownError::TooOld, text));
         }
         if !matches!(self.eviction.as_str(), "noeviction" | "") {
             let text = format!(
-                "{REDIS_EVICTS} {}: it would evict data when its memory is full; CONFIG SET \
+                "maxmemory-policy is {}: it would evict data when its memory is full; CONFIG SET \
                  maxmemory-policy noeviction",
                 self.eviction
             );
@@ -242,9 +240,9 @@ impl Server {
 }
 
 /// Returns the server's own version from the fields of `INFO`, because every Valkey also claims to
-/// be Redis 7.2.4. The number comes first, where all releases of `dsctl` look for it.
-pub(super) fn release_from_info(fields: &VecMap<&str, &str>) -> Option<String> {
-    let valkey = fields.get("valkey_version").map(|version| format!("{version}{VALKEY}"));
+/// be Redis 7.2.4.
+fn release_from_info(fields: &VecMap<&str, &str>) -> Option<String> {
+    let valkey = fields.get("valkey_version").map(|version| format!("{version} (Valkey)"));
     valkey.or_else(|| fields.get("redis_version").map(|version| (*version).to_owned()))
 }
 

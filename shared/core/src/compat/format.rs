@@ -17,7 +17,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::upgrade::{Member, Upgrade};
+pub use self::upgrade::{Member, Upgrade, pending_upgrade_message};
 
 /// A format level.
 ///

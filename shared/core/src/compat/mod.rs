@@ -1,5 +1,4 @@
-//! Compatibility with released versions: format levels, extensible records and frozen texts.
+//! Compatibility with released versions: format levels and extensible records.
 
 pub mod format;
 pub mod record;
-pub mod released_texts;

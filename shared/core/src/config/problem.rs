@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::Key;
-use crate::compat::released_texts::doctor::FIX_IN_LIST;
+use crate::problem::phrases::FIX_IN_LIST;
 use crate::problem::{Explanation, Fix};
 use crate::text::is_deceptive;
 

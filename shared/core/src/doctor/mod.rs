@@ -25,10 +25,10 @@ mod diagnosis;
 mod dial;
 mod disks;
 mod docker;
+mod exit_message;
 mod fixes;
 mod host;
 mod installed_file;
-mod legacy_report;
 mod members;
 #[expect(clippy::wildcard_enum_match_arm, reason = "most ways to fail are told alike")]
 mod network;
@@ -66,9 +66,9 @@ pub use docker::{
     Service, Tool, check_containers, check_docker, expand_variables, is_ignored,
     parse_copy_sources, parse_locked_packages,
 };
+pub use exit_message::parse_exit_reason;
 pub use host::{HostObservation, Occupied, check_host};
 pub use installed_file::check_installed_file;
-pub use legacy_report::{Departure, NodeProblem, SelfReport};
 pub use network::LookUp;
 pub use network::is_loopback;
 pub use node_report::{

@@ -1,6 +1,5 @@
 //! The reports in which nodes describe their problems, their peers, and why other nodes exited.
 
-use super::legacy_report::{Departure, NodeProblem, SelfReport};
 use super::network::LookUp;
 use crate::compat::record::Record;
 use crate::node::Role;
@@ -156,28 +155,5 @@ impl ProbeReport {
     /// Returns the probe's error, or `None` if the probe succeeded.
     pub fn into_fault(self) -> Option<CausedFault> {
         Some(CausedFault { cause: self.cause.map(Box::new), ..self.fault?.into() })
-    }
-}
-
-impl From<Problem> for NodeProblem {
-    fn from(Problem { check, about, is_failure, since_ms, what }: Problem) -> Self {
-        let fix = what.fix.map(|fix| fix.to_string()).unwrap_or_default();
-        Self { check, about, is_failure, cause: what.message, fix, since_ms }
-    }
-}
-
-impl From<ExitReport> for Departure {
-    fn from(ExitReport { node, role, address, ms_ago, reason }: ExitReport) -> Self {
-        Self { node, role, address, why: reason.message, ms_ago }
-    }
-}
-
-impl From<NodeReport> for SelfReport {
-    fn from(report: NodeReport) -> Self {
-        let problems = report.problems.into_iter().chain(report.local_problems);
-        Self {
-            problems: problems.map(Into::into).collect(),
-            departures: report.exits.into_iter().map(Into::into).collect(),
-        }
     }
 }

@@ -13,6 +13,7 @@ use crate::node::{ALL_ROLES, ClusterId, Role};
 use crate::problem::Problem;
 use crate::protocol::error::CausedFault;
 use crate::protocol::name::Name;
+use crate::redis::errors::KnownError;
 use crate::work::Survey;
 
 /// Name of a reported setting: the other members of the node's Raft group. Only present once a
@@ -139,14 +140,20 @@ pub struct RedisObservation {
     pub class: RedisClass,
     /// A description of the check's result.
     pub detail: String,
+    /// The kind of failure, if the node knows more about it than `class` says.
+    pub error: Option<KnownError>,
     /// Run id of the server.
     pub run_id: Option<String>,
     /// The server's version, such as `7.0.15`.
     pub version: Option<String>,
+    /// The server's own version if it is Valkey, which always claims to be Redis 7.2.4.
+    pub valkey_version: Option<String>,
     /// Whether the server is a replica.
     pub replica: Option<bool>,
     /// Whether the server keeps an append-only file.
     pub aof: Option<bool>,
+    /// Whether the server is configured with `appendfsync no`.
+    pub never_syncs: bool,
     /// Why the server's last write to its append-only file or snapshot failed.
     pub disk_fault: Option<String>,
     /// The server's `maxmemory-policy`.

@@ -6,9 +6,6 @@ use super::settings::Settings;
 use super::{
     Check, Status, Subject, add_or_merge_check, format_clock_offset, format_list, reported,
 };
-use crate::compat::released_texts::doctor::{
-    classify_redis_check_error, is_aof_fsync_disabled, valkey_version,
-};
 use crate::problem::About;
 use crate::problem::{Fix, FixKind};
 use crate::redis::errors::{KnownError, redis_cli};
@@ -66,7 +63,7 @@ fn summarize_connectivity(users: &[&NodeObservation]) -> Option<Check> {
         return Some(Check::unknown("DS-REDIS-001", text));
     }
     let all = users.iter().filter_map(|node| redis_check_result(node));
-    let valkey = all.clone().find_map(valkey_version);
+    let valkey = all.clone().find_map(|redis| redis.valkey_version.as_deref());
     let valkey = valkey.map_or(String::new(), |version| format!(" (Valkey {version})"));
     let ping = all.clone().filter_map(|redis| redis.ping_us).max();
     let ping = ping.map_or(String::new(), |us| format!("; a PING takes {us} µs at most"));
@@ -151,7 +148,7 @@ fn failed_check_finding(node: &NodeObservation, redis: &RedisObservation) -> Che
         RedisClass::Denied => KnownError::Forbidden,
         RedisClass::Loading => KnownError::Loading,
         RedisClass::Timeout | RedisClass::Other | RedisClass::Ok => {
-            classify_redis_check_error(redis)
+            redis.error.unwrap_or_else(|| KnownError::classify(detail))
         }
     };
     known_error_finding(at, known, detail).with_evidence(said)
@@ -265,7 +262,7 @@ fn check_eviction_and_persistence(redis: &RedisObservation) -> RedisFinding {
         .with_fix(suggest_fix_for_redis_error(KnownError::Evicts, at));
         return Some((check, format!("maxmemory_policy:{policy}")));
     }
-    if is_aof_fsync_disabled(redis) {
+    if redis.never_syncs {
         let text = format!("the Redis at {at} does not flush its append-only file");
         let check = Check::warn("DS-REDIS-010", text).with_fix(suggest_redis_config_set(
             at,

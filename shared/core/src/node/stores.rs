@@ -1,7 +1,6 @@
 //! Detects nodes of the same role that use different stores. This module performs no I/O.
 
 use super::Hello;
-use crate::compat::released_texts::doctor::OTHER_STORE;
 use crate::problem::{Explanation, Fix};
 
 /// Returns a non-zero id for a database in one run of a Redis server. The store's id is not enough,
@@ -25,7 +24,7 @@ impl Hello {
             let differs = self.raft_id != peer.raft_id && self.raft_id != 0 && peer.raft_id != 0;
             return differs.then(|| {
                 Explanation::new(format!(
-                    "{} at {} uses {OTHER_STORE}: it is connected to another server or database \
+                    "{} at {} uses another store: it is connected to another server or database \
                      than this node ({mine}), and data written at one is missing at the other",
                     peer.node, peer.address
                 ))
@@ -35,7 +34,7 @@ impl Hello {
             });
         }
         Some(Explanation::new(format!(
-            "{} at {} uses {OTHER_STORE}, {theirs}; this node's is {ours} ({mine}): data written \
+            "{} at {} uses another store, {theirs}; this node's is {ours} ({mine}): data written \
              at one is missing at the other", peer.node, peer.address)).with_fix_in_message("give both the same REDIS_HOST, REDIS_PORT, REDIS_DB and STORE"))
     }
 }

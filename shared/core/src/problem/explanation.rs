@@ -6,8 +6,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::phrases::BEFORE_FIX;
 use crate::compat::record::Record;
-use crate::compat::released_texts::doctor::{BEFORE_FIX, PERSIST};
 use crate::node::ClusterId;
 
 /// The node conditions that the doctor's rules need to distinguish.
@@ -145,7 +145,7 @@ impl fmt::Display for Fix {
             FixKind::Complete | FixKind::InRedis => "",
             FixKind::Restart => "; then restart it",
             FixKind::Start => "; then start it",
-            FixKind::RedisSetting { .. } => PERSIST,
+            FixKind::RedisSetting { .. } => ", and the same in redis.conf or on its command line",
         })?;
         if self.caveat.is_empty() { Ok(()) } else { write!(f, " ({})", self.caveat) }
     }
@@ -156,7 +156,7 @@ impl fmt::Display for Fix {
 #[record(reply)]
 #[error("{message}")]
 pub struct Explanation {
-    /// The full message, as it is logged and sent to nodes and clients of earlier versions.
+    /// The full message, as it is logged.
     pub message: String,
     /// A short description of the problem, without details or advice.
     pub summary: String,

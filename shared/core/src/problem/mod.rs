@@ -2,12 +2,12 @@
 //! the doctor turns them into findings.
 
 mod explanation;
+pub mod phrases;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::explanation::{Condition, Explanation, Fix, FixKind};
 use crate::compat::record::Record;
-use crate::compat::released_texts::doctor::UNIQUE_NODE_ID;
 
 /// The fallback check id for a node that is not serving, used if no specific check applies.
 pub const NOT_SERVING: &str = "DS-NET-014";
@@ -67,9 +67,7 @@ impl Problem {
     pub fn name_taken(node: &str, address: &str) -> Self {
         let what =
             Explanation::new(format!("NODE_ID {node} is in use by a running node at {address}"));
-        Self::duplicate_node_id(
-            what.with_fix_in_message(format!("give each node a {UNIQUE_NODE_ID}")),
-        )
+        Self::duplicate_node_id(what.with_fix_in_message("give each node a unique NODE_ID"))
     }
 
     /// Creates the problem reported when two running nodes have the same NODE_ID.

@@ -1,15 +1,13 @@
 //! The internal error type, [`CausedFault`], which carries a machine-readable [`Cause`].
 //!
 //! Code must branch on the cause, never on the message. No field can be added to the exported
-//! [`crate::Fault`], so library users and peers that predate causes receive errors without them. A
-//! condition needs a cause only if our code or an HTTP client must distinguish it from others with
-//! the same [`Code`].
+//! [`crate::Fault`], so library users receive errors without causes. A condition needs a cause only
+//! if our code or an HTTP client must distinguish it from others with the same [`Code`].
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::compat::released_texts as released;
 use crate::node::Role;
 use crate::protocol::fault::{Code, Effect};
 use crate::redis::errors::RedisFailure;
@@ -57,14 +55,19 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoLeader { role } => write!(f, "the {role} nodes have no leader at the moment"),
-            Self::CutOff { node } => write!(f, "{node} {}", released::CUT_OFF),
+            Self::CutOff { node } => write!(f, "{node} has no connection to a majority"),
             Self::Stopping => f.write_str("this node is stopping"),
             Self::Redis(failure) => failure.fmt(f),
-            Self::PartlyInvalidated { deleted } => write!(f, "{deleted}{}", released::DELETED_THEN),
-            Self::FormatInDoubt => f.write_str(released::IN_DOUBT),
-            Self::RestoreInterrupted => f.write_str(released::RESTORE_INTERRUPTED),
-            Self::UnknownParameter { name } => write!(f, "{}{name:?}", released::UNKNOWN_PARAMETER),
-            Self::NoRoute { path } => write!(f, "{}{path}", released::NO_ROUTE),
+            Self::PartlyInvalidated { deleted } => write!(f, "{deleted} keys were deleted, then"),
+            Self::FormatInDoubt => f.write_str(
+                "the format may still become active, so going back to the earlier version is no \
+                 longer safe: start what is down with this version, and finish the upgrade again",
+            ),
+            Self::RestoreInterrupted => {
+                f.write_str("the restore was interrupted, and nothing was restored")
+            }
+            Self::UnknownParameter { name } => write!(f, "unknown parameter {name:?}"),
+            Self::NoRoute { path } => write!(f, "there is no {path}"),
         }
     }
 }
@@ -77,8 +80,7 @@ impl From<RedisFailure> for Cause {
 
 /// The exported [`crate::Fault`], with its cause.
 ///
-/// Both types have the same encoding. The codec sends the cause separately, after the reply, to
-/// peers that can read it.
+/// Both types have the same encoding. The codec sends the cause separately, after the reply.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct CausedFault {

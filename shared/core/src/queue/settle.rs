@@ -316,7 +316,7 @@ impl Queue {
         // The error is stored in the state, so all versions must produce the same text.
         let who = job.rare.consumer.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
         let error = match job.exceeded_limit(until) {
-            Some(limit) => crate::compat::released_texts::time_limit_message(limit),
+            Some(limit) => time_limit_message(limit),
             None => format!("the lease{who} ran out"),
         };
         if job.rare.ended.is_none() && step.format.has(Rule::RememberExpiredLease) {
@@ -384,4 +384,10 @@ impl Job {
         let earlier = self.rare.errors.iter().skip(dropped).cloned();
         self.rare.errors = earlier.chain([Arc::new(truncate_error(error).to_owned())]).collect();
     }
+}
+
+/// Returns the error stored with a job that exceeded its time limit. The Django backend recognizes
+/// this text.
+fn time_limit_message(limit_ms: u64) -> String {
+    format!("the time limit of {limit_ms} ms was exceeded")
 }

@@ -2,6 +2,8 @@
 
 mod table;
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use self::table::{Entry, KNOWN, SILENT};
@@ -76,8 +78,7 @@ pub enum KnownError {
     Sentinel,
 }
 
-/// A failure of a specific Redis server. Its message is defined in
-/// [`released_texts`](crate::compat::released_texts).
+/// A failure of a specific Redis server.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Record)]
 #[record(reply)]
 pub struct RedisFailure {
@@ -86,6 +87,43 @@ pub struct RedisFailure {
     /// The affected server, usually as `host:port`. May also be the server list of a Redis Cluster,
     /// or the name of a master.
     pub server: String,
+}
+
+impl fmt::Display for RedisFailure {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most kinds use their description")]
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, server } = self;
+        match kind {
+            KnownError::DataLost => write!(f, "Redis at {server} has lost all its data"),
+            KnownError::SentinelRefuses => write!(f, "cannot follow the Sentinel at {server}"),
+            KnownError::MasterDown => {
+                write!(f, "the master {server} of the Redis Cluster does not answer")
+            }
+            KnownError::Failover => write!(f, "Sentinel is replacing the master at {server}"),
+            KnownError::NoMaster => write!(f, "no sentinel knows the master \"{server}\""),
+            KnownError::Replica => {
+                write!(f, "Redis at {server} is a replica: it accepts no writes")
+            }
+            KnownError::Loading => write!(f, "Redis at {server} is still loading its data"),
+            KnownError::OutOfMemory => {
+                write!(f, "Redis at {server} is out of memory (maxmemory) and accepts no writes")
+            }
+            KnownError::Foreign => write!(f, "the server at {server} does not answer like Redis"),
+            KnownError::Rejected => write!(f, "Redis at {server} rejected a command"),
+            _ => write!(f, "Redis at {server} {}", kind.description()),
+        }
+    }
+}
+
+/// The phrase with which a node identifies itself to Redis clients.
+pub const NOT_REDIS: &str = "a dsync node, not Redis";
+/// The error that a node with a secret returns to a Redis client that connects without TLS.
+pub const TLS_REQUIRED: &str =
+    "this cluster is closed: connect by TLS (rediss://), with a token as password";
+
+/// Returns whether this RESP error contains a phrase that identifies the server as a dsync node.
+pub fn is_error_from_dsync_node(message: &str) -> bool {
+    message.contains(NOT_REDIS) || message.contains(TLS_REQUIRED)
 }
 
 /// Maps the error messages of commands inside scripts to the codes that they have outside a script.

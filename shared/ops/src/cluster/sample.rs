@@ -39,6 +39,7 @@ pub fn sample_node_info(n: u16) -> NodeInfo {
         }],
         warnings: vec!["node-lock-3 does not answer".to_owned()],
         connections: 4,
+        pending_format: None,
         pid: 4_711,
     }
 }

@@ -4,7 +4,6 @@ use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::Code;
 use dsync_core::compat::format;
-use dsync_core::compat::released_texts::parse_pending_upgrade;
 use dsync_core::node::Role;
 use dsync_core::protocol::error::Cause;
 use serde_json::Value;
@@ -126,7 +125,7 @@ async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<Clust
 fn pending_upgrades(replies: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
     let infos = replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let pending = infos.filter_map(|info| {
-        let format = info.problems.iter().find_map(|problem| parse_pending_upgrade(problem))?;
+        let format = info.pending_format?;
         Some(Pending { role: info.role, node: &info.node, format })
     });
     pending.collect()

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use dsync_core::compat::format::pending_upgrade_message;
 use dsync_core::compat::format::{Format, Member, Upgrade};
-use dsync_core::compat::released_texts::pending_upgrade_message;
 use dsync_core::node::Role;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -5,7 +5,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsync::api::{AdminReply, AdminRequest, NodeEnvironment, NodeInfo};
 use dsync_core::compat::format::Upgrade;
-use dsync_core::doctor::{Dial, ExitReport, NodeObservation, QueuesObservation, RaftObservation};
+use dsync_core::doctor::{
+    Dial, ExitReport, NodeObservation, NodeReport, QueuesObservation, RaftObservation,
+};
 use dsync_core::node::Role;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
@@ -47,8 +49,6 @@ pub struct NodeSamples {
     pub nodes: Vec<NodeObservation>,
     /// The exit reports that the observed nodes have about other nodes.
     pub exits: Vec<ExitReport>,
-    /// Whether every node sent its own report. Nodes before format 3 cannot.
-    pub have_all_reported: bool,
     taken: Instant,
 }
 
@@ -58,13 +58,12 @@ impl NodeSamples {
         let taken = Instant::now();
         let views = join_all(examinees.iter().map(|one| observe(one, writes))).await;
         let (mut nodes, reports): (Vec<_>, Vec<_>) = views.into_iter().unzip();
-        let have_all_reported = reports.iter().all(Option::is_some);
         let infos: Vec<&NodeInfo> = examinees.iter().map(Examinee::info).collect();
         let mut exits = Vec::new();
         for ((node, info), report) in nodes.iter_mut().zip(&infos).zip(reports) {
             exits.extend(observations::add_report(node, report, info, &infos));
         }
-        Self { nodes, exits, have_all_reported, taken }
+        Self { nodes, exits, taken }
     }
 
     /// Samples the Raft state of each node again, if a second sample is needed to tell whether a
@@ -88,8 +87,8 @@ impl NodeSamples {
     }
 }
 
-/// Returns the observation of one node, and its own report if it can make one.
-async fn observe(examinee: &dyn Examinee, writes: bool) -> (NodeObservation, Option<AdminReply>) {
+/// Returns the observation of one node, and its own report if it arrives in time.
+async fn observe(examinee: &dyn Examinee, writes: bool) -> (NodeObservation, Option<NodeReport>) {
     let mut node = observations::node(examinee.address(), examinee.info());
     let dials = examinee.info().peers.iter().map(|peer| check_connection(examinee, &peer.address));
     let wall_ms = || human::millis(human::since_1970());
@@ -105,7 +104,7 @@ async fn observe(examinee: &dyn Examinee, writes: bool) -> (NodeObservation, Opt
     if let Some(environment) = environment {
         observations::add_environment(&mut node, environment, asked, answered);
     }
-    (node, report.ok())
+    (node, if let Ok(AdminReply::Report(report)) = report { Some(*report) } else { None })
 }
 
 async fn check_connection(examinee: &dyn Examinee, address: &str) -> Option<(String, Dial)> {
@@ -131,7 +130,7 @@ async fn fetch_environment(examinee: &dyn Examinee, writes: bool) -> Option<Node
     if let AdminReply::Surroundings(environment) = reply.ok()? { Some(*environment) } else { None }
 }
 
-/// Returns the progress of the upgrade for each role. Nodes of the first version cannot answer.
+/// Returns the progress of the upgrade for each role.
 pub async fn fetch_upgrades(examinees: &[impl Examinee]) -> Vec<Upgrade> {
     let all = join_all(Role::ALL.map(|role| fetch_role_upgrade(examinees, role))).await;
     all.into_iter().flatten().collect()

@@ -6,18 +6,20 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dsync_core::compat::released_texts::doctor as released;
-use dsync_core::doctor::{Departure, ExitReport};
+use dsync_core::doctor::{ExitReport, parse_exit_reason};
+use dsync_core::node::Role;
 use dsync_core::problem::Explanation;
 use serde::{Deserialize, Serialize};
 
-/// The contents of the file that a node writes when it exits. Earlier releases read and write only
-/// `departure`.
+/// The contents of the file that a node writes when it exits.
 #[derive(Serialize, Deserialize)]
 struct ExitNote {
-    #[serde(flatten)]
-    departure: Departure,
-    /// Why the node exited, as an encoded [`Explanation`].
+    node: String,
+    role: Role,
+    address: String,
+    /// The exit message.
+    why: String,
+    /// Why the node exited, as an encoded [`Explanation`]. Files of formats 1 to 3 lack it.
     #[serde(default)]
     reason: Vec<u8>,
 }
@@ -50,16 +52,15 @@ pub fn private_note_path(name: &str) -> Option<PathBuf> {
 
 /// Serializes an exit report for storing in the file at `exit_report_path`.
 pub fn encode(exit: ExitReport) -> Option<Vec<u8>> {
-    serde_json::to_vec(&ExitNote { reason: exit.reason.encode(), departure: exit.into() }).ok()
+    let ExitReport { node, role, address, reason, .. } = exit;
+    let note = ExitNote { node, role, address, reason: reason.encode(), why: reason.message };
+    serde_json::to_vec(&note).ok()
 }
 
 fn decode(bytes: &[u8]) -> Option<ExitReport> {
-    let ExitNote { departure, reason } = serde_json::from_slice(bytes).ok()?;
-    let Some(reason) = Explanation::decode(&reason) else {
-        return Some(released::convert_legacy_exit_report(departure));
-    };
-    let Departure { node, role, address, ms_ago, .. } = departure;
-    Some(ExitReport { node, role, address, ms_ago, reason })
+    let ExitNote { node, role, address, why, reason } = serde_json::from_slice(bytes).ok()?;
+    let reason = Explanation::decode(&reason).unwrap_or_else(|| parse_exit_reason(&why));
+    Some(ExitReport { node, role, address, ms_ago: 0, reason })
 }
 
 /// Returns the exit report of the node that used `port`, if the node exited within the last hour.
@@ -72,7 +73,6 @@ pub fn read_exit_report(port: u16) -> Option<ExitReport> {
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::node::Role;
     use dsync_core::problem::{Condition, Fix};
 
     use super::*;
@@ -87,10 +87,8 @@ mod tests {
         let exit = ExitReport { node, role: Role::Lock, address, ms_ago: 0, reason };
         let note = encode(exit.clone()).unwrap();
         assert_eq!(decode(&note), Some(exit));
-        let released: Departure = serde_json::from_slice(&note).unwrap();
-        assert_eq!(released.why, "taken; fix: wait");
-        let why = "DATA_DIR d is in use by another process".to_owned();
-        let note = serde_json::to_vec(&Departure { why, ..released }).unwrap();
-        assert_eq!(decode(&note).unwrap().reason.condition, Condition::DataDirInUse);
+        let note = br#"{"node": "a", "role": "lock", "address": "h:1", "ms_ago": 0,
+            "why": "DATA_DIR d is in use by another process"}"#;
+        assert_eq!(decode(note).unwrap().reason.condition, Condition::DataDirInUse);
     }
 }

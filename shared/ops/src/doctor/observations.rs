@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dsync::api::{AdminReply, DialReport, NodeEnvironment, NodeInfo, PeerView, RaftStatus};
-use dsync_core::compat::released_texts::{doctor as released, parse_pending_upgrade};
+use dsync::api::{DialReport, NodeEnvironment, NodeInfo, RaftStatus};
 use dsync_core::doctor::{
-    Dial, DialClass, ExitReport, NodeObservation, NodeReport, PeerReport, RaftObservation, UNNAMED,
+    Dial, DialClass, ExitReport, NodeObservation, NodeReport, PeerReport, RaftObservation,
 };
 use dsync_core::problem::{About, Condition, Problem};
 
@@ -40,19 +39,14 @@ pub fn raft(status: RaftStatus) -> RaftObservation {
 const FIRST_HELLO_WITHIN_MS: u64 = 5_000;
 
 /// Adds a node's report to its observation, and returns the exit reports that it contains.
-///
-/// If there is no `reply`, the report is reconstructed from the messages in `info`. `all` lists the
-/// nodes that answered.
+/// `all` lists the nodes that answered.
 pub fn add_report(
     node: &mut NodeObservation,
-    reply: Option<AdminReply>,
+    report: Option<NodeReport>,
     info: &NodeInfo,
     all: &[&NodeInfo],
 ) -> Vec<ExitReport> {
-    let report = match reply {
-        Some(AdminReply::Report(report)) => *report,
-        earlier => legacy_node_report(earlier, info, node),
-    };
+    let report = report.unwrap_or_else(|| report_from_info(info));
     infer_missing_connection_results(node, info, &report.peers, all);
     let look_ups = report.peers.into_iter().filter_map(|peer| Some((peer.address, peer.look_up?)));
     node.look_ups = look_ups.collect();
@@ -70,43 +64,11 @@ pub fn add_report(
     report.exits
 }
 
-/// Builds a report for a node of format 3 or lower by parsing its messages.
-fn legacy_node_report(
-    reply: Option<AdminReply>,
-    info: &NodeInfo,
-    node: &NodeObservation,
-) -> NodeReport {
-    let peer = |peer: &PeerView| {
-        let failure = peer.last_error.as_deref().and_then(released::classify_dial_error);
-        PeerReport {
-            address: peer.address.clone(),
-            failure: failure.map(|class| class.as_str().to_owned()),
-            look_up: node
-                .dials
-                .get(&peer.address)
-                .and_then(|dial| released::parse_dns_lookup(&dial.detail)),
-        }
-    };
-    let peers = info.peers.iter().map(peer).collect();
-    if let Some(AdminReply::SelfReport(report)) = reply {
-        return NodeReport { peers, ..released::convert_legacy_report(report) };
-    }
-    let exit = |peer: &PeerView| {
-        let (ms_ago, reason) = released::parse_exit_notice(peer.last_error.as_ref()?)?;
-        let node = peer.node.clone().unwrap_or_else(|| UNNAMED.to_owned());
-        Some(ExitReport { node, role: info.role, address: peer.address.clone(), ms_ago, reason })
-    };
-    let texts = info.problems.iter().filter(|text| parse_pending_upgrade(text).is_none());
-    NodeReport {
-        problems: texts
-            .map(|text| released::parse_status_problem(text, info.state == "serving"))
-            .collect(),
-        local_problems: Vec::new(),
-        supervisor: None,
-        load: dsync_core::doctor::NodeLoad::default(),
-        exits: info.peers.iter().filter_map(exit).collect(),
-        peers,
-    }
+/// Stands in for a report that did not arrive in time. The node's problems are known only as text,
+/// so no specific check applies to them.
+fn report_from_info(info: &NodeInfo) -> NodeReport {
+    let problems = info.problems.iter().map(|text| Problem::waiting(text.as_str())).collect();
+    NodeReport { problems, ..NodeReport::default() }
 }
 
 /// Fills in missing connection test results from the node's last hello message to each peer. A
@@ -204,6 +166,7 @@ pub fn clock_offset_ms(wall_ms: u64, asked: u64, answered: u64) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use dsync::api::PeerView;
     use dsync_core::node::Role;
 
     use super::*;
@@ -224,6 +187,7 @@ mod tests {
             peers,
             warnings: Vec::new(),
             connections: 0,
+            pending_format: None,
             pid: 1,
         }
     }
@@ -245,7 +209,13 @@ mod tests {
         let mut seen = node("h:1", &one);
         let checked = Dial { class: DialClass::Busy, detail: String::new(), node: None };
         seen.dials.insert("h:5".to_owned(), checked);
-        add_report(&mut seen, None, &one, &[&one, &new]);
+        let failed = |number: u16| PeerReport {
+            address: format!("h:{number}"),
+            failure: Some(DialClass::Refused.as_str().to_owned()),
+            look_up: None,
+        };
+        let report = NodeReport { peers: [3, 4, 5].map(failed).into(), ..NodeReport::default() };
+        add_report(&mut seen, Some(report), &one, &[&one, &new]);
         let dials = seen.dials.iter();
         let classes: Vec<_> = dials.map(|(at, dial)| (at.as_str(), dial.class)).collect();
         // Node 4 started after the failed hello, so it gets no result.
@@ -266,10 +236,14 @@ mod tests {
         };
         let failure = Some(DialClass::Refused.as_str().to_owned());
         let peers = vec![PeerReport { address, failure, look_up: None }];
-        let reply = AdminReply::Report(Box::new(NodeReport { peers, ..NodeReport::default() }));
+        let report = NodeReport { peers, ..NodeReport::default() };
         let mut seen = node("h:1", &one);
-        assert_eq!(add_report(&mut seen, Some(reply), &one, &[&one]), []);
+        assert_eq!(add_report(&mut seen, Some(report), &one, &[&one]), []);
         assert_eq!((seen.dials["h:2"].class, seen.problems), (DialClass::Refused, Vec::new()));
+
+        let mut unreported = node("h:1", &one);
+        add_report(&mut unreported, None, &one, &[&one]);
+        assert_eq!(unreported.problems, [Problem::waiting("Redis at r:1 is gone")]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub struct NodeAnswer<T> {
     pub address: String,
     /// The reply, or the error that the node returned.
     pub result: Result<T, error::CausedFault>,
-    /// Optional fields, which the codec appends to the reply for peers of format 4 and later.
+    /// Optional fields, which the codec appends to the reply.
     #[serde(skip)]
     pub fields: ReplyFields,
 }

@@ -159,16 +159,10 @@ impl ServiceRequest for AdminRequest {
             Self::Surroundings { writes: true } => {
                 spec("node environment", Writer, ReadOnly, FIRST).slow()
             }
-            Self::SelfReport => {
-                read_only_spec("node report", Kind::Admin, Rule::NodeReports.since())
-            }
-            Self::ClientProbe { .. } => {
-                spec("client probe", Writer, ReadOnly, Rule::NodeReports.since()).slow()
-            }
             Self::Report => {
                 read_only_spec("node report", Kind::Admin, Rule::StructuredReports.since())
             }
-            Self::RoleProbe(_) => {
+            Self::ClientProbe(_) => {
                 spec("client probe", Writer, ReadOnly, Rule::StructuredReports.since()).slow()
             }
             Self::RaftProbe => spec("raft probe", Writer, ReadOnly, FIRST).slow(),
@@ -239,13 +233,6 @@ impl ServiceRequest for AdminRequest {
 
     fn affinity(&self) -> Option<Affinity> {
         None
-    }
-
-    fn for_earlier_version(&self) -> Option<Self> {
-        if let Self::RoleProbe(probe) = self {
-            return Some(Self::ClientProbe { role: probe.role, within_ms: probe.within_ms });
-        }
-        (*self == Self::Report).then_some(Self::SelfReport)
     }
 
     fn into_message(self, head: RequestHeader) -> NodeRequest {

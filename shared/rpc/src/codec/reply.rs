@@ -75,7 +75,6 @@ impl Reply for PeerResponse {
             Self::Hello(_) => Self::Hello(Err(fault)),
             Self::Raft(_) => Self::Raft(Err(fault)),
             Self::Cache(_) => Self::Cache(Err(fault)),
-            Self::Ends(_) => Self::Ends(Err(fault)),
             Self::Exits(_) => Self::Exits(Err(fault)),
             Self::Tokens(_) => Self::Tokens(Err(fault)),
             Self::ScanCursor(_) => Self::ScanCursor(Err(fault)),
@@ -87,7 +86,7 @@ impl Reply for PeerResponse {
             Self::Hello(result) => result.as_mut().err(),
             Self::Raft(result) => result.as_mut().err(),
             Self::Cache(result) => result.as_mut().err(),
-            Self::Ends(result) | Self::Exits(result) => result.as_mut().err(),
+            Self::Exits(result) => result.as_mut().err(),
             Self::Tokens(result) => result.as_mut().err(),
             Self::ScanCursor(result) => result.as_mut().err(),
         }

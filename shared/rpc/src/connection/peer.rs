@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use dsync_core::cache::op::Key;
-use dsync_core::compat::format::Rule;
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::Hello;
 use dsync_core::protocol::error::CausedFault;
@@ -16,7 +15,7 @@ use crate::dial::{ConnectError, dial};
 use crate::net::Net;
 use crate::peer::{
     CacheAnswer, CacheCall, CacheSender, Destination, PeerClient, PeerRequest, PeerResponse,
-    RaftCall, RaftReply, ShutdownReason,
+    RaftCall, RaftReply,
 };
 use crate::preamble::ClientHello;
 
@@ -121,47 +120,34 @@ impl PeerConnection {
     /// Reports to the peer why this node is exiting.
     ///
     /// # Errors
-    /// Returns a [`CallError`] if there is no reply. If the peer is too old for this call, returns
-    /// `Unreadable` without sending anything.
+    /// Returns a [`CallError`] if there is no reply.
     ///
     /// # Cancel safety
     /// Cancel safe.
     #[doc(hidden)]
-    pub async fn ends(
+    pub async fn exits(
         &self,
         exit: ExitReport,
         limit: Duration,
     ) -> Result<Result<(), CausedFault>, CallError> {
-        if !self.format().has(Rule::ShutdownNotices) {
-            return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
+        let response = self.send_request(PeerRequest::Exits { exit }, limit).await?;
+        if let PeerResponse::Exits(reply) = response {
+            Ok(reply)
+        } else {
+            Err(mismatched_reply_error())
         }
-        let request = match ShutdownReason::try_from(&exit) {
-            Err(fault) => return Ok(Err(fault.into())),
-            Ok(words) if !self.format().has(Rule::StructuredReports) => PeerRequest::Ends { words },
-            Ok(_) => PeerRequest::Exits { exit },
-        };
-        let (PeerResponse::Ends(reply) | PeerResponse::Exits(reply)) =
-            self.send_request(request, limit).await?
-        else {
-            return Err(mismatched_reply_error());
-        };
-        Ok(reply)
     }
 
     /// Compares the cluster's access token list with the peer's copy.
     ///
     /// # Errors
-    /// Returns a [`CallError`] if there is no reply. If the peer is too old for this call, returns
-    /// `Unreadable` without sending anything.
+    /// Returns a [`CallError`] if there is no reply.
     #[doc(hidden)]
     pub async fn tokens(
         &self,
         news: TokenNews,
         limit: Duration,
     ) -> Result<Result<TokenNews, CausedFault>, CallError> {
-        if !self.format().has(Rule::ClusterTokens) {
-            return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
-        }
         let response = self.send_request(PeerRequest::Tokens { news }, limit).await?;
         if let PeerResponse::Tokens(reply) = response {
             Ok(reply)
@@ -173,17 +159,13 @@ impl PeerConnection {
     /// Returns the last key that a `SCAN` cursor has passed, if the other node issued it.
     ///
     /// # Errors
-    /// Returns a [`CallError`] if there is no reply. If the peer is too old for this call, returns
-    /// `Unreadable` without sending anything.
+    /// Returns a [`CallError`] if there is no reply.
     #[doc(hidden)]
     pub async fn scan_cursor(
         &self,
         cursor: u64,
         limit: Duration,
     ) -> Result<Result<Option<Key>, CausedFault>, CallError> {
-        if !self.format().has(Rule::ScanCursorLookup) {
-            return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
-        }
         let response = self.send_request(PeerRequest::ScanCursor { cursor }, limit).await?;
         if let PeerResponse::ScanCursor(reply) = response {
             Ok(reply)

@@ -13,7 +13,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use dsync_core::compat::format::Format;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
@@ -74,8 +73,6 @@ pub struct Link {
     pub stream: Stream,
     /// The bytes that were already read after the handshake.
     pub leftover: BytesMut,
-    /// The format that the other side has announced.
-    pub peer_format: Format,
     /// How long the connection may make no progress.
     pub stall_timeouts: StallTimeouts,
     /// The memory budget in which long messages must reserve space.
@@ -193,7 +190,7 @@ async fn serve<Req: DeserializeOwned + RequestName, Resp: Reply>(
 ) -> io::Result<()> {
     let turns = PollCount::default();
     let limit = InFlightLimit::new(room.in_flight);
-    let codec = Answering { codec: ServerCodec::new(room.frame_max, link.peer_format), service };
+    let codec = Answering { codec: ServerCodec::new(room.frame_max), service };
     let mut wire =
         Transport::new(link.stream, link.leftover, codec, link.stall_timeouts, turns.clone())
             .gated(Arc::clone(&limit));

@@ -13,7 +13,6 @@ use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::membership::{Membership, MembershipAction};
 use dsync_core::cache::view::{Member, View, partition_of};
 use dsync_core::compat::format::Rule;
-use dsync_core::compat::released_texts::doctor::OTHER_STORE;
 use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::logs::NodeEvent;
 use dsync_core::problem::{Explanation, Fix, Problem};
@@ -180,7 +179,7 @@ impl Members {
         if shared.store_mismatch.load(Ordering::Relaxed) {
             let store = shared.backing.name();
             let what = Explanation::new(format!(
-                "most other cache nodes use {OTHER_STORE} than {store}: this node serves no keys"
+                "most other cache nodes use another store than {store}: this node serves no keys"
             ));
             let fix = Fix::restart("set the same REDIS_HOST and REDIS_PORT on all of them");
             self.set_problem(Some(Problem::other_store(what.with_fix_in_message(fix))));

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::compat::released_texts::REDIS_AT;
 use dsync_core::config::Redis;
 use dsync_core::logs::NodeEvent;
 use dsync_core::protocol::error::CausedFault;
@@ -66,7 +65,7 @@ impl RedisLink {
                     () = failovers.wait_for_failover_after(up.failovers) => sentinel::failover_fault(&up.checked.address),
                     () = self.monitor_until_unusable(&up) => {
                         let address = &up.checked.address;
-                        CausedFault::unavailable(format!("the connection to {REDIS_AT}{address} broke"))
+                        CausedFault::unavailable(format!("the connection to Redis at {address} broke"))
                             .because(KnownError::Silent.at(address))
                     }
                 };

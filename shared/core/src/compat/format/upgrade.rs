@@ -6,6 +6,14 @@ use super::Format;
 use crate::node::Role;
 use crate::protocol::fault::{Code, Fault};
 
+/// Describes an upgrade to `format` that is in a node's log, but not committed.
+pub fn pending_upgrade_message(format: Format) -> String {
+    format!(
+        "format {format} is in the log, but not committed: it becomes active when a majority has \
+         it, so going back to the earlier version is no longer safe"
+    )
+}
+
 /// A member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

@@ -1,6 +1,6 @@
 //! The state of containers, and the container behind the address of a node.
 
-use crate::compat::released_texts::doctor::parse_exit_reason_from_log;
+use crate::doctor::exit_message::parse_exit_reason_from_log;
 use std::collections::BTreeMap;
 
 use super::super::network::is_loopback;

@@ -1,6 +1,7 @@
 //! Lookups of host names: slow or failing name servers.
 
-use crate::compat::released_texts::doctor as released;
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use super::super::Check;
@@ -21,6 +22,17 @@ pub enum LookUp {
     Running(u64),
     /// The lookup failed, for the given reason.
     Failed(u64, String),
+}
+
+impl fmt::Display for LookUp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the look-up of the name ")?;
+        match self {
+            Self::Took(ms) => write!(f, "took {ms} ms"),
+            Self::Running(ms) => write!(f, "has no answer after {ms} ms"),
+            Self::Failed(ms, why) => write!(f, "failed after {ms} ms ({why})"),
+        }
+    }
 }
 
 fn dns_fix(node: &NodeObservation, address: &str) -> String {
@@ -55,11 +67,7 @@ pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
                 }
             };
             let text = format!("DNS {how} at {}, which uses the last known addresses", node.node);
-            let said = format!(
-                "{} connected to {address}: {}",
-                node.node,
-                released::format_dns_lookup(look_up)
-            );
+            let said = format!("{} connected to {address}: {look_up}", node.node);
             let check = Check::warn("DS-NET-013", text).at(&node.node);
             checks.push(check.with_evidence(said).with_fix(dns_fix(node, address)));
         }

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, ExitReport, UNNAMED, format_list, replicas};
 use super::{duplicate_ids, node_id_at};
-use crate::compat::released_texts::doctor::parse_exit_reason_from_log;
 use crate::config::normalize_member_address;
+use crate::doctor::exit_message::parse_exit_reason_from_log;
 use crate::problem::{Condition, Fix};
 
 /// Tolerance for comparing ages that a node reported in answers to two separate requests.

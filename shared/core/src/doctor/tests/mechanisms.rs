@@ -331,8 +331,11 @@ fn exit_fix_depends_on_the_condition_and_fix_kind_not_the_text() {
         observed.exits = vec![exit_report("lock-3", "h:8003", reason)];
         assert_failed_root_cause(&observed, "DS-NET-017", "lock-3").fix
     };
-    // These phrases have a special meaning in the messages of released nodes, but must not here.
-    let words = format!("{}; cannot listen on; belongs to node \"lock-1\"", released::CONTRADICTED);
+    // These phrases have a special meaning in the log of a container, but must not here.
+    let words = format!(
+        "{}; cannot listen on; belongs to node \"lock-1\"",
+        crate::problem::phrases::CONTRADICTED
+    );
     let plain = Explanation::new(words).with_fix_in_message(Fix::start("start over"));
     assert_eq!(fix(healthy_cluster(), plain.clone()), "lock-3: start over; then start it");
     let anew = "in the compose file: lock-3: start over; then docker compose up -d node_3";
@@ -342,15 +345,4 @@ fn exit_fix_depends_on_the_condition_and_fix_kind_not_the_text() {
     let owned_by = |node: &str| of(Condition::DataDirOfNode { node: node.to_owned() });
     assert!(owned_by("lock-1").starts_with("give lock-3 a DATA_DIR of its own"));
     assert_eq!(owned_by("gone"), "fix that error, then start lock-3");
-}
-
-#[test]
-fn problems_round_trip_through_the_legacy_report() {
-    let silent =
-        Problem::from_redis_failure(&KnownError::Silent.at("r:1"), "Redis at r:1 did not answer");
-    let evicts = Problem::from_redis_failure(&KnownError::Evicts.at("r:1"), "it evicts");
-    let near = Problem::warning("DS-NET-019", "it is full").fix(Fix::restart("raise MAX_CLIENTS"));
-    let problems = vec![silent, evicts, near, Problem::name_taken("a", "h:1")];
-    let report = NodeReport { problems, ..NodeReport::default() };
-    assert_eq!(released::convert_legacy_report(report.clone().into()), report);
 }

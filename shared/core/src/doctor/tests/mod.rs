@@ -2,7 +2,6 @@
 //! and the root cause.
 
 use super::*;
-use crate::compat::released_texts::doctor as released;
 use crate::node::{ClusterId, Role};
 use crate::problem::{About, Condition, Explanation, NOT_SERVING, Problem};
 use crate::redis::errors::KnownError;

@@ -274,7 +274,7 @@ fn exit_reason_of_a_node_is_the_root_cause() {
     let words = "the Raft log has stopped: cannot write \
                  /data/log/log-1.seg: No space left on device (os error 28) (free space on that disk, then \
                  start the node again)";
-    observed.exits = vec![exit_report(&name(2), &address(2), released::parse_exit_reason(words))];
+    observed.exits = vec![exit_report(&name(2), &address(2), parse_exit_reason(words))];
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-017", Some("lock-2"));
     assert_eq!(
         fix_of_first_finding(&report, "DS-RAFT-002"),

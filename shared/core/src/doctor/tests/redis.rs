@@ -146,7 +146,7 @@ fn two_clusters_sharing_a_redis_database_is_a_warning() {
 
 #[test]
 fn redis_without_aof_fsync_is_a_warning() {
-    let observed = with_redis(|redis| redis.detail.push_str(released::UNSYNCED));
+    let observed = with_redis(|redis| redis.never_syncs = true);
     let root = assert_root_cause_is(&observed, Verdict::Degraded, "DS-REDIS-010", Some("queue-1"))
         .root_cause
         .unwrap();
@@ -262,14 +262,15 @@ fn missing_redis_details_cause_no_finding() {
 #[test]
 fn sentinel_problems_reported_by_nodes_become_findings() {
     let mut observed = with_redis(|_| {});
-    observed.nodes[4].problems =
-        vec![released::parse_status_problem("cannot follow the Sentinel at s:26379: NOPERM", true)];
+    let refusal = KnownError::SentinelRefuses.at("s:26379");
+    observed.nodes[4].problems = vec![Problem::from_redis_failure(&refusal, refusal.to_string())];
     let root = assert_root_cause_is(&observed, Verdict::Degraded, "DS-REDIS-017", Some("queue-2"))
         .root_cause;
     assert!(root.unwrap().summary.contains("Sentinel at s:26379"));
 
     let observed = with_redis(|redis| {
         redis.class = RedisClass::Other;
+        redis.error = Some(KnownError::Failover);
         redis.detail = "Sentinel is replacing the master at m:1: writes wait".to_owned();
     });
     let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-REDIS-001", Some("queue-1"));
