@@ -62,7 +62,6 @@ seldom_tests=(
   'rule_05::.*::(haproxy|cutting_nginx)$'
   '.*::redis_is_trimmed_when_it_fills_soon'
   # Shorter tests use the same client, page or rules.
-  'cli::shell_matrix::the_same_before_an_upgrade'
   'http::sqs::a_worker_of_celery_outlasts'
   'http::page::(figures_come_first|long_lists|it_says_when)'
   'node::alerts::(jobs_that_die|lock_nodes_without_a_quorum)'

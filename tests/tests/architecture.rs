@@ -49,7 +49,26 @@ struct Owner {
     owners: &'static [&'static str],
 }
 
-const OWNERS: [Owner; 9] = [
+const OWNERS: [Owner; 10] = [
+    Owner {
+        what: "depends on a format that is only replayed",
+        words: &["Replay::", "migrate::"],
+        owners: &[
+            "shared/core/src/migrate",
+            // The state machines, and the numbers and ids in their logs.
+            "shared/core/src/lock/",
+            "shared/core/src/queue/",
+            "shared/core/src/cache/",
+            "shared/core/src/schedule/",
+            "shared/core/src/node.rs",
+            "shared/core/src/protocol/unique_numbers.rs",
+            "shared/core/tests",
+            // Snapshots, the identity file, and the entry that ends the old format.
+            "daemon/src/raft/state/replica",
+            "daemon/src/raft/storage/identity/stored.rs",
+            "daemon/src/raft/engine/migration.rs",
+        ],
+    },
     Owner {
         what: "reads the environment or an .env file",
         words: &["env::var", "env::vars", "dotenvy::", "env::set_var"],

@@ -1,7 +1,7 @@
 //! How a record is added: the example of `docs/contribute/formats.md`, driven by the real engine.
 //!
 //! The page quotes parts of this file verbatim, and the last test checks that they match. The
-//! example borrows `Rule::Take` of format 2 from the locks, where real code would add its own rule.
+//! example has a `Rule` of its own, where real code would add to the shared one.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
@@ -20,13 +20,24 @@ use dsd::raft::{
     spawn_leadership_monitor,
 };
 use dsd::telemetry::Metrics;
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Introduced};
 use dsync_core::config::{LimitsConfig, Timers};
 use dsync_core::node::{ClusterId, Hello, Role};
 use dsync_core::protocol::name::Name;
 use dsync_core::raft::LogPosition;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy)]
+enum Rule {
+    Take,
+}
+
+impl Introduced for Rule {
+    fn since(self) -> Format {
+        Format(2)
+    }
+}
 
 /// One log entry. Append only: a variant's place is its number on disk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -129,6 +140,11 @@ struct Node {
 
 /// Starts the node in `dir`. A new cluster is formed at `format`.
 async fn start(dir: &Path, format: Format) -> Node {
+    start_serving(dir, format, Format::FIRST).await
+}
+
+/// Like `start`, for a version that serves no format below `oldest_served`.
+async fn start_serving(dir: &Path, format: Format, oldest_served: Format) -> Node {
     let host = real_host(1, &LimitsConfig::default());
     let config = lock_node_config(0, &[9], dir);
     let id = config.node_id.as_str();
@@ -162,7 +178,8 @@ async fn start(dir: &Path, format: Format) -> Node {
         voters: Vec::new(),
         directory: Vec::new(),
     };
-    let on = (Timers::default(), EngineOptions { snapshot_every: 5, ..EngineOptions::default() });
+    let options = EngineOptions { snapshot_every: 5, oldest_served, ..EngineOptions::default() };
+    let on = (Timers::default(), options);
     let engine = Engine::open(Stock::default(), log.unwrap(), snapshots.unwrap(), transport, on);
     let engine = engine.await.unwrap();
     let leadership = spawn_leadership_monitor(Core::clone(&engine));
@@ -176,8 +193,8 @@ async fn start(dir: &Path, format: Format) -> Node {
     let state =
         leadership.clone().wait_for(|now| now.mine || now.stopped.is_some()).await.unwrap().clone();
     assert_eq!(state.stopped, None);
-    // A new leader's first entries may be refused.
-    while engine.propose(&Command::Change(0)).await.is_err() {
+    // A new leader may not have applied its log yet.
+    while engine.read(Duration::from_secs(1), |_| ()).await.is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     Node { engine, group }
@@ -216,6 +233,21 @@ async fn a_new_cluster_uses_the_latest_format_from_its_first_entry() {
         assert_eq!(node.engine.peek(|stock| stock.taken), taken);
         node.group.shutdown().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_format_that_is_not_served_is_replayed_by_its_own_rules_and_then_raised() {
+    let folder = tempfile::TempDir::new().unwrap();
+    let node = start(folder.path(), Format::FIRST).await;
+    assert_eq!(take(&node.engine, 3).await, -3);
+    node.group.shutdown().await;
+    drop(node);
+
+    let node = start_serving(folder.path(), Format::FIRST, Rule::Take.since()).await;
+    assert_eq!(node.engine.format(), Rule::Take.since(), "and not the latest one");
+    assert_eq!(node.engine.peek(|stock| stock.count), -3, "the new rule would have made it 0");
+    assert_eq!(node.engine.propose(&Command::Change(1)).await.unwrap(), 0);
+    node.group.shutdown().await;
 }
 
 #[test]

@@ -358,6 +358,13 @@ impl Discovery {
         self.inner.slots.lock().get(address)?.error.as_ref()?.class
     }
 
+    /// Returns the addresses of the peers whose version does not work with this one.
+    pub fn outdated_peers(&self) -> Vec<String> {
+        let mut peers = self.peer_addresses();
+        peers.retain(|address| self.last_dial_failure(address) == Some(DialClass::Version));
+        peers
+    }
+
     /// Returns the exit reports of the nodes that have exited and not come back.
     pub fn exit_reports(&self) -> Vec<ExitReport> {
         self.inner.ended.list()

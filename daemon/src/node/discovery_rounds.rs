@@ -49,6 +49,9 @@ impl RoleService {
         if has_moved && parts.storage.raft().is_some_and(RaftGroup::is_leader) {
             answers.push(Box::pin(parts.discovery.exchange_hellos_once(&me.address, &me)).await);
         }
+        if let Some(raft) = parts.storage.raft() {
+            raft.engine().record_outdated_peers(&parts.discovery.outdated_peers());
+        }
         parts.storage.process_discovery_answers(&me, &answers).await;
         parts.storage.advance_redis_format_upgrade(&parts.discovery).await;
     }

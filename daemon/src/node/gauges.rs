@@ -41,7 +41,8 @@ pub async fn run_metrics_updater(
         let id = now.leader.as_ref().map(|(id, _)| *id);
         if id.is_some() && id != leader {
             // Only the new leader counts the leader change, so the sum over all nodes is correct.
-            service.parts().telemetry.metrics.raft_leader_changes.inc_by(u64::from(now.mine));
+            let is_mine = id == Some(service.parts().me.raft_id);
+            service.parts().telemetry.metrics.raft_leader_changes.inc_by(u64::from(is_mine));
             leader = id;
         }
         update_metrics_and_readiness(&service, &now).await;
@@ -167,7 +168,9 @@ async fn update_metrics_and_readiness(service: &RoleService, now: &Leadership) {
         (None, false, _) => {
             readiness.set_not_ready(format!("the cluster has not formed yet: {waiting}"));
         }
-        (None, true, false) if raft.state == RaftState::None => readiness.set_not_ready(waiting),
+        (None, true, false) if raft.state == RaftState::None || !waiting.is_empty() => {
+            readiness.set_not_ready(waiting);
+        }
         (None, true, false) => readiness.set_not_ready("no leader with a quorum"),
         (None, true, true) if !parts.storage.has_caught_up() => {
             readiness.set_not_ready("the node is still receiving the log that it missed");

@@ -21,7 +21,7 @@ impl RoleService {
         if raft.leader().is_none() || !raft.has_leader() {
             return;
         }
-        // A probe is an empty entry, and leaders of every version write one.
+        // A probe writes an empty entry.
         let head = RequestHeader::default();
         let until = Instant::now() + RECORD_TIME_TIMEOUT;
         let probe = Box::pin(self.serve_admin(&head, AdminRequest::RaftProbe, until));

@@ -239,8 +239,8 @@ async fn replicate_backup(
     mut state: State,
     until: Instant,
 ) -> Result<u64, CausedFault> {
-    if !engine.is_format_logged() {
-        // The format entry also carries the cluster's origin. Without an origin, a new cluster
+    if !engine.has_origin() {
+        // This entry changes nothing, but carries the cluster's origin. Without one, a new cluster
         // could mistake the backup for one of its own.
         await_preparatory_write(until, engine.set_format(engine.format())).await?;
     }

@@ -20,6 +20,7 @@ mod disk;
 mod format;
 mod hashes;
 mod memory;
+mod migration;
 pub(super) mod options;
 mod write;
 
@@ -89,8 +90,10 @@ impl<M: Machine> Engine<M> {
         on: (Timers, EngineOptions),
     ) -> io::Result<Self> {
         let cluster = transport.watch_cluster();
-        let shared = Arc::new(Shared::new(machine, snapshots, cluster, log.is_simulated()));
         let (timers, options) = on;
+        let shared =
+            Shared::new(machine, snapshots, cluster, options.oldest_served, log.is_simulated());
+        let shared = Arc::new(shared);
         let core =
             Core::open(Arc::<Shared<M>>::clone(&shared), log, transport, timers, options).await?;
         Ok(Self { core, shared })

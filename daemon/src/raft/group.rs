@@ -106,7 +106,8 @@ impl RaftGroup {
     /// Returns whether this node has applied the entries that it missed while down or partitioned.
     pub fn has_caught_up(&self) -> bool {
         let (_, applied) = self.engine.snapshot_and_applied_index();
-        self.is_leader() || applied >= self.engine.transport().catch_up_index()
+        self.engine.has_served_format()
+            && (self.is_leader() || applied >= self.engine.transport().catch_up_index())
     }
 
     /// Returns a receiver that watches the id of this node's cluster.
@@ -129,18 +130,17 @@ impl RaftGroup {
         self.members.is_initialized().await
     }
 
-    /// Returns why this node is not a member yet; empty if it is.
+    /// Returns why this node is not a member yet or still has an old format; empty otherwise.
     pub fn waiting_reason(&self) -> String {
-        self.members.current_waiting_reason()
+        self.engine.old_format_reason().unwrap_or_else(|| self.members.current_waiting_reason())
     }
 
     /// Exchanges log positions and rosters with the peers, then advances cluster formation and
     /// membership changes. Called after each discovery round.
     pub async fn process_discovery_round(&self, me: &Hello, peers: &[PeerAnswer]) {
-        let formats = peers
-            .iter()
-            .filter_map(|peer| Some((peer.hello.as_ref().ok()?.node.to_string(), peer.format)));
-        self.engine.report_position_to_all(&formats.collect()).await;
+        let answered =
+            peers.iter().filter_map(|peer| Some(peer.hello.as_ref().ok()?.node.as_str()));
+        self.engine.report_position_to_all(&answered.collect::<Vec<_>>()).await;
         self.engine.compare_all_rosters(peers).await;
         self.members.advance_membership(me, peers).await;
     }
@@ -172,12 +172,12 @@ impl RaftGroup {
 
     /// Returns this node's Raft status report.
     pub fn status(&self, me: &Hello) -> RaftStatus {
-        status::status(&self.engine, me, &self.members.current_waiting_reason())
+        status::status(&self.engine, me, &self.waiting_reason())
     }
 
     /// Returns the current problems of the engine and the membership.
     pub fn problems(&self) -> Vec<Problem> {
-        let mut found = status::problems(&self.engine, &self.members.current_waiting_reason());
+        let mut found = status::problems(&self.engine, &self.waiting_reason());
         found.extend(
             self.members.problem().into_iter().chain(self.members.duplicate_name_problems()),
         );
@@ -292,8 +292,7 @@ impl RaftGroup {
             role: self.role,
             in_force: self.engine.format(),
             latest: Format::LATEST,
-            // The cluster has not been formed yet.
-            by_itself: self.engine.transport().cluster().is_none(),
+            by_itself: !self.engine.has_served_format(),
             members: members.collect(),
         }
     }

@@ -14,13 +14,11 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::formation::{self, Decision, PeerAnswer};
 use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
 use parking_lot::Mutex;
-use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use super::engine::{Core, ProposeError};
 use super::storage::identity::Identity;
 use super::types::RaftNode;
-use crate::task::spawn;
 
 mod changes;
 pub(super) mod removal;
@@ -192,22 +190,6 @@ impl Members {
             tracing::info!(%error, "another node has formed the cluster meanwhile");
         }
         Ok(cluster)
-    }
-
-    /// Writes the cluster's format to the log if it is not there yet, for nodes that do not read
-    /// the format from the cluster id. Called on the leader.
-    fn write_format_to_log(&self, turn: OwnedMutexGuard<()>) {
-        if self.engine.is_format_logged() {
-            return;
-        }
-        let engine = self.engine.clone();
-        let work = async move {
-            if let Err(error) = engine.set_format(engine.format()).await {
-                tracing::debug!(%error, "the format is not in the log yet");
-            }
-            drop(turn);
-        };
-        spawn(work);
     }
 
     fn is_alive(&self, id: RaftId) -> bool {

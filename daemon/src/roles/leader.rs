@@ -157,7 +157,7 @@ impl<M: Machine> LeaderClient<M> {
     async fn serve<C: LeaderCall>(&self, call: &C, mut until: Instant) -> NodeAnswer<C::Reply> {
         let mut last = None;
         let or_no_leader =
-            |last: Option<CausedFault>| last.unwrap_or_else(|| no_leader_fault(self.role));
+            |last: Option<CausedFault>| last.unwrap_or_else(|| self.missing_leader_fault());
         let mut leadership = self.leadership.clone();
         // The directory may have the address of the leader's earlier process. Then the address in
         // the log is used.
@@ -347,6 +347,14 @@ impl<M: Machine> LeaderClient<M> {
                 .transport()
                 .relay_for_unknown_leader()
                 .map_or(Route::Nowhere, Route::Through),
+        }
+    }
+
+    fn missing_leader_fault(&self) -> CausedFault {
+        let fault = no_leader_fault(self.role);
+        match self.engine.old_format_reason() {
+            Some(why) => fault.hint(why),
+            None => fault,
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use dsync::codec::{FRAME_MAX_CLIENT, FRAME_MAX_PEER};
-use dsync::dial::{MIXED, member_for_role};
+use dsync::dial::{MIXED, member_for_role, too_old_message};
 use dsync::net::Stream;
 use dsync::net::local::local_address;
 use dsync::preamble::{ClientHello, Plane, Refusal};
@@ -15,6 +15,7 @@ use dsync::secure::member_of;
 use dsync::transport::StallTimeouts;
 use dsync::transport::serve::{ConnectionLimits, FIRST_REQUEST, Link};
 use dsync_core::access::Right;
+use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
@@ -306,12 +307,15 @@ async fn accept_tls_and_read_hello<N, P>(
 fn admit<N, P>(
     shared: &Shared<N, P>,
     stream: &Stream,
-    Hail { hello, role, .. }: &Hail,
+    Hail { hello, format, role }: &Hail,
 ) -> Result<Admission, Refusal> {
     let admission = match &shared.lock {
         Some(lock) => lock.security.admit(member_for_role(stream, *role), hello)?,
         None => Admission::OPEN,
     };
+    if *format < Format::OLDEST_SERVED {
+        return Err(Refusal::new("version", too_old_message(&hello.id, &hello.version)));
+    }
     // A cluster cannot mix single-role nodes and nodes that run all roles: nodes identify each
     // other by name and address, which the roles of one process share.
     let is_node = hello.plane != Plane::Client || role.is_some();
@@ -467,6 +471,7 @@ pub(super) fn record_connection_refusal(
         "denied" | "tls" => (&counters.strangers, Some("stranger")),
         "foreign" => (&counters.foreign, None),
         "stopping" => (&counters.refused, None),
+        "version" => (&counters.malformed, Some("version")),
         _ => (&counters.malformed, None),
     };
     increment_counter(counter);

@@ -42,9 +42,8 @@ pub(super) fn record_refused_handshake(counters: &Counters, from: SocketAddr, re
              trust the certificates from `dsctl ca`, and add the host name that it uses to TLS_NAMES",
         ),
         "http" => (Code::Denied, "HTTP", "set HTTP=true, or connect the client to another node"),
-        "version" | "malformed" => {
-            (Code::InvalidArgument, "a greeting", "check the client's version")
-        }
+        "version" => (Code::InvalidArgument, "a greeting", "upgrade the program that connects"),
+        "malformed" => (Code::InvalidArgument, "a greeting", "check the client's version"),
         // Cluster mismatches have their own doctor checks, a shutdown is not the client's fault,
         // and `record_wrong_protocol` handles the remaining case.
         _ => return,

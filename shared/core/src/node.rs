@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
+use crate::migrate::Replay;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::{NAME_MAX, Name};
 
@@ -91,7 +92,7 @@ impl ClusterId {
     /// Creates the id of a cluster that is formed at `format`, from the random bits in `seed`.
     #[doc(hidden)]
     pub fn formed_at(format: Format, seed: u64) -> Self {
-        if format.has(Rule::FormatInClusterId) {
+        if format.has(Replay::FormatInClusterId) {
             Self(seed & !0xff | u64::from(format.0) << 1)
         } else {
             Self(seed | 1)

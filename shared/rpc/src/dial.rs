@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 pub use dsync_core::doctor::DialClass as Class;
 use dsync_core::doctor::LookUp;
 use tokio::io::AsyncWriteExt;
@@ -25,6 +25,13 @@ use crate::secure::{NoHandshake, TlsError};
 /// The error message for a connection between a node with all roles and a single-role node.
 #[doc(hidden)]
 pub const MIXED: &str = "nodes with NODE_TYPE=all cannot form a cluster with single-role nodes";
+
+/// Explains why the node or client `id`, which runs `version`, is refused in the handshake.
+#[doc(hidden)]
+pub fn too_old_message(id: &str, version: &str) -> String {
+    let own = env!("CARGO_PKG_VERSION");
+    format!("{id} runs dsync {version}, which is too old to work with dsync {own}: upgrade {id}")
+}
 
 /// A failed connection attempt. No request was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -215,8 +222,9 @@ async fn connect_and_handshake(
             let greeting = parse_handshake_reply(&line)?;
             verify_identity(&stream, &greeting)?;
             let format = format_of(&line).map_err(|error| invalid_handshake_reply(&error))?;
-            if net.role().is_some() && !format.has(Rule::AllRoles) {
-                return Err((Class::WrongCluster, MIXED.to_owned(), Some(greeting.id)));
+            if format < Format::OLDEST_SERVED {
+                let text = too_old_message(&greeting.id, &greeting.version);
+                return Err((Class::Version, text, Some(greeting.id)));
             }
             Ok(Greeted { stream, leftover: buffer, greeting, format })
         }

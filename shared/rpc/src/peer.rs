@@ -192,7 +192,7 @@ pub enum RaftCall {
         /// The entry that the next leader must have before it takes over.
         last: Option<LogId>,
     },
-    /// Reports how far the sender's log reaches. Since [`Rule::RollbackDetection`].
+    /// Reports how far the sender's log reaches.
     Standing {
         /// The end of the sender's log.
         has: LogRange,
@@ -202,16 +202,13 @@ pub enum RaftCall {
         /// Whether the sender's disk is nearly full.
         short: bool,
     },
-    /// Asks for the latest hashes of the receiver's state. Since [`Rule::StateHashes`].
-    Hashes,
-    /// Reports what the sender knows about the receiver's membership and log. Since format 3.
+    /// Reports what the sender knows about the receiver's membership and log.
     Roster(Acquaintance),
-    /// Reports the last entry that the sender has committed. Since [`Rule::LogConflictDetection`].
+    /// Reports the last entry that the sender has committed.
     Committed(Option<Landmark>),
-    /// Asks how much memory the receiver's state machine may use. Since [`Rule::MemoryBudgets`].
+    /// Asks how much memory the receiver's state machine may use.
     Memory,
-    /// Like `Hashes`, but includes the sender's hashes, so that both nodes detect a mismatch. Since
-    /// format 4.
+    /// Exchanges the latest hashes of the state, so that both nodes detect a mismatch.
     Compare(Vec<StateHash>),
 }
 
@@ -264,7 +261,7 @@ pub enum RaftReply {
     /// Reply to `Standing`: the furthest log position that the sender was ever known to have on
     /// disk.
     Known(LogRange),
-    /// Reply to `Hashes`.
+    /// Reply to `Compare`.
     Hashes(Vec<StateHash>),
     /// Reply to `Roster`: what the receiver knows about the sender.
     Roster(Acquaintance),

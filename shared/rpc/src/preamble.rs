@@ -13,7 +13,7 @@
 //! - Unknown keys are ignored, so that later versions can add some; duplicate keys are refused.
 //! - The number after the slash is the version of the handshake, and `proto` is the range of
 //!   supported protocol versions. `format` is the highest supported record format, and defaults to
-//!   the first one.
+//!   the first one. Both sides refuse a format below [`Format::OLDEST_SERVED`].
 
 use std::fmt::{self, Write as _};
 
@@ -273,9 +273,6 @@ fn append_format_field(line: &mut String) {
 /// Returns the highest format that the sender of a handshake line supports, or the first format if
 /// the line names none.
 ///
-/// This is separate from [`Greeting`], because programs outside this repository use the fields of
-/// that struct.
-///
 /// # Errors
 /// [`Malformed`].
 pub fn format_of(line: &[u8]) -> Result<Format, Malformed> {
@@ -286,8 +283,7 @@ pub fn format_of(line: &[u8]) -> Result<Format, Malformed> {
         .map_err(|_| malformed(format!("the greeting's format {value:?} is not a number")))
 }
 
-/// Parses the role that a caller's handshake is addressed to. The role is not a field of
-/// [`ClientHello`], because adding one would break programs that use that struct.
+/// Parses the role that a caller's handshake is addressed to.
 ///
 /// # Errors
 /// Returns [`Malformed`] if the line cannot be parsed.

@@ -1,7 +1,7 @@
 //! Runs three nodes inside the test process, on loopback and real files. This allows engine
 //! settings that `dsd` does not expose.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,13 +11,15 @@ use dsd::app::run::real_host;
 use dsd::app::shutdown_notice::ShutdownNotice;
 use dsd::raft::EngineOptions;
 use dsd::raft::storage::fs::{Fs, RealFs};
+use dsd::raft::storage::identity::Identity;
+use dsd::raft::storage::log::{LogOptions, LogStore};
 use dsd::telemetry::{Recent, Telemetry};
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};
 use dsync::net::{Net, TcpNetwork};
 use dsync::{CallOptions, Client};
-use dsync_core::config::LimitsConfig;
-use dsync_core::config::NodeConfig;
-use dsync_core::node::Role;
+use dsync_core::compat::format::Format;
+use dsync_core::config::{LimitsConfig, NodeConfig, Timers};
+use dsync_core::node::{ClusterId, Role};
 use dsync_core::problem::Explanation;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -46,6 +48,23 @@ impl Local {
 
     /// Like `start`, but each node uses the corresponding file system in `disks`.
     pub async fn start_on(role: Role, engine: EngineOptions, disks: Vec<Arc<dyn Fs>>) -> Self {
+        Self::prepare(role, engine, disks).run_all().await
+    }
+
+    /// Starts three nodes that form their cluster at `format`, and also serve that format. They are
+    /// in the middle of a rolling upgrade.
+    pub async fn start_unfinished(role: Role, format: Format, timers: Timers) -> Self {
+        let engine = EngineOptions { oldest_served: format, ..EngineOptions::default() };
+        let real = || -> Arc<dyn Fs> { Arc::new(RealFs) };
+        let mut local = Self::prepare(role, engine, vec![real(), real(), real()]);
+        for config in &mut local.configs {
+            config.timers = timers;
+        }
+        assign_cluster_id(&local.folder(0), &local.config(0).node_id, role, format);
+        local.run_all().await
+    }
+
+    fn prepare(role: Role, engine: EngineOptions, disks: Vec<Arc<dyn Fs>>) -> Self {
         let folder = TempDir::with_prefix("dsync-test-").expect("a temporary folder can be made");
         let mut ports = Ports::claim();
         let own: Vec<u16> = (0..3).map(|_| ports.take()).collect();
@@ -56,14 +75,17 @@ impl Local {
         };
         let configs = (0..3).map(|at| dev::node(role, at, &all, folder.path())).collect();
         let nodes = vec![None, None, None];
-        let mut local = Self { nodes, configs, engine, disks, _folder: folder, _ports: ports };
+        Self { nodes, configs, engine, disks, _folder: folder, _ports: ports }
+    }
+
+    async fn run_all(mut self) -> Self {
         for at in 0..3 {
-            local.run(at).await;
+            self.run(at).await;
         }
-        local.leader().await;
+        self.leader().await;
         // Two nodes can elect a leader before the third has joined.
-        local.wait_for_convergence().await;
-        local
+        self.wait_for_convergence().await;
+        self
     }
 
     fn config(&self, at: usize) -> &NodeConfig {
@@ -201,6 +223,15 @@ impl Local {
         })
         .await;
     }
+}
+
+/// Gives the first node of a new cluster a cluster id of `format`, so that the cluster starts in
+/// that format. The files are the same as after a crash just before the cluster is formed.
+pub fn assign_cluster_id(dir: &Path, node: &str, role: Role, format: Format) {
+    let fs: Arc<dyn Fs> = Arc::new(RealFs);
+    let mut identity = Identity::open(Arc::clone(&fs), dir, node, role, 1, 1).expect("it is new");
+    identity.save_cluster_id(ClusterId::formed_at(format, 0xabc)).expect("it has no cluster");
+    drop(LogStore::open(fs, &dir.join("log"), LogOptions::default()).expect("a log can be made"));
 }
 
 /// Returns the nodes' common state hash once all have applied the same entries. Panics if the

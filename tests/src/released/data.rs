@@ -30,6 +30,13 @@ pub struct Opened {
 impl Opened {
     /// Starts three nodes of a role on their files, with the state in their own log or in a Redis.
     pub async fn start(release: &Path, role: Role, on_redis: bool) -> Self {
+        let mut opened = Self::prepare(release, role, on_redis).await;
+        opened.spawn().await;
+        opened
+    }
+
+    /// Like `start`, but starts no node.
+    pub async fn prepare(release: &Path, role: Role, on_redis: bool) -> Self {
         let alone = claim_addresses().await;
         let facts = fs::read(release.join("facts.json")).expect("the release has facts");
         let facts = serde_json::from_slice(&facts).expect("the facts are JSON");
@@ -53,10 +60,7 @@ impl Opened {
         let mut ports = Ports::claim();
         let nodes = (1..=3).map(|number| node(folder.path(), role, number, &mut ports, &store));
         let nodes = nodes.collect();
-        let mut opened =
-            Self { cluster: Cluster::of(nodes, ports, folder), facts, redis, _alone: alone };
-        opened.spawn().await;
-        opened
+        Self { cluster: Cluster::of(nodes, ports, folder), facts, redis, _alone: alone }
     }
 
     async fn spawn(&mut self) {

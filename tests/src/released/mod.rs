@@ -1,9 +1,9 @@
 //! Compatibility with earlier releases: their recorded state machine logs, and the results of those
 //! logs.
 //!
-//! During an upgrade, nodes of two releases apply the same log. They must reach the same state,
-//! byte for byte, and give the same answers. This is tested by recording a log with the code of a
-//! release, and replaying it with the current code.
+//! After an upgrade, a node replays the log that the earlier release wrote. It must reach the same
+//! state, byte for byte, and give the same answers. This is tested by recording a log with the code
+//! of a release, and replaying it with the current code.
 
 pub mod cache;
 pub mod covered;

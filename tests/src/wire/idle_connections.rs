@@ -23,7 +23,7 @@ pub async fn open_idle_connections(address: &str, most: usize) -> Vec<Raw> {
 /// Opens one more connection. Returns `None` if the node replies that it is busy.
 async fn try_connect(address: &str) -> Option<Raw> {
     let mut raw = Raw::connect_without_handshake(address).await.expect("connect");
-    raw.send(b"DSYNC/1 plane=client id=crowd ver=0.1.0\r\n").await.expect("send");
+    raw.send(b"DSYNC/1 plane=client id=crowd ver=0.2.0 format=7\r\n").await.expect("send");
     let line = tokio::time::timeout(Duration::from_secs(60), raw.read_line()).await;
     let line = line.expect("an answer within a minute").expect("an answer");
     if line.starts_with("DSYNC/1 OK ") {

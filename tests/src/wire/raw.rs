@@ -80,7 +80,7 @@ impl Raw {
     /// If the handshake fails.
     pub async fn connect_with_handshake(address: &str) -> Self {
         let mut raw = Self::connect_without_handshake(address).await.expect("connect");
-        raw.send(b"DSYNC/1 plane=client id=raw ver=0.1.0\r\n").await.expect("send");
+        raw.send(b"DSYNC/1 plane=client id=raw ver=0.2.0 format=7\r\n").await.expect("send");
         let line = raw.read_line().await.expect("a greeting");
         assert!(line.starts_with("DSYNC/1 OK "), "{line}");
         raw

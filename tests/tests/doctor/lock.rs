@@ -358,7 +358,8 @@ async fn a_foreign_server_at_a_node_address_is_diagnosed() {
     let endpoint = cluster.nodes[leader].listen.clone();
     cluster.node(gone).kill();
     // Imitates a node that completes the handshake, and then answers nothing.
-    let greeting = format!("DSYNC/1 OK id={name} role=lock cluster=- proto=1..1 ver=0.1.0\r\n");
+    let greeting =
+        format!("DSYNC/1 OK id={name} role=lock cluster=- proto=1..1 ver=0.2.0 format=7\r\n");
     let greeting: &[u8] = greeting.into_bytes().leak();
     let http: &[u8] = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n";
     for (answer, id) in [

@@ -188,7 +188,7 @@ async fn idle_connections_between_nodes_stay_open() {
     let mut nodes = Vec::new();
     for plane in [Plane::Peer, Plane::Bulk, Plane::Forward] {
         let mut raw = Raw::connect_without_handshake(&server.address).await.unwrap();
-        let line = format!("DSYNC/1 plane={plane} id=node-2 ver=0.1.0\r\n");
+        let line = format!("DSYNC/1 plane={plane} id=node-2 ver=0.2.0 format=7\r\n");
         raw.send(line.as_bytes()).await.unwrap();
         assert!(raw.read_line().await.unwrap().starts_with("DSYNC/1 OK "), "{plane}");
         nodes.push(raw);
@@ -265,13 +265,21 @@ async fn duplicate_request_ids_and_cancels_of_unknown_requests_are_ignored() {
 #[tokio::test]
 async fn clients_of_other_protocols_get_a_readable_error() {
     let server = TestServer::start_with_limits(Limits { resp: false, ..Limits::default() }).await;
-    let cases: [(&[u8], &str); 7] = [
+    let cases: [(&[u8], &str); 9] = [
         (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "HTTP/1.1 400 Bad Request\r\n"),
         (b"*1\r\n$4\r\nPING\r\n", "-ERR this is dsd node-1, a dsync node, not Redis"),
         (b"INFO\r\n", "-ERR this is dsd node-1"),
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "\u{15}\u{3}\u{1}"),
         (b"SSH-2.0-OpenSSH_9.6\r\n", "DSYNC/1 ERR malformed this is dsd node-1"),
         (b"DSYNC/7 plane=client id=a ver=1\r\n", "DSYNC/1 ERR version the peer uses version 7"),
+        (
+            b"DSYNC/1 plane=peer id=a ver=0.1.4 format=6\r\n",
+            "DSYNC/1 ERR version a runs dsync 0.1.4, which is too old",
+        ),
+        (
+            b"DSYNC/1 plane=client id=a ver=0.1.0\r\n",
+            "DSYNC/1 ERR version a runs dsync 0.1.0, which is too old",
+        ),
         (
             b"DSYNC/1 plane=king id=a ver=1\r\n",
             "DSYNC/1 ERR malformed unknown connection plane \"king\"",

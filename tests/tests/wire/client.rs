@@ -93,7 +93,7 @@ async fn a_connect_error_lists_why_each_endpoint_failed() {
 /// Other kinds of servers and incompatible versions are identified without waiting for the timeout.
 #[tokio::test]
 async fn incompatible_servers_are_identified_in_the_error() {
-    let cases: [(&[u8], Code, &str); 8] = [
+    let cases: [(&[u8], Code, &str); 9] = [
         (
             b"-NOAUTH Authentication required.\r\n",
             Code::Incompatible,
@@ -117,6 +117,11 @@ async fn incompatible_servers_are_identified_in_the_error() {
             b"DSYNC/1 OK id=a role=lock cluster=- proto=0..0 ver=0.0.1\r\n",
             Code::Incompatible,
             "too old: it supports protocols 0 to 0",
+        ),
+        (
+            b"DSYNC/1 OK id=a role=lock cluster=- proto=1..1 ver=0.1.4 format=6\r\n",
+            Code::Incompatible,
+            "a runs dsync 0.1.4, which is too old",
         ),
     ];
     for (bytes, code, words) in cases {
@@ -313,7 +318,7 @@ async fn an_unknown_outcome_error_includes_the_request_id() {
     assert_eq!(fault.effect, Effect::Unknown);
 }
 
-const GREETING: &[u8] = b"DSYNC/1 OK id=deaf role=lock cluster=- proto=1..1 ver=0.1.0\r\n";
+const GREETING: &[u8] = b"DSYNC/1 OK id=deaf role=lock cluster=- proto=1..1 ver=0.2.0 format=7\r\n";
 
 async fn server_that_closes_after_handshake() -> String {
     spawn_canned_server(GREETING).await

@@ -43,7 +43,6 @@ fn raft_calls() {
         },
         RaftCall::Transfer { from: vote(), to: 9, last: at },
         RaftCall::Standing { has: extent, kept: extent, short: true },
-        RaftCall::Hashes,
         RaftCall::Roster(known),
         RaftCall::Committed(Some(Landmark { id, stamp: Some((1, 2)) })),
         RaftCall::Memory,
@@ -66,7 +65,7 @@ fn raft_calls() {
     ];
     let calls = golden(
         &calls,
-        variants!(RaftCall: Append Vote Snapshot Transfer Standing Hashes Roster Committed Memory Compare),
+        variants!(RaftCall: Append Vote Snapshot Transfer Standing Roster Committed Memory Compare),
     );
     let replies = golden(
         &replies,

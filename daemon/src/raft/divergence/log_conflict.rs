@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::peer::{Landmark, LogId, RaftCall, RaftReply, Vote};
-use dsync_core::compat::format::Rule;
 use dsync_core::node::RaftId;
 use dsync_core::problem::phrases::CONTRADICTED;
 
@@ -35,9 +34,6 @@ impl Core {
         id: RaftId,
         link: &PeerConnection,
     ) -> Result<(), String> {
-        if !link.format().has(Rule::LogConflictDetection) {
-            return Ok(());
-        }
         let call = RaftCall::Committed(self.last_committed());
         let reply = link.raft(self.transport().destination(id)?, call, REQUEST_TIMEOUT).await;
         let reply = reply.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
@@ -137,7 +133,6 @@ impl Core {
             }
             RaftCall::Standing { .. }
             | RaftCall::Roster(_)
-            | RaftCall::Hashes
             | RaftCall::Compare(_)
             | RaftCall::Memory
             | RaftCall::Committed(_) => return Ok(()),

@@ -18,7 +18,6 @@ use std::time::Duration;
 use dsync::peer::{LogRange, RaftCall, RaftReply};
 use dsync::{PeerConnection, peer};
 use dsync_core::collections::vec_map::VecMap;
-use dsync_core::compat::format::{Format, Rule};
 use dsync_core::node::RaftId;
 use dsync_core::raft::disk_space::VoterDiskSpace;
 use dsync_core::raft::replicas::{Contradictions, Terms};
@@ -334,18 +333,16 @@ impl Core {
     }
 
     /// Reports this node's position to all reachable members, and compares their states with its
-    /// own. `formats` holds the format that each member has announced.
-    pub(crate) async fn report_position_to_all(&self, formats: &VecMap<String, Format>) {
+    /// own. `reachable` names the nodes that have answered their last hello.
+    pub(crate) async fn report_position_to_all(&self, reachable: &[&str]) {
         self.record_follower_positions();
         self.save_peer_log_positions_in_background();
         self.hash_state();
         let metrics = self.metrics();
         let me = self.transport().raft_id();
         let members = metrics.membership_config.membership().nodes();
-        let others = members.filter(|(id, member)| {
-            let format = formats.get(&member.node).copied().unwrap_or(Format::FIRST);
-            **id != me && format.has(Rule::RollbackDetection)
-        });
+        let others =
+            members.filter(|(id, member)| **id != me && reachable.contains(&member.node.as_str()));
         let all = others.map(|(id, member)| async move {
             let calls = async {
                 let link = self.report_position_to(*id, member).await?;
@@ -381,28 +378,26 @@ impl Core {
             Some(link) => link,
             None => self.transport().dial(id, member, false, REQUEST_TIMEOUT).await?,
         };
-        if link.format().has(Rule::RollbackDetection) {
-            let (has, kept) = self.log_positions();
-            let short = self.peer_reports().is_disk_low();
-            let call = RaftCall::Standing { has, kept, short };
-            let reports = link.raft(self.transport().destination(id)?, call, REQUEST_TIMEOUT).await;
-            let reports =
-                reports.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
-            let RaftReply::Known(before) = reports else {
-                return Err("unexpected reply".to_owned());
-            };
-            // Entries may have been added and acknowledged while the request was in flight.
-            let (has, _) = self.log_positions();
-            if is_behind(has, before) || !self.peer_reports().confirmed_by.lock().contains(&id) {
-                self.compare_last_committed_entry(id, &link).await?;
-            }
-            if is_behind(has, before) && !self.majority_continued_without(id) {
-                self.halt(Halt::OlderCopy(format!(
-                    "it ends at entry {} in term {}, but {} knows that it had entry {} in term {}",
-                    has.index, has.term, member.node, before.index, before.term
-                )));
-                return Err("this node's data is an older copy".to_owned());
-            }
+        let (has, kept) = self.log_positions();
+        let short = self.peer_reports().is_disk_low();
+        let call = RaftCall::Standing { has, kept, short };
+        let reports = link.raft(self.transport().destination(id)?, call, REQUEST_TIMEOUT).await;
+        let reports =
+            reports.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
+        let RaftReply::Known(before) = reports else {
+            return Err("unexpected reply".to_owned());
+        };
+        // Entries may have been added and acknowledged while the request was in flight.
+        let (has, _) = self.log_positions();
+        if is_behind(has, before) || !self.peer_reports().confirmed_by.lock().contains(&id) {
+            self.compare_last_committed_entry(id, &link).await?;
+        }
+        if is_behind(has, before) && !self.majority_continued_without(id) {
+            self.halt(Halt::OlderCopy(format!(
+                "it ends at entry {} in term {}, but {} knows that it had entry {} in term {}",
+                has.index, has.term, member.node, before.index, before.term
+            )));
+            return Err("this node's data is an older copy".to_owned());
         }
         self.transport().links().keep(id, link.clone());
         self.peer_reports().confirmed_by.lock().insert(id);

@@ -179,7 +179,6 @@ impl Core {
     /// Returns whether the replies to appends say how far this node has applied the log.
     pub(crate) fn reports_applied(&self) -> bool {
         self.inner.awaits_followers
-            && self.format().has(dsync_core::compat::format::Rule::OrderedWrites)
     }
 
     /// Returns the index of the last applied entry.
@@ -234,9 +233,10 @@ impl Core {
         self.hears_leader() || self.quorum_ack_age().is_some() && self.quorum_lost_for().is_none()
     }
 
-    /// Returns the current term and cluster time if this node is the leader.
+    /// Returns the current term and cluster time if this node is the leader, and the format is one
+    /// that it serves.
     pub fn leader_time(&self) -> Option<(u64, u64)> {
-        self.inner.leader_time()
+        self.inner.leader_time().filter(|_| self.has_served_format())
     }
 
     /// Returns the time since a quorum last acknowledged this node, if it is the leader.
@@ -306,7 +306,8 @@ impl Core {
                 Err(ProposeError::NoQuorum(format!("no acknowledgement within {within} ms")))
             },
             |done| done.map(drop),
-        )
+        )?;
+        if self.has_served_format() { Ok(()) } else { Err(ProposeError::NotLeader) }
     }
 
     /// Returns the index and cluster time of the last applied entry, and a backup of the state as
@@ -325,14 +326,16 @@ impl Core {
     /// Returns the last applied index and a hash of the state, which is equal on all nodes at the
     /// same index.
     ///
-    /// This encodes the whole state once per index. The hash is 0 if the state is too large or is
-    /// being loaded.
+    /// This encodes the whole state once per index. The hash is 0 if the state is too large, is
+    /// being loaded, or has an old format.
     pub fn state_hash(&self) -> (u64, u64) {
         let mut known = self.inner.state_hash.lock();
         let machine = self.inner.shared.machine.lock();
         let index = self.log_progress().applied;
         if known.index != index {
-            if machine.is_loading || machine.estimated_snapshot_bytes() > HASH_ON_REQUEST_MAX_BYTES
+            if machine.is_loading
+                || !self.has_served_format()
+                || machine.estimated_snapshot_bytes() > HASH_ON_REQUEST_MAX_BYTES
             {
                 return (index, 0);
             }
@@ -386,7 +389,7 @@ impl Inner {
         self.leader_time().ok_or(ProposeError::NotAppended)
     }
 
-    fn leader_time(&self) -> Option<(u64, u64)> {
+    pub(super) fn leader_time(&self) -> Option<(u64, u64)> {
         let leader = self.raft.as_leader().ok()?;
         let term = Some(leader.term()).filter(|term| !self.log.has_term_ended(*term))?;
         let local = self.local_ms();

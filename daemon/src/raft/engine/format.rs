@@ -15,10 +15,9 @@ impl Core {
         self.inner.shared.format()
     }
 
-    /// Returns whether the active format is recorded in the log, which stops nodes that do not
-    /// support it.
-    pub(crate) fn is_format_logged(&self) -> bool {
-        self.inner.shared.machine.lock().is_format_logged()
+    /// Returns whether the log has given the cluster's counters their origin.
+    pub(crate) fn has_origin(&self) -> bool {
+        self.inner.shared.machine.lock().origin().is_some()
     }
 
     /// Returns the higher format that an unapplied log entry will activate, if there is one. Any

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::peer::{RaftCall, RaftReply};
-use dsync_core::compat::format::Rule;
 use dsync_core::node::RaftId;
 use dsync_core::problem::{Condition, Explanation};
 use dsync_core::raft::replicas::StateHash;
@@ -23,7 +22,7 @@ impl Core {
         let membership = metrics.membership_config.membership();
         shared.hashes.compared.lock().keep_members(|id| membership.get_node(&id).is_some());
         let replica = shared.machine.lock();
-        if !replica.is_loading {
+        if !replica.is_loading && self.has_served_format() {
             shared.hashes.queue_if_idle(self.log_progress().applied, &replica.machine);
         }
         drop(replica);
@@ -48,8 +47,8 @@ impl Core {
         own
     }
 
-    /// Exchanges state hashes with a member, if its version supports them. Halts this node if a
-    /// majority agrees on a different state.
+    /// Exchanges state hashes with a member. Halts this node if a majority agrees on a different
+    /// state.
     ///
     /// # Errors
     /// Fails if the member does not reply with its hashes.
@@ -58,17 +57,10 @@ impl Core {
         id: RaftId,
         link: &PeerConnection,
     ) -> Result<(), String> {
-        if !link.format().has(Rule::StateHashes) {
-            return Ok(());
-        }
         // Send our hashes too, because the comparison may halt this node. The others must have seen
         // the mismatch by then, or none of them could report which node differs.
         let sent = self.hashes();
-        let call = if link.format().has(Rule::HaltWhenOutvoted) {
-            RaftCall::Compare(sent.clone())
-        } else {
-            RaftCall::Hashes
-        };
+        let call = RaftCall::Compare(sent.clone());
         let told = link.raft(self.transport().destination(id)?, call, REQUEST_TIMEOUT).await;
         let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
         let RaftReply::Hashes(mut theirs) = told else { return Err("unexpected reply".to_owned()) };
@@ -77,7 +69,7 @@ impl Core {
         let voters: Vec<RaftId> = self.metrics().membership_config.voter_ids().collect();
         let outvoted =
             self.inner.shared.hashes.compared.lock().index_differing_from_majority(&voters);
-        if let Some(index) = outvoted.filter(|_| self.format().has(Rule::HaltWhenOutvoted)) {
+        if let Some(index) = outvoted {
             self.halt(Halt::Outvoted(format!(
                 "the majority's state hashes match each other at log index {index}"
             )));

@@ -7,7 +7,6 @@ use dsync::PeerConnection;
 use dsync::peer::{RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::collections::vec_map::VecMap;
-use dsync_core::compat::format::Rule;
 use dsync_core::limits::memory::{
     LargestUse, MEMORY_IS_FULL, Reclaim, Shortage, Usage, bytes_to_mib,
 };
@@ -63,7 +62,7 @@ impl Core {
         id: RaftId,
         link: &PeerConnection,
     ) -> Result<(), String> {
-        if !link.format().has(Rule::MemoryBudgets) || self.memory().own == u64::MAX {
+        if self.memory().own == u64::MAX {
             return Ok(());
         }
         let reply =

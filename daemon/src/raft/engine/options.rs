@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::compat::format::Format;
 use dsync_core::config::Timers;
 use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::protocol::unique_numbers::CountFrom;
@@ -52,6 +53,9 @@ pub struct EngineOptions {
     /// Whether results wait until the followers have applied them. The leader then announces each
     /// commit at once, and followers report how far they have applied.
     pub awaits_followers: bool,
+    /// A group with an earlier format serves nothing until its leader has raised it to this one.
+    /// Tests of rolling upgrades lower it, to have two formats that are served.
+    pub oldest_served: Format,
 }
 
 impl Default for EngineOptions {
@@ -68,6 +72,7 @@ impl Default for EngineOptions {
             // Fixed, so that runs are reproducible. A real node reads it from its configuration.
             count_from: CountFrom::One,
             awaits_followers: false,
+            oldest_served: Format::OLDEST_SERVED,
         }
     }
 }

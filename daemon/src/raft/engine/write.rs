@@ -16,6 +16,18 @@ use crate::raft::types::{Proposal, TypeConfig};
 impl Core {
     /// Writes an entry to the log, and waits until it is applied here.
     pub(crate) async fn write(&self, data: Vec<u8>) -> Result<Response, ProposeError> {
+        if !self.has_served_format() {
+            return Err(ProposeError::NotAppended);
+        }
+        self.append(data, true).await
+    }
+
+    /// Like [`Self::write`], in any format. Old formats may not have an origin.
+    pub(super) async fn append(
+        &self,
+        mut data: Vec<u8>,
+        with_origin: bool,
+    ) -> Result<Response, ProposeError> {
         let most = self.inner.command_max;
         if data.len() > most {
             return Err(ProposeError::Refused(format!(
@@ -25,7 +37,9 @@ impl Core {
         }
         self.wait_for_capacity().await?;
         let (leader, t_ms) = self.inner.require_leadership()?;
-        let data = self.inner.shared.with_origin(data, leader, self.inner.count_from)?;
+        if with_origin {
+            data = self.inner.shared.with_origin(data, leader, self.inner.count_from)?;
+        }
         let nonce = self.inner.nonce.fetch_add(1, Ordering::Relaxed);
         let applied = self.inner.shared.pending.insert(nonce, leader);
         let forget = ProposalGuard { shared: &self.inner.shared, nonce };

@@ -1,11 +1,13 @@
 //! Watches the state of openraft: the current leader, and the results of elections.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use dsync_core::collections::vec_map::VecMap;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::RaftId;
 use dsync_core::problem::{Condition, Explanation};
+use futures::FutureExt as _;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
@@ -27,13 +29,13 @@ pub struct Leadership {
     pub term: u64,
     /// The current leader, if one is known.
     pub leader: Option<(RaftId, RaftNode)>,
-    /// True if this node leads.
+    /// True if this node leads, in a format that it serves.
     pub mine: bool,
     /// Why the engine has stopped, if it has.
     pub stopped: Option<Explanation>,
 }
 
-/// Watches the engine until it stops.
+/// Watches the engine until it stops, and raises an old format once this node leads.
 pub fn spawn_leadership_monitor(engine: Core) -> watch::Receiver<Leadership> {
     let (sender, receiver) = watch::channel(Leadership::default());
     let stalls = watch_stalls(engine.clone());
@@ -42,6 +44,7 @@ pub fn spawn_leadership_monitor(engine: Core) -> watch::Receiver<Leadership> {
         // Watch only the server metrics, because the full metrics change several times per entry.
         let mut changes = engine.raft().server_metrics();
         let mut has_ended = false;
+        let mut raising = pin!(engine.raise_old_format().fuse());
         loop {
             let now = current_leadership(&engine);
             let term = now.term;
@@ -62,7 +65,9 @@ pub fn spawn_leadership_monitor(engine: Core) -> watch::Receiver<Leadership> {
             // openraft sends no notification for that.
             let pause = tokio::time::sleep(RECHECK_INTERVAL);
             has_ended = tokio::select! {
+                biased;
                 changed = changes.changed() => changed.is_err(),
+                () = &mut raising => false,
                 () = pause => false,
             };
         }
@@ -96,7 +101,7 @@ fn current_leadership(engine: &Core) -> Leadership {
         .and_then(|id| membership.get_node(&id).map(|node| (id, node.clone())));
     Leadership {
         term: metrics.current_term,
-        mine: metrics.state == ServerState::Leader,
+        mine: metrics.state == ServerState::Leader && engine.has_served_format(),
         leader,
         stopped: metrics.running_state.err().map(|fatal| {
             let asked_for = fatal == Fatal::Stopped && engine.failure_reason().is_none();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::compat::format::Rule;
 use dsync_core::doctor::is_loopback;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId};
@@ -109,8 +108,7 @@ impl Members {
     /// Validates a membership request, writes it to the log, and returns the list of members.
     ///
     /// # Errors
-    /// `Incompatible` if an upgrade is not finished, `Unavailable` if this node is not the leader,
-    /// or any error from [`Admission`].
+    /// `Unavailable` if this node is not the leader, or any error from [`Admission`].
     ///
     /// # Cancel safety
     /// If the future is dropped, the request may already be in the log, and is then still carried
@@ -125,14 +123,6 @@ impl Members {
         let mut advice = Vec::new();
         if matches!(wanted, Wanted::Nothing) {
             self.engine.wait_for_read_barrier(WITHIN).await.map_err(unavailable_fault)?;
-        } else if !format.has(Rule::MembershipChanges) {
-            let text = format!(
-                "changing members requires format {} or later, but this cluster uses format {format}",
-                Rule::MembershipChanges.since()
-            );
-            return Err(
-                CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
-            );
         } else {
             let _turn = self.request_lock.lock().await;
             self.propose_member_request(wanted, me).await?;
@@ -377,10 +367,6 @@ impl Members {
                 (hello.raft_id, RaftNode { node: old.node.clone(), address: peer.address.clone() })
             })
         };
-        peers
-            .iter()
-            .filter(|_| self.engine.format().has(Rule::MembershipChanges))
-            .filter_map(moved)
-            .collect()
+        peers.iter().filter_map(moved).collect()
     }
 }

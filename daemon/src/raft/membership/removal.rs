@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::peer::{Acquaintance, RaftCall, RaftReply};
-use dsync_core::compat::format::Rule;
 use dsync_core::node::RaftId;
 use dsync_core::problem::{Explanation, Fix};
 use dsync_core::raft::formation::PeerAnswer;
@@ -69,8 +68,7 @@ impl Core {
         if cluster.is_none() || self.roster().change_count() == 0 && is_in_touch {
             return;
         }
-        let able = peers.iter().filter(|peer| peer.format.has(Rule::MembershipChanges));
-        let hellos = able.filter_map(|peer| Some((peer, peer.hello.as_ref().ok()?)));
+        let hellos = peers.iter().filter_map(|peer| Some((peer, peer.hello.as_ref().ok()?)));
         let others = hellos
             .filter(|(_, it)| it.cluster == cluster && it.raft_id != self.transport().raft_id());
         join_few(others.map(|(peer, hello)| async move {
@@ -93,7 +91,6 @@ impl Core {
             None => transport.dial(id, member, false, REQUEST_TIMEOUT).await,
         };
         if let (Ok(link), Ok(to)) = (link, transport.destination(id))
-            && link.format().has(Rule::MembershipChanges)
             && let Ok(Ok(RaftReply::Roster(told))) =
                 link.raft(to, RaftCall::Roster(self.knowledge_of(id)), REQUEST_TIMEOUT).await
         {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::compat::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId, Standing};
 use dsync_core::problem::{Explanation, Problem};
@@ -92,9 +91,7 @@ impl Members {
         }
         self.pending_voter.cancel_if_wiped_again(peers);
         let Ok(turn) = Arc::clone(&self.changing).try_lock_owned() else { return };
-        let Some(what) = self.next_membership_fix(me, peers) else {
-            return self.write_format_to_log(turn);
-        };
+        let Some(what) = self.next_membership_fix(me, peers) else { return };
         let members = Arc::clone(self);
         spawn(async move {
             match members.apply_membership_fix(&what).await {
@@ -121,7 +118,7 @@ impl Members {
             .non_voters_sharing_voter_name()
             .into_iter()
             .filter(|one| one.is_proven && !roster.is_rival(one.id));
-        if let Some(rival) = rivals.next().filter(|_| self.engine.format().has(Rule::Rivals)) {
+        if let Some(rival) = rivals.next() {
             return Some(MembershipFix::Rival(rival.id, rival.node));
         }
         let answered = peers.iter().filter_map(|p| p.hello.as_ref().ok());

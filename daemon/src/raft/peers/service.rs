@@ -174,7 +174,6 @@ impl RaftService {
             RaftCall::Standing { has: _, kept, short } => {
                 Ok(RaftReply::Known(self.engine.record_peer_report(to.from, kept, short)))
             }
-            RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
             RaftCall::Compare(its) => {
                 Ok(RaftReply::Hashes(self.engine.compare_hashes(to.from, &its)))
             }
@@ -300,7 +299,6 @@ impl RaftService {
             | RaftCall::Snapshot { vote, .. }
             | RaftCall::Transfer { from: vote, .. } => vote.node,
             RaftCall::Standing { .. }
-            | RaftCall::Hashes
             | RaftCall::Compare(_)
             | RaftCall::Memory
             | RaftCall::Roster(_)

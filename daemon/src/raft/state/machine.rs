@@ -24,6 +24,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::encode;
 use super::hashes::Hashes;
+use super::migration::Migration;
 use super::replica::{self, Replica, Response, Step};
 use crate::raft::reporting::problems::ProblemKind;
 use crate::raft::storage::snapshot::{SnapshotData, SnapshotStore, Stored, Written};
@@ -100,6 +101,7 @@ pub(crate) struct Shared<M: ?Sized = dyn AnyMachine> {
     cluster: watch::Receiver<Option<ClusterId>>,
     pub(crate) snapshots: SnapshotMaintenance,
     pub(crate) hashes: Hashes,
+    pub(crate) migration: Migration,
     /// Why this machine has failed, as a message for operators.
     pub(crate) failed: OnceLock<Explanation>,
     /// Run blocking work in place, as needed by simulations.
@@ -123,6 +125,7 @@ impl<M: Machine> Shared<M> {
         machine: M,
         snapshots: SnapshotStore,
         cluster: watch::Receiver<Option<ClusterId>>,
+        oldest_served: Format,
         in_place: bool,
     ) -> Self {
         let last = None;
@@ -139,6 +142,7 @@ impl<M: Machine> Shared<M> {
             cluster,
             snapshots: SnapshotMaintenance::new(snapshots),
             hashes: Hashes::default(),
+            migration: Migration::new(oldest_served),
             failed: OnceLock::new(),
             in_place,
             origin_term: AtomicU64::new(0),
@@ -161,6 +165,7 @@ impl Shared {
             machine.restore(last.as_ref(), snapshot.into_source())?;
         }
         let format = machine.format();
+        self.migration.record_format(format);
         let roster = Arc::clone(&machine.roster);
         self.applied.send_replace(AppliedState { last, membership, format, roster });
         self.time.lock().record_applied_time(machine.machine.now_ms());
@@ -191,6 +196,7 @@ impl Shared {
         // matching state and position.
         let mut machine = self.machine.lock();
         machine.activate_format(formed_at(&self.cluster))?;
+        let format_before = machine.format();
         let (mut membership, mut answer, mut former) = (None, None, None);
         match entry.payload {
             EntryPayload::Blank => {}
@@ -220,7 +226,9 @@ impl Shared {
                 self.commit_ms.store(time.now_ms().saturating_sub(t_ms), Ordering::Relaxed);
                 time.record_applied_time(machine.machine.now_ms());
                 drop(time);
-                self.hashes.queue_if_period_started(at.index, before_ms, &machine.machine);
+                if self.migration.is_done() {
+                    self.hashes.queue_if_period_started(at.index, before_ms, &machine.machine);
+                }
                 answer = self.pending.take(nonce, term).map(|waiting| (waiting, response));
             }
         }
@@ -234,6 +242,7 @@ impl Shared {
                 state.membership = membership;
             }
         });
+        self.migration.record_entry(id.index(), format_before, machine.format());
         // Respond only after publishing the position, so that the proposer sees it as applied.
         if let Some((waiting, response)) = answer {
             // The proposer may have gone; the entry is applied nevertheless.
@@ -298,6 +307,7 @@ impl Shared {
             format: machine.format(),
             roster: Arc::clone(&machine.roster),
         });
+        self.migration.record_format(machine.format());
         // The role's thread needs the machine, and must not wait for this sync.
         drop(machine);
         self.snapshots.publish(written)
@@ -420,7 +430,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
-        (force || !self.0.snapshots.is_backing_off()).then(|| self.clone())
+        let is_allowed = self.0.migration.is_done() && !self.0.snapshots.is_backing_off();
+        (force || is_allowed).then(|| self.clone())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {

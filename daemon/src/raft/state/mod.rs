@@ -6,4 +6,5 @@ pub(super) mod decode;
 pub(super) mod encode;
 pub(super) mod hashes;
 pub(super) mod machine;
+pub(crate) mod migration;
 pub(super) mod replica;

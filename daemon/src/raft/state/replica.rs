@@ -10,8 +10,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 use dsync_core::compat::record::Appendix;
+use dsync_core::migrate::Replay;
 use dsync_core::protocol::unique_numbers::{Origin, SECOND_BITS};
 use dsync_core::raft::LogPosition;
 use dsync_core::raft::roster::{Intent, Roster};
@@ -41,11 +42,11 @@ pub(crate) enum Kind {
     Command,
     /// A [`Piece`] of a backup; the last one replaces the state.
     Restore,
-    /// Activates a [`Format`]. Nodes that only support format 1 stop at this entry.
+    /// Activates a [`Format`].
     Format,
-    /// An [`Origin`], and after it the data of another entry. Since [`Rule::Origin`].
+    /// An [`Origin`], and after it the data of another entry.
     Origin,
-    /// An [`Intent`]. Since [`Rule::MembershipChanges`].
+    /// An [`Intent`].
     Intent,
 }
 
@@ -103,9 +104,6 @@ pub(crate) struct Replica<M: ?Sized = dyn AnyMachine> {
     /// Cluster time of the last piece. Stored since format 2.
     piece_ms: u64,
     format: Format,
-    /// Whether an entry or a snapshot has recorded the format, which stops nodes that only support
-    /// earlier formats.
-    is_format_logged: bool,
     origin: Option<Origin>,
     /// Whether part of the state was dropped to free memory for the state that is being loaded.
     /// While this is set, the state does not correspond to any log index.
@@ -123,7 +121,6 @@ impl<M: Machine> Replica<M> {
             restoring,
             piece_ms: 0,
             format: Format::FIRST,
-            is_format_logged: false,
             origin: None,
             is_loading: false,
             roster: Arc::default(),
@@ -136,13 +133,6 @@ impl Replica {
     /// Returns the active format.
     pub(crate) fn format(&self) -> Format {
         self.format
-    }
-
-    /// Returns whether the log records both the active format and the origin, to the extent that
-    /// the format requires them.
-    pub(crate) fn is_format_logged(&self) -> bool {
-        (self.is_format_logged || !self.format.has(Rule::FormatInLog))
-            && (self.origin.is_some() || !self.format.has(Rule::Origin))
     }
 
     /// Returns the first [`Origin`] that was applied, which set the starting value for the
@@ -165,7 +155,7 @@ impl Replica {
 
     /// Updates the roster for a new membership.
     pub(crate) fn update_roster(&mut self, members: &Membership) {
-        if self.format.has(Rule::MembershipChanges) {
+        if self.format.has(Replay::MembershipChanges) {
             let names = members.nodes().map(|(id, member)| (*id, member.node.as_str()));
             Arc::make_mut(&mut self.roster)
                 .record_committed_membership(names, members.get_joint_config());
@@ -192,7 +182,7 @@ impl Replica {
     pub(crate) fn begin_apply(&mut self, at: LogPosition, entry: &Bytes) -> io::Result<Step> {
         let unreadable = |error| invalid_data_error(undecodable_entry_message(at.index, &error));
         // Drop an unfinished restore whose client has stopped sending pieces.
-        let is_over = self.format.has(Rule::RestoreTimeout)
+        let is_over = self.format.has(Replay::RestoreTimeout)
             && at.t_ms > self.piece_ms.saturating_add(RESTORE_IDLE_TIMEOUT_MS);
         if is_over {
             self.restoring = Arc::default();
@@ -207,7 +197,7 @@ impl Replica {
                     self.machine.begin(origin);
                 }
                 Some(first)
-                    if first.counts_from_clock() && self.format.has(Rule::TermFollowsClock) =>
+                    if first.counts_from_clock() && self.format.has(Replay::TermFollowsClock) =>
                 {
                     self.machine.advance_monotonic_counters(origin);
                 }
@@ -244,7 +234,6 @@ impl Replica {
                     self.restoring = Arc::default();
                 }
                 self.activate_format(format)?;
-                self.is_format_logged = true;
                 Response::Noted
             }
             Kind::Intent => {
@@ -257,7 +246,7 @@ impl Replica {
 
     /// Records the time of a backup piece, and returns the response to it.
     fn respond_to_piece(&mut self, at: LogPosition, done: Result<u64, String>) -> Response {
-        if self.format.has(Rule::RestoreTimeout) {
+        if self.format.has(Replay::RestoreTimeout) {
             self.piece_ms = self.piece_ms.max(at.t_ms);
         }
         Response::Restore(done)
@@ -284,7 +273,7 @@ impl Replica {
         }
         if let Some(checksum) = piece.done {
             let seconds = (piece.id >> 32) << SECOND_BITS;
-            let floor = if self.format.has(Rule::RestoreFollowsClock) {
+            let floor = if self.format.has(Replay::RestoreFollowsClock) {
                 piece.id >> RANDOM_BITS
             } else {
                 seconds
@@ -328,13 +317,13 @@ impl Replica {
         Box::new(move |to| {
             to.write_all(&preface(format)?)?;
             restoring.write(to)?;
-            if format.has(Rule::RestoreTimeout) {
+            if format.has(Replay::RestoreTimeout) {
                 write(&piece_ms, to)?;
             }
-            if format.has(Rule::Origin) {
+            if format.has(Replay::Origin) {
                 write(&(origin, &*roster), to)?;
             }
-            if format.has(Rule::Records) {
+            if format.has(Replay::Records) {
                 write(&Appendix::from_records([&*roster]).map_err(io::Error::other)?, to)?;
             }
             machine(to)
@@ -384,7 +373,7 @@ impl Replica {
         by: Snapshot,
     ) -> io::Result<AnyState> {
         self.activate_format(by.format)?;
-        (self.is_format_logged, self.is_loading) = (by.format.has(Rule::FormatInLog), false);
+        self.is_loading = false;
         let former = self.machine.replace_by(last.map_or(0, LogId::index), by.state)?;
         self.machine.set_format(self.format);
         (self.restoring, self.piece_ms) = (Arc::new(by.restoring), by.piece_ms);
@@ -414,10 +403,13 @@ pub(crate) fn read(mut from: Source, state: Read<AnyState>) -> io::Result<Snapsh
     let (format, (restore_id, restore_bytes)) = read_preface(&mut from)?;
     format.check().map_err(invalid_data_error)?;
     let restoring = Restoring::read(restore_id, restore_bytes, &mut from)?;
-    let piece_ms = if format.has(Rule::RestoreTimeout) { from.decode("snapshot")? } else { 0 };
-    let (origin, mut roster) =
-        if format.has(Rule::Origin) { from.decode("snapshot")? } else { (None, Roster::default()) };
-    if format.has(Rule::Records) {
+    let piece_ms = if format.has(Replay::RestoreTimeout) { from.decode("snapshot")? } else { 0 };
+    let (origin, mut roster) = if format.has(Replay::Origin) {
+        from.decode("snapshot")?
+    } else {
+        (None, Roster::default())
+    };
+    if format.has(Replay::Records) {
         from.decode::<Appendix>("snapshot")?
             .restore_into([&mut roster])
             .map_err(invalid_data_error)?;

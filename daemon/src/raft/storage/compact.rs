@@ -109,6 +109,11 @@ pub async fn run_log_compaction(engine: Core, options: EngineOptions, stop: Canc
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             engine.refresh_disk_and_memory_usage();
+            // The old version may be started on this data again, and the entry that raises the
+            // format must not wait for a snapshot.
+            if !engine.has_served_format() {
+                continue;
+            }
             let log = engine.log().status();
             let (snapshot, applied) = engine.snapshot_and_applied_index();
             let purged = log.purged.map_or(0, |id| id.index());
@@ -120,6 +125,7 @@ pub async fn run_log_compaction(engine: Core, options: EngineOptions, stop: Canc
                 .map(Step::Purge);
             let is_postponed = !short && engine.active_problems().has(ProblemKind::Room);
             let due = is_postponed
+                || engine.needs_snapshot_after_migration()
                 || is_snapshot_due(
                     log.bytes,
                     snapshot_bytes,

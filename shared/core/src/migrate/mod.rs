@@ -8,5 +8,7 @@ pub mod cache;
 pub mod lock;
 pub mod queue;
 mod replay;
+mod waiting;
 
 pub use self::replay::Replay;
+pub use self::waiting::waiting_message;

@@ -8,7 +8,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
+use crate::migrate::Replay;
 use crate::node::ClusterId;
 
 /// The number of low bits of a clock value that hold the fraction of a second.
@@ -74,7 +75,7 @@ impl Restore {
     }
 
     fn follows_clock(self) -> bool {
-        self.format.has(Rule::RestoreFollowsClock) && self.clock > 0
+        self.format.has(Replay::RestoreFollowsClock) && self.clock > 0
     }
 }
 
@@ -102,7 +103,7 @@ impl Origin {
     /// Creates the origin of a cluster at the time `wall_ms`. A cluster formed with an earlier
     /// format keeps its counters.
     pub fn new(cluster: ClusterId, from: CountFrom, wall_ms: u64) -> Self {
-        let is_new = cluster.format().has(Rule::Origin) && from == CountFrom::Clock;
+        let is_new = cluster.format().has(Replay::Origin) && from == CountFrom::Clock;
         Self { cluster, base: if is_new { clock_value_from_wall_ms(wall_ms) } else { 0 } }
     }
 
@@ -150,37 +151,33 @@ mod tests {
     fn restores_of_a_backup_ahead_of_the_clock_differ_by_the_elapsed_time() {
         let now = clock_value_from_wall_ms(NOW_MS);
         for last in [now + 100 * SECOND, now + GAP, 1 << 52, EXACT_MAX - 2 * GAP] {
-            let [first, second] = [0, 60].map(|late| {
-                at(Rule::RestoreFollowsClock.since(), late).counter_after_restore(last).unwrap()
-            });
+            let [first, second] =
+                [0, 60].map(|late| at(Format::LATEST, late).counter_after_restore(last).unwrap());
             assert_eq!(second, first + 60 * SECOND, "{last}");
             assert!(first >= last + GAP && second < EXACT_MAX.min(last + GAP + STEP), "{last}");
         }
         assert_eq!(
-            at(Rule::RestoreFollowsClock.since(), 1).counter_after_restore(now),
+            at(Format::LATEST, 1).counter_after_restore(now),
             Some(now + SECOND),
             "the clock has passed it"
         );
         assert_eq!(
-            at(Rule::RestoreFollowsClock.since(), 0).counter_after_restore(1 << 53),
+            at(Format::LATEST, 0).counter_after_restore(1 << 53),
             Some((1 << 53) + GAP),
             "none is exact"
         );
-        assert_eq!(at(Rule::RestoreFollowsClock.since(), 0).counter_after_restore(u64::MAX), None);
+        assert_eq!(at(Format::LATEST, 0).counter_after_restore(u64::MAX), None);
     }
 
     #[test]
     fn repeated_restore_into_one_cluster_adds_no_step() {
         let last = clock_value_from_wall_ms(NOW_MS) + GAP;
-        let first = at(Rule::RestoreFollowsClock.since(), 0).counter_after_live_restore(last, 0);
+        let first = at(Format::LATEST, 0).counter_after_live_restore(last, 0);
         assert_eq!(
-            at(Rule::RestoreFollowsClock.since(), 1).counter_after_live_restore(last, first + 9),
+            at(Format::LATEST, 1).counter_after_live_restore(last, first + 9),
             first + SECOND
         );
-        assert_eq!(
-            at(Rule::RestoreFollowsClock.since(), 1).counter_after_live_restore(last, 1 << 52),
-            1 << 52
-        );
+        assert_eq!(at(Format::LATEST, 1).counter_after_live_restore(last, 1 << 52), 1 << 52);
     }
 
     #[test]
@@ -197,8 +194,8 @@ mod tests {
     #[test]
     fn only_a_new_cluster_begins_at_the_clock() {
         let base = |format, from| Origin::new(ClusterId::formed_at(format, 7), from, NOW_MS).base;
-        assert_eq!(base(Rule::Origin.since(), CountFrom::Clock), clock_value_from_wall_ms(NOW_MS));
-        assert_eq!(base(Rule::Origin.since(), CountFrom::One), 0);
+        assert_eq!(base(Format::LATEST, CountFrom::Clock), clock_value_from_wall_ms(NOW_MS));
+        assert_eq!(base(Format::LATEST, CountFrom::One), 0);
         assert_eq!([1, 2].map(|format| base(Format(format), CountFrom::Clock)), [0, 0]);
     }
 }

@@ -3,7 +3,7 @@
 use super::change::{Blocker, Seat, Seats};
 use super::formation::PeerAnswer;
 use super::roster::{Intent, Newcomer, Roster};
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
 use crate::doctor::is_loopback;
 use crate::node::{Hello, same_node};
 use crate::protocol::fault::{Code, Fault};
@@ -171,10 +171,6 @@ impl Admission<'_> {
             return Err(conflict_error(format!("the group would lose its majority: {why}"), hint));
         }
         let leaving = all.iter().filter(|(_, node, _)| nodes.contains(node));
-        if !self.format.has(Rule::Rivals) {
-            let ids = leaving.map(|(id, ..)| *id).collect();
-            return Ok(Some(Intent::Remove { nodes, ids }));
-        }
         let member = |&(id, node, address): &(_, &String, &String)| Newcomer {
             id,
             node: node.clone(),

@@ -5,8 +5,6 @@
 
 use serde::{Deserialize, Serialize};
 
-#[cfg(doc)]
-use crate::compat::format::Rule;
 use crate::compat::record::Record;
 use crate::node::RaftId;
 
@@ -30,15 +28,14 @@ pub struct Newcomer {
 pub enum Intent {
     /// Adds these nodes, which become voters together once all have caught up.
     Add(Vec<Newcomer>),
-    /// Removes all members with these names, until a name is added again.
+    /// Like `Retire`, without the addresses. Only logs of format 3 have it.
     Remove {
         /// The names of the members to remove.
         nodes: Vec<String>,
         /// The current Raft ids of those members.
         ids: Vec<RaftId>,
     },
-    /// Like `Remove`, but also records the members' addresses. This variant and `Rival` require
-    /// [`Rule::Rivals`].
+    /// Removes all members with these names, until a name is added again.
     Retire(Vec<Newcomer>),
     /// Marks a node that ran at the same time as a live voter with the same name, so that only an
     /// operator can make it replace that voter. The leader writes this automatically.

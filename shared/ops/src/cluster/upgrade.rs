@@ -88,8 +88,7 @@ async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<Clust
     if told.is_empty() && refused.is_empty() {
         let whose = args.only.role.map_or_else(String::new, |role| format!("{role} "));
         let text = format!("no {whose}node that answered can report its upgrade status");
-        return Err(Error::new(Code::Unavailable, text)
-            .hint("the nodes run an earlier version: upgrade them one by one"));
+        return Err(Error::new(Code::Unavailable, text).hint("see `dsctl cluster status`"));
     }
     if args.finish {
         // Activate nothing if any role has failed, so that the operator can still roll back every

@@ -175,7 +175,9 @@ fn describe_progress(one: &Upgrade) -> String {
     }
     let missing = one.missing();
     if one.by_itself {
-        return format!("{role}: format {latest} becomes active once all nodes have connected.");
+        return format!(
+            "{role}: format {latest} becomes active by itself once the nodes have connected."
+        );
     }
     if missing.is_empty() {
         return format!("{role}: every node supports format {latest}; `{FINISH}` activates it.");

@@ -74,7 +74,7 @@ fn http_request(line: &str, headers: &str, body: &serde_json::Value) -> Vec<u8> 
 fn native_requests(request: impl Fn(usize) -> NodeRequest) -> Vec<u8> {
     let message =
         |(at, id)| request_frame(id, (30, 0), &postcard::to_stdvec(&request(at)).unwrap());
-    let greeting = b"DSYNC/1 plane=client id=raw ver=0.1.0\r\n".to_vec();
+    let greeting = b"DSYNC/1 plane=client id=raw ver=0.2.0 format=7\r\n".to_vec();
     [greeting].into_iter().chain((0..128).zip(0..).map(message)).flatten().collect()
 }
 

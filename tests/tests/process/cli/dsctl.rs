@@ -338,7 +338,8 @@ fn start_unresponsive_node() -> (String, Arc<AtomicUsize>) {
         let mut kept = Vec::new();
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
-            let greeting = b"DSYNC/1 OK id=deaf role=lock cluster=- proto=1..1 ver=0.1.0\r\n";
+            let greeting =
+                b"DSYNC/1 OK id=deaf role=lock cluster=- proto=1..1 ver=0.2.0 format=7\r\n";
             stream.write_all(greeting).unwrap();
             kept.push(stream);
             counted.fetch_add(1, Ordering::SeqCst);

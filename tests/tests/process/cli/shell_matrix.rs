@@ -16,8 +16,6 @@ use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
 use futures::StreamExt as _;
 use rustix::process::Signal;
 
-use crate::raft::upgrade::assign_first_format_cluster_id;
-
 /// Maps the exit code of `dsctl` to that of the program that wraps it.
 type MapExitCode = fn(i32) -> i32;
 
@@ -219,17 +217,6 @@ async fn lock_run_exits_correctly_and_frees_the_lock_in_every_environment() {
 #[tokio::test]
 async fn a_signalled_waiter_never_runs_its_command_and_does_not_block_others() {
     check_signalled_waiters(&Cluster::start(1).await).await;
-}
-
-/// Signals a waiter before a cluster upgrade is finished, when `dsctl` still needs several requests
-/// to acquire a lock.
-#[tokio::test]
-async fn the_same_before_an_upgrade_is_finished() {
-    let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
-    assign_first_format_cluster_id(cluster.node(0));
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    check_signalled_waiters(&cluster).await;
 }
 
 async fn check_signalled_waiters(cluster: &Cluster) {

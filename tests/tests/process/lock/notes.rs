@@ -11,8 +11,6 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::raft::upgrade::assign_first_format_cluster_id;
-
 const HOUR: Duration = Duration::from_secs(3_600);
 /// A timeout that is far shorter than any lease in these tests.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
@@ -181,36 +179,6 @@ async fn a_frozen_waiter_does_not_block_others_for_its_lease_and_waits_again_on_
     next.release().await.unwrap();
     let later = tokio::task::spawn_blocking(|| silent.join().unwrap()).await.unwrap();
     assert!(later > token, "it has taken a grant that was cancelled for its own");
-}
-
-#[tokio::test]
-async fn until_an_upgrade_is_finished_waits_work_and_notes_are_refused() {
-    let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
-    assign_first_format_cluster_id(&cluster.nodes[0]);
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    let long = open_session(&cluster, "long").await;
-    let guard = long.acquire("a", &Acquire::exclusive()).await.unwrap();
-    let noted = long.with_note("n").acquire("b", &Acquire::exclusive()).await;
-    assert!(
-        matches!(&noted, Err(LockError::Fault(f)) if f.code == Code::Incompatible),
-        "{noted:?}"
-    );
-    let refused = cluster.dsctl(&["lock", "acquire", "b", "--note", "n"]).await;
-    assert!(refused.code != 0 && refused.stderr.contains("finish the upgrade"), "{refused}");
-    let ticket = request_expecting_status(
-        &cluster,
-        "POST /v1/lock/acquire/a?ttl=1h&wait=1h&poll=0&id=x",
-        202,
-    )
-    .await;
-    cluster.dsctl(&["cluster", "upgrade", "--finish"]).await.expect(0);
-    let shown = request_expecting_status(&cluster, "GET /v1/lock/show/a", 200).await;
-    assert_eq!(shown["holders"][0]["held_ms"], Value::Null);
-    guard.release().await.unwrap();
-    let line = format!("POST /v1/lock/ticket/{}", ticket["session"].as_str().unwrap());
-    assert_eq!(request_expecting_status(&cluster, &line, 200).await["ttl_ms"], 3_600_000);
-    cluster.dsctl(&["lock", "acquire", "b", "--note", "n"]).await.expect(0);
 }
 
 #[tokio::test]

@@ -7,17 +7,18 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync::{CallOptions, Client, Code, Fault};
+use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
 use dsync_core::protocol::unique_numbers::clock_value_from_wall_ms;
 use dsync_tests::load::holdings::{self, call};
 use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::local::common_state_hash;
+use dsync_tests::process::local::{assign_cluster_id, common_state_hash};
 use dsync_tests::process::node::Node;
 use dsync_tests::process::web::{Web, ask};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_tests::released::data::Opened;
+use dsync_tests::released::releases;
 use serde_json::Value;
-
-use super::upgrade::assign_first_format_cluster_id;
 
 /// Prepares nodes with the default `COUNT_FROM`, which tests usually override, and starts none.
 fn prepare(role: Role, size: usize, lines: &str) -> Cluster {
@@ -211,29 +212,30 @@ async fn a_token_of_a_lost_cluster_cannot_renew_or_release_in_the_new_one() {
 }
 
 #[tokio::test]
-async fn an_upgrade_keeps_the_token_counter_and_older_backups_still_restore() {
+async fn an_upgrade_keeps_the_token_counter() {
     let mut cluster = prepare(Role::Lock, 1, "");
-    assign_first_format_cluster_id(&cluster.nodes[0]);
+    let node = &cluster.nodes[0];
+    assign_cluster_id(&node.data_dir, &node.name, node.role, Format::FIRST);
     spawn_and_wait_for_leader(&mut cluster).await;
     assert_eq!(run_json(&cluster, "lock acquire a --ttl 1h").await["token"], "1");
-    assert_eq!(run_json(&cluster, "lock acquire b --ttl 1h").await["token"], "2");
-    let file = save_snapshot(&cluster, Role::Lock).await;
-    run_json(&cluster, "cluster upgrade --finish").await;
-    assert_eq!(run_json(&cluster, "lock acquire c --ttl 1h").await["token"], "3");
-    let index = cluster.raft().await[0].as_ref().unwrap().applied;
+}
 
-    // The old backup has no cluster id, and all counters of the new cluster are ahead of the
-    // backup's.
-    recreate_cluster(&mut cluster).await;
+/// Such a backup has no cluster id, and all counters of the new cluster are ahead of its own.
+#[tokio::test]
+async fn a_backup_of_the_first_release_restores_into_a_new_cluster() {
+    let first = releases().into_iter().find(|folder| folder.ends_with("af809c8")).unwrap();
+    let old = Opened::prepare(&first, Role::Lock, false).await;
+    let file = old.backup_path("locks.snap");
+    let cluster = start(Role::Lock, 1).await;
     run_json(&cluster, "lock raise-token").await;
     let client = cluster.client("busy");
-    for _ in 0..index {
+    for _ in 0..100 {
         holdings::open(&client, "busy", 60_000).await;
     }
-    let restored = restore(&cluster, &file).await;
-    cluster.dsctl(&["lock", "acquire", "a", "--owner", "other", "--no-wait"]).await.expect(75);
-    assert_eq!(restored, 2);
-    run_json(&cluster, "lock release a --token 1").await;
+    assert_eq!(restore(&cluster, &file).await, 4);
+    let acquire = ["lock", "acquire", "deploy/prod", "--owner", "other", "--no-wait"];
+    cluster.dsctl(&acquire).await.expect(75);
+    run_json(&cluster, "lock release deploy/prod --token 1").await;
     assert_eq!(restore(&cluster, &file).await, 0, "what was released stays so");
 }
 

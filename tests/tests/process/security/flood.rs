@@ -258,7 +258,7 @@ async fn short_lived_connections_leak_no_memory_or_file_descriptors() {
                     let mut raw = Raw::connect_without_handshake(&address).await.unwrap();
                     // The send may fail, because the node evicts unfinished handshakes to make
                     // room.
-                    drop(raw.send(b"DSYNC/1 plane=client id=brief ver=0.1.0\r\n").await);
+                    drop(raw.send(b"DSYNC/1 plane=client id=brief ver=0.2.0 format=7\r\n").await);
                 }
             })
         })

@@ -5,7 +5,6 @@
 
 use std::sync::atomic::Ordering;
 
-use dsync_core::compat::format::Rule;
 use dsync_core::protocol::unique_numbers::{CountFrom, Origin};
 
 use super::Shared;
@@ -14,9 +13,9 @@ use crate::raft::state::replica;
 use crate::telemetry::wall_ms;
 
 impl Shared {
-    /// Prepends an [`Origin`], the starting value for unique numbers, to the data of a log entry if
-    /// the format requires one. A leader does so until an origin from its term has been applied,
-    /// because any of its concurrent proposals may be first in the log.
+    /// Prepends an [`Origin`], the starting value for unique numbers, to the data of a log entry. A
+    /// leader does so until an origin from its term has been applied, because any of its concurrent
+    /// proposals may be first in the log.
     ///
     /// # Errors
     /// [`ProposeError::Refused`] if the origin cannot be encoded.
@@ -26,17 +25,14 @@ impl Shared {
         term: u64,
         from: CountFrom,
     ) -> Result<Vec<u8>, ProposeError> {
-        if self.origin_term.load(Ordering::Relaxed) == term || !self.format().has(Rule::Origin) {
+        if self.origin_term.load(Ordering::Relaxed) == term {
             return Ok(entry);
         }
         let Some(cluster) = *self.cluster.borrow() else { return Ok(entry) };
         let first = self.machine.lock().origin();
         let origin = match first {
             None => Origin::new(cluster, from, wall_ms()),
-            Some(first) if self.format().has(Rule::TermFollowsClock) => {
-                first.advanced_to(wall_ms())
-            }
-            Some(_) => return Ok(entry),
+            Some(first) => first.advanced_to(wall_ms()),
         };
         replica::with_origin(origin, entry)
     }

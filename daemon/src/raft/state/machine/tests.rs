@@ -104,7 +104,8 @@ async fn snapshot_io_does_not_run_on_the_runtime_thread() {
     let fs = Arc::new(ThreadRecordingFs::default());
     let disk: Arc<dyn Fs> = fs.clone();
     let snapshots = SnapshotStore::open(disk, Path::new("/data/snapshots")).unwrap();
-    let shared = Shared::new(EmptyMachine::default(), snapshots, no_cluster(), false);
+    let shared =
+        Shared::new(EmptyMachine::default(), snapshots, no_cluster(), Format::FIRST, false);
     let mut machine = StateMachine(Arc::new(shared));
     machine.0.load().unwrap();
     let received = received_snapshot(&machine.0);
@@ -136,7 +137,13 @@ async fn no_snapshot_is_stored_after_a_failed_install() {
 fn shared_on(fs: &SimFs) -> Arc<Shared<EmptyMachine>> {
     let snapshots =
         SnapshotStore::open(Arc::new(fs.clone()), Path::new("/data/snapshots")).unwrap();
-    let shared = Arc::new(Shared::new(EmptyMachine::default(), snapshots, no_cluster(), true));
+    let shared = Arc::new(Shared::new(
+        EmptyMachine::default(),
+        snapshots,
+        no_cluster(),
+        Format::FIRST,
+        true,
+    ));
     erase_type(&shared).load().unwrap();
     shared
 }

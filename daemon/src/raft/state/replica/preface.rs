@@ -3,7 +3,8 @@
 use std::io;
 
 use bytes::Bytes;
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
+use dsync_core::migrate::Replay;
 
 use super::{Chunks, Restoring, Source, invalid_data_error};
 
@@ -19,21 +20,20 @@ pub(crate) fn check_format(bytes: Bytes) -> io::Result<()> {
 
 /// A reserved restore id that marks the start of a preface.
 pub(super) const NO_RESTORE: u64 = u64::MAX;
-/// Nodes of the first format read these zeros as an empty state of any machine.
-const EMPTY_STATE: [u8; 64] = [0; 64];
+/// Padding, which every snapshot since format 2 has.
+const PADDING: [u8; 64] = [0; 64];
 
-/// Encodes the preface, which makes nodes that only support format 1 reject the snapshot. They
-/// parse it as an empty restore, an unsupported snapshot version and an empty state. Snapshots of
-/// format 1 have no preface.
+/// Encodes the preface. Snapshots of format 1 have none, so it begins with an empty restore whose
+/// id they never contain.
 pub(super) fn preface(format: Format) -> io::Result<Vec<u8>> {
-    if !format.has(Rule::FormatInLog) {
+    if !format.has(Replay::FormatInLog) {
         return Ok(Vec::new());
     }
     let none = Restoring { id: NO_RESTORE, pieces: Chunks::default() };
     let mut bytes = Vec::new();
     none.write(&mut bytes)?;
     let mut bytes = postcard::to_extend(&format, bytes).map_err(io::Error::other)?;
-    bytes.extend(EMPTY_STATE);
+    bytes.extend(PADDING);
     Ok(bytes)
 }
 
@@ -44,8 +44,8 @@ pub(super) fn read_preface(from: &mut Source) -> io::Result<(Format, (u64, usize
     if first.0 != NO_RESTORE {
         return Ok((Format::FIRST, first));
     }
-    let (format, empty): (Format, [[u8; EMPTY_STATE.len() / 2]; 2]) = from.decode("snapshot")?;
-    if first.1 != 0 || empty.as_flattened() != EMPTY_STATE {
+    let (format, empty): (Format, [[u8; PADDING.len() / 2]; 2]) = from.decode("snapshot")?;
+    if first.1 != 0 || empty.as_flattened() != PADDING {
         return Err(invalid_data_error("the snapshot's format header is damaged"));
     }
     // Stop reading if the format is unsupported, because the remaining layout is unknown.

@@ -1,9 +1,7 @@
 //! Tests of the replicated state: snapshots and entries of each format.
 
-use dsync_core::cache::machine::BackingMachine;
-use dsync_core::compat::format::Rule;
+use dsync_core::lock;
 use dsync_core::lock::LockMachine;
-use dsync_core::{cache, lock};
 
 use super::*;
 use crate::roles::lock::LockState;
@@ -52,26 +50,13 @@ fn format_1_snapshot_contains_only_restore_pieces_and_machine_state() {
     assert_eq!(LockMachine::restore(snapshot), Ok(LockMachine::new()));
 }
 
-/// The expected message is the one that operators of the first release see.
-#[test]
-fn first_release_refuses_a_snapshot_of_a_later_format() {
-    let bytes = bytes_of(replica(Format(2)).frozen());
-    // The first release reads this byte as the machine's snapshot version, and only supports 1.
-    let (_, rest): (Pieces1, _) = postcard::take_from_bytes(&bytes).unwrap();
-    assert_eq!(rest.first(), Some(&2));
-    let snapshot = decode_as_first_release::<cache::snapshot::Snapshot>(&bytes);
-    let refused = BackingMachine::restore(snapshot).unwrap_err();
-    let words = "the cache snapshot has version 2, this program supports 1";
-    assert!(refused.message.starts_with(words), "{refused}");
-}
-
 #[test]
 fn restoring_a_snapshot_restores_its_format() {
     for format in [Format::FIRST, Format(2)] {
         let bytes = bytes_of(replica(format).frozen());
         let mut fresh = new();
         fresh.restore(None, source(&bytes)).unwrap();
-        assert_eq!((fresh.format(), fresh.is_format_logged()), (format, true));
+        assert_eq!(fresh.format(), format);
         assert_eq!(bytes_of(fresh.frozen()), bytes);
     }
 }
@@ -86,16 +71,6 @@ fn an_entry_raises_the_format_and_never_lowers_it() {
     let later = Format(Format::LATEST.0 + 1);
     let why = apply(&mut replica, 0, Kind::Format, &later).unwrap_err().to_string();
     assert!(why.contains("run the later version"), "{why}");
-}
-
-/// A cluster formed at a later format must also record that in its log, for nodes that do not read
-/// the format from the cluster id.
-#[test]
-fn format_from_the_cluster_id_does_not_count_as_logged() {
-    let mut replica = replica(Format(2));
-    assert!(!replica.is_format_logged());
-    apply(&mut replica, 0, Kind::Format, &Format(2)).unwrap();
-    assert!(replica.is_format_logged());
 }
 
 #[test]
@@ -186,10 +161,9 @@ fn entries_begin_with_the_number_of_their_kind() {
 /// Several entries with an origin may be in flight at once, even from different leaders.
 #[test]
 fn first_origin_wins_and_survives_a_snapshot() {
-    let cluster = dsync_core::node::ClusterId::formed_at(Rule::Origin.since(), 0x700);
-    let mut replica = replica(Rule::Origin.since());
-    apply(&mut replica, 0, Kind::Format, &Rule::Origin.since()).unwrap();
-    assert!(!replica.is_format_logged());
+    let cluster = dsync_core::node::ClusterId::formed_at(Format::LATEST, 0x700);
+    let mut replica = replica(Format::LATEST);
+    assert_eq!(replica.origin(), None);
     for base in [5_000, 9_000] {
         let tick = encode(Kind::Command, &lock::Batch::default()).unwrap();
         let entry = with_origin(Origin { cluster, base }, tick).unwrap();
@@ -199,12 +173,12 @@ fn first_origin_wins_and_survives_a_snapshot() {
     let mut fresh = Replica::new(LockState::new(Metrics::new()));
     let any: &mut Replica = &mut fresh;
     any.restore(None, source(&bytes)).unwrap();
-    assert!(any.is_format_logged());
+    assert_eq!(any.origin(), Some(Origin { cluster, base: 5_000 }));
     assert_eq!(bytes_of(any.frozen()), bytes);
     assert_eq!(fresh.machine.last_token().0, 5_000);
 }
 
-/// Nodes of earlier formats read the upper 32 bits of the id as Unix seconds.
+/// The rules of formats 1 and 2 read the upper 32 bits of the id as Unix seconds.
 #[test]
 fn restore_id_contains_the_wall_clock_time() {
     let wall_ms = 1_800_000_000_999;

@@ -4,7 +4,7 @@ use std::num::ParseIntError;
 
 use dsync::peer::LogRange;
 use dsync_core::collections::vec_map::VecMap;
-use dsync_core::compat::format::Rule;
+use dsync_core::migrate::Replay;
 use dsync_core::node::{ClusterId, RaftId, Role};
 use dsync_core::raft::replicas::Terms;
 use xxhash_rust::xxh3::xxh3_64;
@@ -27,13 +27,11 @@ pub(super) struct Stored {
     pub(super) starts: u64,
     /// Increases with every start, whatever the clock shows.
     pub(super) incarnation: u64,
-    /// The end of the log. Versions that only support format 1 drop this field and `seen` when they
-    /// rewrite the file.
+    /// The end of the log.
     pub(super) log: Option<LogEnd>,
     /// The log positions of other nodes, by raft id.
     pub(super) seen: VecMap<RaftId, LogRange>,
     /// The first and last log position that this node has seen committed in each recent term.
-    /// Versions before format 4 drop this field and `halted`.
     pub(super) terms: Terms,
     /// Why this data must not be used.
     pub(super) halted: Option<Halt>,
@@ -43,7 +41,7 @@ pub(super) struct Stored {
 pub(super) fn encode(stored: &Stored) -> String {
     let Stored { node, role, raft_id, cluster, starts, incarnation, log, seen, terms, halted } =
         stored;
-    let later = cluster.is_some_and(|cluster| cluster.format().has(Rule::FormatInIdentity));
+    let later = cluster.is_some_and(|cluster| cluster.format().has(Replay::FormatInIdentity));
     let head = if later { LATER } else { FORMAT };
     let cluster = cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string());
     let log = log.map_or_else(String::new, |log| format!("log={log}\n"));

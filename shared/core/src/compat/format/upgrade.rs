@@ -40,7 +40,8 @@ pub struct Upgrade {
     pub in_force: Format,
     /// The highest level that the reporting node supports.
     pub latest: Format,
-    /// True if the latest level will be activated automatically, because the cluster is new.
+    /// True if the latest level will be activated automatically, because the cluster is new or its
+    /// level is not served.
     pub by_itself: bool,
     /// All members of the cluster.
     pub members: Vec<Member>,

@@ -8,6 +8,8 @@ use super::super::{Absence, Check};
 use super::{exit_reason, is_loopback, links, unanswered};
 use crate::access::any_token_hint;
 
+const UPGRADE_FIX: &str = "upgrade every node that runs the older version: docs/operate/upgrade.md";
+
 /// Checks that at least one node answers. Returns `None` if none does but other checks report why.
 pub(super) fn check_any_node_answers(observed: &Observations) -> Option<Check> {
     if !observed.nodes.is_empty() {
@@ -49,6 +51,12 @@ pub(super) fn check_any_node_answers(observed: &Observations) -> Option<Check> {
         let check = Check::fail("DS-NET-001", "no node accepts more connections")
             .with_evidence_lines(tried);
         return Some(check.with_fix(Absence::TurnedAway.advice(&full.address)));
+    }
+    if observed.reach.iter().any(|one| one.dial.class == DialClass::Version) {
+        let check =
+            Check::fail("DS-NET-001", "no node of a version that works with this dsctl answers");
+        let fix = format!("use the dsctl of the nodes' version, or {UPGRADE_FIX}");
+        return Some(check.with_evidence_lines(tried).with_fix(fix));
     }
     let fix = match (ended.first(), down.as_slice()) {
         (None, _) if all(DialClass::Dns) => {
@@ -144,10 +152,14 @@ fn failed_dial_finding(name: &str, address: &str, dial: &Dial) -> Check {
     if let Some(check) = access_failure_finding(name, dial) {
         return check;
     }
+    let where_ = if name == address { String::new() } else { format!(" ({address})") };
+    if dial.class == DialClass::Version {
+        let text = format!("{name}{where_} runs a version that does not work with this one");
+        return Check::fail("DS-NET-011", text).with_fix(UPGRADE_FIX);
+    }
     if dial.class.is_other() {
         return other_program_finding(name, address, dial);
     }
-    let where_ = if name == address { String::new() } else { format!(" ({address})") };
     match dial.class {
         DialClass::Parse => Check::fail("DS-NET-013", format!("{address} is not an address"))
             .with_fix(format!("write host:port instead of {address}")),
@@ -185,15 +197,11 @@ fn other_program_finding(name: &str, address: &str, dial: &Dial) -> Check {
         DialClass::Redis => "a Redis",
         DialClass::Http => "an HTTP server",
         DialClass::Tls => "a TLS server",
-        DialClass::Version => "a dsd of another version",
         _ => "another program",
     };
-    let fix = match dial.class {
-        DialClass::Version => format!("run the same version at {address} as on the other nodes"),
-        _ => format!(
-            "stop the program at {address} (ss -ltnp), and start {meant}; or correct that port"
-        ),
-    };
+    let fix = format!(
+        "stop the program at {address} (ss -ltnp), and start {meant}; or correct that port"
+    );
     Check::fail("DS-NET-011", format!("{what} answers at {address} instead of {meant}"))
         .with_fix(fix)
 }
