@@ -9,22 +9,12 @@ from proxy import Fault, Seen, always
 from support import LEASE, LONG, NODES, Case, aside
 
 from dsync_client import Client, Error
-from dsync_client._errors import cause_of
 
 
 class Causes(Case):
     def test_a_path_in_the_address_is_named(self) -> None:
         with self.assertRaisesRegex(Error, "has the path /api"):
             Client(f"http://{NODES[0]}/api").cache.get(self.name)
-
-    def test_only_a_node_that_sends_no_cause_is_read_by_its_words(self) -> None:
-        for problem, cause in (
-            ({"detail": 'unknown parameter "id"'}, {"kind": "unknown_parameter", "name": "id"}),
-            ({"code": "not_found", "detail": "there is no /v1/a"}, {"kind": "no_route", "path": "/v1/a"}),
-        ):
-            self.assertEqual(cause_of(problem), cause)
-            self.assertEqual(cause_of({**problem, "cause": None}), {})
-            self.assertEqual(cause_of({"detail": "other words", "cause": cause}), cause)
 
 
 class Proxies(Case):

@@ -208,8 +208,9 @@ fn scripts_do_not_search_the_messages_of_nodes() {
     for folder in ["shared/python/src", "daemon/page"] {
         find_text_matching_in_scripts(&root().join(folder), &mut found);
     }
+    // The errors that are stored with a job have no `cause`.
     let (own, others): (Vec<_>, Vec<_>) =
-        found.iter().partition(|place| place.contains("_released_texts.py"));
+        found.iter().partition(|place| place.contains("return job_error."));
     assert!(others.is_empty(), "decide by `cause`: {others:#?}");
     assert!(!own.is_empty(), "the test sees the reader");
 }
