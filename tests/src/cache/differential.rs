@@ -54,14 +54,10 @@ impl Differential {
         both
     }
 
-    /// Empties both stores.
+    /// Empties both stores, and marks the keys in Redis as having the latest format.
     pub fn reset_stores(&mut self) {
         redis::cmd("FLUSHDB").exec(&mut self.connection).expect("Redis is there");
         self.machine = BackingMachine::new();
-    }
-
-    /// Upgrades the keys in Redis to the latest format, which the state machine always uses.
-    pub fn upgrade(&mut self) {
         let mut set = redis::cmd("SET");
         set.arg("dsync:{dsync-cache}:format").arg(dsync_core::compat::format::Format::LATEST.0);
         set.exec(&mut self.connection).expect("Redis is there");
@@ -143,14 +139,7 @@ impl Differential {
                 serving: self.machine.serving_epoch(),
                 run: "r".to_owned(),
                 beats: Vec::new(),
-                news: {
-                    let format = redis::cmd("GET")
-                        .arg("dsync:{dsync-cache}:format")
-                        .query::<u16>(&mut self.connection);
-                    format
-                        .is_ok_and(|format| format >= 4)
-                        .then(|| self.machine.heartbeat_status(Vec::new()))
-                },
+                news: Some(self.machine.heartbeat_status(Vec::new())),
             }),
         }
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Rule;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
@@ -60,12 +60,6 @@ impl<'a> Differential<'a> {
             tokens: BTreeMap::new(),
             last_of_redis: 0,
         }
-    }
-
-    /// Makes the state machine follow the rules of this format, as the scripts do once their keys
-    /// are fenced for it.
-    pub fn set_format(&mut self, format: Format) {
-        self.machine.set_format(format);
     }
 
     /// Executes the commands as one batch in both stores, and returns the outcomes.

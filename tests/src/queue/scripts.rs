@@ -33,7 +33,7 @@ impl Scripts {
         Self::load_from_sources(server, &without_work_limits(&COMMANDS), READS)
     }
 
-    /// Loads the given scripts for commands and reads.
+    /// Loads the given scripts for commands and reads, and fences the keys for the latest format.
     pub fn load_from_sources(server: &Redis, commands: &str, reads: &str) -> Self {
         let mut connection = server.connection();
         let mut load = |source: &str| -> String {
@@ -42,6 +42,7 @@ impl Scripts {
         };
         let commands = load(commands);
         let reads = load(reads);
+        fence_all(&mut connection, Format::LATEST);
         Self { connection, commands, reads, calls: 0 }
     }
 
@@ -60,7 +61,7 @@ impl Scripts {
         commands: &[Command],
         now: Option<u64>,
     ) -> Result<ScriptResult, String> {
-        let mut calls = Calls::new(Format::LATEST, queue, commands);
+        let mut calls = Calls::new(queue, commands);
         loop {
             let reply = self.call(&self.commands.clone(), &calls.call(now))?;
             let done = calls.read(reply)?;

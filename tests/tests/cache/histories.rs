@@ -6,8 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use dsync_core::cache::op::{Condition, Outcome};
-use dsync_core::compat::format::Format;
-use dsync_core::redis::formats::layout;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::set_if;
 use dsync_tests::process::redis_sets::{connected_replica_count, replica_of};
@@ -98,9 +96,6 @@ async fn versions_are_not_reused_after_a_running_server_is_rolled_back() {
     let plan = RedisPlan { append_only: true, args, ..RedisPlan::default() };
     let nodes = Nodes::start_on(Some(Redis::start(plan).await), false, "").await;
     let redis = nodes.redis.as_ref().unwrap();
-    let is_upgraded =
-        async || (query(redis, "GET dsync:layout") != layout(Format::FIRST)).then_some(());
-    nodes.cluster.wait_until("the store to have its format", is_upgraded).await;
     let epoch = async || nodes.at(0).view().await.unwrap().epoch;
     nodes.at(0).set("k", "old").await.unwrap();
     let before = epoch().await;

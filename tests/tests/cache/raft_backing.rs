@@ -13,7 +13,7 @@ use dsd::raft::storage::identity::Identity;
 use dsd::raft::storage::log::{LogOptions, LogStore};
 use dsd::raft::storage::snapshot::SnapshotStore;
 use dsd::raft::{Core, Engine, EngineOptions, RaftGroup, Transport, spawn_leadership_monitor};
-use dsd::roles::cache::{BackingState, BackingStore, KeyBudget, Peers, RaftBacking, noop};
+use dsd::roles::cache::{BackingState, BackingStore, Peers, RaftBacking, noop};
 use dsd::roles::leader::LeaderClient;
 use dsd::roles::proposer::COMMAND_MAX;
 use dsd::telemetry::Metrics;
@@ -99,7 +99,7 @@ async fn start(dir: &Path) -> Node {
     let peers = Peers::new(Arc::clone(&host.net), own_hello, name(id), 1, cluster);
     let stop = CancellationToken::new();
     let to_leader = LeaderClient::new(engine.clone(), leadership, forwarder, Role::Cache, stop);
-    let budget = KeyBudget { configured: LIMIT, beside_copies: LIMIT };
+    let budget = LIMIT;
     let backing = BackingStore::Raft(RaftBacking::start(to_leader, peers, budget, metrics));
     Node { backing, group, engine }
 }

@@ -31,9 +31,6 @@ fn run_history(
     both.reset_stores();
     // Every other history also uses the commands that formats 3 and 4 add.
     let is_later = seed % 2 == 1;
-    if is_later {
-        both.upgrade();
-    }
     let mut random = Random::new(seed);
     let mut reply: Vec<String> = Vec::new();
     // Sometimes skip the takeover, to also cover a store in which no epoch is serving yet.
@@ -358,13 +355,13 @@ async fn heartbeats_are_dropped_when_a_node_leaves_or_falls_silent() {
     );
     assert_eq!(nodes(&heartbeat_request("a", 2, true)), [("b".to_owned(), 7)]);
     // Backdate the heartbeat of `b`, which is in no view, by more than a minute.
-    let old = redis::cmd("HGET").arg("dsync:{dsync-cache}:b").arg("b").clone();
+    let old = redis::cmd("HGET").arg("dsync:{dsync-cache}:beats").arg("b").clone();
     let beat: Vec<u8> = old.query(both.connection()).unwrap();
     let (ms, rest) = beat.split_at(13);
     let ms: u64 = String::from_utf8(ms.to_vec()).unwrap().parse().unwrap();
     let older = [(ms - 61_000).to_string().into_bytes(), rest.to_vec()].concat();
     let mut put = redis::cmd("HSET");
-    put.arg("dsync:{dsync-cache}:b").arg("b").arg(older);
+    put.arg("dsync:{dsync-cache}:beats").arg("b").arg(older);
     put.exec(both.connection()).unwrap();
     let StoreReply::Seen(result) = both.redis(&heartbeat_request("c", 1, false)).unwrap() else {
         panic!()

@@ -75,12 +75,11 @@ async fn heartbeat_sweeps_are_bounded_by_work_rather_than_key_count() {
 }
 
 #[tokio::test]
-async fn values_survive_a_format_upgrade_and_newer_formats_are_rejected() {
+async fn newer_formats_are_rejected() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = start_serving(&server, &COMMANDS);
     let get = StoreRequest::Look(Query::Get(name("1")));
     both.send_to_both(&set(1, 1)).unwrap();
-    fence_all(both.connection(), Format::LATEST);
     let all = [get, set(2, 1), heartbeat_request()];
     for req in &all {
         both.send_to_both(req).unwrap();

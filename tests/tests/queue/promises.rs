@@ -37,7 +37,7 @@ fn the_state_machine_keeps_the_documented_guarantees() {
 #[tokio::test]
 async fn redis_keeps_the_documented_guarantees() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut store = InRedis::new(&server, Format::LATEST);
+    let mut store = InRedis::new(&server);
     assert_no_promise_is_broken(seeds(40).map(|seed| history(seed, &mut store)));
 }
 
@@ -52,7 +52,7 @@ fn a_full_state_machine_recovers_without_an_operator() {
 async fn a_full_redis_recovers_without_an_operator() {
     for seed in seeds(40).step_by(10) {
         let server = Redis::start(RedisPlan::default()).await;
-        check_recovery(&mut InRedis::new(&server, Format::LATEST), seed);
+        check_recovery(&mut InRedis::new(&server), seed);
     }
 }
 

@@ -1,71 +1,252 @@
-//! Tests format upgrades of a Redis store. A new store is upgraded automatically, and one that a
-//! release wrote only on request.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+//! Tests how nodes raise a Redis store of formats 1 to 6 to the format that they serve.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+use std::time::Duration;
+
+use dsync_core::cache::command::{HeartbeatRequest, StoreRequest};
+use dsync_core::cache::view::Member;
 use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
-use dsync_core::redis::formats::{LAYOUT, YOUNG, layout};
-use dsync_tests::jobs::wait_for_ring;
+use dsync_core::protocol::name::Name;
+use dsync_core::queue::redis::{MEMBERS, encode_heartbeat};
+use dsync_core::redis::fence::{self, FENCE, FENCED};
+use dsync_core::redis::formats::{LAYOUT, layout};
+use dsync_core::redis::{Call, Reply};
+use dsync_core::{cache, queue};
+use dsync_tests::jobs::QueueTestClient;
+use dsync_tests::jobs::test_client::{ids, job, receipts};
+use dsync_tests::process::node::http_get;
+use dsync_tests::process::redis_sets::Shards;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_tests::queue::scripts::convert_redis_value;
 
-async fn start(redis: &Redis, size: usize) -> Cluster {
-    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
-    let plan = Plan { role: Some(Role::Queue), size, lines, ..Plan::default() };
-    let mut cluster = Cluster::prepare(plan);
+const LEASE: Duration = Duration::from_secs(600);
+const QUEUES: usize = 8;
+
+/// Takes the arguments of the fence, and leaves the hash tag as formats 1 and 2 stored it.
+const UNDO_FENCE: &str = "
+    local slot = string.match(KEYS[1], '^.-}:') or 'dsync:{' .. KEYS[1] .. '}:'
+    for _, queue in ipairs(redis.call('ZRANGE', slot .. 'names', 0, -1)) do
+      local key = slot .. queue .. ':c'
+      local counters = cmsgpack.unpack(redis.call('HGET', key, 'S'))
+      redis.call('HSET', key, 's', struct.pack('>' .. string.rep('I8', 20), unpack(counters)))
+      redis.call('HDEL', key, 'S')
+    end
+    for n, key in ipairs(KEYS) do
+      local moved = slot .. ARGV[n + 1]
+      redis.call('DEL', key, slot .. 'format')
+      if redis.call('EXISTS', moved) == 1 then redis.call('RENAME', moved, key) end
+    end";
+
+/// Sends a command to the server that accepts it. In a Redis Cluster, that is the one with its key.
+fn send<T: redis::FromRedisValue>(servers: &[Redis], command: &redis::Cmd) -> T {
+    let mut results = servers.iter().map(|server| command.query(&mut server.connection()));
+    results.find_map(Result::ok).unwrap()
+}
+
+fn query(servers: &[Redis], words: &[&str]) -> Option<String> {
+    send(servers, redis::Cmd::new().arg(words))
+}
+
+fn eval(servers: &[Redis], script: &str, call: &Call) -> Reply {
+    let mut command = redis::cmd("EVAL");
+    command.arg(script).arg(call.keys.len()).arg(&call.keys).arg(&call.args);
+    convert_redis_value(send(servers, &command))
+}
+
+/// Converts the store to format 2, and then fences every `step`-th hash tag for `format`, as a node
+/// does that stops while it raises the store to that format.
+fn downgrade(servers: &[Redis], format: Format, step: usize) {
+    send::<()>(servers, redis::cmd("DEL").arg(FENCED));
+    query(servers, &["SET", LAYOUT, &layout(format)]);
+    for (at, call) in fence::calls(format).iter().enumerate() {
+        eval(servers, UNDO_FENCE, call);
+        if format > Format(2) && at % step == 0 {
+            eval(servers, FENCE, call);
+        }
+    }
+}
+
+/// Waits until the store has a served format, and asserts that the scripts of all earlier formats
+/// would fail on every hash tag.
+async fn wait_until_raised(cluster: &Cluster, servers: &[Redis]) {
+    let served = Format::OLDEST_SERVED;
+    let is_done = async || query(servers, &["GET", FENCED]).filter(|it| *it == served.to_string());
+    cluster.wait_until("the fence", is_done).await;
+    assert_eq!(query(servers, &["GET", LAYOUT]), Some(layout(served)));
+    for call in fence::calls(served) {
+        assert_eq!(eval(servers, FENCE, &call), Reply::Int(0), "nothing is left to fence");
+        let first = str::from_utf8(&call.keys[0]).unwrap();
+        assert_eq!(query(servers, &["TYPE", first]).unwrap(), "string");
+    }
+}
+
+fn settings(redis: &Redis) -> String {
+    format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port())
+}
+
+async fn start(role: Role, size: usize, lines: String) -> Cluster {
+    let mut cluster = Cluster::prepare(Plan { role: Some(role), size, lines, ..Plan::default() });
     cluster.spawn_all().await;
-    let push = async || {
-        let run = cluster.dsctl(&["queue", "push", "mails", "x"]).await;
-        (run.code == 0).then_some(())
-    };
-    cluster.wait_until("the first push", push).await;
     cluster
 }
 
-fn get(redis: &Redis, key: &str) -> Option<String> {
-    redis::cmd("GET").arg(key).query(&mut redis.connection()).unwrap()
+async fn wait_until_up(cluster: &Cluster) {
+    cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "60s"]).await.expect(0);
 }
 
-async fn wait_for_format(cluster: &Cluster, redis: &Redis, format: Format) {
-    let there = async || (get(redis, LAYOUT) == Some(layout(format))).then_some(());
-    cluster.wait_until(&format!("format {format}"), there).await;
+fn queue_client(cluster: &Cluster, number: usize) -> QueueTestClient {
+    QueueTestClient::new(cluster.client("test"), &format!("q:{number}"))
 }
 
-#[tokio::test]
-async fn an_empty_store_is_upgraded_automatically_once_all_nodes_have_met() {
-    let redis = Redis::start(RedisPlan::default()).await;
-    let cluster = start(&redis, 3).await;
-    wait_for_format(&cluster, &redis, Format::LATEST).await;
-    let gone = async || get(&redis, YOUNG).is_none().then_some(());
-    cluster.wait_until("the mark to be gone", gone).await;
+/// Gives each queue a leased and a ready job, and returns the receipts of the leased ones.
+async fn fill_queues(cluster: &Cluster) -> Vec<Vec<queue::Receipt>> {
+    wait_until_up(cluster).await;
+    let mut held = Vec::new();
+    for number in 0..QUEUES {
+        let client = queue_client(cluster, number);
+        client.create([job("leased", "x"), job("ready", "x")]).await;
+        held.push(receipts(&client.pop(1, LEASE, Duration::ZERO).await));
+    }
+    held
+}
+
+async fn assert_jobs_are_kept(cluster: &Cluster, held: Vec<Vec<queue::Receipt>>) {
+    wait_until_up(cluster).await;
+    for (number, held) in held.into_iter().enumerate() {
+        let client = queue_client(cluster, number);
+        client.ack(held).await;
+        assert_eq!(ids(&client.pop(9, LEASE, Duration::ZERO).await), ["ready"]);
+        assert_eq!(client.stats().await.totals.acked, 1);
+        client.assert_audit_passes().await;
+    }
+    let listed = cluster.dsctl(&["queue", "list", "-o", "json"]).await.ok();
+    assert_eq!(listed["items"].as_array().unwrap().len(), QUEUES, "{listed:#}");
+}
+
+async fn upgrade_keeps_all_jobs(servers: &[Redis], lines: String, format: Format) {
+    let mut cluster = start(Role::Queue, 2, lines).await;
+    let held = fill_queues(&cluster).await;
+    // Killed nodes leave their heartbeats behind.
+    cluster.kill_all();
+    downgrade(servers, format, 2);
+    cluster.spawn_all().await;
+    wait_until_raised(&cluster, servers).await;
+    assert_jobs_are_kept(&cluster, held).await;
     let shown = cluster.dsctl(&["cluster", "upgrade", "--finish", "-o", "json"]).await.ok();
     assert_eq!(shown["items"][0]["finished"], true, "{shown:#}");
 }
 
 #[tokio::test]
-async fn an_existing_store_keeps_its_format_until_the_upgrade_is_finished() {
-    let redis = Redis::start(RedisPlan::default()).await;
-    let write = |key: &str, value: &str| {
-        redis::cmd("SET").arg(key).arg(value).exec(&mut redis.connection()).unwrap();
-    };
-    write("dsync:store", "7");
-    write(LAYOUT, &layout(Format::FIRST));
-    let cluster = start(&redis, 2).await;
-    // A node that first connects after the flush would treat the store as new and upgrade it.
-    wait_for_ring(&cluster, 2).await;
-    let status = cluster.dsctl(&["cluster", "status", "-o", "json"]).await.ok();
-    assert_eq!(status["unfinished_upgrades"][0]["role"], "queue", "{status:#}");
+async fn an_old_or_half_fenced_store_is_raised_at_startup_and_keeps_all_jobs() {
+    for format in [Format::FIRST, Format(5), Format::OLDEST_SERVED] {
+        let servers = [Redis::start(RedisPlan::default()).await];
+        upgrade_keeps_all_jobs(&servers, settings(&servers[0]), format).await;
+    }
+}
 
-    // A store that is flushed during the upgrade must still admit nodes of the first version.
-    redis::cmd("FLUSHALL").exec(&mut redis.connection()).unwrap();
-    wait_for_format(&cluster, &redis, Format::FIRST).await;
-    assert_eq!(get(&redis, YOUNG), None);
+#[tokio::test]
+async fn an_old_redis_cluster_is_raised_at_startup_and_keeps_all_jobs() {
+    let shards = Shards::start().await;
+    upgrade_keeps_all_jobs(&shards.servers, shards.env_lines(), Format(3)).await;
+}
 
-    let finish = async || {
-        let run = cluster.dsctl(&["cluster", "upgrade", "--finish"]).await;
-        (run.code == 0).then_some(())
+#[tokio::test]
+async fn a_store_that_is_restored_or_emptied_under_a_running_node_is_raised_again() {
+    let servers = [Redis::start(RedisPlan::default()).await];
+    let cluster = start(Role::Queue, 1, settings(&servers[0])).await;
+    let held = fill_queues(&cluster).await;
+    cluster.nodes[0].signal(rustix::process::Signal::STOP);
+    downgrade(&servers, Format(2), 1);
+    cluster.nodes[0].signal(rustix::process::Signal::CONT);
+    wait_until_raised(&cluster, &servers).await;
+    assert_jobs_are_kept(&cluster, held).await;
+
+    query(&servers, &["FLUSHALL"]);
+    queue_client(&cluster, 0).create([job("new", "x")]).await;
+    wait_until_raised(&cluster, &servers).await;
+}
+
+/// One master of a Redis Cluster can lose its fences while another keeps the record of them.
+#[tokio::test]
+async fn keys_are_fenced_again_although_the_fence_is_recorded_as_complete() {
+    let servers = [Redis::start(RedisPlan::default()).await];
+    let cluster = start(Role::Queue, 1, settings(&servers[0])).await;
+    wait_until_up(&cluster).await;
+    send::<()>(&servers, redis::cmd("DEL").arg("dsync:{p063}:format"));
+    cluster.dsctl(&["queue", "push", "mail", "x"]).await.expect(0);
+}
+
+/// Sends the heartbeats of the queue node `old-queue` and the cache node `old-cache` of format 6.
+fn send_old_heartbeat(servers: &[Redis], role: Role, count: u64, leaves: bool) {
+    let node = Name::parse("node", &format!("old-{role}")).unwrap();
+    let address = "127.0.0.1:1".to_owned();
+    let (script, call) = if role == Role::Queue {
+        (MEMBERS, encode_heartbeat(&node, 1, &address, leaves))
+    } else {
+        // The long lease keeps a slow test from being mistaken for a dead node.
+        let member =
+            Member { node, incarnation: 1, address, lease_ms: 600_000, writes_back: false };
+        let request = StoreRequest::Live(HeartbeatRequest { member, count, leaves });
+        (cache::redis::COMMANDS.as_str(), cache::redis::encode(&request, 0))
     };
-    cluster.wait_until("both nodes to have announced their format", finish).await;
-    assert_eq!(get(&redis, LAYOUT), Some(layout(Format::LATEST)));
-    redis::cmd("FLUSHALL").exec(&mut redis.connection()).unwrap();
-    wait_for_format(&cluster, &redis, Format::LATEST).await;
+    let minimum = format!("FORMAT_MIN = {}", Format::OLDEST_SERVED);
+    eval(servers, &script.replace(&minimum, "FORMAT_MIN = 6"), &call);
+}
+
+/// Returns the names of all keys, with the content of those that are strings, and the number of
+/// heartbeats of each role.
+fn describe_store(servers: &[Redis]) -> Reply {
+    let script = "
+        local all = redis.call('KEYS', '*')
+        table.sort(all)
+        for n, key in ipairs(all) do
+          local is_text = redis.call('TYPE', key).ok == 'string'
+          all[n] = { key, is_text and redis.call('GET', key) or redis.call('HLEN', key) }
+        end
+        return all";
+    eval(servers, script, &Call { keys: Vec::new(), args: Vec::new() })
+}
+
+async fn waits_for_old_nodes(role: Role, request: &[&str]) {
+    let servers = [Redis::start(RedisPlan::default()).await];
+    query(&servers, &["SET", "dsync:store", "7"]);
+    downgrade(&servers, Format(6), 1);
+    send_old_heartbeat(&servers, Role::Cache, 1, false);
+    send_old_heartbeat(&servers, Role::Queue, 1, false);
+    let before = describe_store(&servers);
+
+    let cluster = start(role, 1, settings(&servers[0])).await;
+    let node = &cluster.nodes[0];
+    let both = "stopped: old-cache (cache node at 127.0.0.1:1), old-queue (queue node at";
+    node.wait_until_logged(both).await;
+    // The old queue node sends no more heartbeats, as if it was killed.
+    let one = "upgraded or stopped: old-cache (cache node at 127.0.0.1:1)";
+    let is_logged = async || (node.logged().matches(one).count() > 1).then_some(());
+    cluster.wait_until("the queue node to count as stopped", is_logged).await;
+
+    let refused = cluster.dsctl(&[request, &["--timeout", "2s"]].concat()).await;
+    assert!(refused.code != 0 && refused.to_string().contains(one), "{refused}");
+    let doctor = cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await;
+    assert!(doctor.code != 0 && doctor.to_string().contains(one), "{doctor}");
+    let readiness = http_get(&node.metrics, "/readyz").await;
+    assert!(readiness.contains("503") && readiness.contains(one), "{readiness}");
+    let logged = node.logged();
+    assert_eq!(logged.lines().filter(|line| line.contains("redis-lost")).count(), 2, "{logged}");
+    assert_eq!(describe_store(&servers), before);
+
+    send_old_heartbeat(&servers, Role::Cache, 2, true);
+    wait_until_raised(&cluster, &servers).await;
+    wait_until_up(&cluster).await;
+    cluster.dsctl(request).await.expect(0);
+}
+
+#[tokio::test]
+async fn a_queue_node_waits_for_old_nodes_of_both_roles_and_writes_nothing() {
+    waits_for_old_nodes(Role::Queue, &["queue", "push", "mail", "x"]).await;
+}
+
+#[tokio::test]
+async fn a_cache_node_waits_for_old_nodes_of_both_roles_and_writes_nothing() {
+    waits_for_old_nodes(Role::Cache, &["cache", "set", "key", "x"]).await;
 }

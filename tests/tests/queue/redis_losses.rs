@@ -155,8 +155,7 @@ async fn all_nodes_detect_data_loss_on_each_server_of_a_redis_cluster() {
     cluster.wait_until("nobody to miss anything", none).await;
 }
 
-/// The node knows of a later format than the backup has, but cannot record it because Redis is
-/// full.
+/// The node must raise the format again, although Redis refuses most writes.
 #[tokio::test]
 async fn jobs_can_be_popped_from_a_full_redis_restored_to_an_earlier_format() {
     let redis = Redis::start(RedisPlan::default()).await;

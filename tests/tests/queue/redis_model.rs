@@ -4,14 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::compat::format::Format;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{
     Command, Outcome, Overflow, POP_MEMORY_MS, Pushed, ScheduleFilter, Settled,
 };
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::differential::STATES;
-use dsync_tests::queue::scripts::fence_all;
 use dsync_tests::queue::{Differential, Random, Scripts};
 
 /// Default number of histories. `DSYNC_QUEUE_SEEDS` overrides it.
@@ -30,24 +28,12 @@ struct Setup {
     seed: u64,
     /// Whether to limit each call to one command, and each pop to one job.
     smallest: bool,
-    /// Whether to include the commands with job options, which format 3 added.
+    /// Whether to include the commands with job options.
     options: bool,
-    /// The format whose rules apply. The scripts follow format 3 until the keys are fenced for a
-    /// later format.
-    format: Format,
 }
 
 fn default_setup(seed: u64) -> Setup {
-    Setup { seed, smallest: false, options: false, format: Format(3) }
-}
-
-/// Selects format 3 for the first third of the `of` seeds, and the latest format, with its key
-/// layout, for the rest.
-fn select_format(setup: Setup, of: u64, scripts: &mut Scripts) -> Setup {
-    if setup.seed >= of / 3 {
-        fence_all(scripts.connection(), Format::LATEST);
-    }
-    Setup { format: if setup.seed < of / 3 { Format(3) } else { Format::LATEST }, ..setup }
+    Setup { seed, smallest: false, options: false }
 }
 
 /// Runs one history. If Redis and the state machine disagree, returns the difference and the
@@ -60,13 +46,12 @@ fn run_history(
     let Setup { seed, .. } = setup;
     let mut random = Random::new(seed);
     let mut both = Differential::new(&format!("queue-{seed}"), BEGIN_MS + seed, scripts);
-    both.set_format(setup.format);
     let mut told: Vec<String> = Vec::new();
     for call in 0..CALLS {
         both.now += random.random_pause_ms();
         let mut commands = match (random.chance(5), setup.options) {
             (true, _) => Vec::new(),
-            (false, true) if setup.format > Format(3) => random.latest_commands(both.now),
+            (false, true) if seed % 3 > 0 => random.latest_commands(both.now),
             (false, true) => random.commands_with_options(both.now),
             (false, false) => random.commands(),
         };
@@ -229,7 +214,7 @@ async fn random_commands_get_the_same_replies_from_redis_and_the_state_machine()
     let mut scripts = Scripts::load(&server);
     let mut seen = OutcomeCounts::new();
     for seed in 0..seeds() {
-        let setup = select_format(default_setup(seed), seeds(), &mut scripts);
+        let setup = default_setup(seed);
         if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
@@ -280,11 +265,9 @@ const KINDS_WITH_OPTIONS: [&str; 30] = [
 async fn compare_with_options(step: usize) -> OutcomeCounts {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
-    fence_all(scripts.connection(), Format(3));
     let mut seen = OutcomeCounts::new();
     for seed in (0..seeds()).step_by(step) {
-        let setup =
-            select_format(Setup { options: true, ..default_setup(seed) }, seeds(), &mut scripts);
+        let setup = Setup { options: true, ..default_setup(seed) };
         if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
@@ -335,7 +318,6 @@ async fn however_few_entries_a_call_scans_the_replies_match_the_state_machine() 
     // The commands are generated as in the tests above. Only the size of the steps differs.
     for seed in 0..seeds().div_ceil(4) {
         let setup = Setup { smallest: true, options: seed % 2 == 1, ..default_setup(seed) };
-        let setup = select_format(setup, seeds().div_ceil(4), &mut scripts);
         if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
@@ -388,9 +370,9 @@ async fn injected_script_bugs_are_detected() {
     let server = Redis::start(RedisPlan::default()).await;
     for (fault, line, instead) in FAULTS {
         assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
+        redis::cmd("FLUSHDB").exec(&mut server.connection()).unwrap();
         let mut scripts =
             Scripts::load_from_sources(&server, &COMMANDS.replace(line, instead), READS);
-        redis::cmd("FLUSHDB").exec(scripts.connection()).unwrap();
         let caught = (0..seeds()).find(|seed| {
             run_history(default_setup(*seed), &mut scripts, &mut OutcomeCounts::new()).is_err()
         });

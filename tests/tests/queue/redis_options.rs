@@ -1,7 +1,6 @@
 //! Tests job options at sizes that need several script calls, and at the limits of a queue.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::{Census, FETCH_MAX};
 use dsync_core::queue::redis::{COMMANDS, PARTITION_QUEUES_MAX, READS};
@@ -12,7 +11,6 @@ use dsync_core::queue::{
 };
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
-use dsync_tests::queue::scripts::fence_all;
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
 
@@ -48,8 +46,7 @@ impl Bench {
         let server = Redis::start(RedisPlan::default()).await;
         // Keep records of only a hundred finished jobs, instead of a hundred thousand.
         let commands = COMMANDS.replace(&format!("ENDS_MAX = {ENDS_MAX}\n"), "ENDS_MAX = 100\n");
-        let mut scripts = Scripts::load_from_sources(&server, &commands, READS);
-        fence_all(scripts.connection(), Format::LATEST);
+        let scripts = Scripts::load_from_sources(&server, &commands, READS);
         Self { _server: server, scripts, queue: name("q"), now: BEGIN_MS, pops: 0 }
     }
 

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Calls, READS};
 use dsync_core::queue::{
@@ -78,7 +77,7 @@ impl Bench {
             load.arg("LOAD").arg(COMMANDS.as_str()).query(self.scripts.connection()).unwrap();
         let queue = self.queue.clone();
         let mut result = Vec::new();
-        let mut calls = Calls::new(Format::LATEST, &queue, std::slice::from_ref(command));
+        let mut calls = Calls::new(&queue, std::slice::from_ref(command));
         loop {
             let call = evalsha(&sha, &calls.call(Some(self.now)));
             let done = calls

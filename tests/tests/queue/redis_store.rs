@@ -1,7 +1,6 @@
 //! Tests the queue's scripts in a real Redis, in cases that random commands do not reach.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
@@ -9,7 +8,6 @@ use dsync_core::queue::{
     QueryResult, Receipt, Settled, Stats,
 };
 use dsync_tests::process::{Redis, RedisPlan};
-use dsync_tests::queue::scripts::fence_all;
 use dsync_tests::queue::{Differential, Scripts};
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
@@ -219,7 +217,6 @@ async fn a_ready_job_takes_little_memory() {
 async fn a_job_adds_little_to_the_aof_and_its_stored_replies_expire() {
     let server = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let mut scripts = Scripts::load(&server);
-    fence_all(scripts.connection(), Format::LATEST);
     let written = |scripts: &mut Scripts| -> u64 {
         let info: redis::InfoDict = redis::cmd("INFO").query(scripts.connection()).unwrap();
         info.get::<u64>("aof_current_size").unwrap() + info.get::<u64>("aof_buffer_length").unwrap()

@@ -5,7 +5,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Calls, READS, SETTLED_TOGETHER};
 use dsync_core::queue::{
@@ -17,7 +16,7 @@ use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::process::meter::{check, instrument_script};
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
-use dsync_tests::queue::scripts::{convert_redis_value, evalsha, fence_all};
+use dsync_tests::queue::scripts::{convert_redis_value, evalsha};
 
 const LEASE_MS: u64 = 10_000;
 /// Number of large jobs in a test. Together they are several times the size that one call may move.
@@ -49,7 +48,6 @@ impl Bench {
         let queue = Name::parse("queue", "work").unwrap();
         let mut bench =
             Self { scripts, queue, now: 1_700_000_000_000, requests: 0, _server: server };
-        fence_all(bench.scripts.connection(), Format::LATEST);
         bench.run(&[]);
         bench.check_audit_and_work("nothing");
         bench
@@ -201,7 +199,7 @@ async fn an_interrupted_push_is_completed_by_its_retry() {
     let connection = bench.scripts.connection();
     let sha: String =
         redis::cmd("SCRIPT").arg("LOAD").arg(COMMANDS.as_str()).query(connection).unwrap();
-    let mut calls = Calls::new(Format::LATEST, &bench.queue, &push);
+    let mut calls = Calls::new(&bench.queue, &push);
     for _ in 0..2 {
         let value = evalsha(&sha, &calls.call(Some(bench.now))).query(connection).unwrap();
         assert!(calls.read(convert_redis_value(value)).unwrap().again && calls.has_begun());

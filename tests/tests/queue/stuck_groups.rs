@@ -56,5 +56,5 @@ fn a_group_blocked_by_a_retry_is_reported_by_the_state_machine() {
 #[tokio::test]
 async fn a_group_blocked_by_a_retry_is_reported_by_redis() {
     let server = Redis::start(RedisPlan::default()).await;
-    check_group_blocked_by_retry_is_reported(&mut InRedis::new(&server, Format::LATEST));
+    check_group_blocked_by_retry_is_reported(&mut InRedis::new(&server));
 }

@@ -4,6 +4,7 @@
 
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
+use dsync_core::queue::redis::COMMANDS;
 use dsync_core::queue::{
     Command, JobOptions, Limits, NewJob, Outcome, Overflow, Query, QueryResult, Receipt, Settings,
     State, Submission,
@@ -12,6 +13,26 @@ use dsync_tests::jobs::test_client::job;
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Random;
 use dsync_tests::queue::promises::{InMachine, InRedis, Store};
+
+const BEGIN_MS: u64 = 1_700_000_000_000;
+
+/// Replacements that make the command script store groups as format 3 did.
+const FORMAT_3_EDITS: [(&str, &str); 8] = [
+    ("local rank = 9", "local rank = limits.group == 1 and 0 or 9"),
+    ("(limits.group == 1 and 0 or rank % BEGUN)", "rank % BEGUN"),
+    ("    if taken > 0 then\n", "if true then return taken < limits.group end if taken > 0 then\n"),
+    ("call('ZADD', DROPPABLE, priority_of(member), member)", ""),
+    ("function line_up(member, extra)", "function line_up() if true then return end"),
+    ("(first and is_before(first, ticket))", "first"),
+    ("extra.begun = limits.group > 0 or nil", ""),
+    (
+        "    if not extra.ticket then\n",
+        "if true then
+           local first = call('HEXISTS', M, id_of(member)) == 0 and next_of(group)
+           return admitted(group) <= limits.group and not (first and is_before(first, ticket))
+         elseif not extra.ticket then\n",
+    ),
+];
 
 fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
@@ -85,23 +106,27 @@ impl TestQueue<'_> {
     }
 }
 
-fn all_jobs_run_and_the_oldest_are_dropped(store: &mut dyn Store) {
-    let begin = 1_700_000_000_000;
-    let queues = (0..40).map(|seed| (seed, name(&format!("q{seed}"))));
-    for (seed, queue) in queues.clone() {
-        TestQueue(store, queue, begin).fill(&mut Random::new(seed));
+fn random_queues() -> impl Iterator<Item = (u64, Name)> {
+    (0..40).map(|seed| (seed, name(&format!("q{seed}"))))
+}
+
+fn fill_queues(store: &mut dyn Store) {
+    for (seed, queue) in random_queues() {
+        TestQueue(store, queue, BEGIN_MS).fill(&mut Random::new(seed));
     }
     for (queue, jobs) in [("long", 400), ("full", 5)] {
-        let mut hand = TestQueue(store, name(queue), begin);
+        let mut hand = TestQueue(store, name(queue), BEGIN_MS);
         hand.set_group_limit(1);
         (0..jobs).for_each(|at| hand.push(job(&at.to_string(), ""), "g"));
     }
-    TestQueue(store, name("long"), begin + 500).set_group_limit(2);
-    store.raise();
-    for queue in queues.map(|(_, queue)| queue).chain([name("long")]) {
-        TestQueue(store, queue, begin + 1_000).drain();
+    TestQueue(store, name("long"), BEGIN_MS + 500).set_group_limit(2);
+}
+
+fn all_jobs_run_and_the_oldest_are_dropped(store: &mut dyn Store) {
+    for queue in random_queues().map(|(_, queue)| queue).chain([name("long")]) {
+        TestQueue(store, queue, BEGIN_MS + 1_000).drain();
     }
-    let mut full = TestQueue(store, name("full"), begin + 100);
+    let mut full = TestQueue(store, name("full"), BEGIN_MS + 100);
     full.pop();
     let limits = Limits { max_jobs: 6, overflow: Overflow::DropOldest, ..Limits::default() };
     full.run(Command::Limit { limits });
@@ -113,11 +138,19 @@ fn all_jobs_run_and_the_oldest_are_dropped(store: &mut dyn Store) {
 
 #[test]
 fn grouped_jobs_drain_after_an_upgrade_in_the_state_machine() {
-    all_jobs_run_and_the_oldest_are_dropped(&mut InMachine::new(Format(3)));
+    let mut store = InMachine::new(Format(3));
+    fill_queues(&mut store);
+    store.raise();
+    all_jobs_run_and_the_oldest_are_dropped(&mut store);
 }
 
 #[tokio::test]
 async fn grouped_jobs_drain_after_an_upgrade_in_redis() {
     let server = Redis::start(RedisPlan::default()).await;
-    all_jobs_run_and_the_oldest_are_dropped(&mut InRedis::new(&server, Format(3)));
+    let script = FORMAT_3_EDITS.iter().fold(COMMANDS.clone(), |script, (now, then)| {
+        assert_eq!(script.matches(now).count(), 1, "{now}");
+        script.replace(now, then)
+    });
+    fill_queues(&mut InRedis::with_command_script(&server, &script));
+    all_jobs_run_and_the_oldest_are_dropped(&mut InRedis::new(&server));
 }

@@ -219,36 +219,16 @@ async fn write_back_can_be_turned_on_and_off_under_load() {
     assert!(expected.contains(&counter.parse().unwrap()), "{counter} is not in {expected:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn finishing_an_upgrade_switches_the_mode_under_load_without_an_error() {
+#[tokio::test]
+async fn a_log_that_ends_with_the_directory_switches_to_ordered_writes_at_startup() {
     let release = releases().into_iter().find(|folder| folder.ends_with("f438843")).unwrap();
     let nodes = Opened::start(&release, Role::Cache, false).await;
-    let is_over = Cell::new(false);
     // Only nodes that read their replicas count the keys that they find.
-    let is_switched =
-        async || nodes.dsctl_json(&["cache", "stats"]).await["items"][0]["found"].is_u64();
-    let count = async |number: usize| {
-        let node = &nodes.cluster.nodes[number % nodes.cluster.nodes.len()];
-        let mut client = Resp::open(&node.listen).await;
-        let mut count = 0;
-        let commands = [format!("INCR counter{number}"), format!("GET counter{number}")];
-        while !is_over.get() {
-            count += 1;
-            let expected = [format!(":{count}"), format!("${} {count}", count.to_string().len())];
-            assert_eq!(client.pipeline(&commands).await, expected);
-        }
+    let is_switched = async || {
+        let stats = nodes.dsctl_json(&["cache", "stats"]).await;
+        stats["items"][0]["found"].is_u64().then_some(())
     };
-    let finish = async {
-        sleep(Duration::from_millis(500)).await;
-        assert!(!is_switched().await);
-        let is_finished = async || {
-            (nodes.cluster.dsctl(&["cluster", "upgrade", "--finish"]).await.code == 0).then_some(())
-        };
-        nodes.cluster.wait_until("the end of the upgrade", is_finished).await;
-        nodes.cluster.wait_until("the switch", async || is_switched().await.then_some(())).await;
-        sleep(Duration::from_millis(500)).await;
-        is_over.set(true);
-    };
-    nodes.dsctl_json(&["cache", "set", "counter0", "0"]).await;
-    tokio::join!(join_all((0..6).map(&count)), finish);
+    nodes.cluster.wait_until("the switch", is_switched).await;
+    let mut client = Resp::open(&nodes.cluster.nodes[0].listen).await;
+    assert_eq!(client.ask("INCR counter0").await, ":1");
 }

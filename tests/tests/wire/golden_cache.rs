@@ -357,7 +357,7 @@ fn what_the_memory_tells() {
         serving: 3,
         run: "r".into(),
         beats: vec![MemberHeartbeat { member: member(), count: 300 }],
-        news: None,
+        news: Some(news()),
     };
     let reply = [
         StoreReply::Done(CommandResult::Fenced),
@@ -388,9 +388,6 @@ fn calls_between_nodes() {
         CacheCall::Prepare(view()),
         CacheCall::Open { epoch: 3, number: 5 },
         CacheCall::Renew { session: session(), evicted: vec![(key(), grant_id())] },
-        CacheCall::Line { session: session(), key: key(), right: Right::Shared },
-        CacheCall::Line { session: session(), key: key(), right: Right::Exclusive },
-        CacheCall::Execute { epoch: 3, key: key(), op: op() },
         CacheCall::Revoke { key: key(), revocation: revocation(RevokeKind::Downgrade) },
         CacheCall::Revoke { key: key(), revocation: revocation(RevokeKind::Invalidate) },
         CacheCall::Directory { key: key() },
@@ -430,17 +427,16 @@ fn calls_between_nodes() {
             Ok(StoreReply::Done(CommandResult::Fenced)),
             Err(Effect::Unknown),
         ]),
-        CacheAnswer::Heartbeat(Box::new((HeartbeatReply::default(), news()))),
         CacheAnswer::RevokeBatch(revoke_replies()),
     ];
     let text = [
         golden(
             &calls,
-            variants!(CacheCall: Memory Prepare Open Renew Line Execute Revoke Directory PassOn Reads Evict Batch Rest MemoryBatch Refresh RevokeBatch),
+            variants!(CacheCall: Memory Prepare Open Renew Revoke Directory PassOn Reads Evict Batch Rest MemoryBatch Refresh RevokeBatch),
         ),
         golden(
             &answers,
-            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted Answers MemoryBatch Heartbeat RevokeBatch),
+            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted Answers MemoryBatch RevokeBatch),
         ),
     ];
     insta::assert_snapshot!(text.concat());

@@ -7,7 +7,6 @@ mod lost;
 mod table;
 
 use dsync_core::node::Role;
-use dsync_core::redis::formats::LAYOUT;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 
 async fn start_redis() -> Redis {
@@ -23,17 +22,6 @@ async fn start_node(role: Role, redis: Option<u16>) -> Cluster {
         Cluster::prepare(Plan { size: 1, role: Some(role), lines, ..Plan::default() });
     cluster.spawn_all().await;
     cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "30s"]).await.expect(0);
-    if let Some(port) = redis {
-        // A new store starts at the first format, which does not keep replies for deduplication.
-        let client = ::redis::Client::open(("127.0.0.1", port)).unwrap();
-        let is_raised = async || {
-            let mut connection = client.get_multiplexed_async_connection().await.ok()?;
-            let mut get = ::redis::cmd("GET");
-            let layout: String = get.arg(LAYOUT).query_async(&mut connection).await.ok()?;
-            (layout != "1/256").then_some(())
-        };
-        cluster.wait_until("the format to be raised", is_raised).await;
-    }
     cluster
 }
 

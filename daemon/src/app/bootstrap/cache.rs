@@ -22,7 +22,7 @@ use crate::node::RunningRole;
 use crate::raft::explain_file_error;
 use crate::raft::storage::fs::FsLock;
 use crate::roles::cache::{
-    BackingState, BackingStore, CacheRole, KeyBudget, Parts, Peers, RaftBacking, RedisBacking, noop,
+    BackingState, BackingStore, CacheRole, Parts, Peers, RaftBacking, RedisBacking, noop,
 };
 use crate::roles::leader::LeaderClient;
 use crate::roles::proposer::COMMAND_MAX;
@@ -113,8 +113,7 @@ pub(super) async fn start_on_raft(
         let peers =
             Peers::new(net, OwnHello::new(&config.node_id), node_name, incarnation, cluster);
         let forwarder = Arc::clone(to_leader.forwarder());
-        let beside_copies = Share::key_limit_beside_copies(config);
-        let budget = KeyBudget { configured: config.cache.memory_bytes, beside_copies };
+        let budget = config.cache.memory_bytes;
         let backing = RaftBacking::start(to_leader, peers.clone(), budget, metrics);
         let backing = BackingStore::Raft(backing.with_keeps_directory(cache.keeps_directory));
         let stop = stop_role;

@@ -19,7 +19,7 @@ const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time between two checks that the cache still serves.
 const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a flush whose client has disconnected waits for a possible refusal, which occurs if the
-/// active format does not support the request.
+/// token has too many prefixes for one request.
 const REFUSAL_WAIT: Duration = Duration::from_millis(10);
 
 impl Store<'_> {
@@ -76,8 +76,8 @@ impl Store<'_> {
             self.send_with_outage_check(request.into()).await
         };
         match result {
-            Err(Failure::Refused(_)) => {
-                Box::pin(to_the_end.invalidate_each_prefix(prefixes, outside)).await
+            Err(Failure::Refused(_)) if outside.is_none() => {
+                Box::pin(to_the_end.invalidate_each_prefix(prefixes)).await
             }
             done => done.map(drop),
         }
@@ -98,27 +98,14 @@ impl Store<'_> {
         }
     }
 
-    /// Deletes the keys with one request per prefix. This is the fallback until an upgrade enables
-    /// the single flush request.
-    async fn invalidate_each_prefix(
-        self,
-        prefixes: Vec<String>,
-        outside: Option<&str>,
-    ) -> Result<(), Failure> {
-        let except =
-            outside.map(|prefix| KeyRequest::InvalidateExcept { prefix: prefix.to_owned() }.into());
-        let of_prefix = |prefix| CacheRequest::Invalidate { of: Selector::Prefix(prefix) };
-        for (done, request) in
-            except.into_iter().chain(prefixes.into_iter().map(of_prefix)).enumerate()
-        {
+    /// Deletes the keys with one request per prefix, for prefixes that exceed the limits of a single
+    /// flush request.
+    async fn invalidate_each_prefix(self, prefixes: Vec<String>) -> Result<(), Failure> {
+        for (done, prefix) in prefixes.into_iter().enumerate() {
+            let request = CacheRequest::Invalidate { of: Selector::Prefix(prefix) };
             match self.send_with_outage_check(request).await {
                 Ok(_) => {}
                 Err(failure) if done > 0 => return Err(failure.mark_partially_applied()),
-                // Nodes before format 3 do not support `InvalidateExcept`. They have no loads to
-                // cancel either, so deleting the keys one by one is enough.
-                Err(Failure::Refused(_)) if outside.is_some() => {
-                    return Walk::new(self, 0, b"*", None).delete().await;
-                }
                 Err(failure) => return Err(failure),
             }
         }

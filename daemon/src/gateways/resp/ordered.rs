@@ -221,8 +221,6 @@ impl Store<'_> {
         let results = match self.node.ask(request, &head, until).await.map(|served| served.reply) {
             Ok(CacheReply::Ran(results)) => results,
             Ok(_) => return Err(unexpected_reply_failure()),
-            // The cache nodes run an earlier release.
-            Err(fault) if fault.code == Code::Incompatible => Vec::new(),
             // One key has a reserved name. Run the commands key by key, so that only that one fails.
             Err(fault) if fault.code == Code::InvalidArgument => return Ok(Vec::new()),
             Err(fault) => return Err(fault.into()),

@@ -24,8 +24,6 @@ use crate::roles::cache::CacheState;
 
 /// Maximum number of read-modify-write attempts on a contended key.
 const ATTEMPTS_MAX: u64 = 64;
-/// If a write with a relative TTL takes longer than this, its expiry time is corrected afterwards.
-const EXPIRY_DRIFT_MAX: Duration = Duration::from_millis(100);
 /// Timeout for queries about the cache's state. It is short because clients send them while they
 /// connect.
 pub(super) const QUICK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -224,32 +222,12 @@ impl Store<'_> {
         edit: Edit,
         moment: i64,
     ) -> Result<Changed, Failure> {
-        let begun = Instant::now();
-        let exact = plan::with_absolute_expiry(&edit, moment);
-        let is_exact = exact.is_some();
-        let changed = match self.change(key, exact.unwrap_or_else(|| edit.clone())).await {
-            // Until the upgrade is finished, the cache supports only relative TTLs.
-            Err(Failure::Refused(_)) if is_exact => {
-                let Changed { outcome, mut version } = self.change(key, edit).await?;
-                if outcome == Outcome::Set && begun.elapsed() > EXPIRY_DRIFT_MAX {
-                    version = self.expire_at(key, version, moment).await.unwrap_or(version);
-                }
-                Changed { outcome, version }
-            }
-            changed => changed?,
-        };
+        let edit = plan::with_absolute_expiry(&edit, moment).unwrap_or(edit);
+        let changed = self.change(key, edit).await?;
         if changed.outcome == Outcome::Set {
             self.common.record_expiry_time(key, changed.version, moment);
         }
         Ok(changed)
-    }
-
-    /// Corrects the TTL of a delayed write so that the key expires at `moment`. Returns the new
-    /// version.
-    async fn expire_at(self, key: &Key, version: u64, moment: i64) -> Option<u64> {
-        let edit = plan::expire_at_edit(moment, Condition::Version(version), now_us() / 1_000);
-        let changed = self.change(key, edit).await.ok()?;
-        (changed.outcome == Outcome::Set).then_some(changed.version)
     }
 
     /// Executes the steps on a key as one change. Returns `None` if the key does not meet the

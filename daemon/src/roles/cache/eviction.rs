@@ -18,7 +18,6 @@ use dsync_core::cache::eviction::{
 use dsync_core::cache::op::{Action, Key, Outcome};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
-use dsync_core::compat::format::Rule;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::work::Turnover;
 use futures::future::join_all;
@@ -73,7 +72,7 @@ impl Cache {
         *self.shared.room.usage.lock()
     }
 
-    /// Queries the usage of the backing store. Requires format 3.
+    /// Queries the usage of the backing store.
     pub(crate) async fn query_store_usage(&self, until: Instant) -> Result<Usage, CausedFault> {
         let QueryResult::Usage(usage) = self.query_store(Query::Usage, until).await? else {
             return Err(unexpected_reply());
@@ -133,7 +132,7 @@ impl Cache {
             if self.replica_if_ordered().is_some() {
                 shared.table.clear_idle_shards();
             }
-            if shared.backing.format().has(Rule::Eviction) && !self.is_leaving() {
+            if !self.is_leaving() {
                 self.make_room(&mut rounds).await;
             }
         }

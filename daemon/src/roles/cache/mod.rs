@@ -47,7 +47,7 @@ use tokio_util::sync::CancellationToken;
 use self::api::ordered::to_get_result;
 use self::api::requests::validate_request;
 use self::backing::NOT_STABLE;
-pub use self::backing::{BackingState, BackingStore, KeyBudget, RaftBacking, RedisBacking, noop};
+pub use self::backing::{BackingState, BackingStore, RaftBacking, RedisBacking, noop};
 use self::directory::home::Home;
 use self::directory::local::journal::Journal;
 use self::directory::local::table::Table;

@@ -108,7 +108,7 @@ impl QueueRole {
     ) -> NodeAnswer<QueueReply> {
         let supports_once = match self {
             Self::Raft(queues) => queues.supports_once(),
-            Self::Redis(queues) => queues.supports_once(),
+            Self::Redis(_) => true,
         };
         let known_for = if supports_once { request.rules().known_for() } else { Duration::ZERO };
         let begun = Instant::now();

@@ -20,12 +20,12 @@ use redis::{
 use super::cluster::Cluster;
 use super::dns::Names;
 use super::fault::{authentication_fault, classify, error_message, unreachable_fault};
-use super::format::{self, StoreState};
 use super::history;
 use super::inspect;
 use super::losses;
 use super::sentinel;
 use super::server::Server;
+use super::upgrade::{self, NotServed, Wait};
 
 /// Timeout for connecting to a server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -131,14 +131,22 @@ pub(super) struct CheckedConnection {
     pub(super) home: String,
     /// The replication id if the server was promoted. See [`history::promotion`].
     pub(super) promotion: String,
-    pub(super) standing: StoreState,
+    /// The active format of the store.
+    pub(super) format: Format,
+}
+
+impl CheckedConnection {
+    /// Returns the id of the server run, which ends when the server restarts or becomes a replica.
+    pub(super) fn run_id(&self) -> String {
+        format!("{}{}", self.home, self.promotion)
+    }
 }
 
 /// The store as this node last knew it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LastKnownStore {
     pub(super) number: Option<u64>,
-    pub(super) standing: Option<StoreState>,
+    pub(super) format: Option<Format>,
 }
 
 /// Returns the host and port of the master, asking the Sentinels if there are any.
@@ -264,12 +272,18 @@ fn temporary_error(address: &str, error: &redis::RedisError) -> CannotConnect {
 
 /// Connects to Redis, and refuses an unsafe server. `seed` becomes the id of a new store. `learned`
 /// lists the servers that a Redis Cluster had when it was last seen.
+///
+/// Also [raises](upgrade) an old format. While old nodes prevent that, this fails, and leaves in
+/// `wait` what the next attempt needs.
 pub(super) async fn connect(
     redis: &Redis,
     seed: u64,
     known: LastKnownStore,
     learned: &[String],
+    wait: &mut Wait,
 ) -> Result<CheckedConnection, CannotConnect> {
+    // Any other failure restarts the wait, because it may have kept old nodes from Redis too.
+    let waited = std::mem::take(wait);
     if let Some(file) = &redis.tls_ca {
         crate::security::read_certificates("REDIS_TLS_CA", file).map_err(|why| {
             refusal_error(KnownError::Certificate.at(inspect::name(redis)), why)
@@ -324,11 +338,19 @@ pub(super) async fn connect(
         refusal_error(KnownError::Rejected.at(&address), text)
     })?;
     // The remembered state applies only if this is still the same store.
-    let before = known.standing.filter(|_| known.number == Some(store));
-    let standing = format::read_store_state(&mut wire, before).await;
-    let standing = standing.map_err(|error| temporary_error(&address, &error))?;
-    let standing = standing.map_err(|layout| unknown_layout_error(&address, &layout))?;
-    Ok(CheckedConnection { wire, address, server, store, home, promotion, standing })
+    let before = known.format.filter(|_| known.number == Some(store));
+    let run = format!("{home}{promotion}");
+    match upgrade::ensure_served_format(&mut wire, (&address, &run), before, waited).await {
+        Ok(format) => {
+            Ok(CheckedConnection { wire, address, server, store, home, promotion, format })
+        }
+        Err(NotServed::Waiting(fault, waited)) => {
+            *wait = *waited;
+            Err(CannotConnect::NotNow(fault))
+        }
+        Err(NotServed::Layout(layout)) => Err(unknown_layout_error(&address, &layout)),
+        Err(NotServed::Redis(error)) => Err(temporary_error(&address, &error)),
+    }
 }
 
 /// Fails if the server does not support `EVALSHA`. A real script call cannot detect this, because

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dsync_core::Effect;
-use dsync_core::compat::format::Rule;
 use dsync_core::config::Redis;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, data_id};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
+use dsync_core::redis::fence::UNFENCED;
 use dsync_core::redis::formats::Announcement;
 use dsync_core::redis::{Call, Reply};
 use parking_lot::Mutex;
@@ -30,6 +30,7 @@ use super::reply::convert_script_reply;
 use super::script::Script;
 use super::sentinel;
 use super::server::Server;
+use super::upgrade::Wait;
 use crate::task::spawn;
 
 mod data_loss;
@@ -41,7 +42,7 @@ mod slot_migration;
 pub use self::data_loss::LastUsed;
 use self::durable_write::Durable;
 pub use self::durable_write::{CONFIRM, Written};
-use self::slot_migration::with_absent_key;
+pub(super) use self::slot_migration::with_absent_key;
 
 /// How long replicas have to confirm a write that was sent just as a failover began.
 const REPLICATED_MS: u64 = 200;
@@ -90,6 +91,8 @@ struct Up {
     /// later commands on its connection.
     durable: tokio::sync::Mutex<Option<Durable>>,
     broken: CancellationToken,
+    /// Notified when a script refuses keys that are not fenced.
+    unfenced: Notify,
     /// The number of failovers that had begun when this connection was opened.
     failovers: u64,
     /// Whether this node previously used a different store at this address.
@@ -129,10 +132,11 @@ impl RedisLink {
         let place = redis.describe_location();
         let known = LastKnownStore {
             number: last_used.as_ref().and_then(|last| last.last_store_id(&place)),
-            standing: None,
+            format: None,
         };
         let servers = last_used.as_ref().map(|last| last.servers(&place)).unwrap_or_default();
-        let first = connect::connect(&redis, seed, known, &servers).await;
+        let mut wait = Wait::default();
+        let first = connect::connect(&redis, seed, known, &servers, &mut wait).await;
         if matches!(first, Err(CannotConnect::NotNow(_)))
             && let Some((address, said)) = inspect::detect_dsync_node(&redis).await
         {
@@ -160,7 +164,7 @@ impl RedisLink {
         };
         let link = Self { shared: Arc::new(shared) };
         link.apply_connect_result(first, 0);
-        spawn(stop.run_until_cancelled_owned(link.clone().maintain_connection()));
+        spawn(stop.run_until_cancelled_owned(link.clone().maintain_connection(wait)));
         Ok(link)
     }
 
@@ -344,7 +348,7 @@ impl RedisLink {
     ) -> Result<(Reply, String), CausedFault> {
         let up = self.current_connection()?;
         let CheckedConnection { home, promotion, .. } = &up.checked;
-        let run = self.run_id(&up.checked);
+        let run = up.checked.run_id();
         if self.is_cluster() || home.is_empty() || wanted.is_some_and(|wanted| wanted != run) {
             return Err(server_restarted_fault(&up.checked.address));
         }
@@ -357,13 +361,7 @@ impl RedisLink {
 
     /// Returns the id of the server run that [`run_on_server_run`](Self::run_on_server_run) currently reaches.
     pub fn current_run_id(&self) -> Option<String> {
-        self.current_connection().ok().map(|up| self.run_id(&up.checked))
-    }
-
-    fn run_id(&self, checked: &CheckedConnection) -> String {
-        let promotion =
-            if self.format().has(Rule::RedisPromotions) { checked.promotion.as_str() } else { "" };
-        format!("{}{promotion}", checked.home)
+        self.current_connection().ok().map(|up| up.checked.run_id())
     }
 
     /// Returns whether the store is a Redis Cluster.
@@ -438,6 +436,9 @@ impl RedisLink {
     ) -> Result<Value, (CausedFault, bool)> {
         command.query_async::<Value>(connection).await.map_err(|error| {
             let error_class = up.classify(&error);
+            if error.code() == Some(UNFENCED) {
+                up.unfenced.notify_one();
+            }
             if error_class.broken {
                 broken.cancel();
                 // An error code from the server itself applies to all its connections.

@@ -27,6 +27,7 @@ mod role_store;
 mod script;
 mod sentinel;
 mod server;
+mod upgrade;
 
 pub use connect::CannotConnect;
 pub use inspect::inspect;

@@ -13,7 +13,6 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::redis::agreement::Agreement;
 use dsync_core::redis::errors::KnownError;
-use dsync_core::redis::formats::initial_store_format;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -161,8 +160,7 @@ impl RedisStore {
         all
     }
 
-    /// Updates the store's upgrade state after a discovery round, and raises the format if the
-    /// store upgrades automatically and all nodes are ready.
+    /// Updates the store's upgrade state after a discovery round.
     pub async fn advance_upgrade(&self, discovery: &Discovery) {
         if self.link.format() >= Format::LATEST {
             return;
@@ -171,19 +169,6 @@ impl RedisStore {
         self.link.delete_outdated_announcements(&users).await;
         let peers = discovery.peer_formats();
         self.link.announce_awaited_nodes(users.peers_without_latest_format(&peers)).await;
-        if !self.link.auto_upgrades() {
-            return;
-        }
-        let Ok(upgrade) = self.upgrade_progress(discovery).await else { return };
-        match initial_store_format(&upgrade.members, &peers) {
-            None => {}
-            Some(Format::FIRST) => self.link.stop_auto_upgrade().await,
-            Some(format) => {
-                if let Err(fault) = self.link.set_format(format).await {
-                    tracing::debug!(%fault, "cannot raise the format of the store yet");
-                }
-            }
-        }
     }
 
     /// Returns the progress of the upgrade, as seen by this node.
@@ -199,8 +184,7 @@ impl RedisStore {
             |role, node: &str, address: &str| discovery.announced_version(role, node, address);
         let members = users.members((self.role, &mine), announced);
         let in_force = self.link.format();
-        let by_itself = self.link.auto_upgrades();
-        Ok(Upgrade { role: self.role, in_force, latest: Format::LATEST, by_itself, members })
+        Ok(Upgrade { role: self.role, in_force, latest: Format::LATEST, by_itself: false, members })
     }
 
     /// Raises the format recorded in Redis, which all nodes of the store then adopt.

@@ -169,8 +169,7 @@ impl Action {
     }
 }
 
-/// Uses an equivalent variant of the first format if there is one, so that all nodes can execute
-/// the action.
+/// Uses an equivalent plain variant if there is one, because it is smaller and needs no box.
 impl From<Edit> for Action {
     fn from(edit: Edit) -> Self {
         let Edit { kind, condition, expiry, fence } = edit;

@@ -18,9 +18,10 @@ use super::records::{Record, Records};
 use super::removal::{REMOVALS_MAX, Removal, Scope};
 use super::stream::REPLY_BYTES;
 use super::view::{News, View};
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
 use crate::doctor::{PROBE_NAME, is_probe_name};
 use crate::limits::tunable_limit::TunableLimit;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
@@ -92,7 +93,7 @@ impl BackingMachine {
     /// new cluster. Repeating this changes nothing.
     pub fn apply_origin(&mut self, origin: Origin) {
         self.gate.record_write(origin.base);
-        let is_new = origin.cluster.format().has(Rule::Eviction);
+        let is_new = origin.cluster.format().has(Replay::Eviction);
         self.policy.get_or_insert(if is_new { Policy::Evict } else { Policy::Legacy });
     }
 
@@ -216,7 +217,7 @@ impl BackingMachine {
         self.continue_removals();
         let execute = |command| self.execute_command(at.term, command);
         let results = batch.commands.iter().map(execute).collect();
-        if !self.format.has(Rule::CountExpiredKeys) {
+        if !self.format.has(Replay::CountExpiredKeys) {
             // Snapshots in older formats omit this counter, so keeping it would make replicas
             // diverge.
             self.records.expired = 0;
@@ -348,12 +349,12 @@ impl BackingMachine {
             Command::TakeOver { epoch, skip } => {
                 let before = self.gate.latest_version();
                 let serves = *epoch == self.view.epoch && self.gate.take_over(*epoch, *skip);
-                if self.gate.latest_version() > before && self.format.has(Rule::CacheLoads) {
+                if self.gate.latest_version() > before && self.format.has(Replay::CacheLoads) {
                     self.invalidations.invalidate_tickets_up_to(self.gate.latest_version());
                 }
                 if serves {
                     self.set_ordered(
-                        self.view.is_ordered() && self.format.has(Rule::OrderedWrites),
+                        self.view.is_ordered() && self.format.has(Replay::OrderedWrites),
                     );
                 }
                 CommandResult::Is(serves)

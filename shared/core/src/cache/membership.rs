@@ -372,8 +372,8 @@ impl Membership {
             let served = !self.view.is_anew() || reply.serving == self.view.epoch;
             let settled = now >= self.all_over() && served;
             let next = if forgotten && reply.view == self.view && reply.run == ORDERED_RUN {
-                // The backing store has lost no data. Its run changed only because its upgrade was
-                // finished.
+                // The backing store has lost no data. Its run changed only because its format was
+                // raised.
                 View { run: reply.run.clone(), ..next_view(&self.view, &live, settled) }
             } else if forgotten {
                 let keeps = [RAFT_RUN, ORDERED_RUN].contains(&reply.run.as_str());

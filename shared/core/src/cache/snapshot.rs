@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::backing::WriteFence;
 use super::eviction::Policy;
-use super::machine::{BackingMachine, Streams};
+use super::machine::{BackingMachine, Batch, Streams};
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
 use super::records::{Record, Records, Tombstone, Traits};
@@ -16,12 +16,13 @@ use super::removal::Removal;
 use super::view::{Member, ORDERED_RUN, View};
 use crate::collections::tree::Tree;
 use crate::collections::vec_map::VecSet;
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
 use crate::compat::record::Appendix;
+use crate::migrate::Replay;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Restore;
-use crate::raft::timestamp_shifter;
+use crate::raft::{LogPosition, timestamp_shifter};
 
 /// The latest snapshot version. It adds the state of [ordered writes](super::stream).
 pub const SNAPSHOT_VERSION: u32 = 5;
@@ -132,7 +133,7 @@ impl<'de> Deserialize<'de> for Snapshot {
 impl BackingMachine {
     /// Freezes the current state, to be encoded while the machine continues.
     pub fn take_snapshot(&self) -> Snapshot {
-        let tail = (self.format.has(Rule::CacheEdits)).then(|| Tail {
+        let tail = (self.format.has(Replay::CacheEdits)).then(|| Tail {
             policy: self.policy,
             evicted: self.evicted,
             traits: self.records.traits.clone(),
@@ -151,16 +152,16 @@ impl BackingMachine {
         };
         let Records { clock, expired, .. } = self.records;
         let end = End { removals: self.removals.clone(), clock, expired };
-        let streams = self.format.has(Rule::OrderedWrites).then(|| self.streams.clone());
+        let streams = self.format.has(Replay::OrderedWrites).then(|| self.streams.clone());
         Snapshot { head, tail, end, streams }
     }
 
     /// Returns the snapshot version that the active format uses.
     fn snapshot_version(&self) -> u32 {
         match self.format {
-            format if format.has(Rule::OrderedWrites) => SNAPSHOT_VERSION,
-            format if format.has(Rule::Records) => APPENDIX_VERSION,
-            format if format.has(Rule::CacheEdits) => TAIL_VERSION,
+            format if format.has(Replay::OrderedWrites) => SNAPSHOT_VERSION,
+            format if format.has(Replay::Records) => APPENDIX_VERSION,
+            format if format.has(Replay::CacheEdits) => TAIL_VERSION,
             _ => FIRST_VERSION,
         }
     }
@@ -228,6 +229,14 @@ impl BackingMachine {
         }
     }
 
+    /// Advances the time to that of the log entry `at`, which begins a restore. The previous entry
+    /// may be old, and the remaining times in the backup start now.
+    pub fn prepare_restore(&mut self, at: LogPosition) {
+        if self.format.has(Replay::RestoreKeepsTimeLeft) {
+            self.apply(at, &Batch { commands: Vec::new(), limit: self.limit });
+        }
+    }
+
     /// Creates a machine from a backup, to replace this one.
     ///
     /// Time continues, no version is used twice, and the directory cannot write until a home of a
@@ -244,7 +253,7 @@ impl BackingMachine {
             return Err(Fault::new(Code::Incompatible, text));
         }
         let mut machine = Self::restore(backup)?;
-        if self.format.has(Rule::Eviction) {
+        if self.format.has(Replay::Eviction) {
             // A backup without a policy gets `Legacy`, so that its keys remain safe from eviction.
             machine.policy.get_or_insert_default();
         }
@@ -262,7 +271,7 @@ impl BackingMachine {
             back: here.back || there.back,
         };
         machine.view = view;
-        let clock = if self.format.has(Rule::RestoreVersionFloor) { floor } else { 0 };
+        let clock = if self.format.has(Replay::RestoreVersionFloor) { floor } else { 0 };
         let restore = Restore { format: self.format, clock, gap: RESTORE_GAP };
         machine.gate.refuse_all_writes(
             restore.counter_after_live_restore(
@@ -270,12 +279,12 @@ impl BackingMachine {
                 self.gate.latest_version(),
             ),
         );
-        if self.format.has(Rule::CacheLoads) {
+        if self.format.has(Replay::CacheLoads) {
             machine.invalidations.invalidate_tickets_up_to(machine.gate.latest_version());
         }
         machine.streams = self.streams.after_restore(machine.gate.latest_version());
         machine.index = self.index;
-        if self.format.has(Rule::RestoreKeepsTimeLeft) {
+        if self.format.has(Replay::RestoreKeepsTimeLeft) {
             // Remaining times stay the same, even if this cluster has been running for a different
             // time.
             machine.records.shift_times(timestamp_shifter(machine.now_ms, self.now_ms));

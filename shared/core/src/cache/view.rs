@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::backing::{SKIP, SKIP_ANEW};
+use super::backing::SKIP;
 use super::op::Key;
 use super::removal::Removal;
 use crate::collections::vec_map::VecSet;
@@ -94,16 +94,6 @@ impl View {
     /// Returns whether a member, or a node that may still have a lease, uses write-back.
     pub fn has_write_back(&self) -> bool {
         self.members.iter().chain(&self.silent).any(|member| member.writes_back)
-    }
-
-    /// Returns how many versions to skip when this view replaces the previous one, because some may
-    /// be lost.
-    pub fn versions_to_skip(&self) -> u64 {
-        match (self.is_anew(), self.back) {
-            (true, _) => SKIP_ANEW,
-            (false, true) => SKIP,
-            (false, false) => 0,
-        }
     }
 
     /// Returns how many versions to skip if the backing store loses no versions, or skips them
@@ -216,9 +206,7 @@ pub struct HeartbeatReply {
     pub run: String,
     /// The heartbeats, one per name.
     pub beats: Vec<MemberHeartbeat>,
-    /// The fields added in format 4. Nodes send them separately, because the encoding of this reply
-    /// must stay compatible with earlier releases.
-    #[serde(skip)]
+    /// The pending removals and counters of the backing store.
     pub news: Option<News>,
 }
 
@@ -403,9 +391,9 @@ mod tests {
         let a = member("a", 1);
         let c = member("c", 1);
         let through = next_view(&view(slice::from_ref(&a)), &[a.clone(), c.clone()].into(), true);
-        assert_eq!((through.back, through.versions_to_skip()), (false, 0));
+        assert_eq!((through.back, through.write_back_versions_to_skip()), (false, 0));
         let first = next_view(&through, &[a.clone(), back.clone()].into(), true);
-        assert_eq!(first.versions_to_skip(), SKIP);
+        assert_eq!(first.write_back_versions_to_skip(), SKIP);
         assert_eq!(
             (first.versions_to_skip_for_node(&back.node), first.versions_to_skip_for_node(&a.node)),
             (SKIP, 0)

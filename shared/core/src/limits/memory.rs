@@ -72,13 +72,6 @@ impl Share {
         }
     }
 
-    /// Returns the memory for the cache's keys on a node that also keeps copies, as all nodes did
-    /// before format 6. The keys stay within it until then, so that they still fit after a rollback.
-    pub fn key_limit_beside_copies(config: &NodeConfig) -> u64 {
-        let cache = CacheConfig { write: WritePolicy::Back, ..config.cache };
-        Self::for_role(&NodeConfig { cache, ..config.clone() }).cache.memory_bytes
-    }
-
     fn scale_cache_to_budget(budget: u64, configured: CacheConfig, store: Store) -> Self {
         if store == Store::Raft && configured.write == WritePolicy::Through {
             return Self::give_budget_to_keys(budget, configured);

@@ -76,6 +76,8 @@ pub enum KnownError {
     Silent,
     /// The server is a Sentinel, which holds no data.
     Sentinel,
+    /// The data in Redis has a format that this node does not serve, and has not been raised yet.
+    EarlierFormat,
 }
 
 /// A failure of a specific Redis server.

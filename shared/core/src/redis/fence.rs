@@ -11,8 +11,9 @@
 //! | queue nodes | the hash `dsync:members` | a string; the heartbeats are in `beats` |
 //! | the cache | the hashes `s` and `b` | strings; their contents are in `state` and `beats` |
 //!
-//! No job or value is moved. Our scripts begin with `lua/format.lua`: they work on both sides of
-//! the step, and refuse a later format, which therefore only has to set the `format` keys.
+//! No job or value is moved. Scripts since format 3 refuse a later format (`lua/format.lua`), which
+//! therefore only has to set the `format` keys. Our scripts also refuse a hash tag that has not been
+//! fenced for a served format (`lua/served.lua`).
 
 use super::Call;
 use crate::compat::format::Format;
@@ -21,6 +22,9 @@ use crate::{cache, queue};
 /// The key that holds the format for which all [`calls`] were executed. It is lost together with
 /// their effects if the store is emptied or an earlier backup is restored.
 pub const FENCED: &str = "dsync:fenced";
+
+/// The error code with which a script refuses a hash tag that is not fenced.
+pub const UNFENCED: &str = "DSYNCUNFENCED";
 
 /// The Lua script that each of the [`calls`] runs.
 pub const FENCE: &str = concat!(include_str!("lua/format.lua"), include_str!("lua/fence.lua"));
@@ -48,13 +52,13 @@ pub fn calls(format: Format) -> Vec<Call> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::format::Rule;
 
     #[test]
     fn every_script_begins_with_the_check_of_the_format() {
-        let check = include_str!("lua/format.lua");
+        let check = concat!(include_str!("lua/format.lua"), include_str!("lua/served.lua"));
         assert!(check.contains(&format!("FORMAT_MAX = {}\n", Format::LATEST)));
-        assert!(check.contains(&format!("fenced = format >= {}\n", Rule::RedisFence.since())));
+        assert!(check.contains(&format!("FORMAT_MIN = {}\n", Format::OLDEST_SERVED)));
+        assert!(check.contains(UNFENCED));
         let of_queue =
             [queue::redis::COMMANDS.as_str(), queue::redis::READS, queue::redis::MEMBERS];
         let of_cache = [cache::redis::COMMANDS.as_str(), cache::redis::READS];

@@ -3,12 +3,8 @@
 //! | key | type | content |
 //! |---|---|---|
 //! | `dsync:layout` | string | `N/256`: data in format N, in 256 partitions. Nodes refuse a later format |
-//! | `dsync:young` | string | exists while the format is raised automatically, once: the store was empty at first, is still at the first format, and no node of that format has used it |
 //! | `dsync:fenced` | string | the format whose [fence](super::fence) is complete |
 //! | `dsync:formats` | hash | `ROLE/NODE_ID` to an [`Announcement`] |
-//!
-//! Nodes of the first format write only `dsync:layout`. They are detected by heartbeats without an
-//! announcement, and by the hellos of their peers.
 
 use super::Reply;
 use crate::cache;
@@ -19,16 +15,36 @@ use crate::queue;
 
 /// The key that holds the layout string.
 pub const LAYOUT: &str = "dsync:layout";
-/// A key that exists while the store's format will be raised automatically.
-pub const YOUNG: &str = "dsync:young";
 /// The key of the hash with the nodes' announcements.
 pub const FORMATS: &str = "dsync:formats";
-/// Keys of the heartbeats of queue and cache nodes: before they are [fenced](super::fence), and
-/// after it.
-pub const HEARTBEAT_KEYS: [[&str; 2]; 2] = [
-    [queue::redis::HEARTBEAT_KEYS, "dsync:{dsync:members}:beats"],
-    [cache::redis::HEARTBEAT_KEYS, "dsync:{dsync-cache}:beats"],
+/// The keys of the heartbeats of queue and cache nodes.
+pub const HEARTBEAT_KEYS: [HeartbeatKeys; 2] = [
+    HeartbeatKeys {
+        role: Role::Queue,
+        unfenced: queue::redis::HEARTBEAT_KEYS,
+        fenced: "dsync:{dsync:members}:beats",
+        format: "dsync:{dsync:members}:format",
+    },
+    HeartbeatKeys {
+        role: Role::Cache,
+        unfenced: cache::redis::HEARTBEAT_KEYS,
+        fenced: "dsync:{dsync-cache}:beats",
+        format: "dsync:{dsync-cache}:format",
+    },
 ];
+
+/// The keys that hold the heartbeats of one role.
+#[derive(Debug, Clone, Copy)]
+pub struct HeartbeatKeys {
+    /// The role.
+    pub role: Role,
+    /// The hash of heartbeats in formats 1 and 2. The [fence](super::fence) makes it a string.
+    pub unfenced: &'static str,
+    /// The hash of heartbeats in later formats.
+    pub fenced: &'static str,
+    /// The format for which the hash tag of these keys is fenced.
+    pub format: &'static str,
+}
 
 /// Returns the layout string of a format.
 pub fn layout(format: Format) -> String {
@@ -39,15 +55,6 @@ pub fn layout(format: Format) -> String {
 pub fn parse_layout_format(layout: &str) -> Option<Format> {
     let number = layout.strip_suffix("/256")?.parse().ok()?;
     Some(Format(number)).filter(|format| *format >= Format::FIRST)
-}
-
-/// Returns the initial format of a new store: the highest one that all `members` support, or `None`
-/// while that is undecided. The last hellos of the configured `peers` count too.
-pub fn initial_store_format(members: &[Member], peers: &[Member]) -> Option<Format> {
-    let announced = members.iter().chain(peers).filter_map(|member| member.format);
-    let lowest = announced.fold(Format::LATEST, Format::min);
-    let is_known = members.iter().all(|member| member.format.is_some());
-    (is_known || lowest == Format::FIRST).then_some(lowest)
 }
 
 /// The record in Redis by which a node announces its version and supported format.
@@ -87,6 +94,12 @@ impl Announcement {
             .join("\n")
     }
 
+    /// Returns whether this announcement and `heartbeat` come from the same run of a node.
+    fn is_of(&self, heartbeat: &Heartbeat) -> bool {
+        (self.role, &self.node, self.incarnation)
+            == (heartbeat.role, &heartbeat.node, heartbeat.incarnation)
+    }
+
     fn read(field: &str, value: &str) -> Option<Self> {
         let (role, node) = field.split_once('/')?;
         let mut lines = value.split('\n');
@@ -104,11 +117,53 @@ impl Announcement {
 
 /// A heartbeat of a node in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Heartbeat {
-    role: Role,
-    node: String,
+pub struct Heartbeat {
+    pub(super) role: Role,
+    pub(super) node: String,
     incarnation: u64,
-    address: String,
+    pub(super) address: String,
+    /// How long the node counts as live after this heartbeat.
+    pub(super) life_ms: u64,
+    /// The stored value, which changes with every heartbeat.
+    value: Vec<u8>,
+}
+
+impl Heartbeat {
+    /// Reads the complete hash of the heartbeats of `role`. Invalid entries are skipped.
+    pub fn read_all(role: Role, hash: Reply) -> Vec<Self> {
+        let read = |(field, value)| match role {
+            Role::Queue => Self::of_queue_node(field, value),
+            Role::Cache => Self::of_cache_node(value),
+            Role::Lock => None,
+        };
+        hash_field_value_pairs(hash).filter_map(read).collect()
+    }
+
+    fn of_queue_node(node: Vec<u8>, value: Vec<u8>) -> Option<Self> {
+        let (_, rest) = str::from_utf8(&value).ok()?.split_once(' ')?;
+        let (incarnation, address) = rest.split_once(' ')?;
+        Some(Self {
+            role: Role::Queue,
+            node: String::from_utf8(node).ok()?,
+            incarnation: incarnation.parse().ok()?,
+            address: address.to_owned(),
+            life_ms: queue::BEAT_LIFE_MS,
+            value,
+        })
+    }
+
+    fn of_cache_node(value: Vec<u8>) -> Option<Self> {
+        let member = cache::redis::decode_heartbeat_member(&value)?;
+        Some(Self {
+            role: Role::Cache,
+            node: member.node.to_string(),
+            incarnation: member.incarnation,
+            address: member.address,
+            // A node that has lost a short lease may be about to get a new one.
+            life_ms: member.lease_ms.max(queue::BEAT_LIFE_MS),
+            value,
+        })
+    }
 }
 
 /// The nodes that use a store.
@@ -119,31 +174,18 @@ pub struct Users {
 }
 
 impl Users {
-    /// Reads the complete hashes [`FORMATS`] and [`HEARTBEAT_KEYS`]. Invalid entries are skipped.
-    pub fn read(formats: Reply, [of_queue, of_cache]: [Reply; 2]) -> Self {
+    /// Combines the complete hash [`FORMATS`] with the `heartbeats` of all roles. Invalid entries
+    /// are skipped.
+    pub fn read(formats: Reply, mut heartbeats: Vec<Heartbeat>) -> Self {
         let text = |bytes| String::from_utf8(bytes).ok();
-        let announced = hash_field_value_pairs(formats)
-            .filter_map(|(field, value)| Announcement::read(&text(field)?, &text(value)?));
-        let queue = hash_field_value_pairs(of_queue).filter_map(|(node, value)| {
-            let value = text(value)?;
-            let (_, rest) = value.split_once(' ')?;
-            let (incarnation, address) = rest.split_once(' ')?;
-            let node = text(node)?;
-            let address = address.to_owned();
-            Some(Heartbeat {
-                role: Role::Queue,
-                node,
-                incarnation: incarnation.parse().ok()?,
-                address,
-            })
+        let announced: Vec<Announcement> = hash_field_value_pairs(formats)
+            .filter_map(|(field, value)| Announcement::read(&text(field)?, &text(value)?))
+            .collect();
+        // An old node that was killed leaves its heartbeat behind, but the fence has locked it out.
+        heartbeats.retain(|heartbeat| {
+            !announced.iter().any(|one| one.is_of(heartbeat) && one.format < Format::OLDEST_SERVED)
         });
-        let cache = hash_field_value_pairs(of_cache).filter_map(|(_, value)| {
-            let member = cache::redis::decode_heartbeat_member(&value)?;
-            let node = member.node.to_string();
-            let address = member.address;
-            Some(Heartbeat { role: Role::Cache, node, incarnation: member.incarnation, address })
-        });
-        Self { announced: announced.collect(), signs: queue.chain(cache).collect() }
+        Self { announced, signs: heartbeats }
     }
 
     /// Returns all nodes that use the store, the nodes that they wait for, and the nodes of `role`
@@ -158,11 +200,7 @@ impl Users {
         let mut members = VecMap::new();
         let mut awaited: Vec<(Role, &String)> = mine.iter().map(|one| (role, one)).collect();
         for heartbeat in &self.signs {
-            let said = self.announced.iter().find(|one| {
-                one.role == heartbeat.role
-                    && one.node == heartbeat.node
-                    && one.incarnation == heartbeat.incarnation
-            });
+            let said = self.announced.iter().find(|one| one.is_of(heartbeat));
             let heard = heard(heartbeat.role, &heartbeat.node, &heartbeat.address);
             awaited.extend(
                 said.iter().flat_map(|one| &one.waits_for).map(|one| (heartbeat.role, one)),
@@ -251,7 +289,7 @@ mod tests {
 
     fn users(announced: &[Announcement], beats: &[(String, String)]) -> Users {
         let said: Vec<_> = announced.iter().map(|one| (one.field(), one.value())).collect();
-        Users::read(hash(&said), [hash(beats), Reply::Nil])
+        Users::read(hash(&said), Heartbeat::read_all(Role::Queue, hash(beats)))
     }
 
     /// Returns a member from which no hello was received.
@@ -297,6 +335,12 @@ mod tests {
     }
 
     #[test]
+    fn heartbeat_left_by_a_node_of_an_unserved_format_is_ignored() {
+        let old = Announcement { format: Format(6), ..announcement(Role::Queue, "a", 1, &[]) };
+        assert_eq!(member_states(&users(&[old], &[heartbeat("a", 1)])), []);
+    }
+
+    #[test]
     fn announcement_is_outdated_by_a_new_incarnation_but_not_by_downtime() {
         let said = ["same", "back", "down"].map(|node| announcement(Role::Queue, node, 1, &[]));
         assert_eq!(
@@ -338,27 +382,5 @@ mod tests {
         let peers =
             [peer("a", None), peer("b", None), peer("a", first), peer("c", Some(Format::LATEST))];
         assert_eq!(users.peers_without_latest_format(&peers), ["b:1", "a:1"]);
-    }
-
-    #[test]
-    fn new_store_starts_at_the_highest_format_that_all_nodes_support() {
-        let first = |members: &[Option<u16>], peers: &[Option<u16>]| {
-            let member = |format: &Option<u16>| Member {
-                role: Role::Queue,
-                node: String::new(),
-                address: String::new(),
-                version: None,
-                format: format.map(Format),
-                up: true,
-            };
-            let [members, peers] =
-                [members, peers].map(|of| of.iter().map(member).collect::<Vec<_>>());
-            initial_store_format(&members, &peers).map(|format| format.0)
-        };
-        assert_eq!(first(&[Some(300), Some(301)], &[None]), Some(Format::LATEST.0));
-        assert_eq!(first(&[Some(3), Some(2)], &[]), Some(2));
-        assert_eq!(first(&[Some(3), Some(3)], &[Some(2)]), Some(2));
-        assert_eq!(first(&[Some(3), Some(2), None], &[]), None);
-        assert_eq!(first(&[Some(3), None], &[Some(1)]), Some(1));
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod bytes;
 pub mod errors;
 pub mod fence;
 pub mod formats;
+pub mod old_nodes;
 pub(crate) mod reply;
 pub(crate) mod rules;
 

@@ -1,20 +1,23 @@
-//! Lets Lua scripts test format rules by name, as in `has(Rule.OneOrderPerGroup)`.
+//! Lets Lua scripts test format rules by name, as in `has(Rule.Name)`.
 //!
 //! The names are resolved before a script is loaded. Redis would rebuild a Lua table of rules on
 //! every call, and a variable for each rule would count toward Lua's limits of 200 locals and 60
 //! upvalues.
 
-use crate::compat::format::Rule;
+use crate::compat::format::{Format, Rule};
 
 const PREFIX: &str = "has(Rule.";
 
 /// Replaces each test of a rule by a comparison with the rule's format. Unknown names are left as
-/// they are. So are rules from before format 3, because Redis stores no earlier format.
+/// they are.
 pub(crate) fn resolve(script: &str) -> String {
+    resolve_with(script, |name| Rule::from_name(name).map(Rule::since))
+}
+
+fn resolve_with(script: &str, since: impl Fn(&str) -> Option<Format>) -> String {
     let resolve_one = |part: &str| {
         let (name, rest) = part.split_once(')')?;
-        let since = Rule::from_name(name)?.since();
-        (since >= Rule::RedisFence.since()).then(|| format!("(format >= {since}){rest}"))
+        Some(format!("(format >= {}){rest}", since(name)?))
     };
     let mut parts = script.split(PREFIX);
     let mut resolved = parts.next().unwrap_or_default().to_owned();
@@ -30,9 +33,10 @@ mod tests {
 
     #[test]
     fn rule_names_resolve_to_their_formats() {
+        let since = |name: &str| (name == "Next").then_some(Format(8));
         assert_eq!(
-            resolve("if has(Rule.Once) and not has(Rule.Generations) or has(Rule.Typo) then"),
-            "if has(Rule.Once) and not (format >= 4) or has(Rule.Typo) then"
+            resolve_with("if not has(Rule.Next) or has(Rule.Typo) then", since),
+            "if not (format >= 8) or has(Rule.Typo) then"
         );
     }
 

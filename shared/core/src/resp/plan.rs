@@ -375,13 +375,3 @@ pub fn with_absolute_expiry(edit: &Edit, moment: i64) -> Option<Edit> {
     matches!(edit.expiry, Expiry::After(_))
         .then(|| Edit { expiry: Expiry::At(moment), ..edit.clone() })
 }
-
-/// Returns the change that makes a key expire at `moment`, or deletes it if that time has passed.
-/// Both times are in milliseconds since 1970.
-pub fn expire_at_edit(moment: i64, condition: Condition, now_ms: i64) -> Edit {
-    let edit = match End::At(moment).ttl_ms(now_ms) {
-        Some(ms @ 1..) => Edit { expiry: Expiry::After(ms), ..Edit::new(EditKind::Touch) },
-        Some(0) | None => Edit::new(EditKind::Delete),
-    };
-    Edit { condition, ..edit }
-}

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::batch::{Batch, KeyCommand};
 use super::frame::{ARGUMENT_MAX, Decoder, Frame};
 use super::key_commands::parse_key_command;
-use super::plan::{Held, expire_at_edit, plan_after_read, plan_without_read};
+use super::plan::{Held, plan_after_read, plan_without_read};
 use super::reply::{Failure, Reply};
 use super::script::{Meaning, Script, ScriptCall, Word, recognise};
 use super::sentinel::is_neighbour;
@@ -104,13 +104,6 @@ fn lock_script_changes_a_key_only_for_its_owner() {
     {
         assert_eq!(edit(meaning, "you"), None, "{meaning:?}");
     }
-}
-
-#[test]
-fn delayed_write_keeps_its_absolute_expiry_time() {
-    let at = |now| expire_at_edit(8_000, Condition::Version(7), now);
-    assert_eq!((at(3_000).kind, at(3_000).expiry), (EditKind::Touch, Expiry::After(5_000)));
-    assert_eq!((at(9_000).kind, at(9_000).condition), (EditKind::Delete, Condition::Version(7)));
 }
 
 #[test]

@@ -32,7 +32,7 @@ impl Stats {
     }
 
     /// Fetches the usage of the backing store from a node that has just reached the store. Returns
-    /// `None` if that fails, as it does before format 3.
+    /// `None` if that fails.
     pub async fn fetch_usage(
         backend: &dyn Backend,
         replies: &[NodeReply<CacheStats>],
@@ -45,7 +45,7 @@ impl Stats {
     }
 
     /// Fetches from each reachable node how many reads found their key and how many did not. Nodes
-    /// that use the directory or run an earlier release do not have these counters.
+    /// that use the directory do not have these counters.
     pub async fn fetch_lookup_counts(
         backend: &dyn Backend,
         replies: &[NodeReply<CacheStats>],
@@ -237,7 +237,7 @@ pub fn up_cell(is_up: bool) -> Cell {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheStatsList {
     items: Vec<NodeStats>,
-    /// The backing store; `null` if it does not answer, or before the upgrade to format 3 is finished.
+    /// The backing store; `null` if it does not answer.
     usage: Option<CacheUsage>,
     #[serde(skip)]
     notes: Vec<String>,

@@ -25,7 +25,7 @@ impl Operation for View {
         let view =
             CacheView::from_report(send_request(backend, CacheRequest::View, read).await?.reply);
         // Only nodes that read from their replica count lookups, so a successful request identifies
-        // them. Nodes of earlier releases reject the request.
+        // them.
         let counts = |reply| if let CacheReply::Lookups(counts) = reply { counts } else { None };
         let reads_replicas = view.store == Store::Raft.as_str()
             && send_request(backend, KeyRequest::Lookups, counts).await.is_ok();

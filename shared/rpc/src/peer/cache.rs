@@ -5,8 +5,8 @@ use dsync_core::cache::command::{BatchReply, StoreReply, StoreRequest};
 use dsync_core::cache::item::{GrantId, Item, Right, Session};
 use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::merge::Merged;
-use dsync_core::cache::op::{Key, Op, Outcome, Value};
-use dsync_core::cache::view::{HeartbeatReply, News, View};
+use dsync_core::cache::op::{Key, Outcome, Value};
+use dsync_core::cache::view::View;
 use dsync_core::node::ClusterId;
 use dsync_core::protocol::name::Name;
 use serde::{Deserialize, Serialize};
@@ -46,24 +46,6 @@ pub enum CacheCall {
         session: Session,
         /// Cache lines that were evicted.
         evicted: Vec<(Key, GrantId)>,
-    },
-    /// Requests a cache line from the key's home node.
-    Line {
-        /// The session that requests the cache line.
-        session: Session,
-        /// The key of the requested cache line.
-        key: Key,
-        /// The requested access.
-        right: Right,
-    },
-    /// Asks a key's home node to execute a write.
-    Execute {
-        /// Epoch of the sender's view.
-        epoch: u64,
-        /// The key to write.
-        key: Key,
-        /// The write operation to execute.
-        op: Op,
     },
     /// Revokes a cache line from the node that holds it.
     Revoke {
@@ -126,9 +108,9 @@ pub enum RevokeReply {
 /// One request of a batch for a home node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HomeCall {
-    /// Requests a cache line, like [`CacheCall::Line`].
+    /// Requests a cache line.
     Line(Key, Session, Right),
-    /// Executes a change, like [`CacheCall::Execute`].
+    /// Executes a change.
     Execute(Key, Merged),
 }
 
@@ -231,28 +213,19 @@ pub enum CacheAnswer {
     },
     /// Reply to `MemoryBatch`, with one result per request.
     MemoryBatch(Vec<BatchReply>),
-    /// Reply to `Memory` for a heartbeat. Since format 4.
-    Heartbeat(Box<(HeartbeatReply, News)>),
     /// Reply to `RevokeBatch`, with one result per revocation.
     RevokeBatch(Vec<RevokeReply>),
 }
 
 impl From<StoreReply> for CacheAnswer {
     fn from(reply: StoreReply) -> Self {
-        let StoreReply::Seen(mut seen) = reply else { return Self::Memory(reply) };
-        match seen.news.take() {
-            Some(news) => Self::Heartbeat(Box::new((seen, news))),
-            None => Self::Memory(StoreReply::Seen(seen)),
-        }
+        Self::Memory(reply)
     }
 }
 
 impl CacheAnswer {
     /// Extracts the backing store's reply. Returns `None` for other kinds of answers.
     pub fn into_store_reply(self) -> Option<StoreReply> {
-        if let Self::Heartbeat(both) = self {
-            return Some(StoreReply::Seen(HeartbeatReply { news: Some(both.1), ..both.0 }));
-        }
         if let Self::Memory(reply) = self { Some(reply) } else { None }
     }
 }

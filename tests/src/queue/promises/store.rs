@@ -11,15 +11,11 @@ use dsync_core::raft::LogPosition;
 
 use crate::process::Redis;
 use crate::queue::Scripts;
-use crate::queue::scripts::fence_all;
 
 /// The operations that a node needs from a queue store.
 pub trait Store {
     /// Returns the active format.
     fn format(&self) -> Format;
-
-    /// Upgrades the store to the latest format.
-    fn raise(&mut self);
 
     /// Executes a command, or only the timers that are due if it is `None`. Also returns whether
     /// more timers are due.
@@ -35,6 +31,11 @@ pub trait Store {
 pub struct InMachine(pub(super) QueueMachine);
 
 impl InMachine {
+    /// Activates the latest format.
+    pub fn raise(&mut self) {
+        self.0.set_format(Format::LATEST);
+    }
+
     /// Creates an empty state machine in the given format.
     pub fn new(format: Format) -> Self {
         let mut machine = QueueMachine::new();
@@ -46,10 +47,6 @@ impl InMachine {
 impl Store for InMachine {
     fn format(&self) -> Format {
         self.0.format()
-    }
-
-    fn raise(&mut self) {
-        self.0.set_format(Format::LATEST);
     }
 
     fn run(&mut self, queue: &Name, command: Option<Command>, now: u64) -> (Option<Outcome>, bool) {
@@ -77,37 +74,36 @@ impl Store for InMachine {
 /// A store backed by the Lua scripts in a real Redis. Its pages are small, so that an export needs
 /// several.
 #[derive(Debug)]
-pub struct InRedis(pub(super) Scripts, Format);
+pub struct InRedis(pub(super) Scripts);
 
 impl InRedis {
-    /// Loads the scripts into an empty Redis.
-    pub fn new(server: &Redis, format: Format) -> Self {
+    /// Loads the scripts into Redis.
+    pub fn new(server: &Redis) -> Self {
+        Self::with_command_script(server, &COMMANDS)
+    }
+
+    /// Like [`new`](Self::new), but with another script for commands.
+    pub fn with_command_script(server: &Redis, commands: &str) -> Self {
         let reads = [
             ("SCAN_PAGE = 250\n", "SCAN_PAGE = 2\n"),
             ("CENSUS_PAGE = 1000\n", "CENSUS_PAGE = 2\n"),
         ]
         .iter()
         .fold(READS.to_owned(), |reads, (usual, small)| reads.replace(usual, small));
-        let mut scripts = Scripts::load_from_sources(server, &COMMANDS, &reads);
+        let mut scripts = Scripts::load_from_sources(server, commands, &reads);
         // Disable the compact hash encoding, because Redis returns such a hash in a single page.
         let mut tables = redis::cmd("CONFIG");
         tables
             .arg(&["SET", "hash-max-ziplist-entries", "0"])
             .exec(scripts.connection())
             .expect("a setting");
-        fence_all(scripts.connection(), format);
-        Self(scripts, format)
+        Self(scripts)
     }
 }
 
 impl Store for InRedis {
     fn format(&self) -> Format {
-        self.1
-    }
-
-    fn raise(&mut self) {
-        self.1 = Format::LATEST;
-        fence_all(self.0.connection(), self.1);
+        Format::LATEST
     }
 
     fn run(&mut self, queue: &Name, command: Option<Command>, now: u64) -> (Option<Outcome>, bool) {

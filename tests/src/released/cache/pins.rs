@@ -1,4 +1,4 @@
-//! Exercises `Rule::PinReserve` and `Rule::EvictOutdatedPins` by filling a cache with lock keys.
+//! Exercises `Replay::PinReserve` and `Replay::EvictOutdatedPins` by filling a cache with lock keys.
 
 use dsync_core::cache::command::{Command, CommandResult, WritePayload, Writer};
 use dsync_core::cache::edit::{Edit, EditKind};

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_core::redis::formats::LAYOUT;
-use dsync_tests::process::{Cluster, Plan, Run, dsctl, web};
+use dsync_tests::process::{Cluster, Run, dsctl, web};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -142,22 +141,6 @@ async fn a_pop_with_ack_takes_one_job_if_the_reply_from_redis_is_lost() {
         assert_one_job_taken(&pop_as_victim(&cluster.endpoints()).await, down, (&cluster, &relay))
             .await;
     }
-}
-
-/// Before format 2 no answer is kept, so even a short outage leaves the outcome unknown.
-#[tokio::test]
-async fn a_pop_with_ack_is_not_retried_in_format_1() {
-    let redis = start_redis().await;
-    ::redis::cmd("SET").arg(LAYOUT).arg("1/256").exec(&mut redis.connection()).unwrap();
-    let relay = Relay::start(format!("127.0.0.1:{}", redis.port()), BRIEF).await;
-    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", relay.port);
-    let mut cluster =
-        Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
-    cluster.spawn_all().await;
-    cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "30s"]).await.expect(0);
-    push_three_jobs(&cluster).await;
-    assert_one_job_taken(&pop_as_victim(&cluster.endpoints()).await, LONG, (&cluster, &relay))
-        .await;
 }
 
 #[tokio::test]

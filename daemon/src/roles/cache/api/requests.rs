@@ -15,7 +15,6 @@ use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
 use dsync_core::cache::removal::{Scope, covers};
 use dsync_core::cache::stream::{REPLY_BYTES, Transaction};
-use dsync_core::compat::format::{Format, Rule};
 use dsync_core::protocol::error::CausedFault;
 use tokio::time::Instant;
 
@@ -40,19 +39,7 @@ impl CacheRole {
         request: CacheRequest,
         until: Instant,
     ) -> Result<CacheReply, CausedFault> {
-        let format =
-            if let CacheRequest::Key(KeyRequest::Run { .. } | KeyRequest::Lookups) = &request {
-                // Allowed in any format, because the reply reports whether the cache uses the
-                // directory.
-                Format::FIRST
-            } else if let CacheRequest::Key(request) = &request {
-                request.min_store_format()
-            } else {
-                request.spec().since
-            };
-        if format > Format::FIRST {
-            self.cache.require_format(format, until).await?;
-        }
+        self.cache.check_format(request.spec().since)?;
         match request {
             CacheRequest::Key(request) => {
                 self.handle_key_request(head.request_id, request, until).await
@@ -195,12 +182,8 @@ impl CacheRole {
         changes: Vec<(Key, Action)>,
         until: Instant,
     ) -> Vec<Result<Changed, CausedFault>> {
-        // Nodes that use the first format do not derive write ids. They may receive a retry with
-        // the plain id, so keep it unchanged.
-        let named = self.cache.shared.backing.format().has(Rule::DerivedWriteIds);
         let with_id = |((key, action), place)| {
-            let request = request.wrapping_add(place);
-            (key, if named { Op::with_derived_id(request, action) } else { Op { request, action } })
+            (key, Op::with_derived_id(request.wrapping_add(place), action))
         };
         let mut changes: Vec<_> = changes.into_iter().zip(0..).map(with_id).collect();
         let mut results = self.cache.change_ordered(&changes, until).await;

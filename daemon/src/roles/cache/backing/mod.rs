@@ -26,7 +26,7 @@ use tokio::time::Instant;
 pub(crate) use self::leases::NOT_STABLE;
 pub use self::raft::RaftBacking;
 pub use self::redis::RedisBacking;
-pub use self::state::{BackingState, KeyBudget, noop};
+pub use self::state::{BackingState, noop};
 
 /// The backing store. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -120,16 +120,6 @@ impl BackingStore {
             Self::Raft(backing) => backing.engine().format(),
             Self::Redis(backing) => backing.format(),
         }
-    }
-
-    /// Returns whether the format will change only if an operator raises it. A new Redis store
-    /// raises its format automatically, within moments.
-    pub async fn is_format_settled(&self, until: Instant) -> bool {
-        let Self::Redis(backing) = self else { return true };
-        let link = backing.link();
-        // Another node may just have raised the format.
-        let is_checked = tokio::time::timeout_at(until, link.check_now()).await.is_ok();
-        is_checked && !link.auto_upgrades()
     }
 
     /// Returns the store's name for error messages.

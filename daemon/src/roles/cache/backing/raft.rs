@@ -14,7 +14,6 @@ use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::snapshot::RAFT_RUN;
 use dsync_core::cache::stream::{BatchResult, WriteBatch};
 use dsync_core::cache::view::{HeartbeatReply, ORDERED_RUN};
-use dsync_core::compat::format::Rule;
 use dsync_core::node::Role;
 use dsync_core::protocol::error::CausedFault;
 use dsync_ops::human::millis;
@@ -24,7 +23,7 @@ use tokio::time::Instant;
 use super::heartbeats::Heartbeats;
 use super::leases::Leases;
 use super::stable::StableIndex;
-use super::state::{BackingState, KeyBudget, KeyLimit, noop};
+use super::state::{BackingState, KeyLimit, noop};
 use crate::raft::{Core, Engine};
 use crate::roles::cache::Peers;
 use crate::roles::leader::{LeaderCall, LeaderClient, no_leader_fault, read_fault};
@@ -55,7 +54,7 @@ impl RaftBacking {
     pub fn start(
         to_leader: LeaderClient<BackingState>,
         peers: Peers,
-        budget: KeyBudget,
+        budget: u64,
         metrics: Arc<Metrics>,
     ) -> Self {
         let engine = to_leader.engine().clone();
@@ -153,7 +152,7 @@ impl RaftBacking {
     pub(super) fn is_relay_address(&self, address: &str) -> bool {
         let leader = self.engine().leader();
         let around = leader.and_then(|(id, _)| self.engine().transport().relay_route_address(id));
-        around.as_deref() == Some(address) && self.engine().format().has(Rule::RelayedStoreCalls)
+        around.as_deref() == Some(address)
     }
 
     /// Answers a request that another node sent to the leader:
@@ -344,10 +343,8 @@ impl RaftBacking {
                 .lock()
                 .stamps
                 .stamps_of_nodes_in_view(machine.view(), noted_in.unwrap_or(0));
-            let news = (machine.format().has(Rule::HeartbeatNews))
-                .then(|| machine.heartbeat_status(stamps));
-            let is_ordered = machine.format().has(Rule::OrderedWrites) && !self.keeps_directory;
-            let run = if is_ordered { ORDERED_RUN } else { RAFT_RUN };
+            let news = Some(machine.heartbeat_status(stamps));
+            let run = if self.keeps_directory { RAFT_RUN } else { ORDERED_RUN };
             (machine.view().clone(), machine.serving_epoch(), run, news)
         };
         let (view, serving, run, news) =

@@ -8,7 +8,6 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{
     BatchReply, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
 };
-use dsync_core::compat::format::Rule;
 use dsync_core::node::Role;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
@@ -32,9 +31,6 @@ impl RaftBacking {
         requests: &[StoreRequest],
         until: Instant,
     ) -> Vec<BatchReply> {
-        if !self.engine().format().has(Rule::CacheBatches) {
-            return vec![Err(Effect::None); requests.len()];
-        }
         let answer = self.to_leader.call(&BatchCall { backing: self, requests }, until).await;
         answer.result.unwrap_or_else(|fault| vec![Err(fault.effect); requests.len()])
     }

@@ -18,7 +18,7 @@ use dsync_core::cache::redis::{
     COMMANDS, Gathered, READS, ROLLBACK, decode, encode, next_page_request, split_batch_reply,
 };
 use dsync_core::cache::view::View;
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 use dsync_core::protocol::error::{Cause, CausedFault};
 use dsync_core::protocol::unique_numbers::CountFrom;
 use dsync_core::redis::errors::KnownError;
@@ -231,9 +231,7 @@ impl RedisBacking {
     /// Sets the eviction policy of a store that has no view: the last known policy if the store has
     /// lost its data, or else the default for a new cluster.
     async fn init_policy(&self, until: Instant) -> Result<(), CausedFault> {
-        let is_new = self.link.auto_upgrades() || self.link.format().has(Rule::Eviction);
-        let known = self.known.lock().policy;
-        let Some(policy) = known.or(is_new.then_some(Policy::Evict)) else { return Ok(()) };
+        let policy = self.known.lock().policy.unwrap_or(Policy::Evict);
         self.set_policy_if_unset(policy, until).await.map(drop)
     }
 

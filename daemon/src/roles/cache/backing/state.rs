@@ -9,7 +9,7 @@ use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::readers::Changes;
 use dsync_core::cache::snapshot::Snapshot;
 use dsync_core::collections::priority_queue::{OrderKey, Priority};
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
 use tokio::sync::watch;
@@ -104,10 +104,7 @@ impl Machine for BackingState {
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<BackingMachine> {
         let mut running = self.machine.clone_without_keys();
-        if running.format().has(Rule::RestoreKeepsTimeLeft) {
-            // The previous entry may be old: the remaining times in the backup start now.
-            running.apply(at, &noop(running.limit()));
-        }
+        running.prepare_restore(at);
         Box::new(move |from| {
             running.restore_backup(read_snapshot(from)?, floor).map_err(io::Error::other)
         })
@@ -137,20 +134,11 @@ impl Machine for BackingState {
     }
 }
 
-/// A node's limits on the total size of all keys and values. 0 means no limit.
-#[derive(Debug, Clone, Copy)]
-pub struct KeyBudget {
-    /// The value of `CACHE_MEMORY_BYTES`.
-    pub configured: u64,
-    /// The limit that applies until the cluster's format lets nodes serve reads without cached
-    /// copies.
-    pub beside_copies: u64,
-}
-
 /// The limit on the total size of all keys and values in the store.
 #[derive(Debug, Clone)]
 pub struct KeyLimit {
-    pub(super) budget: KeyBudget,
+    /// The value of `CACHE_MEMORY_BYTES`. 0 means no limit.
+    pub(super) budget: u64,
     pub(super) engine: Core,
 }
 
@@ -158,9 +146,7 @@ impl KeyLimit {
     /// Returns the configured limit, capped by the memory that a majority of the nodes has. The cap
     /// is therefore the same whichever node is the leader.
     pub(super) fn bytes(&self) -> u64 {
-        let KeyBudget { configured, beside_copies } = self.budget;
-        let needs_copies = !self.engine.format().has(Rule::OrderedWrites);
-        self.engine.memory().cache_key_limit(if needs_copies { beside_copies } else { configured })
+        self.engine.memory().cache_key_limit(self.budget)
     }
 }
 

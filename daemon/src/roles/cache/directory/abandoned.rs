@@ -14,7 +14,6 @@ use dsync_core::cache::abandoned::{
 };
 use dsync_core::cache::command::{Query, QueryResult};
 use dsync_core::cache::op::{Condition, Key, Op, Outcome};
-use dsync_core::compat::format::Rule;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
@@ -136,7 +135,6 @@ impl Cache {
             self.shared.table.record_key_access(key.as_str());
         }
         let will_finish = should_finish_without_caller(&edit)
-            && self.shared.backing.format().has(Rule::DurableRemovals)
             && self.shared.active.read().unavailable_reason(self.now()).is_none();
         let known = if let Condition::Version(version) = edit.condition {
             version
@@ -276,7 +274,6 @@ impl Cache {
             let mut value_version = stored.version;
             // If the key changes between the two reads, the conditional write below fails.
             if value_version > known
-                && self.shared.backing.format().has(Rule::ValueVersions)
                 && let QueryResult::ValueVersion(Some(version)) =
                     self.query_store(Query::ValueVersion(key.clone()), until).await?
             {

@@ -10,7 +10,6 @@ use dsync_core::cache::line_events::Grant;
 use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::Member;
-use dsync_core::compat::format::Rule;
 use dsync_core::protocol::error::CausedFault;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -100,10 +99,7 @@ impl Cache {
             let size = key.as_str().len() + value.map_or(0, |value| value.bytes.as_slice().len());
             Some(((home, is_change), size, queued))
         });
-        // Nodes of earlier versions do not support batches.
-        let max_len =
-            if self.shared.backing.format().has(Rule::CacheBatches) { BATCH_MAX } else { 1 };
-        for ((home, _), queued_calls) in split_into_batches(addressed, max_len) {
+        for ((home, _), queued_calls) in split_into_batches(addressed, BATCH_MAX) {
             if let Some(home) = active.view.members.get(home).cloned() {
                 spawn(self.clone().send_batch(home, epoch, queued_calls));
             }
@@ -172,7 +168,7 @@ impl Cache {
             }
             return None;
         }
-        let mut call = self.build_peer_call(epoch, calls);
+        let mut call = CacheCall::Batch { epoch, calls };
         let mut is_sent = false;
         loop {
             let reply = tokio::select! {
@@ -190,18 +186,6 @@ impl Cache {
                 }
                 reply => return Some(reply),
             }
-        }
-    }
-
-    fn build_peer_call(&self, epoch: u64, calls: Vec<HomeCall>) -> CacheCall {
-        match (&calls[..], self.shared.backing.format().has(Rule::CacheBatches)) {
-            ([HomeCall::Line(key, session, right)], false) => {
-                CacheCall::Line { session: *session, key: key.clone(), right: *right }
-            }
-            ([HomeCall::Execute(key, Merged { op, earlier: 0 })], false) => {
-                CacheCall::Execute { epoch, key: key.clone(), op: op.clone() }
-            }
-            _ => CacheCall::Batch { epoch, calls },
         }
     }
 

@@ -21,7 +21,6 @@ use dsync_core::cache::line_events::{LineState, WaitError, WritePolicy};
 use dsync_core::cache::merge::{Merged, can_merge};
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::view::News;
-use dsync_core::compat::format::Rule;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
@@ -359,9 +358,7 @@ impl Cache {
     /// Returns whether concurrent changes of a key may be merged. With write-back they are not,
     /// because the node can apply single changes locally but must send merged ones to the store.
     fn is_merging_enabled(&self) -> bool {
-        let shared = &*self.shared;
-        shared.config.write == WritePolicy::Through
-            && shared.backing.format().has(Rule::MergedWrites)
+        self.shared.config.write == WritePolicy::Through
     }
 
     /// Makes one attempt at a change, either through this node's cache line or at the key's home.

@@ -12,7 +12,6 @@ use dsync_core::cache::item::{Expiry, Item, Session};
 use dsync_core::cache::line_events::{Change, WriteResult};
 use dsync_core::cache::merge::{Merged, overwrites};
 use dsync_core::cache::op::{Action, Key, Outcome};
-use dsync_core::compat::format::Rule;
 use tokio::time::Instant;
 
 use super::outbox::{BATCH_MAX, split_into_batches};
@@ -121,9 +120,8 @@ impl Cache {
                 Some(home.complete_read(*epoch, key, Some((item, ttl_ms, versions))))
             }
             (StoreOp::Execute { epoch, request, change }, StoreReply::Done(done)) => {
-                if self.shared.backing.format().has(Rule::DerivedWriteIds)
-                    && let Some(recent) =
-                        reconstruct_written_item(&change.op.action, &done, sent, self.now())
+                if let Some(recent) =
+                    reconstruct_written_item(&change.op.action, &done, sent, self.now())
                 {
                     home.cache_recent_item(*epoch, key, recent);
                 }

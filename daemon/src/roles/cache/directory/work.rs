@@ -10,7 +10,6 @@ use dsync_core::cache::merge::{Merged, overwrites};
 use dsync_core::cache::op::{Key, Outcome, Value};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{Member, partition_of};
-use dsync_core::compat::format::Rule;
 use tokio::time::Instant;
 
 use super::home::{Executed, HomeWork};
@@ -53,9 +52,8 @@ impl Cache {
                     self.request_key_access_from_home(key, request, right, session);
                 }
                 Work::Write { key, id, change: Change::Apply(change), session }
-                    // A batch reply omits the value, so the write id must identify it. In older
-                    // formats, an earlier write of another value may have the same id.
-                    if overwrites(&change.op.action) && self.shared.backing.format().has(Rule::DerivedWriteIds) =>
+                    // A batch reply omits the value, so the write id must identify it.
+                    if overwrites(&change.op.action) =>
                 {
                     self.send_to_store(key, StoreOp::Overwrite { id, change, session });
                 }

@@ -12,7 +12,6 @@ use dsync_core::cache::command::{
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::membership::{Membership, MembershipAction};
 use dsync_core::cache::view::{Member, View, partition_of};
-use dsync_core::compat::format::Rule;
 use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::logs::NodeEvent;
 use dsync_core::problem::{Explanation, Fix, Problem};
@@ -366,8 +365,7 @@ impl Members {
         }
         // With Raft, founding and restores have already set the versions from the clock, and
         // versions must not get ahead of it.
-        let is_set = self.cache.shared.backing.format().has(Rule::Origin);
-        Some(if is_set { view.write_back_versions_to_skip() } else { view.versions_to_skip() })
+        Some(view.write_back_versions_to_skip())
     }
 
     fn spawn_view_replacement(&self, epoch: u64, view: View) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync::peer::{CacheAnswer, CacheCall, CacheSender, HomeCall};
+use dsync::peer::{CacheAnswer, CacheCall, CacheSender};
 use dsync_core::Code;
 use dsync_core::cache::view::View;
 use dsync_core::protocol::error::CausedFault;
@@ -62,13 +62,6 @@ impl Cache {
             }
             CacheCall::Renew { session, evicted } => {
                 self.renew_peer_session(node, session, &evicted)
-            }
-            CacheCall::Line { session, key, right } => {
-                self.handle_single_request(node, session.epoch, HomeCall::Line(key, session, right))
-                    .await
-            }
-            CacheCall::Execute { epoch, key, op } => {
-                self.handle_single_request(node, epoch, HomeCall::Execute(key, op.into())).await
             }
             CacheCall::Batch { epoch, calls } => match self.begin_batch(node, epoch, calls) {
                 Ok(pending) => shared.partial_batches.reply(pending).await,

@@ -17,9 +17,6 @@ use tokio::time::Instant;
 
 use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, unexpected_reply};
 
-/// How long a request waits for a new store to raise its format.
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The result of a command in the backing store.
 pub(crate) enum Answered {
     Done(CommandResult),
@@ -165,31 +162,17 @@ impl Cache {
     ///
     /// # Errors
     /// `Incompatible`: the upgrade is not finished. `Unavailable`: the format is not known yet.
-    pub(crate) async fn require_format(
-        &self,
-        format: Format,
-        until: Instant,
-    ) -> Result<(), CausedFault> {
+    pub(crate) fn check_format(&self, format: Format) -> Result<(), CausedFault> {
         let backing = &self.shared.backing;
-        let until = until.min(Instant::now() + FORMAT_TIMEOUT);
-        while backing.format() < format {
-            let is_settled = Box::pin(backing.is_format_settled(until)).await && self.has_lease();
-            if backing.format() >= format {
-                break;
-            }
-            if is_settled {
-                let text = "this request needs the latest format: finish the upgrade of the cache \
-                            nodes first";
-                return Err(
-                    CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
-                );
-            }
-            if Instant::now() >= until {
-                return Err(self.unavailable(&format!("{} is not ready yet", backing.name())));
-            }
-            tokio::time::sleep(PAUSE * 5).await;
+        if format <= backing.format().max(Format::OLDEST_SERVED) {
+            return Ok(());
         }
-        Ok(())
+        if !self.has_lease() {
+            return Err(self.unavailable(&format!("{} is not ready yet", backing.name())));
+        }
+        let text =
+            "this request needs the latest format: finish the upgrade of the cache nodes first";
+        Err(CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"))
     }
 
     /// Returns whether the node has a lease, which means that the store answered a recent

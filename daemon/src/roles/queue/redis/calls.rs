@@ -38,7 +38,7 @@ pub(super) async fn execute_command(
     deadline: Option<Instant>,
     wanted: Option<Durability>,
 ) -> Result<(ScriptResult, Confirmation), CausedFault> {
-    let mut calls = Calls::new(inner.link.format(), queue, commands)
+    let mut calls = Calls::new(queue, commands)
         .with_deadline(deadline.map(|deadline| inner.clocks.redis_time_at(queue, deadline)));
     let mut confirmation = Confirmation::default();
     loop {

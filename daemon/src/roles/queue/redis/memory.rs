@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::compat::format::Rule;
 use dsync_core::limits::memory::LargestUse;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
@@ -128,7 +127,7 @@ impl RedisQueues {
     async fn trim_with_backoff(&self, last: &mut LastTrim, is_for_push: bool) {
         let begun = Instant::now();
         let is_idle = last.idle_until > Some(begun) && (last.was_for_push || !is_for_push);
-        if is_idle || !self.format().has(Rule::TrimHistory) {
+        if is_idle {
             return;
         }
         let has_room = self.trim(last, is_for_push, begun + BUDGET).await.inspect_err(|fault| {

@@ -18,8 +18,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember};
-use dsync_core::Code;
-use dsync_core::compat::format::{Format, Rule};
 use dsync_core::config::Store as StoreKind;
 use dsync_core::node::ClusterId;
 use dsync_core::problem::{Explanation, Problem};
@@ -55,9 +53,6 @@ const ATTEMPT: Duration = Duration::from_millis(300);
 const OWNER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the queues are listed again if Redis could not be reached.
 const RELIST_PAUSE: Duration = Duration::from_secs(1);
-/// How long after startup a node delays pushes and pops until a new store has raised its format.
-/// The store does not do so while a node is missing, and until then no queue has defaults.
-const INITIAL_UPGRADE_WAIT: Duration = Duration::from_secs(4);
 /// Number of queues that are checked together, with a pause after them, so that others can use
 /// Redis too.
 const MAINTAIN_BATCH: usize = 100;
@@ -71,7 +66,6 @@ pub struct RedisQueues {
     link: RedisLink,
     reads: Arc<(Script, Script)>,
     time_of_day: Arc<TimeOfDay>,
-    started: Instant,
     /// Set while this node refuses requests because the other queue nodes use, or may use, a
     /// different store. They would never see this node's writes.
     pub store_mismatch: Arc<AtomicBool>,
@@ -118,7 +112,6 @@ impl RedisQueues {
             link,
             reads: Arc::new((Script::new(&COMMANDS), Script::new(READS))),
             time_of_day: Arc::new(TimeOfDay::new(Arc::clone(&forwarder))),
-            started: Instant::now(),
             last_trim: Arc::default(),
             store_mismatch: Arc::default(),
             forwarder,
@@ -297,8 +290,7 @@ impl RedisQueues {
         let mut elsewhere = head.hops == 0;
         let begun = Instant::now();
         let mut memory_refusal = None;
-        let mut unknown =
-            UnknownOutcome::new(super::safe_resend_window(&pending.command, self.supports_once()));
+        let mut unknown = UnknownOutcome::new(super::safe_resend_window(&pending.command, true));
         let mut replacement = self.without_error_text(pending).map(Box::new);
         loop {
             let sent = begun.elapsed();
@@ -387,15 +379,14 @@ impl RedisQueues {
         pending: &PendingCommand,
         until: Instant,
     ) -> Option<Result<QueueReply, CausedFault>> {
-        let earlier = match self.convert_to_active_format(&pending.command) {
-            Ok(earlier) => earlier,
-            Err(fault) => return Some(Err(fault)),
-        };
-        let command = earlier.as_ref().unwrap_or(&pending.command);
+        let command = &pending.command;
+        if let Err(fault) = self.check_format(command.spec()) {
+            return Some(Err(fault));
+        }
         let wait = pending.wait_until.saturating_duration_since(Instant::now());
         if let (Some(durability), Command::Enqueue(_)) = (pending.durability, command) {
             let named =
-                super::serve::with_request_id(&pending.queue, command, self.dedup_id(pending));
+                super::serve::with_request_id(&pending.queue, command, Some(pending.request));
             let push = self.service.store.submit_durably(&pending.queue, named, Some(durability));
             let done = tokio::time::timeout_at(until, push).await;
             let done = done.unwrap_or_else(|_| Err(self.service.timeout_fault()));
@@ -408,7 +399,7 @@ impl RedisQueues {
         }
         let me = self.members.owner(partition_of(&pending.queue));
         let moved = self.wait_for_owner(&pending.queue, |now| now != me.as_ref());
-        let request = self.dedup_id(pending);
+        let request = Some(pending.request);
         let done = self.service.execute_command(&pending.queue, command, request, wait, until);
         tokio::select! {
             biased;
@@ -419,26 +410,13 @@ impl RedisQueues {
         }
     }
 
-    /// Converts a command to the store's format. Returns `None` if it needs no conversion.
-    fn convert_to_active_format(&self, command: &Command) -> Result<Option<Command>, CausedFault> {
-        let stays_new =
-            || self.link.auto_upgrades() && self.started.elapsed() > INITIAL_UPGRADE_WAIT;
-        match self.check_format(command.spec()) {
-            Err(fault) if fault.code == Code::Incompatible || stays_new() => {
-                command.for_format(self.link.format()).map(Some).ok_or(fault)
-            }
-            checked => checked.map(|()| None),
-        }
-    }
-
     /// Checks that the format of the store permits a request.
     fn check_format(&self, spec: Spec) -> Result<(), CausedFault> {
-        let since = spec.since;
-        if since == Format::FIRST || since <= self.link.format() {
+        if spec.since <= self.link.format() {
             return Ok(());
         }
-        // A new store raises its format by itself, within moments.
-        if self.link.auto_upgrades() || self.link.cluster().borrow().is_none() {
+        // The format is not known before the first connection.
+        if self.link.cluster().borrow().is_none() {
             let early =
                 || self.link.unresponsive_fault(CausedFault::unavailable, "is not ready yet");
             // Always retryable, because another node may be able to reach Redis.
@@ -448,16 +426,6 @@ impl RedisQueues {
             });
         }
         Err(super::upgrade_required_fault(spec))
-    }
-
-    /// Returns whether all nodes that use this Redis support deduplicated `Once` commands.
-    pub(super) fn supports_once(&self) -> bool {
-        self.link.format().has(Rule::Once)
-    }
-
-    /// Returns the id by which Redis deduplicates the command, if the format supports that.
-    fn dedup_id(&self, pending: &PendingCommand) -> Option<u128> {
-        self.supports_once().then_some(pending.request)
     }
 
     /// Waits until `gone` returns true for the owner of `queue`.

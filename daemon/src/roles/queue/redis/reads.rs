@@ -19,7 +19,7 @@ const READ_CONCURRENCY: usize = 8;
 impl RedisQueues {
     /// Processes the expired leases and delays of a queue. Returns the current Redis time.
     pub(super) async fn sweep(&self, queue: &Name) -> Result<Option<u64>, CausedFault> {
-        let sweep = Calls::new(self.link.format(), queue, &[]).call(None);
+        let sweep = Calls::new(queue, &[]).call(None);
         let swept = self.link.run(&self.reads.0, &sweep).await.map_err(without_effect)?;
         let done = decode(&[], swept)
             .inspect(|done| self.service.metrics.record_store_job_events(&done.happened));

@@ -1,36 +1,21 @@
 //! The format of the store behind a link, and the announcements of its nodes.
 
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 use dsync_core::protocol::error::CausedFault;
-use dsync_core::redis::fence::{self, FENCE};
 use dsync_core::redis::formats::{Announcement, FORMATS, HEARTBEAT_KEYS, Users};
-use futures::future::join_all;
 use redis::RedisResult;
 
 use super::{RedisLink, Up};
 use crate::store::redis::connect::RedisConnection;
 use crate::store::redis::fault::classify;
-use crate::store::redis::format::{self, StoreState};
-use crate::store::redis::reply::convert_script_reply;
-use crate::store::redis::script::Script;
-
-/// Maximum number of concurrent fence calls, which is low so that other requests are not delayed.
-const FENCE_CONCURRENCY: usize = 8;
+use crate::store::redis::format;
+use crate::store::redis::upgrade::{self, NotServed, Wait};
 
 impl RedisLink {
-    fn store_state(&self) -> Option<StoreState> {
-        self.shared.known.lock().standing
-    }
-
-    /// Returns the active format, or the first format until the store is connected. Records of
+    /// Returns the active format, or the oldest served one until the store is connected. Records of
     /// later formats must not be written yet.
     pub fn format(&self) -> Format {
-        self.store_state().map_or(Format::FIRST, |state| state.format)
-    }
-
-    /// True if the format is raised automatically once all nodes have announced a later one.
-    pub fn auto_upgrades(&self) -> bool {
-        self.store_state().is_some_and(|state| state.young)
+        self.shared.known.lock().format.unwrap_or(Format::OLDEST_SERVED)
     }
 
     /// Writes the announcement of this node, now and whenever the store has lost it.
@@ -60,24 +45,28 @@ impl RedisLink {
         }
     }
 
-    /// Reads the store's format again. Returns false if the connection can no longer be used.
+    /// Reads the store's format again, and raises it if the data was replaced. Returns false if the
+    /// connection can no longer be used.
     pub(super) async fn refresh_format(&self, up: &Up) -> bool {
-        let before = self.store_state();
-        match format::read_store_state(&mut up.checked.wire.clone(), before).await {
-            Ok(Ok(now)) => {
-                self.shared.known.lock().standing = Some(now);
-                self.announce_on_connection(&up.checked.wire).await;
-                // The node that raised the format may have stopped halfway, or the data was
-                // replaced.
-                if let Err(fault) = self.fence_earlier_formats(now.format).await {
-                    tracing::debug!(%fault, "cannot yet block nodes that use earlier formats");
-                }
+        let mut connection = up.checked.wire.clone();
+        let server = (up.checked.address.as_str(), up.checked.home.as_str());
+        let before = Some(self.format());
+        match upgrade::ensure_served_format(&mut connection, server, before, Wait::default()).await
+        {
+            Ok(now) => {
+                self.record_format(now);
+                self.announce_on_connection(&connection).await;
                 true
             }
-            // The layout is not supported. The next connection attempt fails with that reason.
-            Ok(Err(_)) => false,
-            Err(error) => !up.classify(&error).broken,
+            // The next connection attempt fails with the same reason, and reports it.
+            Err(NotServed::Waiting(..) | NotServed::Layout(_)) => false,
+            Err(NotServed::Redis(error)) => !up.classify(&error).broken,
         }
+    }
+
+    fn record_format(&self, format: Format) {
+        let mut known = self.shared.known.lock();
+        known.format = known.format.max(Some(format));
     }
 
     /// Returns the announcements and heartbeats of the nodes that use the store.
@@ -89,13 +78,11 @@ impl RedisLink {
         let mut connection = up.checked.wire.clone();
         let read = async {
             let announced = format::read_hash(&mut connection, FORMATS).await?;
-            let [queue, cache] = HEARTBEAT_KEYS;
-            let queue = format::read_heartbeats(&mut connection, queue).await?;
-            let cache = format::read_heartbeats(&mut connection, cache).await?;
-            RedisResult::Ok(Users::read(
-                convert_script_reply(announced),
-                [convert_script_reply(queue), convert_script_reply(cache)],
-            ))
+            let mut heartbeats = Vec::new();
+            for keys in &HEARTBEAT_KEYS {
+                heartbeats.extend(format::read_heartbeats(&mut connection, keys).await?);
+            }
+            RedisResult::Ok(Users::read(announced, heartbeats))
         };
         read.await.map_err(|error| classify(&up.checked.address, &error).fault)
     }
@@ -120,43 +107,13 @@ impl RedisLink {
     /// active.
     pub async fn set_format(&self, format: Format) -> Result<(), CausedFault> {
         let up = self.current_connection()?;
-        let raised = format::activate_format(&mut up.checked.wire.clone(), format).await;
-        raised.map_err(|error| classify(&up.checked.address, &error).fault)?;
-        self.shared.known.lock().standing = Some(StoreState { format, young: false });
-        self.fence_earlier_formats(format).await
-    }
-
-    /// Makes the scripts of earlier formats fail, unless the keys are already fenced. See
-    /// [`fence`].
-    async fn fence_earlier_formats(&self, format: Format) -> Result<(), CausedFault> {
-        if !format.has(Rule::RedisFence) {
-            return Ok(());
-        }
-        let up = self.current_connection()?;
         let mut connection = up.checked.wire.clone();
-        let error_class = |error| classify(&up.checked.address, &error).fault;
-        if format::is_fenced(&mut connection, format).await.map_err(error_class)? {
-            return Ok(());
-        }
-        let script = Script::new(FENCE);
-        for some in fence::calls(format).chunks(FENCE_CONCURRENCY) {
-            for done in join_all(some.iter().map(|call| self.run(&script, call))).await {
-                done?;
-            }
-        }
-        format::record_fenced(&mut connection, format).await.map_err(error_class)
-    }
-
-    /// Called when a node of the first format is detected: from now on, the format is only raised
-    /// on request.
-    pub async fn stop_auto_upgrade(&self) {
-        let Ok(up) = self.current_connection() else { return };
-        // If this fails, the next check repeats it.
-        if format::stop_auto_upgrade(&mut up.checked.wire.clone()).await.is_ok()
-            && let Some(state) = self.shared.known.lock().standing.as_mut()
-        {
-            state.young = false;
-        }
+        let raise = async {
+            format::activate_format(&mut connection, format).await?;
+            self.record_format(format);
+            upgrade::fence_earlier_formats(&mut connection, format).await
+        };
+        raise.await.map_err(|error| classify(&up.checked.address, &error).fault)
     }
 }
 

@@ -15,10 +15,14 @@ use super::{RedisLink, State, Up, log_connection};
 use crate::store::redis::connect::{
     self, CannotConnect, CheckedConnection, LastKnownStore, RedisConnection,
 };
+use crate::store::redis::upgrade::Wait;
 use crate::store::redis::{Server, format, history, losses, sentinel};
 
 /// Pause between two connection attempts.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
+/// Pause between a script's refusal of unfenced keys and the check that fences them. It limits the
+/// rate of checks if Redis does not accept the fence.
+const REFENCE_DELAY: Duration = Duration::from_millis(20);
 /// Interval at which the server's settings and replicas are checked, because they can change.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -33,17 +37,26 @@ impl RedisLink {
         let state = match outcome {
             Ok(checked) => {
                 log_connection(&checked);
-                *self.shared.known.lock() = LastKnownStore {
-                    number: Some(checked.store),
-                    standing: Some(checked.standing),
-                };
+                *self.shared.known.lock() =
+                    LastKnownStore { number: Some(checked.store), format: Some(checked.format) };
                 let full = AtomicBool::new(checked.server.is_full(false));
                 let server = Mutex::new(checked.server.clone());
                 let durable = tokio::sync::Mutex::default();
                 let broken = CancellationToken::new();
                 let replaces = self.record_store_and_detect_replacement(&checked);
                 let since = tokio::time::Instant::now();
-                let up = Up { checked, server, full, durable, broken, failovers, replaces, since };
+                let unfenced = tokio::sync::Notify::new();
+                let up = Up {
+                    checked,
+                    server,
+                    full,
+                    durable,
+                    broken,
+                    unfenced,
+                    failovers,
+                    replaces,
+                    since,
+                };
                 State::Up(Arc::new(up))
             }
             Err(why) => {
@@ -56,7 +69,8 @@ impl RedisLink {
         self.shared.state.send_replace(state);
     }
 
-    pub(super) async fn maintain_connection(self) {
+    /// Keeps the link connected. `wait` continues the first attempt's wait for old nodes.
+    pub(super) async fn maintain_connection(self, mut wait: Wait) {
         let failovers = &self.shared.failovers;
         loop {
             if let Ok(up) = self.current_connection() {
@@ -80,7 +94,8 @@ impl RedisLink {
                 None => redis,
             };
             let known = *self.shared.known.lock();
-            let outcome = connect::connect(&redis, self.shared.seed, known, &self.servers()).await;
+            let outcome =
+                connect::connect(&redis, self.shared.seed, known, &self.servers(), &mut wait).await;
             if let Ok(checked) = &outcome {
                 self.announce_on_connection(&checked.wire).await;
             }
@@ -97,14 +112,7 @@ impl RedisLink {
             self.check_for_data_loss(up, &up.checked.server, count).await;
             loop {
                 self.track_cluster_servers_and_outages(up, &mut outages);
-                // Check after a master switch or after the poll interval, whichever comes first.
-                drop(
-                    tokio::time::timeout(
-                        POLL_INTERVAL,
-                        self.shared.failovers.wait_for_master_switch(),
-                    )
-                    .await,
-                );
+                self.wait_until_check_is_due(up).await;
                 count = count.wrapping_add(1);
                 if !self.is_usable(up, count).await {
                     return;
@@ -113,6 +121,21 @@ impl RedisLink {
         };
         up.broken.run_until_cancelled(checks).await;
         up.broken.cancel();
+    }
+
+    /// Waits for the poll interval, a master switch, or a script's refusal of unfenced keys.
+    async fn wait_until_check_is_due(&self, up: &Up) {
+        tokio::select! {
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = self.shared.failovers.wait_for_master_switch() => {}
+            () = up.unfenced.notified() => {
+                tokio::time::sleep(REFENCE_DELAY).await;
+                // The record may have survived the keys, or have been written after they were lost.
+                if let Err(error) = format::clear_fence_record(&mut up.checked.wire.clone()).await {
+                    tracing::debug!(%error, "cannot clear the record of the fence");
+                }
+            }
+        }
     }
 
     /// Runs the periodic check immediately, so that any loss of data is known when this returns.

@@ -7,7 +7,7 @@ use crate::store::redis::cluster::hash_tag;
 /// While a slot moves to another server key by key, some keys of a script may be on the other
 /// server, and undeclared ones would seem to be missing. Because one declared key does not exist,
 /// Redis returns TRYAGAIN before it executes anything, until the whole slot has moved.
-pub(super) fn with_absent_key(keys: &[Vec<u8>]) -> Vec<Vec<u8>> {
+pub(in crate::store::redis) fn with_absent_key(keys: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let absent = keys.first().map(|first| [b"dsync:none:{", hash_tag(first), b"}"].concat());
     keys.iter().cloned().chain(absent).collect()
 }

@@ -15,7 +15,7 @@ use crate::cache::op::{Condition, Key, Outcome, Value};
 use crate::cache::records::{LastWrite, Record, Traits};
 use crate::cache::removal::covers;
 use crate::cache::view::partition_of;
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::node::RaftId;
 
 /// Where and when an [ordered write](crate::cache::stream) was accepted. The default is for the
@@ -62,7 +62,7 @@ impl BackingMachine {
         };
         let id = match known.last {
             Some((last, _))
-                if self.format.has(Rule::MergedWrites) && merged_write_ends_with(last, id) =>
+                if self.format.has(Replay::MergedWrites) && merged_write_ends_with(last, id) =>
             {
                 last
             }
@@ -116,7 +116,7 @@ impl BackingMachine {
     pub(super) fn is_remove_of_protected_value(&self, key: &Key, edit: &Edit) -> bool {
         let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
         let is_evictable = self.policy == Some(Policy::Evict)
-            && (self.format.has(Rule::EvictOutdatedPins) || !self.records.traits(key).is_lock)
+            && (self.format.has(Replay::EvictOutdatedPins) || !self.records.traits(key).is_lock)
             && self.marks.get(self.now_ms, key).fence.is_none();
         let is_beyond =
             |it: &Record| it.last_overwrite_version() > up_to || (if_evictable && !is_evictable);
@@ -175,7 +175,7 @@ impl BackingMachine {
                 if (is_new_lock || is_new_fence) && self.pinned_usage_reaches(PINNED_PERCENT) {
                     traits.is_lock = self.records.ttl_ms(now, &record) <= Some(SHORT_TTL_MAX_MS);
                     if is_new_fence
-                        || !self.format.has(Rule::PinReserve)
+                        || !self.format.has(Replay::PinReserve)
                         || (traits.is_lock && self.pinned_usage_reaches(PINNED_PERCENT_MAX))
                     {
                         self.cancel_load(key, edit, &mark);
@@ -217,9 +217,9 @@ impl BackingMachine {
         let now = self.now_ms.saturating_add(if is_moment { self.records.clock } else { 0 });
         let until = edit.expiry.until(now, before.and_then(|record| record.until));
         let overwrites = edit.is_unconditional_write() || acceptance.overwrites;
-        let continued = before.filter(|_| self.format.has(Rule::DurableRemovals) && !overwrites);
-        let touched =
-            before.filter(|_| self.format.has(Rule::ValueVersions) && edit.kind == EditKind::Touch);
+        let continued = before.filter(|_| self.format.has(Replay::DurableRemovals) && !overwrites);
+        let touched = before
+            .filter(|_| self.format.has(Replay::ValueVersions) && edit.kind == EditKind::Touch);
         let is_shared = continued.is_some_and(|record| record.sender != acceptance.sender);
         let sender = if is_shared { 0 } else { acceptance.sender };
         Record {
@@ -236,7 +236,7 @@ impl BackingMachine {
     /// Returns whether unexpired locks, fences and loads use at least `percent` of an evicting
     /// cache. Removes expired entries as needed to decide that.
     fn pinned_usage_reaches(&mut self, percent: u64) -> bool {
-        let has_share = self.format.has(Rule::PinnedShare)
+        let has_share = self.format.has(Replay::PinnedShare)
             && self.policy == Some(Policy::Evict)
             && self.limit > 0;
         while has_share && self.pinned_bytes() >= self.limit / 100 * percent {
@@ -251,7 +251,7 @@ impl BackingMachine {
     /// keys are not removed here.
     fn sweep_one(&mut self) -> bool {
         let now = self.now_ms;
-        if self.format.has(Rule::SweepWhenFull)
+        if self.format.has(Replay::SweepWhenFull)
             && self.records.next_due().is_some_and(|due| due <= now)
         {
             self.records.sweep(now, 1);
@@ -263,15 +263,15 @@ impl BackingMachine {
     /// Returns whether the key is pinned after `edit`, and how long it is kept after it expires. A
     /// renewed lock stays pinned. Since format 4, an unconditional write unpins the key.
     fn traits_after_edit(&self, key: &Key, edit: &Edit, record: &Record) -> Traits {
-        if !self.format.has(Rule::Eviction) {
+        if !self.format.has(Replay::Eviction) {
             return Traits::unknown(record);
         }
         let is_taken = matches!(edit.kind, EditKind::Set(_))
             && edit.condition == Condition::Absent
-            && (!self.format.has(Rule::UnpinnedWebSessions)
+            && (!self.format.has(Replay::UnpinnedWebSessions)
                 || self.records.ttl_ms(self.now_ms, record) < Some(SESSION_TTL_MIN_MS)
                 || !key.as_str().contains(SESSION_NAME));
-        let ends_pin = self.format.has(Rule::OverwriteEndsPin) && edit.is_unconditional_write();
+        let ends_pin = self.format.has(Replay::OverwriteEndsPin) && edit.is_unconditional_write();
         let is_lock =
             record.could_be_lock() && (is_taken || (!ends_pin && self.records.traits(key).is_lock));
         match (&edit.kind, record.until) {

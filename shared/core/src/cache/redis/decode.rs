@@ -204,8 +204,7 @@ fn decode_heartbeat_reply(run: &str, reply: Reply) -> Read<HeartbeatReply> {
     // Redis returns the heartbeats in no particular order.
     beats.sort();
     let view = decode_view(&view_is.bytes()?)?;
-    let news =
-        if matches!(more, Reply::List(_)) { Some(decode_store_status(run, more)?) } else { None };
+    let news = Some(decode_store_status(run, more)?);
     Ok(HeartbeatReply { view, serving: serving.count()?, run: run.to_owned(), beats, news })
 }
 

@@ -34,6 +34,7 @@ use super::view::Member;
 pub static COMMANDS: LazyLock<String> = LazyLock::new(|| {
     crate::redis::rules::resolve(concat!(
         include_str!("../../redis/lua/format.lua"),
+        include_str!("../../redis/lua/served.lua"),
         include_str!("lua/common.lua"),
         include_str!("lua/lists.lua"),
         include_str!("lua/marks.lua"),
@@ -51,6 +52,7 @@ pub const ROLLBACK: &str = include_str!("lua/rollback.lua");
 /// The script for reads. It writes nothing.
 pub const READS: &str = concat!(
     include_str!("../../redis/lua/format.lua"),
+    include_str!("../../redis/lua/served.lua"),
     include_str!("lua/common.lua"),
     include_str!("lua/read.lua")
 );

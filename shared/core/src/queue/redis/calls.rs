@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 
 use super::decode::{PartialOutcome, ScriptResult, decode_piece, is_partial};
-use super::encode::encode_for_format;
-use crate::compat::format::Format;
+use super::encode::encode_call;
 use crate::protocol::name::Name;
 use crate::queue::reply_cache::SLICE_MS;
 use crate::queue::{Ack, Command, Outcome};
@@ -14,7 +13,6 @@ use crate::redis::{Call, Reply};
 /// [`read`](Self::read), for as long as the result has `again` set.
 #[derive(Debug)]
 pub struct Calls<'a> {
-    format: Format,
     queue: &'a Name,
     left: Cow<'a, [Command]>,
     outcomes: Vec<Outcome>,
@@ -26,20 +24,11 @@ pub struct Calls<'a> {
 }
 
 impl<'a> Calls<'a> {
-    /// Prepares `commands` for execution on `queue` under the active `format`.
-    pub fn new(format: Format, queue: &'a Name, commands: &'a [Command]) -> Self {
+    /// Prepares `commands` for execution on `queue`.
+    pub fn new(queue: &'a Name, commands: &'a [Command]) -> Self {
         let left = Command::upgrade_legacy_commands(commands);
         let outcomes = Vec::new();
-        Self {
-            format,
-            queue,
-            left,
-            outcomes,
-            begun: None,
-            woken: false,
-            full: false,
-            deadline_ms: None,
-        }
+        Self { queue, left, outcomes, begun: None, woken: false, full: false, deadline_ms: None }
     }
 
     /// Sets a deadline in Redis time, after which pops lease no jobs because the caller has stopped
@@ -53,7 +42,7 @@ impl<'a> Calls<'a> {
     /// `now_ms`.
     pub fn call(&self, now_ms: Option<u64>) -> Call {
         let resumed = self.begun.as_ref().map(|begun| begun.pushed.len());
-        encode_for_format(self.format, self.queue, &self.left, resumed, now_ms, self.deadline_ms)
+        encode_call(self.queue, &self.left, resumed, now_ms, self.deadline_ms)
     }
 
     /// Returns whether any of the commands has been executed, fully or in part.

@@ -8,7 +8,6 @@ use super::options::{
     encode_push_item, encode_settings_change, is_plain, name_bytes, schedule_bytes, settings_bytes,
 };
 use super::{names_key, partition, queue_key};
-use crate::compat::format::{Format, Rule};
 use crate::protocol::name::Name;
 use crate::queue::by_id::force_release_message;
 use crate::queue::{
@@ -87,20 +86,12 @@ pub fn is_long(command: &Command) -> bool {
 /// # Limits
 /// Redis does nothing else meanwhile, so a call may leave commands to [the next](super::Calls).
 pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
-    encode_for_format(
-        Format::LATEST,
-        queue,
-        &Command::upgrade_legacy_commands(commands),
-        None,
-        now_ms,
-        None,
-    )
+    encode_call(queue, &Command::upgrade_legacy_commands(commands), None, now_ms, None)
 }
 
-/// Encodes commands for the active `format`. If the commands continue an earlier call, `resumed` is
+/// Encodes commands as one call. If the commands continue an earlier call, `resumed` is
 /// the number of jobs in the first command that already have an outcome.
-pub(super) fn encode_for_format(
-    format: Format,
+pub(super) fn encode_call(
     queue: &Name,
     commands: &[Command],
     resumed: Option<usize>,
@@ -113,9 +104,8 @@ pub(super) fn encode_for_format(
         Kind::of(one) == Kind::Push || matches!(one, Command::SwapSchedule(_) | Command::Fire(_))
     };
     let brings = if commands.iter().any(adds) { "P" } else { "" };
-    let first = if format.has(Rule::StaleListHeads) { "" } else { "F" };
     let resumed = resumed.map(|jobs| jobs.to_string()).unwrap_or_default();
-    let mut how = format!("{brings}{first}{resumed}").into_bytes();
+    let mut how = format!("{brings}{resumed}").into_bytes();
     for letter in commands.iter().filter_map(|command| script_part_letter(command.plain())) {
         if !how.contains(&letter) {
             how.push(letter);

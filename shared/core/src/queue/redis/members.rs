@@ -6,8 +6,11 @@ use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};
 
 /// The script that records and lists the heartbeats of nodes.
-pub const MEMBERS: &str =
-    concat!(include_str!("../../redis/lua/format.lua"), include_str!("lua/members.lua"));
+pub const MEMBERS: &str = concat!(
+    include_str!("../../redis/lua/format.lua"),
+    include_str!("../../redis/lua/served.lua"),
+    include_str!("lua/members.lua")
+);
 
 /// The key that holds the heartbeats before format 3. The script derives the newer key from it.
 pub const HEARTBEAT_KEYS: &str = "dsync:members";

@@ -61,6 +61,7 @@ pub const SETTLED_TOGETHER: usize = 125;
 pub static COMMANDS: LazyLock<String> = LazyLock::new(|| {
     crate::redis::rules::resolve(concat!(
         include_str!("../../redis/lua/format.lua"),
+        include_str!("../../redis/lua/served.lua"),
         include_str!("lua/names.lua"),
         include_str!("lua/common.lua"),
         include_str!("lua/state.lua"),
@@ -83,6 +84,7 @@ pub static COMMANDS: LazyLock<String> = LazyLock::new(|| {
 /// The read script. It writes nothing.
 pub const READS: &str = concat!(
     include_str!("../../redis/lua/format.lua"),
+    include_str!("../../redis/lua/served.lua"),
     include_str!("lua/names.lua"),
     include_str!("lua/none.lua"),
     include_str!("lua/common.lua"),
@@ -159,11 +161,7 @@ mod tests {
             format!("NAMES_MAX = {PARTITION_QUEUES_MAX}\n"),
             format!("SWEEP_MAX = {}\n", SWEEP_MAX.get()),
             format!("BATCH_BYTES_MAX = {BATCH_BYTES_MAX}\n"),
-            format!(
-                "HEADER_WEIGHT = (format >= {}) and {} ",
-                crate::compat::format::Rule::WeightedHeaders.since(),
-                crate::queue::pop::HEADER_WEIGHT
-            ),
+            format!("HEADER_WEIGHT = {}\n", crate::queue::pop::HEADER_WEIGHT),
             format!("ERRORS_KEPT = {ERRORS_KEPT}\n"),
             format!("DEAD_MAX = {DEAD_MAX}\n"),
             format!("MOVED_JOBS = {SETTLED_TOGETHER}\n"),

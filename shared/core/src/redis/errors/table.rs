@@ -109,6 +109,15 @@ pub(super) const KNOWN: &[Entry] = &[
         "start this node with the same dsd version as the other nodes",
     ),
     entry(
+        KnownError::EarlierFormat,
+        "DS-NET-016",
+        &[crate::redis::fence::UNFENCED],
+        &[],
+        "does not have the format of this version yet",
+        "upgrade or stop every queue and cache node of an earlier version that uses this Redis; \
+         the upgraded nodes then raise its format by themselves",
+    ),
+    entry(
         KnownError::Loading,
         "DS-REDIS-007",
         &["LOADING"],

@@ -6,7 +6,7 @@ local call = redis.call
 local MOVED = 'moved in format 3'
 -- A full Redis refuses only the first write of a script, and only one that takes memory.
 call('DEL', slot .. 'format')
-if not fenced then
+if format < 3 then
   for n, key in ipairs(KEYS) do
     -- In a Redis Cluster one more key is named, which is never there.
     if ARGV[n + 1] then

@@ -11,5 +11,4 @@ if format > FORMAT_MAX then
   return redis.error_reply('DSYNCFORMAT the data has format ' .. format
     .. ', but this version of dsd supports formats up to ' .. FORMAT_MAX)
 end
-local fenced = format >= 3
 

@@ -4,8 +4,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
-use dsync_core::cache::op::Key;
-use dsync_core::compat::format::Rule;
 use tokio::time::Instant;
 
 use super::revocation_batches::PendingRevocation;
@@ -22,10 +20,12 @@ impl Cache {
         let mut revoked = Vec::new();
         while let Some(HomeWork { epoch, key, what }) = work.pop_front() {
             match what {
-                WorkKind::Read => match self.read_from_recent_items(epoch, &key) {
-                    Some(more) => work.extend(more),
-                    None => self.send_to_store(key, StoreOp::Read { epoch }),
-                },
+                WorkKind::Read => {
+                    match self.shared.home.read_from_recent_items(epoch, &key, self.now()) {
+                        Some(more) => work.extend(more),
+                        None => self.send_to_store(key, StoreOp::Read { epoch }),
+                    }
+                }
                 WorkKind::Execute { request, task: Task::Change(change) } => {
                     self.send_to_store(key, StoreOp::Execute { epoch, request, change });
                 }
@@ -46,15 +46,6 @@ impl Cache {
         if !revoked.is_empty() {
             self.remove_revoked(revoked);
         }
-    }
-
-    /// Answers a read from the home's recent items, if possible. This is disabled until the upgrade
-    /// is finished, because older nodes expect every grant to follow a read of the store.
-    fn read_from_recent_items(&self, epoch: u64, key: &Key) -> Option<Vec<HomeWork>> {
-        if !self.shared.backing.format().has(Rule::RevocationBatches) {
-            return None;
-        }
-        self.shared.home.read_from_recent_items(epoch, key, self.now())
     }
 
     /// Returns whether this node is running and its view still has this epoch.

@@ -9,7 +9,6 @@ use dsync_core::cache::cost;
 use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::Member;
-use dsync_core::compat::format::Rule;
 use dsync_core::protocol::name::Name;
 use tokio::time::Instant;
 
@@ -32,9 +31,7 @@ impl Cache {
     /// Revokes a cache line, and reports the result to the directory.
     pub(crate) fn revoke(&self, pending: PendingRevocation) {
         let cache = self.clone();
-        if !self.shared.backing.format().has(Rule::RevocationBatches) {
-            spawn(cache.revoke_individually(pending));
-        } else if self.shared.to_holders.put(pending) {
+        if self.shared.to_holders.put(pending) {
             spawn(async move {
                 cache.send_revocations(cache.shared.to_holders.collect_and_drain().await);
             });

@@ -14,7 +14,6 @@ use dsync_core::cache::removal::{REMOVALS_MAX, Removal, Scope, covers};
 use dsync_core::cache::session::with_margin;
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{HeartbeatReply, Member, News, View};
-use dsync_core::compat::format::Rule;
 use dsync_core::protocol::error::CausedFault;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -126,7 +125,7 @@ impl Cache {
         // before the removal.
         let writes_back = shared.me.writes_back
             || shared.active.read().view.members.iter().any(|one| one.writes_back);
-        if writes_back || !shared.backing.format().has(Rule::DurableRemovals) {
+        if writes_back {
             return Ok(None);
         }
         let id = hash_of(0, &(request, scope));

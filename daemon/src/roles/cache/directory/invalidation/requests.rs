@@ -9,12 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dsync::api::{CacheReply, CacheRequest, INVALIDATION_KNOWN, NodeAnswer, RequestHeader};
 use dsync_core::Effect;
-use dsync_core::cache::command::{Command, KeyView, PAGE_MAX, Query, Selector};
+use dsync_core::cache::command::{Command, KeyView, Query, Selector};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
 use dsync_core::cache::removal::Scope;
 use dsync_core::cache::view::Member;
-use dsync_core::compat::format::Rule;
-use dsync_core::config::Store;
 use dsync_core::protocol::error::{Cause, CausedFault};
 use futures::StreamExt as _;
 use tokio::sync::{oneshot, watch};
@@ -172,13 +170,6 @@ impl CacheRole {
 }
 
 impl Cache {
-    /// Returns whether the store may record which keys clients are loading. Always true with Redis,
-    /// because a node learns of a format change late, while the scripts see it immediately.
-    fn store_may_track_key_loads(&self) -> bool {
-        self.shared.backing.format().has(Rule::CacheLoads)
-            || self.shared.backing.store_kind() == Store::Redis
-    }
-
     /// Deletes the keys in `scope` and returns their number. Signals `recorded` if the store has
     /// recorded the invalidation as a [removal](super::removals).
     async fn invalidate(
@@ -194,12 +185,10 @@ impl Cache {
             return Ok(deleted.load(Ordering::Relaxed));
         }
         let listings = scope.covering_selectors();
-        if self.store_may_track_key_loads() {
-            // Notify the store before listing keys, so that a concurrently loaded value is either
-            // refused or listed.
-            for of in &listings {
-                self.run(Command::Invalidating(of.clone()), Instant::now() + BUDGET).await?;
-            }
+        // Notify the store before listing keys, so that a concurrently loaded value is either
+        // refused or listed.
+        for of in &listings {
+            self.run(Command::Invalidating(of.clone()), Instant::now() + BUDGET).await?;
         }
         for of in &listings {
             let delete = |view: KeyView, until| async move {
@@ -225,11 +214,7 @@ impl Cache {
             // Ignore the caller's deadline: deletions that it interrupted would take effect without
             // being counted.
             let until = end.min(Instant::now() + BUDGET);
-            let query = if self.store_may_track_key_loads() {
-                Query::KeysAndExpired { of: of.clone(), after }
-            } else {
-                Query::Keys { of: of.clone(), after, limit: PAGE_MAX }
-            };
+            let query = Query::KeysAndExpired { of: of.clone(), after };
             let listed = self.query_key_page(query, until).await;
             let (page, more) = listed.map_err(|fault| partial_failure(deleted, fault))?;
             after = page.last().map(|view| view.key.clone());

@@ -86,7 +86,7 @@ impl Journal {
     /// Records that the backing store may lack this version of the key and later ones. Returns
     /// false if it cannot be recorded, if there are too many dirty keys, or if the node stops.
     fn try_record_dirty(&self, key: &Key, version: u64) -> bool {
-        // Earlier versions could not read a long key in the list of losses.
+        // The journal and the list of losses hold only short keys.
         let Some(key) = key.as_name() else { return false };
         let note = Note::Dirty(key, version);
         let mut kept = self.kept.lock();

@@ -45,7 +45,7 @@ local try, call, pcall, unpack = pcall, redis.call, redis.pcall, unpack
 local sub, find, match, gmatch = string.sub, string.find, string.match, string.gmatch
 
 local base = slot
-local S, B = base .. (fenced and 'state' or 's'), base .. (fenced and 'beats' or 'b')
+local S, B = base .. 'state', base .. 'beats'
 local N, X, Y = base .. 'n', base .. 'x', base .. 'y'
 local E, M, W, V = base .. 'e', base .. 'm', base .. 'w', base .. 'v'
 
@@ -80,7 +80,7 @@ local function ttl_of(record, z)
 end
 
 -- False if a call of several writes knows that no key has a mark.
-local has_marks = fenced
+local has_marks = true
 
 -- What is left of the mark of a key. A fence has 20 digits, so that fences compare as texts.
 local function mark_of(name)

@@ -93,7 +93,7 @@ local function unlist(keys)
   end
   for tag, list in pairs(tagged) do call('ZREM', base .. 't:' .. tag, unpack(list)) end
   call('ZREM', N, unpack(names))
-  if fenced then call('ZREM', E, unpack(names)) end
+  call('ZREM', E, unpack(names))
   if call('ZREM', X, unpack(names)) > 0 then call('HDEL', Y, unpack(names)) end
 end
 
@@ -167,7 +167,7 @@ local function settle(done)
   if to_sweep > 0 then sweep(math.min(to_sweep, SWEEP_MANY)) end
   if grown ~= 0 then call('HINCRBY', S, 'bytes', integer(grown)) end
   if pinned ~= 0 then call('HINCRBY', S, 'pinned', integer(pinned)) end
-  if expired > 0 and has(Rule.CountExpiredKeys) then call('HINCRBY', S, 'expired', expired) end
+  if expired > 0 then call('HINCRBY', S, 'expired', expired) end
   return done
 end
 

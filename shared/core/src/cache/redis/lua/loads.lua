@@ -5,7 +5,6 @@ local REMOVALS_MAX = 64
 
 -- V, "p<prefix>" or "t<tag>"
 local function invalidating(of)
-  if not has(Rule.CacheLoads) then return 1 end
   small()
   call('ZADD', V, call('HGET', S, 'version') or '0', of or ARGV[2])
   if call('ZCARD', V) > INVALIDATIONS_MAX then
@@ -19,7 +18,7 @@ end
 local function begin_removal()
   local known_as = call('HGET', base .. 'r', ARGV[2])
   if known_as then return { 'c', match(known_as, '^%d+') } end
-  if not has(Rule.DurableRemovals) or #call('HGETALL', base .. 'r') >= 2 * REMOVALS_MAX then return { 'n' } end
+  if #call('HGETALL', base .. 'r') >= 2 * REMOVALS_MAX then return { 'n' } end
   small()
   for at = 4, #ARGV do invalidating(ARGV[at]) end
   call('HSET', base .. 'r', ARGV[2], known().version .. ' ' .. ARGV[3])
@@ -36,7 +35,7 @@ end
 local function claim()
   local name, record = ARGV[2], base .. 'k:' .. ARGV[2]
   local serving, epoch = unpack(call('HMGET', S, 'serving', 'epoch'))
-  if not has(Rule.CacheLoads) or not serving or serving ~= epoch then return { 'x' } end
+  if not serving or serving ~= epoch then return { 'x' } end
   local mark, held = mark_of(name), call('HMGET', record, 'n', 'z')
   if (held[1] and ttl_of(record, held[2])) or (mark.ticket and mark.holder ~= ARGV[3]) then return { 'n' } end
   local is_new = not mark.ticket

@@ -40,7 +40,7 @@ local function take_over()
     call('DEL', base .. 'f')
     pass_over(ARGV[3])
     -- Changes may be lost that had ended a load.
-    if fenced and ARGV[3] ~= '0' then call('HSET', S, 'floor', call('HGET', S, 'version') or '0') end
+    if ARGV[3] ~= '0' then call('HSET', S, 'floor', call('HGET', S, 'version') or '0') end
   end
   return 1
 end
@@ -70,9 +70,8 @@ local function live()
   sweep(SWEEP_MANY)
   sweep_marks()
   count_earlier()
-  local news = has(Rule.HeartbeatNews)
-    and { known().version, call('HGETALL', base .. 'r'), all, call('ZCARD', X), expired + (call('HGET', S, 'expired') or 0) }
-  return { call('HGET', S, 'view') or '', call('HGET', S, 'serving') or '0', beats, news or 0 }
+  local news = { known().version, call('HGETALL', base .. 'r'), all, call('ZCARD', X), expired + (call('HGET', S, 'expired') or 0) }
+  return { call('HGET', S, 'view') or '', call('HGET', S, 'serving') or '0', beats, news }
 end
 
 local commands = {

@@ -48,7 +48,6 @@ end
 
 -- Removes marks of which nothing is left, but for that of the key in hand.
 local function sweep_marks(but)
-  if not fenced then return end
   for _, name in ipairs(call('ZRANGEBYSCORE', W, '-inf', integer(now), 'LIMIT', 0, MARKS_SWEPT)) do
     if name ~= but then save(name, { stored = true }) end
   end
@@ -70,7 +69,7 @@ end
 
 -- Whether locks and marks take this share of the cache, without those that have expired.
 local function do_pins_take(percent, name, limit)
-  if not has(Rule.PinnedShare) or limit == '0' or known().policy ~= 'evict' then return false end
+  if limit == '0' or known().policy ~= 'evict' then return false end
   local free = math.floor(limit / 100) * percent - (call('HGET', S, 'pinned') or 0)
   if pinned < free then return false end
   sweep(SWEEP_MANY)

@@ -79,7 +79,7 @@ end
 local function usage()
   local keys = call('ZCARD', N) - call('ZCOUNT', X, '-inf', '(' .. integer(now))
   local state = call('HMGET', S, 'policy', 'bytes', 'pinned', 'evicted')
-  local policy, counted = fenced and state[1] or 'legacy', state[2] or '0'
+  local policy, counted = state[1] or 'legacy', state[2] or '0'
   local bytes, limit = counted, ARGV[2]
   if policy == 'legacy' then bytes, limit = used() end
   return { keys, bytes, limit, policy, counted, state[3] or '0', call('ZCARD', E), state[4] or '0' }

@@ -7,7 +7,7 @@ local COUNTED_AT_ONCE = 500
 local function evict()
   if not takes(ARGV[2], ARGV[3], ARGV[4]) then return { 'x' } end
   local keys = {}
-  if has(Rule.Eviction) and call('HGET', S, 'policy') == 'evict' then
+  if call('HGET', S, 'policy') == 'evict' then
     has_marks = call('EXISTS', M) == 1
     for at = 5, #ARGV, 2 do
       local name = ARGV[at]
@@ -42,8 +42,8 @@ end
 
 -- Counts the next keys that were written before format 3. `counted` is where to go on; `+` is the end of all names.
 local function count_earlier()
-  local from = fenced and (call('HGET', S, 'counted') or '-')
-  if not from or from == '+' then return end
+  local from = call('HGET', S, 'counted') or '-'
+  if from == '+' then return end
   local names = call('ZRANGEBYLEX', N, from, '+', 'LIMIT', 0, COUNTED_AT_ONCE)
   for _, name in ipairs(names) do
     local at = base .. 'k:' .. name

@@ -62,21 +62,19 @@ local function list(version)
     for tag in gmatch(tags, '[^\n]+') do call('ZREM', base .. 't:' .. tag, key) end
     for tag in gmatch(new.tags, '[^\n]+') do call('ZADD', base .. 't:' .. tag, 0, key) end
   end
-  if fenced then
-    local bytes, was_lock = new.old_bytes, new.was_pinned
-    if bytes then account(-bytes, was_lock) end
-    if bytes and new.is_lock and not was_lock then
-      flush()
-      call('ZREM', E, key)
-    end
-    enter(key, version, new.bytes, new.is_lock)
+  local bytes, was_lock = new.old_bytes, new.was_pinned
+  if bytes then account(-bytes, was_lock) end
+  if bytes and new.is_lock and not was_lock then
+    flush()
+    call('ZREM', E, key)
   end
+  enter(key, version, new.bytes, new.is_lock)
   if new.at then
     local over = integer(new.at + (new.stale or 0))
     has_ends = true
     call('PEXPIREAT', record, over)
     add(X, over, key)
-    add(Y, key, fenced and new.z .. '\t' .. new.tags or new.tags)
+    add(Y, key, new.z .. '\t' .. new.tags)
   elseif has_ends and (present or is_kept) and call('PERSIST', record) == 1 then
     flush()
     call('ZREM', X, key)
@@ -87,18 +85,16 @@ end
 -- Fills `new` for a change that leaves a value of this length. Gives the answer if there is no room for that.
 local function plan(length, new_tags)
   new.tags, new.at = new_tags, end_of(edit.expiry)
-  if not fenced then return end
   local bytes, was_lock, stale = traits(z)
   new.old_bytes, new.was_pinned = bytes, was_lock
   -- Nobody knows on which condition a key of an earlier format was set.
   if present and not z then was_lock = time_left() >= 0 and call('HSTRLEN', record, 'v') <= LOCK_BYTES_MAX end
   local is_taken = edit.kind == 'S' and edit.condition == 'a'
-    and (not has(Rule.UnpinnedWebSessions) or (new.at or now) - now < SESSION_TTL_MIN_MS
-      or not find(key, SESSION_NAME, 1, true))
-  local is_renewed = was_lock and not (edit.replaces and has(Rule.OverwriteEndsPin))
+    and ((new.at or now) - now < SESSION_TTL_MIN_MS or not find(key, SESSION_NAME, 1, true))
+  local is_renewed = was_lock and not edit.replaces
   new.is_lock = edit.kind ~= 'L' and new.at and length <= LOCK_BYTES_MAX and (is_taken or is_renewed)
   if ((new.is_lock and not present) or edit.is_new_fence) and do_pins_take(PINNED_PERCENT, key, edit.limit) then
-    if edit.is_new_fence or not has(Rule.PinReserve) then return answer('Q') end
+    if edit.is_new_fence then return answer('Q') end
     new.is_lock = new.at - now <= SHORT_TTL_MAX_MS
     if new.is_lock and do_pins_take(PINNED_PERCENT_MAX, key, edit.limit) then return answer('Q') end
   end
@@ -113,9 +109,8 @@ end
 
 -- Writes the record, but for what stays as it is: every field goes to the append-only file, and to the replicas.
 local function store(version, outcome, ...)
-  local is_alike = (present or is_kept) and new.tags == tags and outcome == last_outcome and (new.z == z or not fenced)
+  local is_alike = (present or is_kept) and new.tags == tags and outcome == last_outcome and new.z == z
   if is_alike then return pcall('HSET', record, 'n', version, 'i', id, ...) end
-  if not fenced then return pcall('HSET', record, 'n', version, 'i', id, 'o', outcome, 't', new.tags, ...) end
   return pcall('HSET', record, 'n', version, 'i', id, 'o', outcome, 't', new.tags, 'z', new.z, ...)
 end
 
@@ -124,12 +119,12 @@ local function changed(version, outcome, sent)
   if outcome ~= 'P' or tonumber(version) > tonumber(known().version) then set_version(version) end
   if last_outcome and not (present or is_kept) then call('DEL', base .. 'g:' .. key) end
   if present and not edit.replaces then
-    if not set_at and has(Rule.DurableRemovals) then call('HSET', record, 'b', present) end
+    if not set_at then call('HSET', record, 'b', present) end
   elseif set_at then
     call('HDEL', record, 'b')
   end
   if edit.kind == 'T' then
-    if not value_at and has(Rule.ValueVersions) then call('HSET', record, 'c', present) end
+    if not value_at then call('HSET', record, 'c', present) end
   elseif value_at then
     call('HDEL', record, 'c')
   end
@@ -237,7 +232,6 @@ local function obstacle()
   if is_being_removed(key, tags, present) then return 'R' end
   if kind ~= 'R' and kind ~= 'E' then return end
   local is_evictable = known().policy == 'evict' and not mark.fence
-    and (has(Rule.EvictOutdatedPins) or (z and not find(z, 'L', 1, true)))
   if tonumber(set_at or present) > tonumber(edit.number) or (kind == 'E' and not is_evictable) then return 'U' .. present end
 end
 
@@ -276,12 +270,10 @@ local function write(at)
     if kept then last, last_outcome = sub(kept, 1, 16), sub(kept, 17) end
   end
   -- The id of a merged write begins with the second half of that of its last change.
-  if last == id or (last and has(Rule.MergedWrites) and sub(last, 1, 8) == sub(id, 9)) then return answer(last_outcome) end
+  if last == id or (last and sub(last, 1, 8) == sub(id, 9)) then return answer(last_outcome) end
   if not takes(argv[at + 3], argv[at + 4], argv[at + 5]) then return { 'x' } end
   edit.kind, edit.condition, edit.value, edit.tags, edit.expiry, edit.fence, edit.number, edit.stale, edit.limit =
     unpack(argv, at + 7, at + WRITE_ARGUMENTS)
-  -- Data of an earlier format has taken the place of the store: no mark could be kept.
-  if not fenced and (edit.fence ~= '' or edit.kind == 'L') then return { 'x' } end
   mark = mark_of(key)
   edit.replaces = edit.condition == '' and (edit.kind == 'S' or edit.kind == 'O' or edit.kind == 'P')
   edit.is_new_fence = edit.fence ~= '' and not mark.fence
@@ -307,7 +299,7 @@ local function writes()
   local answers = {}
   -- A full Redis refuses only the first write of a call, so there each needs its own. This one writes nothing.
   if is_error(pcall('SET', base .. '-', '', 'XX')) then return answers end
-  has_marks = fenced and call('EXISTS', M) == 1
+  has_marks = call('EXISTS', M) == 1
   has_fences, has_ends = call('EXISTS', base .. 'f') == 1, call('EXISTS', X) == 1
   is_swept = not has_ends
   for at = 0, #argv - 1, WRITE_ARGUMENTS do

@@ -65,7 +65,7 @@
 --         MARKS (4+), `x` and the cause of a dead letter (2+). What is empty is missing. Since format 4 there may follow
 --         generation8, ttl of a redrive6, standing1 (1: outside, 2: joined, 3: begun).
 -- EXTRA:  a table in MessagePack: group; admitted, or waiting (its entry in `h`); ticket (that in `H`); begun; timeout;
---         retention; ttl, if HEAD has another; at; moved (rescheduled or imported: it goes to the tail); progress;
+--         retention; ttl, if HEAD has another; at; moved (no longer read); progress;
 --         cancelled; successor; superseded; generation.
 -- SETTINGS: lease?, attempts?, first pause?, longest pause4, retention?, jobs of a group4, for SQS16, rate4, its ms4.
 -- A number with `?` has 6 bytes, and is one more than its value; 0: missing.
@@ -85,7 +85,7 @@ local STATE = '>I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8I8'
 -- Arguments of one call of Redis, below what Lua's stack holds; even, for pairs.
 local CHUNK = 1000
 
-local COUNTERS = fenced and 'S' or 's'
+local COUNTERS = 'S'
 local base = sub(KEYS[1], 1, -2)
 local C, B, L, W, Z = KEYS[1], base .. 'b', base .. 'l', base .. 'w', base .. 'z'
 local M, E, D, X, G = base .. 'm', base .. 'e', base .. 'd', base .. 'x', base .. 'g'
@@ -197,11 +197,11 @@ local function load_state(packed)
   }
 end
 
--- As STATE, or `is_short`: every call writes them to the append-only file, and MessagePack takes a third of the bytes.
-local function save_state(is_short)
+-- Not as STATE: every call writes them to the append-only file, and MessagePack takes a third of the bytes.
+local function save_state()
   local all = {
     s.token, s.no, s.due, s.bytes, s.dead_bytes, s.stale, s.level, s.filled, s.lists, s.padded, s.pushed,
     s.duplicates, s.refused, s.delivered, s.acked, s.failed, s.expired, s.died, s.redriven, s.purged
   }
-  return is_short and cmsgpack.pack(all) or pack(STATE, unpack(all))
+  return cmsgpack.pack(all)
 end

@@ -76,7 +76,7 @@ parts.dead = function()
     end
     unbury(ids, records)
     s.purged = s.purged + #ids
-    if has(Rule.CountDroppedDeadLetters) then call('HINCRBY', C, 'D', #ids) end
+    call('HINCRBY', C, 'D', #ids)
   end
 
   -- To the dead letters: id, marks and cause of each, which is ready, delayed or leased no more; and its record, if

@@ -29,14 +29,14 @@ parts.extra = is_rare and function()
   end
 
   -- Before a job is delivered. False: it was set aside instead. `refused`: what the jobs before it have shown.
-  local function deliver(id, record, was_delivered, refused)
+  local function deliver(id, record, refused)
     local extra = get(id)
     work = work + HANDLED
-    if extra.group and not need('groups').deliver(id, member_of(record, id), extra, was_delivered, refused) then
+    if extra.group and not need('groups').deliver(id, member_of(record, id), extra, refused) then
       return false
     end
-    if extra.progress or extra.moved or (extra.group and has(Rule.OneOrderPerGroup)) then
-      extra.progress, extra.moved = nil, nil
+    if extra.progress or extra.group then
+      extra.progress = nil
       put(id, extra)
     end
     return true
@@ -65,7 +65,7 @@ parts.extra = is_rare and function()
 
   -- New jobs have these ids. Those who wait for their ends still find them.
   local function make_way(ids)
-    for n, ended in ipairs(has(Rule.Generations) and fetch('HMGET', J, ids) or {}) do
+    for n, ended in ipairs(fetch('HMGET', J, ids)) do
       local generation = generation_of(ended)
       if generation then
         call('HSET', J, ids[n] .. generation, ended)
@@ -100,18 +100,17 @@ parts.extra = is_rare and function()
 
   local function keep_end(one, extra)
     local how = (one.how == 'cancelled' or extra.superseded) and 'c' or one.result and 'r' or 'd'
-    if has(Rule.MarkStoredEnds) and how ~= 'd' and one.how == 'done' and limits.dedup > 0 then
+    if how ~= 'd' and one.how == 'done' and limits.dedup > 0 then
       add('done', one.id, one.detail .. pack('>I8', now + limits.dedup) .. '!')
     end
     local unasked = (how ~= 'd' or extra.generation) and DEFAULT_RETENTION or 0
     local kept = extra.retention or (settings and settings.retention) or unasked
     if kept == 0 then return end
     -- So the new one is never the first to go.
-    if has(Rule.KeepNewestEnd) then limit_ends(ENDS_MAX - 1) end
+    limit_ends(ENDS_MAX - 1)
     local rest = (extra.generation and string.upper(how) .. extra.generation or how) .. (how == 'r' and one.result or '')
     call('HSET', J, one.id, pack('>I6I6', now, now + kept) .. rest)
     call('ZADD', I, integer(now + kept), one.id)
-    if not has(Rule.KeepNewestEnd) then limit_ends(ENDS_MAX) end
   end
 
   -- Those who have waited for a cancelled job do not wait for the one that follows it. The caller stores `extra`.
@@ -159,7 +158,6 @@ parts.extra = is_rare and function()
     elseif one.how ~= 'dead' then
       keep_end(one, extra)
     elseif next(extra) then
-      extra.moved = nil
       put(id, extra, V)
     end
   end

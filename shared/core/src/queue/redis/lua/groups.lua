@@ -14,17 +14,15 @@ parts.groups = is_rare and function()
     return char(#group) .. group
   end
 
-  -- Before format 4, a job that begins to wait under a limit of 1 gets the first rank.
   local function ticket_of(member, extra)
-    local rank = not has(Rule.OneOrderPerGroup) and limits.group == 1 and 0
-      or 9 - priority_of(member) + (extra.begun and BEGUN or 0)
+    local rank = 9 - priority_of(member) + (extra.begun and BEGUN or 0)
     return prefix_of(extra.group) .. char(rank) .. member
   end
 
   -- Orders the jobs of a group that are not leased: by the first number, then by the second.
   local function turn(ticket)
     local rank, no = unpackb('>I1I6', ticket, #ticket - 23)
-    return (rank < BEGUN and BEGUN or 0) + (has(Rule.OneOrderPerGroup) and limits.group == 1 and 0 or rank % BEGUN), no
+    return (rank < BEGUN and BEGUN or 0) + (limits.group == 1 and 0 or rank % BEGUN), no
   end
 
   local function is_before(ticket, other)
@@ -60,11 +58,10 @@ parts.groups = is_rare and function()
     return tonumber(call('HGET', K, group) or 0)
   end
 
-  -- Whether a job that is not leased has a place. Before format 4: whether one is free.
+  -- Whether a job that is not leased has a place.
   local function has_place(group, ticket)
     if limits.group == 0 then return true end
     local taken, prefix = admitted(group), prefix_of(group)
-    if not has(Rule.OneOrderPerGroup) then return taken < limits.group end
     if taken > 0 then
       local others = call('ZLEXCOUNT', ADMITTED, '[' .. prefix, '(' .. prefix .. '\255')
       taken = taken - others
@@ -92,12 +89,11 @@ parts.groups = is_rare and function()
     extra.waiting = ticket_of(member, extra)
     call('ZADD', WAITING, 0, extra.waiting)
     call('ZADD', Z, integer(NEVER), member)
-    if has(Rule.DropWaitingJobs) then call('ZADD', DROPPABLE, priority_of(member), member) end
+    call('ZADD', DROPPABLE, priority_of(member), member)
   end
 
   -- An admitted job is not leased.
   local function line_up(member, extra)
-    if not has(Rule.OneOrderPerGroup) then return end
     extra.ticket = ticket_of(member, extra)
     call('ZADD', ADMITTED, 0, extra.ticket)
   end
@@ -122,7 +118,7 @@ parts.groups = is_rare and function()
     local was_admitted = extra.admitted
     if extra.waiting then
       call('ZREM', WAITING, extra.waiting)
-      if has(Rule.DropWaitingJobs) then call('ZREM', DROPPABLE, sub(extra.waiting, -23)) end
+      call('ZREM', DROPPABLE, sub(extra.waiting, -23))
     end
     if was_admitted then count_one_less(extra.group) end
     step_out(extra)
@@ -136,7 +132,7 @@ parts.groups = is_rare and function()
     work = work + HANDLED * 2
     local ticket, first = ticket_of(member, extra), next_of(extra.group)
     -- After a new limit, jobs that have a place may still wait.
-    if (first and (not has(Rule.OneOrderPerGroup) or is_before(first, ticket))) or not has_place(extra.group, ticket) then
+    if (first and is_before(first, ticket)) or not has_place(extra.group, ticket) then
       set_aside(member, extra)
       return false
     end
@@ -185,12 +181,8 @@ parts.groups = is_rare and function()
   end
 
   -- Whether a ready job may be delivered. `refused` has a job of some groups that has no place, and so none behind it.
-  local function may_run(member, extra, was_delivered, refused)
+  local function may_run(member, extra, refused)
     local group, ticket = extra.group, ticket_of(member, extra)
-    if not has(Rule.OneOrderPerGroup) then
-      local first = not was_delivered and next_of(group)
-      return admitted(group) <= limits.group and not (first and is_before(first, ticket))
-    end
     if not extra.ticket then
       line_up(member, extra)
     elseif refused[group] and is_before(refused[group], ticket) then
@@ -202,10 +194,10 @@ parts.groups = is_rare and function()
   end
 
   -- Before a job is delivered. False: it has no place, and was set aside instead. `extra` is stored if it has changed.
-  local function deliver(id, member, extra, was_delivered, refused)
+  local function deliver(id, member, extra, refused)
     -- Then it was counted before all others, so its place may be free now.
     local was_ahead, known = not extra.ticket, refused[extra.group]
-    if limits.group > 0 and not may_run(member, extra, was_delivered, refused) then
+    if limits.group > 0 and not may_run(member, extra, refused) then
       leave(extra)
       set_aside(member, extra)
       need('extra').put(id, extra)
@@ -216,7 +208,7 @@ parts.groups = is_rare and function()
       return false
     end
     step_out(extra)
-    extra.begun = has(Rule.OneOrderPerGroup) and limits.group > 0 or nil
+    extra.begun = limits.group > 0 or nil
     return true
   end
 
@@ -229,7 +221,7 @@ parts.groups = is_rare and function()
 
   -- Removes the groups with the jobs. Under a limit, leases keep their places: their consumers may still be at work.
   local function purge()
-    local leases = has(Rule.PurgeKeepsPlaces) and limits.group > 0 and call('ZRANGE', L, 0, -1, 'WITHSCORES') or {}
+    local leases = limits.group > 0 and call('ZRANGE', L, 0, -1, 'WITHSCORES') or {}
     local ids, groups, ends = {}, {}, {}
     for at = 1, #leases, 2 do ids[#ids + 1] = sub(leases[at], 9) end
     for n, value in ipairs(fetch('HMGET', U, ids)) do

@@ -18,8 +18,8 @@ local function save()
   end
   if not existed then call('ZADD', NAMES, 0, ARGV[2]) end
   -- Too short for counters: see `fence.rs`.
-  if fenced and not packed then call('HSET', C, 's', 'moved in format 3') end
-  local after = save_state(fenced)
+  if not packed then call('HSET', C, 's', 'moved in format 3') end
+  local after = save_state()
   if extras and not had_extras then call('HSET', C, 'x', 1) end
   if slices_changed then
     local all = {}
@@ -71,8 +71,7 @@ end
 -- A call that goes on is for its commands: else they would wait for the end of a long sweep.
 if s.due > 0 and s.due <= now and not resumed then need('settle').sweep() end
 if full or #ARGV == 3 then need('once').forget() end
-if not existed and #ARGV > 3 and call('ZCARD', NAMES) >= NAMES_MAX
-  and not (has(Rule.ForgetSpareQueues) and need('set').forget_spare_queue()) then
+if not existed and #ARGV > 3 and call('ZCARD', NAMES) >= NAMES_MAX and not need('set').forget_spare_queue() then
   return { now, 0, 0, -1, 'full', { 0, 0, 0, 0 }, -1 }
 end
 -- All that commands see is in order, or they are not carried out yet.

@@ -1,7 +1,7 @@
 -- Signs of life of the queue nodes.
 -- BEATS: HASH node -> "<time> <incarnation> <address>", times in ms of Redis
 -- ARGV: beat|leave, node, incarnation, address, life in ms, ms after which a silent node is forgotten
-local BEATS = fenced and slot .. 'beats' or KEYS[1]
+local BEATS = slot .. 'beats'
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local what, node, incarnation, address = ARGV[1], ARGV[2], ARGV[3], ARGV[4]

@@ -19,7 +19,6 @@ parts.memory = (is_rare or full) and function()
   -- Whether a push may go beyond `maxmemory`. The total includes the history that is never trimmed, so the
   -- reserves are larger than with Raft.
   local function fits_reserve(is_follow_up)
-    if not has(Rule.PushReserve) then return false end
     local used, limit = server_memory()
     local excess, dead = used - limit, call('HLEN', D)
     local is_small = s.bytes + s.dead_bytes + (call('HLEN', B) + dead) * ITEM_BYTES < limit / 64
@@ -48,7 +47,7 @@ parts.memory = (is_rare or full) and function()
   end
 
   local function shorten_marks(marks)
-    return shorten_errors(marks, has(Rule.TrimKeepsSummary))
+    return shorten_errors(marks, true)
   end
 
   local function shorten_letter(letter)
@@ -141,7 +140,7 @@ parts.memory = (is_rare or full) and function()
       count = count + trim_errors('d', shorten_letter, most - count)
     end
     if count > 0 then call('HINCRBY', C, keep and 'R' or 'E', count) end
-    if not keep and has(Rule.TrimKeepsSummary) then
+    if not keep then
       count = count + trim_errors('u', drop_progress, most - count)
       count = count + trim_errors('v', drop_progress, most - count)
     end

@@ -1,3 +1,3 @@
 -- ZSET of the queues of this partition.
-local NAMES = slot .. (fenced and 'names' or 'queues')
+local NAMES = slot .. 'names'
 

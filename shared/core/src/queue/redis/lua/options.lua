@@ -59,9 +59,9 @@ parts.options = is_rare and function()
   local function take_stand(member, extra, options, due)
     local usual = (options.marks and limits.group > 0 and BEGUN) or ((options.marks or not due) and JOINED) or OUTSIDE
     local standing = options.standing or usual
-    extra.begun = has(Rule.OneOrderPerGroup) and standing == BEGUN or nil
+    extra.begun = standing == BEGUN or nil
     if due and standing == OUTSIDE then return true end
-    if not due or not has(Rule.OneOrderPerGroup) then return extra_of.join(member, extra) end
+    if not due then return extra_of.join(member, extra) end
     -- It waits for a retry: it keeps its time, whether or not it has a place.
     need('groups').enter(member, extra)
     return true
@@ -81,7 +81,6 @@ parts.options = is_rare and function()
       has_ended(id, 'dead')
     else
       if options.marks then add('marks', id, options.marks) end
-      extra.moved = due and options.marks and true
       local is_free = not extra.group or take_stand(member, extra, options, due)
       if is_free and due then add('delay', integer(due), member) end
       if is_free and not due then enqueue('tail', priority_of(member), id) end
@@ -120,7 +119,7 @@ parts.options = is_rare and function()
       local extra = extra_of.get(id)
       if is_after_cancel then extra_of.end_generation(id, extra) end
       extra.successor = true
-      if has(Rule.SupersededJobs) and options.exists == REPLACE and not is_after_cancel then extra.superseded = true end
+      if options.exists == REPLACE and not is_after_cancel then extra.superseded = true end
       extra_of.put(id, extra)
       call('HSET', base .. 's', id, pack('>I4', #head) .. head .. rest)
       return 'a'
@@ -146,7 +145,7 @@ parts.options = is_rare and function()
     local extra = extra_of.get(id)
     if extra.successor then call('HDEL', base .. 's', id) end
     -- The last push of the id is cancelled, whatever becomes of this job.
-    if has(Rule.SupersededJobs) and extra.successor then extra.superseded = true end
+    if extra.successor then extra.superseded = true end
     extra.cancelled, extra.successor = true, nil
     extra_of.put(id, extra)
     if state ~= 'l' then remove(id, 'cancelled') end
@@ -161,8 +160,8 @@ parts.options = is_rare and function()
     local member = member_of(record, id)
     work = work + #record
     extra_of.take_out(id, member)
-    if extra.waiting or (has(Rule.RescheduleLeavesGroup) and due) then extra_of.leave(extra) end
-    extra.at, extra.moved = due and at, due and true
+    if extra.waiting or due then extra_of.leave(extra) end
+    extra.at = due and at
     if due then
       add('delay', integer(due), member)
     else

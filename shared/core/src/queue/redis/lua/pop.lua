@@ -7,7 +7,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
   -- The limit of the headers of a job.
   local HEADERS_MAX = 8192
   -- The most that a byte of headers takes in a reply.
-  local HEADER_WEIGHT = has(Rule.WeightedHeaders) and 3 or 1
+  local HEADER_WEIGHT = 3
   -- After this time an answer is kept only while one of its jobs is leased.
   local POP_MEMORY_MS = 60000
   local HEAD_FROM_LIFE = '>I6I1I4I2'
@@ -193,7 +193,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
       headers = headers * HEADER_WEIGHT
       if not first and size + headers > room then return end
       pool.next = at + 1
-      if not extras or need('extra').deliver(pool.ids[at], pool.records[at], pool.marks[at], refused) then
+      if not extras or need('extra').deliver(pool.ids[at], pool.records[at], refused) then
         return at, life, size, headers
       end
       flush_lists('RPUSH', 'tail')
@@ -265,7 +265,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
       local known = once[n] and (answered[once[n]] or need('once').known({ once[n] })[once[n]])
       if known then
         answers[n], work = cmsgpack.unpack(known), work + #known * 2
-      elseif before and (unpackb('>I8', before) > now or (has(Rule.RememberLeasedPops) and has_lease(before))) then
+      elseif before and (unpackb('>I8', before) > now or has_lease(before)) then
         answers[n] = again(names[n], before)
       elseif paused then
         answers[n] = { 'paused', paused }
@@ -287,7 +287,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
           leased = leased + given
           local keep = min(lease, POP_MEMORY_MS)
           local value = pack('>I8', now + keep) .. '\0' .. concat(memory)
-          if has(Rule.RememberLeasedPops) and lease > keep then long[#long + 1], keep = ARGV[at + n * 3 - 2], lease end
+          if lease > keep then long[#long + 1], keep = ARGV[at + n * 3 - 2], lease end
           call('SET', names[n], value, 'PX', integer(keep + SPARE_MS))
           remembered[names[n]] = value
         elseif given > 0 and once[n] then

@@ -29,7 +29,7 @@ parts.push = (brings or is_rare) and function()
 
   -- Takes out the next job of the lowest priority, or an older one that waits for its group: its id and its record.
   local function take_oldest()
-    local waiting = extras and has(Rule.DropWaitingJobs) and need('groups').first_droppable()
+    local waiting = extras and need('groups').first_droppable()
     for priority = 0, waiting and priority_of(waiting) or 9 do
       local id = take_first(priority)
       local record = id and call('HGET', B, id)
@@ -66,8 +66,8 @@ parts.push = (brings or is_rare) and function()
   local function find_room(live, here)
     if limits.jobs == 0 or live < limits.jobs then return true, live end
     local has_room = false
-    -- Two for one: a limit that was lowered is reached step by step. The first format drops one.
-    for _ = 1, first_format and 1 or 2 do
+    -- Two for one: a limit that was lowered is reached step by step.
+    for _ = 1, 2 do
       local dropped = live >= limits.jobs and limits.drop == 1 and drop_oldest()
       if dropped then here[dropped], live, has_room = 'x', live - 1, true end
       if dropped and extras then

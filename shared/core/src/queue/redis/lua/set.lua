@@ -108,8 +108,8 @@ parts.set = is_rare and function()
   end
 
   local function pause(at)
-    if has(Rule.PauseDetails) and not paused then call('HSET', C, 'P', integer(now)) end
-    if has(Rule.PauseDetails) then call('HSET', C, 'B', ARGV[at + 1]) end
+    if not paused then call('HSET', C, 'P', integer(now)) end
+    call('HSET', C, 'B', ARGV[at + 1])
     paused = ARGV[at]
     call('HSET', C, 'p', paused)
     return 1, at + 2

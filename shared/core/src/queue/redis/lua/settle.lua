@@ -36,7 +36,7 @@ local function ack(at, result)
       answers[place] = 'd'
     else
       stale[#stale + 1], stale[#stale + 2], stale_at[#stale_at + 1] = id, token8 .. sub(id, 9), place
-      if has(Rule.PurgeKeepsPlaces) then has_ended(id, 'stale', token8) end
+      has_ended(id, 'stale', token8)
     end
   end
   s.bytes, s.acked = s.bytes - bytes, s.acked + count_acked
@@ -133,7 +133,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   -- and the marks.
   local function come_back(id, held, marks, pause)
     local head = sub(held, 9, 49)
-    if extras and has(Rule.SupersededJobs) and need('extra').get(id).superseded then
+    if extras and need('extra').get(id).superseded then
       need('extra').discard(id, head, 'cancelled')
       return 'd', false
     end
@@ -146,7 +146,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     else
       add('delay', integer(now + pause), member)
     end
-    if has(Rule.AdmitAfterReturn) then has_ended(id, 'returned', member) end
+    has_ended(id, 'returned', member)
     return 'd', marks
   end
 
@@ -157,7 +157,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     local _, _, ends, _, size, headers, most, first, longest = unpackb(HEAD, held, 9)
     local attempts, before, token8, errors = read_marks(marks)
     attempts = attempts + 1
-    if how or (has(Rule.RememberExpiredLease) and token8 == NO_TOKEN) then before, token8 = how or 0, sub(held, 1, 8) end
+    if how or token8 == NO_TOKEN then before, token8 = how or 0, sub(held, 1, 8) end
     marks = write_marks(attempts, before, token8, sub(held, 50), note(errors, text))
     s.failed = s.failed + 1
     woken = woken or limits.in_flight > 0
@@ -270,7 +270,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
           dead[id] = answer == 'x'
         elseif kind ~= 'e' then
           answer = repeated(id, token8, HOW[kind], marks[id], dead[id])
-          if has(Rule.PurgeKeepsPlaces) then has_ended(id, 'stale', token8) end
+          has_ended(id, 'stale', token8)
         end
         answers[#answers + 1] = answer
       end
@@ -349,17 +349,15 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   local function end_delays(most)
     local ended = over(Z, most, extras and MOVED or HANDLED)
     if #ended == 0 then return end
-    local marked = not has(Rule.RetriesJoinTail) and call('EXISTS', M) == 1
     many('ZREM', Z, ended)
     for _, member in ipairs(ended) do
       local id = id_of(member)
-      local failed = marked and call('HEXISTS', M, id) == 1
       local extra, is_ready = extras and need('extra').get(id), true
       if extra and next(extra) then
-        failed, is_ready = failed and not extra.moved, need('extra').join(member, extra)
+        is_ready = need('extra').join(member, extra)
         need('extra').put(id, extra)
       end
-      if is_ready then enqueue(failed and 'head' or 'tail', priority_of(member), id) end
+      if is_ready then enqueue('tail', priority_of(member), id) end
     end
     work = work + #ended * (extras and MOVED or HANDLED)
     in_order({})
@@ -371,7 +369,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   local function sweep()
     local left = SWEEP_MAX
     left = left - end_leases(left)
-    if extras and has(Rule.PurgeKeepsPlaces) then
+    if extras then
       for _, receipt in ipairs(over(base .. 'L', left, MOVED)) do need('groups').free_place(receipt) end
       flush()
     end
@@ -390,7 +388,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   local function give_back(at)
     local name = base .. 'p' .. ARGV[at]
     local value = call('GET', name)
-    if not value or (not has(Rule.RememberLeasedPops) and unpackb('>I8', value) <= now) then return 0, at + 2 end
+    if not value then return 0, at + 2 end
     if ARGV[at + 1] ~= '*' and byte(value, 9) ~= 0 then return 0, at + 2 end
     local left = max(#value - MOVED_JOBS * 24, 9)
     if left == 9 then call('UNLINK', name) else call('SET', name, sub(value, 1, left), 'KEEPTTL') end

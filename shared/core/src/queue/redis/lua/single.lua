@@ -18,13 +18,6 @@ parts.single = is_rare and function()
     return count > 0 and pack('>I4I4', 0, max(wanted - count, 0))
   end
 
-  -- The key of the next piece: one more.
-  local function next_key(name)
-    if name == '' then return name end
-    local head, last = sub(name, 1, -2), byte(name, -1)
-    return last == 255 and next_key(head) .. '\0' or head .. char(last + 1)
-  end
-
   local function single(letter, at)
     work = work + MOVED
     local once = keys and need('once')
@@ -37,8 +30,6 @@ parts.single = is_rare and function()
     end
     local count, after, rest = (need('set')[letter] or need('options')[letter] or need('memory')[letter])(at)
     if once then once.keep({ name, integer(count), rest and name .. '+', rest }) end
-    -- A node of an earlier version that repeats the command goes on until a piece has moved nothing.
-    if once and rest and unpackb('>I4', rest, 5) == 0 then once.keep({ next_key(name), '0' }) end
     return answer_of(count, rest), after
   end
 

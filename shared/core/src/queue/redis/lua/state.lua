@@ -39,14 +39,12 @@ load_state(packed or string.rep('\0', 160))
 -- At its limit of memory Redis refuses a script's first write if that needs memory, and none after it. So what
 -- brings jobs is refused, and all else goes on: consumers make room, and leases live on. Neither
 -- of these two writes anything.
--- ARGV[3]: P: it brings jobs. F: nodes of the first format are about, which take the first entry of a list for a
--- job. A number: it goes on with what a call has left, of whose first push so many jobs are answered.
+-- ARGV[3]: P: it brings jobs. A number: it goes on with what a call has left, of whose first push so many jobs are
+-- answered.
 -- < and a number: from that time on, nobody waits for its pops.
 local full = false
 local brings = sub(ARGV[3], 1, 1) == 'P'
-local first_format = not fenced and string.find(ARGV[3], 'F', 1, true)
 local resumed = tonumber(string.match(ARGV[3], '^%u*(%d+)'))
-if first_format then STALE_MAX = math.huge end
 if brings then
   local tried = redis.pcall('ZADD', base .. 'n', 'XX', '0', '')
   full = type(tried) == 'table' and tried.err ~= nil
@@ -238,7 +236,7 @@ local function next_due()
   if leased > 0 then due = first_of(L, due) end
   if delayed > 0 then due = first_of(Z, due) end
   if bit.band(s.lists, LIVES) ~= 0 then due = first_of(E, due) end
-  if extras and has(Rule.PurgeKeepsPlaces) then due = first_of(base .. 'L', due) end
+  if extras then due = first_of(base .. 'L', due) end
   -- At once.
   if s.lists >= UNTRIMMED and (due == 0 or due > now) then due = now end
   return due, count_live() - delayed - leased
