@@ -5,7 +5,8 @@
 #   docker-compose -f docker/docker-compose.yml up -d --scale node_queue_scalable=3
 #   docker-compose -f docker/docker-compose.yml down             keeps all locks, jobs and cached values
 #   docker-compose -f docker/docker-compose.yml down --volumes   deletes them
-#   docker/upgrade                                               replaces the nodes of an earlier version, one by one
+#
+# docs/operate/upgrade.md has the steps of an upgrade.
 #
 # Clients need a token: `init` creates the secret, which is stored in a volume. The ports are published only on
 # this machine (127.0.0.1). This command gives the dsctl of this machine access:

@@ -69,7 +69,7 @@ packaging_suites() {
   ) || (($? == 77))
 }
 
-# Upgrades the stack of each release whose programs are available.
+# Upgrades the stacks of each release whose programs are available.
 upgrades_in_compose() {
   local release old failed=0
   for release in $(released_commits); do

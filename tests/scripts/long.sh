@@ -110,8 +110,6 @@ containers() {
 }
 
 soak() {
-  DSYNC_SOAK_FROM=${DSYNC_SOAK_FROM:-$(tests/scripts/release "$latest_release")}
-  export DSYNC_SOAK_FROM
   nextest --release --workspace --test soak --test-threads 6
 }
 

@@ -43,8 +43,6 @@ pub struct Node {
     pub ulimit: Option<String>,
     /// The user id to run as, if it differs from the test's.
     pub user: Option<u32>,
-    /// The `dsd` executable to run instead of the one under test.
-    pub program: Option<PathBuf>,
     child: Option<Child>,
     starts: u32,
     /// Whether one of its processes has exited with an error.
@@ -86,7 +84,6 @@ impl Node {
             has_all_roles: false,
             ulimit: None,
             user: None,
-            program: None,
             child: None,
             starts: 0,
             has_failed: false,
@@ -106,7 +103,7 @@ impl Node {
         let log = log.expect("the log file can be opened");
         // Another user may lack access to the program's parent folders, so it is run through a file
         // descriptor.
-        let dsd = self.program.clone().unwrap_or_else(binaries::dsd);
+        let dsd = binaries::dsd();
         let program = File::open(&dsd).expect("the program can be read");
         let mut command = match &self.ulimit {
             None if self.user.is_some() => {

@@ -38,13 +38,15 @@ class LimitedCluster:
         return {"nodes": self._addresses, "token": token, "ca": str(self._folder / "ca.pem")}
 
     def upgrade(self, dsd: Path) -> None:
-        """Restarts one node at a time with another program. The upgrade is not finished."""
+        """Stops all nodes, and starts them with another program."""
         self._dsd = dsd
+        for node in self._nodes.values():
+            node.terminate()
+        for node in self._nodes.values():
+            node.wait()
         for port in self._ports:
-            self._nodes[port].terminate()
-            self._nodes[port].wait()
             self._start_node(port)
-            self.dsctl("cluster", "wait", "--for", "all-up")
+        self.dsctl("cluster", "wait", "--for", "all-up")
 
     def close(self) -> None:
         for node in self._nodes.values():

@@ -87,15 +87,12 @@ def test_the_reserve_for_failures_costs_at_most_a_tenth_of_the_capacity(cluster:
     assert count >= CAPACITY_MIN
 
 
-@pytest.mark.parametrize("upgrade", ["unfinished", "finished"])
-def test_a_full_backlog_of_a_release_fails_within_the_budget(cluster: LimitedCluster, queue: str, upgrade: str) -> None:
+def test_a_full_backlog_of_a_release_fails_within_the_budget(cluster: LimitedCluster, queue: str) -> None:
     options = cluster.start(Path(os.environ["RELEASED_DSD"]))
     count = fill(options, queue)
     assert count >= CAPACITY_MIN
     cluster.upgrade(Path(os.environ["DSYNC_DSD"]))
-    if upgrade == "finished":
-        cluster.dsctl("cluster", "upgrade", "--finish")
-    print(f"{count} tasks of the release; peak memory after the {upgrade} upgrade: {cluster.peaks_mib()} MiB")
+    print(f"{count} tasks of the release; peak memory after the upgrade: {cluster.peaks_mib()} MiB")
 
     with connect(options) as client, ExitStack() as stack:
         context = ssl.create_default_context(cafile=options["ca"])

@@ -51,7 +51,7 @@ def stale_reads(events: Events) -> Iterator[str]:
 
 
 def torn_transactions(events: Events, since: float) -> Iterator[str]:
-    """Transactions are atomic over several keys once the upgrade is finished, at `since`. Either key may be evicted."""
+    """Transactions are atomic over several keys. Only pairs after `since` count, and either key may be evicted."""
     for pair in events["pair"]:
         if pair["start"] > since and None not in (pair["left"], pair["right"]) and pair["left"] != pair["right"]:
             yield f"a transaction changed only one of its keys: {pair}"

@@ -1,4 +1,4 @@
-"""Sets up, upgrades and inspects the three machines, with the commands of docs/operate/deploy.md."""
+"""Sets up, upgrades and inspects the three machines, with the commands of docs/operate/deploy.md and upgrade.md."""
 
 import base64
 import json
@@ -15,7 +15,7 @@ from shop.recipes import TOP, block
 from systemd_machines import Failure, Network
 from systemd_manual import Terminal, blocks
 
-GUIDE = blocks(TOP / "docs/operate/deploy.md")
+GUIDE = blocks(TOP / "docs/operate/deploy.md") | blocks(TOP / "docs/operate/upgrade.md")
 
 
 def credentials(output: str) -> dict[str, str]:
@@ -48,9 +48,9 @@ class Cluster:
         shutil.copy(next((self._network.work / version).glob("*.deb")), self.survivor.file("."))
 
     def upgrade(self) -> None:
-        """Installs the package in `work/new`, one machine at a time."""
+        """Installs the package in `work/new`, and restarts all nodes together."""
         self._download("new")
-        self._terminal.type(GUIDE["backup"] + GUIDE["upgrade"] + block("operate/upgrade.md", "shows the version and format"))
+        self._terminal.type(GUIDE["backup before the upgrade"] + GUIDE["upgrade"])
 
     def power_off(self, number: int) -> None:
         self.collect_log(self.machines[number])

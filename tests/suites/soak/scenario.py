@@ -95,7 +95,7 @@ class Scenario:
         self._expect("the doctor finds no fault", time.time(), 120, cluster_findings)
 
     def upgrade(self) -> None:
-        self._begin("rolling upgrade")
+        self._begin("upgrade")
         self._expect_service(CALLS)
         self._sleep(15)
         self.cluster.upgrade()

@@ -116,11 +116,9 @@ fn paths_in_the_tables_of_architecture_md_exist() {
 #[test]
 fn the_index_lists_every_page() {
     let index = read("docs/README.md");
-    // Skip the top-level files. Apart from the index, they are stubs for moved pages whose paths
-    // released programs print.
     for page in pages("docs").iter().filter_map(|page| page.strip_prefix("docs/")) {
         assert!(
-            !page.contains('/') || index.contains(&format!("]({page})")),
+            page == "README.md" || index.contains(&format!("]({page})")),
             "the index lacks {page}"
         );
     }

@@ -30,7 +30,7 @@ pub(super) struct Clients {
 
 struct RoleClients {
     library: Library,
-    visitors: Option<JoinHandle<Run>>,
+    visitors: JoinHandle<Run>,
 }
 
 /// The Rust clients of one role, whose histories are checked.
@@ -41,9 +41,8 @@ enum Library {
 }
 
 impl Clients {
-    /// Starts the clients of every role. If `visit` is set, clients of the other protocols also run
-    /// for that long. It is unset during the upgrade, as released nodes lack some protocols.
-    pub(super) fn start(group: &Group, seed: u64, visit: Option<Duration>) -> Self {
+    /// Starts the clients of every role. Those of the other protocols run for the time `visit`.
+    pub(super) fn start(group: &Group, seed: u64, visit: Duration) -> Self {
         let roles = group.roles.iter().map(|role| RoleClients::start(group, *role, seed, visit));
         let backlog = || tokio::spawn(fill_and_drain(group.cluster.client("backlog"), seed));
         Self { roles: roles.collect(), backlog: group.has_all_roles().then(backlog) }
@@ -81,7 +80,7 @@ impl Clients {
 }
 
 impl RoleClients {
-    fn start(group: &Group, role: Role, seed: u64, visit: Option<Duration>) -> Self {
+    fn start(group: &Group, role: Role, seed: u64, visit: Duration) -> Self {
         let cluster = &group.cluster;
         let library = match role {
             Role::Lock => {
@@ -90,24 +89,20 @@ impl RoleClients {
             }
             Role::Queue => {
                 let queue = Name::parse("queue", &format!("round-{seed}")).unwrap();
-                let jobs = if visit.is_some() { 4_000 } else { 2_400 };
+                let jobs = 4_000;
                 let pause = REQUEST_TIMEOUT / 50;
                 let mix = jobs::Mix { producers: 2, consumers: 3, jobs, rough: true, pause };
                 let load = jobs::Load::start(|name| cluster.client(name), &queue, seed, mix);
                 Library::Jobs(load, queue)
             }
-            Role::Cache => start_cache_clients(&cluster.nodes, seed, visit.is_some()),
+            Role::Cache => start_cache_clients(&cluster.nodes, seed),
         };
-        let visitors = visit
-            .map(|lasts| tokio::spawn(run_command(python_clients_command(group, role, lasts))));
+        let visitors = tokio::spawn(run_command(python_clients_command(group, role, visit)));
         Self { library, visitors }
     }
 
     async fn finish_and_check(self, group: &Group) -> String {
-        let visited = match self.visitors {
-            Some(visitors) => visitors.await.unwrap().expect(0).stdout.clone(),
-            None => String::new(),
-        };
+        let visited = self.visitors.await.unwrap().expect(0).stdout.clone();
         let found = match self.library {
             Library::Locks(load) => format!("{} grants", load.finish(&group.cluster).await.grants),
             Library::Jobs(load, queue) => {
@@ -139,11 +134,10 @@ impl RoleClients {
     }
 }
 
-fn start_cache_clients(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library {
+fn start_cache_clients(nodes: &[Node], seed: u64) -> Library {
     let work = Arc::<cache::load::Work>::default();
     let keys = 49;
     let counters = 1;
-    let evicts = is_upgraded;
     let mix = cache::load::Mix {
         keys,
         counters,
@@ -152,7 +146,7 @@ fn start_cache_clients(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library 
         deletes: true,
         impatient: false,
         ttl_ms: 3_000,
-        evicts,
+        evicts: true,
     };
     let hand = |node: &Node| {
         CacheTestClient::new(client_of(vec![node.listen.clone()], "soak").fail_fast())
@@ -162,7 +156,7 @@ fn start_cache_clients(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library 
         let hands = nodes.iter().map(hand).collect();
         tokio::spawn(cache::load::work(number, seed, mix, hands, Arc::clone(&work)))
     });
-    let by_resp = (0..2).filter(|_| is_upgraded).map(|number| {
+    let by_resp = (0..2).map(|number| {
         let hands =
             nodes.iter().map(|node| RespClient::new(&node.listen, 2 + number, REQUEST_TIMEOUT));
         tokio::spawn(resp_load::work(number, seed, mix, hands.collect(), Arc::clone(&work)))

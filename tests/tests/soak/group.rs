@@ -1,8 +1,7 @@
-//! The nodes of one cluster, and the faults injected into them. The first node is never restarted
-//! after the upgrade, so that a memory leak would show.
+//! The nodes of one cluster, and the faults injected into them. The first node is never restarted,
+//! so that a memory leak would show.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use dsync_core::node::Role;
@@ -60,8 +59,6 @@ impl Group {
         let cluster = Cluster::prepare(Plan { size, role: Some(role), lines, ..Plan::default() });
         let mut group = Self::new(vec![role], cluster, redis, seed);
         for at in 0..3 {
-            group.cluster.node(at).program =
-                std::env::var_os("DSYNC_SOAK_FROM").map(|from| PathBuf::from(from).join("dsd"));
             group.spawn(at);
         }
         group.wait_until_all_serve().await;
@@ -107,22 +104,6 @@ impl Group {
             (serving.count() == 3 * self.roles.len()).then_some(())
         };
         self.cluster.wait_until("three nodes to serve", serve).await;
-    }
-
-    /// Performs a rolling upgrade as the manual describes: one node at a time, then `--finish`.
-    pub(super) async fn upgrade(&mut self, clients: &Clients) {
-        for at in self.members() {
-            sleep(Duration::from_secs(5)).await;
-            let begun = clients.begin_fault();
-            self.cluster.node(at).signal(Signal::TERM);
-            assert_eq!(self.cluster.node(at).exit_code(TIMEOUT).await, 0);
-            self.cluster.node(at).program = None;
-            self.spawn(at);
-            self.wait_until_all_serve().await;
-            clients.wait_for_recovery(self, "upgrade", begun).await;
-        }
-        self.dsctl("cluster upgrade --finish").await;
-        sleep(Duration::from_secs(5)).await;
     }
 
     /// Injects one fault after another until shortly before `until`.

@@ -1,10 +1,9 @@
 //! A half-hour soak test of every role on each of its stores, with every protocol and client.
 //!
 //! Each cluster runs rounds of about a minute, and the history of each round is checked separately.
-//! The first round is a rolling upgrade from the binaries in `DSYNC_SOAK_FROM`. The others have
-//! kills, pauses and membership changes. One cluster runs all roles in each process, which no
-//! release supports, and reaches its memory budget in every round. `DSYNC_SOAK_MINUTES` sets the
-//! duration, and `DSYNC_SOAK_SEED` selects the faults.
+//! The rounds have kills, pauses and membership changes. One cluster runs all roles in each process,
+//! and reaches its memory budget in every round. `DSYNC_SOAK_MINUTES` sets the duration, and
+//! `DSYNC_SOAK_SEED` selects the faults.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
@@ -31,21 +30,13 @@ fn seed() -> u64 {
     env_number("DSYNC_SOAK_SEED", 1)
 }
 
-async fn start_and_upgrade(role: Role, on_redis: bool) -> Group {
-    let mut group = Group::with_role(role, on_redis, seed()).await;
-    let clients = Clients::start(&group, seed(), None);
-    group.upgrade(&clients).await;
-    println!("upgrade: {}", clients.finish_and_check(&group).await);
-    group
-}
-
 async fn soak(start: impl Future<Output = Group>) {
     let end = Instant::now() + Duration::from_secs(env_number("DSYNC_SOAK_MINUTES", 30) * 60);
     let mut group = start.await;
     let schedule = Schedule::start(&group).await;
     let mut memory = Vec::new();
     for round in (1..).take_while(|_| Instant::now() + ROUND < end) {
-        let clients = Clients::start(&group, seed() + round, Some(ROUND));
+        let clients = Clients::start(&group, seed() + round, ROUND);
         group.inject_faults(&clients, Instant::now() + ROUND).await;
         let found = clients.finish_and_check(&group).await;
         memory.push(group.memory_mib());
@@ -87,27 +78,27 @@ fn leak_detection_ignores_log_growth_between_compactions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_survive_the_soak() {
-    soak(start_and_upgrade(Role::Lock, false)).await;
+    soak(Group::with_role(Role::Lock, false, seed())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queues_survive_the_soak_on_raft() {
-    soak(start_and_upgrade(Role::Queue, false)).await;
+    soak(Group::with_role(Role::Queue, false, seed())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queues_survive_the_soak_on_redis() {
-    soak(start_and_upgrade(Role::Queue, true)).await;
+    soak(Group::with_role(Role::Queue, true, seed())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cache_survives_the_soak_on_raft() {
-    soak(start_and_upgrade(Role::Cache, false)).await;
+    soak(Group::with_role(Role::Cache, false, seed())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cache_survives_the_soak_on_redis() {
-    soak(start_and_upgrade(Role::Cache, true)).await;
+    soak(Group::with_role(Role::Cache, true, seed())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

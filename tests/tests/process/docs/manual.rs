@@ -37,10 +37,19 @@ pub(crate) const MAJORITY_OF_ALL: &str = "a majority with all roles is gone";
 const FORMED: &str = "a new cluster is formed";
 const RAISED: &str = "versions are raised";
 const REDIS_SAVED: &str = "Redis is backed up";
-/// Procedures run by `tests/tests/docker_recipes.rs` and
-/// `tests/suites/upgrade/upgraded-in-compose`.
-const IN_COMPOSE: [&str; 3] =
-    ["Redis is backed up in Compose", "Redis is restored in Compose", "Compose is upgraded"];
+/// Procedures run by `tests/tests/docker_recipes.rs`.
+const IN_COMPOSE: [&str; 2] = ["Redis is backed up in Compose", "Redis is restored in Compose"];
+/// Procedures run by `tests/suites/rigs` and `tests/suites/upgrade/upgraded-in-compose`.
+const UPGRADES: [&str; 8] = [
+    "backup before the upgrade",
+    "upgrade",
+    "Compose is stopped",
+    "Compose is started",
+    "pods are upgraded",
+    "nine pods are upgraded",
+    "rollback",
+    "Compose goes back",
+];
 const REDIS_RESTORED: &str = "Redis is restored";
 const REDIS_MOVED: &str = "Redis is moved";
 
@@ -63,12 +72,13 @@ pub(crate) fn procedure_commands(name: &str) -> String {
 fn every_documented_procedure_has_a_test() {
     let (blocks, _) = split_blocks_and_prose(&procedure_pages());
     let names: Vec<String> = blocks.iter().filter_map(procedure_name).collect();
-    let [saved, restored, upgraded] = IN_COMPOSE;
     assert_eq!(
         names,
         [
             &[WRITTEN, FOUNDED, REDIS_SAVED, REDIS_RESTORED][..],
-            &[saved, restored, upgraded, ADDED, REMOVED, REPLACED, REDIS_MOVED],
+            &IN_COMPOSE,
+            &UPGRADES,
+            &[ADDED, REMOVED, REPLACED, REDIS_MOVED],
             &[MAJORITY_OF_ALL, MAJORITY, FORMED, RAISED, TOKEN]
         ]
         .concat()

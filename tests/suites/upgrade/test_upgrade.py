@@ -1,0 +1,143 @@
+"""Upgrades clusters of the latest release on both stores, and goes back, as docs/operate/upgrade.md says.
+
+OLD_PROGRAMS and NEW_PROGRAMS are folders with dsd and dsctl. KILLS is the number of first starts that are killed on each store.
+"""
+
+import os
+import signal
+import unittest
+from collections.abc import Iterable
+from pathlib import Path
+
+from clusters import Cluster, until
+
+OLD, NEW = (Path(os.environ[name]).resolve() for name in ("OLD_PROGRAMS", "NEW_PROGRAMS"))
+KILLS = int(os.environ.get("KILLS", "3"))
+EXIT_NOT_FOUND = 66
+
+
+class OnRaft(unittest.TestCase):
+    on_redis = False
+
+    def setUp(self) -> None:
+        self.tokens: dict[str, int] = {}
+
+    def found(self, cluster: Cluster) -> None:
+        cluster.found(OLD)
+        self.write(cluster, OLD, "before")
+
+    def write(self, cluster: Cluster, programs: Path, name: str, at: Iterable[int] = ()) -> None:
+        """Stores a lock, a job and a value under that name."""
+        token = int(cluster.ask(programs, f"lock acquire {name} --ttl 1h --owner ann", at)["token"])
+        self.assertGreater(token, max(self.tokens.values(), default=0))
+        self.tokens[name] = token
+        cluster.ask(programs, f"queue push {name} job-{name} --id a", at)
+        cluster.ask(programs, f"cache set {name} value-{name}", at)
+
+    def assert_kept(self, cluster: Cluster, programs: Path, name: str, at: Iterable[int] = ()) -> None:
+        cluster.ask(programs, f"lock validate {name} --token {self.tokens[name]}", at)
+        self.assertEqual(cluster.ask(programs, f"queue job show {name} a", at)["payload"], f"job-{name}")
+        self.assertEqual(cluster.ask(programs, f"cache get {name}", at)["value"], f"value-{name}")
+
+    def assert_rolled_back(self, cluster: Cluster, then_write: str) -> None:
+        self.assert_kept(cluster, OLD, "before")
+        for words in ("queue", "job", "show", "after", "a"), ("cache", "get", "after"):
+            self.assertEqual(cluster.run(OLD, *words).returncode, EXIT_NOT_FOUND, words)
+        self.write(cluster, OLD, then_write)
+
+    def test_the_upgrade_keeps_all_data_and_both_ways_back_work(self) -> None:
+        with Cluster(3, self.on_redis) as cluster:
+            self.found(cluster)
+            cluster.ask(OLD, "backup before-upgrade.backup")
+            cluster.stop()
+            cluster.save_files()
+
+            cluster.start(NEW)
+            cluster.wait_for_all(NEW)
+            self.assert_kept(cluster, NEW, "before")
+            self.write(cluster, NEW, "after")
+            roles = cluster.ask(NEW, "cluster upgrade")["items"]
+            self.assertEqual([role["format"] == role["latest"] for role in roles], [True] * 3, roles)
+            cluster.ask(NEW, "doctor cluster health --wait 60s")
+            cluster.stop()
+
+            cluster.start(OLD, 1)
+            self.assertNotEqual(cluster.exit_code(1), 0, "the release must refuse the upgraded data")
+
+            cluster.restore_files()
+            cluster.start(OLD)
+            cluster.wait_for_all(OLD)
+            self.assert_rolled_back(cluster, then_write="copied")
+            cluster.stop()
+
+            cluster.restore_redis()
+            cluster.found(OLD)
+            cluster.ask(OLD, "restore before-upgrade.backup --yes")
+            self.assert_rolled_back(cluster, then_write="restored")
+
+    def test_one_new_node_waits_and_can_go_back(self) -> None:
+        with Cluster(3, self.on_redis) as cluster:
+            self.found(cluster)
+            cluster.stop(3)
+            cluster.start(NEW, 3)
+            until("the new node says why it waits", lambda: "which run an older version" in cluster.log(3))
+            self.write(cluster, OLD, "beside", at=[1, 2])
+
+            for programs, nodes in (OLD, [3]), (NEW, [1, 2]):
+                refused = cluster.run(programs, "lock", "list", at=nodes, timeout=3)
+                self.assertNotEqual(refused.returncode, 0)
+                self.assertIn("upgrade", refused.stderr)
+
+            cluster.stop(3)
+            cluster.start(OLD, 3)
+            cluster.wait_for_all(OLD)
+            # From here on, every majority includes the node that went back.
+            cluster.stop(1)
+            self.write(cluster, OLD, "back", at=[2, 3])
+            for name in self.tokens:
+                self.assert_kept(cluster, OLD, name, at=[3])
+
+    def test_nodes_that_are_killed_in_their_first_start_lose_nothing(self) -> None:
+        with Cluster(3, self.on_redis) as cluster:
+            self.found(cluster)
+            cluster.stop()
+            cluster.save_files()
+            for attempt in range(KILLS):
+                # The log marks the steps of a start, however fast the machine is.
+                step = ("", "leader", "is upgraded to the new format")[attempt % 3]
+                self.kill_after(cluster, step, lines=1 + attempt // 3 % 3)
+                cluster.start(NEW)
+                cluster.wait_for_all(NEW)
+                self.assert_kept(cluster, NEW, "before")
+                self.write(cluster, NEW, f"after-{attempt}")
+                cluster.stop(how=signal.SIGKILL)
+                cluster.restore_files()
+
+    def kill_after(self, cluster: Cluster, step: str, lines: int) -> None:
+        """Starts the new nodes, and kills them once their logs have so many lines with `step`."""
+
+        def count() -> int:
+            return sum(step in line for number in cluster.numbers for line in cluster.log(number).splitlines())
+
+        cluster.start(NEW)
+        until(f"{lines} lines have {step!r}", lambda: count() >= lines, pause=0.001)
+        cluster.stop(how=signal.SIGKILL)
+
+
+class OnRedis(OnRaft):
+    on_redis = True
+
+    def test_an_old_node_that_slept_through_the_upgrade_writes_nothing(self) -> None:
+        with Cluster(3, self.on_redis) as cluster:
+            self.found(cluster)
+            cluster.send(signal.SIGSTOP, 3)
+            cluster.stop(1, 2)
+            cluster.start(NEW, 1, 2)
+            self.write(cluster, NEW, "after", at=[1, 2])
+
+            cluster.send(signal.SIGCONT, 3)
+            for words in ("queue", "push", "after", "late", "--id", "b"), ("cache", "set", "after", "late"):
+                self.assertNotEqual(cluster.run(OLD, *words, at=[3], timeout=2).returncode, 0, words)
+            self.assertEqual(cluster.ask(NEW, "queue stats after", at=[1, 2])["ready"], 1)
+            for name in self.tokens:
+                self.assert_kept(cluster, NEW, name, at=[1, 2])
