@@ -26,8 +26,7 @@ pub(crate) async fn find_unresponsive_endpoints(
 /// Returns every node that the cluster or a node file names.
 pub(crate) async fn list_known_nodes(ctx: &Ctx) -> Result<Vec<NodeRef>> {
     let mut all: Vec<NodeRef> = Vec::new();
-    let answer =
-        ctx.admin(AdminRequest::Directory, NodeRoute::for_listing_nodes().admin_target()).await;
+    let answer = ctx.admin(AdminRequest::Directory, None).await;
     match answer {
         Ok(answer) => match answer.result {
             Ok(AdminReply::Directory(entries)) => {

@@ -48,7 +48,7 @@ fn http_error(ctx: &Ctx, endpoint: &str, head: &str, body: &str) -> Failure {
     let is_text = head.to_ascii_lowercase().contains("content-type: text/plain");
     let line = body.lines().next().filter(|_| is_text);
     let why = problem.get("detail").and_then(|why| why.as_str()).or(line);
-    let why = format!("{endpoint}: {}", why.unwrap_or("the node runs an older version"));
+    let why = format!("{endpoint}: {}", why.unwrap_or("the reply has no certificate"));
     if is_text && ctx.settings.access.is_none() && head.split(' ').nth(1) == Some("400") {
         return Failure::new(Code::Denied, why).hint(token_creation_hint(Right::Reader, &[]));
     }

@@ -76,13 +76,12 @@ async fn is_role_absent(role: Role, ctx: &Ctx) -> Result<bool> {
     }
     ctx.renew_time();
     let answer = ctx.admin_at(&NodeRoute::default(), AdminRequest::Report).await;
-    Ok(match answer.map(|served| served.reply) {
-        // A node remembers the voters of other roles, and reports DS-WRITE-006 if a role no longer
-        // responds.
-        Ok(AdminReply::Report(it)) => it.local_problems.iter().all(|it| it.check != "DS-WRITE-006"),
-        Ok(_) => true,
-        Err(error) => error.fault.code == Code::Incompatible,
-    })
+    // A node remembers the voters of other roles, and reports DS-WRITE-006 if a role no longer
+    // responds.
+    let Ok(AdminReply::Report(report)) = answer.map(|served| served.reply) else {
+        return Ok(false);
+    };
+    Ok(report.local_problems.iter().all(|it| it.check != "DS-WRITE-006"))
 }
 
 /// Writes a backup to `file`. If any role cannot be saved, the whole backup fails and an existing

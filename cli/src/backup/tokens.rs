@@ -9,12 +9,11 @@ use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 
 /// Merges `more` into the cluster's tokens, and returns the resulting list. Returns `None` if the
-/// cluster has no secret, or if it runs an earlier version and `more` is empty.
+/// cluster has no secret.
 async fn merge_into_cluster(more: &ClusterTokens, ctx: &Ctx) -> Result<Option<ClusterTokens>> {
     match cluster::merge_tokens_on_all_nodes(more, ctx).await {
         Ok(answers) => Ok(Some(answers.list)),
         Err(failure) if failure.fault.code == Code::Conflict => Ok(None),
-        Err(failure) if failure.fault.code == Code::Incompatible && more.is_empty() => Ok(None),
         Err(failure) => Err(failure),
     }
 }

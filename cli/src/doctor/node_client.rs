@@ -78,8 +78,7 @@ impl Route {
 
     /// Returns every node that this node knows, or nothing if the request fails.
     pub(super) async fn directory(&self, ctx: &Ctx) -> Vec<DirectoryEntry> {
-        let route = Self { role: Some(Role::Lock), ..self.clone() };
-        match route.ask(ctx, AdminRequest::Directory, EACH).await {
+        match self.ask(ctx, AdminRequest::Directory, EACH).await {
             Ok(AdminReply::Directory(all)) => all,
             _ => Vec::new(),
         }

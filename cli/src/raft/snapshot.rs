@@ -15,7 +15,6 @@ use dsync_core::protocol::error::Cause;
 use dsync_core::{Code, Effect};
 use dsync_ops::documents::Document;
 use dsync_ops::node::NodeRoute;
-use dsync_ops::queue::service::none_if_unsupported;
 use dsync_ops::raft::{Restored, group_route};
 use dsync_ops::{Backend as _, Served};
 use serde_json::json;
@@ -240,7 +239,7 @@ fn verify_snapshot(from: &mut File, file: &Path, size: u64) -> Result<()> {
 }
 
 /// Fails if the nodes have no room for the snapshot in this range of the file. An upload would find
-/// that out only after they have deleted history for it. Nodes of earlier versions cannot check.
+/// that out only after they have deleted history for it.
 pub(crate) async fn check_space_for_snapshot(
     from: &File,
     file: &Path,
@@ -256,7 +255,7 @@ pub(crate) async fn check_space_for_snapshot(
         .map_err(|error| file_error("read", file, &error))?;
     ctx.renew_time();
     let request = AdminRequest::CheckRestore(RestoreCheck { bytes, end });
-    none_if_unsupported(ctx.admin_at(route, request).await).map(drop).map_err(|error| {
+    ctx.admin_at(route, request).await.map(drop).map_err(|error| {
         let mut failure = Failure::from(error);
         let why = &failure.fault.message;
         failure.fault.message = format!("{why} ({role} nodes); nothing was restored");

@@ -316,7 +316,6 @@ impl Forwarder {
         let why = format!("{} forwarded the request to {address}: {error}", self.node);
         match error {
             CallError::TooLarge(_) => return Err(CausedFault::new(Code::InvalidArgument, why)),
-            // Clients check for this code to fall back to an older request.
             CallError::Unreadable(_) => return Err(CausedFault::new(Code::Incompatible, why)),
             CallError::NotSent | CallError::Lost(_) | CallError::TimedOut(_) => {}
         }

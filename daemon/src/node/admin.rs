@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeAnswer, RequestHeader, ServiceRequest as _};
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 use dsync_core::doctor::{NodeReport, ProbeReport, ProbeRequest};
 use dsync_core::node::same_node;
 use dsync_core::protocol::error::CausedFault;
@@ -121,7 +121,9 @@ impl RoleService {
         // A leader of an earlier version would take its own format for the end of the upgrade.
         let is_upgrade = matches!(request, AdminRequest::Formats | AdminRequest::FinishUpgrade);
         let needed = if is_upgrade { Format::LATEST } else { request.spec().since };
-        if needed > Format::FIRST && !self.has_announced(&node, needed) || id == parts.me.raft_id {
+        if needed > Format::OLDEST_SERVED && !self.has_announced(&node, needed)
+            || id == parts.me.raft_id
+        {
             return None;
         }
         Some(node)
@@ -163,9 +165,7 @@ impl RoleService {
     }
 
     async fn update_tokens(&self, list: String) -> Result<AdminReply, CausedFault> {
-        let may_create =
-            self.parts.storage.format().is_none_or(|format| format.has(Rule::ClusterTokens));
-        self.security()?.change_tokens(&list, may_create).await.map(AdminReply::Tokens)
+        self.security()?.change_tokens(&list).await.map(AdminReply::Tokens)
     }
 
     async fn inspect_environment(&self, writes: bool) -> AdminReply {

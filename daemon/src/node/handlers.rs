@@ -130,7 +130,7 @@ impl NodeHandler for RoleService {
         };
         // Submit the ack and the pop together, so that they share a log entry or a Redis script
         // call. The ack goes first, because it may let more jobs pass a limit. As separate
-        // requests, they keep their own priorities and metrics, and older nodes can decode them.
+        // requests, they keep their own priorities and metrics.
         let pop = both.pop();
         let one = |request| self.handle_queue_request(&call, &head, request);
         let (acked, mut answer) = Box::pin(join(one(both.into_ack()), one(pop))).await;

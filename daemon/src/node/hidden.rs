@@ -132,12 +132,6 @@ impl Listing for CacheRequest {
     }
 
     fn hide_probes(&mut self, reply: &mut CacheReply) -> bool {
-        // Convert the reply of a node that runs an earlier version.
-        if matches!((&*self, &*reply), (Self::Key(_), CacheReply::Keys { .. }))
-            && let Some((items, more)) = reply.clone().into_page()
-        {
-            *reply = CacheReply::LongKeys { items, more };
-        }
         match (self, reply) {
             (Self::Keys { after, .. }, CacheReply::Keys { items, more }) => {
                 let last = remove_probes_from_page(items, *more, |view| view.key.as_str());

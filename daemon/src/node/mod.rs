@@ -231,11 +231,6 @@ impl RoleService {
             )));
         }
         let request = request.into_current();
-        // A client may use this id for several requests, so the first node assigns a unique one for
-        // retries between nodes.
-        let named = (head.hops == 0 && request.may_share_its_id())
-            .then(|| RequestHeader { request_id: rand::random(), ..RequestHeader::default() });
-        let head = named.as_ref().unwrap_or(head);
         if let RunningRole::Queue(role) = &self.parts.role {
             return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }

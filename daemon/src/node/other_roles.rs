@@ -5,7 +5,6 @@ use std::io;
 use std::path::Path;
 
 use dsync::api::{AdminReply, NodeAnswer, RequestHeader, ServiceRequest};
-use dsync_core::compat::format::Rule;
 use dsync_core::config::NodeConfig;
 use dsync_core::node::{Clusters, Role, Route};
 use dsync_core::problem::Problem;
@@ -57,17 +56,12 @@ impl RoleService {
         Role::ALL.into_iter().filter(|role| *role != config.role && !config.has_all_roles)
     }
 
-    fn supports_cluster_pinning(&self) -> bool {
-        self.parts.storage.format().is_none_or(|format| format.has(Rule::ServedClusters))
-    }
-
     /// Updates the cluster used for each other role, and saves any change with blocking I/O.
     pub(super) fn update_forwarding_targets(&self) -> io::Result<()> {
         let parts = &*self.parts;
-        let supports_cluster_pinning = self.supports_cluster_pinning();
         let mut stored = parts.served.text.lock();
         let text = parts.nodes.with_clusters(|all, now| {
-            self.other_roles().for_each(|role| all.refresh(now, role, supports_cluster_pinning));
+            self.other_roles().for_each(|role| all.refresh(now, role));
             all.encode()
         });
         if text != *stored {
@@ -82,14 +76,10 @@ impl RoleService {
     /// Returns the addresses to try for a request to `role`, in order.
     async fn addresses_of(&self, role: Role) -> Vec<String> {
         let nodes = &self.parts.nodes;
-        let supports_cluster_pinning = self.supports_cluster_pinning();
-        let way = || {
-            nodes.with_clusters(|all, now| {
-                (all.chosen_cluster(role), all.route_for(now, role, supports_cluster_pinning))
-            })
-        };
+        let way =
+            || nodes.with_clusters(|all, now| (all.chosen_cluster(role), all.route_for(now, role)));
         let mut found = way();
-        if supports_cluster_pinning && matches!(found, (None, Route::Voters(_))) {
+        if matches!(found, (None, Route::Voters(_))) {
             let _turn = self.parts.served.choosing.lock().await;
             Box::pin(self.contact_untried_addresses()).await;
             // Save the chosen cluster before sending it the first request. If saving fails, the

@@ -89,9 +89,7 @@ impl RoleDispatcher {
             AdminRequest::NodeInfo if role.is_none() => {
                 Ok(AdminReply::Node(Box::new(self.info().await)))
             }
-            // Earlier versions of `dsctl` send no role, and would mistake the first role's answers
-            // for those of the other roles. So list all roles only if the request names one.
-            AdminRequest::Directory if role.is_some() => {
+            AdminRequest::Directory => {
                 self.all().for_each(|one| one.parts.nodes.merge([one.own_directory_entry()]));
                 let entries =
                     self.all().flat_map(|one| one.parts.nodes.list_preferring_voter_addresses());

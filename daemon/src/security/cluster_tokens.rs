@@ -15,8 +15,7 @@ use super::Security;
 use crate::raft::storage::fs::{Fs as _, RealFs, replace_file_atomically};
 use crate::task::{join_few, run_blocking};
 
-/// Name of the token file in DATA_DIR. Nodes of earlier versions ignore this file in a data
-/// directory that is already initialised, but refuse a directory that contains nothing else.
+/// Name of the token file in DATA_DIR.
 const FILE: &str = "stored-tokens";
 /// Interval at which `TOKENS_FILE` is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -71,25 +70,14 @@ impl Security {
         drop(tokio::time::timeout(FIRST_EXCHANGE_TIMEOUT, is_behind.wait_for(|is| !is)).await);
     }
 
-    /// Adds and stores the tokens and revocations sent by an operator. `may_create` is true if the
-    /// active format guarantees that all nodes support new cluster tokens.
+    /// Adds and stores the tokens and revocations sent by an operator.
     ///
     /// # Errors
-    /// Fails if the list is invalid or too long, creates tokens without `may_create`, or cannot be
-    /// stored.
-    pub async fn change_tokens(
-        self: &Arc<Self>,
-        list: &str,
-        may_create: bool,
-    ) -> Result<TokenReport, CausedFault> {
+    /// Fails if the list is invalid or too long, or cannot be stored.
+    pub async fn change_tokens(self: &Arc<Self>, list: &str) -> Result<TokenReport, CausedFault> {
         let more = parse(list)?;
         let (before, _) = self.tokens.cluster_tokens_and_digest();
         let after = before.merged(&more);
-        if after.has_tokens_not_in(&before) && !may_create {
-            let text = "cluster-wide tokens need format 4, but the upgrade is not finished";
-            return Err(CausedFault::new(Code::Incompatible, text)
-                .hint("run `dsctl cluster upgrade --finish` first, or use --file"));
-        }
         after
             .check_size_limits(&before)
             .map_err(|why| CausedFault::new(Code::LimitReached, why))?;

@@ -16,7 +16,6 @@ use tracing_subscriber::{Layer as _, fmt};
 
 use super::escape::Escaping;
 use super::log_queue::{Blocking, LogQueue};
-use super::moved_modules::translate_old_module_paths;
 use super::recent::Recent;
 
 /// Libraries that are not logged unless `LOG_LEVEL` lists them.
@@ -170,7 +169,7 @@ where
         let why = format!("{error}");
         CannotLog::Filter { level: config.log_level.clone(), why }
     })?;
-    let filter = translate_old_module_paths(&filter).with_target(ADMIN, LevelFilter::INFO);
+    let filter = filter.with_target(ADMIN, LevelFilter::INFO);
     let kept = Targets::new().with_default(LevelFilter::WARN);
     let kept = kept.with_targets(LIBRARIES.map(|library| (library, LevelFilter::OFF)));
     let format = config.log_format;
@@ -292,23 +291,6 @@ mod tests {
             tracing::info!(target: "openraft", "theirs");
         });
         assert!(text.contains("ours") && !text.contains("theirs"), "{text}");
-    }
-
-    #[test]
-    fn a_filter_may_name_the_released_path_of_a_moved_module() {
-        let (text, _) = capture_logs(
-            &[("LOG_LEVEL", "info,dsd::raft::log=debug,dsd::raft::election=off")],
-            || {
-                tracing::debug!(target: "dsd::raft::storage::log::writer", "selected");
-                tracing::warn!(target: "dsd::raft::leadership::election", "switched off");
-            },
-        );
-        assert!(text.contains("selected") && text.lines().count() == 1, "{text}");
-        let (text, _) =
-            capture_logs(&[("LOG_LEVEL", "off,dsd::roles::cache::deletes=warn")], || {
-                tracing::warn!(target: "dsd::roles::cache::directory::abandoned", "selected");
-            });
-        assert!(text.contains("selected"), "{text}");
     }
 
     #[test]

@@ -11,7 +11,6 @@ mod lines;
 mod log_queue;
 mod logging;
 mod metrics;
-mod moved_modules;
 mod process;
 mod readiness;
 mod recent;

@@ -274,8 +274,7 @@ impl Client {
         request: QueueRequest,
         options: CallOptions,
     ) -> Result<Answer<QueueReply>, Fault> {
-        self.hand_on_queue(request_header(&options), request.mark_id_unique(), options.timeout)
-            .await
+        self.hand_on_queue(request_header(&options), request, options.timeout).await
     }
 
     /// Prefer [`CacheClient`](crate::cache::CacheClient); this method sends a low-level request.
@@ -308,8 +307,7 @@ impl Client {
         request: R,
         options: &CallOptions,
     ) -> BoxFuture<'a, Result<NodeAnswer<R::Reply>, error::CausedFault>> {
-        self.call_with_retries(request.mark_id_unique(), request_header(options), options.timeout)
-            .boxed()
+        self.call_with_retries(request, request_header(options), options.timeout).boxed()
     }
 
     /// Use [`Self::lock`] instead; this method is for nodes.

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -198,8 +198,8 @@ impl NodeConnection {
         opening.boxed()
     }
 
-    /// Sends a request of any service. If the node's version is too old for the request and there
-    /// is no fallback, fails without sending anything.
+    /// Sends a request of any service. If the node's version is too old for the request, fails
+    /// without sending anything.
     ///
     /// # Errors
     /// Same as [`Self::lock`].
@@ -209,23 +209,17 @@ impl NodeConnection {
     #[doc(hidden)]
     pub async fn send<R: ServiceRequest>(
         &self,
-        mut head: RequestHeader,
-        mut request: R,
+        head: RequestHeader,
+        request: R,
         limit: Duration,
     ) -> Result<NodeAnswer<R::Reply>, CallError> {
-        if !self.format().has(Rule::AllRoles) {
-            head.take_role();
-        }
         if request.spec().since > self.format() {
-            request = request.for_format(self.format()).ok_or_else(|| {
-                CallError::Unreadable(format!(
-                    "{} runs an earlier version of dsd, which does not know this request",
-                    self.greeting().id
-                ))
-            })?;
+            return Err(CallError::Unreadable(format!(
+                "{} runs an earlier version of dsd, which does not know this request",
+                self.greeting().id
+            )));
         }
-        let call =
-            self.stub.call(context(limit), request.encoded_for(self.format()).into_message(head));
+        let call = self.stub.call(context(limit), request.into_message(head));
         R::answer_in(self.call(limit, call).await?).ok_or_else(mismatched_reply_error)
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dsd::server::{Call, NodeHandler};
 use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
-    QueueReply, QueueRequest, RequestHeader, ServiceRequest,
+    QueueReply, QueueRequest, RequestHeader,
 };
 use dsync_core::Code;
 use dsync_core::lock::{
@@ -332,7 +332,13 @@ impl Locks {
 
 impl NodeHandler for Locks {
     async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> NodeAnswer<LockReply> {
-        let result = match request.encoded_for(dsync_core::compat::format::Format::FIRST) {
+        let request = if let LockRequest::Do(request) = request {
+            let command = request.command.encoded_for(dsync_core::compat::format::Format::FIRST);
+            LockRequest::Do(Request { command, ..request })
+        } else {
+            request
+        };
+        let result = match request {
             // Behave like a node of the first format, which cannot decode `Take`.
             LockRequest::Do(Request { command: Command::Take { .. }, .. }) => {
                 Err(CausedFault::new(Code::Incompatible, "an unknown command"))

@@ -164,9 +164,7 @@ pub(super) fn sample_explanation() -> Explained {
     let obstacle = Obstacle::ScheduleAhead { schedule: "s".into(), next_in_ms: 4 };
     Explained::Queue(Some(Box::new(QueueReport {
         memory: QueueMemory::default(),
-        newer_findings: Vec::new(),
         workers: Vec::new(),
-        format_6_findings: Vec::new(),
         has_unlimited_groups: false,
         stats: super::golden_queue::stats(),
         waiting_for_group: 1,

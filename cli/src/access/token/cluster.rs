@@ -59,19 +59,10 @@ impl Answers {
         self.count > self.failures.len()
     }
 
-    /// Returns the nodes of an earlier version, which read tokens only from their `TOKENS_FILE`.
-    fn outdated_nodes(&self) -> Vec<&str> {
-        let earlier = self.failures.iter().filter(|(_, it)| it.fault.code == Code::Incompatible);
-        earlier.map(|(node, _)| node.as_str()).collect()
-    }
-
     /// Returns an error unless a revocation stored on the responding nodes will propagate to all
     /// other nodes.
     fn check_revocation_propagates(&self, name: &str) -> Result<()> {
-        let (why, fix) = if !self.outdated_nodes().is_empty() {
-            let why = format!("{} run an earlier version", self.outdated_nodes().join(", "));
-            (why, format!("run {} with their TOKENS_FILE", revoke_command(name, "--file FILE")))
-        } else if !self.succeeded_on_majority() {
+        let (why, fix) = if !self.succeeded_on_majority() {
             let first = self.failures.first().map(|(_, it)| it.fault.message.as_str());
             let why = format!(
                 "only {} have stored the revocation ({})",
@@ -122,7 +113,7 @@ async fn ask_node(
 ///
 /// # Errors
 /// Fails if the request succeeded on no node. The code is `Conflict` if the nodes have no cluster
-/// secret, and `Incompatible` if they run an earlier version.
+/// secret.
 pub(crate) async fn merge_tokens_on_all_nodes(more: &ClusterTokens, ctx: &Ctx) -> Result<Answers> {
     merge_token_text_on_all_nodes(
         if more.is_empty() { String::new() } else { more.serialize_text() },
@@ -190,12 +181,6 @@ pub(super) async fn create(entry: Entry, ctx: &Ctx) -> Result<String> {
     let name = entry.name.clone();
     check_name(&name).map_err(Failure::usage)?;
     let before = merge_tokens_on_all_nodes(&ClusterTokens::default(), ctx).await?;
-    if let Some(node) = before.outdated_nodes().first() {
-        let text = format!("{node} runs an earlier version, and would not accept the token");
-        return Err(
-            Failure::new(Code::Incompatible, text).hint("upgrade that node first, or use --file")
-        );
-    }
     // Require a majority. Otherwise the remaining nodes could neither list nor revoke the token.
     if !before.succeeded_on_majority() {
         return Err(Failure::new(
@@ -277,12 +262,7 @@ pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
             )
             .hint(format!("to revoke that token too, {again}")));
         }
-        // Nodes of an earlier version cannot store the revocation. They still count towards the
-        // majority, because `wait_until_token_refused` queries them below.
-        Ok(all)
-            if all.count + all.outdated_nodes().len()
-                <= all.failures.len() - all.outdated_nodes().len() =>
-        {
+        Ok(all) if !all.succeeded_on_majority() => {
             return Err(unconfirmed(&format!(
                 "only {} have stored the revocation",
                 all.format_success_count()
@@ -290,7 +270,7 @@ pub(super) async fn revoke_file_token(token: &Entry, ctx: &Ctx) -> Result<()> {
             .hint(format!("start or repair {}, and {again}", all.failed_node_names())));
         }
         // Only warn, because a tokens file can be edited without a running cluster.
-        Err(failure) if !matches!(failure.fault.code, Code::Conflict | Code::Incompatible) => {
+        Err(failure) if failure.fault.code != Code::Conflict => {
             let why = &failure.fault.message;
             ctx.out.note(&format!(
                 "no node was notified of the revocation ({why}): unless the nodes read this same \
@@ -352,13 +332,6 @@ pub(super) async fn revoke(name: &str, ctx: &Ctx) -> Result<()> {
     };
     let sent = merge_token_text_on_all_nodes(ClusterTokens::revocation_text(&tokens), ctx).await;
     warn_about_tokens_created_by(name, &tokens, &before.list, ctx);
-    if tokens.iter().any(|one| before.list.entries().all(|other| other != *one)) {
-        ctx.out.note(&format!(
-            "{name} is from a TOKENS_FILE, and nodes of an earlier version accept it until it is \
-             removed from that file: also run {}",
-            revoke_command(name, "--file FILE")
-        ));
-    }
     let own = ctx.settings.access.as_ref().map(|access| access.token.hash());
     if tokens.iter().any(|one| Some(one.hash) == own) {
         // This command revoked its own token, so the nodes may close the connections before they

@@ -22,7 +22,7 @@ struct TokenStatus {
     refuse: usize,
     /// The nodes that still accept the token, each with a possible reason.
     accept: Vec<String>,
-    /// The nodes that do not respond, or are too old to report their tokens.
+    /// The nodes that do not respond, or do not report their tokens.
     silent: Vec<String>,
 }
 
@@ -62,9 +62,8 @@ pub(crate) async fn wait_until_token_refused(token: &Entry, ctx: &Ctx) -> Result
         accept.join(", ")
     );
     Err(Failure::new(Code::Timeout, text).hint(
-        "revocations propagate between nodes within seconds, but a node of an earlier version \
-         reads only its TOKENS_FILE: mount the file's directory, or copy the updated file to that \
-         node",
+        "revocations propagate between nodes within seconds; if these nodes stay behind, run `dsctl \
+         doctor cluster health`",
     ))
 }
 
@@ -154,14 +153,14 @@ mod tests {
                 "broken",
                 Some(&[file, (TOKENS_LISTED, "writer:01"), (TOKENS_FAILURE, "line 2")]),
             ),
-            node_reply("earlier", Some(&[file])),
+            node_reply("unlisted", Some(&[file])),
             node_reply("down", None),
             node_reply("open", Some(&[("TOKENS_FILE", ""), ("CLUSTER_SECRET", "")])),
         ];
         let wanted = TokenStatus {
             refuse: 3,
             accept: vec!["linked (t)".to_owned(), "broken (line 2)".to_owned()],
-            silent: vec!["earlier".to_owned(), "down".to_owned()],
+            silent: vec!["unlisted".to_owned(), "down".to_owned()],
         };
         assert_eq!(token_status(&nodes, "writer:01"), wanted);
     }

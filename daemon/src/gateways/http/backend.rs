@@ -123,7 +123,7 @@ impl Backend for HttpBackend {
 
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
         let Served { reply, by } =
-            self.admin_at(&NodeRoute::for_listing_nodes(), AdminRequest::Directory).await?;
+            self.admin_at(&NodeRoute::default(), AdminRequest::Directory).await?;
         let AdminReply::Directory(entries) = reply else {
             return Err(Error::unexpected_reply(&by));
         };

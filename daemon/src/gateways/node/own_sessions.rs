@@ -85,18 +85,9 @@ async fn send_without_preempting_others(
     if ask.policy != Policy::WoundWait {
         return limited.send(request).await;
     }
-    let with = |policy, spares_others| {
-        let command = Acquire { policy, spares_others, ..(**ask).clone() }.into();
-        LockRequest::Do(Request { key: *key, first_outstanding: *first_outstanding, command })
-    };
-    match limited.send(with(Policy::WoundWait, true)).await {
-        // `spares_others` requires format 4. Until the upgrade is finished, use deadlock detection,
-        // which preempts no session.
-        Err(fault) if fault.code == Code::Incompatible => {
-            limited.send(with(Policy::Detect, false)).await
-        }
-        asked => asked,
-    }
+    let command = Acquire { spares_others: true, ..(**ask).clone() }.into();
+    let request = Request { key: *key, first_outstanding: *first_outstanding, command };
+    limited.send(LockRequest::Do(request)).await
 }
 
 /// Returns the outcome to report instead of sending a command, or `None` if the command may be

@@ -65,7 +65,7 @@ pub(super) async fn handle_explain_request(
                 report
                     .point_to_unused_queues(&find_similar_unused_queue(host, queue, until).await?);
             }
-            Explained::Queue(report.map(QueueReport::split_off_newer_findings).map(Box::new))
+            Explained::Queue(report.map(Box::new))
         }
         Explain::All { prefixes } => {
             Explained::All(diagnose_all_queues(host, prefixes.as_deref(), until).await?)
@@ -223,7 +223,7 @@ async fn diagnose_all_queues(
     unused.dedup();
     let mut survey = Survey { unchecked: saturating_u64(all.len()), ..Survey::default() };
     for report in build_reports(host, &all, until).await? {
-        if survey.all_warnings().count() >= WARNINGS_MAX {
+        if survey.warnings.len() >= WARNINGS_MAX {
             break;
         }
         (survey.checked, survey.unchecked) = (survey.checked + 1, survey.unchecked - 1);
@@ -231,7 +231,7 @@ async fn diagnose_all_queues(
         report.point_to_unused_queues(&unused);
         let QueueReport { stats, findings, .. } = report;
         for finding in findings.into_iter().filter(|one| one.is_warning) {
-            survey.warn(stats.queue.clone(), finding.obstacle);
+            survey.warnings.push((stats.queue.clone(), finding.obstacle));
         }
     }
     Ok(survey)

@@ -23,7 +23,7 @@ pub struct ClusterTokens {
     creations: BTreeMap<Revocation, Creation>,
 }
 
-/// Records when and by whom a token was created. Stored as a comment line, which older nodes skip.
+/// Records when and by whom a token was created. Stored as a comment line.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Creation {
     /// The creation time, in seconds since the Unix epoch.
@@ -137,7 +137,7 @@ impl ClusterTokens {
         created.chain(revoked).take(10).collect::<Vec<_>>().join(", ")
     }
 
-    /// Returns a hash of the tokens and revocations. Older nodes compute the same hash.
+    /// Returns a hash of the tokens and revocations.
     pub fn digest(&self) -> u128 {
         xxhash_rust::xxh3::xxh3_128(self.format_token_list().as_bytes())
     }
@@ -203,7 +203,7 @@ impl ClusterTokens {
     }
 
     /// Returns whether this list contains a token that `other` does not.
-    pub fn has_tokens_not_in(&self, other: &Self) -> bool {
+    fn has_tokens_not_in(&self, other: &Self) -> bool {
         self.entries.keys().any(|id| !other.entries.contains_key(id))
     }
 }

@@ -5,13 +5,12 @@
 //! writer   ci         9f86d081884c7d65…                   1830297600
 //! reader   prometheus 60303ae22b998861…                   never
 //! ```
-//! Tokens that are limited to name prefixes are stored in a second file ([`scoped_tokens_file`]),
-//! because nodes of the first release cannot parse their lines. The last field lists the prefixes:
+//! Tokens that are limited to name prefixes are stored in a second file ([`scoped_tokens_file`]).
+//! The last field lists the prefixes:
 //! ```text
 //! writer   web        ef2d127de37b942b…                   never      web/,mails
 //! ```
-//! A revocation stores the first half of the token's hash, in a line that earlier versions treat as
-//! a comment:
+//! A revocation stores the first half of the token's hash, in a comment line:
 //! ```text
 //! # revoked 9f86d081884c7d659a2feaa0c55ad015
 //! ```

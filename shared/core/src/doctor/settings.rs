@@ -237,7 +237,6 @@ fn check_token_lists(nodes: &[NodeObservation]) -> Option<Check> {
     for node in &nodes {
         let marks = || node.setting(TOKENS_LISTED).split_whitespace();
         marks().for_each(|mark| accepted.entry(mark).or_default().push(*node));
-        // Nodes of earlier versions do not report token names, so some tokens may have no name.
         named.extend(marks().zip(node.setting(TOKENS_NAMED).split_whitespace()));
     }
     accepted.retain(|_, by| by.len() < nodes.len());

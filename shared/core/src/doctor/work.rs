@@ -31,7 +31,7 @@ fn stuck_work_checks(
         Ok(survey) => survey,
         Err(why) => return vec![Check::unknown(id, format!("no {noun} was checked: {why}"))],
     };
-    let found = survey.all_warnings().map(|(name, obstacle)| {
+    let found = survey.warnings.iter().map(|(name, obstacle)| {
         Check::warn(
             obstacle.name_and_check_id().1,
             format!("{noun} {name}: {}", obstacle.summary()),

@@ -202,11 +202,11 @@ impl Clusters {
     /// Updates the voter addresses of the cluster chosen for `role`, and forgets nodes that have
     /// been silent for too long.
     ///
-    /// If no cluster is chosen yet and exactly one is running, `may_choose` allows choosing it.
-    pub fn refresh(&mut self, now_ms: u64, role: Role, may_choose: bool) {
+    /// If no cluster is chosen yet and exactly one is running, chooses it.
+    pub fn refresh(&mut self, now_ms: u64, role: Role) {
         self.heard.retain(|_, one| now_ms.saturating_sub(one.at_ms) <= FORGET_MS);
         let met: Vec<ClusterId> = self.voters_by_cluster(now_ms, role).keys().copied().collect();
-        let only = if let [only] = met[..] { may_choose.then_some(only) } else { None };
+        let only = if let [only] = met[..] { Some(only) } else { None };
         let Some(cluster) = self.chosen_cluster(role).or(only) else { return };
         let voters = self.voters(now_ms, role, Some(cluster));
         if !voters.is_empty() {
@@ -215,14 +215,14 @@ impl Clusters {
     }
 
     /// Returns where to forward requests for `role`. Call [`refresh`](Self::refresh) first.
-    pub fn route_for(&self, now_ms: u64, role: Role, may_choose: bool) -> Route {
+    pub fn route_for(&self, now_ms: u64, role: Role) -> Route {
         let served = self.chosen_cluster(role);
         let is_voter = |one: &&Greeted| {
             one.role == role
                 && one.standing == Standing::Voter
                 && (served.is_none() || one.cluster == served)
         };
-        if served.is_none() && may_choose && self.voters_by_cluster(now_ms, role).len() > 1 {
+        if served.is_none() && self.voters_by_cluster(now_ms, role).len() > 1 {
             return Route::Voters(Vec::new());
         }
         if served.is_none() && !self.running_nodes(now_ms, role).any(|one| is_voter(&one)) {
@@ -388,9 +388,9 @@ mod tests {
         }
     }
 
-    fn route_for(clusters: &mut Clusters, may_choose: bool) -> Option<String> {
-        clusters.refresh(100, LOCK, may_choose);
-        let Route::Voters(addresses) = clusters.route_for(100, LOCK, may_choose) else {
+    fn route_for(clusters: &mut Clusters) -> Option<String> {
+        clusters.refresh(100, LOCK);
+        let Route::Voters(addresses) = clusters.route_for(100, LOCK) else {
             return None;
         };
         Some(addresses.join(" "))
@@ -399,7 +399,7 @@ mod tests {
     fn with_chosen_cluster() -> Clusters {
         let mut clusters = Clusters::default();
         clusters.record_greeting(1, &hello("a", 8, &["a", "b"]));
-        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1 b:1"));
+        assert_eq!(route_for(&mut clusters).as_deref(), Some("a:1 b:1"));
         clusters
     }
 
@@ -409,9 +409,9 @@ mod tests {
         clusters.record_greeting(2, &hello("stray", 6, &["stray"]));
         clusters.record_greeting(3, &hello("new", 0, &[]));
         clusters.record_greeting(4, &hello("learner", 8, &["a", "b"]));
-        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1 b:1"));
+        assert_eq!(route_for(&mut clusters).as_deref(), Some("a:1 b:1"));
         clusters.record_greeting(5, &hello("b", 0, &[]));
-        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1"), "b has lost its disk");
+        assert_eq!(route_for(&mut clusters).as_deref(), Some("a:1"), "b has lost its disk");
         assert!(
             clusters
                 .detect_multiple_clusters(100, LOCK, None)
@@ -425,18 +425,13 @@ mod tests {
     #[test]
     fn no_cluster_is_chosen_when_two_are_discovered_at_once() {
         let mut clusters = Clusters::default();
-        assert_eq!(route_for(&mut clusters, true), None);
+        assert_eq!(route_for(&mut clusters), None);
         clusters.record_greeting(1, &hello("a", 8, &["a"]));
         clusters.record_greeting(2, &hello("stray", 6, &["stray"]));
-        assert_eq!(
-            route_for(&mut clusters, false).as_deref(),
-            Some("stray:1 a:1"),
-            "during an upgrade"
-        );
-        assert_eq!(route_for(&mut clusters, true).as_deref(), Some(""));
+        assert_eq!(route_for(&mut clusters).as_deref(), Some(""));
         assert!(clusters.detect_multiple_clusters(100, LOCK, None).is_some());
         clusters.record_no_response("stray:1");
-        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1"));
+        assert_eq!(route_for(&mut clusters).as_deref(), Some("a:1"));
         assert!(clusters.detect_multiple_clusters(100, LOCK, None).is_none());
     }
 
@@ -447,18 +442,18 @@ mod tests {
         clusters.record_greeting(2, &hello("c", 6, &["c"]));
         assert_eq!(clusters.accept_running_cluster(100, LOCK).unwrap_err().code, Code::Conflict);
         clusters.record_no_response("a:1");
-        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1 b:1"));
+        assert_eq!(route_for(&mut clusters).as_deref(), Some("a:1 b:1"));
         assert_eq!(clusters.accept_running_cluster(100, LOCK), Ok((ClusterId(6), true)));
-        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("c:1"));
+        assert_eq!(route_for(&mut clusters).as_deref(), Some("c:1"));
     }
 
     #[test]
     fn role_that_moved_to_redis_is_routed_there_after_accept() {
         let mut clusters = with_chosen_cluster();
         clusters.record_greeting(2, &Hello { raft_id: 0, ..hello("a", 5, &[]) });
-        assert_eq!(route_for(&mut clusters, true).as_deref(), Some("b:1"));
+        assert_eq!(route_for(&mut clusters).as_deref(), Some("b:1"));
         assert_eq!(clusters.accept_running_cluster(100, LOCK), Ok((ClusterId(5), true)));
-        assert_eq!(route_for(&mut clusters, true), None);
+        assert_eq!(route_for(&mut clusters), None);
     }
 
     #[test]

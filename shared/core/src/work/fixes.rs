@@ -55,10 +55,6 @@ impl Obstacle {
         };
         match self {
             Self::Paused { .. } => queue("resume", ""),
-            Self::MemoryFull { .. } => format!(
-                "fix its workers and retry its dead letters with {}, or give the nodes more memory; if an upgrade from 0.1.2 is unfinished, finishing it frees old results",
-                queue("dlq redrive", "--all")
-            ),
             Self::NoConsumer { .. } => {
                 let start = "start its workers, or check their queue name, address and token";
                 // `queue work` uses `--` to introduce the command, so it cannot accept a queue name

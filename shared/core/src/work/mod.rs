@@ -45,16 +45,11 @@ pub const WARN_AFTER_MS: u64 = 120_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
-    /// The queue is paused. `by` and `for_ms` are `None` if an earlier version paused it.
+    /// The queue is paused. `by` and `for_ms` are `None` if an earlier version stored the pause.
     Paused {
         reason: String,
         by: Option<Name>,
         for_ms: Option<u64>,
-        waiting: u64,
-    },
-    /// Deliveries have exhausted the nodes' memory budget, so first deliveries are held back. Only
-    /// nodes of earlier versions report this.
-    MemoryFull {
         waiting: u64,
     },
     /// No consumer has polled for at least `for_ms`. `unused_queues` lists queues that have
@@ -229,43 +224,12 @@ pub struct QueueReport {
     pub findings: Vec<Finding>,
     /// The most recently seen consumers.
     pub consumers: Vec<Consumer>,
-    #[record(tag = 1, since = 5)]
+    /// The memory that the queue uses.
     pub memory: QueueMemory,
-    /// The findings that format 4 clients cannot decode. Only used on the wire, and otherwise
-    /// empty.
-    #[record(tag = 2, since = 5)]
-    pub newer_findings: Vec<Finding>,
     /// Whether jobs have groups although the queue has no limit per group, so that they overlap.
-    #[record(tag = 3, since = 6)]
     pub has_unlimited_groups: bool,
     /// The running and finished jobs of each consumer, sorted by name.
-    #[record(tag = 4, since = 6)]
     pub workers: Vec<Worker>,
-    /// Like `newer_findings`, for the findings that format 5 clients cannot decode.
-    #[record(tag = 5, since = 6)]
-    pub format_6_findings: Vec<Finding>,
-}
-
-impl QueueReport {
-    /// Moves the findings that older clients cannot decode to `newer_findings`, which they skip.
-    #[must_use]
-    pub fn split_off_newer_findings(mut self) -> Self {
-        for (format, list) in [(5, &mut self.newer_findings), (6, &mut self.format_6_findings)] {
-            list.extend(
-                self.findings.extract_if(.., |it| it.obstacle.min_client_format() == format),
-            );
-        }
-        self
-    }
-
-    /// Reverses [`split_off_newer_findings`](Self::split_off_newer_findings).
-    #[must_use]
-    pub fn merge_newer_findings(mut self) -> Self {
-        self.findings.append(&mut self.newer_findings);
-        self.findings.append(&mut self.format_6_findings);
-        self.findings.sort_by_key(|finding| !finding.is_warning);
-        self
-    }
 }
 
 /// The result of checking many queues or locks for warnings.
@@ -277,50 +241,14 @@ pub struct Survey {
     pub checked: u64,
     /// The number of queues or locks omitted because time ran out or the reply was full.
     pub unchecked: u64,
-    /// The warnings that clients of format 4 cannot decode.
-    #[record(tag = 1, since = 5)]
-    pub newer_warnings: Vec<(Name, Obstacle)>,
-    /// The warnings that clients of format 5 cannot decode.
-    #[record(tag = 2, since = 6)]
-    pub format_6_warnings: Vec<(Name, Obstacle)>,
-}
-
-impl Survey {
-    /// Adds a warning.
-    pub fn warn(&mut self, name: Name, obstacle: Obstacle) {
-        let list = match obstacle.min_client_format() {
-            6 => &mut self.format_6_warnings,
-            5 => &mut self.newer_warnings,
-            _ => &mut self.warnings,
-        };
-        list.push((name, obstacle));
-    }
-
-    /// Returns all warnings.
-    pub fn all_warnings(&self) -> impl Iterator<Item = &(Name, Obstacle)> {
-        self.warnings.iter().chain(&self.newer_warnings).chain(&self.format_6_warnings)
-    }
 }
 
 impl Obstacle {
-    /// Returns the first format whose clients can decode this variant.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "all other variants are in format 4")]
-    const fn min_client_format(&self) -> u8 {
-        match self {
-            Self::WorkerFails { .. } | Self::LongJob { .. } | Self::NoProgress { .. } => 6,
-            Self::DeadLetterLimit { .. }
-            | Self::DeadDuplicates { .. }
-            | Self::LockSkipped { .. } => 5,
-            _ => 4,
-        }
-    }
-
     /// Returns the obstacle's name in JSON and metrics, and the id of the doctor check that reports
     /// it.
     pub const fn name_and_check_id(&self) -> (&'static str, &'static str) {
         match self {
             Self::Paused { .. } => ("paused", "DS-WORK-001"),
-            Self::MemoryFull { .. } => ("memory_full", "DS-WORK-001"),
             Self::NoConsumer { .. } => ("no_consumer", "DS-WORK-001"),
             Self::Busy { .. } => ("busy", "DS-WORK-001"),
             Self::InFlightLimit { .. } => ("in_flight_limit", "DS-WORK-001"),

@@ -78,8 +78,6 @@ pub fn explain_queue(
         consumers: activity.consumers.clone(),
         memory: facts.memory,
         workers: activity.workers.clone(),
-        newer_findings: Vec::new(),
-        format_6_findings: Vec::new(),
         has_unlimited_groups: facts.has_groups
             && facts.settings.is_none_or(|settings| settings.max_per_group == 0),
     }
@@ -91,8 +89,7 @@ pub fn explain_job(job: &JobDetails, queue_findings: Vec<Finding>) -> Vec<Findin
     let is_early = job.view.state == State::Delayed && !is_due;
     let concerns = |finding: &Finding| match &finding.obstacle {
         Obstacle::Paused { .. } => is_due || is_early,
-        Obstacle::MemoryFull { .. }
-        | Obstacle::NoConsumer { .. }
+        Obstacle::NoConsumer { .. }
         | Obstacle::Busy { .. }
         | Obstacle::NoProgress { .. }
         | Obstacle::InFlightLimit { .. }

@@ -63,12 +63,6 @@ impl Obstacle {
                     jobs(waiting)
                 )
             }
-            Self::MemoryFull { waiting } => {
-                format!(
-                    "{}: failed and finished jobs fill the memory of the nodes, so new jobs are held back",
-                    jobs(waiting)
-                )
-            }
             Self::NoConsumer { for_ms, waiting, last, unused_queues } => {
                 let names: Vec<&str> = unused_queues.iter().map(Name::as_str).collect();
                 let names = (!names.is_empty()).then(|| names.join(", "));

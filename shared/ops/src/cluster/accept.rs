@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, RoleRequest};
-use dsync_core::Code;
 use dsync_core::node::Role;
 use futures::future::join_all;
 use schemars::JsonSchema;
@@ -68,13 +67,11 @@ async fn ask_node_to_accept_cluster(
 ) -> Result<String> {
     let route = backend.route_to(&one.known);
     let request = AdminRequest::Accept(RoleRequest { role });
-    match backend.admin_within(&route, request, NODE_TIMEOUT).await.map(|served| served.reply) {
-        Ok(AdminReply::Done(message)) => Ok(message),
-        Ok(_) => Err(Error::unexpected_reply(one.known.label())),
-        Err(error) if error.fault.code == Code::Incompatible => {
-            Ok("runs an earlier version, which forwards requests to any cluster".to_owned())
-        }
-        Err(error) => Err(error),
+    let reply = backend.admin_within(&route, request, NODE_TIMEOUT).await?.reply;
+    if let AdminReply::Done(message) = reply {
+        Ok(message)
+    } else {
+        Err(Error::unexpected_reply(one.known.label()))
     }
 }
 

@@ -21,8 +21,8 @@ pub(super) struct UpgradeReport {
 
 /// Fetches the upgrade progress of each role, or of `only`, from the first node that can report it.
 ///
-/// Nodes of the first release cannot, so a role that has only such nodes is omitted. If the other
-/// nodes of a role all fail, the result for that role is the first fault.
+/// A role without a reachable node is omitted. If all nodes of a role fail, the result for that
+/// role is the first fault.
 pub(super) async fn fetch_upgrade_reports(
     backend: &dyn Backend,
     replies: &[NodeReply<NodeInfo>],
@@ -52,14 +52,16 @@ async fn fetch_role_upgrade(
             Err(fault) if is_outage(&fault) => {
                 failed.get_or_insert_with(|| with_node_problems(one, fault));
             }
-            Ok(_) | Err(_) => {}
+            Err(fault) => {
+                failed.get_or_insert(fault);
+            }
+            Ok(_) => {}
         }
     }
     failed.map(Err)
 }
 
-/// Returns whether the fault means that the node is temporarily unable to answer, rather than that
-/// it does not support the request.
+/// Returns whether the fault means that the node is temporarily unable to answer.
 fn is_outage(fault: &Fault) -> bool {
     matches!(fault.code, Code::Unavailable | Code::Timeout)
 }

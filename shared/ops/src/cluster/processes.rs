@@ -160,13 +160,7 @@ async fn fetch_load_and_raft_status(
     }
     let ask = |request| survey::send_admin_request(backend, &one.known, request);
     let (report, raft) = futures::join!(ask(AdminRequest::Report), ask(AdminRequest::RaftStatus));
-    let mut load =
+    let load =
         if let Ok(AdminReply::Report(report)) = report { report.load } else { NodeLoad::default() };
-    let Ok(AdminReply::Raft(raft)) = raft else { return (load, None) };
-    // Version 0.1.2 does not report `leads` and `position`, so take them from the Raft status.
-    if load.position.is_none() {
-        (load.leads, load.position) =
-            (raft.state == "leader", Some(raft.applied.min(raft.flushed)));
-    }
-    (load, Some(raft))
+    (load, if let Ok(AdminReply::Raft(raft)) = raft { Some(raft) } else { None })
 }

@@ -9,7 +9,7 @@ use dsync_core::work::Survey;
 
 use crate::lock::holders::fetch_failed_acquire_findings;
 use crate::lock::{Holders, List};
-use crate::queue::service::{explain, none_if_unsupported};
+use crate::queue::service::explain;
 use crate::{Backend, Error, Result};
 
 /// Timeout for the queue survey and for the lock survey. It is short because the doctor aims to
@@ -37,7 +37,7 @@ async fn run_survey_with_timeout(
     let Ok(found) = tokio::time::timeout(SURVEY_TIMEOUT, survey).await else {
         return Some(Err("the request timed out".to_owned()));
     };
-    none_if_unsupported(found).map_err(|error| error.into_fault().message).transpose()
+    Some(found.map_err(|error| error.into_fault().message))
 }
 
 async fn find_stuck_queues(backend: &dyn Backend) -> Result<Survey> {

@@ -32,9 +32,4 @@ impl NodeRoute {
     pub fn admin_target(&self) -> Option<String> {
         request_target(self.target.as_deref(), self.role)
     }
-
-    /// Returns the route for requesting a node directory that lists every role of every node.
-    pub fn for_listing_nodes() -> Self {
-        Self::default().with_role(Some(Role::Lock))
-    }
 }

@@ -173,7 +173,7 @@ pub async fn fetch_report(
         explain(backend, Explain::Queue { queue: queue.clone(), group }).await,
     )?;
     let Some(Served { reply: Explained::Queue(report), .. }) = found else { return Ok(None) };
-    Ok(report.map(|report| report.merge_newer_findings()))
+    Ok(report.map(|report| *report))
 }
 
 /// Maps an `Incompatible` error, which means that the cluster does not support the request yet, to

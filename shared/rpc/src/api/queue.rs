@@ -158,20 +158,6 @@ impl QueueRequest {
             | Self::Clock => None,
         }
     }
-
-    /// Returns whether an identical request with the same id may be a new request, not a retry.
-    ///
-    /// Earlier versions of `dsctl` move all dead letters by sending several identical commands
-    /// under one id.
-    #[doc(hidden)]
-    pub fn may_share_its_id(&self) -> bool {
-        use queue::Command::{PurgeDead, Redrive};
-        matches!(
-            self,
-            Self::Do { command: Redrive { ids, .. } | PurgeDead { ids, .. }, wait_ms: 0, .. }
-                if ids.is_empty()
-        )
-    }
 }
 
 /// The durability of an acknowledged command.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use dsync_core::access::Right;
-use dsync_core::compat::format::Format;
 use dsync_core::compat::record::Record;
 use dsync_core::node::Role;
 use dsync_core::protocol::spec::{Idempotency, Spec};
@@ -25,36 +24,9 @@ pub trait ServiceRequest: Clone + Send + Sync {
     /// Returns the request's required right, idempotency, metric label and minimum format.
     fn spec(&self) -> Spec;
 
-    /// Returns an equivalent request that an earlier version of the node understands, if any.
-    fn for_earlier_version(&self) -> Option<Self> {
-        None
-    }
-
-    /// Returns the newest fallback form of this request that `format` supports, if there is one.
-    #[doc(hidden)]
-    fn for_format(&self, format: Format) -> Option<Self> {
-        let mut earlier =
-            std::iter::successors(self.for_earlier_version(), Self::for_earlier_version);
-        earlier.find(|request| request.spec().since <= format)
-    }
-
     /// Converts the request to the current representation, which the nodes' logic expects.
     #[must_use]
     fn into_current(self) -> Self {
-        self
-    }
-
-    /// Converts the request to the representation that a node of the given format can decode. The
-    /// request's `spec` must allow that format.
-    #[must_use]
-    fn encoded_for(self, _format: Format) -> Self {
-        self
-    }
-
-    /// Marks the request's id as unique, so that nodes can treat a second request with that id as a
-    /// retry. Earlier versions of `dsctl` send several dead-letter commands under one id.
-    #[must_use]
-    fn mark_id_unique(self) -> Self {
         self
     }
 

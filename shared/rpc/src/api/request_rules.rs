@@ -7,7 +7,6 @@ use dsync_core::access::ClusterTokens;
 use dsync_core::access::Right::{self, Admin, Reader, Writer};
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::stream::Transaction;
-use dsync_core::compat::format::{Format, Rule};
 use dsync_core::protocol::spec::Idempotency::{
     self, Deduplicated, Idempotent, NotIdempotent, ReadOnly,
 };
@@ -22,11 +21,9 @@ use super::{
     LockRequest, NodeAnswer, NodeRequest, NodeResponse, QueueReply, QueueRequest, RequestHeader,
 };
 
-const FIRST: Format = Format::FIRST;
-
 /// Returns the spec of a read-only request that needs only the reader right.
-const fn read_only_spec(name: &'static str, kind: Kind, since: Format) -> Spec {
-    Spec::new_since(name, Reader, kind, ReadOnly, since)
+const fn read_only_spec(name: &'static str, kind: Kind) -> Spec {
+    Spec::new(name, Reader, kind, ReadOnly)
 }
 
 impl LockRequest {
@@ -51,37 +48,25 @@ impl ServiceRequest for LockRequest {
                 lock::RequestKey::Detached(_) => request.command.spec(),
             },
             Self::KeepAlive { .. } => {
-                Spec::new_since("lock keep-alive", Writer, Kind::KeepAlive, Idempotent, FIRST)
+                Spec::new("lock keep-alive", Writer, Kind::KeepAlive, Idempotent)
                     .with_renewal_priority()
             }
-            Self::Await { .. } => {
-                Spec::new_since("lock await", Writer, Kind::Await, ReadOnly, FIRST)
-            }
-            Self::Events { .. } => read_only_spec("lock events", Kind::Events, FIRST),
-            Self::Skipped { .. } => {
-                read_only_spec("lock skipped", Kind::Read, Rule::SkippedLocks.since())
-            }
-            Self::Watch { .. } => {
-                read_only_spec("lock events", Kind::Events, Rule::EventDetails.since())
-            }
-            Self::Holding { .. } => read_only_spec("lock holding", Kind::Events, FIRST),
-            Self::Get { .. } => read_only_spec("lock get", Kind::Read, FIRST),
-            Self::List { .. } => read_only_spec("lock list", Kind::Read, FIRST),
-            Self::Validate { .. } => read_only_spec("lock validate", Kind::Read, FIRST),
-            Self::Holders { .. } => {
-                read_only_spec("lock holders", Kind::Read, Rule::GrantNotes.since())
-            }
-            Self::WaitGraph => read_only_spec("lock wait-graph", Kind::Read, FIRST),
-            Self::Sessions { .. } => read_only_spec("lock sessions", Kind::Read, FIRST),
+            Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly),
+            Self::Events { .. } => read_only_spec("lock events", Kind::Events),
+            Self::Skipped { .. } => read_only_spec("lock skipped", Kind::Read),
+            Self::Watch { .. } => read_only_spec("lock events", Kind::Events),
+            Self::Holding { .. } => read_only_spec("lock holding", Kind::Events),
+            Self::Get { .. } => read_only_spec("lock get", Kind::Read),
+            Self::List { .. } => read_only_spec("lock list", Kind::Read),
+            Self::Validate { .. } => read_only_spec("lock validate", Kind::Read),
+            Self::Holders { .. } => read_only_spec("lock holders", Kind::Read),
+            Self::WaitGraph => read_only_spec("lock wait-graph", Kind::Read),
+            Self::Sessions { .. } => read_only_spec("lock sessions", Kind::Read),
         }
     }
 
     fn into_current(self) -> Self {
         self.map_command(lock::Command::into_current)
-    }
-
-    fn encoded_for(self, format: Format) -> Self {
-        self.map_command(|command| command.encoded_for(format))
     }
 
     fn wait(&self) -> Duration {
@@ -114,11 +99,6 @@ impl ServiceRequest for LockRequest {
         Some(Affinity::Locks)
     }
 
-    fn for_earlier_version(&self) -> Option<Self> {
-        let Self::Watch { from_index, wait_ms } = *self else { return None };
-        Some(Self::Events { from_index, wait_ms })
-    }
-
     fn into_message(self, head: RequestHeader) -> NodeRequest {
         NodeRequest::Lock { head, request: self }
     }
@@ -133,80 +113,52 @@ impl ServiceRequest for AdminRequest {
     const IS_FOR_A_ROLE: bool = false;
 
     fn spec(&self) -> Spec {
-        const fn spec(
-            name: &'static str,
-            right: Right,
-            idempotency: Idempotency,
-            since: Format,
-        ) -> Spec {
-            Spec::new_since(name, right, Kind::Admin, idempotency, since)
+        const fn spec(name: &'static str, right: Right, idempotency: Idempotency) -> Spec {
+            Spec::new(name, right, Kind::Admin, idempotency)
         }
         match self {
-            Self::Ping => read_only_spec("ping", Kind::Admin, FIRST),
-            Self::NodeInfo => read_only_spec("node info", Kind::Admin, FIRST),
-            Self::Directory => read_only_spec("node directory", Kind::Admin, FIRST),
-            Self::RaftStatus => read_only_spec("raft status", Kind::Admin, FIRST),
-            Self::Formats => {
-                read_only_spec("cluster upgrade", Kind::Admin, Rule::UpgradeRequests.since())
-            }
+            Self::Ping => read_only_spec("ping", Kind::Admin),
+            Self::NodeInfo => read_only_spec("node info", Kind::Admin),
+            Self::Directory => read_only_spec("node directory", Kind::Admin),
+            Self::RaftStatus => read_only_spec("raft status", Kind::Admin),
+            Self::Formats => read_only_spec("cluster upgrade", Kind::Admin),
             // This is a long poll, so its latency is recorded separately from other admin requests.
-            Self::Logs { .. } => read_only_spec("logs", Kind::Events, FIRST),
+            Self::Logs { .. } => read_only_spec("logs", Kind::Events),
             Self::Surroundings { writes: false } => {
-                read_only_spec("node environment", Kind::Admin, FIRST).slow()
+                read_only_spec("node environment", Kind::Admin).slow()
             }
             // The following probes need the writer right, because they make a temporary write, such
             // as a key in Redis or a log entry.
             Self::Surroundings { writes: true } => {
-                spec("node environment", Writer, ReadOnly, FIRST).slow()
+                spec("node environment", Writer, ReadOnly).slow()
             }
-            Self::Report => {
-                read_only_spec("node report", Kind::Admin, Rule::StructuredReports.since())
-            }
-            Self::ClientProbe(_) => {
-                spec("client probe", Writer, ReadOnly, Rule::StructuredReports.since()).slow()
-            }
-            Self::RaftProbe => spec("raft probe", Writer, ReadOnly, FIRST).slow(),
+            Self::Report => read_only_spec("node report", Kind::Admin),
+            Self::ClientProbe(_) => spec("client probe", Writer, ReadOnly).slow(),
+            Self::RaftProbe => spec("raft probe", Writer, ReadOnly).slow(),
             // Only admins may send this, because the node connects to any address that the caller
             // names.
-            Self::DialCheck { .. } => spec("dial check", Admin, ReadOnly, FIRST).slow().unaudited(),
+            Self::DialCheck { .. } => spec("dial check", Admin, ReadOnly).slow().unaudited(),
             // Only the first call of a transfer is logged.
-            Self::SnapshotRead { id, .. } => Spec {
-                is_audited: *id == 0,
-                ..spec("raft snapshot save", Admin, ReadOnly, FIRST).slow()
-            },
+            Self::SnapshotRead { id, .. } => {
+                Spec { is_audited: *id == 0, ..spec("raft snapshot save", Admin, ReadOnly).slow() }
+            }
             Self::SnapshotWrite { offset, .. } => Spec {
                 is_audited: *offset == 0,
-                ..spec("raft snapshot restore", Admin, NotIdempotent, FIRST)
+                ..spec("raft snapshot restore", Admin, NotIdempotent)
             },
-            Self::CheckRestore(_) => {
-                spec("raft snapshot check", Admin, ReadOnly, Rule::RestoreChecks.since())
-                    .unaudited()
-            }
-            Self::FinishUpgrade => {
-                spec("cluster upgrade --finish", Admin, Idempotent, Rule::UpgradeRequests.since())
-                    .slow()
-            }
-            Self::Init | Self::Found(_) => {
-                spec("cluster init", Admin, NotIdempotent, Rule::ClusterInit.since())
-            }
-            Self::Accept(_) => {
-                spec("cluster accept", Admin, Idempotent, Rule::ServedClusters.since()).slow()
-            }
+            Self::CheckRestore(_) => spec("raft snapshot check", Admin, ReadOnly).unaudited(),
+            Self::FinishUpgrade => spec("cluster upgrade --finish", Admin, Idempotent).slow(),
+            Self::Init | Self::Found(_) => spec("cluster init", Admin, NotIdempotent),
+            Self::Accept(_) => spec("cluster accept", Admin, Idempotent).slow(),
             Self::Tokens(change) if change.list.is_empty() => {
-                spec("token list", Admin, ReadOnly, Rule::ClusterTokens.since()).unaudited()
+                spec("token list", Admin, ReadOnly).unaudited()
             }
-            Self::Tokens(_) => spec("token", Admin, Idempotent, Rule::ClusterTokens.since()).slow(),
-            Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent, FIRST),
-            Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent, FIRST),
-            Self::Members(MemberRequest::Show) => {
-                read_only_spec("cluster members", Kind::Admin, Rule::MembershipChanges.since())
-            }
-            Self::Members(MemberRequest::Add(_)) => {
-                spec("cluster add", Admin, NotIdempotent, Rule::MembershipChanges.since())
-            }
-            Self::Members(MemberRequest::Remove(_)) => {
-                spec("cluster remove", Admin, NotIdempotent, Rule::MembershipChanges.since())
-            }
+            Self::Tokens(_) => spec("token", Admin, Idempotent).slow(),
+            Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent),
+            Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent),
+            Self::Members(MemberRequest::Show) => read_only_spec("cluster members", Kind::Admin),
+            Self::Members(MemberRequest::Add(_)) => spec("cluster add", Admin, NotIdempotent),
+            Self::Members(MemberRequest::Remove(_)) => spec("cluster remove", Admin, NotIdempotent),
         }
     }
 
@@ -254,48 +206,21 @@ impl QueueRequest {
 impl ServiceRequest for QueueRequest {
     type Reply = QueueReply;
 
-    /// Marks the id of a `Redrive` or `PurgeDead` without job ids as unique by setting `wait_ms`,
-    /// which these commands do not otherwise use.
-    fn mark_id_unique(mut self) -> Self {
-        if self.may_share_its_id()
-            && let Self::Do { wait_ms, .. } = &mut self
-        {
-            *wait_ms = 1;
-        }
-        self
-    }
-
     #[inline]
     fn spec(&self) -> Spec {
         match self {
             Self::Do { command, .. } => command.spec(),
             Self::Read(query) => query.spec(),
-            Self::Ring { .. } => read_only_spec("queue ring", Kind::Look, FIRST),
+            Self::Ring { .. } => read_only_spec("queue ring", Kind::Look),
             Self::Schedule { request, .. } => request.spec(),
-            Self::Explain(_) => {
-                read_only_spec("queue show", Kind::Look, Rule::QueueObstacles.since()).slow()
-            }
-            Self::Clock => read_only_spec("queue clock", Kind::Admin, Rule::QueueClock.since()),
-            Self::AckAndPop(both) => Spec { since: Rule::AckAndPop.since(), ..both.pop().spec() },
+            Self::Explain(_) => read_only_spec("queue show", Kind::Look).slow(),
+            Self::Clock => read_only_spec("queue clock", Kind::Admin),
+            Self::AckAndPop(both) => both.pop().spec(),
         }
-    }
-
-    fn for_earlier_version(&self) -> Option<Self> {
-        if let Self::AckAndPop(both) = self {
-            return Some(both.pop());
-        }
-        let Self::Do { queue, command, wait_ms, durability } = self else { return None };
-        let queue = queue.clone();
-        let command = command.to_older_format()?;
-        Some(Self::Do { queue, command, wait_ms: *wait_ms, durability: *durability })
     }
 
     fn into_current(self) -> Self {
         self.map_command(queue::Command::into_current)
-    }
-
-    fn encoded_for(self, format: Format) -> Self {
-        self.map_command(|command| command.encoded_for(format))
     }
 
     fn wait(&self) -> Duration {
@@ -342,13 +267,13 @@ impl ServiceRequest for QueueRequest {
     }
 }
 
-const GET: Spec = read_only_spec("cache get", Kind::Get, FIRST);
+const GET: Spec = read_only_spec("cache get", Kind::Get);
 /// Cache changes are not idempotent, because a retry could undo a change that another client has
 /// made since.
-const CHANGE: Spec = Spec::new_since("cache change", Writer, Kind::Change, NotIdempotent, FIRST);
-const INSPECT: Spec = read_only_spec("cache inspect", Kind::LookAtCache, FIRST);
-const LINE: Spec = read_only_spec("cache line", Kind::LookAtCache, FIRST);
-const KEYS: Spec = read_only_spec("cache keys", Kind::LookAtCache, FIRST);
+const CHANGE: Spec = Spec::new("cache change", Writer, Kind::Change, NotIdempotent);
+const INSPECT: Spec = read_only_spec("cache inspect", Kind::LookAtCache);
+const LINE: Spec = read_only_spec("cache line", Kind::LookAtCache);
+const KEYS: Spec = read_only_spec("cache keys", Kind::LookAtCache);
 
 #[inline]
 fn key_request_spec(request: &KeyRequest) -> Spec {
@@ -366,26 +291,21 @@ fn key_request_spec(request: &KeyRequest) -> Spec {
         KeyRequest::Lookups => CacheRequest::Stats.spec(),
         // A retry is safe: a load that was claimed without its caller knowing only delays the next
         // loader.
-        KeyRequest::Load { .. } => {
-            Spec::new_since("cache load", Writer, Kind::Load, Idempotent, FIRST)
-        }
+        KeyRequest::Load { .. } => Spec::new("cache load", Writer, Kind::Load, Idempotent),
         KeyRequest::RenewLoad { .. } => {
-            Spec::new_since("cache renew-load", Writer, Kind::Load, Idempotent, FIRST)
-                .with_renewal_priority()
+            Spec::new("cache renew-load", Writer, Kind::Load, Idempotent).with_renewal_priority()
         }
         // A retry could remove the fence of a later write.
         KeyRequest::ClearFence { .. } => {
-            Spec::new_since("cache clear-fence", Admin, Kind::Change, NotIdempotent, FIRST)
+            Spec::new("cache clear-fence", Admin, Kind::Change, NotIdempotent)
         }
         KeyRequest::Flush { prefixes, outside: None, .. }
             if !prefixes.iter().any(String::is_empty) =>
         {
-            Spec::new_since("cache invalidate", Writer, Kind::Invalidate, NotIdempotent, FIRST)
-                .slow()
+            Spec::new("cache invalidate", Writer, Kind::Invalidate, NotIdempotent).slow()
         }
         KeyRequest::Flush { .. } | KeyRequest::InvalidateExcept { .. } => {
-            Spec::new_since("cache invalidate --all", Admin, Kind::Invalidate, NotIdempotent, FIRST)
-                .slow()
+            Spec::new("cache invalidate --all", Admin, Kind::Invalidate, NotIdempotent).slow()
         }
     }
 }
@@ -397,11 +317,7 @@ impl ServiceRequest for CacheRequest {
     fn spec(&self) -> Spec {
         match self {
             Self::Get { .. } => GET,
-            Self::Do { changes } => {
-                let since =
-                    changes.iter().map(|(_, action)| action.since()).fold(FIRST, Format::max);
-                Spec { since, ..CHANGE }
-            }
+            Self::Do { .. } => CHANGE,
             Self::Invalidate { of } => {
                 let (name, right) = match of {
                     Selector::Prefix(prefix) if prefix.is_empty() => {
@@ -410,40 +326,18 @@ impl ServiceRequest for CacheRequest {
                     Selector::Prefix(_) | Selector::Tag(_) => ("cache invalidate", Writer),
                 };
                 // The request is slow, because the keys are deleted one by one.
-                Spec::new_since(
-                    name,
-                    right,
-                    Kind::Invalidate,
-                    Deduplicated(INVALIDATION_KNOWN),
-                    FIRST,
-                )
-                .slow()
+                Spec::new(name, right, Kind::Invalidate, Deduplicated(INVALIDATION_KNOWN)).slow()
             }
             Self::Inspect { .. } => INSPECT,
             Self::Line { .. } => LINE,
             Self::Keys { .. } => KEYS,
-            Self::Stats => read_only_spec("cache stats", Kind::LookAtCache, FIRST),
-            Self::Lost { .. } => read_only_spec("cache lost", Kind::LookAtCache, FIRST),
-            Self::View => read_only_spec("cache view", Kind::LookAtCache, FIRST),
-            Self::Key(request) => Spec {
-                since: Rule::CacheEdits.since().max(request.min_store_format()),
-                ..key_request_spec(request)
-            },
-            Self::Usage => {
-                read_only_spec("cache policy", Kind::LookAtCache, Rule::Eviction.since())
-            }
-            Self::SetPolicy(_) => Spec::new_since(
-                "cache set-policy",
-                Admin,
-                Kind::Change,
-                Idempotent,
-                Rule::Eviction.since(),
-            ),
+            Self::Stats => read_only_spec("cache stats", Kind::LookAtCache),
+            Self::Lost { .. } => read_only_spec("cache lost", Kind::LookAtCache),
+            Self::View => read_only_spec("cache view", Kind::LookAtCache),
+            Self::Key(request) => key_request_spec(request),
+            Self::Usage => read_only_spec("cache policy", Kind::LookAtCache),
+            Self::SetPolicy(_) => Spec::new("cache set-policy", Admin, Kind::Change, Idempotent),
         }
-    }
-
-    fn for_earlier_version(&self) -> Option<Self> {
-        if let Self::Key(request) = self { request.to_first_format() } else { None }
     }
 
     fn wait(&self) -> Duration {

@@ -1,8 +1,5 @@
 //! Repeats `dsctl` commands that manage a queue, with the same `--request-id`.
 
-use std::time::Duration;
-
-use dsync::api::{QueueReply, QueueRequest, RequestHeader};
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome};
@@ -55,19 +52,6 @@ async fn check_repeated_commands(cluster: &Cluster) {
         dsctl_queue(cluster, &format!("dlq purge q --all{id}")).await.ok();
         assert_eq!(queue_stat(cluster, "dead").await, 0);
     }
-    // They must not be deduplicated even if they share a request id, as they did in earlier
-    // versions of `dsctl`.
-    add_dead_letters(cluster, 2).await;
-    let client = cluster.client("earlier");
-    let name = Name::parse("queue", "q").unwrap();
-    let command = Command::PurgeDead { ids: Vec::new(), max: 1 };
-    let request = QueueRequest::Do { queue: name, command, wait_ms: 0, durability: None };
-    for _ in 0..2 {
-        let head = RequestHeader { request_id: 79, ..RequestHeader::default() };
-        let answer = client.hand_on_queue(head, request.clone(), Duration::ZERO).await.unwrap();
-        assert!(matches!(answer.result, Ok(QueueReply::Outcome { .. })), "{answer:?}");
-    }
-    assert_eq!(queue_stat(cluster, "dead").await, 0);
 }
 
 #[tokio::test]

@@ -174,10 +174,7 @@ impl RaftQueues {
         if request.spec().since <= self.engine().format() {
             return Ok(None);
         }
-        request
-            .for_format(self.engine().format())
-            .map(Some)
-            .ok_or_else(|| super::upgrade_required_fault(request.spec()))
+        Err(super::upgrade_required_fault(request.spec()))
     }
 
     /// Returns whether all nodes support `Once` commands, which the store deduplicates.

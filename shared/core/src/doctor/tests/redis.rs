@@ -16,6 +16,7 @@ fn redis(run: &str) -> RedisObservation {
         clock_ahead_ms: Some(3),
         refuses_writes: None,
         ping_us: Some(90),
+        ..RedisObservation::default()
     }
 }
 
@@ -239,22 +240,7 @@ fn missing_redis_details_cause_no_finding() {
         let address = redis.address.clone();
         let class = redis.class;
         let detail = redis.detail.clone();
-        *redis = RedisObservation {
-            address,
-            class,
-            detail,
-            run_id: None,
-            version: None,
-            replica: None,
-            aof: None,
-            disk_fault: None,
-            eviction: None,
-            used: None,
-            limit: None,
-            clock_ahead_ms: None,
-            refuses_writes: None,
-            ping_us: None,
-        };
+        *redis = RedisObservation { address, class, detail, ..RedisObservation::default() };
     });
     assert_eq!(findings(&diagnose_and_validate(&observed)), []);
 }

@@ -125,36 +125,6 @@ impl From<KeyRequest> for CacheRequest {
 }
 
 impl KeyRequest {
-    /// Converts the request to its equivalent in the first format, if that format can express it.
-    pub(crate) fn to_first_format(&self) -> Option<CacheRequest> {
-        Some(match self {
-            Self::Get { keys, max_stale_ms } => CacheRequest::Get {
-                keys: keys.iter().map(LongKey::as_name).collect::<Option<_>>()?,
-                max_stale_ms: *max_stale_ms,
-            },
-            Self::Do { changes } => {
-                let short = |(key, action): &(LongKey, Action)| {
-                    let is_first = !matches!(action, Action::Edit(_));
-                    key.as_name().filter(|_| is_first).map(|key| (key, action.clone()))
-                };
-                CacheRequest::Do { changes: changes.iter().map(short).collect::<Option<_>>()? }
-            }
-            Self::Inspect { key } => CacheRequest::Inspect { key: key.as_name()? },
-            Self::Line { key } => CacheRequest::Line { key: key.as_name()? },
-            Self::Keys { of, after, limit } => {
-                let after = after.as_ref().map_or(Some(None), |key| key.as_name().map(Some))?;
-                CacheRequest::Keys { of: of.clone(), after, limit: *limit }
-            }
-            Self::Load { .. }
-            | Self::RenewLoad { .. }
-            | Self::ClearFence { .. }
-            | Self::Flush { .. }
-            | Self::Run { .. }
-            | Self::Lookups
-            | Self::InvalidateExcept { .. } => return None,
-        })
-    }
-
     /// Returns the minimum format that the backing store needs to serve this request.
     #[doc(hidden)]
     pub fn min_store_format(&self) -> Format {
