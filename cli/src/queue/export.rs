@@ -1,7 +1,6 @@
 //! `dsctl queue export`.
 
 pub(super) mod format;
-mod pages;
 mod source;
 
 use std::fs::{self, File};
@@ -12,14 +11,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::JobId;
 use dsync_ops::parse;
 use dsync_ops::queue::service::get;
 use serde_json::json;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input::bad_data_error;
 use crate::output::{self, View};
 use crate::signals::{Signals, interrupted_error};
 
@@ -27,9 +24,6 @@ use self::format::End;
 use self::source::{Copied, Source};
 use crate::ctx::Ctx;
 use crate::verbs::Execute;
-
-/// Maximum number of skipped jobs that the message names.
-const LISTED_JOBS_MAX: usize = 3;
 
 /// Write a queue as JSON lines, without changing it
 ///
@@ -82,7 +76,7 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
         copied = Source::new(ctx, &args.queue, &mut sink).write_export(args.dead) => copied,
         signal = signals.next_ending() => Err(interrupted_error(signal).on_stderr()),
     };
-    let Copied { counts, is_partial, cut, has_changed, is_complete } = match copied {
+    let Copied { counts, has_changed } = match copied {
         Ok(copied) => copied,
         Err(failure) => {
             sink.remove();
@@ -97,41 +91,13 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
             has_changed,
         ))?;
     }
-    if is_partial {
-        ctx.out.note(
-            "warning: the upgrade of these nodes to format 3 is not finished, so the backoff and \
-             the time to live of jobs were left out",
-        );
-    }
     if has_changed {
-        let risk = if is_complete {
-            "newly pushed jobs may be missing, and some exported jobs may already be done"
-        } else {
-            "jobs may be missing or written twice"
-        };
         ctx.out.note(&format!(
-            "warning: {} has changed during the export, so {risk}; to move it, stop its producers, pause it, and export it again",
+            "warning: {} has changed during the export, so newly pushed jobs may be missing, and some exported jobs may already be done; to move it, stop its producers, pause it, and export it again",
             args.queue
         ));
     }
-    if cut.is_empty() { Ok(Exit::Done) } else { Err(skipped_jobs_error(&cut)) }
-}
-
-/// Returns the error for jobs that were skipped because nodes before format 3 return only the start
-/// of a long payload.
-fn skipped_jobs_error(cut: &[JobId]) -> Failure {
-    let names: Vec<_> = cut.iter().take(LISTED_JOBS_MAX).map(JobId::to_string).collect();
-    let more = if cut.len() > LISTED_JOBS_MAX { ", …" } else { "" };
-    let names = names.join(", ");
-    let why = match cut.len() {
-        1 => format!("{names} was left out: its payload is too long to peek at"),
-        some => format!(
-            "{some} jobs were left out: their payloads are too long to peek at: {names}{more}"
-        ),
-    };
-    bad_data_error(why)
-        .hint("finish the upgrade, or fetch these jobs with `dsctl queue pop`")
-        .on_stderr()
+    Ok(Exit::Done)
 }
 
 /// Returns the file to write, or `None` for stdout.

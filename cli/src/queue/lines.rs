@@ -1,6 +1,5 @@
 //! Pushes jobs from lines as they are read.
 
-use std::collections::BTreeMap;
 use std::io::Read;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use dsync_core::queue::{
 };
 use dsync_ops::Call;
 use dsync_ops::queue::service::execute_with_options;
-use dsync_ops::queue::{JobFields, SentJob, delay_until, durability_error, read_job};
+use dsync_ops::queue::{JobFields, SentJob, durability_error, read_job};
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -227,17 +226,9 @@ impl Stream<'_> {
     }
 
     async fn flush(&mut self) -> Result<()> {
-        let (numbers, mut jobs): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
+        let (numbers, jobs): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
         self.bytes = 0;
         let Some(first) = numbers.first() else { return Ok(()) };
-        // Compute each delay only once, so that jobs due at the same instant keep their order on
-        // nodes that support only relative delays.
-        let mut delays = BTreeMap::new();
-        for PushItem { submission: Submission { job, options }, .. } in &mut jobs {
-            if let Some(at_ms) = options.at_ms {
-                job.delay_ms = *delays.entry(at_ms).or_insert_with(|| delay_until(at_ms));
-            }
-        }
         let sent: Vec<_> =
             jobs.iter().map(|item| SentJob::from_submission(&item.submission)).collect();
         self.ctx.renew_time();

@@ -186,7 +186,10 @@ fn queue_management_output_matches_snapshots() {
         "queue-list-watch",
         &QueueList::from_stats(&[stats_reply().found], false, Some(&first)).view(),
     );
-    assert_view_snapshot("queue-show", &Queue::from_reply(&stats_reply(), None).view());
+    assert_view_snapshot(
+        "queue-show",
+        &Queue::from_reply(&stats_reply(), &dsync_core::queue::QueueDetails::default()).view(),
+    );
     assert_view_snapshot(
         "queue-limit",
         &QueueLimits::from_limits(&mails(), &Limits::default(), None).view(),

@@ -6,7 +6,7 @@ use dsync_core::schedule::{Missed, Record, Schedule, Timing};
 use dsync_ops::human::printable_json;
 use dsync_ops::queue::{blank_submission, read_job};
 
-use self::format::{Line, downgrade_job_line, job_line};
+use self::format::{Line, job_line};
 
 /// The export format of `dsctl`, included by path because `dsctl` is not a library. The file
 /// depends on nothing else in that crate.
@@ -18,7 +18,6 @@ mod format;
 /// again.
 pub fn exports(bytes: &[u8]) {
     for line in String::from_utf8_lossy(bytes).lines() {
-        downgrade_job_line(line.as_bytes());
         if Line::is_metadata_line(line) {
             if let Ok(Line::Schedule(schedule)) = serde_json::from_str(line)
                 && let Ok((name, new)) = schedule.parse_schedule()

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::compat::format::Rule;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
@@ -267,9 +266,7 @@ impl<'a> Differential<'a> {
             Query::Audit { queue: queue() },
             Query::Details { queue: queue() },
         ];
-        if self.machine.format().has(Rule::QueueObstacles) {
-            all.push(Query::Facts { queue: queue(), group: None, lately_ms: 1_000 });
-        }
+        all.push(Query::Facts { queue: queue(), group: None, lately_ms: 1_000 });
         all
     }
 

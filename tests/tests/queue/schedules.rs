@@ -353,8 +353,6 @@ async fn a_thousand_schedules_catch_up_with_a_day_without_an_election() {
     assert!(nodes.cluster.wait_for_leader().await.term <= term + 1);
 }
 
-/// While a node has never started, the store stays at the first format, so commands are sent in
-/// their earlier form.
 #[tokio::test]
 async fn a_new_redis_takes_jobs_although_a_node_has_never_started() {
     let redis = Redis::start(RedisPlan::default()).await;

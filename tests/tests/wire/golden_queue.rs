@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::api::*;
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::*;
 use dsync_core::raft::LogPosition;
@@ -54,10 +54,14 @@ pub(super) fn all_commands() -> Vec<Command> {
 }
 
 pub(super) fn released_commands() -> Vec<Command> {
+    [commands_of_format_2(), queue_samples::commands()].concat()
+}
+
+fn commands_of_format_2() -> Vec<Command> {
     let max = 7;
     let lease_ms = 30_000;
     let error = "e".to_owned();
-    let released = vec![
+    vec![
         Command::Push { jobs: vec![job()] },
         Command::Pop { request: u128::MAX, max, lease_ms, ack: true, consumer: name("c") },
         Command::Ack { receipts: receipts() },
@@ -74,8 +78,7 @@ pub(super) fn released_commands() -> Vec<Command> {
         Command::GiveBack { request: 1 },
         Command::Delete,
         Command::Once { key: 1, command: Box::new(Command::Purge) },
-    ];
-    [released, queue_samples::commands()].concat()
+    ]
 }
 
 #[test]
@@ -276,14 +279,13 @@ fn requests_and_replies() {
 #[test]
 fn log_entries_and_snapshots() {
     // Use only commands up to format 2, so that adding a command does not change the golden file.
-    let requests = all_commands()
+    let requests = commands_of_format_2()
         .into_iter()
-        .filter(|command| command.spec().since <= Format(2))
         .filter(|command| !matches!(command, Command::Purge | Command::Pause { .. }))
         .map(|command| Request { queue: name("q"), command });
     let batch = Batch { requests: requests.collect() };
     let mut machine = QueueMachine::new();
-    machine.set_format(Rule::Once.since());
+    machine.set_format(Format(2));
     machine.apply(LogPosition { index: 1, term: 1, t_ms: 1_000 }, &batch);
     let again = Batch {
         requests: vec![Request {
@@ -295,7 +297,7 @@ fn log_entries_and_snapshots() {
     let bytes = postcard::to_stdvec(&machine.frozen()).unwrap();
     let snapshot: Snapshot = postcard::from_bytes(&bytes).unwrap();
     let mut restored = QueueMachine::restore(snapshot).unwrap();
-    restored.set_format(Rule::Once.since());
+    restored.set_format(Format(2));
     assert_eq!(restored, machine);
     let entry = hex(&postcard::to_stdvec(&batch).unwrap());
     insta::assert_snapshot!([entry, hex(&bytes)].join("\n"));

@@ -4,7 +4,6 @@
 
 use dsync_core::compat::format::{Format, Rule};
 use dsync_core::lock::{self, Acquire, LockMachine, LockSpec, Mode, NewSession, Requester};
-use dsync_core::protocol::spec::Idempotency;
 use dsync_core::queue;
 use dsync_tests::released::recording::Input;
 use dsync_tests::released::{Recording, folders_with_logs};
@@ -39,19 +38,6 @@ fn lock_commands_round_trip_through_the_current_format() {
     }
 }
 
-#[test]
-fn queue_commands_round_trip_through_the_current_format() {
-    let plain = golden_queue::all_commands().into_iter();
-    for command in plain.flat_map(|command| [command.clone().once(&name("q"), 1), command]) {
-        let current = command.clone().into_current();
-        assert!(!matches!(current.plain(), dsync_core::superseded_queue_command!()), "{command:?}");
-        assert_eq!((current.spec(), current.items()), (command.spec(), command.items()));
-        assert_eq!(current.may_repeat(), current.spec().idempotency != Idempotency::NotIdempotent);
-        assert_eq!(current.clone().encoded_for(Rule::Records.since()), current);
-        assert_eq!(current.encoded_for(command.spec().since), command);
-    }
-}
-
 /// A retry may reach a node of another version, which must give it the same key.
 #[test]
 fn a_push_has_the_same_dedup_key_as_on_released_nodes() {
@@ -75,13 +61,6 @@ fn commands_in_released_logs_convert_between_formats_without_loss() {
         let earlier = current.clone().encoded_for(EARLIER);
         records += usize::from(earlier != current);
         assert_eq!(earlier.into_current(), current);
-    }
-    for request in
-        recorded_batches::<queue::Batch>("queue").into_iter().flat_map(|all| all.requests)
-    {
-        let current = request.command.clone().into_current();
-        records += usize::from(current != request.command);
-        assert_eq!(current.encoded_for(EARLIER), request.command);
     }
     assert!(records > 1_000, "{records}");
 }

@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 /// program would lose.
 pub(crate) const VERSION: u32 = 1;
 /// The prefix of an export's first line.
-pub(crate) const HEAD: &str = "{\"export\":";
+const HEAD: &str = "{\"export\":";
 
 /// A line of an export that is not a job.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -245,20 +245,4 @@ fn submission_fields(Submission { job, options }: &Submission) -> Map<String, Va
     let Value::Object(mut all) = all else { return Map::new() };
     all.retain(|_, value| !value.is_null());
     all
-}
-
-/// Strips the fields that nodes before format 3 do not support from a job's line, or returns `None`
-/// if it needs no change. Drops successor jobs, which they reject, and dead letters, which must not
-/// run.
-pub(crate) fn downgrade_job_line(line: &[u8]) -> Option<String> {
-    const UNKNOWN: [&str; 6] =
-        ["group", "time_limit_ms", "retention_ms", "consumer", "attempts", "errors"];
-    let mut job: Map<String, Value> = serde_json::from_slice(line).ok()?;
-    if job.contains_key("if_exists") || job.contains_key("cause") {
-        // Leave a blank line, so that later line numbers stay correct.
-        return Some("\n".to_owned());
-    }
-    let before = job.len();
-    job.retain(|name, _| !UNKNOWN.contains(&name.as_str()));
-    (job.len() < before).then(|| format!("{}\n", Value::Object(job)))
 }

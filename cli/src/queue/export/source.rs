@@ -1,35 +1,23 @@
 //! Reads a queue page by page, and writes the lines of its export.
 
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::export::{self, Census, FETCH_MAX, JobKey};
+use dsync_core::queue::export::{Census, FETCH_MAX, JobKey};
 use dsync_core::queue::{
-    IfExists, JobDetails, JobId, Limits, PushItem, Query, QueryResult, State, Stats, Submission,
-    Totals,
+    IfExists, JobDetails, Limits, PushItem, Query, QueryResult, State, Stats, Totals,
 };
-use dsync_ops::queue::service::{fetch_details, fetch_report, get, none_if_unsupported, query};
-use dsync_ops::queue::{Peek, cron, is_truncated};
+use dsync_ops::queue::cron;
+use dsync_ops::queue::service::{fetch_details, fetch_report, get, query};
 
 use super::Sink;
 use super::format::{self, End, Head, Line, ScheduleLine, VERSION};
-use super::pages::Pages;
 use crate::ctx::Ctx;
 use crate::error::Result;
-
-/// The number of jobs requested per peek.
-const PEEK_PAGE_SIZE: u32 = 100;
 
 /// A summary of what an export has written.
 #[derive(Debug, Default)]
 pub(super) struct Copied {
     pub(super) counts: End,
-    /// Whether the nodes support only peeking, which omits some job settings.
-    pub(super) is_partial: bool,
-    /// The jobs that were left out, because a peek shows only the start of their payloads.
-    pub(super) cut: Vec<JobId>,
     pub(super) has_changed: bool,
-    /// Whether the jobs were exported from a list of their keys. If so, changes to the queue during
-    /// the export cannot cause a listed job that still qualifies to be skipped or written twice.
-    pub(super) is_complete: bool,
 }
 
 /// An export in progress.
@@ -38,13 +26,11 @@ pub(super) struct Source<'a> {
     queue: &'a Name,
     sink: &'a mut Sink,
     copied: Copied,
-    /// The delay of the last delayed job.
-    delay_ms: u64,
 }
 
 impl<'a> Source<'a> {
     pub(super) fn new(ctx: &'a Ctx, queue: &'a Name, sink: &'a mut Sink) -> Self {
-        Self { ctx, queue, sink, copied: Copied::default(), delay_ms: 0 }
+        Self { ctx, queue, sink, copied: Copied::default() }
     }
 
     /// Writes the whole export: the header, the jobs, the schedules and the end line.
@@ -53,9 +39,7 @@ impl<'a> Source<'a> {
         let queue = self.queue;
         ctx.renew_time();
         let before = get(ctx, queue).await?.found;
-        let details = none_if_unsupported(fetch_details(ctx, queue).await)?;
-        self.copied.is_partial = details.is_none();
-        let settings = details.flatten().and_then(|details| details.settings);
+        let settings = fetch_details(ctx, queue).await?.and_then(|details| details.settings);
         let report = fetch_report(ctx, queue, None).await?;
         let head = Head {
             version: VERSION,
@@ -67,18 +51,10 @@ impl<'a> Source<'a> {
             deletes_dead_letters: report.is_some_and(|it| it.memory.deletes_dead_letters),
         };
         self.sink.write(ctx, &Line::Export(head).json_line())?;
-        if self.copied.is_partial {
-            self.peek_at_all(with_dead).await?;
-        } else {
-            if let Some(keys) = none_if_unsupported(self.list_job_keys(with_dead).await)? {
-                self.copied.is_complete = true;
-                let is_limited = settings.is_some_and(|settings| settings.max_per_group > 0);
-                self.export_jobs(&keys, with_dead, is_limited).await?;
-            } else {
-                self.scan_all(with_dead).await?;
-            }
-            self.export_schedules().await?;
-        }
+        let keys = self.list_job_keys(with_dead).await?;
+        let is_limited = settings.is_some_and(|settings| settings.max_per_group > 0);
+        self.export_jobs(&keys, with_dead, is_limited).await?;
+        self.export_schedules().await?;
         ctx.renew_time();
         self.copied.has_changed =
             activity_counters(&get(ctx, queue).await?.found) != activity_counters(&before);
@@ -161,49 +137,6 @@ impl<'a> Source<'a> {
         Ok(Some((*next).into()))
     }
 
-    /// Exports the jobs by scanning each state in turn. This is the fallback for nodes before
-    /// format 4.
-    async fn scan_all(&mut self, with_dead: bool) -> Result<()> {
-        // Export leased jobs first, so that they are again the first of their group after an
-        // import.
-        let states = [State::Leased, State::Ready, State::Delayed];
-        for state in states.into_iter().chain(with_dead.then_some(State::Dead)) {
-            self.scan(state).await?;
-        }
-        Ok(())
-    }
-
-    async fn scan(&mut self, state: State) -> Result<()> {
-        let read = |result| {
-            if let QueryResult::Scan { items, next } = result { Some((items, next)) } else { None }
-        };
-        let mut next = Some(Vec::new());
-        while let Some(cursor) = next {
-            self.ctx.renew_time();
-            let scan = Query::Scan { queue: self.queue.clone(), state, cursor, whole: true };
-            let (items, after) = query(self.ctx, scan, read).await?.found;
-            for job in items {
-                let next = self.fetch_next_job_with_same_id(&job, job.is_cancelled).await?;
-                if !job.is_cancelled {
-                    self.write_submission(export::submission_from_details(job))?;
-                }
-                next.map_or(Ok(()), |next| self.write(&next))?;
-            }
-            next = after;
-        }
-        Ok(())
-    }
-
-    fn write_submission(&mut self, mut job: Submission) -> Result<()> {
-        if job.job.delay_ms > 0 && job.options.at_ms.is_none() {
-            // Remaining delays shrink while the export runs. Never let the delay decrease, so that
-            // jobs on later pages do not overtake earlier ones.
-            self.delay_ms = self.delay_ms.max(job.job.delay_ms);
-            job.job.delay_ms = self.delay_ms;
-        }
-        self.write(&job.into())
-    }
-
     fn write(&mut self, job: &PushItem) -> Result<()> {
         self.copied.counts.jobs += 1;
         self.sink.write(self.ctx, &format::job_line(job))
@@ -215,32 +148,6 @@ impl<'a> Source<'a> {
             self.copied.counts.schedules += 1;
             self.sink
                 .write(self.ctx, &Line::Schedule(ScheduleLine::from_view(&schedule)).json_line())?;
-        }
-        Ok(())
-    }
-
-    /// Exports the jobs by peeking at each state in turn. This is the fallback for nodes before
-    /// format 3.
-    async fn peek_at_all(&mut self, with_dead: bool) -> Result<()> {
-        // Read delayed jobs before ready ones, so that a job that becomes due in the meantime is
-        // still found.
-        let states = [State::Leased, State::Delayed, State::Ready];
-        let mut pages = Pages::default();
-        for state in states.into_iter().chain(with_dead.then_some(State::Dead)) {
-            pages.begin_next_state();
-            while !pages.over {
-                self.ctx.renew_time();
-                let (items, more) =
-                    Peek::fetch_page(self.ctx, self.queue, state, pages.skip, PEEK_PAGE_SIZE)
-                        .await?;
-                for job in pages.take_unseen_jobs(items, more).unwrap_or_default() {
-                    if is_truncated(&job) {
-                        self.copied.cut.push(job.id);
-                    } else {
-                        self.write_submission(export::submission_from_view(job))?;
-                    }
-                }
-            }
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ use self::args::Work;
 use crate::ctx::Ctx;
 use crate::verbs::Execute;
 use dsync_ops::policy::Unknown;
-use dsync_ops::queue::service::{fetch_details, find, none_if_unsupported};
+use dsync_ops::queue::service::find;
 use job::{Ended, run_job};
 
 /// Pause before the next pop from a queue whose limits hold back its jobs.
@@ -111,11 +111,6 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     let first = consumer.queue().clone();
     // Look up the queue first, so that a wrong endpoint is reported immediately.
     find(ctx, &first).await?;
-    if args.result && none_if_unsupported(fetch_details(ctx, &first).await)?.is_none() {
-        // Refuse --result here, because the commands' output would be neither stored nor shown.
-        let why = "--result needs the latest format: finish the upgrade of the queue nodes first";
-        return Err(Failure::new(Code::Incompatible, why).hint("see `dsctl cluster upgrade`"));
-    }
     for queue in &args.queues {
         hints::warn_if_queue_mistyped(ctx, queue, Unknown::Remark).await;
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dsync::api::{Explain, Explained, QueueReply};
 use dsync_core::Code;
-use dsync_core::compat::format::Rule;
 use dsync_core::did_you_mean::closest_name;
 use dsync_core::doctor::is_probe_name;
 use dsync_core::protocol::error::CausedFault;
@@ -83,8 +82,7 @@ pub(super) async fn collect_metrics(host: &impl Explains, until: Instant) -> Opt
     let mut all = list_queues(host, until).await.ok()?;
     let unlisted = all.len().saturating_sub(SURVEY_QUEUES_MAX);
     all.truncate(SURVEY_QUEUES_MAX);
-    let explained = if host.format().has(Rule::QueueObstacles) { all.as_slice() } else { &[] };
-    let mut reports = build_reports(host, explained, until).await.ok()?.into_iter();
+    let mut reports = build_reports(host, &all, until).await.ok()?.into_iter();
     let queues = all.into_iter().map(|stats| (stats, reports.next().flatten())).collect();
     Some(QueueFigures { queues, unlisted: saturating_u64(unlisted) })
 }

@@ -106,21 +106,15 @@ impl QueueRole {
         request: QueueRequest,
         within: Duration,
     ) -> NodeAnswer<QueueReply> {
-        let supports_once = match self {
-            Self::Raft(queues) => queues.supports_once(),
-            Self::Redis(_) => true,
-        };
-        let known_for = if supports_once { request.rules().known_for() } else { Duration::ZERO };
         let begun = Instant::now();
-        let mut unknown = UnknownOutcome::new(known_for);
+        let mut unknown = UnknownOutcome::new(request.rules().known_for());
         let acknowledges = is_auto_ack_pop(&request);
         let mut answer = match self {
             Self::Raft(queues) => queues.call(head, request, within).await,
             Self::Redis(queues) => queues.call(head, request, within).await,
         };
         if acknowledges && let Err(fault) = &mut answer.result {
-            // Older clients retry for as long as the fault permits, and no client knows whether the
-            // store deduplicates yet.
+            // Clients retry for as long as the fault permits, and a late retry would take more jobs.
             unknown.record_failed_attempt(Duration::ZERO, fault);
             fault.retryable &= unknown.may_repeat(begun.elapsed() + FINAL_POP_TIMEOUT);
         }
@@ -220,13 +214,6 @@ fn upgrade_required_fault(Spec { name, .. }: Spec) -> CausedFault {
     let text =
         format!("{name} needs the latest format: finish the upgrade of the queue nodes first");
     CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
-}
-
-/// Returns how long after its execution a node may resend a command. Before format 2, stores keep
-/// no answers, so commands that remove jobs are not resent.
-fn safe_resend_window(command: &Command, supports_once: bool) -> Duration {
-    let takes_jobs = !command.may_repeat() || matches!(command, Command::Pop { ack: true, .. });
-    if takes_jobs && !supports_once { Duration::ZERO } else { command.known_for() }
 }
 
 /// Returns how long a pop waits for jobs, or `None` for other requests and for a zero or invalid

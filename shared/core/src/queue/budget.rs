@@ -20,7 +20,6 @@
 use super::memory::Charge;
 use super::query::count_as_u64;
 use super::{QueueMachine, QueueMemory, Trim};
-use crate::compat::format::{Format, Rule};
 use crate::limits::memory::{RESERVE, Reclaim, percent_of};
 use crate::protocol::name::Name;
 
@@ -67,12 +66,11 @@ impl Budget {
         self,
         used: u64,
         queues: &[(Name, QueueMemory)],
-        format: Format,
     ) -> Vec<(Name, Trim)> {
         let mut plan = self.plan_trim(used, queues);
         let deletable: u64 = queues.iter().map(|(_, it)| it.deletable_bytes).sum();
         let would_help = deletable > used.saturating_sub(self.0);
-        if plan.is_empty() && would_help && format.has(Rule::DeleteDeadLetters) {
+        if plan.is_empty() && would_help {
             let mut missing = used.saturating_sub(self.0 - self.0 / 16);
             for (name, memory) in self.deletion_candidates(queues) {
                 let bytes = missing.min(memory.deletable_bytes);

@@ -4,7 +4,7 @@ use super::ends::Exit;
 use super::machine::Step;
 use super::state::{JobNo, JobState, Queue};
 use super::{JobChange, JobId, Outcome, Receipt, Settled, State};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 
 impl Queue {
     pub(super) fn change_job(
@@ -57,7 +57,7 @@ impl Queue {
     /// Cancels a job. A leased job keeps its lease and its group slot, because its consumer may
     /// still be running it.
     fn cancel(&mut self, step: &mut Step<'_>, no: JobNo, state: State) {
-        let supersedes = step.format.has(Rule::SupersededJobs);
+        let supersedes = step.format.has(Replay::SupersededJobs);
         self.change(no, |job| {
             let extra = job.extra_mut();
             // If a successor is cancelled too, the id's final state must be "cancelled", even if
@@ -79,7 +79,7 @@ impl Queue {
             None => self.make_ready(step, no),
             Some(due_ms) => {
                 self.change(no, |job| job.state = JobState::Delayed { due_ms, head: false });
-                if is_waiting || step.format.has(Rule::RescheduleLeavesGroup) {
+                if is_waiting || step.format.has(Replay::RescheduleLeavesGroup) {
                     self.leave_group(step, no);
                 }
             }

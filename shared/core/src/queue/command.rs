@@ -36,8 +36,6 @@ pub use self::trace::{TRACEPARENT_HEADER, TRACESTATE_HEADER, TraceContext, is_tr
 use super::id::{JobId, Receipt};
 use super::limits::Limits;
 use super::settings::Settings;
-#[cfg(doc)]
-use crate::compat::format::Rule;
 use crate::protocol::name::Name;
 
 /// A command that changes a queue.
@@ -58,7 +56,7 @@ pub enum Command {
         request: u128,
         /// Maximum number of jobs.
         max: u32,
-        /// Lease duration for each job. Since format 3, 0 selects the queue's default.
+        /// Lease duration for each job. 0 selects the queue's default.
         lease_ms: u64,
         /// Acknowledge immediately, for at-most-once delivery.
         ack: bool,
@@ -137,7 +135,6 @@ pub enum Command {
     Delete,
     /// Executes a command once: if it is repeated with the same key, the first answer is returned.
     /// Nodes create it from the requests of clients, see [`Command::once`]; clients do not send it.
-    /// Since [`Rule::Once`].
     Once {
         /// Identifies the request.
         key: u128,
@@ -197,8 +194,7 @@ pub enum Command {
     /// Acknowledges jobs. It supersedes `Ack` and `Complete`, which nodes translate to it.
     #[doc(hidden)]
     Finish(Ack),
-    /// Changes selected limits and settings. The outcome is `Set`. The variants from here to
-    /// `Suspend` require format 4.
+    /// Changes selected limits and settings. The outcome is `Set`.
     #[doc(hidden)]
     Adjust(Box<SettingsChange>),
     /// Like `Release`, but delays the next delivery.
@@ -214,7 +210,7 @@ pub enum Command {
     /// Like `Pause`, but also records who paused the queue.
     #[doc(hidden)]
     Suspend(Suspend),
-    /// Removes history to free memory. Only nodes send it, since format 5. The outcome is `Moved`.
+    /// Removes history to free memory. Only nodes send it. The outcome is `Moved`.
     #[doc(hidden)]
     Trim(super::Trim),
 }

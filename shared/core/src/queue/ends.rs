@@ -8,7 +8,7 @@ use super::machine::Step;
 use super::push::Carried;
 use super::state::{AckedId, Job, JobNo, Queue};
 use super::{DEFAULT_RETENTION_MS, ENDS_MAX, JobId, JobResult, Receipt};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 
 /// Minimum time that the receipt of an acknowledged job is remembered, regardless of the dedup
 /// window. This covers the period in which a client may retry the ack.
@@ -78,7 +78,7 @@ impl Queue {
         };
         let has_end = is_cancelled || result.is_some();
         if has_end
-            && step.format.has(Rule::MarkStoredEnds)
+            && step.format.has(Replay::MarkStoredEnds)
             && let Some(done) = self.done.get_mut(&(&job.id).into())
         {
             done.token |= HAD_END;
@@ -106,7 +106,7 @@ impl Queue {
             let until_ms = at_ms.saturating_add(kept_ms);
             self.remove_final_state(key);
             // Evict before inserting, so that the new entry is never the one evicted.
-            if step.format.has(Rule::KeepNewestEnd) {
+            if step.format.has(Replay::KeepNewestEnd) {
                 self.evict_final_state_if_over_limit(ENDS_MAX - 1);
             }
             self.insert_final_state(
@@ -206,7 +206,7 @@ impl Queue {
     /// Remembers the receipt of an ack, if the dedup window is too short to cover retries of the
     /// ack.
     pub(super) fn remember_receipt(&mut self, step: &Step<'_>, receipt: &Receipt) {
-        if self.limits.dedup_ms < RECEIPT_MS && step.format.has(Rule::RememberReceipts) {
+        if self.limits.dedup_ms < RECEIPT_MS && step.format.has(Replay::RememberReceipts) {
             self.keep_receipt(step.now_ms, &receipt.id, receipt.token);
         }
     }

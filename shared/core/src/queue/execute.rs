@@ -5,7 +5,7 @@ use super::machine::Step;
 use super::pop::PopOptions;
 use super::state::{Bucket, Queue};
 use super::{Ack, Command, Limits, Outcome, Popped, Postpone, Settings, SettingsChange, Settled};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 use crate::superseded_queue_command;
 
@@ -119,7 +119,8 @@ impl Queue {
     }
 
     fn pause(&mut self, step: &Step<'_>, reason: &str, by: Option<&Name>) -> Outcome {
-        if self.paused.replace(reason.to_owned()).is_none() && step.format.has(Rule::PauseDetails) {
+        if self.paused.replace(reason.to_owned()).is_none() && step.format.has(Replay::PauseDetails)
+        {
             self.paused_ms = Some(step.now_ms);
         }
         self.paused_by = by.cloned();

@@ -156,7 +156,7 @@ impl Census {
 }
 
 /// Builds a submission that recreates a job from the fields that a peek returns.
-pub fn submission_from_view(view: JobView) -> Submission {
+fn submission_from_view(view: JobView) -> Submission {
     let JobView { id, payload, priority, max_attempts, headers, state, .. } = view;
     // Do not count a running delivery as an attempt: it has not failed, and its consumer cannot
     // report to the destination queue.
@@ -231,8 +231,7 @@ impl Exported {
                 *time = LONG_DELAY_MAX_MS.min(*time + elapsed_ms);
             }
         }
-        // Omit these two fields when they are redundant, because an older dsctl rejects lines that
-        // contain them.
+        // Omit these two fields when they are redundant, to keep the lines short.
         item.redrive_ttl_ms = if job.ttl_ms == whole_ttl_ms { 0 } else { whole_ttl_ms };
         let was_delivered = options.history.as_ref().is_some_and(|past| past.consumer.is_some());
         let usual = Standing::infer(job.delay_ms == 0, was_delivered, is_limited);

@@ -10,8 +10,6 @@
 //! ready job may have lost its slot, however, and starts waiting when a pop reaches it.
 //! `redis/lua/groups.lua` implements the same rule.
 
-mod format3;
-
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +20,9 @@ use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, rank};
 use super::{JobId, Receipt};
 use crate::collections::rank_map::RankMap;
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
+use crate::migrate::Replay;
+use crate::migrate::queue::groups_format3;
 use crate::protocol::name::Name;
 
 /// Maximum number of waiting jobs that are admitted when a job ends. More slots are free only after
@@ -37,7 +37,7 @@ pub(super) const BEGUN: u8 = 10;
 
 /// A job's rank (derived from its priority) and sequence number, which determine its order within
 /// the group.
-type Ticket = (u8, JobNo);
+pub(crate) type Ticket = (u8, JobNo);
 
 /// Returns the sort key for a group's unleased jobs. Smaller keys get a slot first.
 fn sort_key(limit: Option<u32>, (rank, no): Ticket) -> ((bool, u8), JobNo) {
@@ -46,7 +46,7 @@ fn sort_key(limit: Option<u32>, (rank, no): Ticket) -> ((bool, u8), JobNo) {
 
 /// An index of jobs, sorted by group and then by ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct GroupIndex(RankMap<(Name, Ticket), ()>);
+pub(crate) struct GroupIndex(RankMap<(Name, Ticket), ()>);
 
 impl GroupIndex {
     fn count_in_range(&self, group: &Name, from: Ticket, to: Ticket) -> usize {
@@ -54,7 +54,7 @@ impl GroupIndex {
         self.0.count_between(before(from), before(to))
     }
 
-    fn len(&self, group: &Name) -> usize {
+    pub(crate) fn len(&self, group: &Name) -> usize {
         self.count_in_range(group, (0, 0), (u8::MAX, 0))
     }
 
@@ -69,7 +69,7 @@ impl GroupIndex {
     }
 
     /// Returns the job of `group` that sorts first under `limit`.
-    fn first(&self, group: &Name, limit: Option<u32>) -> Option<Ticket> {
+    pub(crate) fn first(&self, group: &Name, limit: Option<u32>) -> Option<Ticket> {
         self.first_of_each_rank(group).min_by_key(|ticket| sort_key(limit, *ticket))
     }
 
@@ -98,11 +98,11 @@ pub(super) struct PurgedLease {
 
 /// The group indexes of a queue, which are derived from its jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Groups {
+pub(crate) struct Groups {
     leases: BTreeMap<Name, usize>,
     /// Admitted jobs that are ready or waiting for a retry.
-    admitted: GroupIndex,
-    waiting: GroupIndex,
+    pub(crate) admitted: GroupIndex,
+    pub(crate) waiting: GroupIndex,
     /// The waiting jobs, lowest priority first, as candidates for `DropOldest`.
     droppable: BTreeSet<(u8, JobNo)>,
     /// The expiry time and token of each purged job's lease.
@@ -110,7 +110,7 @@ pub(super) struct Groups {
 }
 
 impl Job {
-    fn ticket(&self, no: JobNo) -> Ticket {
+    pub(crate) fn ticket(&self, no: JobNo) -> Ticket {
         let has_begun = self.extra.as_ref().is_some_and(|extra| extra.has_begun);
         (rank(self.priority) + if has_begun { BEGUN } else { 0 }, no)
     }
@@ -167,7 +167,7 @@ impl Groups {
         !self.leases.is_empty() || !self.admitted.0.is_empty()
     }
 
-    pub(super) fn has_waiting(&self, group: &Name) -> bool {
+    pub(crate) fn has_waiting(&self, group: &Name) -> bool {
         self.waiting.first_of_each_rank(group).next().is_some()
     }
 
@@ -186,7 +186,7 @@ impl Groups {
         self.droppable.first().copied()
     }
 
-    fn lease_count(&self, group: &Name) -> usize {
+    pub(crate) fn lease_count(&self, group: &Name) -> usize {
         self.leases.get(group).copied().unwrap_or(0)
     }
 
@@ -203,7 +203,7 @@ impl Groups {
 }
 
 /// A policy that decides which jobs of a group get its slots.
-trait Admission {
+pub(crate) trait Admission {
     /// Returns the ticket that orders `job` among the waiting jobs of its group.
     fn ticket(&self, queue: &Queue, no: JobNo, job: &Job) -> Ticket;
 
@@ -218,7 +218,7 @@ trait Admission {
 }
 
 fn admission_policy(format: Format) -> &'static dyn Admission {
-    if format.has(Rule::OneOrderPerGroup) { &ByOrder } else { &format3::ByFreePlaces }
+    if format.has(Replay::OneOrderPerGroup) { &ByOrder } else { &groups_format3::ByFreePlaces }
 }
 
 /// The current admission policy: the first K jobs in a group's order hold its K slots.
@@ -261,13 +261,13 @@ impl Admission for ByOrder {
 }
 
 impl Queue {
-    pub(super) fn group_limit(&self) -> Option<u32> {
+    pub(crate) fn group_limit(&self) -> Option<u32> {
         self.extra.settings.map(|settings| settings.max_per_group).filter(|limit| *limit > 0)
     }
 
     /// Returns whether a group has capacity for another job. `jobs` returns the number of jobs that
     /// count toward the limit.
-    fn is_within_limit(&self, jobs: impl FnOnce() -> usize) -> bool {
+    pub(crate) fn is_within_limit(&self, jobs: impl FnOnce() -> usize) -> bool {
         self.group_limit().is_none_or(|limit| u32::try_from(jobs()).is_ok_and(|jobs| jobs < limit))
     }
 
@@ -308,7 +308,7 @@ impl Queue {
     /// Admits waiting jobs after a leased job was requeued, because they may now be ahead of it in
     /// the group's order.
     pub(super) fn admit_after_requeue(&mut self, step: &mut Step<'_>, no: JobNo) {
-        if step.format.has(Rule::AdmitAfterReturn)
+        if step.format.has(Replay::AdmitAfterReturn)
             && let Some((group, _)) = self.jobs.get(no).and_then(Job::group)
         {
             self.admit(step, &group.clone());

@@ -27,20 +27,20 @@ const ERROR_LIST_BYTES: u64 = 16;
 
 /// A job as the state machine holds it in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Job {
+pub(crate) struct Job {
     pub(super) id: JobId,
     pub(super) payload: Arc<[u8]>,
     pub(super) priority: u8,
     pub(super) max_attempts: u32,
     pub(super) pushed_ms: u64,
     pub(super) state: JobState,
-    pub(super) rare: Rare,
+    pub(crate) rare: Rare,
     pub(super) extra: Option<Box<Extra>>,
 }
 
 /// Job fields that usually keep their default values until the first delivery.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RareFields {
+pub(crate) struct RareFields {
     pub(super) headers: Box<[(String, String)]>,
     pub(super) backoff: Backoff,
     /// The TTL that the job was pushed with, kept so that a redrive can restart it. 0 means no TTL.
@@ -52,7 +52,7 @@ pub(super) struct RareFields {
     /// The last errors, oldest first.
     pub(super) errors: Box<[Arc<String>]>,
     /// The current or last consumer.
-    pub(super) consumer: Option<Name>,
+    pub(crate) consumer: Option<Name>,
     /// The token of the last lease that was nacked, rejected or released, used to recognise a retry
     /// of that command. Until there is one, format 4 and later store the first expired lease here.
     pub(super) ended: Option<(u64, SettleKind)>,
@@ -74,7 +74,7 @@ static DEFAULTS: LazyLock<RareFields> = LazyLock::new(|| RareFields {
 
 /// Lazily allocated [`RareFields`]. Reads return the defaults until the first write.
 #[derive(Debug, Clone, Eq)]
-pub(super) struct Rare(Option<Box<RareFields>>);
+pub(crate) struct Rare(Option<Box<RareFields>>);
 
 impl From<RareFields> for Rare {
     fn from(fields: RareFields) -> Self {

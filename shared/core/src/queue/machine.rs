@@ -11,7 +11,8 @@ use super::memory::Ledger;
 use super::reply_cache::{ReplyCache, Slice};
 use super::state::{JobNo, Queue};
 use super::{Command, JobEventCounts, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX};
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
@@ -261,7 +262,7 @@ impl QueueMachine {
         self.now_ms = self.now_ms.max(at.t_ms);
         self.index = at.index;
         let budget =
-            if self.format.has(Rule::QueueEntryBudget) { ENTRY_BUDGET } else { usize::MAX };
+            if self.format.has(Replay::QueueEntryBudget) { ENTRY_BUDGET } else { usize::MAX };
         let commands = batch.requests.len();
         let mut entry = Entry { applied: Applied::default(), budget, commands, spare_queues: None };
         let forgotten = self.answers.remove_expired_slices(self.now_ms);
@@ -323,7 +324,7 @@ impl QueueMachine {
     /// entry.
     fn sweep_due(&mut self, entry: &mut Entry) {
         let mut left = SWEEP_MAX.get();
-        if self.format.has(Rule::FairSweep) {
+        if self.format.has(Replay::FairSweep) {
             // Divide the sweep limit evenly, so that a queue with more due work than fits into one
             // entry cannot starve the others.
             let due = self.due.by_time.iter().take_while(|(due, _)| *due <= self.now_ms);
@@ -418,7 +419,7 @@ impl QueueMachine {
     fn handle_missing_queue(&mut self, command: &Command, entry: &mut Entry) -> Option<Outcome> {
         let outcome = outcome_for_missing_queue(command);
         let may_go_on = self.queues.len() < QUEUES_MAX
-            || self.format.has(Rule::ForgetSpareQueues)
+            || self.format.has(Replay::ForgetSpareQueues)
                 && (outcome.is_some() || self.forget_spare_queue(entry));
         // This message may be stored in the state, so all versions must produce the same text.
         let refusal = || Outcome::LimitReached(format!("there are {QUEUES_MAX} queues already"));

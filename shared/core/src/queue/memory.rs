@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::QueueMachine;
 use super::query::count_as_u64;
 use super::state::{Indexes, Queue};
-use crate::compat::format::Rule;
 use crate::compat::record::Record;
 use crate::limits::memory::{LargestUse, bytes_to_mib, records_size};
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 use crate::text::{dsctl_command, shell_word};
 
@@ -255,9 +255,9 @@ impl QueueMachine {
     pub(super) fn freeable_bytes(&self, charge: Charge) -> (u64, u64) {
         let since = |rule, bytes| if self.format.has(rule) { bytes } else { 0 };
         (
-            since(Rule::TrimHistory, charge.bytes.history() - charge.progress)
-                + since(Rule::TrimKeepsSummary, charge.progress),
-            since(Rule::DeleteDeadLetters, charge.deletable),
+            since(Replay::TrimHistory, charge.bytes.history() - charge.progress)
+                + since(Replay::TrimKeepsSummary, charge.progress),
+            since(Replay::DeleteDeadLetters, charge.deletable),
         )
     }
 
@@ -274,7 +274,7 @@ impl QueueMachine {
             let dead_letters = charge.bytes.dead_letters - self.freeable_bytes(*charge).1;
             (name, Footprint { dead_letters, ..charge.bytes })
         });
-        find_largest_memory_use(kept, self.format.has(Rule::TrimHistory))
+        find_largest_memory_use(kept, self.format.has(Replay::TrimHistory))
     }
 
     /// Returns the memory usage of each queue, with the item counts needed to plan trimming.

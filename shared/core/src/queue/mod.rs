@@ -134,7 +134,7 @@ mod ends;
 mod execute;
 pub mod export;
 mod extra;
-mod groups;
+pub(crate) mod groups;
 pub mod history;
 mod id;
 mod job;
@@ -157,7 +157,7 @@ mod schedules;
 mod settings;
 mod settle;
 mod snapshot;
-mod state;
+pub(crate) mod state;
 mod texts;
 mod trim;
 mod view;
@@ -232,9 +232,9 @@ pub const ERROR_MAX: usize = 1_024;
 pub const ERRORS_KEPT: usize = 5;
 /// Maximum size of a payload in the result of a peek.
 pub const PEEK_BYTES: usize = 4_096;
-/// Maximum number of dead letters in a queue. Beyond it, the oldest are deleted. Since format 2.
+/// Maximum number of dead letters in a queue. Beyond it, the oldest are deleted.
 pub const DEAD_MAX: usize = 100_000;
-/// Maximum age of a dead letter: 180 days. Since format 2.
+/// Maximum age of a dead letter: 180 days.
 pub const DEAD_MS: u64 = 180 * DAY_MS;
 /// Maximum number of expired leases, delays and TTLs that a queue processes before it executes a
 /// command.

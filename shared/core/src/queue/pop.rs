@@ -6,7 +6,8 @@ use super::state::{Bucket, Job, JobNo, JobState, Queue, StoredPop};
 use super::{
     BATCH_BYTES_MAX, Delivery, Limits, POP_MEMORY_MS, Popped, Rate, Receipt, SWEEP_MAX, Settings,
 };
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// The options of a pop.
@@ -49,7 +50,7 @@ impl Queue {
             };
             let no = *no;
             let is_over = self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.now_ms);
-            if is_over && step.format.has(Rule::StrictJobTtl) {
+            if is_over && step.format.has(Replay::StrictJobTtl) {
                 // The job has expired, but the sweep has not removed it yet. `retry_after_ms` tells
                 // the client to retry immediately.
                 break;
@@ -81,7 +82,7 @@ impl Queue {
             }
         } else {
             let most =
-                if step.format.has(Rule::BoundedPopMemory) { POP_MEMORY_MS } else { u64::MAX };
+                if step.format.has(Replay::BoundedPopMemory) { POP_MEMORY_MS } else { u64::MAX };
             let until_ms = step.now_ms.saturating_add(options.lease_ms.min(most));
             taken.shrink_to_fit();
             let pop = StoredPop { until_ms, jobs: taken, claimed: false, is_overdue: false };
@@ -115,7 +116,7 @@ impl Queue {
             let Some((_, request)) = first.copied() else { return };
             step.charge(1);
             if let Some(pop) = self.forget_pop(request)
-                && step.format.has(Rule::RememberLeasedPops)
+                && step.format.has(Replay::RememberLeasedPops)
                 && self.has_lease(&pop)
             {
                 let until_ms = step.now_ms.saturating_add(POP_MEMORY_MS);
@@ -164,8 +165,8 @@ impl Queue {
         *step.token += 1;
         let token = *step.token;
         let until_ms = step.now_ms.saturating_add(options.lease_ms);
-        let leased_ms = (step.format.has(Rule::LeaseStartTime)).then_some(step.now_ms);
-        let is_limited = step.format.has(Rule::OneOrderPerGroup) && self.group_limit().is_some();
+        let leased_ms = (step.format.has(Replay::LeaseStartTime)).then_some(step.now_ms);
+        let is_limited = step.format.has(Replay::OneOrderPerGroup) && self.group_limit().is_some();
         self.change(no, |job| {
             job.state = JobState::Leased { token, until_ms };
             job.rare.leased_ms = leased_ms;
@@ -243,7 +244,7 @@ impl Job {
         let headers: usize =
             self.rare.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         self.payload.len()
-            + headers * if format.has(Rule::WeightedHeaders) { HEADER_WEIGHT } else { 1 }
+            + headers * if format.has(Replay::WeightedHeaders) { HEADER_WEIGHT } else { 1 }
     }
 
     fn delivery(&self, token: u64, lease_ms: u64, now: u64) -> Delivery {

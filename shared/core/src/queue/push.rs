@@ -10,7 +10,7 @@ use super::{
     DEAD_MAX, DEAD_MS, FENCES_MAX, Fence, History, IfExists, JobOptions, NewJob, Outcome, Overflow,
     Push, PushItem, Pushed, Standing, State, Submission,
 };
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 
 /// The start of the cause that is stored with a job that `DropOldest` has dropped.
 pub(super) const DROPPED: &str = "dropped: the queue was full";
@@ -126,7 +126,7 @@ impl Queue {
     /// Stores a job as the successor of the existing job with the same id.
     fn set_successor(&mut self, step: &Step<'_>, job: &NewJob, options: &JobOptions) -> Pushed {
         let replaces =
-            options.if_exists == IfExists::Replace && step.format.has(Rule::SupersededJobs);
+            options.if_exists == IfExists::Replace && step.format.has(Replay::SupersededJobs);
         let job = options.apply_to_job(job, None);
         let options = JobOptions {
             if_exists: IfExists::Again,
@@ -159,7 +159,7 @@ impl Queue {
             return true;
         }
         let has_dropped = self.drop_oldest_job(step);
-        if has_dropped && step.format.has(Rule::ShrinkToLimit) && is_full(self) {
+        if has_dropped && step.format.has(Replay::ShrinkToLimit) && is_full(self) {
             // If the limit was lowered, drop one extra job per push to approach it gradually.
             self.drop_oldest_job(step);
         }
@@ -210,7 +210,7 @@ impl Queue {
     fn place_in_group(&mut self, step: &Step<'_>, no: JobNo, standing: Standing) {
         let is_due =
             self.jobs.get(no).is_some_and(|job| matches!(job.state, JobState::Ready { .. }));
-        let has_one_order = step.format.has(Rule::OneOrderPerGroup);
+        let has_one_order = step.format.has(Replay::OneOrderPerGroup);
         if has_one_order && standing == Standing::Begun {
             self.change(no, |job| job.extra_mut().has_begun = true);
         }
@@ -251,7 +251,7 @@ impl Queue {
             .order
             .groups
             .next_waiting_job_to_drop()
-            .filter(|_| step.format.has(Rule::DropWaitingJobs));
+            .filter(|_| step.format.has(Replay::DropWaitingJobs));
         let Some((_, no)) = first.into_iter().chain(waiting).min() else {
             return false;
         };
@@ -264,7 +264,7 @@ impl Queue {
         self.totals.died += 1;
         let since_ms = step.now_ms;
         self.change(no, |job| job.state = JobState::Dead { since_ms, cause: cause.into() });
-        if step.format.has(Rule::TrimDeadLetters) {
+        if step.format.has(Replay::TrimDeadLetters) {
             self.evict_old_dead_letters(step);
         }
         self.after_dead_lettering(step, no);
@@ -282,7 +282,7 @@ impl Queue {
             }
             self.totals.purged += u64::from(self.remove(no).is_some());
             self.discarded.dead_letters +=
-                u64::from(step.format.has(Rule::CountDroppedDeadLetters));
+                u64::from(step.format.has(Replay::CountDroppedDeadLetters));
         }
     }
 }

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::job::headers_memory;
 use super::{Delivery, Outcome, Pushed};
 use crate::collections::tree::Tree;
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
 use crate::limits::memory::allocation_size;
+use crate::migrate::Replay;
 
 /// A reply is cached until the end of the following time slice, which is 8 to 16 s. By then,
 /// clients have given up, or were told that the outcome is unknown.
@@ -97,7 +98,7 @@ impl ReplyCache {
             Outcome::Pushed(jobs) => jobs.iter().any(Pushed::is_accepted),
             Outcome::Awaited { pushed, .. } => pushed.is_accepted(),
             Outcome::Popped(popped) => !popped.jobs.is_empty(),
-            Outcome::Moved(count) => *count > 0 || format.has(Rule::RememberEmptyMoves),
+            Outcome::Moved(count) => *count > 0 || format.has(Replay::RememberEmptyMoves),
             Outcome::Settled(_)
             | Outcome::Set
             | Outcome::JobChanged { .. }

@@ -1,4 +1,4 @@
-//! The queue settings that format 3 added: defaults for jobs, and further limits.
+//! The settings of a queue: defaults for jobs, and further limits.
 
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@ use super::ends::Exit;
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
 use super::{ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, backoff_ms};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 
 /// The cause that is stored with a job that became a dead letter because its TTL expired.
 pub(crate) const EXPIRED: &str = "expired: its time to live was over";
@@ -319,7 +319,7 @@ impl Queue {
             Some(limit) => time_limit_message(limit),
             None => format!("the lease{who} ran out"),
         };
-        if job.rare.ended.is_none() && step.format.has(Rule::RememberExpiredLease) {
+        if job.rare.ended.is_none() && step.format.has(Replay::RememberExpiredLease) {
             self.record_lease_end(no, token, SettleKind::Expired);
         }
         self.fail_delivery(step, no, &error, 0);
@@ -354,7 +354,7 @@ impl Queue {
             self.jobs.get(no).map(|job| &job.state),
             Some(JobState::Delayed { head: true, .. })
         );
-        if head && !step.format.has(Rule::RetriesJoinTail) {
+        if head && !step.format.has(Replay::RetriesJoinTail) {
             self.requeue_at_head(step, no);
         } else {
             self.make_ready(step, no);

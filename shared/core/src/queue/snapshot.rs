@@ -9,16 +9,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::due::{Clock, INSTANTS};
 use super::extra::{Additions, QueueExtra};
-use super::machine::QueueMachine;
+use super::machine::{Batch, QueueMachine};
 use super::reply_cache::ReplyCache;
 use super::state::{JobState, Queue};
 use super::view::Totals;
-use crate::compat::format::Rule;
 use crate::compat::record::{self, Appendix, Record as _};
+use crate::migrate::Replay;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Restore;
-use crate::raft::timestamp_shifter;
+use crate::raft::{LogPosition, timestamp_shifter};
 
 /// The latest snapshot version. Version 2 added recent replies, version 3 the wall-clock offset and
 /// the fields in `extra.rs`, and version 4 the optional fields of jobs and queues.
@@ -153,7 +153,7 @@ impl QueueMachine {
     }
 
     fn version(&self) -> u32 {
-        let steps = [Rule::Once, Rule::JobOptions, Rule::Records];
+        let steps = [Replay::Once, Replay::JobOptions, Replay::Records];
         1 + steps.map(|rule| u32::from(self.format.has(rule))).iter().sum::<u32>()
     }
 
@@ -186,6 +186,14 @@ impl QueueMachine {
         Self { now_ms, index, token, clock, format, ..Self::default() }
     }
 
+    /// Prepares the copy from [`clone_without_queues`](Self::clone_without_queues) for a restore at
+    /// `at`. The previous entry may be old, and the remaining times in the backup start now.
+    pub fn advance_to_restore(&mut self, at: LogPosition) {
+        if self.format.has(Replay::RestoreKeepsTimeLeft) {
+            self.apply(at, &Batch::default());
+        }
+    }
+
     /// Replaces this machine by the one in a backup. Time does not go backwards, and no token is
     /// issued twice: they continue above `floor`, the [clock](crate::protocol::unique_numbers).
     ///
@@ -205,7 +213,7 @@ impl QueueMachine {
             )
             .hint("see `dsctl cluster upgrade`"));
         }
-        if self.format.has(Rule::RestoreKeepsTimeLeft) {
+        if self.format.has(Replay::RestoreKeepsTimeLeft) {
             backup.shift_to_time(self.now_ms);
         }
         // Absolute due times are not shifted, so they must be interpreted with this cluster's
@@ -330,8 +338,7 @@ impl Snapshot {
 mod tests {
     use super::*;
     use crate::compat::format::Format;
-    use crate::queue::{Batch, Command, NewJob, Request};
-    use crate::raft::LogPosition;
+    use crate::queue::{Command, NewJob, Request};
 
     #[test]
     fn a_backup_with_fields_of_a_later_format_is_refused() {

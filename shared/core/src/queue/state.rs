@@ -10,7 +10,8 @@ use super::due::Clock;
 use super::extra::{Extra, QueueExtra, StoredEnd};
 use super::groups::{Groups, PurgedLease};
 use super::id::JobId;
-pub(super) use super::job::{Job, SettleKind};
+pub(crate) use super::job::Job;
+pub(super) use super::job::SettleKind;
 pub(super) use super::job_state::JobState;
 use super::jobs::Jobs;
 use super::jobs_memory::JobsMemory;
@@ -24,7 +25,7 @@ use crate::compat::record::Record;
 use crate::protocol::name::Name;
 
 /// The number of a job in its queue, in order of the pushes.
-pub(super) type JobNo = u64;
+pub(crate) type JobNo = u64;
 
 /// The stored reply to a pop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
@@ -50,7 +51,7 @@ pub(super) struct Bucket {
 /// The stored state of a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
 #[record(stored)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     pub(super) jobs: Jobs,
     pub(super) done: Tree<DoneId, AckedId, AckedId>,
     pub(super) pops: Tree<u128, StoredPop>,
@@ -94,12 +95,12 @@ pub(super) struct Queue {
     #[record(tag = 7, since = 6)]
     pub(super) deleted_for_memory: u64,
     #[serde(skip)]
-    pub(super) order: Indexes,
+    pub(crate) order: Indexes,
 }
 
 /// Indexes that are derived from the jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Indexes {
+pub(crate) struct Indexes {
     /// Ready jobs by rank (0 for the highest priority) and position.
     pub(super) ready: RankMap<(u8, i64), JobNo>,
     /// Delayed jobs by due time.
@@ -118,7 +119,7 @@ pub(super) struct Indexes {
     pub(super) done: RankMap<(u64, DoneId), ()>,
     pub(super) done_memory: u64,
     pub(super) pops: BTreeSet<(u64, u128)>,
-    pub(super) groups: Groups,
+    pub(crate) groups: Groups,
     /// The keys of the stored final states, by the end of their retention.
     pub(super) ends: BTreeSet<(u64, u128)>,
     pub(super) result_bytes: u64,

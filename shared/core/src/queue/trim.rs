@@ -9,8 +9,8 @@ use super::query::count_as_u64;
 use super::state::{Indexes, Job, JobNo, Queue};
 use super::texts::text_memory;
 use super::{BATCH_MAX, Overflow};
-use crate::compat::format::Rule;
 use crate::limits::memory::allocation_size;
+use crate::migrate::Replay;
 use crate::text::{abridged, abridged_keeping_prefix};
 
 /// The length to which the last error of a job is shortened.
@@ -35,7 +35,7 @@ pub enum Trim {
     /// error.
     Errors { count: u64 },
     /// Deletes up to `count` dead letters that the queue allows to be deleted: expired jobs first,
-    /// then dropped ones, then the oldest. Since format 6.
+    /// then dropped ones, then the oldest.
     DeadLetters { count: u64 },
 }
 
@@ -47,14 +47,6 @@ impl Trim {
             &mut self;
         *count = count.saturating_sub(done);
         (done > 0 && *count > 0).then_some(self)
-    }
-
-    /// Returns the rule that introduced this kind of trimming.
-    pub(super) const fn rule(self) -> Rule {
-        match self {
-            Self::Results { .. } | Self::Errors { .. } => Rule::TrimHistory,
-            Self::DeadLetters { .. } => Rule::DeleteDeadLetters,
-        }
     }
 
     /// Returns the maximum number of items that one command trims.
@@ -115,7 +107,7 @@ impl Queue {
                     trim.batch_size().min(self.extra.ends.len().saturating_sub(keep)),
                 )
             }
-            Trim::Errors { .. } if step.format.has(Rule::TrimKeepsSummary) => {
+            Trim::Errors { .. } if step.format.has(Replay::TrimKeepsSummary) => {
                 let most = trim.batch_size();
                 let of_progress = self.trim_progress(trim.batch_size());
                 count_as_u64(of_progress) + self.trim_errors(most - of_progress, shorten_error)

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Schedule, check_name};
 use crate::access::Right::{Admin, Reader, Writer};
-use crate::compat::format::Rule;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::queue::{INSTANT_MAX_MS, JobId};
@@ -138,28 +137,23 @@ pub struct ScheduleView {
 }
 
 impl ScheduleRequest {
-    /// Returns the request's name, required right, retry rule and first format.
+    /// Returns the request's name, required right and retry rule.
     #[doc(hidden)]
     pub fn spec(&self) -> Spec {
         let Self::Change { change, .. } = self else {
-            let kind = RequestKind::Look;
-            let read = Idempotency::ReadOnly;
-            return Spec::new_since("queue cron list", Reader, kind, read, Rule::Schedules.since());
+            return Spec::new("queue cron list", Reader, RequestKind::Look, Idempotency::ReadOnly);
         };
         let (name, right, adds_data) = match change {
+            ScheduleChange::Put(new) if new.schedule.forbids_overlap() => {
+                ("queue cron add --no-overlap", Admin, true)
+            }
             ScheduleChange::Put(_) => ("queue cron add", Admin, true),
             ScheduleChange::Pause => ("queue cron pause", Admin, false),
             ScheduleChange::Resume => ("queue cron resume", Admin, false),
             ScheduleChange::Run => ("queue cron run", Writer, true),
             ScheduleChange::Delete => ("queue cron delete", Admin, false),
         };
-        let (name, rule) = if matches!(change, ScheduleChange::Put(new) if new.schedule.forbids_overlap())
-        {
-            ("queue cron add --no-overlap", Rule::NoOverlap)
-        } else {
-            (name, Rule::Schedules)
-        };
-        let spec = Spec::new_since(name, right, RequestKind::Manage, RETRY_WINDOW, rule.since());
+        let spec = Spec::new(name, right, RequestKind::Manage, RETRY_WINDOW);
         if adds_data { spec.adds_data() } else { spec }
     }
 

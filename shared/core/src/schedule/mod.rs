@@ -33,8 +33,8 @@ pub use record::{Calendar, Firing, Record, retry_ms};
 pub const SCHEDULE_HEADER: &str = "dsync-schedule";
 /// The header that tells a consumer the scheduled time of a job.
 pub const SCHEDULED_AT_HEADER: &str = "dsync-scheduled-at";
-/// Marks the job template of a schedule that forbids overlap. This is a header because a new field
-/// in [`Schedule`] would break compatibility with earlier versions. The pushed jobs do not have it.
+/// Marks the job template of a schedule that forbids overlap. Stored schedules and exports
+/// contain it, but the pushed jobs do not.
 pub const NO_OVERLAP_HEADER: &str = "dsync-no-overlap";
 /// Maximum length of the name of a schedule in bytes. It is a part of the ids of its jobs.
 pub const NAME_MAX: usize = 64;

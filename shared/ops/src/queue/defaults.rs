@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{Limits, Settings, SettingsChange};
+use dsync_core::queue::{Settings, SettingsChange};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -125,7 +125,7 @@ impl NewDefaults {
         let mut settings = now.unwrap_or_default();
         let changes = change.settings(now) != now;
         if changes {
-            update_settings(backend, &self.queue, change, (&Limits::default(), now)).await?;
+            update_settings(backend, &self.queue, change).await?;
             let found =
                 fetch_details(backend, &self.queue).await.map_err(Error::with_effect_done)?;
             settings = found.and_then(|found| found.settings).unwrap_or_default();

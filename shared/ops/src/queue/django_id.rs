@@ -11,7 +11,6 @@ use sha2::{Digest as _, Sha256};
 
 use super::jobs::send_lookup;
 use super::kind::DJANGO_PAYLOAD_PREFIX;
-use super::service::none_if_unsupported;
 use crate::{Backend, Result};
 
 /// The number of hexadecimal digits in `HASH`.
@@ -24,8 +23,8 @@ pub(super) async fn resolve(backend: &dyn Backend, queue: &Name, id: &JobId) -> 
     if backend.is_paged() {
         return Ok(id.clone());
     }
-    let task = none_if_unsupported(find_job_id_for_result_id(backend, queue, id).await)?;
-    Ok(task.flatten().unwrap_or_else(|| id.clone()))
+    let task = find_job_id_for_result_id(backend, queue, id).await?;
+    Ok(task.unwrap_or_else(|| id.clone()))
 }
 
 async fn find_job_id_for_result_id(

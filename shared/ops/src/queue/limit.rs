@@ -9,7 +9,7 @@ use dsync_core::work::{QueueReport, WARN_AFTER_MS};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{fetch_details, fetch_report, find, none_if_unsupported, update_settings};
+use super::service::{fetch_details, fetch_report, find, update_settings};
 use crate::documents::Document;
 use crate::parameters::word_parameters;
 use crate::parse::RateLimit;
@@ -114,13 +114,13 @@ impl Operation for Limit {
         if self.warn_after.is_some()
             || self.dead_letters.is_some()
             || change.limits(&limits) != limits
-            || change.settings(settings) != settings
+            || change.settings(Some(settings)) != Some(settings)
         {
-            update_settings(backend, queue, change, (&limits, settings)).await?;
+            update_settings(backend, queue, change).await?;
             (limits, settings) =
                 fetch_limits_and_settings(backend, queue).await.map_err(Error::with_effect_done)?;
         }
-        let mut answer = QueueLimits::from_limits(queue, &limits, settings.as_ref());
+        let mut answer = QueueLimits::from_limits(queue, &limits, Some(&settings));
         if let Some(report) =
             fetch_report(backend, queue, None).await.map_err(Error::with_effect_done)?
         {
@@ -130,15 +130,14 @@ impl Operation for Limit {
     }
 }
 
-/// Fetches the limits and settings of a queue. The settings are `None` if the cluster's format does
-/// not support them.
+/// Fetches the limits and settings of a queue.
 async fn fetch_limits_and_settings(
     backend: &dyn Backend,
     queue: &Name,
-) -> Result<(Limits, Option<Settings>)> {
+) -> Result<(Limits, Settings)> {
     let limits = find(backend, queue).await?.map(|reply| reply.found.limits).unwrap_or_default();
-    let details = none_if_unsupported(fetch_details(backend, queue).await)?;
-    Ok((limits, details.map(|found| found.and_then(|all| all.settings).unwrap_or_default())))
+    let details = fetch_details(backend, queue).await?;
+    Ok((limits, details.and_then(|all| all.settings).unwrap_or_default()))
 }
 
 /// Returns the effective rate limit: the exact rate from the settings, or else the per-second rate

@@ -5,7 +5,7 @@ use dsync_core::queue::{self as core, Discarded, Footprint, Query, QueryResult};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{none_if_unsupported, query};
+use super::service::query;
 use super::stats::Counts;
 use crate::view::{Cell, Look, Section, Table};
 use crate::{Backend, Result, human};
@@ -69,7 +69,7 @@ impl QueueMemory {
     }
 }
 
-/// Fetches and fills in the memory usage of `queues`, if the cluster's format supports the query.
+/// Fetches and fills in the memory usage of `queues`.
 pub async fn fill_in_memory_usage(
     backend: &dyn Backend,
     mut queues: Vec<&mut Counts>,
@@ -79,10 +79,7 @@ pub async fn fill_in_memory_usage(
         let names = names.collect::<std::result::Result<_, _>>()?;
         let read = |result| if let QueryResult::Memory(all) = result { Some(all) } else { None };
         backend.renew_time();
-        let Some(reply) = none_if_unsupported(query(backend, Query::Memory(names), read).await)?
-        else {
-            break;
-        };
+        let reply = query(backend, Query::Memory(names), read).await?;
         for (counts, memory) in page.iter_mut().zip(reply.found) {
             counts.memory = Some(memory.into());
         }

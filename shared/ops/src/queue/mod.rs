@@ -37,7 +37,7 @@ pub use kind::is_celery_follow_up;
 pub use limit::{Limit, QueueLimits, effective_rate_limit};
 pub use list::{List, QueueList};
 pub use pause::{Pause, QueuePause, Resume};
-pub use peek::{JobSummary, Peek, QueueJobView, QueueJobViewList, is_truncated};
+pub use peek::{JobSummary, Peek, QueueJobView, QueueJobViewList};
 pub use pop::{Pop, QueueJobList};
 pub use purge::{Delete, Purge, QueueChange};
 pub use push::{Push, PushBatch};

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 
 use super::job::{Payload, headers_to_json};
 use super::search::fetch_payload_for_kind;
-use super::service::{get, none_if_unsupported, query};
+use super::service::{get, query};
 use crate::parameters::word_parameters;
 use crate::view::{Cell, Look, Section, Table, View};
 use crate::{Answer, Backend, Either, Error, Operation, Parameters, Result, Route, parse};
@@ -83,10 +83,8 @@ impl Operation for Peek {
             return Ok(Either::Second(QueueJobView::from_view(&self.queue, &job)));
         }
         let state = State::from(self.state);
-        if state == State::Leased
-            && let Some(list) = none_if_unsupported(self.list_leased_jobs(backend).await)?
-        {
-            return Ok(Either::First(list));
+        if state == State::Leased {
+            return Ok(Either::First(self.list_leased_jobs(backend).await?));
         }
         Ok(Either::First(jobs(backend, &self.queue, state, self.skip, self.max).await?))
     }
@@ -123,7 +121,7 @@ impl Peek {
     }
 
     /// Fetches one page of the jobs in `state`, and returns whether more follow.
-    pub async fn fetch_page(
+    pub(super) async fn fetch_page(
         backend: &dyn Backend,
         queue: &Name,
         state: State,
@@ -183,7 +181,7 @@ pub(super) async fn jobs(
 }
 
 /// Returns true if the view contains only the beginning of the payload.
-pub fn is_truncated(job: &JobView) -> bool {
+pub(super) fn is_truncated(job: &JobView) -> bool {
     usize::try_from(job.payload_bytes).is_ok_and(|all| all > job.payload.len())
 }
 
@@ -379,7 +377,7 @@ impl QueueJobViewList {
     ) -> Result<()> {
         for (item, mut job) in self.items.iter_mut().zip(jobs) {
             if item.facts.job_kind.is_none() {
-                none_if_unsupported(fetch_payload_for_kind(backend, queue, &mut job).await)?;
+                fetch_payload_for_kind(backend, queue, &mut job).await?;
                 item.facts.job_kind = super::kind::job_kind(&job);
             }
         }

@@ -4,8 +4,7 @@ use dsync::api::{Durability, Explain, Explained, QueueReply, QueueRequest};
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Command, Limits, Outcome, Query, QueryResult, QueueDetails, Settings, SettingsChange, Stats,
-    check,
+    Command, Outcome, Query, QueryResult, QueueDetails, SettingsChange, Stats, check,
 };
 use dsync_core::work::QueueReport;
 
@@ -74,38 +73,12 @@ pub async fn execute_with_options(
 }
 
 /// Applies `change` to the limits and settings of a queue.
-///
-/// `current` holds the values that the caller last read. They are needed only before format 4,
-/// where nodes replace all values at once, so one of two concurrent changes may be lost.
 pub async fn update_settings(
     backend: &dyn Backend,
     queue: &Name,
     change: SettingsChange,
-    current: (&Limits, Option<Settings>),
 ) -> Result<()> {
-    let limits = change.limits(current.0);
-    let settings = change.settings(current.1);
-    let has_no_fallback = change.warn_after_ms.is_some() || change.deletes_dead_letters.is_some();
-    let command = Command::Adjust(Box::new(change));
-    if has_no_fallback {
-        return execute(backend, queue, command).await?.set();
-    }
-    if let Some(reply) = none_if_unsupported(execute(backend, queue, command).await)? {
-        return reply.set();
-    }
-    let limits_change = limits != *current.0;
-    let settings = settings.filter(|_| settings != current.1);
-    if limits_change && settings.is_some() {
-        // Settings need format 3. On an older cluster, fail here before the limits are changed.
-        fetch_details(backend, queue).await?;
-    }
-    // Set the limits first, because changing the integer rate clears a fractional rate setting.
-    if limits_change {
-        execute(backend, queue, Command::Limit { limits }).await?.set()?;
-    }
-    let Some(settings) = settings else { return Ok(()) };
-    let reply = execute(backend, queue, Command::Configure { settings }).await;
-    reply.map_err(|error| if limits_change { error.with_effect_done() } else { error })?.set()
+    execute(backend, queue, Command::Adjust(Box::new(change))).await?.set()
 }
 
 /// The reply to a query.
@@ -163,16 +136,15 @@ pub(crate) async fn explain(backend: &dyn Backend, what: Explain) -> Result<Serv
 }
 
 /// Fetches the diagnostic report of a queue, including `group` if given. Returns `None` if the
-/// queue does not exist or its nodes do not support reports yet.
+/// queue does not exist.
 pub async fn fetch_report(
     backend: &dyn Backend,
     queue: &Name,
     group: Option<Name>,
 ) -> Result<Option<QueueReport>> {
-    let found = none_if_unsupported(
-        explain(backend, Explain::Queue { queue: queue.clone(), group }).await,
-    )?;
-    let Some(Served { reply: Explained::Queue(report), .. }) = found else { return Ok(None) };
+    let Served { reply, by } =
+        explain(backend, Explain::Queue { queue: queue.clone(), group }).await?;
+    let Explained::Queue(report) = reply else { return Err(Error::unexpected_reply(&by)) };
     Ok(report.map(|report| *report))
 }
 

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::defaults::{DefaultFields, default_table};
 use super::limit::{LimitFields, limit_table};
 use super::memory::{QueueMemory, fill_in_memory_usage, with_memory_columns};
-use super::service::{QueryReply, fetch_details, fetch_report, get, none_if_unsupported};
+use super::service::{QueryReply, fetch_details, fetch_report, get};
 use crate::documents::obstacles::Obstacle;
 use crate::documents::{Document, round_to_tenths};
 use crate::view::{Cell, Look, Severity, Table, View};
@@ -53,8 +53,8 @@ impl Operation for Show {
 
     async fn run(self, backend: &dyn Backend) -> Result<Queue> {
         let stats = get(backend, &self.queue).await?;
-        let details = none_if_unsupported(fetch_details(backend, &self.queue).await)?;
-        let mut queue = Queue::from_reply(&stats, details.map(Option::unwrap_or_default).as_ref());
+        let details = fetch_details(backend, &self.queue).await?;
+        let mut queue = Queue::from_reply(&stats, &details.unwrap_or_default());
         if let Some(report) = fetch_report(backend, &self.queue, None).await? {
             queue.stats.limits.add_settings_from_report(&report);
             queue.stats.counts.memory =
@@ -84,7 +84,7 @@ pub struct Counts {
     bytes: u64,
     /// If the queue is paused: the reason.
     pub(super) paused: Option<String>,
-    /// The memory usage of the queue. Omitted by `queue list`, and before format 4 is active.
+    /// The memory usage of the queue. Omitted by `queue list`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) memory: Option<QueueMemory>,
 }
@@ -233,12 +233,12 @@ pub struct Queue {
     #[serde(flatten)]
     stats: QueueStats,
     #[serde(flatten)]
-    details: Option<Details>,
+    details: Details,
     #[serde(flatten)]
     diagnostics: Option<Diagnostics>,
 }
 
-/// Diagnostic information about a queue, available since format 4.
+/// Diagnostic information about a queue.
 #[derive(Debug, Serialize, JsonSchema)]
 struct Diagnostics {
     /// Why jobs are waiting, failing or not arriving. Warnings are listed first.
@@ -346,7 +346,7 @@ impl Diagnostics {
     }
 }
 
-/// Further details of a queue, available since format 3.
+/// Further details of a queue.
 #[derive(Debug, Serialize, JsonSchema)]
 struct Details {
     defaults: DefaultFields,
@@ -366,24 +366,20 @@ struct SeenFence {
 }
 
 impl Queue {
-    /// Builds the answer from the statistics and details of a queue. `details` is `None` if the
-    /// cluster's format does not support them.
-    pub fn from_reply(
-        reply: &QueryReply<core::Stats>,
-        details: Option<&core::QueueDetails>,
-    ) -> Self {
-        let settings = details.map(|details| details.settings.unwrap_or_default());
-        let limits = LimitFields::from_limits(&reply.found.limits, settings.as_ref());
+    /// Builds the answer from the statistics and details of a queue.
+    pub fn from_reply(reply: &QueryReply<core::Stats>, details: &core::QueueDetails) -> Self {
+        let settings = details.settings.unwrap_or_default();
+        let limits = LimitFields::from_limits(&reply.found.limits, Some(&settings));
         let fence = |fence: &core::Fence| SeenFence {
             name: fence.name.as_ref().map(Name::to_string),
             token: Long(fence.token),
         };
-        let details = details.map(|details| Details {
-            defaults: DefaultFields::from_settings(&settings.unwrap_or_default()),
+        let details = Details {
+            defaults: DefaultFields::from_settings(&settings),
             waiting_for_group: details.waiting_for_group,
             schedules: details.schedules,
             fences: details.fences.iter().map(fence).collect(),
-        });
+        };
         Self {
             stats: QueueStats { limits, ..QueueStats::from_reply(reply, None) },
             details,
@@ -425,9 +421,7 @@ impl Answer for Queue {
             .fill("payloads", [Cell::text(human::bytes(counts.bytes))])
             .with_columns_from(limit_table(&document))
             .with_columns_from(Table::from_documents(document.records(), totals))
-            .with_columns_from(
-                self.details.as_ref().map(|all| all.table(&document)).unwrap_or_default(),
-            );
+            .with_columns_from(self.details.table(&document));
         let view = View::from(document).with_vertical_table(fields).with_name_field("queue");
         let view =
             counts.memory.iter().fold(view, |view, memory| view.note("").note(memory.summary()));

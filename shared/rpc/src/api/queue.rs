@@ -40,20 +40,19 @@ pub enum QueueRequest {
         /// Also return the node in charge of this queue.
         queue: Option<Name>,
     },
-    /// Reads or changes the schedules of a queue. Since format 3.
+    /// Reads or changes the schedules of a queue.
     Schedule {
         /// The queue.
         queue: Name,
         /// The request.
         request: ScheduleRequest,
     },
-    /// Reads the wall clock of one queue node. Since format 3.
+    /// Reads the wall clock of one queue node.
     Clock,
-    /// Acknowledges jobs and pops the next ones. Since format 4. Older nodes are sent only the pop,
-    /// and return its reply.
+    /// Acknowledges jobs and pops the next ones.
     #[doc(hidden)]
     AckAndPop(Box<AckAndPop>),
-    /// Explains why jobs are not being delivered. Since format 4.
+    /// Explains why jobs are not being delivered.
     #[doc(hidden)]
     Explain(Explain),
 }

@@ -135,16 +135,7 @@ impl Consumer {
             let client = client.clone();
             let lease = options.lease;
             let acks = Gatherer::new(Acks { client: client.clone(), queue: queue.clone() });
-            let send_acks_separately = false.into();
-            sources.push(Source {
-                client,
-                queue,
-                consumer,
-                acks,
-                send_acks_separately,
-                lease,
-                unheard,
-            });
+            sources.push(Source { client, queue, consumer, acks, lease, unheard });
         }
         Ok(Self {
             client: client.clone(),

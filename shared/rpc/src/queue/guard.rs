@@ -401,17 +401,11 @@ impl JobGuard {
     pub async fn ack(self) -> Result<(), QueueError> {
         let receipt = self.receipt().clone();
         let result = self.job.0.result.lock().take();
-        if let Some(result) = result {
-            match self.report_result(Command::ack_with_result(receipt.clone(), result)).await {
-                // The work is done, and must not be repeated only because its result cannot be
-                // stored.
-                Err(error) if is_unsupported_by_cluster(&error) => {
-                    tracing::warn!(%receipt, %error, "the cluster cannot store the job's result");
-                }
-                said => return said.map(drop),
-            }
-        }
-        self.report_result(Command::ack(vec![receipt])).await.map(drop)
+        let command = match result {
+            Some(result) => Command::ack_with_result(receipt, result),
+            None => Command::ack(vec![receipt]),
+        };
+        self.report_result(command).await.map(drop)
     }
 
     /// Reports a failure: the job is delivered again after `delay` (`None`: its own backoff), or
@@ -460,8 +454,7 @@ impl JobGuard {
     /// Like [`Self::release`], but the job is delivered again only after `delay`, at most 30 days.
     ///
     /// # Errors
-    /// Same as [`Self::ack`]. Also returns `Incompatible` for a nonzero delay until the cluster has
-    /// finished its upgrade to format 4.
+    /// See [`Self::ack`].
     ///
     /// # Cancel safety
     /// See [`Self::ack`].
@@ -484,7 +477,7 @@ impl JobGuard {
     }
 }
 
-pub(super) fn is_unsupported_by_cluster(error: &QueueError) -> bool {
+fn is_unsupported_by_cluster(error: &QueueError) -> bool {
     matches!(error, QueueError::Fault(fault) if fault.code == Code::Incompatible)
 }
 

@@ -13,7 +13,6 @@ use super::call::{
     CommandOptions, find, lookup, send_query, send_queue_command, stats, unexpected_reply_error,
 };
 use super::error::QueueError;
-use super::guard::is_unsupported_by_cluster;
 use super::job::system_time_to_unix_ms;
 use crate::client::Client;
 use crate::dial::millis;
@@ -115,8 +114,7 @@ impl Queue {
     /// Changes some settings, and creates the queue if necessary.
     ///
     /// Only the settings that `edit` changes are sent, so concurrent changes to other settings are
-    /// preserved. Until the cluster has finished its upgrade to format 4, all settings are replaced
-    /// instead.
+    /// preserved.
     ///
     /// ```no_run
     /// # async fn example(mails: dsync::queue::Queue) -> Result<(), dsync::queue::QueueError> {
@@ -130,15 +128,8 @@ impl Queue {
         let old = self.settings().await?;
         let mut new = old;
         edit(&mut new);
-        match self
-            .send_command(Command::Adjust(Box::new(SettingsChange::between(&old, &new))))
-            .await
-        {
-            Ok(Outcome::Set) => Ok(()),
-            Ok(other) => Err(QueueError::of(other)),
-            Err(error) if is_unsupported_by_cluster(&error) => self.configure(new).await,
-            Err(error) => Err(error),
-        }
+        let change = SettingsChange::between(&old, &new);
+        self.send_settings_command(Command::Adjust(Box::new(change))).await
     }
 
     /// Prefer [`update`](Self::update); this method replaces **all** settings.

@@ -17,18 +17,6 @@ pub(super) fn system_time_to_unix_ms(time: SystemTime) -> u64 {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, millis)
 }
 
-/// Sets the delay of each job that has an absolute start time, using the local clock. Nodes on
-/// earlier formats support only delays.
-pub(super) fn fill_delays(jobs: &mut [Submission]) {
-    let mut now = None;
-    for Submission { job, options } in jobs {
-        if let Some(at_ms) = options.at_ms {
-            let now = *now.get_or_insert_with(|| system_time_to_unix_ms(SystemTime::now()));
-            job.delay_ms = at_ms.saturating_sub(now).min(LONG_DELAY_MAX_MS);
-        }
-    }
-}
-
 /// A job to push. It has an id from the start, so pushing the same value again does not add a
 /// second job.
 ///
@@ -81,12 +69,12 @@ impl Job {
     }
 
     /// Sets the earliest time of the first delivery, instead of a delay. The time is compared with
-    /// the cluster's clock. Clusters on older formats get a delay that is computed from this
-    /// machine's clock.
+    /// the cluster's clock.
     #[must_use]
     pub fn at(mut self, time: SystemTime) -> Self {
         self.0.options.at_ms = Some(system_time_to_unix_ms(time));
-        fill_delays(std::slice::from_mut(&mut self.0));
+        let left = time.duration_since(SystemTime::now()).map_or(0, millis);
+        self.0.job.delay_ms = left.min(LONG_DELAY_MAX_MS);
         self
     }
 

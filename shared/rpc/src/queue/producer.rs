@@ -16,7 +16,7 @@ use super::call::{CommandOptions, send_queue_command};
 use super::error::{PushAllError, QueueError};
 use super::gather::{Answers, Gatherer, ListCall};
 use super::handle::{Finished, Queue};
-use super::job::{Job, fill_delays};
+use super::job::Job;
 use crate::api::Durability;
 use crate::client::Client;
 
@@ -158,8 +158,7 @@ impl Producer {
     ///
     /// Returns `None` on timeout, and the job stays in the queue. The outcome is kept for an hour,
     /// unless the job or the queue sets a retention. The returned outcome belongs to this job or to
-    /// one that replaced it, even if another job has reused the id since. Clusters on older formats
-    /// match the job by its id alone.
+    /// one that replaced it, even if another job has reused the id since.
     ///
     /// ```no_run
     /// # async fn example(client: dsync::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -331,10 +330,9 @@ impl Pushes {
     /// the generation that identifies an awaited job, or 0 if the queue reported none.
     async fn push(
         &self,
-        mut jobs: Vec<Submission>,
+        jobs: Vec<Submission>,
         command: impl FnOnce(Vec<Submission>) -> Command,
     ) -> Result<(Vec<Pushed>, u64), QueueError> {
-        fill_delays(&mut jobs);
         let ids: Vec<_> =
             jobs.iter().map(|one| (one.job.id.clone(), one.options.if_exists)).collect();
         let options = CommandOptions { durability: self.durability, ..CommandOptions::default() };

@@ -69,8 +69,7 @@ impl Recurring {
 /// ```
 ///
 /// # Errors
-/// Every call can fail with a `Fault`: `InvalidArgument`, `Unavailable`, or `Incompatible` until an
-/// upgrade of the cluster is finished.
+/// Every call can fail with a `Fault`: `InvalidArgument` or `Unavailable`.
 ///
 /// # Cancel safety
 /// If a future is dropped, its change may or may not have been made.

@@ -1,7 +1,6 @@
 //! Pops from one of the queues of a consumer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync_core::protocol::name::Name;
@@ -36,9 +35,6 @@ pub(super) struct Source {
     pub(super) queue: Name,
     pub(super) consumer: Name,
     pub(super) acks: Arc<Gatherer<Acks>>,
-    /// Set once a pop has succeeded without confirming its piggybacked acknowledgements, as happens
-    /// with older nodes. Acknowledgements are then sent separately.
-    pub(super) send_acks_separately: AtomicBool,
     /// The lease of popped jobs, or zero for the queue's default.
     pub(super) lease: Duration,
     /// Number of the consumer's abandoned pops that may have leased jobs.
@@ -71,9 +67,7 @@ impl Source {
 
     /// Pops up to `max` jobs, and piggybacks any pending acknowledgements on the request.
     pub(super) async fn pop_once(&self, max: u32, wait: Duration) -> Result<Taken, QueueError> {
-        let piggybacked = (!self.send_acks_separately.load(Ordering::Relaxed))
-            .then(|| self.acks.take_for_piggyback());
-        let Some(piggybacked) = piggybacked.flatten() else {
+        let Some(piggybacked) = self.acks.take_for_piggyback() else {
             return self.pop_jobs_with_acks(None, max, wait).await;
         };
         let begun = Instant::now();
@@ -189,9 +183,9 @@ impl Source {
         let (settled, outcome) = reply
             .into_acks_and_pop(receipts)
             .ok_or_else(|| unexpected_reply_error(&"expected the result of a pop"))?;
-        match settled {
-            Some(settled) => piggybacked.deliver_answers(settled),
-            None => self.send_acks_separately.store(true, Ordering::Relaxed),
+        // Acknowledgements that the node has not confirmed are sent again on their own.
+        if let Some(settled) = settled {
+            piggybacked.deliver_answers(settled);
         }
         Ok(outcome)
     }

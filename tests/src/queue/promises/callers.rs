@@ -1,6 +1,6 @@
 //! Simulates concurrent producers, consumers, operators, waiters and an export.
 
-use dsync_core::compat::format::Rule;
+use dsync_core::migrate::Replay;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Command, IfExists, JobChange, JobId, JobOptions, JobResult, Limits, NewJob, Outcome,
@@ -260,7 +260,7 @@ impl<'a> Callers<'a> {
             4..=6 => Command::Nack { receipts, delay_ms: Some(delay_ms), error },
             7 => Command::release(
                 receipts,
-                if self.site.format().has(Rule::DelayedRelease) { delay_ms } else { 0 },
+                if self.site.format().has(Replay::DelayedRelease) { delay_ms } else { 0 },
             ),
             8 => Command::Reject { receipts, error },
             _ => Command::Extend { receipts, lease_ms: 3_000 },
@@ -335,7 +335,7 @@ impl<'a> Callers<'a> {
         (now.max_jobs, now.overflow) =
             change.max_jobs.zip(change.overflow).unwrap_or((now.max_jobs, now.overflow));
         // Before format 4, clients send all that they have read.
-        let command = if self.site.format().has(Rule::AdjustSettings) {
+        let command = if self.site.format().has(Replay::AdjustSettings) {
             Command::Adjust(Box::new(change))
         } else if change.max_jobs.is_some() || change.max_in_flight.is_some() {
             Command::Limit { limits: change.limits(&limits) }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use dsync_core::compat::format::Rule;
+use dsync_core::migrate::Replay;
 use dsync_core::queue::export::{Census, JobKey, submission_from_details};
 use dsync_core::queue::{IfExists, JobDetails, JobView, PushItem, Query, QueryResult, State};
 
@@ -32,7 +32,7 @@ pub(super) struct Export {
 
 impl Export {
     pub(super) fn new(site: &Site<'_>, ledger: &Ledger) -> Self {
-        let part = if site.format().has(Rule::CompleteExports) {
+        let part = if site.format().has(Replay::CompleteExports) {
             Part::Census(Census::new(site.queue.clone(), true))
         } else {
             Part::Scan(

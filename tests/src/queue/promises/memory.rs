@@ -29,7 +29,7 @@ pub trait Bounded: Store {
 
     /// Returns the commands with which a node frees memory.
     fn plan(&self, used: u64, queues: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
-        BUDGET.plan_for_refused_push(used, queues, self.format())
+        BUDGET.plan_for_refused_push(used, queues)
     }
 
     /// Whether a node passes this command on to the store.

@@ -150,9 +150,9 @@ impl<'a> Site<'a> {
         while self.store.run(&self.queue, None, self.now).1 {}
     }
 
-    /// Sends a command under a request id, converted to the store's format.
+    /// Sends a command under a request id, as a client of the store's format would.
     pub(super) fn send(&mut self, command: &Command, request: u128) -> Outcome {
-        let command = command.for_format(self.format()).unwrap_or_else(|| command.clone());
+        let command = as_client_of(self.format(), command);
         loop {
             let named = command.clone().once(&self.queue, request);
             let outcome = self.store.run(&self.queue, Some(named), self.now).0.expect("an outcome");
@@ -199,5 +199,16 @@ impl<'a> Site<'a> {
             }
         }
         sight
+    }
+}
+
+/// Returns what a client of `format` sent instead of `command`. The bugs that this caused in format
+/// 3 show that the checker can fail.
+fn as_client_of(format: Format, command: &Command) -> Command {
+    match command {
+        _ if format > Format(3) => command.clone(),
+        Command::Enqueue(push) => Command::push(push.submissions().cloned().collect()),
+        Command::Abandon(abandon) => Command::GiveBack { request: abandon.request },
+        other => other.clone(),
     }
 }

@@ -12,8 +12,6 @@ use dsync_core::queue;
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, Run, binaries, dsctl};
-use dsync_tests::released::data::Opened;
-use dsync_tests::released::releases;
 use serde_json::{Value, json};
 
 async fn start_on_raft() -> Cluster {
@@ -288,34 +286,4 @@ async fn redrive_after_an_import_restores_the_full_ttl() {
     cluster.wait_until("its death", is_dead).await;
     run_queue(&cluster, "dlq redrive q a").await.ok();
     pop(&cluster, "a").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn export_and_import_report_omissions_before_an_upgrade_is_finished() {
-    let new = start_on_raft().await;
-    populate_queue(&new).await;
-    let (path, _) = export(&new, "all").await;
-    let lines = parse_jsonl(&fs::read_to_string(path).unwrap());
-    // A cluster on the older format does not support delays of more than 30 days.
-    let is_soon =
-        |line: &Value| line["at_ms"].is_null() && line["delay_ms"].as_u64() < Some(1 << 31);
-    let lines: Vec<_> = lines.into_iter().filter(is_soon).collect();
-    // Release d86bcff uses format 2.
-    let release = releases().into_iter().find(|folder| folder.ends_with("d86bcff")).unwrap();
-    let old = Opened::start(&release, Role::Queue, false).await;
-    let import =
-        run_queue(&old.cluster, &format!("import moved {}", write_jsonl(&new, "soon", &lines)))
-            .await;
-    assert_eq!(import.ok()["created"], 1_208);
-    assert!(import.stderr.contains("left out: defaults, schedules"), "{import}");
-
-    let export = run_queue(&old.cluster, "export moved").await;
-    assert!(export.expect(65).stderr.contains("large was left out"), "{:.400}", export.stderr);
-    assert!(export.stderr.contains("backoff and the time to live"), "{:.400}", export.stderr);
-    let again = parse_jsonl(&export.stdout);
-    assert_eq!(again[0]["export"]["limits"], lines[0]["export"]["limits"]);
-    assert_eq!(again.last().unwrap()["end"]["jobs"], 1_207);
-
-    let work = old.cluster.dsctl(&["queue", "work", "moved", "--result", "--", "true"]).await;
-    assert!(work.expect(76).stderr.contains("--result needs the latest format"), "{work}");
 }

@@ -22,7 +22,7 @@ use dsync_core::queue::{PAYLOAD_MAX, Settings};
 use dsync_core::work::refusals::Refused;
 use dsync_ops::documents::ids::hex_id;
 use dsync_ops::parameters::{AtMost, exceeds_value_count};
-use dsync_ops::queue::service::{fetch_details, none_if_unsupported};
+use dsync_ops::queue::service::fetch_details;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use hyper::body::Incoming;
@@ -108,7 +108,7 @@ impl Call<'_> {
             return Ok(settings);
         }
         let read = Instant::now();
-        let found = none_if_unsupported(fetch_details(&self.backend, queue).await)?.flatten();
+        let found = fetch_details(&self.backend, queue).await?;
         let settings = found.and_then(|found| found.settings).unwrap_or_default();
         *self.state.sqs.0.lock() = Some((queue.clone(), read, settings));
         Ok(settings)

@@ -1,10 +1,8 @@
 //! The SQS actions that operate on a whole queue instead of on its messages.
 
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{Command, Limits, Query, QueryResult, Settings, SettingsChange, Stats};
-use dsync_ops::queue::service::{
-    execute, fetch_details, find, none_if_unsupported, query, update_settings,
-};
+use dsync_core::queue::{Command, Query, QueryResult, Settings, SettingsChange, Stats};
+use dsync_ops::queue::service::{execute, fetch_details, find, query, update_settings};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -54,7 +52,7 @@ async fn parse_and_require_queue(call: &Call<'_>) -> Result<(ByUrl, Stats)> {
 }
 
 async fn fetch_settings(call: &Call<'_>, queue: &Name) -> Result<Option<Settings>> {
-    let found = none_if_unsupported(fetch_details(&call.backend, queue).await)?.flatten();
+    let found = fetch_details(&call.backend, queue).await?;
     Ok(found.and_then(|found| found.settings))
 }
 
@@ -62,10 +60,9 @@ async fn apply_settings_change(
     call: &Call<'_>,
     queue: &Name,
     change: SettingsChange,
-    current: Option<Settings>,
 ) -> Result<()> {
     call.forget_settings();
-    Ok(update_settings(&call.backend, queue, change, (&Limits::default(), current)).await?)
+    Ok(update_settings(&call.backend, queue, change).await?)
 }
 
 /// Handles `CreateQueue`. Nothing is written if the queue already exists with these attributes, so
@@ -77,7 +74,7 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     let change = attributes::to_settings_change(&attributes.unwrap_or_default())?;
     if current.is_none() {
         let creation = SettingsChange { creates: true, only_if_new: true, ..change.clone() };
-        apply_settings_change(call, &queue, creation, None).await?;
+        apply_settings_change(call, &queue, creation).await?;
         // Read the settings again, because another caller may have created the queue first.
         current = fetch_settings(call, &queue).await?;
     }
@@ -143,7 +140,7 @@ pub(super) async fn set_attributes(call: &Call<'_>) -> Result<Value> {
     let current = fetch_settings(call, &queue).await?;
     let change = attributes::to_settings_change(&given.attributes.unwrap_or_default())?;
     if change.settings(current) != current {
-        apply_settings_change(call, &queue, change, current).await?;
+        apply_settings_change(call, &queue, change).await?;
     }
     Ok(json!({}))
 }

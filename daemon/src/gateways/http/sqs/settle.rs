@@ -4,7 +4,7 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, JobChange, JobLookup, Outcome, Query, QueryResult, Receipt, Settled, State,
 };
-use dsync_ops::queue::service::{execute, none_if_unsupported, query};
+use dsync_ops::queue::service::{execute, query};
 use futures::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -45,9 +45,8 @@ pub(super) async fn delete_batch(call: &Call<'_>) -> Result<Value> {
 
 /// Deletes the messages with these receipt handles.
 ///
-/// As in SQS, an expired handle is not an error, and still deletes its message if the cluster's
-/// format supports that. Otherwise a message that always takes longer than its visibility timeout
-/// would be redelivered forever.
+/// As in SQS, an expired handle is not an error, and still deletes its message. Otherwise a
+/// message that always takes longer than its visibility timeout would be redelivered forever.
 async fn acknowledge(
     call: &Call<'_>,
     queue: &Name,
@@ -64,13 +63,13 @@ async fn acknowledge(
             receipts.into_iter().zip(settled).filter(|(_, how)| *how == Settled::Stale)
         {
             // A generated UUID is never reused, so the job can be cancelled by id. Other ids need a
-            // late ack, which verifies that it is the same job but requires format 4.
+            // late ack, which verifies that it is the same job.
             let command = if is_generated_uuid(&receipt.id) {
                 Command::ChangeJob { id: receipt.id, change: JobChange::Cancel }
             } else {
                 Command::late_ack(receipt)
             };
-            none_if_unsupported(execute(&call.backend, queue, command).await)?;
+            execute(&call.backend, queue, command).await?;
         }
     }
     Ok(parsed.into_iter().map(|receipt| receipt.map(|_| json!({}))).collect())
@@ -127,8 +126,7 @@ async fn set_visibility_without_lease(
 ) -> Result<()> {
     let lookup = Query::Lookup { queue: queue.clone(), id: receipt.id.clone(), whole: false };
     let read = |result| if let QueryResult::Lookup(found) = result { Some(found) } else { None };
-    let found = none_if_unsupported(query(&call.backend, lookup, read).await)?;
-    match found.map_or(JobLookup::Unknown, |reply| reply.found) {
+    match query(&call.backend, lookup, read).await?.found {
         JobLookup::Unknown => drop(require_queue(call, queue).await?),
         JobLookup::Ended(_) => {
             // The job has ended, so this ack only reveals whether the same receipt acked it before.

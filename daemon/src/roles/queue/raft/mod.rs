@@ -13,10 +13,10 @@ use dsync::api::{
     Durability, NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember,
     ServiceRequest as _,
 };
-use dsync_core::compat::format::{Format, Rule};
 use dsync_core::config::Store as StoreKind;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
+use dsync_core::protocol::spec::Spec;
 use dsync_core::queue::{
     Audit, Command, Outcome, PARTITIONS, Popped, Query, QueryResult, Request, partition_of,
 };
@@ -117,17 +117,15 @@ impl RaftQueues {
         until: Instant,
     ) -> Result<QueueReply, CausedFault> {
         let spec = request.spec();
-        let mut earlier = None;
-        if spec.since > Format::FIRST && spec.since > self.engine().format() {
-            earlier = Box::pin(self.convert_to_active_format(request, until)).await?;
+        if spec.since > self.engine().format() {
+            Box::pin(self.check_format(spec, until)).await?;
         }
-        match earlier.as_ref().unwrap_or(request) {
+        match request {
             QueueRequest::Do { queue, command, wait_ms, .. } => {
                 if command.names_an_instant() {
                     Box::pin(self.update_clock_offset(until)).await?;
                 }
-                // Read the flag from the original request: converting to an older format drops it.
-                let is_follow_up = matches!(request, QueueRequest::Do { command, .. } if command.is_push_from_running_job());
+                let is_follow_up = command.is_push_from_running_job();
                 if spec.needs_disk_space || matches!(command, Command::Pop { .. }) {
                     self.trim_if_behind(until).await?;
                 }
@@ -136,8 +134,7 @@ impl RaftQueues {
                 let wait = Duration::from_millis(*wait_ms);
                 let smaller = self.without_error_text(queue, command);
                 let command = smaller.as_deref().unwrap_or(command);
-                let id = self.supports_once().then_some(id);
-                let done = self.service.execute_command(queue, command, id, wait, until);
+                let done = self.service.execute_command(queue, command, Some(id), wait, until);
                 let outcome = self.run_while_leader(pin!(done)).await?;
                 Ok(QueueReply::Outcome { outcome, durability: Durability::Quorum })
             }
@@ -158,28 +155,18 @@ impl RaftQueues {
         QueueReply::Clock { wall_ms: self.to_leader.forwarder().wall_ms() }
     }
 
-    /// Converts a request to a form that the active format permits. Returns `None` if it needs no
-    /// conversion.
-    async fn convert_to_active_format(
-        &self,
-        request: &QueueRequest,
-        until: Instant,
-    ) -> Result<Option<QueueRequest>, CausedFault> {
+    /// Checks that the active format permits a request.
+    async fn check_format(&self, spec: Spec, until: Instant) -> Result<(), CausedFault> {
         // Right after a start, the entry that raised the format may not be applied yet.
         if !self.has_caught_up.load(Ordering::Relaxed) {
             let within = until.saturating_duration_since(Instant::now());
             self.engine().read(within, |_| ()).await.map_err(read_fault)?;
             self.has_caught_up.store(true, Ordering::Relaxed);
         }
-        if request.spec().since <= self.engine().format() {
-            return Ok(None);
+        if spec.since > self.engine().format() {
+            return Err(super::upgrade_required_fault(spec));
         }
-        Err(super::upgrade_required_fault(request.spec()))
-    }
-
-    /// Returns whether all nodes support `Once` commands, which the store deduplicates.
-    pub(super) fn supports_once(&self) -> bool {
-        self.engine().format().has(Rule::Once)
+        Ok(())
     }
 
     /// Ends a waiting pop when this node is no longer the leader, because it would wait in vain.
@@ -273,9 +260,7 @@ impl LeaderCall for QueueCall<'_> {
 
     fn known_for(&self) -> Duration {
         match &self.request {
-            QueueRequest::Do { command, .. } => {
-                super::safe_resend_window(command, self.queues.supports_once())
-            }
+            QueueRequest::Do { command, .. } => command.known_for(),
             QueueRequest::Read(_)
             | QueueRequest::Ring { .. }
             | QueueRequest::Schedule { .. }

@@ -3,7 +3,7 @@
 use std::io;
 
 use dsync_core::collections::priority_queue::{OrderKey, Priority};
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 use dsync_core::limits::memory::{LargestUse, Reclaim};
 use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::queue::{
@@ -120,10 +120,7 @@ impl Machine for QueueState {
 
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<QueueMachine> {
         let mut running = self.machine.clone_without_queues();
-        if running.format().has(Rule::RestoreKeepsTimeLeft) {
-            // The previous entry may be old: the remaining times in the backup start now.
-            running.apply(at, &Batch::default());
-        }
+        running.advance_to_restore(at);
         Box::new(move |from| {
             running.restore_backup(read_snapshot(from)?, floor).map_err(io::Error::other)
         })
@@ -172,10 +169,8 @@ impl Batched for QueueState {
         matches!(request.command.plain(), Command::Enqueue(_))
     }
 
-    fn entry(requests: Vec<Request>, (): &(), format: Format) -> Batch {
-        let encode =
-            |Request { queue, command }| Request { queue, command: command.encoded_for(format) };
-        Batch { requests: requests.into_iter().map(encode).collect() }
+    fn entry(requests: Vec<Request>, (): &(), _: Format) -> Batch {
+        Batch { requests }
     }
 
     fn outcomes(applied: Applied, metrics: &Metrics) -> Vec<Outcome> {

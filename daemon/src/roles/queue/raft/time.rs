@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use dsync_core::compat::format::Format;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Query, QueryResult};
@@ -91,10 +90,6 @@ impl ScheduleHost for RaftQueues {
         let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         let look = |state: &QueueState| state.machine.query(now, query);
         self.engine().read(within, look).await.map_err(read_fault)
-    }
-
-    fn format(&self) -> Format {
-        self.engine().format()
     }
 
     fn check_capacity(&self, queue: &Name) -> Result<(), CausedFault> {

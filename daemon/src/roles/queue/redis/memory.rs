@@ -160,7 +160,7 @@ impl RedisQueues {
         last.largest = find_largest_memory_use(footprints, true).filter(|_| work > used / 8);
         last.only_full_queue = budget.only_full_queue(&queues).cloned();
         let plan = if is_for_push {
-            budget.plan_for_refused_push(used, &queues, self.format())
+            budget.plan_for_refused_push(used, &queues)
         } else {
             budget.plan_trim(used, &queues)
         };

@@ -290,7 +290,7 @@ impl RedisQueues {
         let mut elsewhere = head.hops == 0;
         let begun = Instant::now();
         let mut memory_refusal = None;
-        let mut unknown = UnknownOutcome::new(super::safe_resend_window(&pending.command, true));
+        let mut unknown = UnknownOutcome::new(pending.command.known_for());
         let mut replacement = self.without_error_text(pending).map(Box::new);
         loop {
             let sent = begun.elapsed();

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader};
 use dsync_core::Effect;
-use dsync_core::compat::format::Format;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Query, QueryResult, partition_of};
@@ -102,10 +101,6 @@ impl ScheduleHost for RedisQueues {
         let late =
             || self.link.unresponsive_fault(CausedFault::unavailable, "did not answer in time");
         seen.unwrap_or_else(|_| Err(late()))
-    }
-
-    fn format(&self) -> Format {
-        self.link.format()
     }
 
     /// Always succeeds, because the script itself refuses jobs while Redis is full.

@@ -5,7 +5,6 @@ use std::sync::LazyLock;
 use croner::parser::{CronParser, FixedTimeRule};
 use croner::{Cron, Weekday};
 use dsync_core::Code;
-use dsync_core::compat::format::{Format, Rule};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::schedule::Timing;
 use jiff::Timestamp;
@@ -41,7 +40,7 @@ impl Times {
             Timing::Every { interval_ms } => Ok(Self::Every { interval_ms: *interval_ms }),
             Timing::Cron { expression, zone } => {
                 let zone = ZONES.get(zone).map_err(|_| unknown_zone_fault(zone))?;
-                let cron = parse(expression, true)?;
+                let cron = parse(expression)?;
                 Ok(if matches_any_date(&cron) {
                     Self::Cron(Box::new(cron), zone)
                 } else {
@@ -73,22 +72,11 @@ fn unknown_zone_fault(zone: &str) -> CausedFault {
 }
 
 /// Runs the checks that apply only to new schedules. Stored schedules keep working as before.
-pub(super) fn validate_new_schedule_timing(
-    timing: &Timing,
-    format: Format,
-) -> Result<(), CausedFault> {
-    let Timing::Cron { expression, zone } = timing else { return Ok(()) };
+pub(super) fn validate_new_schedule_timing(timing: &Timing) -> Result<(), CausedFault> {
+    let Timing::Cron { zone, .. } = timing else { return Ok(()) };
     // The time zone library uses this name for unknown zones, and treats it as UTC.
     if zone.eq_ignore_ascii_case("Etc/Unknown") {
         return Err(unknown_zone_fault(zone));
-    }
-    if !format.has(Rule::CronStepsWithoutRange)
-        && parse(expression, false).is_err()
-        && parse(expression, true).is_ok()
-    {
-        let text = "a step without a range, as in 0/5, needs the latest format: finish the upgrade of the queue nodes first";
-        return Err(CausedFault::new(Code::Incompatible, text)
-            .hint("alternatively, use an explicit range, as in 0-59/5"));
     }
     Ok(())
 }
@@ -133,9 +121,8 @@ fn find_invalid_field(
     )
 }
 
-/// Parses a cron expression. With `open_steps`, `N/step` is accepted as a range from N to the last
-/// value of the field.
-fn parse(expression: &str, open_steps: bool) -> Result<Cron, CausedFault> {
+/// Parses a cron expression. `N/step` is accepted as a range from N to the last value of the field.
+fn parse(expression: &str) -> Result<Cron, CausedFault> {
     let refused = |why: &str, hint: &str| {
         CausedFault::new(
             Code::InvalidArgument,
@@ -175,9 +162,8 @@ fn parse(expression: &str, open_steps: bool) -> Result<Cron, CausedFault> {
     // must both match.
     let rule = if wild_time { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
     let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(wild_day).build();
-    let closed = |(field, (.., last)): (&&str, (_, _, &str))| {
-        if open_steps { make_cron_step_ranges_explicit(field, last) } else { (*field).to_owned() }
-    };
+    let closed =
+        |(field, (.., last)): (&&str, (_, _, &str))| make_cron_step_ranges_explicit(field, last);
     let closed: Vec<String> = fields.iter().zip(FIELDS).map(closed).collect();
     parser.parse(&closed.join(" ")).map_err(|error| {
         let field =
@@ -272,20 +258,22 @@ mod tests {
     }
 
     #[test]
-    fn cron_step_without_a_range_requires_format_4() {
+    fn cron_step_without_a_range_runs_to_the_last_value() {
         assert_eq!(next("50/5 * * * *", "01-01T00:00"), "01-01T00:50 01-01T00:55 01-01T01:50");
         for (open, days) in [("1/2", "1,3,5"), ("mon/2", "1,3,5"), ("sun/3", "0,3,6")] {
             let times = |days| next(&format!("0 0 * * {days}"), "01-01T00:00");
             assert_eq!(times(open), times(days));
         }
         times("/5 * * * *", "UTC").unwrap_err();
-        let check = |expression: &str, zone: &str, format| {
-            let timing = Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() };
-            validate_new_schedule_timing(&timing, Format(format)).err().map(|fault| fault.code)
+    }
+
+    #[test]
+    fn a_new_schedule_cannot_have_the_unknown_zone() {
+        let check = |zone: &str| {
+            let timing = Timing::Cron { expression: "@daily".to_owned(), zone: zone.to_owned() };
+            validate_new_schedule_timing(&timing).err().map(|fault| fault.code)
         };
-        assert_eq!(check("0/5 * * * *", "UTC", 3), Some(Code::Incompatible));
-        assert_eq!([check("0/5 * * * *", "UTC", 4), check("*/5 * * * *", "UTC", 3)], [None; 2]);
-        assert_eq!(check("@daily", "Etc/Unknown", 4), Some(Code::InvalidArgument));
+        assert_eq!([check("UTC"), check("Etc/Unknown")], [None, Some(Code::InvalidArgument)]);
     }
 
     #[test]

@@ -7,7 +7,6 @@ mod requests;
 mod scheduler;
 
 use dsync_core::Code;
-use dsync_core::compat::format::{Format, Rule};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
@@ -41,9 +40,6 @@ pub(super) trait ScheduleHost: OtherClocks + Clone + Send + 'static {
         query: &Query,
         until: Instant,
     ) -> impl Future<Output = Result<QueryResult, CausedFault>> + Send;
-
-    /// Returns the active format.
-    fn format(&self) -> Format;
 
     /// Checks that the store has room for more data, unless it refuses that by itself.
     fn check_capacity(&self, queue: &Name) -> Result<(), CausedFault>;
@@ -121,7 +117,7 @@ async fn compare_and_swap_record(
 ) -> Result<bool, CausedFault> {
     let swap = Box::new(swap);
     let wait = std::time::Duration::ZERO;
-    let command = if redrive_ttl_ms > 0 && host.format().has(Rule::ScheduleRedriveTtl) {
+    let command = if redrive_ttl_ms > 0 {
         Command::Fire(Fire { swap, redrive_ttl_ms })
     } else {
         Command::SwapSchedule(swap)

@@ -28,7 +28,7 @@ pub(in crate::roles::queue) async fn handle_schedule_request(
         host.check_capacity(queue)?;
     }
     if let ScheduleRequest::Change { change: ScheduleChange::Put(new), .. } = request {
-        validate_new_schedule_timing(&new.schedule.timing, host.format())?;
+        validate_new_schedule_timing(&new.schedule.timing)?;
     }
     let reply = match request {
         ScheduleRequest::List { after } => {

@@ -1,4 +1,5 @@
 use super::*;
+use crate::compat::format::Format;
 use crate::queue::{
     Batch, Command, Footprint, JobId, Limits, NewJob, Outcome, Overflow, Receipt, Request,
     SettingsChange,

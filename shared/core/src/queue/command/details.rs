@@ -1,4 +1,4 @@
-//! Results of the queries that were added in format 3.
+//! Results of the queries for the details of a job or a queue.
 
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{JobDetails, JobLookup, QueueDetails, ScheduleFilter, StoredSchedule, Submission};
 use crate::access::Right;
-use crate::compat::format::{Format, Rule};
 use crate::protocol::name::Name;
 use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::queue::export::{CensusPage, Fetched, JobKey};
@@ -117,31 +116,25 @@ pub enum Query {
 }
 
 impl Query {
-    /// Returns the query's name, required right, retry rule and first format.
+    /// Returns the query's name, required right and retry rule.
     #[inline]
     #[doc(hidden)]
     pub const fn spec(&self) -> Spec {
-        const fn read(name: &'static str, since: Format) -> Spec {
-            Spec::new_since(name, Right::Reader, RequestKind::Look, Idempotency::ReadOnly, since)
+        const fn read(name: &'static str) -> Spec {
+            Spec::new(name, Right::Reader, RequestKind::Look, Idempotency::ReadOnly)
         }
         match self {
-            Self::Queues { .. } => read("queue list", Format::FIRST),
-            Self::Stats { .. } => read("queue stats", Format::FIRST),
-            Self::Peek { .. } => read("queue peek", Format::FIRST),
-            Self::Job { .. } => read("queue job", Format::FIRST),
+            Self::Queues { .. } => read("queue list"),
+            Self::Stats { .. } | Self::Memory(_) => read("queue stats"),
+            Self::Peek { .. } => read("queue peek"),
+            Self::Job { .. } => read("queue job"),
             // An audit is slow because it checks every job.
-            Self::Audit { .. } => read("queue audit", Format::FIRST).slow(),
-            Self::Lookup { .. } => read("queue job show", Rule::JobQueries.since()),
-            Self::Scan { .. } => read("queue scan", Rule::JobQueries.since()),
-            Self::Successor { .. } => read("queue job successor", Rule::JobQueries.since()),
-            Self::Details { .. } => read("queue details", Rule::QueueSettings.since()),
-            Self::Schedules { .. } => read("queue schedules", Rule::Schedules.since()),
-            Self::Facts { .. } => read("queue details", Rule::QueueObstacles.since()),
-            Self::Memory(_) => read("queue stats", Rule::TrimHistory.since()),
-            Self::Awaited { .. } => read("queue job show", Rule::Generations.since()),
-            Self::Census { .. } | Self::Fetch { .. } => {
-                read("queue scan", Rule::CompleteExports.since())
-            }
+            Self::Audit { .. } => read("queue audit").slow(),
+            Self::Lookup { .. } | Self::Awaited { .. } => read("queue job show"),
+            Self::Successor { .. } => read("queue job successor"),
+            Self::Details { .. } | Self::Facts { .. } => read("queue details"),
+            Self::Schedules { .. } => read("queue schedules"),
+            Self::Scan { .. } | Self::Census { .. } | Self::Fetch { .. } => read("queue scan"),
         }
     }
 

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Command, JobResult, NewJob, ScheduleSwap, Submission, TraceContext};
-use crate::compat::format::{Format, Rule};
 use crate::compat::record::{OptionalFields, Record};
 use crate::protocol::name::Name;
 use crate::queue::Receipt;
@@ -147,11 +146,6 @@ impl From<Submission> for PushItem {
 }
 
 impl Push {
-    /// Returns the oldest format that can represent this push.
-    pub(super) fn min_required_format(&self) -> Format {
-        self.since().max(if self.is_basic { Format::FIRST } else { Rule::JobOptions.since() })
-    }
-
     /// Returns the [`PushItem::generation`] of the pushed job, if the caller will wait for that
     /// job.
     pub(in crate::queue) fn awaited_job_generation(&self) -> Option<u64> {
@@ -182,7 +176,7 @@ impl Push {
     }
 
     /// Calls `part` with each field that identifies this push. `is_follow_up` is excluded, because
-    /// a retry loses that flag when an older node forwards it.
+    /// a retry may come from outside the job.
     pub(super) fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {
         for item in &self.jobs {
             item.submission.fingerprint(part);

@@ -3,33 +3,27 @@
 
 use std::time::Duration;
 
-use super::{Abandon, Command, Fire, IfExists, JobChange, Postpone, Push, Submission, Suspend};
+use super::{Command, Fire, IfExists, JobChange, Postpone, Submission, Suspend};
 use crate::access::Right;
 use crate::collections::priority_queue::OrderKey;
-use crate::compat::format::{Format, Rule};
 use crate::compat::record::{OptionalFields, Record};
 use crate::protocol::name::Name;
 use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::queue::reply_cache::SLICE_MS;
-use crate::queue::{DEDUP_MS, DEFAULT_LEASE_MS, JobId, POP_MEMORY_MS, Receipt};
+use crate::queue::{DEDUP_MS, JobId, POP_MEMORY_MS, Receipt};
 use crate::superseded_queue_command;
 use crate::work::failure::class_only;
 
 /// The idempotency of commands that nodes wrap in [`Command::Once`].
 const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
 
-/// Returns the [`Spec`] of a queue or job management command that requires `rule`.
-const fn management_spec(rule: Rule, name: &'static str, right: Right, known: Idempotency) -> Spec {
-    Spec::new_since(name, right, RequestKind::Manage, known, rule.since())
-}
-
 /// Returns the [`Spec`] of a push. If all jobs use `IfExists::Keep`, their ids make a retry safe
 /// for the dedup window, which is assumed to have its default length. Otherwise a retry is safe
 /// only while the reply is cached.
-fn push_spec<'a>(jobs: impl IntoIterator<Item = &'a Submission>, since: Format) -> Spec {
+fn push_spec<'a>(jobs: impl IntoIterator<Item = &'a Submission>) -> Spec {
     let by_id = jobs.into_iter().all(|one| one.options.if_exists == IfExists::Keep);
     let known = if by_id { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
-    Spec::new_since("queue push", Right::Writer, RequestKind::Push, known, since).adds_data()
+    Spec::new("queue push", Right::Writer, RequestKind::Push, known).adds_data()
 }
 
 impl JobChange {
@@ -39,7 +33,7 @@ impl JobChange {
             Self::Reschedule { .. } => ("queue job reschedule", Right::Writer),
             Self::ForceRelease { .. } => ("queue job force-release", Right::Admin),
         };
-        management_spec(Rule::JobChanges, name, right, WITHIN_ONCE)
+        Spec::new(name, right, RequestKind::Manage, WITHIN_ONCE)
     }
 }
 
@@ -66,81 +60,52 @@ impl Command {
         use Idempotency::{Idempotent, NotIdempotent};
         use RequestKind::{Manage, Pop, Settle};
         use Right::{Admin, Writer};
-        const FIRST: Format = Format::FIRST;
-        let settle = |name, since| Spec::new_since(name, Writer, Settle, Idempotent, since);
-        let internal = |rule, name| management_spec(rule, name, Admin, Idempotent).unaudited();
+        let settle = |name| Spec::new(name, Writer, Settle, Idempotent);
+        let manage = |name| Spec::new(name, Admin, Manage, WITHIN_ONCE);
+        let internal = |name| Spec::new(name, Admin, Manage, Idempotent).unaudited();
         match self {
-            Self::Enqueue(all) => push_spec(all.submissions(), all.min_required_format()),
-            Self::Push { .. } => push_spec([], FIRST),
-            Self::Submit { jobs } => push_spec(jobs, Rule::JobOptions.since()),
+            Self::Enqueue(push) => Spec { since: push.since(), ..push_spec(push.submissions()) },
+            superseded_queue_command!() => self.current().spec(),
             // A pop with a shorter lease is forgotten earlier, but its jobs have been requeued by
             // then.
-            Self::Pop { ack, lease_ms, .. } => {
+            Self::Pop { ack, .. } => {
                 let known = if *ack { WITHIN_ONCE } else { Idempotency::for_ms(POP_MEMORY_MS) };
-                let since = if *lease_ms == 0 { Rule::QueueSettings.since() } else { FIRST };
-                Spec::new_since("queue pop", Writer, Pop, known, since)
+                Spec::new("queue pop", Writer, Pop, known)
             }
             // These commands are idempotent, because each receipt identifies one delivery and is
             // never reused.
-            Self::Finish(ack) => settle("queue ack", ack.since())
+            Self::Finish(ack) => Spec { since: ack.since(), ..settle("queue ack") }
                 .with_release_priority_for_size(ack.optional_fields_size()),
-            Self::Ack { .. } => settle("queue ack", FIRST).with_release_priority(),
-            Self::Nack { .. } => settle("queue nack", FIRST).with_release_priority(),
-            Self::Reject { .. } => settle("queue reject", FIRST).with_release_priority(),
-            Self::Release { .. } => settle("queue release", FIRST).with_release_priority(),
-            Self::Extend { .. } => settle("queue extend", FIRST).with_renewal_priority(),
-            // `GiveBack` keeps the normal priority, so that it cannot overtake the pop that it
-            // undoes.
-            Self::GiveBack { .. } => settle("queue give-back", FIRST),
-            Self::Pause { .. } => Spec::new_since("queue pause", Admin, Manage, WITHIN_ONCE, FIRST),
-            Self::Resume => Spec::new_since("queue resume", Admin, Manage, WITHIN_ONCE, FIRST),
-            Self::Limit { .. } => Spec::new_since("queue limit", Admin, Manage, WITHIN_ONCE, FIRST),
-            // Clients do not retry these commands; see `may_repeat`.
-            Self::Purge => Spec::new_since("queue purge", Admin, Manage, NotIdempotent, FIRST),
-            Self::Delete => Spec::new_since("queue delete", Admin, Manage, NotIdempotent, FIRST),
-            Self::Redrive { .. } => {
-                Spec::new_since("queue dlq redrive", Writer, Manage, NotIdempotent, FIRST)
+            Self::Nack { .. } => settle("queue nack").with_release_priority(),
+            Self::Reject { .. } => settle("queue reject").with_release_priority(),
+            Self::Release { .. } | Self::Postpone(_) => {
+                settle("queue release").with_release_priority()
             }
-            Self::PurgeDead { .. } => {
-                Spec::new_since("queue dlq purge", Admin, Manage, NotIdempotent, FIRST)
-            }
-            // Nodes refuse this command if a client sends it.
-            Self::Once { .. } => {
-                Spec::new_since("queue once", Admin, Manage, WITHIN_ONCE, Rule::Once.since())
-                    .unaudited()
-            }
-            Self::Complete { result, .. } => settle("queue ack", Rule::JobResults.since())
-                .with_release_priority_for_size(result.0.len()),
-            Self::Progress { .. } => settle("queue progress", Rule::JobResults.since()),
-            Self::ChangeJob { change, .. } => change.spec(),
-            Self::Configure { .. } => {
-                management_spec(Rule::QueueSettings, "queue configure", Admin, WITHIN_ONCE)
-            }
-            Self::ClearFence { .. } => {
-                management_spec(Rule::QueueFences, "queue clear-fence", Admin, WITHIN_ONCE)
-            }
-            // Nodes refuse these commands if a client sends them.
-            Self::SwapSchedule(_) => internal(Rule::Schedules, "queue swap"),
-            Self::SetClock { .. } => internal(Rule::QueueClock, "queue clock"),
-            Self::Trim(trim) => internal(trim.rule(), "queue trim").with_release_priority(),
-            Self::Fire(_) => internal(Rule::ScheduleRedriveTtl, "queue swap"),
+            Self::Extend { .. } => settle("queue extend").with_renewal_priority(),
+            Self::Progress { .. } => settle("queue progress"),
+            // These keep the normal priority, so that they cannot overtake the pop that they undo.
+            Self::GiveBack { .. } | Self::Abandon(_) => settle("queue give-back"),
+            Self::Pause { .. } | Self::Suspend(_) => manage("queue pause"),
+            Self::Resume => manage("queue resume"),
+            Self::Limit { .. } => manage("queue limit"),
+            Self::Configure { .. } => manage("queue configure"),
             // In the audit log, `Adjust` appears under the name of the command that it replaces.
             Self::Adjust(change) => {
-                let is_limit = change.changes_limits();
-                let name = if is_limit { "queue limit" } else { "queue configure" };
-                Spec::new_since(name, Admin, Manage, WITHIN_ONCE, change.min_required_format())
+                let name = if change.changes_limits() { "queue limit" } else { "queue configure" };
+                Spec { since: change.since(), ..manage(name) }
             }
-            Self::Postpone(_) => {
-                settle("queue release", Rule::DelayedRelease.since()).with_release_priority()
-            }
-            Self::Abandon(_) => settle("queue give-back", Rule::AbandonPop.since()),
-            Self::Suspend(_) => Spec::new_since(
-                "queue pause",
-                Admin,
-                Manage,
-                WITHIN_ONCE,
-                Rule::PauseDetails.since(),
-            ),
+            Self::ChangeJob { change, .. } => change.spec(),
+            Self::ClearFence { .. } => manage("queue clear-fence"),
+            // Clients do not retry these commands; see `may_repeat`.
+            Self::Purge => Spec::new("queue purge", Admin, Manage, NotIdempotent),
+            Self::Delete => Spec::new("queue delete", Admin, Manage, NotIdempotent),
+            Self::Redrive { .. } => Spec::new("queue dlq redrive", Writer, Manage, NotIdempotent),
+            Self::PurgeDead { .. } => Spec::new("queue dlq purge", Admin, Manage, NotIdempotent),
+            // Nodes refuse these commands if a client sends them.
+            Self::Once { .. } => manage("queue once").unaudited(),
+            Self::SwapSchedule(_) | Self::Fire(_) => internal("queue swap"),
+            Self::SetClock { .. } => internal("queue clock"),
+            Self::Trim(_) => internal("queue trim").with_release_priority(),
         }
     }
 
@@ -171,45 +136,6 @@ impl Command {
                 | Self::Trim(_)
                 | Self::Fire(_)
         )
-    }
-
-    /// Converts the command to the closest equivalent that `format` supports. Returns `None` if no
-    /// conversion is needed or possible.
-    #[doc(hidden)]
-    pub fn for_format(&self, format: Format) -> Option<Self> {
-        let mut command = None::<Self>;
-        while command.as_ref().unwrap_or(self).spec().since > format {
-            command = Some(command.as_ref().unwrap_or(self).to_older_format()?);
-        }
-        command
-    }
-
-    /// Converts the command to its next older form, if it has one. This drops newer fields, and
-    /// replaces queue defaults, which did not exist before format 3, with fixed values.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no earlier form")]
-    #[doc(hidden)]
-    pub fn to_older_format(&self) -> Option<Self> {
-        match self.current().into_owned() {
-            Self::Enqueue(push) if push.trace.is_some() => {
-                Some(Self::Enqueue(Push { trace: None, ..push }))
-            }
-            Self::Enqueue(push) if push.is_follow_up => {
-                Some(Self::Enqueue(Push { is_follow_up: false, ..push }))
-            }
-            Self::Enqueue(push) if push.since() > Format::FIRST => {
-                Some(Self::push(push.submissions().cloned().collect()))
-            }
-            Self::Enqueue(push) if push.submissions().all(Submission::fits_basic_push) => {
-                Some(Self::basic_push(push.submissions().map(|one| one.job.clone()).collect()))
-            }
-            Self::Pop { request, max, lease_ms: 0, ack, consumer } => {
-                Some(Self::Pop { request, max, lease_ms: DEFAULT_LEASE_MS, ack, consumer })
-            }
-            Self::Abandon(Abandon { request }) => Some(Self::GiveBack { request }),
-            Self::Suspend(Suspend { reason, .. }) => Some(Self::Pause { reason }),
-            Self::Fire(Fire { swap, .. }) => Some(Self::SwapSchedule(swap)),
-            _ => None,
-        }
     }
 
     /// Returns a copy of a nack or reject whose error is reduced to its class, or `None` for other
@@ -372,7 +298,7 @@ impl Command {
 
     /// Returns whether a client may retry the command automatically after a lost reply.
     pub const fn may_repeat(&self) -> bool {
-        // These commands remove or move many jobs, and nodes of format 1 do not deduplicate them.
+        // These commands remove or move many jobs, so a late retry could do much harm.
         !matches!(self, Self::Purge | Self::Delete | Self::Redrive { .. } | Self::PurgeDead { .. })
     }
 

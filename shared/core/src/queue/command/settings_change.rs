@@ -1,7 +1,6 @@
 //! A partial update of a queue's limits and settings, which the store merges into the current ones.
 #![expect(clippy::option_option, reason = "a setting stays, is removed, or is set")]
 
-use crate::compat::format::{Format, Rule};
 use crate::compat::record::Record;
 use crate::queue::{Backoff, Limits, Overflow, Rate, Settings, SqsSettings};
 
@@ -77,11 +76,6 @@ impl SettingsChange {
             || self.dedup_ms.is_some()
             || self.warn_after_ms.is_some()
             || self.deletes_dead_letters.is_some()
-    }
-
-    /// Returns the first format that supports the update.
-    pub(super) fn min_required_format(&self) -> Format {
-        self.since().max(Rule::AdjustSettings.since())
     }
 
     /// Returns the limits that result from applying this update to `now`.

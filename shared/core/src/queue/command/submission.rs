@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NewJob;
 use crate::protocol::name::Name;
-use crate::queue::{DELAY_MAX_MS, Settings};
+use crate::queue::Settings;
 
 /// The header that tells a consumer the group of a job.
 pub const GROUP_HEADER: &str = "dsync-group";
@@ -142,14 +142,6 @@ impl Submission {
             texts.sum::<usize>() + past.consumer.as_ref().map_or(0, |name| name.as_str().len())
         });
         self.job.size() + names.map(|name| name.as_str().len() * 2).sum::<usize>() + past + 16
-    }
-
-    /// Returns whether a format 1 `Push` would have the same effect in a queue without defaults. An
-    /// absolute due time is allowed, although `Push` can express it only as a delay.
-    pub(super) const fn fits_basic_push(&self) -> bool {
-        self.options.is_plain_except_for_due_time()
-            && self.job.delay_ms <= DELAY_MAX_MS
-            && self.job.ttl_ms <= DELAY_MAX_MS
     }
 
     pub(super) fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {

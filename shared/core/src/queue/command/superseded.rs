@@ -1,14 +1,8 @@
-//! The pushes and acks of formats 1 to 3, translated to and from [`Push`] and [`Ack`].
-//!
-//! Nodes translate a command when it arrives and when they apply the log, so the queue logic never
-//! sees the four old variants. Commands are translated back for a node or log of an older format.
-//! Both directions are lossless.
+//! Translates the pushes and acks of formats 1 to 3, which old logs contain.
 
 use std::borrow::Cow;
 
-use super::{Ack, Command, Push};
-use crate::compat::format::{Format, Rule};
-use crate::compat::record::Record;
+use super::Command;
 
 /// Expands to a pattern that matches every variant that [`Command::into_current`] replaces.
 #[macro_export]
@@ -61,40 +55,5 @@ impl Command {
         } else {
             Cow::Borrowed(commands)
         }
-    }
-
-    /// Converts the command to the variant that nodes and logs of `format` use. The caller must
-    /// have checked `spec().since` to ensure that `format` supports the command.
-    #[must_use]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have only one form")]
-    #[doc(hidden)]
-    pub fn encoded_for(self, format: Format) -> Self {
-        match self {
-            current if format.has(Rule::Records) => current,
-            Self::Enqueue(push) if push.since() < Rule::Records.since() => {
-                to_legacy_push_command(push)
-            }
-            Self::Finish(ack) if ack.since() < Rule::Records.since() => to_legacy_ack_command(ack),
-            Self::Once { key, command } => {
-                Self::Once { key, command: Box::new(command.encoded_for(format)) }
-            }
-            other => other,
-        }
-    }
-}
-
-fn to_legacy_push_command(push: Push) -> Command {
-    let jobs = push.jobs.into_iter().map(|item| item.submission);
-    if push.is_basic {
-        Command::Push { jobs: jobs.map(|one| one.job).collect() }
-    } else {
-        Command::Submit { jobs: jobs.collect() }
-    }
-}
-
-fn to_legacy_ack_command(ack: Ack) -> Command {
-    match (ack.result, ack.receipts.first()) {
-        (Some(result), Some(receipt)) => Command::Complete { receipt: receipt.clone(), result },
-        _ => Command::Ack { receipts: ack.receipts },
     }
 }

@@ -108,7 +108,6 @@ impl Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::format::Format;
     use crate::protocol::name::Name;
 
     const TRACE: &str = "0123456789abcdef0123456789abcdef";
@@ -174,14 +173,5 @@ mod tests {
             ..NewJob::numbered(number)
         };
         assert_eq!(header_counts(traced_push(vec![large(1), large(2)], 1)), [2, 0]);
-    }
-
-    #[test]
-    fn converting_a_push_to_format_5_drops_only_the_trace() {
-        let mut traced = traced_push(vec![NewJob::numbered(1)], 1);
-        let mut plain = Command::basic_push(vec![NewJob::numbered(1)]);
-        traced.mark_push_from_running_job();
-        plain.mark_push_from_running_job();
-        assert_eq!(traced.for_format(Format(5)), Some(plain));
     }
 }

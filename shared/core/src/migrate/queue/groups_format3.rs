@@ -1,13 +1,12 @@
-//! Group admission under the rules of format 3. They apply until an upgrade is finished, because
-//! nodes of the older version apply the same log.
+//! Group admission under the rules of format 3.
 //!
 //! A job is admitted only when a slot is free, even if it sorts before a job that holds one.
 
-use super::{Admission, Ticket};
 use crate::protocol::name::Name;
+use crate::queue::groups::{Admission, Ticket};
 use crate::queue::state::{Job, JobNo, Queue};
 
-pub(super) struct ByFreePlaces;
+pub(crate) struct ByFreePlaces;
 
 impl Admission for ByFreePlaces {
     fn ticket(&self, queue: &Queue, no: JobNo, job: &Job) -> Ticket {
