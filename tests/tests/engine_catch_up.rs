@@ -25,8 +25,8 @@ async fn start() -> Local {
 
 async fn events(client: &Client, from_index: u64) -> (Vec<Event>, u64, bool) {
     let reply = call(client, LockRequest::Events { from_index, wait_ms: 2_000 }).await;
-    let LockReply::Events { items, next_index, gap } = reply else { panic!("{reply:?}") };
-    (items, next_index, gap)
+    let LockReply::Events(page) = reply else { panic!("{reply:?}") };
+    (page.items.into_iter().map(|one| one.event).collect(), page.next_index, page.gap)
 }
 
 /// Appends, one at a time, far more entries than the log keeps after a snapshot.

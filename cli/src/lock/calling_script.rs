@@ -10,8 +10,8 @@ use std::fs;
 
 use rustix::process::getpid;
 
-/// The prefix of the session descriptions built here. Earlier versions of `dsctl` use this prefix
-/// as the whole description.
+/// The prefix of the session descriptions built here. It is the whole description if the
+/// script cannot be identified.
 const DESCRIPTION_PREFIX: &str = "dsctl";
 /// Maximum number of processes recorded for a script. The nearest ancestors suffice to identify it.
 const RECORDED_PROCESSES_MAX: usize = 6;

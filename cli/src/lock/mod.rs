@@ -4,7 +4,6 @@ mod acquire;
 mod args;
 mod calling_script;
 mod convert;
-mod hold;
 pub(crate) mod lease;
 mod list;
 mod owner;

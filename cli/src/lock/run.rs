@@ -24,7 +24,7 @@ use super::lease::take::{
     AcquireOptions, Acquired, acquire_locks, release_locks, withdraw_until_answered,
 };
 use super::supervise::supervise;
-use super::{BY_RUN, Ctx, hold, owner};
+use super::{BY_HOLD, BY_RUN, Ctx, owner};
 
 /// The base timeout for releasing the locks after the command.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -122,7 +122,11 @@ async fn acquire_and_run(
     // A command that was stopped at its maximum hold time also counts as having run.
     let has_run = result.is_ok() || held.hold_ends.is_some();
     let settled = match rest.filter(|rest| !rest.is_zero() && has_run) {
-        Some(rest) => hold::release_later(ctx, &held, rest, limit, signals).await,
+        Some(rest) => {
+            ctx.renew_time();
+            let closing = dsync::oneshot_acquire::close_later(ctx, held.session, rest, BY_HOLD);
+            matches!(tokio::time::timeout(limit, closing).await, Ok(Ok(true)))
+        }
         None => release_locks(ctx, held.session, limit, signals).await,
     };
     if !settled {

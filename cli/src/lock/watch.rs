@@ -85,7 +85,7 @@ async fn print_state_or_next_events(
 }
 
 async fn fetch_events(ctx: &Ctx, from_index: u64, wait: Duration) -> Result<EventPage> {
-    let request = LockRequest::Watch { from_index, wait_ms: human::millis(wait) };
+    let request = LockRequest::Events { from_index, wait_ms: human::millis(wait) };
     let answer = ctx.send_waiting_lock_request(request, wait).await?;
     answer.result?.into_events().ok_or_else(|| unexpected_reply_failure(&answer.served_by))
 }

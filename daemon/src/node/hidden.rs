@@ -79,10 +79,7 @@ fn is_user_event(event: &EventKind) -> bool {
 
 impl Listing for LockRequest {
     fn is_listing(&self) -> bool {
-        matches!(
-            self,
-            Self::List { .. } | Self::Sessions { .. } | Self::Events { .. } | Self::Watch { .. }
-        )
+        matches!(self, Self::List { .. } | Self::Sessions { .. } | Self::Events { .. })
     }
 
     fn hide_probes(&mut self, reply: &mut LockReply) -> bool {
@@ -95,11 +92,7 @@ impl Listing for LockRequest {
                 let last = remove_probes_from_page(items, *more, |session| session.owner.as_str());
                 last.map(|last| *after = last.session).is_some()
             }
-            (_, LockReply::Events { items, .. }) => {
-                items.retain(|event| is_user_event(&event.kind));
-                false
-            }
-            (_, LockReply::Watched(page)) => {
+            (_, LockReply::Events(page)) => {
                 page.items.retain(|one| is_user_event(&one.event.kind));
                 false
             }

@@ -117,7 +117,7 @@ fn an_altered_frame_is_never_decoded() {
     let answer = NodeAnswer::new(
         "n1".into(),
         "a:1".into(),
-        Ok(LockReply::Events { items: Vec::new(), next_index: 1, gap: false }),
+        Ok(LockReply::Locks { items: Vec::new(), more: false }),
     );
     let response = Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) };
     Server::new(1_000).encode(response, &mut reply).unwrap();
@@ -218,7 +218,7 @@ fn a_reply_that_is_too_large_becomes_a_fault() {
         NodeResponse::Lock(NodeAnswer::new(
             "n1".into(),
             "a:1".into(),
-            Ok(LockReply::Events { items, next_index: 1, gap: false }),
+            Ok(LockReply::Events(crate::api::EventPage { items, next_index: 1, gap: false })),
         ))
     };
     let event = dsync_core::lock::Event {
@@ -230,7 +230,7 @@ fn a_reply_that_is_too_large_becomes_a_fault() {
         },
     };
     let mut bytes = BytesMut::from(&b"before"[..]);
-    let response = Response { request_id: 3, message: Ok(answer(vec![event; 10])) };
+    let response = Response { request_id: 3, message: Ok(answer(vec![event.into(); 10])) };
     Server::new(1_000).encode(response, &mut bytes).unwrap();
     assert!(bytes.starts_with(b"before"));
     bytes.advance(6);

@@ -4,13 +4,13 @@
 use std::future::Future;
 use std::time::Duration;
 
+use dsync_core::Fault;
 use dsync_core::lock::wait::{Status, Take, Wait, Withdrawal};
 use dsync_core::lock::{
     Acquire, Command, Grant, Holder, Lease, LockSpec, NewSession, Outcome, Policy, Request,
     RequestKey, Requester, SessionId,
 };
 use dsync_core::protocol::name::Name;
-use dsync_core::{Code, Fault};
 
 use crate::api::{LockReply, LockRequest};
 use crate::dial::millis;
@@ -110,8 +110,6 @@ pub struct PendingAcquire {
     pub session: SessionId,
     /// The current lease: the waiting lease while the request is queued.
     ttl: Duration,
-    /// True if the cluster starts the requested lease without a `Renew`.
-    by_itself: bool,
     /// The grants, or `Err` if the request is queued.
     pub grants: Result<Vec<Grant>, Waiting>,
     /// NODE_ID of the node that answered.
@@ -137,11 +135,6 @@ impl AcquireRequest {
     pub fn what(&self) -> String {
         let names: Vec<_> = self.wants.iter().map(|want| want.lock.as_str()).collect();
         names.join(", ")
-    }
-
-    /// Returns whether the request uses options that need format 3.
-    fn has_options(&self) -> bool {
-        !self.note.is_empty() || self.max_hold.is_some()
     }
 
     /// Sends the request with the idempotency key `id`, and prepares `wait` for
@@ -176,7 +169,7 @@ impl AcquireRequest {
             session: pending.session,
             lease: Lease { confirmed: sent, ttl: pending.ttl },
             wants: self.wants.clone(),
-            ttl: (!pending.by_itself).then_some(self.ttl),
+            ttl: None,
             status: pending.grants.clone().map_or(Status::Queued, granted),
         };
         wait.resume(take, waiter.now());
@@ -191,62 +184,42 @@ impl AcquireRequest {
         id: u128,
         mut opened: impl FnMut(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
-        if self.has_options() {
-            return self.open_session_and_acquire(service, id, opened).await;
-        }
         let key = RequestKey::Detached(id);
-        // Fall back to older commands for a cluster that has not finished its upgrade.
-        let ways: &[bool] = if self.self_renewing { &[true, false] } else { &[false] };
-        for self_renewing in ways {
-            let command = self.acquire_command(Some(self.new_session_options()), *self_renewing);
-            match change(service, key, command).await {
-                Err(failure) if failure.as_ref().code == Code::Incompatible => {}
-                // An earlier attempt with this key asked for a longer wait, which needs a ticket,
-                // and so it opened a session first.
-                Ok((Outcome::SessionOpened { session, ttl_ms }, _)) => {
-                    opened(session);
-                    return self.acquire_in_session(service, session, ttl_ms).await;
-                }
-                answer => {
-                    let pending = self.pending_from_outcome(service, key, answer?).await;
-                    return pending.inspect(|pending| opened(pending.session));
-                }
-            }
-        }
-        let lease = if self.wait.is_zero() { self.ttl } else { self.waiting };
-        match change(service, key, self.open_session_command(lease)).await? {
-            (Outcome::SessionOpened { session, ttl_ms }, _) => {
+        let session = NewSession {
+            owner: self.owner.clone(),
+            meta: self.meta.clone(),
+            ttl_ms: millis(self.ttl),
+        };
+        match change(service, key, self.acquire_command(Some(session))).await? {
+            // An earlier attempt with this key asked for a longer wait, which needs a ticket, and
+            // so it opened a session first.
+            (Outcome::SessionOpened { session, .. }, _) => {
                 opened(session);
-                self.acquire_with_format1_command(service, session, ttl_ms).await
+                self.acquire_in_session(service, session).await
             }
-            (outcome, _) => Err(service.refusal(&outcome, &self.what())),
+            answer => {
+                let pending = self.pending_from_outcome(service, key, answer).await;
+                pending.inspect(|pending| opened(pending.session))
+            }
         }
     }
 
     /// Builds the acquire command. The command opens `session` if that is set, and otherwise uses
     /// the existing session that its request key names.
-    fn acquire_command(&self, session: Option<NewSession>, self_renewing: bool) -> Command {
-        let requester = Requester::Take { session, line: self.line.clone(), self_renewing };
+    fn acquire_command(&self, session: Option<NewSession>) -> Command {
+        let line = self.line.clone();
+        let requester = Requester::Take { session, line, self_renewing: self.self_renewing };
         Command::from(Acquire {
+            wait_ms: millis(self.wait),
+            policy: self.policy,
             waiting_ttl_ms: millis(self.waiting),
             max_hold_ms: self.max_hold.map_or(0, millis),
             note: self.note.clone(),
-            ..self.format1_acquire_request(requester)
+            ..Acquire::new(self.wants.clone(), requester)
         })
     }
 
-    /// Builds an acquire request that uses only the options of format 1.
-    fn format1_acquire_request(&self, requester: Requester) -> Acquire {
-        let wait_ms = millis(self.wait);
-        let policy = self.policy;
-        Acquire { wait_ms, policy, ..Acquire::new(self.wants.clone(), requester) }
-    }
-
-    fn new_session_options(&self) -> NewSession {
-        NewSession { owner: self.owner.clone(), meta: self.meta.clone(), ttl_ms: millis(self.ttl) }
-    }
-
-    /// Converts the outcome of a `Take` command to a pending request, or to an error if it was
+    /// Converts the outcome of the acquire command to a pending request, or to an error if it was
     /// refused.
     async fn pending_from_outcome<S: Service>(
         &self,
@@ -263,14 +236,13 @@ impl AcquireRequest {
             return Err(service.not_granted(&outcome, self).await);
         };
         let ttl = Duration::from_millis(ttl_ms);
-        Ok(PendingAcquire { key, session, ttl, by_itself: true, grants, served_by })
+        Ok(PendingAcquire { key, session, ttl, grants, served_by })
     }
 
     /// Like [`Self::begin`], but opens the session with a separate command.
     ///
     /// The request's key derives from its session, so any caller that knows the session can resume
-    /// the wait. Until an upgrade is finished, the request waits with the full lease, because a
-    /// resuming caller would not know which lease to start.
+    /// the wait.
     async fn open_session_and_acquire<S: Service>(
         &self,
         service: &S,
@@ -278,10 +250,16 @@ impl AcquireRequest {
         mut opened: impl FnMut(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
         let key = RequestKey::Detached(id);
-        match change(service, key, self.open_session_command(self.ttl)).await? {
-            (Outcome::SessionOpened { session, ttl_ms }, _) => {
+        let open = Command::OpenSession {
+            ttl_ms: millis(self.ttl),
+            owner: self.owner.clone(),
+            meta: self.meta.clone(),
+            ephemeral: true,
+        };
+        match change(service, key, open).await? {
+            (Outcome::SessionOpened { session, .. }, _) => {
                 opened(session);
-                self.acquire_in_session(service, session, ttl_ms).await
+                self.acquire_in_session(service, session).await
             }
             // An earlier attempt with this key needed no ticket and has already made the request,
             // which keeps its key.
@@ -292,64 +270,14 @@ impl AcquireRequest {
         }
     }
 
-    fn open_session_command(&self, lease: Duration) -> Command {
-        let owner = self.owner.clone();
-        let meta = self.meta.clone();
-        Command::OpenSession { ttl_ms: millis(lease), owner, meta, ephemeral: true }
-    }
-
     async fn acquire_in_session<S: Service>(
         &self,
         service: &S,
         session: SessionId,
-        ttl_ms: u64,
     ) -> Result<PendingAcquire, S::Failure> {
         let key = only_request(session);
-        let command = self.acquire_command(None, self.self_renewing);
-        match change(service, key, command).await {
-            Err(failure) if failure.as_ref().code == Code::Incompatible && self.has_options() => {
-                // If this fails, the session ends with its lease, and holds nothing meanwhile.
-                drop(close(service, session).await);
-                Err(failure)
-            }
-            Err(failure) if failure.as_ref().code != Code::Incompatible => Err(failure),
-            // An earlier attempt may have been made before the upgrade was finished, so use the
-            // format 1 command.
-            Err(_) | Ok((Outcome::Granted(_) | Outcome::Queued { .. }, _)) => {
-                self.acquire_with_format1_command(service, session, ttl_ms).await
-            }
-            Ok(answer) => self.pending_from_outcome(service, key, answer).await,
-        }
-    }
-
-    /// Requests the locks in `session` with a command that all versions support.
-    async fn acquire_with_format1_command<S: Service>(
-        &self,
-        service: &S,
-        session: SessionId,
-        ttl_ms: u64,
-    ) -> Result<PendingAcquire, S::Failure> {
-        let key = only_request(session);
-        let command = self
-            .format1_acquire_request(Requester::Owner { owner: self.owner.clone(), age: 0 })
-            .into();
-        let (outcome, served_by) = change(service, key, command).await?;
-        let grants = if let Outcome::Granted(grants) = outcome {
-            Ok(grants)
-        } else if let Outcome::Queued { position, blockers } = outcome {
-            Err(Waiting { position, blockers })
-        } else {
-            return Err(service.not_granted(&outcome, self).await);
-        };
-        let ttl = Duration::from_millis(ttl_ms);
-        Ok(PendingAcquire {
-            key,
-            session,
-            ttl,
-            by_itself: ttl_ms >= millis(self.ttl),
-            grants,
-            served_by,
-        })
+        let answer = change(service, key, self.acquire_command(None)).await?;
+        self.pending_from_outcome(service, key, answer).await
     }
 }
 
@@ -362,7 +290,7 @@ pub const fn only_request(session: SessionId) -> RequestKey {
 /// session had already ended.
 ///
 /// # Errors
-/// Any error of the service; `Incompatible` until an upgrade is finished.
+/// Any error of the service.
 pub async fn close_later<S: Service>(
     service: &S,
     session: SessionId,

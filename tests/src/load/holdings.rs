@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{LockReply, LockRequest};
 use dsync::{CallOptions, Client};
 use dsync_core::lock::{
-    Command, LockSpec, LockView, Mode, Outcome, Policy, Request, RequestKey, SessionId,
+    Acquire, Command, LockSpec, LockView, Mode, Outcome, Request, RequestKey, Requester, SessionId,
 };
 use dsync_core::protocol::name::Name;
 use futures::StreamExt;
@@ -48,14 +48,13 @@ pub fn request(session: SessionId, seq: u64, command: Command) -> LockRequest {
 
 /// Builds an exclusive acquire for the given owner label.
 pub fn acquire(lock: &str, owner: &str, wait_ms: u64) -> Command {
-    Command::Acquire {
-        wants: vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
-        owner: name(owner),
+    Command::from(Acquire {
         wait_ms,
-        policy: Policy::Detect,
-        age: 0,
-        max_hold_ms: 0,
-    }
+        ..Acquire::new(
+            vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
+            Requester::Owner { owner: name(owner), age: 0 },
+        )
+    })
 }
 
 /// Acquires `count` locks, named `prefix-0` and so on, in one session. Each lock has a different

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
-use dsync_core::lock::{Command, LockSpec, Lookup, Mode, Outcome, Policy, Token};
+use dsync_core::lock::{Acquire, Command, LockSpec, Lookup, Mode, Outcome, Requester, Token};
 use tokio::time::Instant;
 
 use super::session::{GIVE_UP, Session, name};
@@ -48,14 +48,13 @@ impl Session {
         way: WaitMode,
     ) -> Result<Option<Vec<Granted>>, SessionEnded> {
         let want = |(lock, mode): &(String, Mode)| LockSpec { lock: name(lock), mode: *mode };
-        let command = Command::Acquire {
-            wants: wants.iter().map(want).collect(),
-            owner: name(owner),
+        let command = Command::from(Acquire {
             wait_ms: way.wait_ms,
-            policy: Policy::Detect,
-            age: 0,
-            max_hold_ms: 0,
-        };
+            ..Acquire::new(
+                wants.iter().map(want).collect(),
+                Requester::Owner { owner: name(owner), age: 0 },
+            )
+        });
         let asked = |(lock, mode): &(String, Mode)| crate::history::LockSpec {
             lock: lock.clone(),
             mode: *mode,

@@ -22,13 +22,13 @@ pub async fn watch(client: Client, stop: Arc<AtomicBool>) -> usize {
         let request = LockRequest::Events { from_index, wait_ms: 1_000 };
         let options = CallOptions { timeout: Duration::from_secs(3), ..CallOptions::default() };
         let answer = client.lock(request, options).await.and_then(|a| a.result);
-        let Ok(LockReply::Events { items, next_index, .. }) = answer else {
+        let Ok(LockReply::Events(page)) = answer else {
             sleep(Duration::from_millis(100)).await;
             continue;
         };
-        from_index = next_index;
-        for event in items {
-            if let EventKind::Granted { grant, .. } = event.kind {
+        from_index = page.next_index;
+        for one in page.items {
+            if let EventKind::Granted { grant, .. } = one.event.kind {
                 tokens.push(grant.token.0);
             }
         }

@@ -8,27 +8,28 @@ mod third;
 
 use std::collections::BTreeSet;
 
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
 use dsync_core::lock::{
-    Applied, Batch, Command, EventKind, GROUP_MAX, LockMachine, LockSpec, Mode, Outcome, Policy,
-    Request, RequestKey, SessionId, Settings, Token,
+    Acquire, Applied, Batch, Command, EventKind, GROUP_MAX, LockMachine, LockSpec, Mode, Outcome,
+    Policy, Request, RequestKey, Requester, SessionId, Settings, Token,
 };
+use dsync_core::migrate::Replay;
 use dsync_core::protocol::name::Name;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use self::takes::Taker;
-use super::covered::{Covered, FOURTH, THIRD, variants};
+use super::covered::{Covered, THIRD, variants};
 use super::record::Source;
 use super::script::Script;
 
 variants! {
     Command {
         OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
-        Acknowledge RaiseToken Take,
-        since 3: TakeAndKeep ReleaseLevel RenewLevel CloseLater AcquireWith TakeInSession,
-        since 4: Lock
+        Acknowledge RaiseToken,
+        since 3: ReleaseLevel RenewLevel CloseLater
     }
+    Requester { Owner, since 2: Take }
     Outcome {
         SessionOpened SessionClosed Granted Queued WouldBlock Timeout Deadlock Wounded Cancelled
         Released Renewed Converted SessionExpired NotHolder LimitReached StaleSeq Invalid
@@ -122,28 +123,23 @@ impl Source for Locks {
         keep_alives.extend(self.takers.iter().map(|one| one.session));
         keep_alives.retain(|_| self.rng.random_range(0..100) < 15);
         let count = self.pick(&[0, 1, 1, 1, 2, 3]);
-        let mut requests: Vec<_> = (0..count).map(|_| self.random_request()).collect();
-        for request in &mut requests {
-            if self.format >= FOURTH && self.chance(50) {
-                request.command = request.command.clone().into_current();
-            }
-        }
+        let requests = (0..count).map(|_| self.random_request()).collect();
         Batch { settings, keep_alives, requests }
     }
 
     fn hear(&mut self, batch: &Batch, applied: &Applied) {
         for request in &batch.requests {
             self.covered.count_variant(&request.command);
-            if let Command::Acquire { wants, policy, .. } = &request.command {
-                self.covered.count_variant(policy);
-                for want in wants {
+            if let Command::Acquire(ask) = &request.command {
+                self.covered.count_variant(&ask.requester);
+                self.covered.count_variant(&ask.policy);
+                for want in &ask.wants {
                     self.covered.count_variant(&want.mode);
                 }
             }
         }
         for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
-            let command = request.command.clone().encoded_for(THIRD);
-            self.remember_taker(&Request { command, ..*request }, outcome);
+            self.remember_taker(request, outcome);
             if let (Command::Renew { lock, token, .. }, Outcome::Renewed { .. }) =
                 (&request.command, outcome)
                 && self.foreign.iter().any(|held| held.token == *token && held.lock == *lock)
@@ -194,6 +190,7 @@ impl Source for Locks {
         let covered = &self.covered;
         [
             covered.missing::<Command>(self.format),
+            covered.missing::<Requester>(self.format),
             covered.missing::<Outcome>(self.format),
             covered.missing::<EventKind>(self.format),
             covered.missing::<Mode>(self.format),
@@ -272,7 +269,7 @@ impl Locks {
         self.serial += 1;
         let seq = self.serial;
         let (key, command) = match self.rng.random_range(0..100) {
-            _ if !self.format.has(Rule::Take) => self.program_request(),
+            _ if !self.format.has(Replay::Take) => self.program_request(),
             0..=44 => self.shell_request(),
             45..=49 => (self.detached_key(), self.recovery_command()),
             _ => self.program_request(),
@@ -338,7 +335,7 @@ impl Locks {
     fn command(&mut self, session: SessionId) -> Command {
         let kind = self.rng.random_range(0..100);
         match kind {
-            0..=5 if self.format.has(Rule::Take) => {
+            0..=5 if self.format.has(Replay::Take) => {
                 let awaited = (self.serial.saturating_sub(20)..self.serial).collect::<Vec<_>>();
                 Command::Acknowledge { awaited: self.pick_recent(&awaited).into_iter().collect() }
             }
@@ -399,14 +396,18 @@ impl Locks {
         let own: Vec<Name> = own.map(|held| held.owner.clone()).collect();
         // Sometimes an existing holder asks for more, which causes re-entries and deadlocks.
         let owner = if self.chance(30) { self.pick_recent(&own) } else { None };
-        Command::Acquire {
-            wants: self.random_lock_specs(),
-            owner: owner.unwrap_or_else(|| self.random_owner()),
+        Command::from(Acquire {
             wait_ms: self.pick(&[0, 200, 1_000, 1_000, 5_000]),
             policy: self.random_policy(),
-            age: self.pick(&[0, 0, 1, 2, 3]),
             max_hold_ms: self.pick(&[0, 0, 0, 0, 0, 100, 1_500]),
-        }
+            ..Acquire::new(
+                self.random_lock_specs(),
+                Requester::Owner {
+                    owner: owner.unwrap_or_else(|| self.random_owner()),
+                    age: self.pick(&[0, 0, 1, 2, 3]),
+                },
+            )
+        })
     }
 
     fn random_policy(&mut self) -> Policy {
@@ -453,16 +454,16 @@ impl Locks {
     }
 
     fn invalid_acquire(&mut self, session: SessionId) -> Command {
-        let Command::Acquire { wants, owner, policy, .. } = self.random_acquire(session) else {
+        let Command::Acquire(ask) = self.random_acquire(session) else {
             return Command::CloseSession;
         };
         let want = |n| LockSpec { lock: name(&format!("l{n}")), mode: Mode::Shared };
         let wants = if self.chance(50) {
             (0..=GROUP_MAX).map(want).collect()
         } else {
-            [&wants[..], &wants].concat()
+            [&ask.wants[..], &ask.wants].concat()
         };
-        Command::Acquire { wants, owner, wait_ms: 0, policy, age: 0, max_hold_ms: 0 }
+        Acquire { wants, ..*ask }.into()
     }
 
     fn lock(&mut self) -> Name {

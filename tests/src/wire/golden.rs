@@ -20,8 +20,20 @@ pub fn golden<T>(samples: &[T], variant: impl Fn(&T) -> &'static str) -> String
 where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {
+    golden_with_gaps(samples, &[], variant)
+}
+
+/// Like [`golden`], for an enum that no longer encodes the variant numbers in `retired`.
+pub fn golden_with_gaps<T>(
+    samples: &[T],
+    retired: &[u8],
+    variant: impl Fn(&T) -> &'static str,
+) -> String
+where
+    T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
+{
     let mut text = String::new();
-    let mut seen = BTreeSet::new();
+    let mut seen: BTreeSet<u8> = retired.iter().copied().collect();
     for sample in samples {
         let bytes = postcard::to_stdvec(sample).unwrap_or_default();
         assert_eq!(postcard::from_bytes::<T>(&bytes).as_ref(), Ok(sample));

@@ -12,7 +12,8 @@ use dsync::api::{
 };
 use dsync_core::Code;
 use dsync_core::lock::{
-    Command, Grant, Holder, LockSpec, Lookup, Mode, Outcome, Request, RequestKey, SessionId, Token,
+    Acquire, Command, Grant, Holder, LockSpec, Lookup, Mode, Outcome, Request, RequestKey,
+    Requester, SessionId, Token,
 };
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
@@ -110,7 +111,12 @@ impl State {
                 self.end_session(session);
                 Outcome::SessionClosed
             }
-            Command::Acquire { wants, owner, wait_ms, .. } => {
+            Command::Acquire(ask) => {
+                let Acquire { wants, requester: Requester::Owner { owner, .. }, wait_ms, .. } =
+                    &**ask
+                else {
+                    return Some(Outcome::Invalid("not in this test".to_owned()));
+                };
                 if wants.iter().all(|want| self.is_available(want)) {
                     let grants = wants.iter().map(|want| self.grant(session, owner, want));
                     return Some(Outcome::Granted(grants.collect()));
@@ -332,17 +338,7 @@ impl Locks {
 
 impl NodeHandler for Locks {
     async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> NodeAnswer<LockReply> {
-        let request = if let LockRequest::Do(request) = request {
-            let command = request.command.encoded_for(dsync_core::compat::format::Format::FIRST);
-            LockRequest::Do(Request { command, ..request })
-        } else {
-            request
-        };
         let result = match request {
-            // Behave like a node of the first format, which cannot decode `Take`.
-            LockRequest::Do(Request { command: Command::Take { .. }, .. }) => {
-                Err(CausedFault::new(Code::Incompatible, "an unknown command"))
-            }
             LockRequest::Do(request) => self.command(&request),
             LockRequest::Await { key, wait_ms } => Ok(self.wait(key, wait_ms).await),
             LockRequest::KeepAlive { session } => self.keep_alive(session),
@@ -351,7 +347,6 @@ impl NodeHandler for Locks {
             | LockRequest::List { .. }
             | LockRequest::Holders { .. }
             | LockRequest::Skipped { .. }
-            | LockRequest::Watch { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }

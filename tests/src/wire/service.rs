@@ -134,7 +134,6 @@ impl Service {
             | LockRequest::Validate { .. }
             | LockRequest::Holders { .. }
             | LockRequest::Skipped { .. }
-            | LockRequest::Watch { .. }
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }

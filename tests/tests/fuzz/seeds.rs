@@ -12,7 +12,8 @@ use dsync_core::cache::item::Session;
 use dsync_core::cache::op::{Action, Condition, Op, Value};
 use dsync_core::cache::view::View;
 use dsync_core::lock::{
-    Command as Lock, LockSpec, Mode, Policy, Request as LockRequest, RequestKey, SessionId, Token,
+    Acquire, Command as Lock, LockSpec, Mode, Policy, Request as LockRequest, RequestKey,
+    Requester, SessionId, Token,
 };
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Backoff, Command as Queue, JobId, Limits, NewJob, Receipt};
@@ -189,10 +190,8 @@ fn lock_entries() -> Vec<u8> {
     };
     let acquire = |locks: &[&str], mode, owner, policy| {
         let wants = locks.iter().map(|lock| LockSpec { lock: name(lock), mode }).collect();
-        let owner = name(owner);
-        let age = 0;
-        let max_hold_ms = 9_000;
-        Lock::Acquire { wants, owner, wait_ms: 5_000, policy, age, max_hold_ms }
+        let plain = Acquire::new(wants, Requester::Owner { owner: name(owner), age: 0 });
+        Lock::from(Acquire { wait_ms: 5_000, policy, max_hold_ms: 9_000, ..plain })
     };
     let x = name("x");
     let token = Token(1);

@@ -80,10 +80,6 @@ fn lock_view() -> LockView {
     }
 }
 
-fn event(kind: EventKind) -> Event {
-    Event { index: 1, at_ms: 2, kind }
-}
-
 /// Returns a sample of each variant, with every field set.
 pub(super) fn all_lock_requests() -> Vec<LockRequest> {
     let request = Request { key: key(), first_outstanding: 4, command: Command::CloseSession };
@@ -104,7 +100,6 @@ pub(super) fn all_lock_requests() -> Vec<LockRequest> {
             wait_ms: 2,
         },
         LockRequest::Holders { locks: vec![name("l")], each: 2 },
-        LockRequest::Watch { from_index: 1, wait_ms: 2 },
         LockRequest::Skipped { lock: Some(name("l")) },
     ]
 }
@@ -115,7 +110,7 @@ fn lock_requests() {
     insta::assert_snapshot!(golden(
         &samples,
         variants!(LockRequest: Do KeepAlive Await Get List Validate WaitGraph Sessions Events Holding
-            Holders Watch Skipped)
+            Holders Skipped)
     ));
 }
 
@@ -134,14 +129,12 @@ pub(super) fn all_commands() -> Vec<Command> {
             ephemeral: true,
         },
         Command::CloseSession,
-        Command::Acquire {
-            wants,
-            owner: owner.clone(),
+        Command::from(Acquire {
             wait_ms,
             policy: Policy::WaitDie,
-            age: 1,
             max_hold_ms: 2,
-        },
+            ..Acquire::new(wants, Requester::Owner { owner: owner.clone(), age: 1 })
+        }),
         Command::Cancel { target: key() },
         Command::Release { lock: lock.clone(), token: None, owner: Some(owner), all: true },
         Command::Renew { lock: lock.clone(), token, ttl_ms: Some(1) },
@@ -149,26 +142,38 @@ pub(super) fn all_commands() -> Vec<Command> {
         Command::ForceRelease { lock, token, actor: name("a"), reason: "r".into() },
         Command::Acknowledge { awaited: vec![1, 300] },
         Command::RaiseToken { to: token },
-        Command::Take {
-            wants: vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
-            owner: name("o"),
-            meta: "m".into(),
-            ttl_ms: 60_000,
+        Command::from(Acquire {
             waiting_ttl_ms: 5_000,
             wait_ms: 1_000,
-            policy: Policy::Detect,
-            line: vec![1, 300],
-        },
-        Command::TakeAndKeep {
-            wants: vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
-            owner: name("o"),
-            meta: "m".into(),
-            ttl_ms: 60_000,
+            ..Acquire::new(
+                vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
+                Requester::Take {
+                    session: Some(NewSession {
+                        owner: name("o"),
+                        meta: "m".into(),
+                        ttl_ms: 60_000,
+                    }),
+                    line: vec![1, 300],
+                    self_renewing: false,
+                },
+            )
+        }),
+        Command::from(Acquire {
             waiting_ttl_ms: 5_000,
             wait_ms: 1_000,
-            policy: Policy::Detect,
-            line: vec![1, 300],
-        },
+            ..Acquire::new(
+                vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
+                Requester::Take {
+                    session: Some(NewSession {
+                        owner: name("o"),
+                        meta: "m".into(),
+                        ttl_ms: 60_000,
+                    }),
+                    line: vec![1, 300],
+                    self_renewing: true,
+                },
+            )
+        }),
         Command::ReleaseLevel { lock: name("l"), token, session: SessionId(3) },
         Command::RenewLevel { lock: name("l"), token, session: SessionId(3), ttl_ms: Some(2_000) },
         Command::CloseLater { after_ms: 2_000, meta: "m".into() },
@@ -180,40 +185,36 @@ pub(super) fn all_commands() -> Vec<Command> {
 
 fn commands_with_notes() -> [Command; 2] {
     [
-        Command::AcquireWith {
-            wants: vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
-            owner: name("o"),
+        Command::from(Acquire {
             wait_ms: 1_000,
-            policy: Policy::Detect,
-            age: 9,
             max_hold_ms: 10,
             note: "n".into(),
             waiting_ttl_ms: 5_000,
-        },
-        Command::TakeInSession {
-            wants: vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
+            ..Acquire::new(
+                vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
+                Requester::Owner { owner: name("o"), age: 9 },
+            )
+        }),
+        Command::from(Acquire {
             waiting_ttl_ms: 5_000,
             wait_ms: 1_000,
-            policy: Policy::Detect,
-            line: vec![1, 300],
-            self_renewing: true,
             max_hold_ms: 10,
             note: "n".into(),
-        },
+            ..Acquire::new(
+                vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }],
+                Requester::Take { session: None, line: vec![1, 300], self_renewing: true },
+            )
+        }),
     ]
 }
 
 #[test]
 fn commands() {
-    let mut samples = all_commands();
-    let records = samples.iter().cloned().map(Command::into_current);
-    samples
-        .extend(records.filter(|command| matches!(command, Command::Lock(_))).collect::<Vec<_>>());
-    insta::assert_snapshot!(golden(
-        &samples,
+    insta::assert_snapshot!(dsync_tests::wire::golden::golden_with_gaps(
+        &all_commands(),
+        &[2, 10, 11, 15, 16],
         variants!(Command: OpenSession CloseSession Acquire Cancel Release Renew Convert ForceRelease
-            Acknowledge RaiseToken Take TakeAndKeep ReleaseLevel RenewLevel CloseLater
-            AcquireWith TakeInSession Lock)
+            Acknowledge RaiseToken ReleaseLevel RenewLevel CloseLater)
     ));
 }
 
@@ -281,7 +282,6 @@ fn lock_replies() {
         grants: 3,
         tickets: 4,
     };
-    let gone = event(EventKind::Deadlock(vec![]));
     let samples = [
         LockReply::Outcome(Outcome::Timeout),
         LockReply::KeptAlive { expires_in_ms: 15_000 },
@@ -293,7 +293,6 @@ fn lock_replies() {
         LockReply::Valid(Some(holder())),
         LockReply::WaitGraph { steps: vec![cycle_step()], more: true },
         LockReply::Sessions { items: vec![session], more: true },
-        LockReply::Events { items: vec![gone], next_index: 3, gap: true },
         LockReply::Holding(GrantStatus::Held),
         LockReply::Holding(GrantStatus::Revoked { by: name("b"), grace_ms: 9 }),
         LockReply::Holding(GrantStatus::Gone),
@@ -304,7 +303,7 @@ fn lock_replies() {
             held_ms: Some(9),
             hold_left_ms: Some(8),
         }]),
-        LockReply::Watched(EventPage {
+        LockReply::Events(EventPage {
             items: vec![EventDetails {
                 event: Event { index: 1, at_ms: 2, kind: EventKind::Deadlock(Vec::new()) },
                 note: Some("n".into()),
@@ -318,7 +317,7 @@ fn lock_replies() {
     insta::assert_snapshot!(golden(
         &samples,
         variants!(LockReply: Outcome KeptAlive Lookup Lock Locks Valid WaitGraph Sessions Events
-            Holding Holders Watched Skipped)
+            Holding Holders Skipped)
     ));
 }
 

@@ -222,8 +222,7 @@ async fn a_waiter_keeps_its_place_across_a_reconnect() {
     guard.release().await.unwrap();
     let (guard, _b) = tokio::time::timeout(LONG, waiter).await.unwrap().unwrap().unwrap();
     assert_eq!(guard.held_count(&locks), 1);
-    let acquires =
-        locks.log().iter().filter(|r| matches!(r.command, Command::Acquire { .. })).count();
+    let acquires = locks.log().iter().filter(|r| matches!(r.command, Command::Acquire(_))).count();
     assert_eq!(acquires, 2, "the request was logged once");
     drop(server);
 }

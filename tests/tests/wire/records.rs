@@ -1,42 +1,11 @@
 //! Record-style commands and the older commands that they supersede convert into each other without
 //! changing their meaning.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use dsync_core::compat::format::{Format, Rule};
 use dsync_core::lock::{self, Acquire, LockMachine, LockSpec, Mode, NewSession, Requester};
 use dsync_core::queue;
-use dsync_tests::released::recording::Input;
-use dsync_tests::released::{Recording, folders_with_logs};
-use serde::de::DeserializeOwned;
 
+use super::golden_queue;
 use super::golden_queue::name;
-use super::{golden, golden_queue};
-
-/// The last format without records.
-const EARLIER: Format = Format(3);
-
-/// Returns the batches from the recorded logs of releases whose format has no records.
-fn recorded_batches<B: DeserializeOwned>(machine: &str) -> Vec<B> {
-    let logs = folders_with_logs().into_iter().map(|release| Recording::read(&release, machine));
-    let logs = logs.filter(|log| Format(log.format) <= EARLIER);
-    let entries = logs.flat_map(|log| log.parts).flat_map(|part| part.entries);
-    let batch = |asked| {
-        let Input::Batch(bytes) = asked else { return None };
-        Some(postcard::from_bytes(&bytes).unwrap())
-    };
-    entries.filter_map(|entry| batch(entry.asked)).collect()
-}
-
-#[test]
-fn lock_commands_round_trip_through_the_current_format() {
-    for command in golden::all_commands() {
-        let current = command.clone().into_current();
-        assert!(!matches!(current, dsync_core::superseded_lock_command!()), "{command:?}");
-        assert_eq!((current.spec(), current.locks()), (command.spec(), command.locks()));
-        assert_eq!(current.clone().encoded_for(Rule::Records.since()), current);
-        assert_eq!(current.encoded_for(command.spec().since), command);
-    }
-}
 
 /// A retry may reach a node of another version, which must give it the same key.
 #[test]
@@ -53,27 +22,12 @@ fn a_push_has_the_same_dedup_key_as_on_released_nodes() {
 }
 
 #[test]
-fn commands_in_released_logs_convert_between_formats_without_loss() {
-    let batches = recorded_batches::<lock::Batch>("lock");
-    let commands = batches.into_iter().flat_map(|batch| batch.requests).map(|one| one.command);
-    let mut records = 0;
-    for current in commands.map(lock::Command::into_current) {
-        let earlier = current.clone().encoded_for(EARLIER);
-        records += usize::from(earlier != current);
-        assert_eq!(earlier.into_current(), current);
-    }
-    assert!(records > 1_000, "{records}");
-}
-
-#[test]
-fn a_take_that_opens_a_session_supports_a_note_and_max_hold_from_format_4() {
+fn a_take_that_opens_a_session_supports_a_note_and_max_hold() {
     let session = Some(NewSession { owner: name("o"), meta: String::new(), ttl_ms: 60_000 });
     let requester = Requester::Take { session, line: Vec::new(), self_renewing: false };
     let plain = Acquire::new(vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }], requester);
     let take = Acquire { waiting_ttl_ms: 5_000, max_hold_ms: 9_000, note: "n".into(), ..plain };
     let command = lock::Command::from(take);
-    assert_eq!(command.spec().since, Rule::Records.since());
-    assert_eq!(command.clone().encoded_for(EARLIER), command, "no earlier command has all of it");
 
     let key = lock::RequestKey::Detached(1);
     let requests = vec![lock::Request { key, first_outstanding: 0, command }];

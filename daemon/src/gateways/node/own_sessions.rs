@@ -61,7 +61,6 @@ pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<L
         | LockRequest::WaitGraph
         | LockRequest::Sessions { .. }
         | LockRequest::Events { .. }
-        | LockRequest::Watch { .. }
         | LockRequest::Holders { .. }
         | LockRequest::Skipped { .. }
         | LockRequest::Holding { .. } => None,
@@ -78,7 +77,8 @@ async fn send_without_preempting_others(
     limited: &Limited<'_>,
     request: LockRequest,
 ) -> Asked<LockRequest> {
-    let LockRequest::Do(Request { key, first_outstanding, command: Command::Lock(ask) }) = &request
+    let LockRequest::Do(Request { key, first_outstanding, command: Command::Acquire(ask) }) =
+        &request
     else {
         return limited.send(request).await;
     };
@@ -123,12 +123,7 @@ async fn outcome_if_blocked(
         }
         // These commands open a session, require a session's key, or affect only one lock.
         Command::OpenSession { .. }
-        | Command::Lock(_)
-        | Command::Acquire { .. }
-        | Command::AcquireWith { .. }
-        | Command::Take { .. }
-        | Command::TakeAndKeep { .. }
-        | Command::TakeInSession { .. }
+        | Command::Acquire(_)
         | Command::CloseSession
         | Command::CloseLater { .. }
         | Command::Acknowledge { .. }

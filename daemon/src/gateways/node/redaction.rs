@@ -38,10 +38,7 @@ pub(super) fn redact_lock_reply(reply: &mut LockReply, limited: &Limited<'_>) {
         LockReply::WaitGraph { steps, .. } => steps.retain(|step| limited.can_access(&step.lock)),
         LockReply::Skipped(findings) => findings.retain(|(lock, _)| limited.can_access(lock)),
         LockReply::Sessions { items, .. } => items.retain(|view| limited.node.has_opened(view)),
-        LockReply::Events { items, .. } => {
-            items.retain_mut(|event| redact_event(&mut event.kind, limited));
-        }
-        LockReply::Watched(page) => {
+        LockReply::Events(page) => {
             page.items.retain_mut(|one| redact_event(&mut one.event.kind, limited));
         }
         // These replies need no redaction, because they only concern locks that the request named.

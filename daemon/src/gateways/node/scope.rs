@@ -67,9 +67,7 @@ pub(super) fn lock_request_scope(request: &LockRequest) -> NameScope<'_> {
             NameScope::Names(locks.iter().map(AsRef::as_ref).collect())
         }
         LockRequest::List { prefix, .. } => NameScope::Visible(prefix),
-        LockRequest::Events { .. }
-        | LockRequest::Watch { .. }
-        | LockRequest::Skipped { lock: None } => NameScope::Visible(""),
+        LockRequest::Events { .. } | LockRequest::Skipped { lock: None } => NameScope::Visible(""),
         LockRequest::WaitGraph => NameScope::All(""),
     }
 }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest, NodeAnswer, RequestHeader};
-use dsync_core::compat::format::Rule;
 use dsync_core::config::NodeConfig;
 use dsync_core::lock::{Batch, Command, Outcome, Request, RequestKey, Settings, check};
 use dsync_core::logs::NodeEvent;
@@ -123,7 +122,6 @@ impl LockRole {
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
-            | LockRequest::Watch { .. }
             | LockRequest::Holding { .. } => Box::pin(self.read(request, until)).await,
         }
     }
@@ -135,16 +133,16 @@ impl LockRole {
     ) -> Result<LockReply, CausedFault> {
         let spec = request.command.spec();
         if spec.since > self.engine().format() {
-            return answer_unsupported_command(&request.command);
+            let text =
+                "this request needs the latest format: finish the upgrade of the lock nodes first";
+            return Err(
+                CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
+            );
         }
         if spec.needs_disk_space {
             self.engine().check_room()?;
         }
-        let mut change = request.clone();
-        if self.engine().format().has(Rule::SelfRenewingTake) {
-            change.command = change.command.with_keeper_named();
-        }
-        let mut reply = self.propose(Change::Do(change), until).await.map_err(|f| {
+        let mut reply = self.propose(Change::Do(request.clone()), until).await.map_err(|f| {
             if f.effect == Effect::Unknown { add_retry_hint(f, &request.key) } else { f }
         })?;
         self.count_if_blocked(&request.command, &reply);
@@ -184,16 +182,6 @@ impl LockRole {
     }
 }
 
-/// Answers a command that nodes of an earlier version could not read from the log.
-fn answer_unsupported_command(command: &Command) -> Result<LockReply, CausedFault> {
-    if let Command::Acknowledge { .. } = command {
-        // Ignoring an acknowledgement is harmless: the outcomes are only stored for longer.
-        return Ok(LockReply::Outcome(Outcome::Acknowledged));
-    }
-    let text = "this request needs the latest format: finish the upgrade of the lock nodes first";
-    Err(CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"))
-}
-
 /// A lock request that is being routed to the leader.
 struct LockCall<'a> {
     role: &'a LockRole,
@@ -207,10 +195,7 @@ impl LeaderCall for LockCall<'_> {
     fn is_long_poll(&self) -> bool {
         matches!(
             self.request,
-            LockRequest::Await { .. }
-                | LockRequest::Events { .. }
-                | LockRequest::Watch { .. }
-                | LockRequest::Holding { .. }
+            LockRequest::Await { .. } | LockRequest::Events { .. } | LockRequest::Holding { .. }
         )
     }
 

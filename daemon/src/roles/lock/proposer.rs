@@ -59,18 +59,15 @@ impl Batched for LockState {
 
     fn is_new_work(change: &Change) -> bool {
         let Change::Do(request) = change else { return false };
-        matches!(request.command, Command::OpenSession { .. } | Command::Lock(_))
+        matches!(request.command, Command::OpenSession { .. } | Command::Acquire(_))
     }
 
-    fn entry(changes: Vec<Change>, settings: &Settings, format: Format) -> Batch {
+    fn entry(changes: Vec<Change>, settings: &Settings, _: Format) -> Batch {
         let mut batch = Batch { settings: *settings, ..Batch::default() };
         for change in changes {
             match change {
                 Change::KeepAlive(session) => batch.keep_alives.push(session),
-                Change::Do(request) => {
-                    let command = request.command.encoded_for(format);
-                    batch.requests.push(Request { command, ..request });
-                }
+                Change::Do(request) => batch.requests.push(request),
             }
         }
         batch

@@ -37,18 +37,9 @@ impl LockRole {
                 self.wait_for_request_outcome(*key, *wait_ms, within).await
             }
             LockRequest::Events { from_index, wait_ms } => {
-                let EventPage { items, next_index, gap } =
-                    self.poll_events(*from_index, *wait_ms, within).await?;
-                Ok(LockReply::Events {
-                    items: items.into_iter().map(|one| one.event).collect(),
-                    next_index,
-                    gap,
-                })
-            }
-            LockRequest::Watch { from_index, wait_ms } => {
                 let mut page = self.poll_events(*from_index, *wait_ms, within).await?;
                 self.backdate_late_applied_events(&mut page);
-                Ok(LockReply::Watched(page))
+                Ok(LockReply::Events(page))
             }
             LockRequest::Holding { lock, token, known, wait_ms } => {
                 let slice = LONG_POLL_MAX.min(Duration::from_millis(*wait_ms)).min(within);
@@ -218,7 +209,6 @@ fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockR
         | LockRequest::KeepAlive { .. }
         | LockRequest::Await { .. }
         | LockRequest::Events { .. }
-        | LockRequest::Watch { .. }
         | LockRequest::Skipped { .. }
         | LockRequest::Holding { .. } => None,
     }

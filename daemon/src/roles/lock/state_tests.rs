@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest, RequestHeader};
 use dsync_core::lock::{
-    Batch, Command, Event, GrantStatus, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
-    SessionId, Token,
+    Acquire, Batch, Command, Event, GrantStatus, LockSpec, Mode, Outcome, Request, RequestKey,
+    Requester, SessionId, Token,
 };
 use dsync_core::protocol::name::Name;
 use dsync_core::raft::LogPosition;
@@ -36,14 +36,10 @@ fn session_request(session: SessionId, seq: u64, command: Command) -> Request {
 }
 
 fn acquire(lock: &str, mode: Mode) -> Command {
-    Command::Acquire {
-        wants: vec![LockSpec { lock: name(lock), mode }],
-        owner: name("o"),
-        wait_ms: 0,
-        policy: Policy::Detect,
-        age: 0,
-        max_hold_ms: 0,
-    }
+    Command::from(Acquire::new(
+        vec![LockSpec { lock: name(lock), mode }],
+        Requester::Owner { owner: name("o"), age: 0 },
+    ))
 }
 
 /// A lock state with one open session, and the index of its last entry.

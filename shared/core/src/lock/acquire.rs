@@ -7,7 +7,7 @@ use super::{
     Acquire, GRANTS_MAX, Grant, LOCKS_MAX, LockSpec, Mode, Outcome, RequestKey, Requester,
     SessionId,
 };
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// An acquire request together with its resolved session and owner.
@@ -48,7 +48,7 @@ impl LockMachine {
         let RequestKey::Session { session, seq } = key else { return Outcome::SessionExpired };
         // A nested `Take` may make no other request, so that each level of a shared grant
         // corresponds to exactly one session.
-        if self.format.has(Rule::Levels) && self.has_ancestors(session) {
+        if self.format.has(Replay::Levels) && self.has_ancestors(session) {
             let text = "a Take with ids makes no other request in its session: send another Take";
             return Outcome::Invalid(text.to_owned());
         }

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Command, LockSpec, Policy};
-use crate::compat::format::{Format, Rule};
 use crate::compat::record::{OptionalFields, Record};
 use crate::protocol::name::Name;
 
@@ -100,20 +99,6 @@ impl Acquire {
         }
     }
 
-    /// Returns the oldest format that can represent this request.
-    pub(super) fn required_format(&self) -> Format {
-        let has_options = self.max_hold_ms > 0 || !self.note.is_empty();
-        self.since().max(match &self.requester {
-            Requester::Owner { .. } if self.waiting_ttl_ms == 0 => Format::FIRST,
-            Requester::Owner { .. } | Requester::Take { session: None, .. } => {
-                Rule::AcquireOptions.since()
-            }
-            Requester::Take { .. } if has_options => Rule::TakeOptions.since(),
-            Requester::Take { self_renewing: true, .. } => Rule::SelfRenewingTake.since(),
-            Requester::Take { .. } => Rule::Take.since(),
-        })
-    }
-
     /// Returns the approximate size of the variable-length fields in bytes.
     pub(super) fn size(&self) -> usize {
         let wants: usize = self.wants.iter().map(|want| want.lock.as_str().len() + 12).sum();
@@ -128,6 +113,6 @@ impl Acquire {
 
 impl From<Acquire> for Command {
     fn from(request: Acquire) -> Self {
-        Self::Lock(Box::new(request))
+        Self::Acquire(Box::new(request))
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::machine::LockMachine;
 use super::merge::NAMELESS;
 use super::snapshot::Snapshot;
-use super::state::{Lock, LostGrant, State};
-use super::{Batch, DEFAULT_LOCK_DELAY_MS, Mode, SessionId, Token};
-use crate::compat::format::Rule;
+use super::state::{Lock, State};
+use super::{Batch, SessionId, Token};
+use crate::migrate::Replay;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::{Origin, Restore};
@@ -20,7 +20,7 @@ const RESTORE_GAP: u64 = 1 << 32;
 
 impl Snapshot {
     /// Prepares a backup as the new state of the cluster: merged with the `running` state (see
-    /// `merge.rs`), or replacing it by the rules of format 1.
+    /// `merge.rs`).
     ///
     /// - The backup does not know the tokens and sessions issued after it was taken. So both
     ///   counters continue above `floor`, the [clock](crate::protocol::unique_numbers): another
@@ -62,20 +62,12 @@ impl Snapshot {
         let session = SessionId(skip(state.last_session.0, "session id")?);
         let token = token.max(running.state.last_token);
         let session = session.max(running.state.last_session);
-        if running.format.has(Rule::RestoreMergesLocks) {
-            let merged = std::mem::take(state).merge_with(running, (token, session));
-            return Ok(Self::from_state(running.format, State { index: 0, term: 0, ..merged }));
+        if !running.format.has(Replay::RestoreMergesLocks) {
+            state.replace_running(running, (token, session));
+            return Ok(self);
         }
-        (state.last_token, state.last_session) = (token, session);
-        state.index = 0;
-        state.term = 0;
-        state.shift_time_to(running.state.now_ms);
-        for session in state.sessions.values_mut() {
-            let full = state.now_ms.saturating_add(session.ttl_ms);
-            session.expires_at_ms = session.expires_at_ms.max(full);
-        }
-        state.block_running_grants(running);
-        Ok(self)
+        let merged = std::mem::take(state).merge_with(running, (token, session));
+        Ok(Self::from_state(running.format, State { index: 0, term: 0, ..merged }))
     }
 }
 
@@ -89,7 +81,7 @@ impl LockMachine {
         if state.history.name == 0 {
             state.history.name = origin.cluster.0;
         }
-        if origin.cluster.format().has(Rule::LockHistory) {
+        if origin.cluster.format().has(Replay::LockHistory) {
             // This cluster had a name before its first session, so an unnamed backup cannot be its
             // own.
             state.history.taken_in.entry(NAMELESS).or_default();
@@ -108,14 +100,14 @@ impl LockMachine {
         floor: u64,
     ) -> Result<Self, Fault> {
         let mut running = self.clone_without_indexes();
-        if self.format.has(Rule::RestoreAgesLeases) {
+        if self.format.has(Replay::RestoreAgesLeases) {
             // The time since the last entry counts against the leases of the running cluster.
             // Advancing the clock here also leaves nothing for `start_clock_at` to shift.
             running.state.now_ms = running.state.now_ms.max(at.t_ms);
         }
         let mut machine = Self::restore(backup.restored_from_backup(&running, floor)?)?;
         machine.set_format(self.format);
-        if self.format.has(Rule::RestoreMergesLocks) {
+        if self.format.has(Replay::RestoreMergesLocks) {
             // The first entry after a restore may shift all times, which is slow for a large state.
             // Apply that entry now, as part of the restore.
             machine.apply(at, &Batch::default());
@@ -155,7 +147,7 @@ impl LockMachine {
 
 impl State {
     /// Sets the cluster time to `now_ms`, and shifts all times by the same difference.
-    pub(super) fn shift_time_to(&mut self, now_ms: u64) {
+    pub(crate) fn shift_time_to(&mut self, now_ms: u64) {
         let before_ms = self.now_ms;
         let moved = timestamp_shifter(self.now_ms, now_ms);
         self.now_ms = now_ms;
@@ -185,69 +177,10 @@ impl State {
         self.remembered.shift_times(moved);
     }
 
-    /// Temporarily blocks the locks that are held or in their lock delay in `running`. Both states
-    /// must have the same cluster time.
-    fn block_running_grants(&mut self, running: &LockMachine) {
-        let permits = self.total_permits_of_awaited_semaphores();
-        for (name, lock) in &running.state.locks {
-            let mut out = Vec::new();
-            let here = self.locks.get(name);
-            for (token, held) in &lock.holders {
-                let same = here.and_then(|here| here.holders.get(token));
-                if same.is_some_and(|same| {
-                    same.owner_key() == held.owner_key() && same.mode == held.mode
-                }) {
-                    continue;
-                }
-                let lease = running.lease_left(held.session).max(DEFAULT_LOCK_DELAY_MS);
-                let until_ms = self.now_ms.saturating_add(lease);
-                let reason = format!("held by {} when a backup was restored", held.owner);
-                out.push((*token, LostGrant { mode: held.mode, until_ms, reason }));
-            }
-            out.extend(lock.lost.iter().map(|(token, lost)| (*token, lost.clone())));
-            for (token, lost) in out {
-                self.add_lost_grant(name, token, lost, permits.get(name).copied());
-            }
-        }
-    }
-
     /// Returns, for each semaphore with waiters, the total number of permits that they agree on.
-    pub(super) fn total_permits_of_awaited_semaphores(&self) -> BTreeMap<Name, u32> {
+    pub(crate) fn total_permits_of_awaited_semaphores(&self) -> BTreeMap<Name, u32> {
         let wants = self.tickets.values().flat_map(|ticket| &ticket.wants);
         wants.filter_map(|w| Some((w.want.lock.clone(), w.want.mode.permits_of()?))).collect()
-    }
-
-    /// Adds a lost grant, with a new token if another cluster issued the same one.
-    fn add_lost_grant(
-        &mut self,
-        name: &Name,
-        mut token: Token,
-        mut lost: LostGrant,
-        waited_for: Option<u32>,
-    ) {
-        let last_token = &mut self.last_token;
-        self.locks.update_or_default(name.clone(), |lock| {
-            if let Some(known) = lock.lost.get_mut(&token)
-                && known.mode == lost.mode
-            {
-                known.until_ms = known.until_ms.max(lost.until_ms);
-                return;
-            }
-            if lock.holders.contains_key(&token) || lock.lost.contains_key(&token) {
-                *last_token = Token(last_token.0.saturating_add(1));
-                token = *last_token;
-            }
-            // All users of a lock must agree on the number of permits; a different number blocks
-            // all of them.
-            let differs = |of| {
-                let mut numbers = lock.modes().filter_map(Mode::permits_of).chain(waited_for);
-                numbers.any(|other| other != of)
-            };
-            if lost.mode.permits_of().is_some_and(differs) {
-                lost.mode = Mode::Exclusive;
-            }
-            lock.lost.insert(token, lost);
-        });
     }
 }
 

@@ -4,10 +4,12 @@
 //! The last tests cover the rules that format 3 adds to merging a backup.
 
 use super::*;
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::{Format, Introduced as _};
 use crate::lock::{
-    Batch, Command, LockSpec, Outcome, Policy, REMEMBER_MS, Request, RequestKey, Settings,
+    Acquire, Batch, Command, DEFAULT_LOCK_DELAY_MS, LockSpec, Mode, Outcome, REMEMBER_MS, Request,
+    RequestKey, Requester, Settings,
 };
+use crate::migrate::Replay;
 use crate::raft::LogPosition;
 
 const TTL: u64 = 15_000;
@@ -57,14 +59,14 @@ impl Cluster {
         mode: Mode,
         (wait_ms, max_hold_ms): (u64, u64),
     ) -> Outcome {
-        let acquire = Command::Acquire {
-            wants: vec![LockSpec { lock: name(lock), mode }],
-            owner: name(&format!("w{seq}")),
+        let acquire = Command::from(Acquire {
             wait_ms,
-            policy: Policy::Detect,
-            age: 0,
             max_hold_ms,
-        };
+            ..Acquire::new(
+                vec![LockSpec { lock: name(lock), mode }],
+                Requester::Owner { owner: name(&format!("w{seq}")), age: 0 },
+            )
+        });
         self.request(RequestKey::Session { session, seq }, acquire)
     }
 
@@ -267,11 +269,11 @@ impl Cluster {
 fn restored_counters_exceed_the_clock_only_if_the_backup_is_ahead_of_it() {
     const LAST: u64 = 1 << 50;
     for (format, clock, last) in [
-        (Rule::RestoreFollowsClock.since(), LAST + 9, LAST + 9),
-        (Rule::RestoreFollowsClock.since(), LAST - 9, LAST - 9 + (1 << 40)),
-        (Rule::RestoreFollowsClock.since(), LAST - 5, LAST - 5 + (1 << 40)),
-        (Rule::RestoreMergesLocks.since(), LAST - 9, LAST + RESTORE_GAP),
-        (Rule::RestoreMergesLocks.since(), LAST + 9, LAST + RESTORE_GAP),
+        (Replay::RestoreFollowsClock.since(), LAST + 9, LAST + 9),
+        (Replay::RestoreFollowsClock.since(), LAST - 9, LAST - 9 + (1 << 40)),
+        (Replay::RestoreFollowsClock.since(), LAST - 5, LAST - 5 + (1 << 40)),
+        (Replay::RestoreMergesLocks.since(), LAST - 9, LAST + RESTORE_GAP),
+        (Replay::RestoreMergesLocks.since(), LAST + 9, LAST + RESTORE_GAP),
     ] {
         let mut lost = Cluster::with_format(format, 0);
         lost.request(RequestKey::Detached(1), Command::RaiseToken { to: Token(LAST) });
@@ -284,9 +286,10 @@ fn restored_counters_exceed_the_clock_only_if_the_backup_is_ahead_of_it() {
 
 #[test]
 fn restore_keeps_live_leases_and_gives_restored_sessions_a_full_lease() {
-    for (format, left) in
-        [(Rule::RestoreAgesLeases.since(), TTL - 9_000), (Rule::RestoreMergesLocks.since(), TTL)]
-    {
+    for (format, left) in [
+        (Replay::RestoreAgesLeases.since(), TTL - 9_000),
+        (Replay::RestoreMergesLocks.since(), TTL),
+    ] {
         let mut lost = Cluster::with_format(format, 0);
         let mut cluster = Cluster::with_format(format, 500);
         let old = lost.open(2);
@@ -305,7 +308,7 @@ fn restore_keeps_live_leases_and_gives_restored_sessions_a_full_lease() {
 #[test]
 fn dropped_grant_does_not_invalidate_another_lock_with_the_same_token() {
     for (format, is_kept) in
-        [(Rule::LostGrantsByLock.since(), true), (Rule::RestoreMergesLocks.since(), false)]
+        [(Replay::LostGrantsByLock.since(), true), (Replay::RestoreMergesLocks.since(), false)]
     {
         let [mut first, mut second, mut third] =
             [0; 3].map(|t_ms| Cluster::with_format(format, t_ms));
@@ -329,7 +332,7 @@ fn unnamed_backup_is_foreign_to_a_cluster_formed_with_a_name() {
     let session = lost.open(2);
     lost.try_acquire((session, 1), "x", Mode::Exclusive);
     for (formed_at, comes_back) in [(1, false), (2, true), (3, true)] {
-        let mut cluster = Cluster::with_format(Rule::Origin.since(), 0);
+        let mut cluster = Cluster::with_format(Replay::Origin.since(), 0);
         let id = crate::node::ClusterId::formed_at(Format(formed_at), 0x700);
         cluster.machine.initialize_from_origin(Origin { cluster: id, base: 100 });
         (0..10).for_each(|_| cluster.advance_time(1));

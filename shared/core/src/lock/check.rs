@@ -1,7 +1,7 @@
 //! Validation of requests without looking at the state.
 //!
-//! The state machine validates again, and stores the messages in the replies of sessions: nodes of
-//! two versions must produce the same texts.
+//! The state machine validates again, and stores the messages in the replies of sessions, so a
+//! replayed log must produce the same texts.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,6 @@ use super::{
 };
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
-use crate::superseded_lock_command;
 
 /// Checks a request against the limits that do not depend on the state. The leader calls this
 /// before it appends the request; the machine is safe without it, and answers `Invalid`.
@@ -20,16 +19,15 @@ use crate::superseded_lock_command;
 /// Returns `InvalidArgument`, or `LimitReached` for excessive values. The message names the value,
 /// and the hint suggests a fix.
 pub fn check(request: &Request) -> Result<(), Fault> {
-    let command = request.command.current();
-    check_key(request, &command)?;
-    check_command(&command)
+    check_key(request)?;
+    check_command(&request.command)
 }
 
-/// Checks that the request key is valid, and is the kind of key that `command` requires. `command`
-/// must already be translated by [`Command::current`].
-pub(super) fn check_key(request: &Request, command: &Command) -> Result<(), Fault> {
+/// Checks that the request key is valid, and is the kind of key that its command requires.
+pub(super) fn check_key(request: &Request) -> Result<(), Fault> {
+    let command = &request.command;
     let first = request.first_outstanding;
-    let opens_session = matches!(command, Command::Lock(ask) if ask.new_session().is_some());
+    let opens_session = matches!(command, Command::Acquire(ask) if ask.new_session().is_some());
     match (request.key, command) {
         (RequestKey::Session { seq: 0, .. }, _) => Err(invalid_argument(
             "seq 0 is not a request number",
@@ -53,7 +51,7 @@ pub(super) fn check_key(request: &Request, command: &Command) -> Result<(), Faul
         )),
         (
             RequestKey::Detached(_),
-            Command::Lock(_)
+            Command::Acquire(_)
             | Command::CloseSession
             | Command::CloseLater { .. }
             | Command::Acknowledge { .. },
@@ -76,8 +74,7 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
             check_ttl(*ttl_ms)?;
             check_text("the session's description", meta)
         }
-        Command::Lock(request) => check_acquire(request),
-        superseded_lock_command!() => check_command(&command.current()),
+        Command::Acquire(request) => check_acquire(request),
         Command::Renew { ttl_ms: Some(ttl_ms), .. }
         | Command::RenewLevel { ttl_ms: Some(ttl_ms), .. } => check_ttl(*ttl_ms),
         Command::CloseLater { after_ms, meta } => {

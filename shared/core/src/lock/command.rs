@@ -7,8 +7,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Acquire, Event, Outcome};
-#[cfg(doc)]
-use crate::compat::format::Rule;
 use crate::protocol::name::Name;
 
 /// Maximum wait and maximum lease: 24 h.
@@ -120,8 +118,8 @@ pub struct Request {
     pub command: Command,
 }
 
-/// Commands that change the lock state.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Commands that change the lock state. `command_encoding.rs` has their numbers.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// Opens a session (with a detached key, whose 128 bits are the nonce).
     OpenSession {
@@ -137,21 +135,8 @@ pub enum Command {
     },
     /// Ends the session of the key: cancels its waiting requests and releases its locks.
     CloseSession,
-    /// Requests one lock, or a group of which all or none are granted (session key).
-    Acquire {
-        /// The locks, 1 to [`GROUP_MAX`], each listed once.
-        wants: Vec<LockSpec>,
-        /// Owner label: the holder is identified by (session, owner).
-        owner: Name,
-        /// Maximum wait; with 0, the answer is `WouldBlock` instead of waiting.
-        wait_ms: u64,
-        /// What to do if the request would have to wait.
-        policy: Policy,
-        /// Age for wound-wait and wait-die, preserved across retries. 0 selects the session's age.
-        age: u64,
-        /// The grant ends after this time even if the session is alive; 0: no limit.
-        max_hold_ms: u64,
-    },
+    /// Requests one lock, or a group of which all or none are granted.
+    Acquire(Box<Acquire>),
     /// Cancels a waiting request, or releases what it was granted meanwhile.
     Cancel {
         /// The key of the request to cancel.
@@ -205,69 +190,18 @@ pub enum Command {
     },
     /// Confirms that the client has received the replies to all earlier requests of its session,
     /// except for those in `awaited`, so that the cluster can discard them (session key).
-    ///
-    /// Since [`Rule::Acknowledge`].
     Acknowledge {
         /// Numbers of the requests that the client still waits for, at most [`AWAITED_MAX`].
         awaited: Vec<u64>,
     },
     /// Makes the tokens of all later grants larger than `to`. Used when a new cluster replaces a
-    /// lost one. Since [`Rule::RaiseToken`].
+    /// lost one.
     RaiseToken {
         /// The new lower bound for tokens, at most [`TOKEN_MAX`]. It has no effect if a larger
         /// token was already issued.
         to: Token,
     },
-    /// Opens a dedicated session and requests one lock in it, or a group of which all or none are
-    /// granted (detached key). The session ends with its last grant. Since [`Rule::Take`].
-    Take {
-        /// The locks, 1 to [`GROUP_MAX`], each listed once.
-        wants: Vec<LockSpec>,
-        /// Name of the owner.
-        owner: Name,
-        /// Free-form description of the session, at most [`META_MAX`] bytes.
-        meta: String,
-        /// Lease duration once the locks are granted. If the request had to wait, this lease starts
-        /// with the first keep-alive, which the client must send before it uses the token.
-        ttl_ms: u64,
-        /// Lease duration while the request waits, which bounds how long a dead waiter can block
-        /// the lock.
-        waiting_ttl_ms: u64,
-        /// Maximum wait; with 0, the answer is `WouldBlock` instead of waiting.
-        wait_ms: u64,
-        /// What to do if the request would have to wait.
-        policy: Policy,
-        /// Ids of the enclosing client commands (such as `dsctl lock run`), outermost first,
-        /// followed by the caller's own id; at most [`LINE_MAX`].
-        ///
-        /// The request can re-enter their locks, and deadlock detection counts them as waiting
-        /// while it waits.
-        line: Vec<u128>,
-    },
-    /// A `Take` whose client renews the session with keep-alives and closes it.
-    ///
-    /// If other sessions share the grant, a request with only the token cannot release this
-    /// session's hold on it. Since [`Rule::SelfRenewingTake`].
-    TakeAndKeep {
-        /// The locks to acquire.
-        wants: Vec<LockSpec>,
-        /// Name of the owner.
-        owner: Name,
-        /// Free-form description of the session.
-        meta: String,
-        /// Lease duration once the locks are granted.
-        ttl_ms: u64,
-        /// Lease while the request waits.
-        waiting_ttl_ms: u64,
-        /// How long the request may wait for the locks.
-        wait_ms: u64,
-        /// What to do if the request would have to wait.
-        policy: Policy,
-        /// Ids of the enclosing client commands, followed by the caller's own id, as in `Take`.
-        line: Vec<u128>,
-    },
-    /// Releases one session's hold on a grant, which other sessions may have re-entered. Since
-    /// [`Rule::Levels`].
+    /// Releases one session's hold on a grant, which other sessions may have re-entered.
     ReleaseLevel {
         /// The name of the lock to release.
         lock: Name,
@@ -276,8 +210,7 @@ pub enum Command {
         /// The session that was granted the lock, or has entered it.
         session: SessionId,
     },
-    /// Renews one session's lease on a grant, which other sessions may have re-entered. Since
-    /// [`Rule::Levels`].
+    /// Renews one session's lease on a grant, which other sessions may have re-entered.
     RenewLevel {
         /// The name of the lock whose lease is renewed.
         lock: Name,
@@ -289,66 +222,13 @@ pub enum Command {
         ttl_ms: Option<u64>,
     },
     /// Closes the request's session after a delay, regardless of its lease, so that its locks stay
-    /// held after the client has exited. The outcome is `Renewed`. Since [`Rule::CloseLater`].
+    /// held after the client has exited. The outcome is `Renewed`.
     CloseLater {
         /// The delay, at most [`DAY_MS`].
         after_ms: u64,
         /// The description of the session from now on, at most [`META_MAX`] bytes.
         meta: String,
     },
-    /// An `Acquire` with a note, or with a short lease while it waits (session key). Since
-    /// [`Rule::AcquireOptions`].
-    AcquireWith {
-        /// The locks to acquire.
-        wants: Vec<LockSpec>,
-        /// The owner label, which identifies the holder together with its session.
-        owner: Name,
-        /// How long the request may wait for the locks.
-        wait_ms: u64,
-        /// What to do if the request would have to wait.
-        policy: Policy,
-        /// Age for wound-wait and wait-die. 0 selects the session's age.
-        age: u64,
-        /// The grant ends after this time even if the session is alive; 0: no limit.
-        max_hold_ms: u64,
-        /// Free-form text shown with the grant, at most [`NOTE_MAX`] bytes.
-        note: String,
-        /// A waiting request is cancelled after this long without a keep-alive.
-        ///
-        /// The limit applies until the first keep-alive after the grant, which is reported as
-        /// `Taken`, not `Granted`. With 0, or in an ephemeral session, the session's lease applies
-        /// instead.
-        waiting_ttl_ms: u64,
-    },
-    /// A `Take` in an ephemeral session that was opened beforehand, so that the request can be
-    /// looked up by its session (session key).
-    ///
-    /// It uses the session's owner, and the session's lease restarts when the locks are granted.
-    /// Since [`Rule::AcquireOptions`].
-    TakeInSession {
-        /// The locks to acquire.
-        wants: Vec<LockSpec>,
-        /// Lease duration while the request waits. It replaces the session's lease if that is
-        /// longer.
-        waiting_ttl_ms: u64,
-        /// How long the request may wait for the locks.
-        wait_ms: u64,
-        /// What to do if the request would have to wait.
-        policy: Policy,
-        /// Ids of the enclosing client commands, followed by the caller's own id, as in `Take`.
-        line: Vec<u128>,
-        /// Whether the client renews and closes the session itself, as with `TakeAndKeep`.
-        self_renewing: bool,
-        /// Maximum time that the grant can be held; renewals never extend beyond it. 0 means no
-        /// limit.
-        max_hold_ms: u64,
-        /// Free-form text shown with the grant, at most [`NOTE_MAX`] bytes.
-        note: String,
-    },
-    /// Requests locks. It supersedes `Acquire`, `AcquireWith`, `Take`, `TakeAndKeep` and
-    /// `TakeInSession`, which nodes translate to it.
-    #[doc(hidden)]
-    Lock(Box<Acquire>),
 }
 
 /// Durations that all nodes must agree on: those of the leader, included in each entry, so that

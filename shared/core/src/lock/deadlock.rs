@@ -22,7 +22,7 @@ use super::machine::LockMachine;
 use super::mode_compatibility::Occupancy;
 use super::state::{HeldGrant, Lock, QueuePosition, Ticket, TicketId};
 use super::{CycleStep, Mode, Token};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// Maximum number of steps of a reported cycle.
@@ -110,7 +110,8 @@ impl<'a> Search<'a> {
     /// Returns whether a ticket can wait for one of its enclosing commands. That command cannot end
     /// before the ticket does, so the ticket alone forms a cycle.
     fn can_wait_for_itself(&self, ticket: &Ticket) -> bool {
-        self.machine.format.has(Rule::NestedDeadlocks) && self.machine.has_ancestors(ticket.session)
+        self.machine.format.has(Replay::NestedDeadlocks)
+            && self.machine.has_ancestors(ticket.session)
     }
 
     /// Returns true if no lock of the ticket's owner has waiters. Returns false without checking if

@@ -4,7 +4,7 @@ use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::release::session_of;
 use super::{HOLDERS_SHOWN_MAX, Holder, Lookup, Outcome, Request, RequestKey};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// Once this many outcomes without a live session are stored, further refusals of that kind omit
@@ -47,7 +47,7 @@ impl LockMachine {
         if let RequestKey::Session { session, .. } = key
             && let Some(live) = self.state.sessions.get_mut(&session)
         {
-            if self.format.has(Rule::Acknowledge) {
+            if self.format.has(Replay::Acknowledge) {
                 live.saved.discard_below(request.first_outstanding);
             } else {
                 live.saved.raise_floor(request.first_outstanding);
@@ -87,7 +87,7 @@ impl LockMachine {
     }
 
     fn omits_holders_from_stored_refusals(&self) -> bool {
-        self.format.has(Rule::CompactRefusals) && self.state.remembered.len() >= FULL_REFUSALS_MAX
+        self.format.has(Replay::CompactRefusals) && self.state.remembered.len() >= FULL_REFUSALS_MAX
     }
 
     /// Stores the outcome of a request that has no live session, so that a retry is not executed

@@ -6,7 +6,7 @@ use super::machine::{LockMachine, Step};
 use super::notes::GrantNote;
 use super::state::{HeldGrant, LostGrant};
 use super::{EventKind, Grant, LockSpec, MAX_HOLD, Mode, SessionId, Token};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// The recipient of a grant.
@@ -95,7 +95,7 @@ impl LockMachine {
         if !all && held.count > 1 {
             held.count -= 1;
             let count = held.count;
-            if !self.format.has(Rule::Levels) {
+            if !self.format.has(Replay::Levels) {
                 self.drop_last_reentrant(step, lock, token, count);
             }
             return Some(count);
@@ -192,7 +192,7 @@ impl LockMachine {
     /// Handles the end of the grace period of a wounded grant. There is no further delay, because
     /// the holder had time to release it.
     pub(super) fn handle_wound_grace_expiry(&mut self, step: &mut Step, lock: &Name, token: Token) {
-        if self.format.has(Rule::LiftWounds) && self.lift_wound(lock, token) {
+        if self.format.has(Replay::LiftWounds) && self.lift_wound(lock, token) {
             return;
         }
         let Some(wound) = self.held(lock, token).and_then(|h| h.wound.as_ref()) else { return };
@@ -215,7 +215,7 @@ impl LockMachine {
     }
 
     /// Returns the grant with that token.
-    pub(super) fn held(&self, lock: &Name, token: Token) -> Option<&HeldGrant> {
+    pub(crate) fn held(&self, lock: &Name, token: Token) -> Option<&HeldGrant> {
         self.state.locks.get(lock)?.holders.get(&token)
     }
 }

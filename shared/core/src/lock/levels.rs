@@ -18,12 +18,12 @@ use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// Which party renews and closes a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) enum Renewer {
+pub(crate) enum Renewer {
     /// The session is renewed by any caller that has the token of its grant.
     #[default]
     Token,
@@ -35,7 +35,7 @@ pub(super) enum Renewer {
 
 /// The levels of a grant whose leases ended before they were released.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Expired {
+pub(crate) struct Expired {
     /// The sessions of the expired levels, oldest first. Each may still send its release.
     sessions: Vec<SessionId>,
     /// Whether a renewal by token succeeded while an expired level existed. The renewal may have
@@ -60,7 +60,7 @@ impl Expired {
 
 impl LockMachine {
     /// Returns the sessions that have a level of a grant, its holder first.
-    pub(super) fn levels(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
+    pub(crate) fn levels(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
         let holder = self.held(lock, token).map(|held| held.session);
         holder.into_iter().chain(self.reentrants(lock, token))
     }
@@ -156,7 +156,7 @@ impl LockMachine {
     /// command with the token may have requested the conversion, so their levels are renewed too.
     pub(super) fn keep_alive_with_levels(&mut self, id: SessionId) -> Option<u64> {
         let waits = self.state.sessions.get(&id).is_some_and(|s| !s.tickets.is_empty());
-        if waits && self.format.has(Rule::Levels) {
+        if waits && self.format.has(Replay::Levels) {
             // A waiting nested session has levels only if it is converting a grant.
             for (lock, token) in self.levels_of(id) {
                 for level in self.levels_renewed_by_token(&lock, token) {

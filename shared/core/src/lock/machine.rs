@@ -11,11 +11,11 @@ use super::{
     Applied, Batch, Command, Event, EventKind, Outcome, Request, RequestKey, SessionId, Settings,
     Token,
 };
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
+use crate::migrate::Replay;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 use crate::raft::LogPosition;
-use crate::superseded_lock_command;
 
 /// How many expirations and their events one log entry processes. After an outage, a million leases
 /// can be due at once, and ending them all would take longer than an election timeout.
@@ -27,7 +27,7 @@ const EXPIRY_BUDGET: usize = 5_000;
 /// [`Snapshot`](super::Snapshot).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LockMachine {
-    pub(super) state: State,
+    pub(crate) state: State,
     /// Tickets, by the keys of their requests.
     pub(super) pending: BTreeMap<RequestKey, TicketId>,
     pub(super) deadlines: Deadlines,
@@ -45,7 +45,7 @@ pub struct LockMachine {
 
 /// Intermediate results of applying one entry.
 #[derive(Debug)]
-pub(super) struct Step {
+pub(crate) struct Step {
     pub(super) index: u64,
     pub(super) now_ms: u64,
     pub(super) settings: Settings,
@@ -78,7 +78,7 @@ impl LockMachine {
 
     /// Activates a format.
     pub fn set_format(&mut self, format: Format) {
-        let other_rules = self.format.has(Rule::Levels) != format.has(Rule::Levels);
+        let other_rules = self.format.has(Replay::Levels) != format.has(Replay::Levels);
         self.format = format;
         if other_rules {
             self.nested = NestingIndex::from_sessions(&self.state.nesting, format);
@@ -101,11 +101,11 @@ impl LockMachine {
             maybe_idle: BTreeSet::new(),
             rechecks: Rechecks::default(),
         };
-        if is_first && self.format.has(Rule::RestoreMergesLocks) {
+        if is_first && self.format.has(Replay::RestoreMergesLocks) {
             // A restore may have freed locks that have waiters.
             step.touched.clone_from(&self.awaited);
         }
-        if is_first && self.format.has(Rule::Levels) {
+        if is_first && self.format.has(Replay::Levels) {
             self.recount_levels();
             self.recheck_all(&mut step);
         }
@@ -155,7 +155,7 @@ impl LockMachine {
     /// owner that ends in the same entry.
     fn end_what_is_due(&mut self, step: &mut Step) {
         let clock = self.state.now_ms;
-        let budget = if self.format.has(Rule::ExpiryBudget) { EXPIRY_BUDGET } else { usize::MAX };
+        let budget = if self.format.has(Replay::ExpiryBudget) { EXPIRY_BUDGET } else { usize::MAX };
         let mut ended = 0;
         while ended + step.applied.events.len() < budget
             && let Some(due) = self.deadlines.pop(clock, self.state.no_expiry_before_ms)
@@ -178,15 +178,14 @@ impl LockMachine {
 
     /// Executes a request once (L8).
     fn handle_request(&mut self, step: &mut Step, request: &Request) -> Outcome {
-        let command = request.command.current();
-        if let Err(fault) = check_key(request, &command) {
+        if let Err(fault) = check_key(request) {
             return refusal_outcome(fault);
         }
         if let Some(known) = self.outcome_if_repeated(request) {
             return known;
         }
-        let outcome = match check_command(&command) {
-            Ok(()) => self.execute(step, request.key, &command),
+        let outcome = match check_command(&request.command) {
+            Ok(()) => self.execute(step, request.key, &request.command),
             Err(fault) => refusal_outcome(fault),
         };
         if !matches!(outcome, Outcome::Queued { .. } | Outcome::Waits { .. }) {
@@ -212,8 +211,7 @@ impl LockMachine {
                 self.open_session(step, *ttl_ms, owner, meta, *ephemeral)
             }
             Command::CloseSession => self.close_session(step, key),
-            Command::Lock(request) => self.request_locks(step, key, request),
-            superseded_lock_command!() => self.execute(step, key, &command.current()),
+            Command::Acquire(request) => self.request_locks(step, key, request),
             Command::Cancel { target } => self.cancel(step, key, *target),
             Command::Release { lock, token, owner, all } => {
                 self.release(step, key, lock, *token, owner.as_ref(), *all)
@@ -248,7 +246,7 @@ impl LockMachine {
     pub(super) fn initialize_history_name(&mut self, key: RequestKey) {
         if let RequestKey::Detached(id) = key
             && self.state.history.name == 0
-            && self.format.has(Rule::LockHistory)
+            && self.format.has(Replay::LockHistory)
         {
             let [half, other] =
                 [id >> 64, id].map(|bits| u64::try_from(bits & u128::from(u64::MAX)));

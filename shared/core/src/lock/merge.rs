@@ -1,7 +1,5 @@
 //! Merges a backup with the running state. The merge restores what the cluster is missing, and
 //! never takes a lock from a live client.
-//!
-//! Under the rules of format 1, a backup replaces the running state instead. See `backup.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +10,8 @@ use super::mode_compatibility::Occupancy;
 use super::session_replies::invalidate_lost_grants;
 use super::state::{HeldGrant, Lock, RestoredFrom, Session, State};
 use super::{Grant, LockMachine, Mode, Outcome, RequestKey, SessionId, Token};
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// Marks all sessions of a backup as known to this cluster, so that missing ones count as ended.
@@ -33,7 +32,8 @@ impl LostGrants {
     /// same token, but earlier formats compare only the token.
     fn has(&self, lock: &Name, token: Token) -> bool {
         let locks = self.locks.get(&token);
-        locks.is_some_and(|locks| !self.format.has(Rule::LostGrantsByLock) || locks.contains(lock))
+        locks
+            .is_some_and(|locks| !self.format.has(Replay::LostGrantsByLock) || locks.contains(lock))
     }
 }
 
@@ -140,7 +140,7 @@ impl State {
     /// Returns the name of the cluster that made this backup. An unnamed backup gets a name derived
     /// from its counters, so that it is recognized if it is restored again.
     fn source_cluster(&self, format: Format) -> u64 {
-        if self.history.name != NAMELESS || !format.has(Rule::NamedBackupSources) {
+        if self.history.name != NAMELESS || !format.has(Replay::NamedBackupSources) {
             return self.history.name;
         }
         let counts = [self.index, self.term, self.now_ms, self.last_session.0, self.last_token.0];
@@ -304,7 +304,7 @@ impl Lock {
         gone
     }
 
-    pub(super) fn modes(&self) -> impl Iterator<Item = Mode> {
+    pub(crate) fn modes(&self) -> impl Iterator<Item = Mode> {
         self.holders.values().map(|h| h.mode).chain(self.lost.values().map(|l| l.mode))
     }
 }

@@ -18,7 +18,7 @@
 //!   writes nothing. The first entry of a term may be empty too.
 //! - **T5** All expirations are processed before the queues: first sessions, maximum hold times and
 //!   wounds, then delays and waits, each in order of time. So nothing is granted to an owner that
-//!   ends in the same entry. Since format 6, one entry processes a few thousand at most. The rest
+//!   ends in the same entry. One entry processes a few thousand at most. The rest
 //!   stay as they are until the next tick, which follows at once.
 //! - **T6** A client counts its lease from the time it *sent* the last acknowledged keep-alive, and
 //!   gives up before the machine does.
@@ -105,6 +105,7 @@ mod acquire_command;
 mod backup;
 mod check;
 mod command;
+mod command_encoding;
 mod command_spec;
 mod convert;
 mod deadlines;
@@ -114,15 +115,14 @@ mod detached_replies;
 mod grant;
 mod grant_status;
 mod lease;
-mod levels;
-mod levels_format2;
-mod machine;
+pub(crate) mod levels;
+pub(crate) mod machine;
 mod memory;
 mod merge;
 mod mode_compatibility;
-mod nested_owners;
+pub(crate) mod nested_owners;
 mod nested_waiters;
-mod notes;
+pub(crate) mod notes;
 mod outcome;
 mod page;
 mod policy;
@@ -131,15 +131,13 @@ mod release;
 mod session;
 mod session_replies;
 mod snapshot;
-mod snapshot_format3;
-mod state;
-mod superseded;
+pub(crate) mod state;
 mod take;
 mod view;
 mod view_age;
 #[doc(hidden)]
 pub mod wait;
-mod waiting_lease;
+pub(crate) mod waiting_lease;
 
 pub use acquire_command::{Acquire, NewSession, Requester};
 pub use check::{check, check_note};
@@ -147,7 +145,6 @@ pub use command::*;
 pub use detached_replies::{REMEMBER_MAX, REMEMBER_MS};
 pub use grant_status::GrantStatus;
 pub use lease::Lease;
-pub use levels_format2::SELF_RENEWING_LABELS;
 pub use machine::LockMachine;
 pub use nested_owners::owner_id;
 pub use notes::{EventDetails, HolderDetails};

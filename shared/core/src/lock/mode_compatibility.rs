@@ -77,7 +77,7 @@ impl Mode {
     }
 
     /// Returns the number of permits that users of the lock must agree on.
-    pub(super) fn permits_of(self) -> Option<u32> {
+    pub(crate) fn permits_of(self) -> Option<u32> {
         match self {
             Self::Permits { of, .. } => Some(of),
             Self::Exclusive | Self::Shared => None,

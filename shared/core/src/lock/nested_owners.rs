@@ -20,14 +20,15 @@ use super::machine::{LockMachine, Step};
 use super::state::{Session, TicketId};
 use super::{Grant, SessionId, Token};
 use crate::collections::tree::Tree;
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
 use crate::compat::record::Record;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// The additional state of a session that belongs to a `Take` request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
 #[record(stored)]
-pub(super) struct Nesting {
+pub(crate) struct Nesting {
     /// The ids of the enclosing commands, outermost first, followed by this command's id.
     ancestors: Vec<u128>,
     /// The lease duration that applies after the grant, or 0 once that lease has begun.
@@ -36,11 +37,11 @@ pub(super) struct Nesting {
     entered: Tree<Name, Token>,
     #[serde(skip)]
     #[record(tag = 1, since = 3)]
-    pub(super) renewer: Renewer,
+    pub(crate) renewer: Renewer,
     /// Whether the session's request set a maximum hold time.
     #[serde(skip)]
     #[record(tag = 2, since = 3)]
-    pub(super) has_max_hold: bool,
+    pub(crate) has_max_hold: bool,
 }
 
 /// Returns the owner id for a user-supplied name, as in `dsctl lock acquire --id`.
@@ -64,7 +65,7 @@ pub(super) struct NestingIndex {
 impl NestingIndex {
     /// Builds the indexes for these sessions.
     pub(super) fn from_sessions(sessions: &Tree<SessionId, Nesting>, format: Format) -> Self {
-        let mut nested = Self { by_token_alone: !format.has(Rule::Levels), ..Self::default() };
+        let mut nested = Self { by_token_alone: !format.has(Replay::Levels), ..Self::default() };
         for (id, nesting) in sessions {
             nested.add(*id, nesting);
         }
@@ -137,7 +138,7 @@ impl Nesting {
     }
 
     /// Returns whether the session may depend on grants of others.
-    pub(super) fn has_ancestors(&self) -> bool {
+    pub(crate) fn has_ancestors(&self) -> bool {
         !self.ancestors.is_empty()
     }
 
@@ -260,7 +261,7 @@ impl LockMachine {
         token: Token,
     ) -> Vec<TicketId> {
         let mut sessions: BTreeSet<SessionId> = self.reentrants(lock, token).collect();
-        let reentrants = sessions.iter().filter(|_| self.format.has(Rule::NestedDeadlocks));
+        let reentrants = sessions.iter().filter(|_| self.format.has(Replay::NestedDeadlocks));
         let levels = reentrants.chain([&holder]).filter_map(|id| self.state.nesting.get(id));
         let owners: BTreeSet<u128> = levels.filter_map(Nesting::own_id).collect();
         sessions.extend(owners.iter().filter_map(|id| self.nested.inside.get(id)).flatten());
@@ -280,7 +281,7 @@ impl LockMachine {
     }
 
     /// Returns the sessions that have entered a grant.
-    pub(super) fn reentrants(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
+    pub(crate) fn reentrants(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
         self.nested.reentrants.get(&self.nested.key(lock, token)).into_iter().flatten().copied()
     }
 
@@ -307,7 +308,7 @@ impl LockMachine {
         }
         let Some(nesting) = self.state.nesting.remove(&session) else { return };
         self.nested.remove(session, &nesting);
-        if !self.format.has(Rule::Levels) {
+        if !self.format.has(Replay::Levels) {
             for (lock, token) in nesting.entered {
                 self.release_one_or_all(step, &lock, token, false, &EndReason::released());
             }
@@ -318,7 +319,7 @@ impl LockMachine {
 
     /// Transfers a grant to a re-entrant session after the holder has released its level. Returns
     /// false if there is no such session.
-    pub(super) fn pass_to_reentrant(&mut self, step: &mut Step, lock: &Name, token: Token) -> bool {
+    pub(crate) fn pass_to_reentrant(&mut self, step: &mut Step, lock: &Name, token: Token) -> bool {
         let Some(held) = self.held(lock, token) else { return false };
         let holder = held.session;
         let owner = held.owner.clone();
@@ -340,7 +341,7 @@ impl LockMachine {
     }
 
     /// Removes a session from a grant that it has re-entered.
-    pub(super) fn leave_grant(
+    pub(crate) fn leave_grant(
         &mut self,
         step: &mut Step,
         lock: &Name,

@@ -11,7 +11,7 @@ use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::state::{Ticket, TicketId, TicketStatus};
 use super::{EventKind, Outcome, SessionId};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// The requests that must be checked again before a log entry is complete.
@@ -41,7 +41,7 @@ impl LockMachine {
         session: SessionId,
         lock: &Name,
     ) {
-        if self.format.has(Rule::NestedWaiters)
+        if self.format.has(Replay::NestedWaiters)
             && let Some(id) = self.state.nesting.get(&session).and_then(Nesting::own_id)
         {
             *step.rechecks.owners.entry(id).or_default() |= self.awaited.contains(lock);

@@ -1,4 +1,4 @@
-//! The note and the age of a grant. Older clients cannot decode them, so they are read by a
+//! The note and the age of a grant. They are read by a
 //! separate request, and are not part of any outcome or [`LockView`](super::LockView).
 
 use serde::{Deserialize, Serialize};
@@ -6,13 +6,14 @@ use serde::{Deserialize, Serialize};
 use super::machine::{LockMachine, Step};
 use super::page::{PAGE_BYTES, Weight, take_fitting};
 use super::{AdjustAge, Event, Holder, Token};
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
 use crate::compat::record::Record;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// The note and the start time of a grant, which are shown to other clients.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct GrantNote {
+pub(crate) struct GrantNote {
     text: Box<str>,
     /// Cluster time of the grant, which is negative if a backup was restored into a younger
     /// cluster. `None`: it was granted in an earlier format.
@@ -24,7 +25,7 @@ impl GrantNote {
     pub(super) fn new(text: &str, now_ms: u64, format: Format) -> Self {
         Self {
             text: text.into(),
-            since_ms: (format.has(Rule::GrantNotes)).then(|| now_ms.cast_signed()),
+            since_ms: (format.has(Replay::GrantNotes)).then(|| now_ms.cast_signed()),
         }
     }
 
@@ -59,7 +60,7 @@ pub struct HolderDetails {
     pub holder: Holder,
     /// The note that the lock was acquired with.
     pub note: Option<String>,
-    /// Time since the grant; `None`: it was granted before the upgrade to format 3 was finished.
+    /// Time since the grant; `None`: it was granted by a release that did not record the time.
     pub held_ms: Option<u64>,
     /// Time until the grant reaches its maximum hold time, if it has one.
     pub hold_left_ms: Option<u64>,
@@ -79,7 +80,7 @@ impl AdjustAge for HolderDetails {
     }
 }
 
-/// A lock event with its note and wall-clock time, which earlier versions do not report.
+/// A lock event with its note and wall-clock time.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct EventDetails {

@@ -7,7 +7,7 @@ use super::machine::{LockMachine, Step};
 use super::queue::VICTIMS_MAX;
 use super::state::{HeldGrant, Lock, Ticket, TicketId, TicketLock, TicketStatus, Wound};
 use super::{EventKind, Mode, Outcome, Token};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 impl LockMachine {
@@ -69,7 +69,7 @@ impl LockMachine {
                     _ => {}
                 }
                 victims.insert((name.clone(), *token));
-                if victims.len() > VICTIMS_MAX && self.format.has(Rule::VictimLimit) {
+                if victims.len() > VICTIMS_MAX && self.format.has(Replay::VictimLimit) {
                     return victims;
                 }
             }
@@ -110,7 +110,7 @@ impl LockMachine {
     /// Returns whether the holder of a grant, or a command nested in it, waits in a cycle.
     fn is_on_a_cycle(&self, name: &Name, token: Token) -> bool {
         let Some(held) = self.held(name, token) else { return false };
-        if self.format.has(Rule::NestedDeadlocks) {
+        if self.format.has(Replay::NestedDeadlocks) {
             return self.tickets_of(name, token, held).any(|id| self.cycle_through(id).is_some());
         }
         let own = self.ticket_of(held);
@@ -142,7 +142,7 @@ impl LockMachine {
                 grace_ms,
             });
             let Some(held) = self.held(&name, token) else { continue };
-            let waiting: BTreeSet<TicketId> = if self.format.has(Rule::NestedDeadlocks) {
+            let waiting: BTreeSet<TicketId> = if self.format.has(Replay::NestedDeadlocks) {
                 self.tickets_of(&name, token, held).filter(|id| *id != of).collect()
             } else {
                 self.ticket_of(held).into_iter().collect()

@@ -9,7 +9,7 @@ use super::state::{Ticket, TicketId, TicketLease, TicketStatus};
 use super::{
     EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX,
 };
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// Maximum number of grants that one `wound-wait` request preempts, all in one step.
@@ -36,12 +36,12 @@ impl LockMachine {
             Policy::WoundWait => self.select_wound_victims(&ticket, spares_others),
             Policy::Detect | Policy::WaitDie => BTreeSet::new(),
         };
-        if victims.len() > VICTIMS_MAX && self.format.has(Rule::VictimLimit) {
+        if victims.len() > VICTIMS_MAX && self.format.has(Replay::VictimLimit) {
             return Outcome::LimitReached(format!(
                 "wound-wait can preempt at most {VICTIMS_MAX} grants at once: use another policy"
             ));
         }
-        if policy == Policy::WoundWait && self.format.has(Rule::LiftWounds) {
+        if policy == Policy::WoundWait && self.format.has(Replay::LiftWounds) {
             let queued = ticket.wants.iter_mut().filter(|w| w.status == TicketStatus::Queued);
             queued.for_each(|want| want.status = TicketStatus::Wounding);
         }
@@ -234,7 +234,8 @@ impl LockMachine {
     /// refused because that command has lost or converted a lock that the request needs.
     pub(super) fn grant_ticket(&mut self, step: &mut Step, id: TicketId) -> bool {
         let Some(mut ticket) = self.remove_ticket(step, id) else { return true };
-        let enters = self.format.has(Rule::NestedWaiters) && self.mark_reentrant_locks(&mut ticket);
+        let enters =
+            self.format.has(Replay::NestedWaiters) && self.mark_reentrant_locks(&mut ticket);
         let outcome = if ticket.is_upgrade() {
             self.finish_upgrade(step, &ticket)
         } else if let Some(lock) = self.lost_reentrant_lock(&ticket) {

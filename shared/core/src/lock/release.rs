@@ -3,7 +3,7 @@
 use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::{Outcome, RequestKey, SessionId, Token};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 impl LockMachine {
@@ -27,13 +27,13 @@ impl LockMachine {
             },
         };
         let Some(token) = token else { return self.not_holder_outcome(lock) };
-        if !all && self.format.has(Rule::Levels) && self.has_levels(lock, token) {
+        if !all && self.format.has(Replay::Levels) && self.has_levels(lock, token) {
             return match session_of(key) {
                 Some(own) => self.end_level(step, lock, token, own),
                 None => self.release_earliest_level(step, lock, token),
             };
         }
-        if !all && !self.format.has(Rule::Levels) && self.all_levels_self_renew(lock, token) {
+        if !all && !self.format.has(Replay::Levels) && self.all_levels_self_renew(lock, token) {
             return self.not_holder_outcome(lock);
         }
         match self.release_one_or_all(step, lock, token, all, &EndReason::released()) {
@@ -71,7 +71,7 @@ impl LockMachine {
         else {
             return self.not_holder_outcome(lock);
         };
-        if !self.format.has(Rule::Levels) {
+        if !self.format.has(Replay::Levels) {
             return self.renew_with_reentrants(step, lock, token, held.session, ttl_ms);
         }
         match session_of(key) {

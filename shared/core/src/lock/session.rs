@@ -7,7 +7,7 @@ use super::session_replies::SessionReplies;
 use super::state::Session;
 use super::{DAY_MS, EventKind, Outcome, RequestKey, SESSIONS_MAX, SessionId};
 use crate::collections::tree::Tree;
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 impl LockMachine {
@@ -72,7 +72,7 @@ impl LockMachine {
 
     /// Renews the lease with a new duration. It may be shortened only if the request certainly
     /// comes from the session's `own` client, because other clients may rely on the old duration.
-    pub(super) fn renew_session(
+    pub(crate) fn renew_session(
         &mut self,
         step: &Step,
         id: SessionId,
@@ -93,7 +93,7 @@ impl LockMachine {
 
     /// Ends an expired session. Its tickets are removed first, so that none of them is granted.
     pub(super) fn expire_session(&mut self, step: &mut Step, id: SessionId) {
-        if self.format.has(Rule::Levels) {
+        if self.format.has(Replay::Levels) {
             self.record_expired_levels(id);
         }
         let Some(session) = self.remove_session(step, id, &Outcome::SessionExpired) else { return };

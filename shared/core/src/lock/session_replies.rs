@@ -6,8 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Grant, Outcome};
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
 use crate::limits::tunable_limit::TunableLimit;
+use crate::migrate::Replay;
 
 /// Maximum number of saved outcomes of a session whose client does not acknowledge them. When there
 /// are more, the older half is deleted. Current clients acknowledge after a few hundred.
@@ -73,7 +74,7 @@ impl SessionReplies {
 
     /// Deletes the older half of the outcomes if the capacity is exceeded.
     pub(super) fn trim_to_capacity(&mut self, format: Format) {
-        if format.has(Rule::LateSessionRequests) {
+        if format.has(Replay::LateSessionRequests) {
             let most = SAVED_MAX.get();
             self.keep_at_most(most, most / 4);
         } else {

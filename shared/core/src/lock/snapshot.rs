@@ -10,10 +10,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::deadlines::{Deadline, Deadlines};
 use super::machine::LockMachine;
 use super::nested_owners::{Nesting, NestingIndex};
-use super::snapshot_format3::Format3;
 use super::state::{Session, State};
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::Format;
 use crate::compat::record::{self, Appendix};
+use crate::migrate::Replay;
+use crate::migrate::lock::Format3;
 use crate::protocol::fault::{Code, Fault};
 
 /// The highest version of the snapshot format.
@@ -133,7 +134,7 @@ fn restore_optional_fields(state: &mut State, appendices: [Appendix; 5]) -> reco
 
 /// Returns the highest snapshot version that `format` supports.
 fn latest_version(format: Format) -> u16 {
-    let versions = [(Rule::Records, 5), (Rule::Levels, 4), (Rule::LockHistory, 3)];
+    let versions = [(Replay::Records, 5), (Replay::Levels, 4), (Replay::LockHistory, 3)];
     versions.into_iter().find(|(rule, _)| format.has(*rule)).map_or(1, |(_, version)| version)
 }
 
@@ -290,8 +291,8 @@ mod tests {
     use crate::collections::tree::Tree;
     use crate::lock::state::TicketStatus;
     use crate::lock::{
-        Batch, Command, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId, Settings,
-        Token,
+        Acquire, Batch, Command, LockSpec, Mode, Outcome, Request, RequestKey, Requester,
+        SessionId, Settings, Token,
     };
     use crate::protocol::name::Name;
     use crate::raft::LogPosition;
@@ -299,13 +300,14 @@ mod tests {
     /// Returns a machine with one session, in which one owner holds `x` and another waits for it.
     fn machine_with_holder_and_waiter() -> LockMachine {
         let name = |text| Name::parse("name", text).unwrap();
-        let acquire = |owner| Command::Acquire {
-            wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
-            owner: name(owner),
-            wait_ms: 1_000,
-            policy: Policy::Detect,
-            age: 0,
-            max_hold_ms: 0,
+        let acquire = |owner| {
+            Command::from(Acquire {
+                wait_ms: 1_000,
+                ..Acquire::new(
+                    vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
+                    Requester::Owner { owner: name(owner), age: 0 },
+                )
+            })
         };
         let open = Command::OpenSession {
             ttl_ms: 15_000,
@@ -389,14 +391,10 @@ mod tests {
         let opened = execute_command(index, RequestKey::Detached(key), open);
         let Outcome::SessionOpened { session, .. } = opened else { panic!("{opened:?}") };
         let lock = Name::parse("lock", &format!("l{key}")).unwrap();
-        let acquire = Command::Acquire {
-            wants: vec![LockSpec { lock, mode: Mode::Exclusive }],
-            owner,
-            wait_ms: 0,
-            policy: Policy::Detect,
-            age: 0,
-            max_hold_ms: 0,
-        };
+        let acquire = Command::from(Acquire::new(
+            vec![LockSpec { lock, mode: Mode::Exclusive }],
+            Requester::Owner { owner, age: 0 },
+        ));
         let granted = execute_command(index + 1, RequestKey::Session { session, seq: 1 }, acquire);
         let Outcome::Granted(grants) = granted else { panic!("{granted:?}") };
         (session, grants[0].token)

@@ -20,25 +20,25 @@ use crate::protocol::name::Name;
 /// The replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
 #[record(stored)]
-pub(super) struct State {
+pub(crate) struct State {
     /// Log index of the last entry applied.
-    pub(super) index: u64,
+    pub(crate) index: u64,
     /// Term of the last entry applied.
-    pub(super) term: u64,
+    pub(crate) term: u64,
     /// The cluster time of the last entry applied, in milliseconds.
-    pub(super) now_ms: u64,
+    pub(crate) now_ms: u64,
     /// Until this time, no grant expires, even if its deadline has passed (rule T2 in
     /// `lock/mod.rs`).
     pub(super) no_expiry_before_ms: u64,
     /// The largest token issued so far.
-    pub(super) last_token: Token,
+    pub(crate) last_token: Token,
     /// The largest session id issued so far.
-    pub(super) last_session: SessionId,
+    pub(crate) last_session: SessionId,
     /// The largest ticket number issued so far.
     pub(super) last_ticket: TicketId,
-    pub(super) sessions: Tree<SessionId, Session>,
-    pub(super) locks: Tree<Name, Lock>,
-    pub(super) tickets: Tree<TicketId, Ticket>,
+    pub(crate) sessions: Tree<SessionId, Session>,
+    pub(crate) locks: Tree<Name, Lock>,
+    pub(crate) tickets: Tree<TicketId, Ticket>,
     pub(super) remembered: DetachedReplies,
     /// Records which cluster each session came from. Added in format 2, and serialized after the
     /// other fields.
@@ -46,10 +46,10 @@ pub(super) struct State {
     pub(super) history: History,
     /// The nesting state of each session. Added in format 2, and serialized after `history`.
     #[serde(skip)]
-    pub(super) nesting: Tree<SessionId, Nesting>,
+    pub(crate) nesting: Tree<SessionId, Nesting>,
     #[serde(skip)]
     #[record(tag = 1, since = 3)]
-    pub(super) waiting_leases: Tree<SessionId, WaitingLease>,
+    pub(crate) waiting_leases: Tree<SessionId, WaitingLease>,
 }
 
 /// Tracks which cluster each session came from, because different clusters use the same ids.
@@ -84,17 +84,17 @@ pub(super) struct RestoredFrom {
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
-pub(super) struct TicketId(pub(super) u64);
+pub(crate) struct TicketId(pub(super) u64);
 
 /// A session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[record(stored)]
-pub(super) struct Session {
+pub(crate) struct Session {
     pub(super) owner: Name,
-    pub(super) meta: String,
-    pub(super) ttl_ms: u64,
+    pub(crate) meta: String,
+    pub(crate) ttl_ms: u64,
     pub(super) ephemeral: bool,
-    pub(super) expires_at_ms: u64,
+    pub(crate) expires_at_ms: u64,
     pub(super) saved: SessionReplies,
     /// Grants, by owner label.
     #[serde(skip)]
@@ -112,10 +112,10 @@ pub(super) struct Session {
 
 /// A lock that is held, delayed or waited for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Lock {
-    pub(super) holders: Tree<Token, HeldGrant>,
+pub(crate) struct Lock {
+    pub(crate) holders: Tree<Token, HeldGrant>,
     /// Lost grants, which block the lock until their lock delay is over.
-    pub(super) lost: Tree<Token, LostGrant>,
+    pub(crate) lost: Tree<Token, LostGrant>,
     /// The waiters, in order.
     #[serde(skip)]
     pub(super) queue: BTreeMap<QueuePosition, Mode>,
@@ -136,21 +136,21 @@ pub(super) struct Lock {
 /// A grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[record(stored)]
-pub(super) struct HeldGrant {
-    pub(super) session: SessionId,
-    pub(super) owner: Name,
-    pub(super) mode: Mode,
-    pub(super) count: u32,
+pub(crate) struct HeldGrant {
+    pub(crate) session: SessionId,
+    pub(crate) owner: Name,
+    pub(crate) mode: Mode,
+    pub(crate) count: u32,
     /// The age for wound-wait and wait-die. A smaller number is older.
     pub(super) age: u64,
     pub(super) hold_until_ms: Option<u64>,
     pub(super) wound: Option<Wound>,
     #[serde(skip)]
     #[record(tag = 1, since = 3)]
-    pub(super) expired: Expired,
+    pub(crate) expired: Expired,
     #[serde(skip)]
     #[record(tag = 2, since = 3)]
-    pub(super) note: GrantNote,
+    pub(crate) note: GrantNote,
 }
 
 /// Marks a grant that an older request will preempt under the wound-wait policy.
@@ -162,16 +162,16 @@ pub(super) struct Wound {
 
 /// A grant that was taken away, not released.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LostGrant {
-    pub(super) mode: Mode,
-    pub(super) until_ms: u64,
-    pub(super) reason: String,
+pub(crate) struct LostGrant {
+    pub(crate) mode: Mode,
+    pub(crate) until_ms: u64,
+    pub(crate) reason: String,
 }
 
 /// A waiting request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[record(stored)]
-pub(super) struct Ticket {
+pub(crate) struct Ticket {
     pub(super) key: RequestKey,
     pub(super) session: SessionId,
     pub(super) owner: Name,
@@ -182,12 +182,12 @@ pub(super) struct Ticket {
     pub(super) max_hold_ms: u64,
     #[serde(skip)]
     #[record(tag = 1, since = 3)]
-    pub(super) options: TicketOptions,
+    pub(crate) options: TicketOptions,
 }
 
 /// The ticket fields that were added in format 3.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct TicketOptions {
+pub(crate) struct TicketOptions {
     /// The note to attach to the request's grants.
     pub(super) note: Box<str>,
     pub(super) lease: TicketLease,
@@ -361,7 +361,7 @@ impl Ticket {
 
 impl HeldGrant {
     /// Returns the session and the owner label of the holder.
-    pub(super) fn owner_key(&self) -> (SessionId, &Name) {
+    pub(crate) fn owner_key(&self) -> (SessionId, &Name) {
         (self.session, &self.owner)
     }
 }

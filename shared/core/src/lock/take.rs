@@ -8,7 +8,7 @@ use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::state::TicketLease;
 use super::{Acquire, DAY_MS, Grant, Outcome, RequestKey, SessionId};
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 impl LockMachine {
@@ -28,7 +28,8 @@ impl LockMachine {
         };
         let mut nesting = Nesting::new(line, ttl_ms);
         nesting.has_max_hold = ask.max_hold_ms > 0;
-        if let Some(new) = ask.new_session().filter(|_| !self.format.has(Rule::SelfRenewingTake)) {
+        if let Some(new) = ask.new_session().filter(|_| !self.format.has(Replay::SelfRenewingTake))
+        {
             nesting.infer_renewer(&new.meta);
         } else if self_renewing {
             nesting.renewer = Renewer::Client;
@@ -93,7 +94,7 @@ impl LockMachine {
     /// relies only on the lease, and may not know that a re-entered grant has such a limit.
     pub(super) fn cap_lease_at_max_hold(&self, id: SessionId, lease_ms: u64) -> u64 {
         let nesting =
-            self.state.nesting.get(&id).filter(|_| self.format.has(Rule::LeaseWithinMaxHold));
+            self.state.nesting.get(&id).filter(|_| self.format.has(Replay::LeaseWithinMaxHold));
         let nesting = nesting.filter(|nesting| nesting.has_max_hold || nesting.has_ancestors());
         let Some((nesting, session)) = nesting.zip(self.state.sessions.get(&id)) else {
             return lease_ms;

@@ -8,7 +8,7 @@ use super::state::{HeldGrant, Lock, QueuePosition, TicketId, TicketLock, TicketS
 use super::{
     CycleStep, Delay, Holder, LockView, Mode, Outcome, SessionId, SessionView, Token, Waiter,
 };
-use crate::compat::format::Rule;
+use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
 /// Maximum number of holders in an outcome.
@@ -212,7 +212,7 @@ impl LockMachine {
     /// Returns the view of a grant.
     pub(super) fn holder_view(&self, lock: &Name, token: Token, held: &HeldGrant) -> Holder {
         let mut lease = self.lease_left(held.session);
-        if held.count > 1 && self.format.has(Rule::Levels) {
+        if held.count > 1 && self.format.has(Replay::Levels) {
             lease =
                 self.reentrants(lock, token).map(|id| self.lease_left(id)).fold(lease, u64::max);
         }
@@ -251,7 +251,7 @@ impl LockMachine {
     }
 
     /// Returns the time until the lease of `session` expires.
-    pub(super) fn lease_left(&self, session: SessionId) -> u64 {
+    pub(crate) fn lease_left(&self, session: SessionId) -> u64 {
         self.state.sessions.get(&session).map_or(0, |s| self.time_left(s.expires_at_ms))
     }
 

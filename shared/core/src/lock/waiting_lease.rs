@@ -16,7 +16,7 @@ use super::{RequestKey, SessionId};
 
 /// The lease of the waiting requests of one session.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct WaitingLease {
+pub(crate) struct WaitingLease {
     ttl_ms: u64,
     pub(super) until_ms: u64,
     /// The request numbers of the session's requests that have been queued at any time since the

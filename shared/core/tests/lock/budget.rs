@@ -1,7 +1,9 @@
 //! Tests that the work of one log entry is bounded, regardless of how many grants it affects.
 
 use dsync_core::compat::format::Format;
-use dsync_core::lock::{Batch, Command, GROUP_MAX, LockSpec, Mode, Outcome, Policy, SessionId};
+use dsync_core::lock::{
+    Acquire, Batch, Command, GROUP_MAX, LockSpec, Mode, Outcome, Policy, Requester, SessionId,
+};
 use dsync_core::raft::LogPosition;
 
 use crate::limits::{Node, key};
@@ -11,7 +13,11 @@ const HOLDERS: usize = 200;
 
 fn acquire_all(mode: Mode, policy: Policy) -> Command {
     let wants = (0..GROUP_MAX).map(|n| LockSpec { lock: name(&format!("l{n}")), mode }).collect();
-    Command::Acquire { wants, owner: name("o"), wait_ms: 9_000, policy, age: 0, max_hold_ms: 0 }
+    Command::from(Acquire {
+        wait_ms: 9_000,
+        policy,
+        ..Acquire::new(wants, Requester::Owner { owner: name("o"), age: 0 })
+    })
 }
 
 /// Returns a node with 12 800 shared grants, and a session that is older than their holders.
@@ -49,7 +55,9 @@ fn wound_wait_refuses_to_preempt_too_many_grants() {
     let preempt = |format| {
         let (mut node, eldest) = node_with_many_shared_grants(format);
         let mut command = acquire_all(Mode::Exclusive, Policy::WoundWait);
-        if let Command::Acquire { age, .. } = &mut command {
+        if let Command::Acquire(ask) = &mut command
+            && let Requester::Owner { age, .. } = &mut ask.requester
+        {
             *age = 1;
         }
         node.execute(key(eldest, 1), command)

@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 
 use dsync_core::compat::format::Format;
 use dsync_core::lock::{
-    Batch, Command, CycleStep, Delay, Event, EventKind, Grant, Holder, LockSpec, LockView, Lookup,
-    Mode, Outcome, Policy, Request, RequestKey, SessionId, SessionView, Settings, Snapshot, Token,
-    Waiter,
+    Acquire, Batch, Command, CycleStep, Delay, Event, EventKind, Grant, Holder, LockSpec, LockView,
+    Lookup, Mode, NewSession, Outcome, Policy, Request, RequestKey, Requester, SessionId,
+    SessionView, Settings, Snapshot, Token, Waiter,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -45,7 +45,7 @@ fn sample_delay() -> Delay {
 
 fn sample_commands() -> Vec<Command> {
     let lock = || name("lock");
-    [
+    vec![
         Command::OpenSession {
             ttl_ms: 15_000,
             owner: name("ci"),
@@ -53,18 +53,6 @@ fn sample_commands() -> Vec<Command> {
             ephemeral: true,
         },
         Command::CloseSession,
-        Command::Acquire {
-            wants: vec![
-                sample_lock_spec(Mode::Exclusive),
-                sample_lock_spec(Mode::Shared),
-                sample_lock_spec(Mode::Permits { take: 1, of: 3 }),
-            ],
-            owner: name("o"),
-            wait_ms: 5_000,
-            policy: Policy::WoundWait,
-            age: 9,
-            max_hold_ms: 10,
-        },
         Command::Cancel { target: RequestKey::Session { session: SESSION, seq: 4 } },
         Command::Release { lock: lock(), token: Some(Token(7)), owner: None, all: false },
         Command::Renew { lock: lock(), token: Token(7), ttl_ms: Some(2_000) },
@@ -77,26 +65,6 @@ fn sample_commands() -> Vec<Command> {
         },
         Command::Acknowledge { awaited: vec![3, 300] },
         Command::RaiseToken { to: Token(300) },
-        Command::Take {
-            wants: vec![sample_lock_spec(Mode::Exclusive)],
-            owner: name("o"),
-            meta: "m".into(),
-            ttl_ms: 60_000,
-            waiting_ttl_ms: 5_000,
-            wait_ms: 1_000,
-            policy: Policy::Detect,
-            line: vec![1, 300],
-        },
-        Command::TakeAndKeep {
-            wants: vec![sample_lock_spec(Mode::Exclusive)],
-            owner: name("o"),
-            meta: "m".into(),
-            ttl_ms: 60_000,
-            waiting_ttl_ms: 5_000,
-            wait_ms: 1_000,
-            policy: Policy::Detect,
-            line: vec![1, 300],
-        },
         Command::ReleaseLevel { lock: lock(), token: Token(7), session: SESSION },
         Command::RenewLevel {
             lock: lock(),
@@ -105,36 +73,14 @@ fn sample_commands() -> Vec<Command> {
             ttl_ms: Some(2_000),
         },
         Command::CloseLater { after_ms: 2_000, meta: "m".into() },
+        Command::from(acquire_with_options()),
     ]
-    .into_iter()
-    .chain(commands_with_notes())
-    .chain(commands_with_notes().map(Command::into_current).into_iter().take(1))
-    .collect()
 }
 
-fn commands_with_notes() -> [Command; 2] {
-    [
-        Command::AcquireWith {
-            wants: vec![sample_lock_spec(Mode::Exclusive)],
-            owner: name("o"),
-            wait_ms: 1_000,
-            policy: Policy::Detect,
-            age: 9,
-            max_hold_ms: 10,
-            note: "n".into(),
-            waiting_ttl_ms: 5_000,
-        },
-        Command::TakeInSession {
-            wants: vec![sample_lock_spec(Mode::Exclusive)],
-            waiting_ttl_ms: 5_000,
-            wait_ms: 1_000,
-            policy: Policy::Detect,
-            line: vec![1, 300],
-            self_renewing: true,
-            max_hold_ms: 10,
-            note: "n".into(),
-        },
-    ]
+fn acquire_with_options() -> Acquire {
+    let requester = Requester::Owner { owner: name("o"), age: 9 };
+    let plain = Acquire::new(vec![sample_lock_spec(Mode::Exclusive)], requester);
+    Acquire { wait_ms: 1_000, max_hold_ms: 10, waiting_ttl_ms: 5_000, note: "n".into(), ..plain }
 }
 
 fn sample_outcomes() -> Vec<Outcome> {
@@ -324,30 +270,64 @@ fn disk_and_wire_encodings_match_the_golden_file() {
     assert_eq!(golden.lines().count(), now.lines().count(), "UPDATE_GOLDEN=1 adds what is new");
 }
 
-/// A variant's number is its position in its enum. A new variant fails to compile here until it is
-/// given a number, and must then be added to the lists above.
+/// A new variant fails to compile here until it is given a number, and must then be added to the
+/// lists above.
 #[test]
 fn every_variant_has_its_golden_bytes() {
     let number = |bytes: Vec<u8>| usize::from(bytes[0]);
-    for (place, command) in sample_commands().iter().enumerate() {
-        assert_eq!(number(postcard::to_stdvec(command).unwrap()), place);
-        assert_eq!(command_number(command), place);
+    for command in sample_commands() {
+        assert_eq!(number(postcard::to_stdvec(&command).unwrap()), command_number(&command));
     }
+    assert!(sample_commands().iter().map(command_number).is_sorted_by(|a, b| a < b));
     for (place, outcome) in sample_outcomes().iter().enumerate() {
         assert_eq!(number(postcard::to_stdvec(outcome).unwrap()), place);
         assert_eq!(outcome_number(outcome), place);
     }
     assert_eq!(
         (sample_commands().len(), sample_outcomes().len(), sample_events().len()),
-        (18, 21, 5)
+        (13, 21, 5)
     );
+}
+
+#[test]
+fn superseded_commands_decode_as_the_acquire_that_they_stand_for() {
+    let decode = |hex: &str| {
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+        postcard::from_bytes::<Command>(&(0..hex.len()).step_by(2).map(byte).collect::<Vec<_>>())
+    };
+    let modes = [Mode::Exclusive, Mode::Shared, Mode::Permits { take: 1, of: 3 }];
+    let group = Acquire {
+        wants: modes.map(sample_lock_spec).into(),
+        wait_ms: 5_000,
+        policy: Policy::WoundWait,
+        waiting_ttl_ms: 0,
+        note: String::new(),
+        ..acquire_with_options()
+    };
+    let take = |session, self_renewing| Acquire {
+        requester: Requester::Take { session, line: vec![1, 300], self_renewing },
+        ..acquire_with_options()
+    };
+    let opening_take = |self_renewing| {
+        let session = NewSession { owner: name("o"), meta: "m".into(), ttl_ms: 60_000 };
+        Acquire { max_hold_ms: 0, note: String::new(), ..take(Some(session), self_renewing) }
+    };
+    for (hex, expected) in [
+        ("0203046c6f636b00046c6f636b01046c6f636b020103016f882701090a", group),
+        ("0a01046c6f636b00016f016de0d4038827e807000201ac02", opening_take(false)),
+        ("0b01046c6f636b00016f016de0d4038827e807000201ac02", opening_take(true)),
+        ("0f01046c6f636b00016fe80700090a016e8827", acquire_with_options()),
+        ("1001046c6f636b008827e807000201ac02010a016e", take(None, true)),
+    ] {
+        assert_eq!(decode(hex), Ok(expected.into()), "{hex}");
+    }
+    assert!(decode("7f").is_err());
 }
 
 fn command_number(command: &Command) -> usize {
     match command {
         Command::OpenSession { .. } => 0,
         Command::CloseSession => 1,
-        Command::Acquire { .. } => 2,
         Command::Cancel { .. } => 3,
         Command::Release { .. } => 4,
         Command::Renew { .. } => 5,
@@ -355,14 +335,10 @@ fn command_number(command: &Command) -> usize {
         Command::ForceRelease { .. } => 7,
         Command::Acknowledge { .. } => 8,
         Command::RaiseToken { .. } => 9,
-        Command::Take { .. } => 10,
-        Command::TakeAndKeep { .. } => 11,
         Command::ReleaseLevel { .. } => 12,
         Command::RenewLevel { .. } => 13,
         Command::CloseLater { .. } => 14,
-        Command::AcquireWith { .. } => 15,
-        Command::TakeInSession { .. } => 16,
-        Command::Lock(_) => 17,
+        Command::Acquire(_) => 17,
     }
 }
 

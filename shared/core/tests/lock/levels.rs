@@ -2,8 +2,8 @@
 //! promised lease, regardless of when and in which order the others renew and release.
 
 use dsync_core::lock::{
-    Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
-    SELF_RENEWING_LABELS, SessionId, Settings, Token,
+    Acquire, Batch, Command, LockMachine, LockSpec, Mode, NewSession, Outcome, Request, RequestKey,
+    Requester, SessionId, Settings, Token,
 };
 use dsync_core::raft::LogPosition;
 use proptest::prelude::*;
@@ -60,20 +60,11 @@ impl World {
     }
 
     fn acquire(&mut self, ttl_ms: u64, stays: bool) {
-        let take = Command::Take {
-            wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
-            owner: name("me"),
-            meta: if stays { SELF_RENEWING_LABELS[0] } else { "" }.to_owned(),
-            ttl_ms,
-            waiting_ttl_ms: ttl_ms,
-            wait_ms: 0,
-            policy: Policy::Detect,
-            line: vec![7],
-        };
-        let outcome = self.send(
-            None,
-            take.with_keeper_named().encoded_for(dsync_core::compat::format::Format(3)),
-        );
+        let session = Some(NewSession { owner: name("me"), meta: String::new(), ttl_ms });
+        let requester = Requester::Take { session, line: vec![7], self_renewing: stays };
+        let wants = vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }];
+        let take = Acquire { waiting_ttl_ms: ttl_ms, ..Acquire::new(wants, requester) };
+        let outcome = self.send(None, take.into());
         let Outcome::Taken { session, grants, .. } = outcome else { panic!("{outcome:?}") };
         let token = grants[0].token;
         let promised_ms = self.now_ms + ttl_ms;

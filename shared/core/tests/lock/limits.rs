@@ -1,8 +1,9 @@
 //! Tests limits, memory growth, and invalid input that our clients never send.
 
 use dsync_core::lock::{
-    Batch, Command, DAY_MS, GRANTS_MAX, LockMachine, LockSpec, META_MAX, Mode, Outcome, Policy,
-    Request, RequestKey, SESSIONS_MAX, SessionId, Settings, Token, WAITERS_MAX, check,
+    Acquire, Batch, Command, DAY_MS, GRANTS_MAX, LockMachine, LockSpec, META_MAX, Mode, Outcome,
+    Policy, Request, RequestKey, Requester, SESSIONS_MAX, SessionId, Settings, Token, WAITERS_MAX,
+    check,
 };
 use dsync_core::raft::LogPosition;
 use dsync_core::{Code, Fault};
@@ -47,14 +48,13 @@ impl Node {
 }
 
 fn acquire_command(lock: &str, owner: &str, wait_ms: u64) -> Command {
-    Command::Acquire {
-        wants: vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
-        owner: name(owner),
+    Command::from(Acquire {
         wait_ms,
-        policy: Policy::Detect,
-        age: 0,
-        max_hold_ms: 0,
-    }
+        ..Acquire::new(
+            vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
+            Requester::Owner { owner: name(owner), age: 0 },
+        )
+    })
 }
 
 pub(crate) fn key(session: SessionId, seq: u64) -> RequestKey {
@@ -112,23 +112,19 @@ fn check_request(key: RequestKey, command: Command) -> Result<(), Fault> {
 #[test]
 fn validation_errors_name_the_bad_value_and_suggest_a_fix() {
     let own = key(SessionId(1), 1);
-    let group = |n: usize| Command::Acquire {
-        wants: (0..n)
-            .map(|n| LockSpec { lock: name(&format!("l{n}")), mode: Mode::Exclusive })
-            .collect(),
-        owner: name("o"),
-        wait_ms: 0,
-        policy: Policy::Detect,
-        age: 0,
-        max_hold_ms: 0,
+    let group = |n: usize| {
+        Command::from(Acquire::new(
+            (0..n)
+                .map(|n| LockSpec { lock: name(&format!("l{n}")), mode: Mode::Exclusive })
+                .collect(),
+            Requester::Owner { owner: name("o"), age: 0 },
+        ))
     };
-    let pool = |take, of| Command::Acquire {
-        wants: vec![LockSpec { lock: name("pool"), mode: Mode::Permits { take, of } }],
-        owner: name("o"),
-        wait_ms: 0,
-        policy: Policy::Detect,
-        age: 0,
-        max_hold_ms: 0,
+    let pool = |take, of| {
+        Command::from(Acquire::new(
+            vec![LockSpec { lock: name("pool"), mode: Mode::Permits { take, of } }],
+            Requester::Owner { owner: name("o"), age: 0 },
+        ))
     };
     let open = |ttl_ms, meta: usize| Command::OpenSession {
         ttl_ms,
@@ -182,14 +178,12 @@ fn any_command() -> impl Strategy<Value = Command> {
         }),
         Just(Command::CloseSession),
         (wants, lock(), number(), policy, number(), number()).prop_map(
-            |(wants, owner, wait_ms, policy, age, max_hold_ms)| Command::Acquire {
-                wants,
-                owner,
+            |(wants, owner, wait_ms, policy, age, max_hold_ms)| Command::from(Acquire {
                 wait_ms,
                 policy,
-                age,
-                max_hold_ms
-            }
+                max_hold_ms,
+                ..Acquire::new(wants, Requester::Owner { owner, age })
+            })
         ),
         any_key().prop_map(|target| Command::Cancel { target }),
         (lock(), prop::option::of(number()), prop::option::of(lock()), any::<bool>()).prop_map(

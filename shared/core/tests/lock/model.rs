@@ -8,8 +8,8 @@
 use std::hash::{Hash, Hasher};
 
 use dsync_core::lock::{
-    Applied, Batch, Command, LockMachine, LockSpec, Lookup, Mode, Outcome, Policy, Request,
-    RequestKey, SessionId, Settings, Token,
+    Acquire, Applied, Batch, Command, LockMachine, LockSpec, Lookup, Mode, Outcome, Request,
+    RequestKey, Requester, SessionId, Settings, Token,
 };
 use dsync_core::raft::LogPosition;
 use stateright::{Checker, Model, Property};
@@ -85,14 +85,13 @@ fn settings() -> Settings {
 }
 
 fn acquire_command() -> Command {
-    Command::Acquire {
-        wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
-        owner: name("me"),
+    Command::from(Acquire {
         wait_ms: 3 * STEP_MS,
-        policy: Policy::Detect,
-        age: 0,
-        max_hold_ms: 0,
-    }
+        ..Acquire::new(
+            vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
+            Requester::Owner { owner: name("me"), age: 0 },
+        )
+    })
 }
 
 fn release_command() -> Command {

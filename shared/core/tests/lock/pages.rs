@@ -1,8 +1,8 @@
 //! Tests that replies fit in a frame, even with long names and many waiters.
 
 use dsync_core::lock::{
-    Command, LockSpec, LockView, META_MAX, Mode, Outcome, PAGE_BYTES, Policy, SessionId, Token,
-    Weight,
+    Acquire, Command, LockSpec, LockView, META_MAX, Mode, Outcome, PAGE_BYTES, Policy, Requester,
+    SessionId, Token, Weight,
 };
 use dsync_core::protocol::name::Name;
 use serde::Serialize;
@@ -26,14 +26,13 @@ fn long_name(number: usize) -> Name {
 
 fn acquire_group(owner: &Name, wait_ms: u64) -> Command {
     let want = |n| LockSpec { lock: long_name(n), mode: Mode::Exclusive };
-    Command::Acquire {
-        wants: (0..GROUP).map(want).collect(),
-        owner: owner.clone(),
+    Command::from(Acquire {
         wait_ms,
-        policy: Policy::Detect,
-        age: 0,
-        max_hold_ms: 0,
-    }
+        ..Acquire::new(
+            (0..GROUP).map(want).collect(),
+            Requester::Owner { owner: owner.clone(), age: 0 },
+        )
+    })
 }
 
 /// Returns a node with 64 locks that have long names, and 80 requests that wait for all of them.
@@ -110,7 +109,11 @@ fn wait_graph_of_a_long_queue_stops_at_the_scan_limit() {
         let owner = name(&format!("o{seq}"));
         let policy = Policy::Detect;
         let wait_ms = 60_000;
-        let command = Command::Acquire { wants, owner, wait_ms, policy, age: 0, max_hold_ms: 0 };
+        let command = Command::from(Acquire {
+            wait_ms,
+            policy,
+            ..Acquire::new(wants, Requester::Owner { owner, age: 0 })
+        });
         node.execute(key(session, seq), command);
     }
     let (steps, more) = node.machine.wait_graph();
@@ -143,14 +146,10 @@ fn lock_view_lists_at_most_a_thousand_holders() {
     let mut node = Node::default();
     let session = node.open_with_meta(1, String::new());
     for seq in 1..=1_100 {
-        let command = Command::Acquire {
-            wants: vec![LockSpec { lock: name("s"), mode: Mode::Shared }],
-            owner: name(&format!("o{seq}")),
-            wait_ms: 0,
-            policy: Policy::Detect,
-            age: 0,
-            max_hold_ms: 0,
-        };
+        let command = Command::from(Acquire::new(
+            vec![LockSpec { lock: name("s"), mode: Mode::Shared }],
+            Requester::Owner { owner: name(&format!("o{seq}")), age: 0 },
+        ));
         node.execute(key(session, seq), command);
     }
     let view = node.machine.get("s").unwrap();

@@ -4,8 +4,8 @@
 use dsync_core::compat::format::Format;
 use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_core::lock::{
-    Applied, Batch, Command, LockMachine, LockSpec, Lookup, Mode, Outcome, Policy, Request,
-    RequestKey, SessionId, Settings, Snapshot, Token,
+    Acquire, Applied, Batch, Command, LockMachine, LockSpec, Lookup, Mode, NewSession, Outcome,
+    Policy, Request, RequestKey, Requester, SessionId, Settings, Snapshot, Token,
 };
 use dsync_core::raft::LogPosition;
 
@@ -89,7 +89,11 @@ fn key(session: SessionId, seq: u64) -> RequestKey {
 
 fn acquire_command(lock: &str, owner: &str, wait_ms: u64, policy: Policy) -> Command {
     let wants = vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }];
-    Command::Acquire { wants, owner: name(owner), wait_ms, policy, age: 0, max_hold_ms: 0 }
+    Command::from(Acquire {
+        wait_ms,
+        policy,
+        ..Acquire::new(wants, Requester::Owner { owner: name(owner), age: 0 })
+    })
 }
 
 fn release_command(lock: &str, token: Token) -> Command {
@@ -400,15 +404,22 @@ fn acknowledging_session_keeps_awaited_outcomes_at_every_limit() {
 /// must learn that it has lost the lock.
 #[test]
 fn retry_after_a_restore_does_not_report_a_lost_lock_as_granted() {
-    let take = |who: &str| Command::Take {
-        wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
-        owner: name(who),
-        meta: String::new(),
-        ttl_ms: TTL_MS,
-        waiting_ttl_ms: TTL_MS,
-        wait_ms: 0,
-        policy: Policy::Detect,
-        line: Vec::new(),
+    let take = |who: &str| {
+        Command::from(Acquire {
+            waiting_ttl_ms: TTL_MS,
+            ..Acquire::new(
+                vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
+                Requester::Take {
+                    session: Some(NewSession {
+                        owner: name(who),
+                        meta: String::new(),
+                        ttl_ms: TTL_MS,
+                    }),
+                    line: Vec::new(),
+                    self_renewing: false,
+                },
+            )
+        })
     };
     let (mut before, mut cluster) = (Cluster::new(), Cluster::new());
     before.open_with_key(7 << 64, "first");

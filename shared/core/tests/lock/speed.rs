@@ -8,7 +8,8 @@
 use std::time::Instant;
 
 use dsync_core::lock::{
-    Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId,
+    Acquire, Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
+    Requester, SessionId,
 };
 use dsync_core::raft::LogPosition;
 
@@ -68,14 +69,13 @@ impl Node {
 }
 
 fn acquire_command(lock: &str, wait_ms: u64) -> Command {
-    Command::Acquire {
-        wants: vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
-        owner: name("bench"),
+    Command::from(Acquire {
         wait_ms,
-        policy: Policy::Detect,
-        age: 0,
-        max_hold_ms: 0,
-    }
+        ..Acquire::new(
+            vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
+            Requester::Owner { owner: name("bench"), age: 0 },
+        )
+    })
 }
 
 fn release_command(lock: &str) -> Command {
@@ -182,7 +182,11 @@ fn speed_of_a_long_chain_of_groups() {
         let wants = [one, other].map(|lock| LockSpec { lock: name(&lock), mode }).to_vec();
         let policy = Policy::Detect;
         let owner = name("bench");
-        Command::Acquire { wants, owner, wait_ms: 60_000, policy, age: 0, max_hold_ms: 0 }
+        Command::from(Acquire {
+            wait_ms: 60_000,
+            policy,
+            ..Acquire::new(wants, Requester::Owner { owner, age: 0 })
+        })
     };
     for who in 0..=start {
         node.push_for_session(who, acquire_command(&format!("own-{who}"), 0));

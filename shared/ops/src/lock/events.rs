@@ -42,7 +42,7 @@ pub struct LockEvent {
     index: Long,
     /// When it happened, by the cluster's clock.
     at_ms: u64,
-    /// When the event happened, in UTC. Omitted by nodes of earlier versions.
+    /// When the event happened, in UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
     /// For a `granted` event, the note that the lock was acquired with, if any.

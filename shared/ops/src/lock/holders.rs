@@ -8,7 +8,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::query;
-use crate::queue::service::none_if_unsupported;
 use crate::{Backend, Result};
 
 /// Maximum number of locks per request, chosen so that their first holders fit into one reply even
@@ -30,7 +29,7 @@ pub(super) struct NoteFields {
 
 impl Holders {
     /// Fetches at most `each` holders of each lock. The data is optional, so a failed request only
-    /// shortens the result. Nodes of earlier versions return no holders.
+    /// shortens the result.
     pub async fn fetch(backend: &dyn Backend, locks: &[Name], each: u32) -> Self {
         let mut all = Vec::new();
         for locks in locks.chunks(LOCKS_AT_ONCE) {
@@ -72,12 +71,11 @@ impl NoteFields {
     }
 }
 
-/// Fetches the findings about locks that clients repeatedly fail to acquire. Older nodes have none.
+/// Fetches the findings about locks that clients repeatedly fail to acquire.
 pub(crate) async fn fetch_failed_acquire_findings(
     backend: &dyn Backend,
     lock: Option<Name>,
 ) -> Result<Vec<(Name, Finding)>> {
     let read = |reply| if let LockReply::Skipped(all) = reply { Some(all) } else { None };
-    Ok(none_if_unsupported(query(backend, LockRequest::Skipped { lock }, read).await)?
-        .unwrap_or_default())
+    query(backend, LockRequest::Skipped { lock }, read).await
 }

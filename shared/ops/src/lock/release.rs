@@ -1,7 +1,7 @@
 //! `lock release`.
 
 use clap::Args;
-use dsync_core::lock::{Command, Outcome, SELF_RENEWING_LABELS, SessionId, Token};
+use dsync_core::lock::{Command, Outcome, SessionId, Token};
 use dsync_core::protocol::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -49,7 +49,7 @@ impl Release {
     /// The labels of the sessions that `dsctl` keeps alive itself, or leaves for the cluster to
     /// expire.
     pub const HELD_BY_DSCTL: [&str; 3] =
-        [SELF_RENEWING_LABELS[0], SELF_RENEWING_LABELS[1], "dsctl lock run --hold-at-least"];
+        ["dsctl lock run", "dsctl lock acquire --keepalive", "dsctl lock run --hold-at-least"];
 
     /// Returns the label of the session if it is one of `HELD_BY_DSCTL`.
     pub async fn fetch_dsctl_session_label(

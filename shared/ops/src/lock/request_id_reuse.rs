@@ -5,11 +5,11 @@
 
 use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::AcquireRequest;
-use dsync_core::Code;
 use dsync_core::lock::{Grant, HolderDetails};
 
 use super::refusal::reused_id_error;
-use crate::{Backend, Result, Served, human};
+use super::service::query;
+use crate::{Backend, Result, human};
 
 /// Fails if the request id was already used to acquire the locks with a different owner, note or
 /// maximum hold time.
@@ -21,16 +21,12 @@ pub async fn check_request_id_not_reused(
     // Skip grants that were acquired more than once by nested commands, because they keep the
     // options of the outer command.
     let Some(grant) = grants.iter().find(|grant| grant.count == 1) else { return Ok(()) };
-    let read = LockRequest::Holders { locks: vec![grant.lock.clone()], each: u32::MAX };
-    let holders = match backend.lock(read).await {
-        Ok(Served { reply: LockReply::Holders(holders), .. }) => holders,
-        Err(mut error) if error.fault.code != Code::Incompatible => {
-            error.fault.effect = dsync_core::Effect::Unknown;
-            return Err(error);
-        }
-        // Before format 3, grants have no options.
-        Ok(_) | Err(_) => return Ok(()),
-    };
+    let holders = LockRequest::Holders { locks: vec![grant.lock.clone()], each: u32::MAX };
+    let read = |reply| if let LockReply::Holders(all) = reply { Some(all) } else { None };
+    let holders = query(backend, holders, read).await.map_err(|mut error| {
+        error.fault.effect = dsync_core::Effect::Unknown;
+        error
+    })?;
     match holders.iter().find(|one| one.holder.token == grant.token) {
         Some(held) if !matches_request(held, request) => Err(reused_id_error(&request.what())),
         Some(_) | None => Ok(()),

@@ -1,7 +1,7 @@
 //! Messages of the lock service.
 
 use dsync_core::lock::{
-    CycleStep, Event, EventDetails, GrantStatus, Holder, HolderDetails, LockView, Lookup, Outcome,
+    CycleStep, EventDetails, GrantStatus, Holder, HolderDetails, LockView, Lookup, Outcome,
     Request, RequestKey, SessionId, SessionView, Token,
 };
 use dsync_core::protocol::name::Name;
@@ -76,20 +76,14 @@ pub enum LockRequest {
         /// Maximum wait (up to 5 s).
         wait_ms: u64,
     },
-    /// Returns the holders of some locks, with the notes and ages of their grants. Since format 3.
+    /// Returns the holders of some locks, with the notes and ages of their grants.
     Holders {
         /// The locks (up to 1 000).
         locks: Vec<Name>,
         /// Maximum number of holders to return per lock (up to 1 000).
         each: u32,
     },
-    /// Like `Events`, but also returns notes and wall-clock times. Since format 4. Older nodes are
-    /// sent `Events` instead, and return its reply.
-    #[doc(hidden)]
-    Watch { from_index: u64, wait_ms: u64 },
     /// Reports whether requests repeatedly fail to acquire `lock`, or any lock if `lock` is `None`.
-    /// Since format 5.
-    #[doc(hidden)]
     Skipped { lock: Option<Name> },
 }
 
@@ -131,47 +125,30 @@ pub enum LockReply {
         more: bool,
     },
     /// Reply to `Events`.
-    Events {
-        /// The events.
-        items: Vec<Event>,
-        /// The index for the next request.
-        next_index: u64,
-        /// Whether events are missing, because they are no longer stored or one log entry has too
-        /// many for a page. If so, the client should list the locks again.
-        gap: bool,
-    },
+    Events(EventPage),
     /// Reply to `Holding`.
     Holding(GrantStatus),
     /// Reply to `Holders`, in the order of the locks. The list is truncated after about 512 KiB.
     Holders(Vec<HolderDetails>),
-    /// Reply to `Watch`.
-    #[doc(hidden)]
-    Watched(EventPage),
     /// Reply to `Skipped`.
-    #[doc(hidden)]
     Skipped(Vec<(Name, dsync_core::work::Finding)>),
 }
 
-/// A page of lock events, with the same fields as [`LockReply::Events`].
+/// A page of lock events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct EventPage {
+    /// The events.
     pub items: Vec<EventDetails>,
+    /// The index for the next request.
     pub next_index: u64,
+    /// Whether events are missing, because they are no longer stored or one log entry has too many
+    /// for a page. If so, the client should list the locks again.
     pub gap: bool,
 }
 
 impl LockReply {
-    /// Extracts the events from a reply to `Watch`, which may come from a node of any version.
-    #[doc(hidden)]
+    /// Returns the events, if this is the reply to `Events`.
     pub fn into_events(self) -> Option<EventPage> {
-        if let Self::Events { items, next_index, gap } = self {
-            return Some(EventPage {
-                items: items.into_iter().map(Into::into).collect(),
-                next_index,
-                gap,
-            });
-        }
-        if let Self::Watched(page) = self { Some(page) } else { None }
+        if let Self::Events(page) = self { Some(page) } else { None }
     }
 }

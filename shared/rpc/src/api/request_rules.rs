@@ -26,13 +26,6 @@ const fn read_only_spec(name: &'static str, kind: Kind) -> Spec {
     Spec::new(name, Reader, kind, ReadOnly)
 }
 
-impl LockRequest {
-    fn map_command(self, change: impl FnOnce(lock::Command) -> lock::Command) -> Self {
-        let Self::Do(request) = self else { return self };
-        Self::Do(lock::Request { command: change(request.command), ..request })
-    }
-}
-
 impl ServiceRequest for LockRequest {
     type Reply = LockReply;
 
@@ -54,7 +47,6 @@ impl ServiceRequest for LockRequest {
             Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly),
             Self::Events { .. } => read_only_spec("lock events", Kind::Events),
             Self::Skipped { .. } => read_only_spec("lock skipped", Kind::Read),
-            Self::Watch { .. } => read_only_spec("lock events", Kind::Events),
             Self::Holding { .. } => read_only_spec("lock holding", Kind::Events),
             Self::Get { .. } => read_only_spec("lock get", Kind::Read),
             Self::List { .. } => read_only_spec("lock list", Kind::Read),
@@ -65,15 +57,10 @@ impl ServiceRequest for LockRequest {
         }
     }
 
-    fn into_current(self) -> Self {
-        self.map_command(lock::Command::into_current)
-    }
-
     fn wait(&self) -> Duration {
         match self {
             Self::Await { wait_ms, .. }
             | Self::Events { wait_ms, .. }
-            | Self::Watch { wait_ms, .. }
             | Self::Holding { wait_ms, .. } => Duration::from_millis(*wait_ms),
             Self::Do(_)
             | Self::KeepAlive { .. }

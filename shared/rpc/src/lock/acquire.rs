@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dsync_core::Fault;
 use dsync_core::lock::{
     self, Command, DAY_MS, DEFAULT_TTL_MS, Grant, LockSpec, Mode, Outcome, Requester,
 };
 use dsync_core::protocol::name::Name;
-use dsync_core::{Code, Fault};
 use tokio::time::Instant;
 
 use super::error::LockError;
@@ -62,7 +62,7 @@ impl Session {
     ) -> Result<Vec<Grant>, LockError> {
         // Waiting with a short lease costs an extra round trip to confirm the grant, so do it only
         // if the session's lease is long.
-        let mut is_short = millis(self.ttl()) > DEFAULT_TTL_MS && !how.wait.is_zero();
+        let is_short = millis(self.ttl()) > DEFAULT_TTL_MS && !how.wait.is_zero();
         let began = Instant::now();
         let mut wait = how.wait;
         loop {
@@ -79,12 +79,6 @@ impl Session {
                     if wait.is_zero() {
                         return Err(LockError::Timeout);
                     }
-                }
-                // The cluster has not finished its upgrade, so retry without the short lease.
-                Err(LockError::Fault(fault))
-                    if fault.code == Code::Incompatible && is_short && self.note.is_empty() =>
-                {
-                    is_short = false;
                 }
                 other => return Err(LockError::from_outcome(other?)),
             }

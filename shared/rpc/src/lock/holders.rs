@@ -13,8 +13,7 @@ use crate::lease::unexpected_reply_error;
 /// No session is needed, so any program can use this to find the current leader.
 ///
 /// # Errors
-/// `Incompatible` if the nodes run a version without notes; `Unavailable` or `Timeout` if no node answers
-/// within the client's timeout.
+/// `Unavailable` or `Timeout` if no node answers within the client's timeout.
 ///
 /// # Cancel safety
 /// Cancel safe.

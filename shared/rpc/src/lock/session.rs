@@ -175,7 +175,7 @@ impl Session {
 
     /// Returns a clone that acquires its locks with a note, such as the address of a leader. Others
     /// read it with [`holders`](super::holders) or `dsctl lock show`. A note has at most 1 024
-    /// bytes; until an upgrade to format 3 is finished, requests with one fail with `Incompatible`.
+    /// bytes.
     #[must_use]
     pub fn with_note(&self, note: &str) -> Self {
         Self { inner: Arc::clone(&self.inner), note: note.into() }

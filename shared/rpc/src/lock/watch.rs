@@ -29,7 +29,7 @@ pub struct Change {
     /// The note that the lock was acquired with, such as the address of a leader.
     pub note: Option<String>,
     /// When the change happened. `None` if it happened before the watch started or while the watch
-    /// was missing events, or if the node is too old to report times.
+    /// was missing events.
     pub time: Option<SystemTime>,
 }
 
@@ -98,7 +98,7 @@ impl Watch {
     }
 
     async fn fetch_events(&self, from_index: u64, wait_ms: u64) -> Result<EventPage, Fault> {
-        let request = LockRequest::Watch { from_index, wait_ms };
+        let request = LockRequest::Events { from_index, wait_ms };
         let reply = self.client.lock(request, CallOptions::default()).await?.result?;
         reply.into_events().ok_or_else(|| {
             Fault::new(Code::Internal, "unexpected reply to a request for lock events")

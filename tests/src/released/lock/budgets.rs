@@ -1,7 +1,8 @@
-//! Exercises `Rule::VictimLimit` and `Rule::ExpiryBudget` with a crowd of readers.
+//! Exercises `Replay::VictimLimit` and `Replay::ExpiryBudget` with a crowd of readers.
 
 use dsync_core::lock::{
-    Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId,
+    Acquire, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey, Requester,
+    SessionId,
 };
 
 use super::name;
@@ -45,15 +46,15 @@ fn acquire(
     policy: Policy,
 ) -> Outcome {
     let want = |number| LockSpec { lock: name(&format!("crowded-{number}")), mode };
-    let command = Command::Acquire {
-        wants: (0..LOCKS).map(want).collect(),
-        owner: name(&format!("owner-{}", session.0)),
+    let command = Command::from(Acquire {
         wait_ms: 1_000,
         policy,
-        age: 0,
-        max_hold_ms: 0,
-    };
-    send(script, RequestKey::Session { session, seq: 1 }, command.into_current())
+        ..Acquire::new(
+            (0..LOCKS).map(want).collect(),
+            Requester::Owner { owner: name(&format!("owner-{}", session.0)), age: 0 },
+        )
+    });
+    send(script, RequestKey::Session { session, seq: 1 }, command)
 }
 
 fn send(script: &mut Script<'_, LockMachine>, key: RequestKey, command: Command) -> Outcome {

@@ -1,7 +1,8 @@
-//! Exercises `Rule::CompactRefusals` with a client that polls a held lock.
+//! Exercises `Replay::CompactRefusals` with a client that polls a held lock.
 
 use dsync_core::lock::{
-    Batch, Command, LockMachine, LockSpec, Lookup, Mode, Outcome, Policy, Request, RequestKey,
+    Acquire, Batch, Command, LockMachine, LockSpec, Lookup, Mode, NewSession, Outcome, Request,
+    RequestKey, Requester,
 };
 
 use super::{SETTINGS, name};
@@ -40,15 +41,20 @@ pub(super) fn batch(requests: Vec<Request>) -> Batch {
 }
 
 fn try_lock(id: u128, owner: &str) -> Request {
-    let command = Command::Take {
-        wants: vec![LockSpec { lock: name("polled"), mode: Mode::Exclusive }],
-        owner: name(owner),
-        meta: "http".to_owned(),
-        ttl_ms: 9_000,
+    let command = Command::from(Acquire {
         waiting_ttl_ms: 3_000,
-        wait_ms: 0,
-        policy: Policy::Detect,
-        line: Vec::new(),
-    };
-    Request { key: RequestKey::Detached(id), first_outstanding: 0, command: command.into_current() }
+        ..Acquire::new(
+            vec![LockSpec { lock: name("polled"), mode: Mode::Exclusive }],
+            Requester::Take {
+                session: Some(NewSession {
+                    owner: name(owner),
+                    meta: "http".to_owned(),
+                    ttl_ms: 9_000,
+                }),
+                line: Vec::new(),
+                self_renewing: false,
+            },
+        )
+    });
+    Request { key: RequestKey::Detached(id), first_outstanding: 0, command }
 }

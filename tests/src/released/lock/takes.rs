@@ -1,7 +1,10 @@
 //! Generates the requests of shell commands, which take their locks with one request and are often
 //! nested.
 
-use dsync_core::lock::{Command, LINE_MAX, LockSpec, Outcome, Request, RequestKey, SessionId};
+use dsync_core::lock::{
+    Acquire, Command, LINE_MAX, LockSpec, NewSession, Outcome, Request, RequestKey, Requester,
+    SessionId,
+};
 use rand::RngExt;
 
 use super::Locks;
@@ -59,32 +62,35 @@ impl Locks {
             _ => line.push(self.rng.random_range(1..1_000)),
         }
         let again = around.map(|one| one.wants).filter(|_| self.chance(55));
-        Command::Take {
-            wants: again.unwrap_or_else(|| self.random_lock_specs()),
-            owner: self.random_owner(),
-            meta: self.pick(&LABELS).to_owned(),
-            ttl_ms: self.pick(&[1_000, 2_000, 4_000, 9_000]),
+        Command::from(Acquire {
             waiting_ttl_ms: self.pick(&[1_000, 3_000]),
             wait_ms: self.pick(&[0, 200, 1_000, 5_000, 5_000]),
             policy: self.random_policy(),
-            line,
-        }
+            ..Acquire::new(
+                again.unwrap_or_else(|| self.random_lock_specs()),
+                Requester::Take {
+                    session: Some(NewSession {
+                        owner: self.random_owner(),
+                        meta: self.pick(&LABELS).to_owned(),
+                        ttl_ms: self.pick(&[1_000, 2_000, 4_000, 9_000]),
+                    }),
+                    line,
+                    self_renewing: false,
+                },
+            )
+        })
     }
 
     /// Remembers a command that holds its locks, or waits for them.
     pub(super) fn remember_taker(&mut self, request: &Request, outcome: &Outcome) {
-        let (Command::Take { wants, line, .. }
-        | Command::TakeAndKeep { wants, line, .. }
-        | Command::TakeInSession { wants, line, .. }) = &request.command
-        else {
-            return;
-        };
+        let Command::Acquire(ask) = &request.command else { return };
+        let Requester::Take { line, .. } = &ask.requester else { return };
         let (Outcome::Taken { session, .. } | Outcome::Waits { session, .. }) = outcome else {
             return;
         };
         if self.takers.iter().all(|one| one.session != *session) {
             let line = line.clone();
-            let wants = wants.clone();
+            let wants = ask.wants.clone();
             self.takers.push(Taker { session: *session, key: request.key, line, wants });
         }
         let surplus = self.takers.len().saturating_sub(TAKERS);

@@ -1,6 +1,6 @@
 //! Converts lock requests to the form that format 3 clients send.
 
-use dsync_core::lock::{Command, RequestKey, SessionId, Token};
+use dsync_core::lock::{Acquire, Command, RequestKey, Requester, SessionId, Token};
 
 use super::Locks;
 
@@ -15,49 +15,7 @@ impl Locks {
     ) -> (RequestKey, Command) {
         let note = self.pick(&NOTES).to_owned();
         let command = match old {
-            Command::Take { wants, waiting_ttl_ms, wait_ms, policy, line, .. }
-                if self.chance(30) && !self.sessions.is_empty() =>
-            {
-                let session = self.pick(&self.sessions.clone());
-                let self_renewing = self.chance(50);
-                let max_hold_ms = self.pick(&[0, 0, 1_500]);
-                let take = Command::TakeInSession {
-                    wants,
-                    waiting_ttl_ms,
-                    wait_ms,
-                    policy,
-                    line,
-                    self_renewing,
-                    max_hold_ms,
-                    note,
-                };
-                return (RequestKey::Session { session, seq: self.serial }, take);
-            }
-            Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line } => {
-                Command::TakeAndKeep {
-                    wants,
-                    owner,
-                    meta,
-                    ttl_ms,
-                    waiting_ttl_ms,
-                    wait_ms,
-                    policy,
-                    line,
-                }
-            }
-            Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms } => {
-                let waiting_ttl_ms = self.pick(&[0, 1_000]);
-                Command::AcquireWith {
-                    wants,
-                    owner,
-                    wait_ms,
-                    policy,
-                    age,
-                    max_hold_ms,
-                    note,
-                    waiting_ttl_ms,
-                }
-            }
+            Command::Acquire(ask) => return self.add_acquire_options(key, *ask, note),
             Command::Release { lock, token: Some(token), .. } => {
                 Command::ReleaseLevel { lock, token, session: self.session_with_level(token) }
             }
@@ -70,6 +28,31 @@ impl Locks {
             other => other,
         };
         (key, command)
+    }
+
+    fn add_acquire_options(
+        &mut self,
+        mut key: RequestKey,
+        mut ask: Acquire,
+        note: String,
+    ) -> (RequestKey, Command) {
+        match &mut ask.requester {
+            Requester::Take { session, self_renewing, .. }
+                if self.chance(30) && !self.sessions.is_empty() =>
+            {
+                let existing = self.pick(&self.sessions.clone());
+                key = RequestKey::Session { session: existing, seq: self.serial };
+                (*session, *self_renewing) = (None, self.chance(50));
+                ask.max_hold_ms = self.pick(&[0, 0, 1_500]);
+                ask.note = note;
+            }
+            Requester::Take { self_renewing, .. } => *self_renewing = true,
+            Requester::Owner { .. } => {
+                ask.waiting_ttl_ms = self.pick(&[0, 1_000]);
+                ask.note = note;
+            }
+        }
+        (key, ask.into())
     }
 
     /// Picks a session that may hold a level of this grant: usually the original holder, and

@@ -130,8 +130,8 @@ async fn a_healthy_cluster_has_no_findings_and_probe_data_stays_hidden() {
     assert!(format!("{answer:?}").contains("mails"), "{answer:?}");
     let events = LockRequest::Events { from_index: 1, wait_ms: 0 };
     let answer = locks.client("events").lock(events, CallOptions::default()).await;
-    let Ok(LockReply::Events { items, .. }) = answer.expect("a node answers").result else {
+    let Ok(LockReply::Events(page)) = answer.expect("a node answers").result else {
         panic!("events can be read");
     };
-    assert_eq!(items, []);
+    assert_eq!(page.items, []);
 }

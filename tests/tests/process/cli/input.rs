@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::api::LockRequest;
 use dsync::{CallOptions, Client};
 use dsync_core::lock::{
-    Command, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token,
+    Acquire, Command, LockSpec, Mode, Outcome, Request, RequestKey, Requester, SessionId, Token,
 };
 use dsync_tests::load::holdings::{self, name};
 use dsync_tests::process::panics::panics;
@@ -69,13 +69,12 @@ async fn a_node_survives_truncated_and_corrupted_requests() {
 /// Returns invalid commands that a hostile or broken client might send. None may have an effect.
 fn invalid_commands(session: SessionId, random: &mut SmallRng) -> Vec<(&'static str, Command)> {
     let want = |lock: &str, mode| LockSpec { lock: name(lock), mode };
-    let acquire = |wants: Vec<LockSpec>, wait_ms| Command::Acquire {
-        wants,
-        owner: name("hostile"),
-        wait_ms,
-        policy: Policy::Detect,
-        age: u64::MAX,
-        max_hold_ms: u64::MAX,
+    let acquire = |wants: Vec<LockSpec>, wait_ms| {
+        Command::from(Acquire {
+            wait_ms,
+            max_hold_ms: u64::MAX,
+            ..Acquire::new(wants, Requester::Owner { owner: name("hostile"), age: u64::MAX })
+        })
     };
     let many = (0..65).map(|i| want(&format!("g-{i}"), Mode::Exclusive)).collect();
     let twice = vec![want("g", Mode::Exclusive), want("g", Mode::Shared)];

@@ -12,7 +12,7 @@ use std::process::{Child, Stdio};
 
 use dsync_tests::process::node::shell_code;
 use dsync_tests::process::process_tree::{self, Process};
-use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
+use dsync_tests::process::{Cluster, binaries, dsctl};
 use futures::StreamExt as _;
 use rustix::process::Signal;
 
@@ -216,10 +216,7 @@ async fn lock_run_exits_correctly_and_frees_the_lock_in_every_environment() {
 /// Signals a `dsctl` that is waiting for a lock which another client holds.
 #[tokio::test]
 async fn a_signalled_waiter_never_runs_its_command_and_does_not_block_others() {
-    check_signalled_waiters(&Cluster::start(1).await).await;
-}
-
-async fn check_signalled_waiters(cluster: &Cluster) {
+    let cluster = Cluster::start(1).await;
     let ran = cluster.folder().join("ran");
     let run = ["lock", "run", "x", "--ttl", "1h", "--", "touch", ran.to_str().unwrap()];
     let acquire = ["lock", "acquire", "x", "--ttl", "1h", "--wait", "1h"];

@@ -1,13 +1,5 @@
 //! Reentrant locks: each nested acquisition, or level, has its own lease and release.
 
-use std::time::Duration;
-
-use dsync::CallOptions;
-use dsync::api::{LockReply, LockRequest};
-use dsync_core::lock::{
-    Command, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SELF_RENEWING_LABELS,
-};
-use dsync_core::protocol::name::Name;
 use dsync_tests::process::{Cluster, Plan};
 
 use crate::cli::shell_owners::run_bash_script;
@@ -59,33 +51,6 @@ async fn levels_are_released_in_any_order() {
         dsctl lock release b --token $t --session $s > /dev/null; left b
         dsctl lock release b --token $t --session $s || echo again $?; left b";
     assert_eq!(run_script_ok(&cluster, text).await.0, "5\n9\n1\nagain 73\n1\n");
-}
-
-/// With a `dsctl` of format 2, only the session's description shows that it renews the session
-/// itself.
-#[tokio::test]
-async fn a_nested_release_keeps_the_level_held_by_an_older_dsctl_version() {
-    let cluster = Cluster::start(1).await;
-    let name = |text| Name::parse("name", text).unwrap();
-    let command = Command::Take {
-        wants: vec![LockSpec { lock: name("r"), mode: Mode::Exclusive }],
-        owner: name("earlier"),
-        meta: SELF_RENEWING_LABELS[0].to_owned(),
-        ttl_ms: 600_000,
-        waiting_ttl_ms: 1_000,
-        wait_ms: 0,
-        policy: Policy::Detect,
-        line: vec![0xa],
-    };
-    let take = Request { key: RequestKey::Detached(1), first_outstanding: 0, command };
-    let options = CallOptions { timeout: Duration::from_secs(30), ..CallOptions::default() };
-    let reply =
-        cluster.client("earlier").lock(LockRequest::Do(take), options).await.unwrap().result;
-    assert!(matches!(reply, Ok(LockReply::Outcome(Outcome::Taken { .. }))), "{reply:?}");
-    let text = "t=$(DSYNC_LOCK_IDS=a dsctl lock acquire r --ttl 1h -o token)
-        dsctl lock release r --token $t > /dev/null
-        dsctl lock show r -o json | jq -r '.holders[0].owner'";
-    assert_eq!(run_script_ok(&cluster, text).await.0, "earlier\n");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync::lock::{Acquire, LockError, Session, SessionOptions};
+use dsync::lock::{Acquire, LockError, Mode, Session, SessionOptions};
 use dsync_core::lock::LockView;
 use dsync_tests::load::holdings::list;
 use dsync_tests::load::library::{Ledger, use_library};
@@ -165,4 +165,21 @@ async fn a_busy_session_leaves_no_lock_behind_when_the_leader_changes() {
         .await;
     far.release().await.expect("it had it");
     waits.await.expect("it does not panic").expect("its turn has come");
+}
+
+#[tokio::test]
+async fn listing_returns_every_lock_with_the_prefix_across_pages() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client("lister");
+    let options = SessionOptions::new("lister").ttl(Duration::from_secs(3_600));
+    let session = Session::open(&client, options).await.unwrap();
+    // A page has at most 1 000 locks.
+    let names: Vec<String> = (0..1_050).map(|number| format!("many/{number:04}")).collect();
+    let mut guards = vec![session.acquire("other", &Acquire::exclusive()).await.unwrap()];
+    for group in names.chunks(50) {
+        let group: Vec<_> = group.iter().map(|name| (name.as_str(), Mode::Exclusive)).collect();
+        guards.extend(session.acquire_many(&group, &Acquire::exclusive()).await.unwrap());
+    }
+    let listed = dsync::lock::list(&client, "many/").await.unwrap();
+    assert_eq!(listed.iter().map(|lock| lock.name.as_str()).collect::<Vec<_>>(), names);
 }

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use dsync::Code;
-use dsync::lock::{Acquire, LockError, Loss, Session, SessionOptions, holders};
+use dsync::lock::{Acquire, Loss, Session, SessionOptions, holders};
+use dsync_tests::process::Cluster;
 use dsync_tests::process::web::{ask, ask_with};
-use dsync_tests::process::{Cluster, Plan};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::timeout;

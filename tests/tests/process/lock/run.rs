@@ -247,8 +247,8 @@ async fn a_wound_wait_request_gets_the_lock_only_after_the_child_is_dead() {
     let mut run = start_lock_run(&cluster, &["--ttl", "1h"], &child);
     let pid = wait_for_child_pid(&cluster, &file).await;
     let mut ask = holdings::acquire("a", "older", 60_000);
-    let Command::Acquire { policy, .. } = &mut ask else { unreachable!("an acquire") };
-    *policy = Policy::WoundWait;
+    let Command::Acquire(acquire) = &mut ask else { unreachable!("an acquire") };
+    acquire.policy = Policy::WoundWait;
     let request = holdings::request(older, 1, ask);
     let LockRequest::Do(Request { key, .. }) = &request else { unreachable!("a command") };
     let wait = LockRequest::Await { key: *key, wait_ms: 5_000 };

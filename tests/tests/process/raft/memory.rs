@@ -174,19 +174,24 @@ async fn polling_a_semaphore_does_not_exhaust_memory_for_other_locks() {
     let client = cluster.client("poller");
     let try_take = async |number: u128| {
         let name = |text: &str| Name::parse("name", text).unwrap();
-        let command = lock::Command::Take {
-            wants: vec![lock::LockSpec {
-                lock: name("pool"),
-                mode: lock::Mode::Permits { take: 1, of: 16 },
-            }],
-            owner: name(&format!("worker-{number}@example.org")),
-            meta: String::new(),
-            ttl_ms: 600_000,
+        let command = lock::Command::from(lock::Acquire {
             waiting_ttl_ms: 600_000,
-            wait_ms: 0,
-            policy: lock::Policy::Detect,
-            line: Vec::new(),
-        };
+            ..lock::Acquire::new(
+                vec![lock::LockSpec {
+                    lock: name("pool"),
+                    mode: lock::Mode::Permits { take: 1, of: 16 },
+                }],
+                lock::Requester::Take {
+                    session: Some(lock::NewSession {
+                        owner: name(&format!("worker-{number}@example.org")),
+                        meta: String::new(),
+                        ttl_ms: 600_000,
+                    }),
+                    line: Vec::new(),
+                    self_renewing: false,
+                },
+            )
+        });
         let request = lock::Request {
             key: lock::RequestKey::Detached(number),
             first_outstanding: 0,

@@ -30,8 +30,8 @@ async fn restore(cluster: &Cluster, file: &Path) {
 
 async fn events(client: &Client, from_index: u64) -> (Vec<Event>, u64, bool) {
     let reply = call(client, LockRequest::Events { from_index, wait_ms: 5_000 }).await;
-    let LockReply::Events { items, next_index, gap } = reply else { panic!("{reply:?}") };
-    (items, next_index, gap)
+    let LockReply::Events(page) = reply else { panic!("{reply:?}") };
+    (page.items.into_iter().map(|one| one.event).collect(), page.next_index, page.gap)
 }
 
 /// A `dsctl` in the background with its output in a file, killed if the test ends early.

@@ -14,7 +14,7 @@ use dsync_core::cache::command::Selector;
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::op::{Action, Condition, Value};
 use dsync_core::compat::format::Format;
-use dsync_core::lock::{self, LockSpec, Mode, Policy, RequestKey, SessionId, Token};
+use dsync_core::lock::{self, LockSpec, Mode, RequestKey, SessionId, Token};
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
 use dsync_core::protocol::spec::Idempotency;
@@ -282,8 +282,7 @@ fn open_session_command(ephemeral: bool) -> lock::Command {
 fn acquire(lock: &Name) -> lock::Command {
     let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
     let owner = name("o");
-    let policy = Policy::Detect;
-    lock::Command::Acquire { wants, owner, wait_ms: 0, policy, age: 0, max_hold_ms: 0 }
+    lock::Command::from(lock::Acquire::new(wants, lock::Requester::Owner { owner, age: 0 }))
 }
 
 /// Returns a request key and a command of this kind for a lock that the session holds.
@@ -297,15 +296,16 @@ fn lock_command_to_repeat(
     let wants = vec![LockSpec { lock: name(&format!("{lock}/other")), mode: Mode::Exclusive }];
     let owner = name("o");
     let meta = String::new();
-    let policy = Policy::Detect;
-    let line = Vec::new();
-    let ttl_ms = HOUR_MS;
     let waiting_ttl_ms = HOUR_MS;
     let wait_ms = 0;
     match kind {
         C::OpenSession { .. } => (detached, open_session_command(false)),
         C::CloseSession => (own, C::CloseSession),
-        C::Acquire { .. } => (own, acquire(&lock)),
+        C::Acquire(ask) if ask.new_session().is_some() => {
+            (detached, lock::Acquire { wants, wait_ms, waiting_ttl_ms, ..(**ask).clone() }.into())
+        }
+        C::Acquire(ask) if ask.note.is_empty() => (own, acquire(&lock)),
+        C::Acquire(_) => (own, kind.clone()),
         C::Cancel { .. } => (own, C::Cancel { target: RequestKey::Session { session, seq: 8 } }),
         C::Release { .. } => {
             (detached, C::Release { lock, token: Some(token), owner: None, all: false })
@@ -317,15 +317,6 @@ fn lock_command_to_repeat(
         }
         C::Acknowledge { .. } => (own, C::Acknowledge { awaited: Vec::new() }),
         C::RaiseToken { .. } => (detached, C::RaiseToken { to: Token(token.0 + 100) }),
-        C::Take { .. } => (
-            detached,
-            C::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line },
-        ),
-        C::TakeAndKeep { .. } => (
-            detached,
-            C::TakeAndKeep { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line },
-        ),
-        C::AcquireWith { .. } | C::TakeInSession { .. } | C::Lock(_) => (own, kind.clone()),
         C::ReleaseLevel { .. } => (detached, C::ReleaseLevel { lock, token, session }),
         C::RenewLevel { .. } => (detached, C::RenewLevel { lock, token, session, ttl_ms: None }),
         C::CloseLater { .. } => (own, C::CloseLater { after_ms: HOUR_MS, meta }),
@@ -354,7 +345,6 @@ async fn check_lock_requests(client: &Client) {
             | LockRequest::WaitGraph
             | LockRequest::Sessions { .. }
             | LockRequest::Events { .. }
-            | LockRequest::Watch { .. }
             | LockRequest::Holding { .. } => Idempotency::ReadOnly,
         };
         assert_eq!(request.rules().idempotency, expected, "{request:?}");
@@ -371,11 +361,12 @@ async fn check_lock_requests(client: &Client) {
         send_lock_command(client, RequestKey::Session { session, seq: 1 }, acquire(&lock)).await;
         let (token, ..) = holders(client, &lock).await.remove(0);
         let (mut key, mut command) = lock_command_to_repeat(kind, (lock.clone(), token, session));
-        if let lock::Command::AcquireWith { wants, max_hold_ms, .. }
-        | lock::Command::TakeInSession { wants, max_hold_ms, .. } = &mut command
+        if let lock::Command::Acquire(ask) = &mut command
+            && !ask.note.is_empty()
         {
-            *wants = vec![LockSpec { lock: name(&format!("{lock}/other")), mode: Mode::Exclusive }];
-            *max_hold_ms = HOUR_MS;
+            ask.wants =
+                vec![LockSpec { lock: name(&format!("{lock}/other")), mode: Mode::Exclusive }];
+            ask.max_hold_ms = HOUR_MS;
             let opened = send_lock_command(
                 client,
                 RequestKey::Detached(rand::random()),

@@ -166,7 +166,7 @@ impl Watch {
         // The previous page has been sent, so release the memory reserved for it.
         self.node.reply_memory.iter().for_each(|share| share.shrink_to(0));
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(0);
-        let request = LockRequest::Watch { from_index: self.next.index, wait_ms };
+        let request = LockRequest::Events { from_index: self.next.index, wait_ms };
         let until = Instant::now() + wait + ANSWER_TIMEOUT;
         let served = self.node.ask(request, &self.head, until).await?;
         self.last_fetched = Instant::now();

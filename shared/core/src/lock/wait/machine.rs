@@ -6,7 +6,7 @@ use super::{Call, End, Limits, Next, Reply, Status, Take, Withdrawal};
 use crate::lock::{
     Command, Grant, Lease, LockSpec, Lookup, Outcome, Request, RequestKey, SessionId,
 };
-use crate::protocol::fault::{Code, Effect, Fault};
+use crate::protocol::fault::{Effect, Fault};
 
 /// Maximum duration of one long poll. It is short so that an unresponsive node is noticed soon.
 const POLL_MAX: Duration = Duration::from_secs(3);
@@ -59,8 +59,6 @@ enum ConfirmStep {
     /// Renews the grant with a `RenewLevel` command. Keep-alives are batched, so using one would
     /// delay every handover of a lock.
     Level,
-    /// Renews with `Renew` or a keep-alive, if the cluster does not support `RenewLevel` yet.
-    Legacy,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -186,8 +184,6 @@ impl Wait {
                     ConfirmStep::Level => {
                         Call::Confirm(Command::RenewLevel { lock, token, session, ttl_ms })
                     }
-                    ConfirmStep::Legacy if ttl_ms.is_none() => Call::KeepAlive(session),
-                    ConfirmStep::Legacy => Call::Confirm(Command::Renew { lock, token, ttl_ms }),
                 }
             }
             Stage::Finished(_) => return None,
@@ -220,9 +216,6 @@ impl Wait {
                 let ttl = Duration::from_millis(expires_in_ms);
                 self.on_grants_confirmed(grants, Lease { confirmed: sent, ttl }, now);
             }
-            (Stage::Confirm(grants, _), Reply::KeptAlive(Some(ttl))) => {
-                self.on_grants_confirmed(grants, Lease { confirmed: sent, ttl }, now);
-            }
             (Stage::Confirm(..), _) => self.end(End::Lapsed),
             // The reply does not match the current stage, so retry the call after a delay.
             _ => self.not_before = now + POLL_DELAY,
@@ -234,7 +227,7 @@ impl Wait {
     #[must_use]
     pub fn on_call_failed(&mut self, fault: &Fault, now: Duration) -> bool {
         let sent = self.sent.take().unwrap_or(now);
-        match &mut self.stage {
+        match &self.stage {
             Stage::Poll => {
                 // The first failure never exceeds `patience`, however long it took, because the
                 // computer may have been suspended during the poll.
@@ -244,10 +237,6 @@ impl Wait {
                 (fault.retryable || fault.effect == Effect::Unknown)
                     && self.not_before < self.limits.deadline
                     && silence.is_none_or(|silence| silence < self.limits.patience)
-            }
-            Stage::Confirm(_, check @ ConfirmStep::Level) if fault.code == Code::Incompatible => {
-                *check = ConfirmStep::Legacy;
-                true
             }
             Stage::Ask => {
                 self.on_request_failed(fault.effect);

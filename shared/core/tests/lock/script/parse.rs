@@ -15,8 +15,8 @@
 //! A key is `dN` (detached) or `session.seq[/first_outstanding]`.
 
 use dsync_core::lock::{
-    Batch, Command, LockSpec, Mode, Policy, Request, RequestKey, SELF_RENEWING_LABELS, SessionId,
-    Settings, Token,
+    Acquire, Batch, Command, LockSpec, Mode, NewSession, Policy, Request, RequestKey, Requester,
+    SessionId, Settings, Token,
 };
 use dsync_core::protocol::name::Name;
 
@@ -170,25 +170,24 @@ fn parse_policy(words: &Words<'_>) -> Policy {
     }
 }
 
-/// Builds a `Take`. With `keeps` it is the request of the current `lock run`, and with `label` that
-/// of an earlier version.
+/// Builds the request of a shell command. With `keeps` it is the request of `lock run`, and with
+/// `label` that of `lock run` in format 2, which only its description identifies.
 fn parse_take(words: &Words<'_>) -> Command {
     let labelled = words.has("keeps") || words.has("label");
-    let take = Command::Take {
-        wants: words.at(2).split(',').map(parse_lock_spec).collect(),
+    let session = NewSession {
         owner: name(words.value("owner").unwrap_or("me")),
-        meta: if labelled { SELF_RENEWING_LABELS[0].to_owned() } else { String::new() },
+        meta: if labelled { "dsctl lock run" } else { "" }.to_owned(),
         ttl_ms: words.number("ttl", 15_000),
-        waiting_ttl_ms: words.number("ttl", 15_000).min(5_000),
-        wait_ms: words.number("wait", 0),
-        policy: parse_policy(words),
-        line: words.value("line").into_iter().flat_map(ids).collect(),
     };
-    if words.has("keeps") {
-        take.with_keeper_named().encoded_for(dsync_core::compat::format::Format(3))
-    } else {
-        take
-    }
+    let waiting_ttl_ms = session.ttl_ms.min(5_000);
+    let requester = Requester::Take {
+        session: Some(session),
+        line: words.value("line").into_iter().flat_map(ids).collect(),
+        self_renewing: words.has("keeps"),
+    };
+    let plain = Acquire::new(words.at(2).split(',').map(parse_lock_spec).collect(), requester);
+    let wait_ms = words.number("wait", 0);
+    Acquire { wait_ms, policy: parse_policy(words), waiting_ttl_ms, ..plain }.into()
 }
 
 fn parse_acquire(words: &Words<'_>) -> Command {
@@ -198,10 +197,14 @@ fn parse_acquire(words: &Words<'_>) -> Command {
     let [wait_ms, age, max_hold_ms, waiting_ttl_ms] =
         ["wait", "age", "hold", "waiting"].map(|name| words.number(name, 0));
     let note = words.value("note").unwrap_or_default().to_owned();
-    if note.is_empty() && waiting_ttl_ms == 0 {
-        return Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms };
-    }
-    Command::AcquireWith { wants, owner, wait_ms, policy, age, max_hold_ms, note, waiting_ttl_ms }
+    Command::from(Acquire {
+        wait_ms,
+        policy,
+        max_hold_ms,
+        note,
+        waiting_ttl_ms,
+        ..Acquire::new(wants, Requester::Owner { owner, age })
+    })
 }
 
 fn command(words: &Words<'_>) -> Command {
@@ -214,16 +217,21 @@ fn command(words: &Words<'_>) -> Command {
         },
         "close" => Command::CloseSession,
         "acquire" => parse_acquire(words),
-        "take-in" => Command::TakeInSession {
-            wants: words.at(2).split(',').map(parse_lock_spec).collect(),
+        "take-in" => Command::from(Acquire {
             waiting_ttl_ms: 5_000,
             wait_ms: words.number("wait", 0),
             policy: parse_policy(words),
-            line: words.value("line").into_iter().flat_map(ids).collect(),
-            self_renewing: words.has("keeps"),
             max_hold_ms: words.number("hold", 0),
             note: words.value("note").unwrap_or_default().to_owned(),
-        },
+            ..Acquire::new(
+                words.at(2).split(',').map(parse_lock_spec).collect(),
+                Requester::Take {
+                    session: None,
+                    line: words.value("line").into_iter().flat_map(ids).collect(),
+                    self_renewing: words.has("keeps"),
+                },
+            )
+        }),
         "take" => parse_take(words),
         "close-later" => {
             Command::CloseLater { after_ms: words.at(2).parse().unwrap(), meta: String::new() }

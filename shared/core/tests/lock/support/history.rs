@@ -2,8 +2,8 @@
 //! on the answers so far.
 
 use dsync_core::lock::{
-    Applied, Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
-    SessionId, Token,
+    Acquire, Applied, Batch, Command, LockMachine, LockSpec, Mode, NewSession, Outcome, Policy,
+    Request, RequestKey, Requester, SessionId, Token,
 };
 use dsync_core::protocol::name::Name;
 use proptest::prelude::*;
@@ -354,8 +354,9 @@ impl Clients {
 
     fn is_nested_request(&self, key: RequestKey) -> bool {
         self.requests.iter().any(|request| match &request.command {
-            Command::Take { line, .. } | Command::TakeAndKeep { line, .. } => {
-                request.key == key && !line.is_empty()
+            Command::Acquire(ask) => {
+                request.key == key
+                    && matches!(&ask.requester, Requester::Take { line, .. } if !line.is_empty())
             }
             _ => false,
         })
@@ -393,11 +394,9 @@ fn take_command(next: u64, op: &Op) -> Option<Command> {
     let waiting_ttl_ms = 1_000 + u64::from(*wait.min(ttl)) * 10;
     let wait_ms = wait_ms(*wait);
     let policy = policy_from_number(*policy);
-    Some(if *keeps {
-        Command::TakeAndKeep { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
-    } else {
-        Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
-    })
+    let session = Some(NewSession { owner, meta, ttl_ms });
+    let requester = Requester::Take { session, line, self_renewing: *keeps };
+    Some(Acquire { wait_ms, policy, waiting_ttl_ms, ..Acquire::new(wants, requester) }.into())
 }
 
 /// Returns the command for an action on a level, and the session whose key it needs.
@@ -444,27 +443,31 @@ fn acquire_command(session: SessionId, op: &Op) -> Option<Command> {
     let max_hold_ms = if hold % 8 == 0 { 100 + u64::from(*hold) * 10 } else { 0 };
     let waiting_ttl_ms = 1_000 + u64::from(*hold) * 4;
     Some(match hold % 16 {
-        0..=4 => Command::AcquireWith {
-            wants,
-            owner,
+        0..=4 => Command::from(Acquire {
             wait_ms,
             policy,
-            age,
             max_hold_ms,
             note,
             waiting_ttl_ms,
-        },
-        5 | 6 => Command::TakeInSession {
-            wants,
+            ..Acquire::new(wants, Requester::Owner { owner, age })
+        }),
+        5 | 6 => Command::from(Acquire {
             waiting_ttl_ms,
             wait_ms,
             policy,
-            line: Vec::new(),
-            self_renewing: false,
             max_hold_ms,
             note,
-        },
-        _ => Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms },
+            ..Acquire::new(
+                wants,
+                Requester::Take { session: None, line: Vec::new(), self_renewing: false },
+            )
+        }),
+        _ => Command::from(Acquire {
+            wait_ms,
+            policy,
+            max_hold_ms,
+            ..Acquire::new(wants, Requester::Owner { owner, age })
+        }),
     })
 }
 

@@ -1,7 +1,6 @@
 //! A simulated client that drives one lock wait in the [`World`], and checks what the wait reports.
 
 use dsync_core::Fault;
-use dsync_core::compat::format::Rule;
 use dsync_core::lock::wait::{Call, End, Limits, Next, Reply, Status, Take, Wait, Withdrawal};
 use dsync_core::lock::{
     Acquire, Command, Grant, Lease, LockSpec, NewSession, Outcome, Request, RequestKey, Requester,
@@ -79,8 +78,7 @@ fn command(kind: Kind, wants: Vec<LockSpec>, owner: Name) -> Command {
 impl Client {
     pub(super) fn start(world: &mut World, owner: &str) -> Self {
         let kinds = [Kind::Take, Kind::Session, Kind::ShortLease, Kind::Ticket];
-        let known = if world.machine.format().has(Rule::AcquireOptions) { 4 } else { 2 };
-        let kind = kinds[usize::try_from(world.random_below(known)).unwrap()];
+        let kind = kinds[usize::try_from(world.random_below(4)).unwrap()];
         let wants = lock_specs(
             [&LOCKS[..1], &LOCKS[1..], &LOCKS][usize::try_from(world.random_below(3)).unwrap()],
         );

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsync_core::compat::format::Format;
 use dsync_core::lock::wait::{Call, Reply};
 use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, Lookup, Outcome, Request, RequestKey, Token,
@@ -34,8 +33,7 @@ pub(super) struct World {
 
 impl World {
     fn new(seed: u64, is_rough: bool) -> Self {
-        let mut machine = LockMachine::new();
-        machine.set_format(if seed.is_multiple_of(4) { Format(2) } else { Format::LATEST });
+        let machine = LockMachine::new();
         let (forced, calls, replies) = Default::default();
         Self { machine, now: 0, is_rough, forced, random: seed, last_id: 0, calls, replies }
     }

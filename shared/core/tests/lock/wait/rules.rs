@@ -217,26 +217,16 @@ fn lock_group_is_validated_and_then_confirmed_by_renewing_a_new_grant() {
 }
 
 #[test]
-fn confirmation_falls_back_to_legacy_renewal_on_an_older_cluster() {
-    let renew = Command::Renew { lock: name("a"), token: Token(5), ttl_ms: Some(3_600_000) };
-    for (ttl, call, reply) in [
-        (None, Call::KeepAlive(SESSION), Reply::KeptAlive(Some(HOUR))),
-        (Some(HOUR), Call::Confirm(renew), renewed_reply(3_600_000)),
-    ] {
-        let wait =
-            &mut resumed_wait(Take { ttl, ..sample_take(&["a"], Status::Queued) }, LIMITS, 0);
-        expect_call_and_reply(
-            wait,
-            (0, poll_call(ID, 3_000)),
-            (5, done_reply(Outcome::Granted(grants(&["a"])))),
-        );
-        let too_new = Fault::new(Code::Incompatible, "too new");
-        assert!(continues_after_failure(wait, 5, 10, &too_new));
-        assert!(!continues_after_failure(&mut wait.clone(), 10, 15, &too_new));
-        expect_call_and_reply(wait, (10, call), (15, reply));
-        let lease = Lease { confirmed: ms(10), ttl: HOUR };
-        assert_ends_with(wait, End::Held { grants: grants(&["a"]), lease }, CLOSE);
-    }
+fn confirmation_renews_with_the_lease_that_the_caller_names() {
+    let take = Take { ttl: Some(HOUR), ..sample_take(&["a"], Status::Queued) };
+    let wait = &mut resumed_wait(take, LIMITS, 0);
+    let granted = done_reply(Outcome::Granted(grants(&["a"])));
+    expect_call_and_reply(wait, (0, poll_call(ID, 3_000)), (5, granted));
+    let ttl_ms = Some(3_600_000);
+    let renew = Command::RenewLevel { lock: name("a"), token: Token(5), session: SESSION, ttl_ms };
+    expect_call_and_reply(wait, (10, Call::Confirm(renew)), (15, renewed_reply(3_600_000)));
+    let lease = Lease { confirmed: ms(10), ttl: HOUR };
+    assert_ends_with(wait, End::Held { grants: grants(&["a"]), lease }, CLOSE);
 }
 
 #[test]

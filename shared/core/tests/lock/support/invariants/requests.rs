@@ -1,7 +1,8 @@
 //! Checks that each request takes effect once (L8), and leaves nothing behind when it ends (L6).
 
 use dsync_core::lock::{
-    Applied, Batch, Command, LockMachine, Lookup, Outcome, Request, RequestKey, SessionId,
+    Applied, Batch, Command, LockMachine, Lookup, Outcome, Request, RequestKey, Requester,
+    SessionId,
 };
 
 use super::super::suite::Violation;
@@ -47,25 +48,17 @@ impl Checkers {
             return Err(violation("L8", format!("{request:?} waits again, was {first:?}")));
         }
         let waiting = match &request.command {
-            Command::Take { owner, .. } | Command::TakeAndKeep { owner, .. } => {
-                let Outcome::Waits { session, .. } = outcome else {
-                    return Err(violation("L8", format!("{request:?} got {outcome:?}")));
-                };
-                Waiting { session: *session, owner: owner.clone() }
-            }
-            Command::TakeInSession { wants, .. } => {
-                let Outcome::Waits { session, .. } = outcome else {
-                    return Err(violation("L8", format!("{request:?} got {outcome:?}")));
-                };
-                let owner = self.owners.get(session).unwrap_or(&wants[0].lock).clone();
-                Waiting { session: *session, owner }
-            }
-            Command::Acquire { owner, .. } | Command::AcquireWith { owner, .. } => {
-                let RequestKey::Session { session, .. } = request.key else {
-                    return Err(violation("L8", format!("{request:?} has no session")));
-                };
-                Waiting { session, owner: owner.clone() }
-            }
+            Command::Acquire(ask) => match (&ask.requester, request.key, outcome) {
+                (Requester::Take { session: new, .. }, _, Outcome::Waits { session, .. }) => {
+                    let owner = new.as_ref().map(|new| &new.owner).or(self.owners.get(session));
+                    let owner = owner.unwrap_or(&ask.wants[0].lock).clone();
+                    Waiting { session: *session, owner }
+                }
+                (Requester::Owner { owner, .. }, RequestKey::Session { session, .. }, _) => {
+                    Waiting { session, owner: owner.clone() }
+                }
+                _ => return Err(violation("L8", format!("{request:?} got {outcome:?}"))),
+            },
             Command::Convert { lock, token, .. } => {
                 // Two upgrades can wait at one lock if one of the grants is wounded, so identify
                 // the waiter by its token.

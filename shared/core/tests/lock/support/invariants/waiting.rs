@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dsync_core::lock::{
     Applied, Batch, Command, CycleStep, EventKind, Holder, LockView, Mode, Outcome, RequestKey,
-    SessionId, Waiter,
+    Requester, SessionId, Waiter,
 };
 use dsync_core::protocol::name::Name;
 
@@ -159,8 +159,8 @@ pub(super) fn check_reported_cycles(
         if cycle.iter().zip(next).any(|(step, next)| step.holder != next.waiter) {
             return Err(violation("L9", format!("{cycle:?} does not close")));
         }
-        if let Command::Acquire { owner, .. } | Command::AcquireWith { owner, .. } =
-            &request.command
+        if let Command::Acquire(ask) = &request.command
+            && let Requester::Owner { owner, .. } = &ask.requester
             && first.waiter != *owner
         {
             return Err(violation("L9", format!("{cycle:?} is not of {owner}")));

@@ -1,7 +1,8 @@
 //! Requests of the reference model. Histories are well formed and within the limits.
 
 use dsync_core::lock::{
-    Command, Grant, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token,
+    Acquire, Command, Grant, LockSpec, Mode, NewSession, Outcome, Policy, Request, RequestKey,
+    Requester, SessionId, Token,
 };
 use dsync_core::protocol::name::Name;
 
@@ -92,9 +93,13 @@ impl Reference {
                 self.end_session(session, &Outcome::Cancelled, |_| {});
                 Outcome::SessionClosed
             }
-            Command::Acquire { .. } | Command::AcquireWith { .. } => self.acquire(key, command),
-            Command::TakeInSession { .. } => self.take_in_session(key, command),
-            Command::Lock(_) => unreachable!("histories have the commands that it supersedes"),
+            Command::Acquire(ask) => match &ask.requester {
+                Requester::Owner { owner, age } => self.acquire(key, ask, owner, *age),
+                Requester::Take { session: None, .. } => self.take_in_session(key, ask),
+                Requester::Take { session: Some(new), line, self_renewing } => {
+                    self.execute_take(key, ask, new, line, *self_renewing)
+                }
+            },
             Command::Cancel { target } => self.cancel(key, *target),
             Command::Release { lock, token, owner, all } => {
                 self.release(key, lock, (*token, owner.as_ref()), *all)
@@ -117,7 +122,6 @@ impl Reference {
                 self.last_session = self.last_session.max(to.0);
                 Outcome::TokenRaised { last: Token(self.last_token) }
             }
-            Command::Take { .. } | Command::TakeAndKeep { .. } => self.execute_take(key, command),
             Command::ReleaseLevel { lock, token, session } => {
                 self.release_level(lock, *token, *session)
             }
@@ -131,23 +135,16 @@ impl Reference {
         }
     }
 
-    fn acquire(&mut self, key: RequestKey, command: &Command) -> Outcome {
-        let (Command::Acquire { wants, owner, wait_ms, policy, age, max_hold_ms }
-        | Command::AcquireWith { wants, owner, wait_ms, policy, age, max_hold_ms, .. }) = command
-        else {
-            unreachable!("{command:?}")
-        };
+    fn acquire(&mut self, key: RequestKey, ask: &Acquire, owner: &Name, age: u64) -> Outcome {
+        let Acquire { wants, wait_ms, policy, max_hold_ms, waiting_ttl_ms, .. } = ask;
         let RequestKey::Session { session, seq } = key else { return invalid_outcome() };
         let waits = self.tickets.iter().any(|t| t.session == session && t.owner == *owner);
         if waits || !self.session(session).unwrap().line.is_empty() {
             return invalid_outcome();
         }
-        let age = if *age == 0 { session.0 } else { *age };
+        let age = if age == 0 { session.0 } else { age };
         let ticket = self.new_ticket(key, session, owner, *wait_ms);
-        let short = match command {
-            Command::AcquireWith { waiting_ttl_ms: ttl @ 1.., .. } => Some(*ttl),
-            _ => None,
-        };
+        let short = (*waiting_ttl_ms > 0).then_some(*waiting_ttl_ms);
         let short = short.filter(|_| !self.session(session).unwrap().ephemeral);
         let kind = if short.is_some() { Kind::Short } else { Kind::Plain };
         let outcome = self.grant_or_wait(
@@ -197,27 +194,21 @@ impl Reference {
     }
 
     /// Opens a dedicated session, and requests the locks in it.
-    fn execute_take(&mut self, key: RequestKey, command: &Command) -> Outcome {
-        let (Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
-        | Command::TakeAndKeep {
-            wants,
-            owner,
-            meta,
-            ttl_ms,
-            waiting_ttl_ms,
-            wait_ms,
-            policy,
-            line,
-        }) = command
-        else {
-            unreachable!("{command:?}")
-        };
+    fn execute_take(
+        &mut self,
+        key: RequestKey,
+        ask: &Acquire,
+        NewSession { owner, meta, ttl_ms }: &NewSession,
+        line: &[u128],
+        self_renewing: bool,
+    ) -> Outcome {
+        let Acquire { wants, waiting_ttl_ms, wait_ms, policy, .. } = ask;
         self.open_session(*waiting_ttl_ms, owner, meta, true);
         let session = SessionId(self.last_session);
         let then = (*ttl_ms).max(self.settings.min_ttl_ms);
         let opened = self.session_mut(session).unwrap();
-        (opened.then, opened.line) = (then, line.clone());
-        if let Command::TakeAndKeep { .. } = command {
+        (opened.then, opened.line) = (then, line.to_vec());
+        if self_renewing {
             opened.keeper = Keeper::Client;
         }
         let age = self.enclosing_sessions(session).into_iter().fold(session, SessionId::min).0;

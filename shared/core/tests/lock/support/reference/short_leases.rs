@@ -1,7 +1,7 @@
 //! Requests of the reference model that wait under a shorter lease than their session was opened
 //! with.
 
-use dsync_core::lock::{Command, Outcome, RequestKey, SessionId};
+use dsync_core::lock::{Acquire, Outcome, RequestKey, SessionId};
 
 use super::{Keeper, Kind, Reference, ShortLease, Ticket};
 
@@ -34,16 +34,11 @@ impl Reference {
         }
     }
 
-    /// Executes a `TakeInSession`. Generated histories never give it command ids or a maximum hold
-    /// time.
-    pub(super) fn take_in_session(&mut self, key: RequestKey, command: &Command) -> Outcome {
-        let (
-            RequestKey::Session { session: id, .. },
-            Command::TakeInSession { wants, waiting_ttl_ms, wait_ms, policy, .. },
-        ) = (key, command)
-        else {
-            unreachable!("{command:?}")
-        };
+    /// Executes a take in an existing session. Generated histories never give it command ids or a
+    /// maximum hold time.
+    pub(super) fn take_in_session(&mut self, key: RequestKey, ask: &Acquire) -> Outcome {
+        let RequestKey::Session { session: id, .. } = key else { unreachable!("{ask:?}") };
+        let Acquire { wants, waiting_ttl_ms, wait_ms, policy, .. } = ask;
         let is_busy = self.grants.iter().any(|g| g.levels().contains(&id))
             || self.tickets.iter().any(|t| t.session == id);
         let now = self.now;

@@ -3,18 +3,18 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::levels::{Expired, Renewer};
-use super::notes::GrantNote;
-use super::state::{State, TicketId, TicketOptions};
-use super::waiting_lease::WaitingLease;
-use super::{SessionId, Token};
 use crate::collections::tree::Tree;
+use crate::lock::levels::{Expired, Renewer};
+use crate::lock::notes::GrantNote;
+use crate::lock::state::{State, TicketId, TicketOptions};
+use crate::lock::waiting_lease::WaitingLease;
+use crate::lock::{SessionId, Token};
 use crate::protocol::name::Name;
 
 /// The fields that format 3 adds to sessions, grants and tickets. Except for notes, only
 /// non-default values are listed.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Format3 {
+pub(crate) struct Format3 {
     renewers: Vec<(SessionId, Renewer)>,
     expired: Vec<(Name, Token, Expired)>,
     /// The note of each grant, ordered by lock and token.
@@ -25,7 +25,7 @@ pub(super) struct Format3 {
 }
 
 impl Format3 {
-    pub(super) fn from_state(state: &State) -> Self {
+    pub(crate) fn from_state(state: &State) -> Self {
         let renewers = state.nesting.iter().map(|(id, nesting)| (*id, nesting.renewer));
         let expired = state.locks.iter().flat_map(|(name, lock)| {
             let grants = lock.holders.iter().filter(|(_, held)| held.expired != Expired::default());
@@ -44,7 +44,7 @@ impl Format3 {
         }
     }
 
-    pub(super) fn restore_fields_into(self, state: &mut State) {
+    pub(crate) fn restore_fields_into(self, state: &mut State) {
         for (id, renewer) in self.renewers {
             if let Some(nesting) = state.nesting.get_mut(&id) {
                 nesting.renewer = renewer;

@@ -1,45 +1,24 @@
-//! The rules of format 2 for the levels of a grant. They apply until an upgrade is finished,
-//! because nodes of that version apply the same log.
+//! The rules of format 2 for the levels of a grant.
 //!
 //! These rules count levels without tracking their owners, and recognize a client that renews its
 //! own session by the session's description.
 
-use super::levels::Renewer;
-use super::machine::{LockMachine, Step};
-use super::nested_owners::Nesting;
-use super::state::State;
-use super::{Command, Outcome, Requester, SessionId, Token};
+use crate::lock::levels::Renewer;
+use crate::lock::machine::{LockMachine, Step};
+use crate::lock::nested_owners::Nesting;
+use crate::lock::state::State;
+use crate::lock::{Outcome, SessionId, Token};
 use crate::protocol::name::Name;
 
 /// The session descriptions of `lock run` and `lock acquire --keepalive`, which renew their
 /// sessions themselves and keep a lock until they close them.
 ///
-/// Never change these texts. Format 3 has a command for this, [`Command::TakeAndKeep`], and its
-/// rules do not look at descriptions. But `dsctl` of format 2 sends a plain `Take`, which nodes
-/// translate by its description; and logs and snapshots of format 2 must be applied as that version
-/// applies them.
-pub const SELF_RENEWING_LABELS: [&str; 2] = ["dsctl lock run", "dsctl lock acquire --keepalive"];
-
-impl Command {
-    /// Marks a `Take` from an older `dsctl`, which does not know `TakeAndKeep`, as self-renewing if
-    /// its session description is one of the known labels.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn with_keeper_named(self) -> Self {
-        let mut command = self.into_current();
-        if let Self::Lock(request) = &mut command
-            && let Requester::Take { session: Some(new), self_renewing, .. } =
-                &mut request.requester
-        {
-            *self_renewing |= SELF_RENEWING_LABELS.contains(&new.meta.as_str());
-        }
-        command
-    }
-}
+/// Logs and snapshots of format 2 contain these texts, so they must not change.
+const SELF_RENEWING_LABELS: [&str; 2] = ["dsctl lock run", "dsctl lock acquire --keepalive"];
 
 impl Nesting {
     /// Derives the renewer from the session's description, for use after the upgrade.
-    pub(super) fn infer_renewer(&mut self, meta: &str) {
+    pub(crate) fn infer_renewer(&mut self, meta: &str) {
         if self.has_ancestors() && SELF_RENEWING_LABELS.contains(&meta) {
             self.renewer = Renewer::Client;
         }
@@ -48,7 +27,7 @@ impl Nesting {
 
 impl State {
     /// Derives the renewers of all sessions, for a snapshot that does not store them.
-    pub(super) fn infer_renewers(&mut self) {
+    pub(crate) fn infer_renewers(&mut self) {
         for (id, nesting) in self.nesting.iter_mut() {
             if let Some(session) = self.sessions.get(id) {
                 nesting.infer_renewer(&session.meta);
@@ -60,7 +39,7 @@ impl State {
 impl LockMachine {
     /// Removes a session from a grant after one level was released. If each session has only one
     /// level left, the release is attributed to the last session that is not self-renewing.
-    pub(super) fn drop_last_reentrant(
+    pub(crate) fn drop_last_reentrant(
         &mut self,
         step: &mut Step,
         lock: &Name,
@@ -89,7 +68,7 @@ impl LockMachine {
 
     /// Returns whether several commands share this grant and all of them are self-renewing, in
     /// which case there is no level to release by token.
-    pub(super) fn all_levels_self_renew(&self, lock: &Name, token: Token) -> bool {
+    pub(crate) fn all_levels_self_renew(&self, lock: &Name, token: Token) -> bool {
         let Some(held) = self.held(lock, token) else { return false };
         let levels: Vec<SessionId> = self.levels(lock, token).collect();
         levels.len() > 1
@@ -99,7 +78,7 @@ impl LockMachine {
 
     /// Renews the holder and the sessions that have re-entered its grant. Self-renewing re-entrants
     /// are skipped, because their clients either renew them or are dead.
-    pub(super) fn renew_with_reentrants(
+    pub(crate) fn renew_with_reentrants(
         &mut self,
         step: &Step,
         lock: &Name,
