@@ -152,7 +152,6 @@ impl NodeHandler for RoleService {
     ) -> NodeAnswer<CacheReply> {
         let begun = Instant::now();
         let kind = request.spec().kind;
-        let request = request.widened();
         let keys = count_redis_keys(&request);
         let answer = if head.hops == 0
             && let Some(fault) = reserved_key_fault(&request)
@@ -254,7 +253,7 @@ impl LocalCache for RoleService {
     }
 
     fn count_hits(&self, hits: u64) {
-        let get = CacheRequest::Get { keys: Vec::new(), max_stale_ms: None };
+        let get = CacheRequest::Key(KeyRequest::Get { keys: Vec::new(), max_stale_ms: None });
         self.parts.telemetry.metrics.record_untimed_requests(
             get.spec().kind,
             Outcome(Ok(())),
@@ -263,7 +262,7 @@ impl LocalCache for RoleService {
     }
 
     fn count_refusal(&self) {
-        let kind = CacheRequest::Do { changes: Vec::new() }.spec().kind;
+        let kind = CacheRequest::Key(KeyRequest::Do { changes: Vec::new() }).spec().kind;
         self.parts.telemetry.metrics.record_untimed_requests(
             kind,
             Outcome(Err(Code::InvalidArgument)),

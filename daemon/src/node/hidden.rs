@@ -121,20 +121,16 @@ impl Listing for QueueRequest {
 
 impl Listing for CacheRequest {
     fn is_listing(&self) -> bool {
-        matches!(self, Self::Keys { .. } | Self::Key(KeyRequest::Keys { .. }))
+        matches!(self, Self::Key(KeyRequest::Keys { .. }))
     }
 
     fn hide_probes(&mut self, reply: &mut CacheReply) -> bool {
-        match (self, reply) {
-            (Self::Keys { after, .. }, CacheReply::Keys { items, more }) => {
-                let last = remove_probes_from_page(items, *more, |view| view.key.as_str());
-                last.map(|last| *after = Some(last.key)).is_some()
-            }
-            (Self::Key(KeyRequest::Keys { after, .. }), CacheReply::LongKeys { items, more }) => {
-                let last = remove_probes_from_page(items, *more, |view| view.key.as_str());
-                last.map(|last| *after = Some(last.key)).is_some()
-            }
-            _ => false,
-        }
+        let (Self::Key(KeyRequest::Keys { after, .. }), CacheReply::Keys { items, more }) =
+            (self, reply)
+        else {
+            return false;
+        };
+        let last = remove_probes_from_page(items, *more, |view| view.key.as_str());
+        last.map(|last| *after = Some(last.key)).is_some()
     }
 }

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use dsync::api::{
-    CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer, QueueReply, QueueRequest,
-    RequestHeader,
+    CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, NodeAnswer, QueueReply,
+    QueueRequest, RequestHeader,
 };
 use dsync_core::Code;
 use dsync_core::cache::op::{self, Action, Condition, Value, cache_full_message};
@@ -233,12 +233,12 @@ impl Probe<'_> {
     /// Writes and reads a key. Each node reuses its own key: probes would contend on a shared key,
     /// and new keys would evict those of users.
     async fn cache(&self) -> Result<(), CausedFault> {
-        let key = Name::parse("key", &format!("{PROBE_NAME}/{}", self.node.parts().me.name))?;
+        let key = op::Key::parse("key", &format!("{PROBE_NAME}/{}", self.node.parts().me.name))?;
         let value = Value::default();
         let condition = Condition::Always;
         let set = Action::Set { value, condition, ttl_ms: Some(PROBE_TTL_MS) };
-        self.cache_request(&CacheRequest::Do { changes: vec![(key.clone(), set)] }).await?;
+        self.cache_request(&KeyRequest::Do { changes: vec![(key.clone(), set)] }.into()).await?;
         let keys = vec![key];
-        self.cache_request(&CacheRequest::Get { keys, max_stale_ms: None }).await
+        self.cache_request(&KeyRequest::Get { keys, max_stale_ms: None }.into()).await
     }
 }

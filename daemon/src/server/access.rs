@@ -30,11 +30,7 @@ use crate::security::{Admission, Security};
 /// Estimates the extra memory needed to process the keys of `request` concurrently.
 fn estimate_multi_key_memory(request: &CacheRequest) -> usize {
     const EACH: usize = 4 * 1024;
-    let keys = if let CacheRequest::Get { keys, .. } = request {
-        keys.len()
-    } else if let CacheRequest::Do { changes } = request {
-        changes.len()
-    } else if let CacheRequest::Key(KeyRequest::Get { keys, .. }) = request {
+    let keys = if let CacheRequest::Key(KeyRequest::Get { keys, .. }) = request {
         keys.len()
     } else if let CacheRequest::Key(KeyRequest::Do { changes }) = request {
         changes.len()

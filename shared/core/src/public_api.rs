@@ -36,8 +36,6 @@ pub mod cache {
 
     /// Prefer [`LongKey`]; this type holds only keys of up to 255 bytes, which all versions read.
     pub type Key = crate::protocol::name::Name;
-    /// Use [`LongKeyView`] instead; this list entry holds only keys of up to 255 bytes.
-    pub type KeyView = crate::cache::command::KeyView<Key>;
     /// A [`LongKey`] in a list.
-    pub type LongKeyView = crate::cache::command::KeyView<LongKey>;
+    pub type LongKeyView = crate::cache::command::KeyView;
 }

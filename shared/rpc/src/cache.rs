@@ -56,11 +56,11 @@ mod load;
 mod set;
 
 pub use crate::api::{CacheStats, Inspected, LineView, LostKey, Source, ViewMember, ViewReport};
-pub use answer::{Changed, Deleted, IncrementResult, LongPage, Page, Read};
+pub use answer::{Changed, Deleted, IncrementResult, LongPage, Read};
 pub use client::CacheClient;
 pub use dsync_core::public_api::cache::{
-    Bytes, KEY_MAX, Key, KeyView, LongKey, LongKeyView, Policy, Selector, Size, TAGS_MAX,
-    TTL_MAX_MS, Tag, Usage, VALUE_MAX,
+    Bytes, KEY_MAX, Key, LongKey, LongKeyView, Policy, Selector, Size, TAGS_MAX, TTL_MAX_MS, Tag,
+    Usage, VALUE_MAX,
 };
 pub use error::CacheError;
 pub use load::{Load, LoadError, Loaded};

@@ -131,7 +131,7 @@ impl CacheTestClient {
     /// # Errors
     /// See [`Self::ask`].
     pub async fn inspect(&self, name: &str) -> Result<Inspected, Fault> {
-        match self.ask(CacheRequest::Inspect { key: key(name) }).await? {
+        match self.ask(CacheRequest::Key(KeyRequest::Inspect { key: key(name) })).await? {
             CacheReply::Inspected(seen) => Ok(seen),
             other => panic!("{other:?}"),
         }

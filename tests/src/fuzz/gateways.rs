@@ -100,7 +100,7 @@ impl NodeHandler for Machines {
         _: RequestHeader,
         request: CacheRequest,
     ) -> NodeAnswer<CacheReply> {
-        let CacheRequest::Key(request) = request.widened() else {
+        let CacheRequest::Key(request) = request else {
             return node_answer(unsupported_request_error());
         };
         node_answer(if let KeyRequest::Get { keys, .. } = &request {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dsd::server::{Call, Counters, Handlers, Identity, Limits, NodeHandler, PeerHandler, Server};
 use dsync::api::{
-    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
-    QueueReply, QueueRequest, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
+    NodeAnswer, QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::net::{Listener, Net, Network, TcpNetwork};
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
@@ -176,7 +176,7 @@ impl NodeHandler for Service {
         _: &RequestHeader,
         request: &CacheRequest,
     ) -> Option<NodeAnswer<CacheReply>> {
-        let CacheRequest::Get { keys, .. } = request else { return None };
+        let CacheRequest::Key(KeyRequest::Get { keys, .. }) = request else { return None };
         let key = keys.first()?.as_str();
         assert_ne!(key, "panic", "as asked");
         (key == "hit").then(|| self.answer(Ok(CacheReply::Read(Vec::new()))))

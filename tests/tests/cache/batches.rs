@@ -9,7 +9,7 @@
 use std::pin::pin;
 
 use dsync::CallOptions;
-use dsync::api::{CacheReply, CacheRequest, Source};
+use dsync::api::{CacheReply, CacheRequest, KeyRequest, Source};
 use dsync_core::cache::op::{Action, Condition, Outcome, VALUE_MAX};
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{key, set_if};
@@ -45,7 +45,8 @@ async fn check_last_concurrent_change_is_idempotent(nodes: &Nodes) {
     let add = async |request_id| {
         let changes = vec![(key("repeated"), Action::Increment { by: 1 })];
         let options = CallOptions { request_id, ..CallOptions::default() };
-        let answer = client.cache(CacheRequest::Do { changes }, options).await.unwrap();
+        let answer =
+            client.cache(CacheRequest::Key(KeyRequest::Do { changes }), options).await.unwrap();
         let Ok(CacheReply::Done(mut all)) = answer.result else { panic!("{answer:?}") };
         (all.remove(0).unwrap().outcome, request_id)
     };

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, CacheStats, Source};
-use dsync::cache::Key;
+use dsync::api::{CacheReply, CacheRequest, CacheStats, KeyRequest, Source};
+use dsync_core::cache::op::Key;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{CacheTestClient, key, set, set_with_ttl};
 
@@ -21,7 +21,8 @@ fn numbered_keys(of: &str, count: usize) -> Vec<Key> {
 }
 
 async fn read(client: &CacheTestClient, keys: Vec<Key>) -> Vec<Source> {
-    let reply = client.ask(CacheRequest::Get { keys, max_stale_ms: None }).await.unwrap();
+    let reply =
+        client.ask(CacheRequest::Key(KeyRequest::Get { keys, max_stale_ms: None })).await.unwrap();
     let CacheReply::Read(got) = reply else { panic!("{reply:?}") };
     got.iter().map(|got| got.from).collect()
 }
@@ -43,7 +44,7 @@ async fn expired_copies_are_evicted_in_favor_of_live_ones() {
     let mut changes: Vec<_> =
         old.iter().map(|key| (key.clone(), set_with_ttl("x", 2_000))).collect();
     changes.extend(new.iter().map(|key| (key.clone(), set("y"))));
-    writer.ask(CacheRequest::Do { changes }).await.unwrap();
+    writer.ask(CacheRequest::Key(KeyRequest::Do { changes })).await.unwrap();
     for _ in 0..5 {
         read(&reader, old.clone()).await;
     }

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, Changed, KEYS_MAX};
+use dsync::api::{CacheReply, CacheRequest, Changed, KEYS_MAX, KeyRequest};
 use dsync_core::cache::op::{
     Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_STORED_MAX_MS, VALUE_MAX, Value,
     normalize_tags,
@@ -49,18 +49,18 @@ async fn check_invalid_requests_have_no_effect(on_redis: bool) {
     // One invalid change fails the whole request, before any change is applied.
     let changes = vec![(key("k"), set("two")), (key("l"), set_action_of_size(1, 0, Some(0)))];
     assert_rejected_without_effect(
-        &client.ask(CacheRequest::Do { changes }).await.unwrap_err(),
+        &client.ask(CacheRequest::Key(KeyRequest::Do { changes })).await.unwrap_err(),
         Code::InvalidArgument,
     );
     let keys = |count: usize| (0..count).map(|n| key(&format!("k{n}"))).collect::<Vec<_>>();
     for count in [0, KEYS_MAX + 1] {
-        let request = CacheRequest::Get { keys: keys(count), max_stale_ms: None };
+        let request = CacheRequest::Key(KeyRequest::Get { keys: keys(count), max_stale_ms: None });
         assert_rejected_without_effect(
             &client.ask(request).await.unwrap_err(),
             Code::InvalidArgument,
         );
         let changes = keys(count).into_iter().map(|key| (key, set("x"))).collect();
-        let request = CacheRequest::Do { changes };
+        let request = CacheRequest::Key(KeyRequest::Do { changes });
         assert_rejected_without_effect(
             &client.ask(request).await.unwrap_err(),
             Code::InvalidArgument,
@@ -85,7 +85,8 @@ async fn check_requests_at_the_limits_succeed(client: &CacheTestClient) {
     client.set(&longest, "x").await.unwrap();
     assert_eq!(client.get(&longest).await.unwrap().as_deref(), Some("x"));
     let keys = (0..KEYS_MAX).map(|n| key(&format!("k{n}"))).collect();
-    let reply = client.ask(CacheRequest::Get { keys, max_stale_ms: None }).await.unwrap();
+    let reply =
+        client.ask(CacheRequest::Key(KeyRequest::Get { keys, max_stale_ms: None })).await.unwrap();
     let CacheReply::Read(got) = reply else { panic!("another answer") };
     assert_eq!(got.len(), KEYS_MAX);
     assert!(got.iter().all(|one| one.value.is_none()));

@@ -145,8 +145,6 @@ async fn check_long_keys(nodes: &Nodes) {
     let all = long.iter().map(String::as_str).chain(["url/z"]);
     cache.set_many(all.map(|key| (key, Set::new("x")))).await.unwrap();
     assert!(other.get_many(&long).await.unwrap().iter().all(|read| read.value.is_some()));
-    let short = cache.keys(&of, None, 5).await.unwrap();
-    assert_eq!((short.items.len(), short.more), (1, false), "released clients get the short one");
     assert_eq!(cache.list(&of, None, 200).await.unwrap().items.len(), 200);
     assert!(cache.get(&"x".repeat(1_025)).await.is_err());
     assert_eq!(cache.invalidate_prefix("url/").await, Ok(251));

@@ -10,10 +10,10 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, Source};
-use dsync::cache::Key;
+use dsync::api::{CacheReply, CacheRequest, KeyRequest, Source};
 use dsync_core::Code;
 use dsync_core::cache::command::Selector;
+use dsync_core::cache::op::Key;
 use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, normalize_tags};
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{key, set_if, text};
@@ -101,13 +101,15 @@ async fn check_batches_and_invalidation(nodes: &Nodes) {
     let mut changes: Vec<_> =
         (0..40).map(|n| (key(&format!("p/{n:02}")), tagged(&n.to_string()))).collect();
     changes.push((key("q/1"), tagged("q")));
-    let CacheReply::Done(done) = a.ask(CacheRequest::Do { changes }).await.unwrap() else {
+    let CacheReply::Done(done) =
+        a.ask(CacheRequest::Key(KeyRequest::Do { changes })).await.unwrap()
+    else {
         panic!("another answer")
     };
     assert_eq!(done.len(), 41);
     assert!(done.iter().all(|one| one.as_ref().unwrap().outcome == Outcome::Set));
     let keys = (0..40).map(|n| key(&format!("p/{n:02}"))).collect();
-    let request = CacheRequest::Get { keys, max_stale_ms: None };
+    let request = CacheRequest::Key(KeyRequest::Get { keys, max_stale_ms: None });
     let CacheReply::Read(got) = b.ask(request).await.unwrap() else { panic!("another answer") };
     let texts: Vec<String> = got.iter().map(|got| text(got.value.as_ref().unwrap())).collect();
     assert_eq!(texts, (0..40).map(|n| n.to_string()).collect::<Vec<_>>());
@@ -131,7 +133,9 @@ async fn check_repeated_key_in_one_batch(nodes: &Nodes) {
         (key(name), Action::Set { value, condition: Condition::Always, ttl_ms: None })
     };
     let changes = names.iter().zip(0..).map(set).collect();
-    let CacheReply::Done(done) = a.ask(CacheRequest::Do { changes }).await.unwrap() else {
+    let CacheReply::Done(done) =
+        a.ask(CacheRequest::Key(KeyRequest::Do { changes })).await.unwrap()
+    else {
         panic!("another answer")
     };
     let versions: Vec<u64> = done.into_iter().map(|one| one.unwrap().version).collect();
@@ -155,7 +159,9 @@ async fn check_tag_removed_during_invalidation(nodes: &Nodes) {
             (name.clone(), Action::Set { value, condition: Condition::Always, ttl_ms: None })
         };
         let changes = names.iter().map(tagged).collect();
-        let CacheReply::Done(done) = a.ask(CacheRequest::Do { changes }).await.unwrap() else {
+        let CacheReply::Done(done) =
+            a.ask(CacheRequest::Key(KeyRequest::Do { changes })).await.unwrap()
+        else {
             panic!("another answer")
         };
         assert!(done.iter().all(Result::is_ok), "{done:?}");
@@ -325,8 +331,10 @@ async fn check_cached_copies_stay_within_limit(policy: &str) {
         let names: Vec<_> = (0..250).map(|n| key(&format!("s/{part}/{n}"))).collect();
         let small = |name: &Key| (name.clone(), unconditional_set("x"));
         let changes = names.iter().map(small).collect();
-        a.ask(CacheRequest::Do { changes }).await.unwrap();
-        a.ask(CacheRequest::Get { keys: names, max_stale_ms: None }).await.unwrap();
+        a.ask(CacheRequest::Key(KeyRequest::Do { changes })).await.unwrap();
+        a.ask(CacheRequest::Key(KeyRequest::Get { keys: names, max_stale_ms: None }))
+            .await
+            .unwrap();
     }
     let sizes = [500_000, 10, 900, 20_000, 60_000];
     for number in 0..120_usize {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dsync::cache::{
     Bytes, CacheClient, CacheError, CacheStats, Changed, Deleted, IncrementResult, Inspected, Key,
-    KeyView, LineView, LostKey, Page, Read, Selector, Set, Size, Source, TAGS_MAX, TTL_MAX_MS, Tag,
-    VALUE_MAX, ViewMember, ViewReport,
+    LineView, LostKey, Read, Selector, Set, Size, Source, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,
+    ViewMember, ViewReport,
 };
 use dsync::cache::{
     KEY_MAX, Load, LoadError, Loaded, LongKey, LongKeyView, LongPage, Policy, Usage,
@@ -42,11 +42,10 @@ async fn batch_operations(cache: &CacheClient) -> Result<u64, CacheError> {
 async fn inspect_cache(cache: &CacheClient) -> Result<(), CacheError> {
     let (inspected, line): (Inspected, LineView) =
         (cache.inspect("user/17").await?, cache.line("user/17").await?);
-    let page: Page = cache.keys(&Selector::Prefix("user/".to_owned()), None, 100).await?;
     let cache = cache.clone().at("node-cache-1");
     let (stats, view): (CacheStats, ViewReport) = (cache.stats().await?, cache.view().await?);
     let lost: Vec<LostKey> = cache.lost().await?;
-    drop((inspected, line, page, stats, view, lost));
+    drop((inspected, line, stats, view, lost));
     Ok(())
 }
 
@@ -177,10 +176,6 @@ fn line_view() -> LineView {
     }
 }
 
-fn page() -> Page {
-    Page { items: any::<Vec<KeyView>>(), more: any::<bool>() }
-}
-
 fn read() -> Read {
     Read {
         value: any::<Option<Bytes>>(),
@@ -228,9 +223,9 @@ fn view_report() -> ViewReport {
     }
 }
 
-fn key_view() -> KeyView {
-    KeyView {
-        key: any::<Key>(),
+fn key_view() -> LongKeyView {
+    LongKeyView {
+        key: any::<LongKey>(),
         version: any::<u64>(),
         bytes: any::<u64>(),
         ttl_ms: any::<Option<u64>>(),

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeRequest,
-    NodeResponse, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
+    NodeRequest, NodeResponse, RequestHeader,
 };
 use dsync::peer::{Destination, RaftCall, RaftReply, Vote};
 use dsync::preamble::Plane;
@@ -141,7 +141,7 @@ async fn reads_that_miss_the_fast_path_fall_back_to_the_handler() {
     let connection = connect(&server).await;
     let read = async |key: &str| {
         let keys = vec![key.to_owned().try_into().unwrap()];
-        let get = CacheRequest::Get { keys, max_stale_ms: None };
+        let get = CacheRequest::Key(KeyRequest::Get { keys, max_stale_ms: None });
         let answer = connection.cache(RequestHeader::default(), get, LONG).await.unwrap();
         answer.result.map_err(|fault| fault.code)
     };

@@ -85,7 +85,7 @@ fn prefix() -> Selector {
     Selector::Prefix("p".into())
 }
 
-fn key_view<K: TryFrom<String, Error = Fault>>() -> KeyView<K> {
+fn key_view() -> KeyView {
     let tags: Arc<[Name]> = [name("t")].as_slice().into();
     KeyView { key: key(), version: 300, bytes: 2, ttl_ms: Some(400), tags }
 }
@@ -126,7 +126,6 @@ fn key_requests() -> Vec<KeyRequest> {
         KeyRequest::Load { key: key(), lease_ms: 300, wait_ms: 400, stale_ms: 500 },
         KeyRequest::RenewLoad { key: key(), ticket: 300, lease_ms: 400 },
         KeyRequest::ClearFence { key: key() },
-        KeyRequest::InvalidateExcept { prefix: "~".to_owned() },
         KeyRequest::Flush { prefixes: vec!["p".into()], outside: Some("~".into()), is_async: true },
         KeyRequest::Run { transactions: vec![ordered::transaction()], late: Some(300) },
         KeyRequest::Lookups,
@@ -159,7 +158,7 @@ fn what_format_3_adds() {
         golden(&turns, variants!(LoadTurn: Value Yours Busy)),
         golden(
             &key_requests(),
-            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence InvalidateExcept Flush Run Lookups),
+            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence Flush Run Lookups),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -201,12 +200,7 @@ fn actions_and_outcomes() {
 /// Returns a sample of each variant, with every field set.
 pub(super) fn all_requests() -> Vec<CacheRequest> {
     let first = [
-        CacheRequest::Get { keys: vec![key()], max_stale_ms: Some(300) },
-        CacheRequest::Do { changes: vec![(key(), set(Condition::Version(300)))] },
         CacheRequest::Invalidate { of: prefix() },
-        CacheRequest::Inspect { key: key() },
-        CacheRequest::Line { key: key() },
-        CacheRequest::Keys { of: Selector::Tag(name("t")), after: Some(key()), limit: 300 },
         CacheRequest::Stats,
         CacheRequest::Lost { from: 1 },
         CacheRequest::View,
@@ -221,7 +215,7 @@ fn requests() {
     let requests = all_requests();
     insta::assert_snapshot!(golden(
         &requests,
-        variants!(CacheRequest: Get Do Invalidate Inspect Line Keys Stats Lost View Key Usage SetPolicy)
+        variants!(CacheRequest: Invalidate Stats Lost View Key Usage SetPolicy)
     ));
 }
 
@@ -247,11 +241,10 @@ fn replies() {
         CacheReply::Invalidated(300),
         CacheReply::Inspected(sample_inspection()),
         CacheReply::Line(sample_line_view()),
-        CacheReply::Keys { items: vec![key_view()], more: true },
         CacheReply::Stats(Box::new(stats())),
         CacheReply::Lost { items: vec![lost], more: true },
         CacheReply::View(report()),
-        CacheReply::LongKeys { items: vec![key_view()], more: true },
+        CacheReply::Keys { items: vec![key_view()], more: true },
         CacheReply::Load(LoadTurn::Busy),
         CacheReply::Found(true),
         CacheReply::Usage(usage()),
@@ -262,7 +255,7 @@ fn replies() {
         golden(&sources, variants!(Source: Shared Exclusive Modified Fetched Memory Stale)),
         golden(
             &replies,
-            variants!(CacheReply: Read Done Invalidated Inspected Line Keys Stats Lost View LongKeys Load Found Usage Ran Lookups),
+            variants!(CacheReply: Read Done Invalidated Inspected Line Stats Lost View Keys Load Found Usage Ran Lookups),
         ),
     ];
     insta::assert_snapshot!(text.concat());

@@ -169,7 +169,7 @@ impl Confined for CacheRequest {
         };
         limited
             .list(&prefix, limit, request, |reply| {
-                if let CacheReply::LongKeys { items, more } = reply {
+                if let CacheReply::Keys { items, more } = reply {
                     Some((items, more))
                 } else {
                     None

@@ -95,21 +95,12 @@ pub(super) fn queue_request_scope(request: &QueueRequest) -> NameScope<'_> {
 /// The scope of a cache request.
 pub(super) fn cache_request_scope(request: &CacheRequest) -> NameScope<'_> {
     match request {
-        CacheRequest::Get { keys, .. } => {
-            NameScope::Names(keys.iter().map(AsRef::as_ref).collect())
-        }
-        CacheRequest::Do { changes } => {
-            NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
-        }
-        CacheRequest::Keys { of, .. } | CacheRequest::Invalidate { of } => match of {
+        CacheRequest::Invalidate { of } => match of {
             Selector::Prefix(prefix) => NameScope::All(prefix),
             // Keys of any name may have this tag.
             Selector::Tag(_) => NameScope::All(""),
         },
         CacheRequest::Key(request) => key_request_scope(request),
-        CacheRequest::Inspect { key } | CacheRequest::Line { key } => {
-            NameScope::Names(vec![key.as_str()])
-        }
         CacheRequest::Lost { .. } | CacheRequest::SetPolicy(_) => NameScope::All(""),
         CacheRequest::Stats | CacheRequest::View | CacheRequest::Usage => NameScope::Nothing,
     }
@@ -128,9 +119,9 @@ fn key_request_scope(request: &KeyRequest) -> NameScope<'_> {
         KeyRequest::Flush { prefixes, outside: None, .. } => {
             NameScope::Names(prefixes.iter().map(String::as_str).collect())
         }
-        KeyRequest::Keys { of: Selector::Tag(_), .. }
-        | KeyRequest::Flush { .. }
-        | KeyRequest::InvalidateExcept { .. } => NameScope::All(""),
+        KeyRequest::Keys { of: Selector::Tag(_), .. } | KeyRequest::Flush { .. } => {
+            NameScope::All("")
+        }
         KeyRequest::Lookups => NameScope::Nothing,
         KeyRequest::Inspect { key }
         | KeyRequest::Line { key }

@@ -319,7 +319,6 @@ impl CacheRole {
         if let Some(answer) = self.try_answer_immediately(&request) {
             return answer;
         }
-        let request = request.widened();
         if is_bulk_removal(&request) && self.state().cannot_serve.is_none() {
             // Use a task that outlives the caller, because the request may have to wait for another
             // node before the removal has begun.
@@ -340,17 +339,9 @@ impl CacheRole {
 
     /// Answers a read of a single key, if that needs no waiting or remote call.
     pub fn try_answer_immediately(&self, request: &CacheRequest) -> Option<NodeAnswer<CacheReply>> {
-        let key = if let CacheRequest::Get { keys, .. } = request
-            && let [key] = &keys[..]
-        {
-            key.as_str()
-        } else if let CacheRequest::Key(KeyRequest::Get { keys, .. }) = request
-            && let [key] = &keys[..]
-        {
-            key.as_str()
-        } else {
-            return None;
-        };
+        let CacheRequest::Key(KeyRequest::Get { keys, .. }) = request else { return None };
+        let [key] = &keys[..] else { return None };
+        let key = key.as_str();
         let got = match self.cache.replica_if_ordered() {
             Some(replica) => {
                 to_get_result(self.cache.read_ordered_at_once(replica, key)?, Source::Shared)
@@ -469,11 +460,7 @@ impl CacheRole {
 }
 
 const fn is_bulk_removal(request: &CacheRequest) -> bool {
-    matches!(
-        request,
-        CacheRequest::Invalidate { .. }
-            | CacheRequest::Key(KeyRequest::InvalidateExcept { .. } | KeyRequest::Flush { .. })
-    )
+    matches!(request, CacheRequest::Invalidate { .. } | CacheRequest::Key(KeyRequest::Flush { .. }))
 }
 
 fn can_retry_on_another_node(fault: Option<&CausedFault>) -> bool {

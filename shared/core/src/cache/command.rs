@@ -370,9 +370,9 @@ pub enum QueryResult {
 
 /// A key in a list.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct KeyView<K = Key> {
+pub struct KeyView {
     /// The key.
-    pub key: K,
+    pub key: Key,
     /// The version of the key.
     pub version: u64,
     /// Size of the value in bytes.
@@ -381,15 +381,6 @@ pub struct KeyView<K = Key> {
     pub ttl_ms: Option<u64>,
     /// The tags of the key.
     pub tags: Arc<[Tag]>,
-}
-
-impl<K> KeyView<K> {
-    /// Converts the key to another type. Returns `None` if the `key` function does.
-    #[doc(hidden)]
-    pub fn convert<To>(self, key: impl FnOnce(K) -> Option<To>) -> Option<KeyView<To>> {
-        let Self { version, bytes, ttl_ms, tags, .. } = self;
-        Some(KeyView { key: key(self.key)?, version, bytes, ttl_ms, tags })
-    }
 }
 
 /// Size of the backing store.

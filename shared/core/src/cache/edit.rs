@@ -9,7 +9,6 @@ use super::op::{
     Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, TTL_STORED_MAX_MS, VALUE_MAX, Value,
 };
 use crate::collections::priority_queue::Priority;
-use crate::compat::format::{Format, Rule};
 use crate::{Code, Fault};
 
 /// A change of a key in its most general form. Every [`Action`] can be expressed as an `Edit`.
@@ -125,17 +124,6 @@ impl Action {
             }
             Self::Increment { by } => Edit::new(EditKind::Increment(*by)),
             Self::Edit(edit) => Edit::clone(edit),
-        }
-    }
-
-    /// Returns the first format that supports this action.
-    #[doc(hidden)]
-    pub fn since(&self) -> Format {
-        let Self::Edit(edit) = self else { return Format::FIRST };
-        match (&edit.kind, edit.expiry) {
-            (EditKind::Remove { .. }, _) => Rule::DurableRemovals.since(),
-            (_, Expiry::At(_)) => Rule::AbsoluteExpiry.since(),
-            _ => Rule::CacheEdits.since(),
         }
     }
 

@@ -10,8 +10,7 @@ pub const KEY_MAX: usize = 1_024;
 
 /// A key of the cache: 1 to 1 024 bytes of UTF-8 without control characters.
 ///
-/// A key is encoded like a [`Name`]. Releases before format 3 can only read keys of up to 255
-/// bytes.
+/// A key is encoded like a [`Name`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<str>);
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dsync_core::cache::op::{Action, Outcome, Value};
+use dsync_core::cache::op::{Outcome, Value};
 pub use dsync_core::public_api::cache::LostKey;
-use dsync_core::public_api::cache::{Key, KeyView, LongKeyView, Policy, Selector, Size, Usage};
+use dsync_core::public_api::cache::{LongKeyView, Policy, Selector, Size, Usage};
 use serde::{Deserialize, Serialize};
 
 mod keys;
@@ -17,50 +17,14 @@ pub const KEYS_MAX: usize = 256;
 /// How long a node remembers the reply to an invalidation, so that a retry gets the same reply.
 pub const INVALIDATION_KNOWN: Duration = Duration::from_secs(30);
 
-/// Requests of the cache service. The variants that name a key accept only keys of up to 255 bytes,
-/// and work with all versions. Use [`KeyRequest`] for keys of any length.
+/// Requests of the cache service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CacheRequest {
-    /// Reads keys. Each value is current, but they are not read together. The reply is
-    /// [`CacheReply::Read`].
-    Get {
-        /// The keys, at most [`KEYS_MAX`].
-        keys: Vec<Key>,
-        /// If the current value cannot be read, accept a copy that was current at most this long
-        /// ago.
-        max_stale_ms: Option<u64>,
-    },
-    /// Changes keys, one by one. The reply is [`CacheReply::Done`].
-    Do {
-        /// The keys and their changes, at most [`KEYS_MAX`].
-        changes: Vec<(Key, Action)>,
-    },
     /// Deletes all matching keys that exist when the request arrives. The reply is
     /// [`CacheReply::Invalidated`].
     Invalidate {
         /// Selects the keys by prefix or tag.
         of: Selector,
-    },
-    /// Returns the state of a key at its home node and at every other node. The reply is
-    /// [`CacheReply::Inspected`].
-    Inspect {
-        /// The key.
-        key: Key,
-    },
-    /// Returns the cache line of a key at the node that answers. The reply is [`CacheReply::Line`].
-    Line {
-        /// The key.
-        key: Key,
-    },
-    /// Lists keys, sorted by name, excluding keys longer than 255 bytes. The reply is
-    /// [`CacheReply::Keys`].
-    Keys {
-        /// Selects the keys by prefix or tag.
-        of: Selector,
-        /// If set, the page starts after this key.
-        after: Option<Key>,
-        /// Maximum number of keys to return (up to 1 000).
-        limit: u32,
     },
     /// Returns statistics of the node that answers. The reply is [`CacheReply::Stats`].
     Stats,
@@ -72,7 +36,7 @@ pub enum CacheRequest {
     },
     /// Returns the nodes that form the cache. The reply is [`CacheReply::View`].
     View,
-    /// A request about keys of any length. Since format 3, like all later variants.
+    /// A request about keys.
     Key(KeyRequest),
     /// Returns how full the backing store is. The reply is [`CacheReply::Usage`].
     Usage,
@@ -95,13 +59,6 @@ pub enum CacheReply {
     Inspected(Inspected),
     /// Reply to `Line`.
     Line(LineView),
-    /// Reply to `Keys`.
-    Keys {
-        /// The keys on this page.
-        items: Vec<KeyView>,
-        /// Whether more pages follow.
-        more: bool,
-    },
     /// Reply to `Stats`.
     Stats(Box<CacheStats>),
     /// Reply to `Lost`.
@@ -114,7 +71,7 @@ pub enum CacheReply {
     /// Reply to `View`.
     View(ViewReport),
     /// Reply to [`KeyRequest::Keys`].
-    LongKeys {
+    Keys {
         /// The keys on this page.
         items: Vec<LongKeyView>,
         /// Whether more pages follow.

@@ -291,7 +291,7 @@ fn key_request_spec(request: &KeyRequest) -> Spec {
         {
             Spec::new("cache invalidate", Writer, Kind::Invalidate, NotIdempotent).slow()
         }
-        KeyRequest::Flush { .. } | KeyRequest::InvalidateExcept { .. } => {
+        KeyRequest::Flush { .. } => {
             Spec::new("cache invalidate --all", Admin, Kind::Invalidate, NotIdempotent).slow()
         }
     }
@@ -303,8 +303,6 @@ impl ServiceRequest for CacheRequest {
     #[inline]
     fn spec(&self) -> Spec {
         match self {
-            Self::Get { .. } => GET,
-            Self::Do { .. } => CHANGE,
             Self::Invalidate { of } => {
                 let (name, right) = match of {
                     Selector::Prefix(prefix) if prefix.is_empty() => {
@@ -315,9 +313,6 @@ impl ServiceRequest for CacheRequest {
                 // The request is slow, because the keys are deleted one by one.
                 Spec::new(name, right, Kind::Invalidate, Deduplicated(INVALIDATION_KNOWN)).slow()
             }
-            Self::Inspect { .. } => INSPECT,
-            Self::Line { .. } => LINE,
-            Self::Keys { .. } => KEYS,
             Self::Stats => read_only_spec("cache stats", Kind::LookAtCache),
             Self::Lost { .. } => read_only_spec("cache lost", Kind::LookAtCache),
             Self::View => read_only_spec("cache view", Kind::LookAtCache),

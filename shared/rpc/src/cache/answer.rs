@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_core::public_api::cache::{Bytes, KeyView, LongKeyView, Tag};
+use dsync_core::public_api::cache::{Bytes, LongKeyView, Tag};
 
 use crate::api::{GetResult, Source};
 
@@ -52,17 +52,6 @@ pub struct IncrementResult {
     pub version: u64,
     /// NODE_ID of the node that answered.
     pub served_by: String,
-}
-
-/// Use [`LongPage`] and [`list`](super::CacheClient::list) instead, which include long keys.
-///
-/// A page of keys of up to 255 bytes, sorted by name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Page {
-    /// The keys.
-    pub items: Vec<KeyView>,
-    /// True if there are more keys after the last one.
-    pub more: bool,
 }
 
 /// A page of keys of any length, sorted by name.

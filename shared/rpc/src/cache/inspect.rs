@@ -1,8 +1,8 @@
 //! Queries for operators: the location of a key, statistics, members.
 
-use dsync_core::public_api::cache::{Key, LongKey, Policy, Selector, Usage};
+use dsync_core::public_api::cache::{LongKey, Policy, Selector, Usage};
 
-use super::answer::{LongPage, Page};
+use super::answer::LongPage;
 use super::client::{CacheClient, unexpected_reply};
 use super::error::CacheError;
 use crate::api::{
@@ -39,27 +39,6 @@ impl CacheClient {
         let (reply, served_by) = self.send_request(KeyRequest::Line { key }).await?;
         let CacheReply::Line(line) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(line)
-    }
-
-    /// Use [`Self::list`] instead; this method omits keys longer than 255 bytes.
-    ///
-    /// # Errors
-    /// See [`CacheClient`].
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub async fn keys(
-        &self,
-        of: &Selector,
-        after: Option<&Key>,
-        limit: u32,
-    ) -> Result<Page, CacheError> {
-        let request = CacheRequest::Keys { of: of.clone(), after: after.cloned(), limit };
-        let (reply, served_by) = self.send_request(request).await?;
-        let CacheReply::Keys { items, more } = reply else {
-            return Err(unexpected_reply(&served_by));
-        };
-        Ok(Page { items, more })
     }
 
     /// Lists the keys that match `of`, sorted by name and starting after `after`.

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync::api::{
-    AdminRequest, CacheRequest, LockRequest, NodeRequest, QueueRequest, RequestHeader,
+    AdminRequest, CacheRequest, KeyRequest, LockRequest, NodeRequest, QueueRequest, RequestHeader,
 };
 use dsync_core::cache::op::Action;
 use dsync_core::lock::{Command, Request, RequestKey, SessionId};
@@ -114,7 +114,7 @@ fn queue_request(to: &str, command: queue::Command, wait_ms: u64) -> NodeRequest
 }
 
 fn cache_request(key: &str, action: Action) -> NodeRequest {
-    let request = CacheRequest::Do { changes: vec![(name(key), action)] };
+    let request = CacheRequest::Key(KeyRequest::Do { changes: vec![(name(key).into(), action)] });
     NodeRequest::Cache { head: RequestHeader::default(), request }
 }
 
@@ -205,10 +205,12 @@ fn extreme_requests(role: Role) -> Vec<NodeRequest> {
                 HUGE.map(|ttl_ms| cache_request("extreme", set_with_ttl("x", ttl_ms))).into();
             all.push(cache_request("number", Action::Increment { by: i64::MIN }));
             all.push(cache_request("number", Action::Increment { by: i64::MIN }));
-            let many =
-                CacheRequest::Get { keys: vec![name("k"); 50_000], max_stale_ms: Some(u64::MAX) };
+            let many = CacheRequest::Key(KeyRequest::Get {
+                keys: vec![name("k").into(); 50_000],
+                max_stale_ms: Some(u64::MAX),
+            });
             all.push(NodeRequest::Cache { head: head(), request: many });
-            let none = CacheRequest::Do { changes: Vec::new() };
+            let none = CacheRequest::Key(KeyRequest::Do { changes: Vec::new() });
             all.push(NodeRequest::Cache { head: head(), request: none });
             all
         }

@@ -399,43 +399,35 @@ fn cache_cases(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotenc
         // Changes are deduplicated only until the key's next change, which no client can rule out.
         Action::Set { .. } | Action::Delete { .. } | Action::Increment { .. } | Action::Edit(_) => {
             (
-                CacheRequest::Do { changes: vec![(key.clone(), action)] },
+                CacheRequest::Key(KeyRequest::Do { changes: vec![(key.clone().into(), action)] }),
                 Idempotency::NotIdempotent,
                 false,
             )
         }
     };
     match kind {
-        CacheRequest::Do { .. } => {
-            let delete = Action::Delete { condition: Condition::Always };
-            [set_action(), Action::Increment { by: 1 }, delete].map(change).to_vec()
-        }
         CacheRequest::Invalidate { .. } => {
             let of = Selector::Prefix(key.to_string());
             vec![(CacheRequest::Invalidate { of }, deduplicated_for(30), true)]
         }
         CacheRequest::Key(KeyRequest::Do { .. }) => {
             let fenced = Edit { fence: Some(1), ..Edit::new(EditKind::Increment(1)) };
-            vec![change(fenced.into())]
+            let delete = Action::Delete { condition: Condition::Always };
+            [set_action(), Action::Increment { by: 1 }, delete, fenced.into()].map(change).to_vec()
         }
         // Load, fence and policy requests change no value, and are repeated by `cache/loads.rs` and
-        // the stores' random histories. `InvalidateExcept`, `Flush` and `Run` do change values, but
+        // the stores' random histories. `Flush` and `Run` do change values, but
         // are never retried.
         CacheRequest::Key(
             KeyRequest::Load { .. }
             | KeyRequest::RenewLoad { .. }
             | KeyRequest::ClearFence { .. }
-            | KeyRequest::InvalidateExcept { .. }
             | KeyRequest::Flush { .. }
             | KeyRequest::Run { .. },
         )
         | CacheRequest::SetPolicy(_) => Vec::new(),
-        CacheRequest::Get { .. }
-        | CacheRequest::Key(_)
+        CacheRequest::Key(_)
         | CacheRequest::Usage
-        | CacheRequest::Inspect { .. }
-        | CacheRequest::Line { .. }
-        | CacheRequest::Keys { .. }
         | CacheRequest::Stats
         | CacheRequest::Lost { .. }
         | CacheRequest::View => {
@@ -461,8 +453,10 @@ async fn check_cache_requests(client: &Client) {
         CacheReply::Done(mut done) => format!("{:?}", done.remove(0).unwrap().outcome),
         other => format!("{other:?}"),
     };
-    let fill = CacheRequest::Do { changes: vec![(key.clone(), set_action())] };
-    let read = CacheRequest::Get { keys: vec![key.clone()], max_stale_ms: None };
+    let fill =
+        CacheRequest::Key(KeyRequest::Do { changes: vec![(key.clone().into(), set_action())] });
+    let read =
+        CacheRequest::Key(KeyRequest::Get { keys: vec![key.clone().into()], max_stale_ms: None });
     let kinds = golden_cache::all_requests();
     for (request, repetition, refill) in kinds.iter().flat_map(|kind| cache_cases(kind, &key)) {
         assert_eq!(request.rules().idempotency, repetition, "{request:?}");

@@ -32,7 +32,7 @@ const LOAD_WAIT_MARGIN: Duration = Duration::from_millis(500);
 const PREFIXES_BYTES: usize = 4 * 1024;
 
 impl CacheRole {
-    /// Answers a request that was [widened](CacheRequest::widened).
+    /// Answers a request at this node.
     pub(crate) async fn serve_locally(
         &self,
         head: &RequestHeader,
@@ -54,9 +54,6 @@ impl CacheRole {
                     };
                 Ok(CacheReply::Invalidated(deleted))
             }
-            CacheRequest::Keys { of, after, limit } => {
-                self.list_short_keys(of, after.map(Into::into), limit, until).await
-            }
             CacheRequest::Stats => {
                 Ok(CacheReply::Stats(Box::new(Box::pin(self.stats(until)).await)))
             }
@@ -68,13 +65,6 @@ impl CacheRole {
             CacheRequest::View => Ok(CacheReply::View(self.view())),
             CacheRequest::Usage => self.cache.query_store_usage(until).await.map(CacheReply::Usage),
             CacheRequest::SetPolicy(policy) => Box::pin(self.set_policy(policy, until)).await,
-            CacheRequest::Get { .. }
-            | CacheRequest::Do { .. }
-            | CacheRequest::Inspect { .. }
-            | CacheRequest::Line { .. } => Err(CausedFault::new(
-                Code::Internal,
-                "the cache request was not converted to its long-key form",
-            )),
         }
     }
 
@@ -109,7 +99,7 @@ impl CacheRole {
                 let (items, more) = self
                     .list_keys_excluding_removed(&of, after, limit.clamp(1, PAGE_MAX), until)
                     .await?;
-                return Ok(CacheReply::LongKeys { items, more });
+                return Ok(CacheReply::Keys { items, more });
             }
             KeyRequest::Load { key, lease_ms, wait_ms, stale_ms } => {
                 let left = until.saturating_duration_since(Instant::now());
@@ -121,10 +111,6 @@ impl CacheRole {
             }
             KeyRequest::RenewLoad { key, ticket, lease_ms } => {
                 Command::RenewLoad { key, ticket, lease_ms }
-            }
-            KeyRequest::InvalidateExcept { prefix } => {
-                let scope = Scope::new(Vec::new(), Some(prefix));
-                return Box::pin(self.remove_all(scope, false, until)).await;
             }
             KeyRequest::Flush { prefixes, outside, is_async } => {
                 let scope =
@@ -192,32 +178,6 @@ impl CacheRole {
             results.extend(self.change_many(changes, until).await);
         }
         results
-    }
-
-    /// Returns a page of keys for clients that cannot read long keys. The page is never empty if
-    /// more keys follow, because the client would have no key to continue from.
-    async fn list_short_keys(
-        &self,
-        of: Selector,
-        mut after: Option<Key>,
-        limit: u32,
-        until: Instant,
-    ) -> Result<CacheReply, CausedFault> {
-        let most = limit.clamp(1, PAGE_MAX);
-        let mut limit = most;
-        loop {
-            let (page, more) = self.list_keys_excluding_removed(&of, after, limit, until).await?;
-            after = page.last().map(|view| view.key.clone());
-            let short = page.into_iter().filter_map(|view| view.convert(|key| key.as_name()));
-            let mut items: Vec<_> = short.collect();
-            if !items.is_empty() || !more || after.is_none() {
-                let most = usize::try_from(most).unwrap_or(usize::MAX);
-                let more = more || items.len() > most;
-                items.truncate(most);
-                return Ok(CacheReply::Keys { items, more });
-            }
-            limit = PAGE_MAX;
-        }
     }
 
     /// Returns a page of keys, excluding those that are being removed, and whether more follow.
@@ -308,8 +268,7 @@ pub(crate) fn validate_request(request: &CacheRequest) -> Result<(), CausedFault
         | KeyRequest::Keys { .. }
         | KeyRequest::Load { .. }
         | KeyRequest::RenewLoad { .. }
-        | KeyRequest::ClearFence { .. }
-        | KeyRequest::InvalidateExcept { .. } => 1,
+        | KeyRequest::ClearFence { .. } => 1,
     };
     if count == 0 || count > KEYS_MAX {
         let text = format!("the request has {count} keys, but must have 1 to {KEYS_MAX}");

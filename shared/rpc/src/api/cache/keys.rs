@@ -1,35 +1,36 @@
-//! Requests about cache keys of any length, and their conversion for nodes of earlier versions.
+//! Requests about cache keys.
 
 use dsync_core::cache::op::Action;
 use dsync_core::cache::stream::Transaction;
-use dsync_core::compat::format::{Format, Rule};
 use dsync_core::public_api::cache::{LongKey, LongKeyView, Selector};
 use serde::{Deserialize, Serialize};
 
 use super::{CacheReply, CacheRequest, GetResult};
 
-/// Requests about keys of up to 1 024 bytes. A node of an earlier version gets the [`CacheRequest`]
-/// of the same name instead, if that can express the request.
+/// Requests about keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyRequest {
-    /// See [`CacheRequest::Get`].
+    /// Reads keys. Each value is current, but they are not read together. The reply is
+    /// [`CacheReply::Read`].
     Get {
-        /// The keys.
+        /// The keys, at most [`KEYS_MAX`](super::KEYS_MAX).
         keys: Vec<LongKey>,
-        /// The maximum age of a stale copy that the caller accepts.
+        /// If the current value cannot be read, accept a copy that was current at most this long
+        /// ago.
         max_stale_ms: Option<u64>,
     },
-    /// See [`CacheRequest::Do`].
+    /// Changes keys, one by one. The reply is [`CacheReply::Done`].
     Do {
-        /// The keys and their changes.
+        /// The keys and their changes, at most [`KEYS_MAX`](super::KEYS_MAX).
         changes: Vec<(LongKey, Action)>,
     },
-    /// See [`CacheRequest::Inspect`].
+    /// Returns the state of a key at its home node and at every other node. The reply is
+    /// [`CacheReply::Inspected`].
     Inspect {
         /// The key.
         key: LongKey,
     },
-    /// See [`CacheRequest::Line`].
+    /// Returns the cache line of a key at the node that answers. The reply is [`CacheReply::Line`].
     Line {
         /// The key.
         key: LongKey,
@@ -40,7 +41,7 @@ pub enum KeyRequest {
         of: Selector,
         /// If set, the page starts after this key.
         after: Option<LongKey>,
-        /// Maximum number of keys to return.
+        /// Maximum number of keys to return (up to 1 000).
         limit: u32,
     },
     /// Reads a key. If it is missing, makes the caller its loader, or waits for the current loader.
@@ -69,14 +70,8 @@ pub enum KeyRequest {
         /// The key.
         key: LongKey,
     },
-    /// Deletes all keys that do not start with `prefix`, and ends all loads. The reply is
-    /// [`CacheReply::Invalidated`].
-    InvalidateExcept {
-        /// Keys with this prefix are kept.
-        prefix: String,
-    },
     /// Deletes the keys that `prefixes` or `outside` select, on behalf of Redis clients. The reply
-    /// is [`CacheReply::Invalidated`]. Since format 4.
+    /// is [`CacheReply::Invalidated`].
     #[doc(hidden)]
     Flush {
         /// Keys that start with any of these prefixes are deleted.
@@ -90,7 +85,7 @@ pub enum KeyRequest {
         is_async: bool,
     },
     /// Executes the commands of a Redis client in order, each of them atomically. The reply is
-    /// `CacheReply::Ran`. Since format 6.
+    /// `CacheReply::Ran`.
     #[doc(hidden)]
     Run {
         /// The commands.
@@ -124,64 +119,9 @@ impl From<KeyRequest> for CacheRequest {
     }
 }
 
-impl KeyRequest {
-    /// Returns the minimum format that the backing store needs to serve this request.
-    #[doc(hidden)]
-    pub fn min_store_format(&self) -> Format {
-        let of = |key: &LongKey| if key.is_long() { Rule::LongKeys.since() } else { Format::FIRST };
-        match self {
-            Self::Get { keys, .. } => keys.iter().map(of).fold(Format::FIRST, Format::max),
-            Self::Do { changes } => changes
-                .iter()
-                .map(|(key, action)| of(key).max(action.since()))
-                .fold(Format::FIRST, Format::max),
-            Self::Inspect { key } | Self::Line { key } => of(key),
-            Self::Keys { after, .. } => after.as_ref().map_or(Format::FIRST, of),
-            Self::Load { .. }
-            | Self::RenewLoad { .. }
-            | Self::ClearFence { .. }
-            | Self::InvalidateExcept { .. } => Rule::CacheEdits.since(),
-            Self::Flush { .. } => Rule::DurableRemovals.since(),
-            Self::Run { .. } | Self::Lookups => Rule::OrderedWrites.since(),
-        }
-    }
-}
-
-impl CacheRequest {
-    /// Converts the request to a [`KeyRequest`] that has the same reply, or returns it unchanged if
-    /// there is none.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn widened(self) -> Self {
-        Self::Key(match self {
-            Self::Get { keys, max_stale_ms } => {
-                KeyRequest::Get { keys: keys.into_iter().map(Into::into).collect(), max_stale_ms }
-            }
-            Self::Do { changes } => KeyRequest::Do {
-                changes: changes.into_iter().map(|(key, action)| (key.into(), action)).collect(),
-            },
-            Self::Inspect { key } => KeyRequest::Inspect { key: key.into() },
-            Self::Line { key } => KeyRequest::Line { key: key.into() },
-            Self::Invalidate { .. }
-            | Self::Keys { .. }
-            | Self::Stats
-            | Self::Lost { .. }
-            | Self::View
-            | Self::Key(_)
-            | Self::Usage
-            | Self::SetPolicy(_) => return self,
-        })
-    }
-}
-
 impl CacheReply {
-    /// Returns the keys in a reply to [`KeyRequest::Keys`] from a node of any version, and whether
-    /// more pages follow.
+    /// Returns the keys in a reply to [`KeyRequest::Keys`], and whether more pages follow.
     pub fn into_page(self) -> Option<(Vec<LongKeyView>, bool)> {
-        if let Self::Keys { items, more } = self {
-            let items = items.into_iter().filter_map(|view| view.convert(|key| Some(key.into())));
-            return Some((items.collect(), more));
-        }
-        if let Self::LongKeys { items, more } = self { Some((items, more)) } else { None }
+        if let Self::Keys { items, more } = self { Some((items, more)) } else { None }
     }
 }
