@@ -39,7 +39,7 @@ async fn generate_log_traffic(client: QueueTestClient, stop: Arc<AtomicBool>) {
             return;
         }
         let jobs = (0..3).map(|n| job(&format!("{round}-{n}"), large.clone())).collect();
-        let push = dsync_core::queue::Command::Push { jobs };
+        let push = dsync_core::queue::Command::push(jobs);
         let pop = QueueTestClient::pop_command(rand::random(), 3, Duration::from_secs(30), false);
         // Ignore the outcome. These jobs only add load, and the test verifies another queue.
         if client.try_execute(push, Duration::ZERO, None).await.is_err() {
@@ -48,7 +48,7 @@ async fn generate_log_traffic(client: QueueTestClient, stop: Arc<AtomicBool>) {
         if let Ok((dsync_core::queue::Outcome::Popped(popped), _)) =
             client.try_execute(pop, Duration::ZERO, None).await
         {
-            let ack = dsync_core::queue::Command::Ack { receipts: receipts(&popped.jobs) };
+            let ack = dsync_core::queue::Command::ack(receipts(&popped.jobs));
             drop(client.try_execute(ack, Duration::ZERO, None).await);
         }
     }

@@ -107,7 +107,7 @@ async fn run_with_workers(
 
 /// Refuses sizes that no node accepts, before the measurement starts.
 fn check_push_size(plan: &Plan) -> Result<()> {
-    Ok(dsync_core::queue::check(&Command::basic_push(plan.jobs()))?)
+    Ok(dsync_core::queue::check(&Command::push(plan.jobs()))?)
 }
 
 /// Deletes the queues that the benchmark has used.
@@ -134,7 +134,7 @@ impl Plan {
     async fn push_pop_and_ack_batch(&self, client: &Client) -> std::result::Result<usize, Fault> {
         let queue = self.others.get(rand::random_range(0..=self.others.len()));
         let queue = queue.unwrap_or(&self.queue);
-        match self.send_command(client, queue, Command::basic_push(self.jobs())).await? {
+        match self.send_command(client, queue, Command::push(self.jobs())).await? {
             Outcome::Pushed(all) if all.iter().all(|one| *one == Pushed::Created) => {}
             other => return Err(unexpected_reply_error("push", &other)),
         }
@@ -186,6 +186,7 @@ impl Plan {
             backoff: Backoff { base_ms: 0, max_ms: 0 },
             ttl_ms: 0,
             headers: Vec::new(),
+            ..NewJob::default()
         };
         (0..self.batch).map(job).collect()
     }

@@ -6,9 +6,7 @@ use std::time::Duration;
 use dsync::api::Durability;
 use dsync_core::Effect;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{
-    BATCH_BYTES_MAX, BATCH_MAX, Command, Outcome, PushItem, Pushed, Submission,
-};
+use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX, Command, NewJob, Outcome, Pushed};
 use dsync_ops::Call;
 use dsync_ops::queue::service::execute_with_options;
 use dsync_ops::queue::{JobFields, SentJob, durability_error, read_job};
@@ -139,7 +137,7 @@ struct Stream<'a> {
     queue: &'a Name,
     durability: Option<Durability>,
     /// The jobs of the next batch, each with the number of its line.
-    batch: Vec<(u64, PushItem)>,
+    batch: Vec<(u64, NewJob)>,
     /// The total size of the jobs in `batch`.
     bytes: usize,
     /// Whether all input lines so far were blank.
@@ -156,7 +154,7 @@ impl Stream<'_> {
     async fn push_all(
         &mut self,
         lines: &mut mpsc::Receiver<Line>,
-        template: &Submission,
+        template: &NewJob,
         others: &mut impl OtherLines,
     ) -> Result<()> {
         let mut number = 0_u64;
@@ -215,8 +213,8 @@ impl Stream<'_> {
         self.ctx.request_id.wrapping_add(u128::from(number) << 64 | u128::from(hash))
     }
 
-    async fn add(&mut self, job: PushItem, number: u64) -> Result<()> {
-        let size = job.submission.size();
+    async fn add(&mut self, job: NewJob, number: u64) -> Result<()> {
+        let size = job.size();
         if self.batch.len() == BATCH_MAX || self.bytes + size > BATCH_BYTES_MAX {
             self.flush().await?;
         }
@@ -229,21 +227,15 @@ impl Stream<'_> {
         let (numbers, jobs): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
         self.bytes = 0;
         let Some(first) = numbers.first() else { return Ok(()) };
-        let sent: Vec<_> =
-            jobs.iter().map(|item| SentJob::from_submission(&item.submission)).collect();
+        let sent: Vec<_> = jobs.iter().map(SentJob::from_job).collect();
         self.ctx.renew_time();
         self.is_batch_in_flight = true;
         // Give each batch its own request id. Identical batches are still separate requests,
         // because their job ids may have become free again.
         let call = Call::with_id(self.ctx.request_id.wrapping_add(u128::from(*first)).max(1));
-        let pushed = execute_with_options(
-            self.ctx,
-            self.queue,
-            Command::push_items(jobs),
-            call,
-            self.durability,
-        )
-        .await;
+        let pushed =
+            execute_with_options(self.ctx, self.queue, Command::push(jobs), call, self.durability)
+                .await;
         self.is_batch_in_flight = false;
         let done = pushed.map_err(|mut error| {
             // Show the request id of the whole command, because that is the one to retry with.

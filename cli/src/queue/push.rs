@@ -73,7 +73,7 @@ impl Execute for Push {
         {
             ctx.out.note(&warning);
         }
-        let at_ms = verb.fields.template(ctx)?.options.at_ms;
+        let at_ms = verb.fields.template(ctx)?.at_ms;
         // Typing the payload may have taken the user some time.
         ctx.renew_time();
         let answer = verb.run(ctx).await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dsync::api::{
     CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, NodeAnswer, QueueReply,
-    QueueRequest, RequestHeader, ServiceRequest as _, Setting,
+    QueueRequest, RequestHeader, Setting,
 };
 use dsync::net::Net;
 use dsync_core::Code;
@@ -211,7 +211,6 @@ impl RoleService {
                 "lock requests always go to the leader: omit the target node",
             )));
         }
-        let request = request.into_current();
         if let RunningRole::Lock(role) = &self.parts.role {
             return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }
@@ -230,7 +229,6 @@ impl RoleService {
                 "queue requests always go to the node in charge: omit the target node",
             )));
         }
-        let request = request.into_current();
         if let RunningRole::Queue(role) = &self.parts.role {
             return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
         }

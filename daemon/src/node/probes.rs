@@ -176,8 +176,9 @@ impl Probe<'_> {
             backoff: Backoff::default(),
             ttl_ms: 0,
             headers: Vec::new(),
+            ..NewJob::default()
         };
-        match self.queue_command(queue::Command::basic_push(vec![job])).await? {
+        match self.queue_command(queue::Command::push(vec![job])).await? {
             queue::Outcome::Pushed(all) => {
                 if let Some(Pushed::Refused(why)) = all.first() {
                     return Err(CausedFault::new(Code::LimitReached, why));

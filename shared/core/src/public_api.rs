@@ -20,7 +20,7 @@ pub mod lock {
 pub mod queue {
     pub use crate::queue::{
         Backoff, IfExists, JobDetails, JobEnd, JobId, JobLookup, JobResult, JobView, NewJob, Rate,
-        Receipt, Settings, SqsSettings, State, Stats, Submission, Totals,
+        Receipt, Settings, SqsSettings, State, Stats, Totals,
     };
     pub use crate::schedule::{Missed, Schedule, ScheduleStatus, ScheduleView, Timing};
 }

@@ -2,7 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
-use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, Result, Type};
+use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, LitStr, Result, Type};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
@@ -18,6 +18,8 @@ struct Field<'a> {
     optional: Option<(u8, u16)>,
     /// True if the field's value contains records.
     is_nested: bool,
+    /// The module that encodes a required field, as in `#[serde(with)]`.
+    with: Option<LitStr>,
 }
 
 pub(crate) fn expand_record_impl(input: &DeriveInput) -> Result<TokenStream> {
@@ -89,6 +91,7 @@ fn parse_field(source: &syn::Field) -> Result<Field<'_>> {
     let mut tag = None;
     let mut since = None;
     let mut is_nested = false;
+    let mut with = None;
     for attribute in attributes_named(&source.attrs, "record") {
         attribute.parse_nested_meta(|meta| {
             if meta.path.is_ident("tag") {
@@ -97,8 +100,10 @@ fn parse_field(source: &syn::Field) -> Result<Field<'_>> {
                 since = Some(meta.value()?.parse::<LitInt>()?.base10_parse()?);
             } else if meta.path.is_ident("nested") {
                 is_nested = true;
+            } else if meta.path.is_ident("with") {
+                with = Some(meta.value()?.parse()?);
             } else {
-                return Err(meta.error("expected `tag`, `since` or `nested`"));
+                return Err(meta.error("expected `tag`, `since`, `nested` or `with`"));
             }
             Ok(())
         })?;
@@ -106,7 +111,10 @@ fn parse_field(source: &syn::Field) -> Result<Field<'_>> {
     if tag.is_some() != since.is_some() {
         return Err(Error::new_spanned(source, "an optional field needs both `tag` and `since`"));
     }
-    Ok(Field { name, ty: &source.ty, optional: tag.zip(since), is_nested })
+    if tag.is_some() && with.is_some() {
+        return Err(Error::new_spanned(source, "`with` applies only to a required field"));
+    }
+    Ok(Field { name, ty: &source.ty, optional: tag.zip(since), is_nested, with })
 }
 
 fn expand_min_format(fields: &[Field<'_>]) -> TokenStream {
@@ -147,26 +155,26 @@ fn expand_serde_impls(name: &Ident, fields: &[Field<'_>]) -> TokenStream {
         fields.iter().partition(|field| field.optional.is_some());
     let optional = optional.iter().map(|field| field.name);
     let names: Vec<_> = required.iter().map(|field| field.name).collect();
-    let types = required.iter().map(|field| field.ty);
+    let types: Vec<_> = required.iter().map(|field| field.ty).collect();
+    let with = |field: &&Field<'_>| field.with.as_ref().map(|path| quote!(#[serde(with = #path)]));
+    let attributes: Vec<_> = required.iter().map(with).collect();
     // Prefix the variable names, so that a field cannot shadow `from` or `tagged`.
     let values: Vec<_> = names.iter().map(|name| format_ident!("field_{}", name)).collect();
-    let length = names.len() + 1;
     quote! {
         impl ::serde::Serialize for #name {
             fn serialize<S: ::serde::Serializer>(&self, to: S) -> ::core::result::Result<S::Ok, S::Error> {
-                use ::serde::ser::SerializeTuple;
+                #[derive(::serde::Serialize)]
+                struct Encoded<'a> { #(#attributes #values: &'a #types,)* tagged: &'a ::dsync_core::compat::record::TaggedFields }
                 let tagged = ::dsync_core::compat::record::OptionalFields::optional_fields(self);
-                let mut tuple = to.serialize_tuple(#length)?;
-                #(tuple.serialize_element(&self.#names)?;)*
-                tuple.serialize_element(&tagged.map_err(::serde::ser::Error::custom)?)?;
-                tuple.end()
+                let tagged = &tagged.map_err(::serde::ser::Error::custom)?;
+                ::serde::Serialize::serialize(&Encoded { #(#values: &self.#names,)* tagged }, to)
             }
         }
 
         impl<'de> ::serde::Deserialize<'de> for #name {
             fn deserialize<D: ::serde::Deserializer<'de>>(from: D) -> ::core::result::Result<Self, D::Error> {
                 #[derive(::serde::Deserialize)]
-                struct Encoded { #(#values: #types,)* tagged: ::dsync_core::compat::record::TaggedFields }
+                struct Encoded { #(#attributes #values: #types,)* tagged: ::dsync_core::compat::record::TaggedFields }
                 let Encoded { #(#values,)* tagged } = ::serde::Deserialize::deserialize(from)?;
                 let mut record = Self { #(#names: #values,)* #(#optional: Default::default(),)* };
                 ::dsync_core::compat::record::OptionalFields::set_optional_fields(&mut record, tagged)

@@ -68,11 +68,10 @@ mod turns;
 mod worker;
 
 pub use crate::api::Durability;
-pub use batch::{Batcher, SubmissionBatcher};
 pub use consumer::{Consumer, ConsumerOptions};
 pub use dsync_core::public_api::queue::{
     Backoff, IfExists, JobDetails, JobEnd, JobId, JobLookup, JobResult, JobView, NewJob, Rate,
-    Receipt, Settings, SqsSettings, State, Stats, Submission, Totals,
+    Receipt, Settings, SqsSettings, State, Stats, Totals,
 };
 pub use dsync_core::public_api::queue::{Missed, Schedule, ScheduleStatus, ScheduleView, Timing};
 pub use error::{PushAllError, QueueError};

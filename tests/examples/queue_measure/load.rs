@@ -49,6 +49,7 @@ pub(crate) fn job(bytes: usize) -> NewJob {
         backoff: Backoff::default(),
         ttl_ms: 0,
         headers: Vec::new(),
+        ..NewJob::default()
     }
 }
 
@@ -72,7 +73,7 @@ pub(crate) async fn call(
 
 /// Pushes jobs, and panics unless all of them are created.
 pub(crate) async fn push(client: &Client, queue: &Name, jobs: Vec<NewJob>) {
-    match call(client, queue, Command::Push { jobs }, Duration::ZERO).await {
+    match call(client, queue, Command::push(jobs), Duration::ZERO).await {
         Ok(Outcome::Pushed(all)) if all.iter().all(|one| *one == Pushed::Created) => {}
         other => panic!("a push was answered by {other:?}"),
     }
@@ -96,7 +97,7 @@ pub(crate) async fn pop(
 
 /// Acknowledges jobs, and panics unless every ack succeeds.
 pub(crate) async fn ack(client: &Client, queue: &Name, receipts: Vec<Receipt>) {
-    match call(client, queue, Command::Ack { receipts }, Duration::ZERO).await {
+    match call(client, queue, Command::ack(receipts), Duration::ZERO).await {
         Ok(Outcome::Settled(all)) if all.iter().all(|one| *one == Settled::Done) => {}
         other => panic!("an ack was answered by {other:?}"),
     }

@@ -4,7 +4,7 @@ use dsd::roles::queue::Times;
 use dsync_core::queue::JobId;
 use dsync_core::schedule::{Missed, Record, Schedule, Timing};
 use dsync_ops::human::printable_json;
-use dsync_ops::queue::{blank_submission, read_job};
+use dsync_ops::queue::{blank_job, read_job};
 
 use self::format::{Line, job_line};
 
@@ -24,9 +24,9 @@ pub fn exports(bytes: &[u8]) {
             {
                 drop(new.schedule.check(&name));
             }
-        } else if let Ok(job) = read_job(line, &blank_submission(), 1) {
+        } else if let Ok(job) = read_job(line, &blank_job(), 1) {
             let written = job_line(&job);
-            let again = read_job(&printable_json(&written), &blank_submission(), 1);
+            let again = read_job(&printable_json(&written), &blank_job(), 1);
             assert_eq!(
                 again.map(|job| job_line(&job)).map_err(dsync_ops::Error::into_fault),
                 Ok(written)
@@ -48,7 +48,7 @@ pub fn schedules(bytes: &[u8]) {
         std::array::from_fn(|_| lines.next().unwrap_or_default());
     let ms = |minutes: String| minutes.parse::<u64>().unwrap_or(0) % 20_000_000 * 60_000;
     let timing = Timing::Cron { expression, zone };
-    let schedule = Schedule { timing, missed: Missed::RunOnce, job: blank_submission() };
+    let schedule = Schedule { timing, missed: Missed::RunOnce, job: blank_job() };
     let name = JobId::parse("s").expect("a name");
     let Ok(times) = schedule
         .check(&name)

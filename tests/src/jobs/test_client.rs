@@ -33,6 +33,7 @@ pub fn job(id: &str, payload: impl Into<Vec<u8>>) -> NewJob {
         backoff: Backoff { base_ms: 0, max_ms: 0 },
         ttl_ms: 0,
         headers: Vec::new(),
+        ..NewJob::default()
     }
 }
 
@@ -102,7 +103,7 @@ impl QueueTestClient {
 
     /// Pushes jobs.
     pub async fn push(&self, jobs: impl IntoIterator<Item = NewJob>) -> Vec<Pushed> {
-        let push = Command::Push { jobs: jobs.into_iter().collect() };
+        let push = Command::push(jobs.into_iter().collect());
         match self.execute(push, Duration::ZERO).await {
             Outcome::Pushed(pushed) => pushed,
             other => panic!("a push was answered {other:?}"),
@@ -153,7 +154,7 @@ impl QueueTestClient {
 
     /// Acknowledges deliveries.
     pub async fn ack(&self, receipts: Vec<Receipt>) -> Vec<Settled> {
-        self.settle(Command::Ack { receipts }).await
+        self.settle(Command::ack(receipts)).await
     }
 
     /// Reports that one delivery failed.
@@ -175,7 +176,7 @@ impl QueueTestClient {
             Command::Nack { receipts: receipts(), delay_ms: Some(0), error: error() },
             Command::Reject { receipts: receipts(), error: error() },
             Command::Release { receipts: receipts() },
-            Command::Ack { receipts: receipts() },
+            Command::ack(receipts()),
         ] {
             settled.extend(self.settle(command).await);
         }

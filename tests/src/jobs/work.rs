@@ -154,6 +154,7 @@ impl Worker {
             backoff: Backoff { base_ms: 50, max_ms: 200 },
             ttl_ms: 0,
             headers: Vec::new(),
+            ..NewJob::default()
         }
     }
 
@@ -165,7 +166,7 @@ impl Worker {
             self.journal.record_push_start(job.id.as_str(), &job.payload, job.max_attempts, delay);
         }
         loop {
-            match self.call(Command::Push { jobs: jobs.clone() }, Duration::ZERO).await {
+            match self.call(Command::push(jobs.clone()), Duration::ZERO).await {
                 Ok(Outcome::Pushed(pushed)) => {
                     assert_eq!(pushed.len(), jobs.len());
                     for (job, pushed) in jobs.iter().zip(pushed) {
@@ -275,7 +276,7 @@ impl Worker {
         self.journal.record_settlement_start(id, token);
         let mut sent = Instant::now();
         for _ in 0..20 {
-            let ack = Command::Ack { receipts: vec![receipt.clone()] };
+            let ack = Command::ack(vec![receipt.clone()]);
             match self.call(ack, Duration::ZERO).await {
                 Ok(Outcome::Settled(settled)) => {
                     return self.journal.record_ack(id, token, sent, settled == [Settled::Done]);

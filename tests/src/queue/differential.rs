@@ -155,8 +155,7 @@ impl<'a> Differential<'a> {
     fn with_redis_tokens(&self, command: &Command) -> Command {
         let of_redis = |token: &mut u64| *token = self.tokens.get(token).copied().unwrap_or(*token);
         let mut command = command.clone();
-        if let Command::Ack { receipts }
-        | Command::Finish(Ack { receipts, .. })
+        if let Command::Ack(Ack { receipts, .. })
         | Command::Nack { receipts, .. }
         | Command::Reject { receipts, .. }
         | Command::Release { receipts }
@@ -166,8 +165,7 @@ impl<'a> Differential<'a> {
             for receipt in receipts {
                 of_redis(&mut receipt.token);
             }
-        } else if let Command::Complete { receipt: Receipt { token, .. }, .. }
-        | Command::Progress { receipt: Receipt { token, .. }, .. }
+        } else if let Command::Progress { receipt: Receipt { token, .. }, .. }
         | Command::ChangeJob {
             change: JobChange::ForceRelease { token: Some(token), .. },
             ..

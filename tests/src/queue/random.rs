@@ -70,10 +70,10 @@ impl Random {
         match kind {
             0..=27 => {
                 let count = self.pick(&[0, 1, 1, 1, 2, 4, 8]);
-                Command::Push { jobs: (0..count).map(|_| self.random_job()).collect() }
+                Command::push((0..count).map(|_| self.random_job()).collect())
             }
             28..=52 => self.random_pop(),
-            53..=64 => Command::Ack { receipts: self.some_receipts() },
+            53..=64 => Command::ack(self.some_receipts()),
             65..=72 => Command::Nack {
                 receipts: self.some_receipts(),
                 delay_ms: self.pick(&[None, None, Some(0), Some(1), Some(700)]),
@@ -135,6 +135,7 @@ impl Random {
             },
             ttl_ms: self.pick(&[0, 0, 0, 0, 1, 300, 3_000]),
             headers: (0..headers).map(|n| (format!("h{n}"), self.serial.to_string())).collect(),
+            ..NewJob::default()
         }
     }
 
@@ -198,7 +199,7 @@ impl Random {
 
     fn invalid_command(&mut self) -> Command {
         if self.chance(50) {
-            return Command::Push { jobs: vec![NewJob { priority: 10, ..self.random_job() }] };
+            return Command::push(vec![NewJob { priority: 10, ..self.random_job() }]);
         }
         Command::Redrive { ids: Vec::new(), max: 0 }
     }

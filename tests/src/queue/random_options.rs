@@ -2,9 +2,9 @@
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Backoff, Command, Fence, Fire, History, IfExists, JobChange, JobId, JobOptions, JobResult,
-    Overflow, PushItem, Rate, ScheduleSwap, Settings, SettingsChange, SqsSettings, Standing,
-    StoredSchedule, Submission, Trim,
+    Ack, Backoff, Command, Fence, History, IfExists, JobChange, JobId, JobResult, NewJob, Overflow,
+    Push, Rate, ScheduleSwap, Settings, SettingsChange, SqsSettings, Standing, StoredSchedule,
+    Trim,
 };
 
 use super::Random;
@@ -20,11 +20,11 @@ impl Random {
     pub fn commands_with_options(&mut self, now: u64) -> Vec<Command> {
         let mut commands = self.commands();
         for command in &mut commands {
-            if let Command::Push { jobs } = command
+            if let Command::Push(Push { jobs, .. }) = command
                 && self.chance(75)
             {
-                let jobs = jobs.iter().map(|_| self.random_submission(now)).collect();
-                *command = Command::Submit { jobs };
+                let jobs = jobs.iter().map(|_| self.random_job_with_options(now)).collect();
+                *command = Command::push(jobs);
             } else if let Command::Pop { lease_ms, .. } = command
                 && self.chance(30)
             {
@@ -67,16 +67,16 @@ impl Random {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others stay as they are")]
     fn convert_to_format4(&mut self, command: Command) -> Command {
         match command {
-            Command::Submit { jobs } => {
+            Command::Push(Push { jobs, .. }) => {
                 let generation = if jobs.len() == 1 { self.pick(&[1, u64::MAX]) } else { 0 };
                 let standings =
                     [None, Some(Standing::Outside), Some(Standing::Joined), Some(Standing::Begun)];
-                let item = |submission| {
+                let item = |job| {
                     let redrive_ttl_ms = self.pick(&[0, 700]);
                     let standing = self.pick(&standings);
-                    PushItem { submission, generation, redrive_ttl_ms, standing }
+                    NewJob { generation, redrive_ttl_ms, standing, ..job }
                 };
-                Command::push_items(jobs.into_iter().map(item).collect())
+                Command::push(jobs.into_iter().map(item).collect())
             }
             Command::Pop { request, max, ack, consumer, .. } if self.chance(30) => {
                 Command::Pop { request, max, lease_ms: 150_000, ack, consumer }
@@ -86,15 +86,19 @@ impl Random {
                 Some(1) => Command::release_with_reason(receipts, 600, "not yet"),
                 _ => Command::release(receipts, 600),
             },
-            Command::Complete { receipt, .. } | Command::Progress { receipt, .. } => {
-                Command::late_ack(receipt)
+            Command::Ack(Ack { mut receipts, result: Some(_), .. }) => {
+                Command::late_ack(receipts.remove(0))
             }
+            Command::Progress { receipt, .. } => Command::late_ack(receipt),
             Command::GiveBack { request } => Command::abandon(request),
             Command::Pause { reason } => Command::Suspend(dsync_core::queue::Suspend {
                 reason,
                 by: Name::parse("owner", "ann").expect("a name"),
             }),
-            Command::SwapSchedule(swap) => Command::Fire(Fire { swap, redrive_ttl_ms: 900 }),
+            Command::SwapSchedule(mut swap) => {
+                swap.job = swap.job.map(|job| NewJob { redrive_ttl_ms: 900, ..job });
+                Command::SwapSchedule(swap)
+            }
             Command::Limit { .. } | Command::Configure { .. } => {
                 Command::Adjust(Box::new(self.settings_change()))
             }
@@ -131,7 +135,7 @@ impl Random {
         match self.below(100) {
             0..=17 => {
                 let result = JobResult(self.pick(&["", "42", "é"]).into());
-                Command::Complete { receipt: self.random_receipt(), result }
+                Command::ack_with_result(self.random_receipt(), result)
             }
             18..=29 => Command::Progress {
                 receipt: self.random_receipt(),
@@ -162,12 +166,11 @@ impl Random {
         self.pick(&[None, Some("lock é")]).map(name)
     }
 
-    fn random_submission(&mut self, now: u64) -> Submission {
+    fn random_job_with_options(&mut self, now: u64) -> NewJob {
         let mut job = self.random_job();
-        let (default_attempts, default_backoff) = (self.chance(50), self.chance(50));
-        let plain = JobOptions { default_attempts, default_backoff, ..JobOptions::default() };
+        (job.default_attempts, job.default_backoff) = (self.chance(50), self.chance(50));
         if self.chance(20) {
-            return Submission { job, options: plain };
+            return job;
         }
         job.delay_ms = self.maybe(2, |_| YEAR_MS).unwrap_or(job.delay_ms);
         job.ttl_ms = self.maybe(5, |_| YEAR_MS).unwrap_or(job.ttl_ms);
@@ -176,7 +179,7 @@ impl Random {
             token: me.pick(&[1, 2, 1 << 40, u64::MAX - 1, u64::MAX]),
         };
         let modes = [IfExists::Keep, IfExists::Refuse, IfExists::Replace, IfExists::Again];
-        let options = JobOptions {
+        NewJob {
             if_exists: self.pick(&modes),
             at_ms: self.maybe(15, |me| me.random_time_near(now)),
             group: self.maybe(70, |me| name(me.pick(&["a", "a", "a", "ab", "größe"]))),
@@ -184,9 +187,8 @@ impl Random {
             retention_ms: self.pick(&[None, None, Some(0), Some(400), Some(60_000)]),
             fence: self.maybe(10, fence),
             history: self.maybe(10, |me| Box::new(me.random_job_history())),
-            ..plain
-        };
-        Submission { job, options }
+            ..job
+        }
     }
 
     fn random_job_history(&mut self) -> History {
@@ -240,7 +242,7 @@ impl Random {
             name: self.schedule(),
             expected: self.pick(&[None, Some(1), Some(u64::MAX)]),
             new: self.maybe(85, stored),
-            job: self.maybe(60, |me| me.random_submission(now)),
+            job: self.maybe(60, |me| me.random_job_with_options(now)),
         }
     }
 }

@@ -3,7 +3,8 @@
 mod budgets;
 mod history;
 
-use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::format::Format;
+use dsync_core::migrate::Replay;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Applied, Batch, Command, Outcome, Pushed, QueueMachine, Receipt, Request, Settled, State,
@@ -18,8 +19,8 @@ variants! {
     Command {
         Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack
         Delete Once,
-        since 3: Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock,
-        since 4: Enqueue Finish Adjust Postpone Abandon Fire Suspend,
+        since 3: Progress ChangeJob Configure ClearFence SwapSchedule SetClock,
+        since 4: Adjust Postpone Abandon Suspend,
         since 5: Trim
     }
     // `LimitReached` would require ten thousand queues.
@@ -93,7 +94,7 @@ impl Source for Jobs {
                 *random = Random::new(self.seed);
             }
             for command in commands {
-                if !self.format.has(Rule::Once) || random.chance(50) {
+                if !self.format.has(Replay::Once) || random.chance(50) {
                     requests.push(request(command));
                     continue;
                 }
@@ -158,7 +159,7 @@ fn settlement_command(kind: u64, receipts: Vec<Receipt>) -> Command {
         2 => Command::Extend { receipts, lease_ms: 3_000 },
         3 => Command::Nack { receipts, delay_ms: Some(0), error },
         4 => Command::Nack { receipts, delay_ms: None, error },
-        _ => Command::Ack { receipts },
+        _ => Command::ack(receipts),
     }
 }
 

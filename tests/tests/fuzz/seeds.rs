@@ -223,14 +223,15 @@ fn queue_entries() -> Vec<u8> {
         backoff: Backoff::default(),
         ttl_ms: 60_000,
         headers: vec![("h".to_owned(), "v".to_owned())],
+        ..NewJob::default()
     };
     let one = |id, token| vec![Receipt { id: JobId::parse(id).unwrap(), token }];
     let error = || "e".to_owned();
     let pop = Queue::Pop { request: 1, max: 4, lease_ms: 10_000, ack: false, consumer: name("w") };
     let limits = Limits { max_jobs: 4, rate_per_s: 1, burst: 3, ..Limits::default() };
     let entries = [
-        (0, vec![Queue::Push { jobs: ["a", "b", "c", "d", "e"].map(job).to_vec() }, pop]),
-        (5, vec![Queue::Ack { receipts: one("a", 1) }]),
+        (0, vec![Queue::push(["a", "b", "c", "d", "e"].map(job).to_vec()), pop]),
+        (5, vec![Queue::ack(one("a", 1))]),
         (5, vec![Queue::Nack { receipts: one("b", 2), delay_ms: None, error: error() }]),
         (5, vec![Queue::Reject { receipts: one("c", 3), error: error() }]),
         (

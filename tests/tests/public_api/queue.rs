@@ -4,10 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use dsync::lock::Token;
 use dsync::queue::{
-    Backoff, Batcher, Consumer, ConsumerOptions, Delivered, Durability, Failure, Finished,
-    IfExists, Job, JobDetails, JobEnd, JobGuard, JobId, JobLookup, JobResult, JobView, NewJob,
-    Producer, PushAllError, Pushed, Queue, QueueError, Rate, Receipt, Settings, SqsSettings, State,
-    Stats, Status, StopReason, Submission, SubmissionBatcher, Totals,
+    Backoff, Consumer, ConsumerOptions, Delivered, Durability, Failure, Finished, IfExists, Job,
+    JobDetails, JobEnd, JobGuard, JobId, JobLookup, JobResult, JobView, Producer, PushAllError,
+    Pushed, Queue, QueueError, Rate, Receipt, Settings, SqsSettings, State, Stats, Status,
+    StopReason, Totals,
 };
 use dsync::{Client, Fault, Name};
 
@@ -17,7 +17,7 @@ fn job() -> Result<Job, Fault> {
     let job = Job::new("to: ada").id("welcome-17")?.priority(5).delay(Duration::from_secs(1));
     let job = job.max_attempts(3).backoff(Duration::from_secs(1), Duration::from_secs(60));
     let job = job.ttl(Duration::from_secs(3_600)).header("kind", "welcome");
-    let (_, _): (&JobId, &NewJob) = (job.job_id(), job.as_new_job());
+    let _: &JobId = job.job_id();
     Ok(job)
 }
 
@@ -30,13 +30,6 @@ async fn produce(client: &Client) -> Result<(), QueueError> {
     all.map_err(|failed| failed.error)?;
     let many: Result<Vec<Pushed>, PushAllError> = producer.push_many(&[job()?]).await;
     many.map_err(|failed| failed.error)?;
-    let mut batcher = Batcher::new();
-    let full: Option<Vec<NewJob>> = batcher.add(job()?.into_new_job());
-    if batcher.is_empty() || batcher.len() > 1 {
-        drop(full);
-    }
-    let pushed: Vec<Pushed> = producer.push_batch(batcher.take()).await?;
-    drop(pushed);
     Ok(())
 }
 
@@ -88,12 +81,7 @@ async fn produce_with_options(producer: &Producer) -> Result<bool, QueueError> {
     let job = job.time_limit(Duration::from_secs(60)).retention(Duration::from_secs(60));
     let job = job.fence(Token(7)).named_fence("mailer", Token(7))?;
     drop::<Option<Finished>>(producer.push_and_wait(&job, Duration::ZERO).await?);
-    let mut batcher = SubmissionBatcher::new();
-    let full: Option<Vec<Submission>> = batcher.add(job.into_submission());
-    if batcher.is_empty() || batcher.len() > 1 {
-        drop(full);
-    }
-    let pushed: Vec<Pushed> = producer.submit(batcher.take()).await?;
+    let pushed: Vec<Pushed> = producer.push_all(&[job]).await.map_err(|failed| failed.error)?;
     Ok(pushed.iter().any(|one| one.status.is_refusal()))
 }
 
@@ -221,19 +209,6 @@ fn job_view() -> JobView {
         headers: any::<Vec<(String, String)>>(),
         payload: any::<Vec<u8>>(),
         payload_bytes: any::<u32>(),
-    }
-}
-
-fn new_job() -> NewJob {
-    NewJob {
-        id: any::<JobId>(),
-        payload: any::<Vec<u8>>(),
-        priority: any::<u8>(),
-        delay_ms: any::<u64>(),
-        max_attempts: any::<u32>(),
-        backoff: any::<Backoff>(),
-        ttl_ms: any::<u64>(),
-        headers: any::<Vec<(String, String)>>(),
     }
 }
 

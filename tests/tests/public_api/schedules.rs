@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dsync::Client;
 use dsync::queue::{
-    Job, JobId, Missed, QueueError, Recurring, Schedule, ScheduleStatus, ScheduleView, Schedules,
-    Submission, Timing,
+    Job, JobId, Missed, NewJob, QueueError, Recurring, Schedule, ScheduleStatus, ScheduleView,
+    Schedules, Timing,
 };
 
 use super::any;
@@ -41,7 +41,7 @@ fn timing() -> [Timing; 2] {
 }
 
 fn schedule() -> Schedule {
-    Schedule { timing: any::<Timing>(), missed: any::<Missed>(), job: any::<Submission>() }
+    Schedule { timing: any::<Timing>(), missed: any::<Missed>(), job: any::<NewJob>() }
 }
 
 fn status() -> [ScheduleStatus; 7] {

@@ -26,7 +26,7 @@ fn first_delivered_ids(
         |n: u64| NewJob { ttl_ms: 9_000 - n, ..job(&format!("short-{n}"), vec![b'x'; bytes]) };
     let all: Vec<NewJob> = (0..count).map(short).chain([job("lasting", "x")]).collect();
     for some in all.chunks(if bytes > 100 { 5 } else { 1_000 }) {
-        run(Command::Push { jobs: some.to_vec() }, BEGIN_MS);
+        run(Command::push(some.to_vec()), BEGIN_MS);
     }
     for request in 0..1_000 {
         let pop = QueueTestClient::pop_command(request, 3, Duration::from_secs(30), false);

@@ -60,12 +60,13 @@ fn job(number: u32) -> NewJob {
         backoff: Backoff::default(),
         ttl_ms: 0,
         headers: Vec::new(),
+        ..NewJob::default()
     }
 }
 
 async fn push(cluster: &Cluster, number: u32, within: Duration) -> Result<Outcome, Fault> {
     let client = cluster.client("pusher");
-    command(&client, &queue(), Command::Push { jobs: vec![job(number)] }, within).await
+    command(&client, &queue(), Command::push(vec![job(number)]), within).await
 }
 
 #[tokio::test]

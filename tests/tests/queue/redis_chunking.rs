@@ -29,7 +29,7 @@ fn push_and_pop_large_jobs(queue: &Name, scripts: &mut Scripts) -> Vec<Receipt> 
     for number in 0..JOBS {
         let jobs = vec![job(&number.to_string(), vec![b'x'; BYTES])];
         let pop = QueueTestClient::pop_command(u128::try_from(number).unwrap(), 1, LEASE, false);
-        let mut done = scripts.run(queue, &[Command::Push { jobs }, pop], None).unwrap();
+        let mut done = scripts.run(queue, &[Command::push(jobs), pop], None).unwrap();
         if let Some(Outcome::Popped(popped)) = done.outcomes.pop() {
             all.extend(receipts(&popped.jobs));
         }
@@ -78,7 +78,7 @@ async fn a_script_call_scans_a_bounded_number_of_stale_entries() {
     );
     parts.push(vec![job("last", "x")]);
     for jobs in parts {
-        scripts.run(&queue, &[Command::Push { jobs }], Some(now)).unwrap();
+        scripts.run(&queue, &[Command::push(jobs)], Some(now)).unwrap();
     }
     now += 10;
     while scripts.run(&queue, &[], Some(now)).unwrap().next_due_ms.is_some() {}
@@ -112,7 +112,7 @@ async fn rejecting_many_large_jobs_returns_a_result_for_each() {
     cluster.spawn_all().await;
     let client = QueueTestClient::new(cluster.client("hand"), "large");
     let push = async || {
-        let push = Command::Push { jobs: vec![job("first", "x")] };
+        let push = Command::push(vec![job("first", "x")]);
         client.try_execute(push, Duration::ZERO, None).await.ok()
     };
     cluster.wait_until("the first push", push).await;

@@ -86,7 +86,7 @@ impl Traced {
             sleep(apart * queue).await;
             for number in 0..each {
                 let id = format!("{name}-{queue}-{number}-job");
-                let push = Command::Push { jobs: vec![job(&id, "")] };
+                let push = Command::push(vec![job(&id, "")]);
                 match user.try_execute(push, NONE, Some(Durability::Fsync)).await {
                     Ok((_, Durability::Fsync)) => told.confirmed.push((id, now())),
                     Ok(_) => {}
@@ -241,7 +241,7 @@ async fn fsync_is_not_confirmed_until_a_new_aof_is_complete() {
         told.refusals.is_empty().then_some(told)
     };
     let told = traced.cluster.wait_until("the node to see the file", taken).await;
-    let push = Command::Push { jobs: vec![job("plain", "")] };
+    let push = Command::push(vec![job("plain", "")]);
     let plain = queue_client(&traced.cluster, "q").try_execute(push, NONE, None).await;
     // This also ends the process that writes the file.
     traced.command(&["CONFIG", "SET", "appendonly", "no"]).unwrap();
@@ -255,7 +255,7 @@ async fn confirmed_jobs_are_on_the_replica_and_queues_share_the_wait() {
     let replica = Redis::start(replica_of(redis.port())).await;
     let cluster = start(1, redis_settings(&redis)).await;
     let push = async |queue: String| {
-        let push = Command::Push { jobs: vec![job("a", "")] };
+        let push = Command::push(vec![job("a", "")]);
         let done =
             queue_client(&cluster, &queue).try_execute(push, NONE, Some(Durability::Replica)).await;
         done.map(|(_, reached)| reached)

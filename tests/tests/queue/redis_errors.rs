@@ -28,7 +28,7 @@ async fn start(redis: &Redis) -> (Cluster, QueueTestClient) {
 
 /// Pushes a job, with a timeout of [`WITHIN`].
 async fn push(client: &QueueTestClient, id: &str) -> Result<(), Fault> {
-    let push = Command::Push { jobs: vec![job(id, "x")] };
+    let push = Command::push(vec![job(id, "x")]);
     dsync_tests::jobs::command(client.client(), client.queue(), push, WITHIN).await.map(|_| ())
 }
 

@@ -47,7 +47,7 @@ async fn push_and_pop_until_done(hand: &QueueTestClient, done: &AtomicBool) {
     for round in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
         let jobs = ["a", "b"].map(|part| job(&format!("{round}{part}"), ""));
         let names = jobs.clone().map(|job| job.id.to_string());
-        if hand.try_execute(Command::Push { jobs: jobs.into() }, NONE, None).await.is_ok() {
+        if hand.try_execute(Command::push(jobs.into()), NONE, None).await.is_ok() {
             pushed.extend(names);
         }
         // Retry with the same request ID until there is a reply, so that no leased job goes unseen.
@@ -189,9 +189,8 @@ async fn a_cluster_is_found_when_its_only_seed_is_dead() {
     redis::cmd("WAIT").arg(1).arg(0).exec(&mut connection).unwrap();
     shards.servers[seed].kill9();
     for id in ["after", "restarted"] {
-        let push = async || {
-            user.try_execute(Command::Push { jobs: vec![job(id, "")] }, NONE, None).await.ok()
-        };
+        let push =
+            async || user.try_execute(Command::push(vec![job(id, "")]), NONE, None).await.ok();
         cluster.wait_until("the replica to take a job", push).await;
         cluster.kill_all();
         cluster.spawn_all().await;
@@ -249,7 +248,7 @@ async fn pushes_to_a_slot_stuck_in_migration_fail_without_effect() {
     let pushed = cluster.dsctl(&["queue", "push", "q", "x", "--timeout", "4s", "-o", "json"]).await;
     let said = format!("{pushed:?}");
     assert!(pushed.code != 0 && said.contains("TRYAGAIN"), "{said}");
-    let fault = user.expect_refusal(Command::Push { jobs: vec![job("b", "")] }).await;
+    let fault = user.expect_refusal(Command::push(vec![job("b", "")])).await;
     assert_eq!(fault.effect, Effect::None, "{fault:?}");
     assert!(!cluster.nodes[0].logged().contains("broke"));
     let report = cluster.dsctl(&["doctor", "cluster", "redis", "-o", "json"]).await;

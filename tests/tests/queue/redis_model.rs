@@ -124,6 +124,11 @@ fn compare_call(
 fn count_outcome(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
     let plain = format!("{:?}", command.plain());
     let plain = plain.split([' ', '{', '(']).next().unwrap_or_default();
+    let plain = match command.plain() {
+        Command::Ack(ack) if ack.is_late => "late Ack",
+        Command::Ack(ack) if ack.result.is_some() => "result Ack",
+        _ => plain,
+    };
     let once = if matches!(command, Command::Once { .. }) { "once " } else { "" };
     let name = format!("{once}{plain}");
     let kinds: Vec<String> = match outcome {
@@ -227,24 +232,23 @@ async fn random_commands_get_the_same_replies_from_redis_and_the_state_machine()
 }
 
 /// Kinds of outcome that the histories with job options must produce.
-const KINDS_WITH_OPTIONS: [&str; 30] = [
-    "Enqueue awaited true",
-    "once Enqueue awaited true",
+const KINDS_WITH_OPTIONS: [&str; 29] = [
+    "Push awaited true",
+    "once Push awaited true",
     "Adjust set",
-    "Finish done",
-    "Finish stale",
+    "late Ack done",
+    "late Ack stale",
     "Postpone done",
     "Abandon some",
-    "Fire true",
-    "Submit created",
-    "Submit replaced",
-    "Submit follows",
-    "Submit stale fence",
-    "Submit refused",
-    "Submit duplicate done",
-    "once Submit replaced",
-    "Complete done",
-    "Complete stale",
+    "Push created",
+    "Push replaced",
+    "Push follows",
+    "Push stale fence",
+    "Push refused",
+    "Push duplicate done",
+    "once Push replaced",
+    "result Ack done",
+    "result Ack stale",
     "Progress done",
     "Progress stale",
     "ChangeJob None false",

@@ -5,9 +5,8 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::{Census, FETCH_MAX};
 use dsync_core::queue::redis::{COMMANDS, PARTITION_QUEUES_MAX, READS};
 use dsync_core::queue::{
-    Backoff, Command, Delivery, ENDS_MAX, FENCES_MAX, Fence, IfExists, JobId, JobLookup,
-    JobOptions, JobResult, NewJob, Outcome, Pushed, Query, QueryResult, Settings, State,
-    Submission, partition_of,
+    Command, Delivery, ENDS_MAX, FENCES_MAX, Fence, IfExists, JobId, JobLookup, JobResult, NewJob,
+    Outcome, Pushed, Query, QueryResult, Settings, State, partition_of,
 };
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
@@ -18,18 +17,8 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-fn job(id: &str, options: JobOptions) -> Submission {
-    let job = NewJob {
-        id: JobId::parse(id).unwrap(),
-        payload: Vec::new(),
-        priority: 0,
-        delay_ms: 0,
-        max_attempts: 5,
-        backoff: Backoff::default(),
-        ttl_ms: 0,
-        headers: Vec::new(),
-    };
-    Submission { job, options }
+fn job(id: &str, options: NewJob) -> NewJob {
+    NewJob { id: JobId::parse(id).unwrap(), ..options }
 }
 
 /// Runs the scripts as nodes do, with a clock that the test controls.
@@ -54,10 +43,10 @@ impl Bench {
         self.scripts.run(&self.queue, &[command], Some(self.now)).unwrap().outcomes.remove(0)
     }
 
-    fn push(&mut self, ids: &[String], options: &JobOptions) -> Vec<Pushed> {
+    fn push(&mut self, ids: &[String], options: &NewJob) -> Vec<Pushed> {
         let push = |some: &[String]| {
             let jobs = some.iter().map(|id| job(id, options.clone())).collect();
-            let once = Command::Submit { jobs }.once(&self.queue, rand::random());
+            let once = Command::push(jobs).once(&self.queue, rand::random());
             let Outcome::Pushed(pushed) = self.run(once) else { panic!("not pushed") };
             pushed
         };
@@ -90,7 +79,7 @@ impl Bench {
             }
             most = most.max(receipts.len());
             ids.extend(receipts.iter().map(|receipt| receipt.id.to_string()));
-            self.run(Command::Ack { receipts });
+            self.run(Command::ack(receipts));
         }
     }
 
@@ -139,8 +128,8 @@ fn numbered_ids(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
-fn options_with_group() -> JobOptions {
-    JobOptions { group: Some(name("g")), ..JobOptions::default() }
+fn options_with_group() -> NewJob {
+    NewJob { group: Some(name("g")), ..NewJob::default() }
 }
 
 #[tokio::test]
@@ -163,7 +152,7 @@ async fn adding_and_removing_a_group_limit_keeps_the_backlog_in_order() {
 async fn jobs_due_at_the_same_time_keep_their_order_even_if_pushed_late() {
     let mut bench = Bench::new().await;
     let ids = numbered_ids(3_000);
-    let options = JobOptions { at_ms: Some(BEGIN_MS + 1_000), ..JobOptions::default() };
+    let options = NewJob { at_ms: Some(BEGIN_MS + 1_000), ..NewJob::default() };
     bench.push(&ids[..2_900], &options);
     bench.now += 2_000;
     bench.push(&ids[2_900..], &options);
@@ -174,8 +163,8 @@ async fn jobs_due_at_the_same_time_keep_their_order_even_if_pushed_late() {
 async fn a_scan_lists_each_job_once_with_replaced_jobs_at_the_end() {
     let mut bench = Bench::new().await;
     let ids = numbered_ids(3_000);
-    bench.push(&ids, &JobOptions::default());
-    let replace = JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() };
+    bench.push(&ids, &NewJob::default());
+    let replace = NewJob { if_exists: IfExists::Replace, ..NewJob::default() };
     assert_eq!(bench.push(&ids[1..2_500], &replace), vec![Pushed::Replaced; 2_499]);
     let order = [&ids[..1], &ids[2_500..], &ids[1..2_500]].concat();
     assert_eq!(bench.scan(State::Ready), order);
@@ -186,23 +175,17 @@ async fn a_scan_lists_each_job_once_with_replaced_jobs_at_the_end() {
 async fn an_export_has_each_job_once_however_many_were_replaced() {
     let mut bench = Bench::new().await;
     let ids = numbered_ids(9_001);
-    bench.push(&ids, &JobOptions::default());
-    bench.push(
-        &ids[1..9_000],
-        &JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() },
-    );
+    bench.push(&ids, &NewJob::default());
+    bench.push(&ids[1..9_000], &NewJob { if_exists: IfExists::Replace, ..NewJob::default() });
     assert_eq!(bench.export(), [&ids[..1], &ids[9_000..], &ids[1..9_000]].concat());
 }
 
 #[tokio::test]
 async fn a_new_result_is_kept_even_if_all_others_have_longer_retention() {
     let mut bench = Bench::new().await;
-    bench.push(
-        &numbered_ids(100),
-        &JobOptions { retention_ms: Some(86_400_000), ..JobOptions::default() },
-    );
+    bench.push(&numbered_ids(100), &NewJob { retention_ms: Some(86_400_000), ..NewJob::default() });
     bench.drain();
-    bench.push(&["new".to_owned()], &JobOptions::default());
+    bench.push(&["new".to_owned()], &NewJob::default());
     let receipt = bench.pop(1).remove(0).receipt;
     let result = JobResult(b"5".to_vec());
     let query = Query::lookup_awaited_job(bench.queue.clone(), receipt.id.clone(), 0);
@@ -214,8 +197,8 @@ async fn a_new_result_is_kept_even_if_all_others_have_longer_retention() {
 #[tokio::test]
 async fn a_request_id_that_is_used_again_finds_no_earlier_result() {
     let mut bench = Bench::new().await;
-    let again = JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() };
-    let push = Command::awaited_push(job("x", again).into(), 77);
+    let again = NewJob { if_exists: IfExists::Replace, ..NewJob::default() };
+    let push = Command::awaited_push(job("x", again), 77);
     let (_, generation) = bench.run(push.clone()).with_generation();
     let receipt = bench.pop(1).remove(0).receipt;
     let query = Query::lookup_awaited_job(bench.queue.clone(), receipt.id.clone(), generation);
@@ -240,10 +223,10 @@ async fn the_number_of_fence_names_per_queue_is_limited() {
     let mut bench = Bench::new().await;
     let fenced = |text: &String| {
         let fence = Some(Fence { name: Some(name(text)), token: 1 });
-        job(text, JobOptions { fence, ..JobOptions::default() })
+        job(text, NewJob { fence, ..NewJob::default() })
     };
-    bench.run(Command::Submit { jobs: numbered_ids(FENCES_MAX).iter().map(fenced).collect() });
-    let outcome = bench.run(Command::Submit { jobs: vec![fenced(&"more".to_owned())] });
+    bench.run(Command::push(numbered_ids(FENCES_MAX).iter().map(fenced).collect()));
+    let outcome = bench.run(Command::push(vec![fenced(&"more".to_owned())]));
     let refused = Pushed::Refused("the queue has fences of 1000 names already".to_owned());
     assert_eq!(outcome, Outcome::Pushed(vec![refused]));
 }
@@ -255,11 +238,11 @@ async fn an_empty_queue_frees_its_slot_in_a_full_partition() {
     let mut names = names.filter(|queue| partition_of(queue) == 0);
     for queue in names.by_ref().take(PARTITION_QUEUES_MAX) {
         bench.queue = queue;
-        bench.push(&numbered_ids(1), &JobOptions::default());
+        bench.push(&numbered_ids(1), &NewJob::default());
     }
     bench.drain();
     bench.queue = names.next().unwrap();
-    let push = Command::Submit { jobs: vec![job("a", JobOptions::default())] };
+    let push = Command::push(vec![job("a", NewJob::default())]);
     assert!(matches!(bench.run(push.clone()), Outcome::LimitReached(_)), "it knows an id");
     bench.now += 120_000;
     assert_eq!(bench.run(push.clone()), Outcome::Pushed(vec![Pushed::Created]));

@@ -38,7 +38,7 @@ impl Bench {
     }
 
     fn push(&mut self, jobs: impl IntoIterator<Item = NewJob>) -> Vec<Outcome> {
-        self.run(&[Command::Push { jobs: jobs.into_iter().collect() }])
+        self.run(&[Command::push(jobs.into_iter().collect())])
     }
 
     /// Pops all ready jobs, and returns their receipts.
@@ -158,7 +158,7 @@ async fn an_ack_of_large_jobs_is_split_across_script_calls() {
     let mut expected = vec![Settled::Done; 40];
     expected.insert(25, Settled::Stale);
     bench.scripts.calls = 0;
-    let outcomes = bench.run(&[first, second].map(|receipts| Command::Ack { receipts }));
+    let outcomes = bench.run(&[first, second].map(|receipts| Command::ack(receipts)));
     assert_eq!(outcomes, [expected, vec![Settled::Done; 20]].map(Outcome::Settled));
     assert_eq!(bench.scripts.calls, 4);
     assert_eq!(bench.stats().unwrap().leased, 0);
@@ -168,7 +168,7 @@ async fn an_ack_of_large_jobs_is_split_across_script_calls() {
 async fn a_full_server_still_recognizes_retries_and_duplicates() {
     let mut bench = Bench::start().await;
     let queue = bench.queue.clone();
-    let push = |id, request| Command::Push { jobs: vec![job(id, "x")] }.once(&queue, request);
+    let push = |id, request| Command::push(vec![job(id, "x")]).once(&queue, request);
     let created = bench.run(&[push("a", 1)]).remove(0);
     redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1"]).exec(bench.scripts.connection()).unwrap();
     let refused = Outcome::LimitReached("Redis is out of memory".to_owned());

@@ -33,11 +33,12 @@ fn job(number: u64) -> NewJob {
         backoff: Backoff::default(),
         ttl_ms: 0,
         headers: Vec::new(),
+        ..NewJob::default()
     }
 }
 
 fn push(jobs: impl IntoIterator<Item = NewJob>) -> Command {
-    Command::Push { jobs: jobs.into_iter().collect() }
+    Command::push(jobs.into_iter().collect())
 }
 
 fn pop(request: u128, max: u32, lease_ms: u64) -> Command {
@@ -119,8 +120,8 @@ async fn batches_of_the_maximum_size_are_applied() {
     let fourth = receipts(&run_and_compare(&mut twins, pop(4, 1_000, 1_000)));
     run_and_compare(&mut twins, Command::Release { receipts: fourth });
     let fifth = receipts(&run_and_compare(&mut twins, pop(5, 1_000, 1_000)));
-    run_and_compare(&mut twins, Command::Ack { receipts: fifth.clone() });
-    run_and_compare(&mut twins, Command::Ack { receipts: fifth });
+    run_and_compare(&mut twins, Command::ack(fifth.clone()));
+    run_and_compare(&mut twins, Command::ack(fifth));
     run_and_compare(&mut twins, push(jobs(0)));
     twins.now += 120_000;
     // Let jobs expire in the ready lists, and then push the same IDs to the same lists again.
@@ -174,7 +175,7 @@ async fn acknowledged_ids_are_freed_after_the_dedup_window() {
             let number = u64::try_from(round).unwrap() * 100 + step;
             run_and_compare(&mut twins, push([job(number), job(number.saturating_sub(7))]));
             let all = receipts(&run_and_compare(&mut twins, pop(u128::from(number), 9, 5_000)));
-            run_and_compare(&mut twins, Command::Ack { receipts: all });
+            run_and_compare(&mut twins, Command::ack(all));
             twins.now += 333;
         }
     }
@@ -228,7 +229,7 @@ async fn a_job_adds_little_to_the_aof_and_its_stored_replies_expire() {
         let mut run = |command| scripts.run(&queue, &[command], None).unwrap().outcomes;
         run(push([NewJob { payload: vec![b'x'; 100], ..job(n) }]).once(&queue, n.into()));
         let receipts = receipts(&run(pop(n.into(), 1, 30_000)));
-        assert_eq!(run(Command::Ack { receipts }), [Outcome::Settled(vec![Settled::Done])]);
+        assert_eq!(run(Command::ack(receipts)), [Outcome::Settled(vec![Settled::Done])]);
     }
     let each = (written(&mut scripts) - before) / jobs;
     assert!((100..=FILE_BYTES_MAX).contains(&each), "{each} bytes for a payload of 100");
@@ -319,14 +320,14 @@ async fn a_killed_server_keeps_all_acknowledged_writes() {
     scripts.run(&queue, &[push((0..20).map(job))], None).unwrap();
     let done = scripts.run(&queue, &[pop(7, 5, 60_000)], None).unwrap();
     let held = receipts(&done.outcomes);
-    scripts.run(&queue, &[Command::Ack { receipts: held[..2].to_vec() }], None).unwrap();
+    scripts.run(&queue, &[Command::ack(held[..2].to_vec())], None).unwrap();
     server.kill9();
     assert!(scripts.run(&queue, &[], None).is_err(), "nobody answers");
     server.restart().await;
     let mut scripts = Scripts::load(&server);
     let again = scripts.run(&queue, &[pop(7, 5, 60_000)], None).unwrap();
     assert_eq!(receipts(&again.outcomes), held[2..], "the same pop, what is left of it");
-    let commands = [push([job(0), job(19)]), Command::Ack { receipts: held }];
+    let commands = [push([job(0), job(19)]), Command::ack(held)];
     let done = scripts.run(&queue, &commands, None).unwrap();
     assert!(
         matches!(&done.outcomes[0], Outcome::Pushed(list) if list.iter().all(|one| matches!(one, Pushed::Duplicate { .. })))

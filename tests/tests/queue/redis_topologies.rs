@@ -54,7 +54,7 @@ async fn push_with_durability(
     id: &str,
     wanted: Durability,
 ) -> Result<(Outcome, Durability), dsync_core::Fault> {
-    hand.try_execute(Command::Push { jobs: vec![job(id, "")] }, NONE, Some(wanted)).await
+    hand.try_execute(Command::push(vec![job(id, "")]), NONE, Some(wanted)).await
 }
 
 fn created_outcome() -> Outcome {
@@ -217,7 +217,7 @@ async fn a_push_reports_its_durability_or_is_rejected_if_unattainable() {
     let user = queue_client(&cluster, "q");
     let done = push_with_durability(&user, "a", Durability::Fsync).await;
     assert_eq!(done, Ok((created_outcome(), Durability::Fsync)));
-    let plain = user.try_execute(Command::Push { jobs: vec![job("b", "")] }, NONE, None).await;
+    let plain = user.try_execute(Command::push(vec![job("b", "")]), NONE, None).await;
     assert_eq!(plain, Ok((created_outcome(), Durability::Fsync)), "as safe as the server makes it");
     let fault = push_with_durability(&user, "c", Durability::Replica).await.unwrap_err();
     assert_eq!(fault.code, Code::InvalidArgument);
@@ -336,7 +336,7 @@ async fn nodes_on_different_redis_servers_report_it_and_reject_jobs() {
     }
     // Neither node has a majority, and workers at the other one would never see the job.
     for node in 0..2 {
-        let push = Command::Push { jobs: vec![job("a", "")] };
+        let push = Command::push(vec![job("a", "")]);
         let fault =
             queue_client_at(&cluster, node, "q-0").try_execute(push, NONE, None).await.unwrap_err();
         assert!(fault.message.contains("serves no jobs"), "{fault:?}");

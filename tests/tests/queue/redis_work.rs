@@ -65,7 +65,7 @@ impl Bench {
     fn push(&mut self, jobs: &[NewJob]) {
         let largest = jobs.iter().map(NewJob::size).max().unwrap();
         for some in jobs.chunks((BATCH_BYTES_MAX / largest).clamp(1, 1_000)) {
-            let push = self.with_request_id(Command::Push { jobs: some.to_vec() });
+            let push = self.with_request_id(Command::push(some.to_vec()));
             let outcomes = self.run(&[push]);
             assert!(matches!(&outcomes[..], [Outcome::Pushed(all)] if all.len() == some.len()));
         }
@@ -166,7 +166,7 @@ async fn a_push_drops_the_oldest_jobs_in_bounded_chunks() {
         bench.check_audit_and_work("a push");
         bench.drop_oldest_above(count);
         let new = jobs(0..count, 2, 0);
-        let push = bench.with_request_id(Command::Push { jobs: new.clone() });
+        let push = bench.with_request_id(Command::push(new.clone()));
         for _repetition in 0..2 {
             let outcomes = bench.run(std::slice::from_ref(&push));
             assert_eq!(outcomes, [Outcome::Pushed(vec![Pushed::Created; count])]);
@@ -195,7 +195,7 @@ async fn an_interrupted_push_is_completed_by_its_retry() {
     let mut bench = Bench::start().await;
     bench.push(&jobs(0..1_000, 1, 0));
     bench.drop_oldest_above(1_000);
-    let push = [bench.with_request_id(Command::Push { jobs: jobs(0..1_000, 2, 0) })];
+    let push = [bench.with_request_id(Command::push(jobs(0..1_000, 2, 0)))];
     let connection = bench.scripts.connection();
     let sha: String =
         redis::cmd("SCRIPT").arg("LOAD").arg(COMMANDS.as_str()).query(connection).unwrap();
@@ -289,7 +289,7 @@ async fn many_jobs_with_long_errors_cause_bounded_work_per_script_call() {
     bench.advance(LEASE_MS);
     let taken = receipts(&bench.pop_all());
     bench.check_audit_and_work("leases that end, with long errors");
-    let ack = [Command::Ack { receipts: taken }];
+    let ack = [Command::ack(taken)];
     assert_eq!(bench.run(&ack), bench.run(&ack));
     bench.check_audit_and_work("the largest ack");
     bench.push(&jobs(0..1_000, 701, 0));

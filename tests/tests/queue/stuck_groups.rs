@@ -4,7 +4,7 @@
 
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{Command, JobOptions, Outcome, Query, QueryResult, Settings, Submission};
+use dsync_core::queue::{Command, NewJob, Outcome, Query, QueryResult, Settings};
 use dsync_core::work::{Activity, Obstacle, explain_queue};
 use dsync_tests::jobs::test_client::job;
 use dsync_tests::process::{Redis, RedisPlan};
@@ -22,8 +22,7 @@ fn check_group_blocked_by_retry_is_reported(store: &mut dyn Store) {
     let mut run = |command| store.run(&queue, Some(command), START_MS).0.unwrap();
     run(Command::Configure { settings: Settings { max_per_group: 1, ..Settings::default() } });
     for (id, group) in [("b1", "busy"), ("b2", "busy"), ("s1", "stuck"), ("s2", "stuck")] {
-        let options = JobOptions { group: Some(name(group)), ..JobOptions::default() };
-        run(Command::push(vec![Submission { job: job(id, ""), options }]));
+        run(Command::push(vec![NewJob { group: Some(name(group)), ..job(id, "") }]));
     }
     let pop =
         Command::Pop { request: 1, max: 2, lease_ms: MINUTE, ack: false, consumer: name("w") };

@@ -6,8 +6,7 @@ use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::COMMANDS;
 use dsync_core::queue::{
-    Command, JobOptions, Limits, NewJob, Outcome, Overflow, Query, QueryResult, Receipt, Settings,
-    State, Submission,
+    Command, Limits, NewJob, Outcome, Overflow, Query, QueryResult, Receipt, Settings, State,
 };
 use dsync_tests::jobs::test_client::job;
 use dsync_tests::process::{Redis, RedisPlan};
@@ -54,8 +53,7 @@ impl TestQueue<'_> {
     }
 
     fn push(&mut self, job: NewJob, group: &str) {
-        let options = JobOptions { group: Some(name(group)), ..JobOptions::default() };
-        self.run(Command::push(vec![Submission { job, options }]));
+        self.run(Command::push(vec![NewJob { group: Some(name(group)), ..job }]));
     }
 
     fn pop(&mut self) -> Vec<Receipt> {

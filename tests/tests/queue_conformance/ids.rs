@@ -80,7 +80,7 @@ pub(crate) async fn all_bytes_round_trip_and_oversized_or_invalid_jobs_are_refus
         assert_eq!(taken.headers, [("name".to_owned(), "wert: ü".to_owned())]);
         assert_eq!(two.ack(vec![taken.receipt]).await, [Settled::Done]);
     }
-    let push = |jobs| Command::Push { jobs };
+    let push = |jobs| Command::push(jobs);
     let fault =
         three.expect_refusal(push(vec![job("fine", ""), job("huge", [0; PAYLOAD_MAX + 1])])).await;
     assert_eq!(fault.code, Code::LimitReached, "{fault:?}");

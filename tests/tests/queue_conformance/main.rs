@@ -102,6 +102,8 @@ suite! {
         replacing_a_delayed_job_restarts_its_delay
         jobs_can_be_delayed_by_a_year_or_until_an_absolute_time
         queue_settings_supply_the_options_that_a_job_omits
+        a_successor_keeps_the_options_of_its_push
+        a_schedule_pushes_its_job_with_all_options
         a_push_with_a_stale_fencing_token_is_refused
         a_rate_limit_below_one_job_per_second_is_enforced
         a_repeated_ack_succeeds_even_without_a_dedup_window;

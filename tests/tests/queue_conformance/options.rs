@@ -2,11 +2,15 @@
 
 use std::time::{Duration, SystemTime};
 
+use dsync::CallOptions;
+use dsync::api::QueueRequest;
 use dsync::lock::Token;
 use dsync::queue::{Backoff, IfExists, Job, QueueError, Rate, Settings, State, Status};
-use dsync_core::queue::{Limits, Settled};
+use dsync_core::protocol::name::Name;
+use dsync_core::queue::{Command, JobId, Limits, NewJob, Pushed, Query, QueryResult, Settled};
+use dsync_core::schedule::{Missed, Schedule, ScheduleChange, ScheduleRequest, Timing};
 
-use crate::cluster::{Deployment, LONG, NONE};
+use crate::cluster::{Deployment, LONG, NONE, SOON};
 use crate::library::{Library, job};
 
 pub(crate) async fn if_exists_decides_what_a_push_with_an_existing_id_does(place: &Deployment) {
@@ -96,6 +100,72 @@ pub(crate) async fn queue_settings_supply_the_options_that_a_job_omits(place: &D
     assert_eq!((plain.view.max_attempts, plain.backoff), (2, backoff));
     assert_eq!((own.view.max_attempts, own.backoff.base_ms), (5, 0));
     assert_eq!(it.pop_expecting("plain").await.lease(), Duration::from_secs(90));
+}
+
+/// Returns a job with a value of its own for each option that lasts beyond the push.
+fn job_with_all_options() -> NewJob {
+    NewJob {
+        id: JobId::parse("a").unwrap(),
+        payload: b"all".to_vec(),
+        priority: 7,
+        max_attempts: 3,
+        backoff: Backoff { base_ms: 4_000, max_ms: 5_000 },
+        ttl_ms: 600_000,
+        headers: vec![("kind".to_owned(), "report".to_owned())],
+        group: Some(Name::parse("group", "ada").unwrap()),
+        timeout_ms: 70_000,
+        retention_ms: Some(80_000),
+        redrive_ttl_ms: 900_000,
+        ..NewJob::default()
+    }
+}
+
+/// Takes the next job, and asserts that it has the options of [`job_with_all_options`].
+async fn assert_next_job_has_all_options(it: &Library) {
+    let sent = job_with_all_options();
+    let running = it.consumer.next(SOON).await.unwrap().expect("a job");
+    let got = it.details(running.id().as_str()).await;
+    assert_eq!((got.view.payload, got.view.priority), (sent.payload, sent.priority));
+    assert_eq!((got.view.max_attempts, got.backoff), (sent.max_attempts, sent.backoff));
+    assert!(got.view.headers.starts_with(&sent.headers), "{:?}", got.view.headers);
+    assert_eq!((got.group, got.timeout_ms), (sent.group, sent.timeout_ms));
+    assert_eq!((got.retention_ms, got.ttl_ms), (sent.retention_ms, sent.redrive_ttl_ms));
+    assert!(got.ttl_left_ms.is_some_and(|left| left <= sent.ttl_ms), "{:?}", got.ttl_left_ms);
+}
+
+pub(crate) async fn a_successor_keeps_the_options_of_its_push(place: &Deployment) {
+    let (it, user) = (Library::for_deployment(place), place.at(0));
+    it.push(job("a", "first")).await;
+    let running = it.pop_expecting("a").await;
+    let next = NewJob { if_exists: IfExists::Again, ..job_with_all_options() };
+    assert_eq!(user.push([next.clone()]).await, [Pushed::Follows]);
+
+    // An export reads the successor with this query.
+    let query = Query::Successor { queue: user.queue().clone(), id: next.id.clone() };
+    let QueryResult::Successor(Some(stored)) = user.query(query).await else { panic!("none") };
+    assert_eq!(NewJob { headers: next.headers.clone(), ..*stored }, next);
+
+    running.ack().await.unwrap();
+    assert_next_job_has_all_options(&it).await;
+}
+
+pub(crate) async fn a_schedule_pushes_its_job_with_all_options(place: &Deployment) {
+    let (it, user) = (Library::for_deployment(place), place.at(0));
+    let timing = Timing::Every { interval_ms: 1_000 };
+    let schedule = Schedule { timing, missed: Missed::RunOnce, job: job_with_all_options() };
+    // The first job comes from the scheduler, and the last from the request to run it now.
+    for change in [ScheduleChange::Put(Box::new(schedule.into())), ScheduleChange::Run] {
+        let send = async |change| {
+            let request = ScheduleRequest::Change { name: JobId::parse("s").unwrap(), change };
+            let request = QueueRequest::Schedule { queue: user.queue().clone(), request };
+            let options = CallOptions { timeout: LONG, ..CallOptions::default() };
+            user.client().queue(request, options).await.unwrap().result.unwrap();
+        };
+        send(change).await;
+        assert_next_job_has_all_options(&it).await;
+        send(ScheduleChange::Pause).await;
+        user.try_execute(Command::Purge, NONE, None).await.unwrap();
+    }
 }
 
 pub(crate) async fn a_push_with_a_stale_fencing_token_is_refused(place: &Deployment) {

@@ -39,7 +39,7 @@ pub(crate) async fn batches_of_1000_jobs_work_and_larger_pushes_are_refused(plac
     let [one, two, three] = place.clients();
     let id = |number: usize| format!("job-{number:04}");
     let many = |count: usize| (0..count).map(move |number| job(&id(number), id(number)));
-    let fault = one.expect_refusal(Command::Push { jobs: many(BATCH_MAX + 1).collect() }).await;
+    let fault = one.expect_refusal(Command::push(many(BATCH_MAX + 1).collect())).await;
     assert_eq!(fault.code, Code::LimitReached, "{fault:?}");
     assert!(fault.message.contains("1001"), "{fault:?}");
     one.create(many(BATCH_MAX)).await;

@@ -39,7 +39,7 @@ async fn fill(client: &Client, queue: &Name, round: u64) -> BTreeSet<JobId> {
         let new = job(&format!("{round}-{}", accepted.len()), vec![7; JOB_BYTES]);
         let id = new.id.clone();
         let jobs = vec![NewJob { max_attempts: 0, ..new }];
-        match command(client, queue, Command::Push { jobs }, CALL_TIMEOUT).await {
+        match command(client, queue, Command::push(jobs), CALL_TIMEOUT).await {
             Ok(outcome) => {
                 let is_there =
                     |all: &[_]| matches!(all, [Pushed::Created | Pushed::Duplicate { .. }]);
@@ -64,15 +64,7 @@ async fn drain(client: &Client, queue: &Name) -> BTreeSet<JobId> {
         if let Ok(Outcome::Popped(popped)) = command(client, queue, pop, CALL_TIMEOUT).await {
             delivered.extend(popped.jobs.iter().map(|job| job.receipt.id.clone()));
             // If the ack fails, the jobs are redelivered.
-            drop(
-                command(
-                    client,
-                    queue,
-                    Command::Ack { receipts: receipts(&popped.jobs) },
-                    CALL_TIMEOUT,
-                )
-                .await,
-            );
+            drop(command(client, queue, Command::ack(receipts(&popped.jobs)), CALL_TIMEOUT).await);
         }
         sleep(PAUSE).await;
     }

@@ -35,6 +35,7 @@ pub(super) fn job() -> NewJob {
         backoff: Backoff { base_ms: 2, max_ms: 3 },
         ttl_ms: 4,
         headers: vec![("h".into(), "v".into())],
+        ..NewJob::default()
     }
 }
 
@@ -62,9 +63,9 @@ fn commands_of_format_2() -> Vec<Command> {
     let lease_ms = 30_000;
     let error = "e".to_owned();
     vec![
-        Command::Push { jobs: vec![job()] },
+        Command::push(vec![job()]),
         Command::Pop { request: u128::MAX, max, lease_ms, ack: true, consumer: name("c") },
-        Command::Ack { receipts: receipts() },
+        Command::ack(receipts()),
         Command::Nack { receipts: receipts(), delay_ms: Some(1), error: error.clone() },
         Command::Reject { receipts: receipts(), error },
         Command::Release { receipts: receipts() },
@@ -83,14 +84,10 @@ fn commands_of_format_2() -> Vec<Command> {
 
 #[test]
 fn commands() {
-    let record =
-        |command: Command| Some(command.clone().into_current()).filter(|new| *new != command);
-    let mut records: Vec<_> = released_commands().into_iter().filter_map(record).collect();
-    records.sort_by_key(|command| matches!(command, Command::Finish(_)));
     insta::assert_snapshot!(golden(
-        &[released_commands(), records, queue_samples::latest_commands()].concat(),
+        &all_commands(),
         variants!(Command: Push Pop Ack Nack Reject Release Extend Pause Resume Purge Limit Redrive PurgeDead GiveBack Delete Once
-            Submit Complete Progress ChangeJob Configure ClearFence SwapSchedule SetClock Enqueue Finish Adjust Postpone Abandon Fire Suspend Trim)
+            Progress ChangeJob Configure ClearFence SwapSchedule SetClock Adjust Postpone Abandon Suspend Trim)
     ));
 }
 
@@ -275,7 +272,8 @@ fn requests_and_replies() {
     );
 }
 
-/// The on-disk encoding must never change, because each version reads what earlier ones wrote.
+/// Each version reads what earlier ones wrote, so the on-disk encoding of a released format must
+/// not change. `old_jobs.rs` has the commands that formats 1 to 6 logged.
 #[test]
 fn log_entries_and_snapshots() {
     // Use only commands up to format 2, so that adding a command does not change the golden file.
@@ -290,7 +288,7 @@ fn log_entries_and_snapshots() {
     let again = Batch {
         requests: vec![Request {
             queue: name("q"),
-            command: Command::Push { jobs: vec![NewJob { id: JobId::random(7), ..job() }] },
+            command: Command::push(vec![NewJob { id: JobId::random(7), ..job() }]),
         }],
     };
     machine.apply(LogPosition { index: 2, term: 1, t_ms: 2_000 }, &again);

@@ -16,7 +16,7 @@ fn name() -> JobId {
 
 fn schedule() -> Schedule {
     let timing = Timing::Cron { expression: "@daily".into(), zone: "UTC".into() };
-    Schedule { timing, missed: Missed::Skip, job: job("s", "p").into() }
+    Schedule { timing, missed: Missed::Skip, job: job("s", "p") }
 }
 
 fn changes() -> [ScheduleChange; 5] {
@@ -75,7 +75,7 @@ fn requests_replies_and_records() {
             ),
             golden(&timings, variants!(Timing: Cron Every)),
             golden(&Missed::ALL, variants!(Missed: RunOnce Skip All)),
-            format!("Record {:02x?}", postcard::to_stdvec(&record).unwrap()),
+            format!("Record {:02x?}", record.encode().unwrap()),
         ]
         .join("\n")
     );

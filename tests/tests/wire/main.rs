@@ -12,6 +12,7 @@ mod golden_queue;
 mod golden_schedules;
 mod http;
 mod lock;
+mod old_jobs;
 mod once;
 mod queue_samples;
 mod records;

@@ -7,14 +7,14 @@ use dsync_core::work::{Consumer, Finding, Obstacle, QueueReport};
 
 use super::golden_queue::{id, job, name, view};
 
-fn submission() -> Submission {
+fn job_with_options() -> NewJob {
     let history = History {
         consumer: Some(name("c")),
         attempts: 4,
         errors: vec!["e".into()],
         cause: Some("x".into()),
     };
-    let options = JobOptions {
+    NewJob {
         default_attempts: true,
         default_backoff: false,
         if_exists: IfExists::Again,
@@ -24,8 +24,8 @@ fn submission() -> Submission {
         retention_ms: Some(3),
         fence: Some(fence()),
         history: Some(Box::new(history)),
-    };
-    Submission { job: job(), options }
+        ..job()
+    }
 }
 
 fn fence() -> Fence {
@@ -51,11 +51,15 @@ fn schedule() -> StoredSchedule {
 pub(super) fn commands() -> Vec<Command> {
     let receipt = Receipt { id: id(), token: 300 };
     let change = JobChange::Reschedule { delay_ms: 1, at_ms: Some(2) };
-    let swap =
-        ScheduleSwap { name: id(), expected: None, new: Some(schedule()), job: Some(submission()) };
+    let swap = ScheduleSwap {
+        name: id(),
+        expected: None,
+        new: Some(schedule()),
+        job: Some(job_with_options()),
+    };
     vec![
-        Command::Submit { jobs: vec![submission()] },
-        Command::Complete { receipt: receipt.clone(), result: JobResult(vec![0, 255]) },
+        Command::push(vec![job_with_options()]),
+        Command::ack_with_result(receipt.clone(), JobResult(vec![0, 255])),
         Command::Progress { receipt, text: "t".into() },
         Command::ChangeJob { id: id(), change },
         Command::Configure { settings: settings() },
@@ -72,20 +76,20 @@ pub(super) fn latest_commands() -> Vec<Command> {
         max_per_group: Some(2),
         ..SettingsChange::default()
     };
-    let swap =
-        ScheduleSwap { name: id(), expected: None, new: Some(schedule()), job: Some(submission()) };
-    let item = PushItem {
-        submission: submission(),
+    let item = NewJob {
         generation: 1,
         redrive_ttl_ms: 2,
         standing: Some(Standing::Begun),
+        ..job_with_options()
     };
+    let job = Some(NewJob { redrive_ttl_ms: 1, ..job_with_options() });
+    let swap = ScheduleSwap { name: id(), expected: None, new: Some(schedule()), job };
     vec![
-        Command::push_items(vec![item]),
+        Command::push(vec![item]),
         Command::Adjust(Box::new(change)),
         Command::release(vec![Receipt { id: id(), token: 300 }], 1),
         Command::abandon(1),
-        Command::Fire(Fire { swap: Box::new(swap), redrive_ttl_ms: 1 }),
+        Command::SwapSchedule(Box::new(swap)),
         Command::Suspend(Suspend { reason: "r".into(), by: name("b") }),
         Command::Trim(Trim::Results { count: 1, keep: 2 }),
     ]
@@ -145,7 +149,7 @@ pub(super) fn results() -> [QueryResult; 9] {
     [
         QueryResult::Lookup(JobLookup::Ended(end)),
         QueryResult::Scan { items: vec![job], next: Some(vec![1]) },
-        QueryResult::Successor(Some(Box::new(submission()))),
+        QueryResult::Successor(Some(Box::new(job_with_options()))),
         QueryResult::Details(Some(queue)),
         QueryResult::Schedules { items: vec![(id(), schedule())], more: true },
         QueryResult::Census(CensusPage {

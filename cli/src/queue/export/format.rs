@@ -4,12 +4,12 @@
 //! job has the fields that `queue push --jsonl` reads. Each other line is an object with one field.
 
 use dsync_core::queue::{
-    Backoff, GROUP_HEADER, IfExists, JobId, Limits, Overflow, PushItem, Rate, Settings,
-    SqsSettings, Standing, Submission, TIMEOUT_HEADER,
+    Backoff, GROUP_HEADER, IfExists, JobId, Limits, NewJob, Overflow, Rate, Settings, SqsSettings,
+    Standing, TIMEOUT_HEADER,
 };
 use dsync_core::schedule::{Missed, NewSchedule, Schedule, ScheduleView, Timing};
 use dsync_ops::documents::text_or_base64;
-use dsync_ops::queue::{blank_submission, headers_to_json, read_job};
+use dsync_ops::queue::{blank_job, headers_to_json, read_job};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -157,7 +157,7 @@ impl ScheduleLine {
             Timing::Cron { expression, zone } => (Some(expression), Some(zone), None),
             Timing::Every { interval_ms } => (None, None, Some(interval_ms)),
         };
-        let mut job = submission_fields(&view.schedule.job);
+        let mut job = job_fields(&view.schedule.job);
         job.retain(|name, _| name != "id");
         Self {
             name: view.name.to_string(),
@@ -182,65 +182,60 @@ impl ScheduleLine {
         };
         let missed = Missed::ALL.into_iter().find(|one| one.as_str() == self.missed);
         let missed = missed.ok_or("missed must be run-once, skip or all")?;
-        let job = read_job(&Value::Object(self.job).to_string(), &blank_submission(), 0)
+        let job = read_job(&Value::Object(self.job).to_string(), &blank_job(), 0)
             .map_err(|error| error.into_fault().message)?;
-        let schedule = Schedule { timing, missed, job: job.submission };
+        let schedule = Schedule { timing, missed, job };
         let Self { paused, next_ms, last_ms, .. } = self;
         Ok((name, NewSchedule { schedule, is_paused: Some(paused), next_ms, last_ms }))
     }
 }
 
 /// Serializes a job as one line of JSON.
-pub(crate) fn job_line(item: &PushItem) -> String {
-    let mut all = submission_fields(&item.submission);
-    if item.redrive_ttl_ms > 0 {
-        all.insert("redrive_ttl_ms".to_owned(), item.redrive_ttl_ms.into());
-    }
-    if let Some(standing) = item.standing {
-        let word = match standing {
-            Standing::Outside => "outside",
-            Standing::Joined => "joined",
-            Standing::Begun => "begun",
-        };
-        all.insert("standing".to_owned(), word.into());
-    }
-    format!("{}\n", Value::Object(all))
+pub(crate) fn job_line(job: &NewJob) -> String {
+    format!("{}\n", Value::Object(job_fields(job)))
 }
 
-fn submission_fields(Submission { job, options }: &Submission) -> Map<String, Value> {
+fn job_fields(job: &NewJob) -> Map<String, Value> {
     let payload = text_or_base64(&job.payload, false);
-    let backoff = (!options.default_backoff).then_some(job.backoff);
+    let backoff = (!job.default_backoff).then_some(job.backoff);
     let unless_0 = |number: u64| (number > 0).then_some(number);
     // Omit the headers that the queue adds again on import. With them, the headers could exceed the
     // size limit of a push.
     let is_added = |name: &str| match name {
-        GROUP_HEADER => options.group.is_some(),
-        TIMEOUT_HEADER => options.timeout_ms > 0,
+        GROUP_HEADER => job.group.is_some(),
+        TIMEOUT_HEADER => job.timeout_ms > 0,
         _ => false,
     };
     let mut headers = headers_to_json(&job.headers);
     headers.retain(|name, _| !is_added(name));
-    let past = options.history.as_deref();
+    let past = job.history.as_deref();
+    let standing = job.standing.map(|standing| match standing {
+        Standing::Outside => "outside",
+        Standing::Joined => "joined",
+        Standing::Begun => "begun",
+    });
     let all = json!({
         "id": job.id.as_str(),
         "payload": payload.as_ref().ok(),
         "payload_base64": payload.as_ref().err(),
         "priority": job.priority,
-        "delay_ms": unless_0(job.delay_ms).filter(|_| options.at_ms.is_none()),
-        "at_ms": options.at_ms,
-        "max_attempts": (!options.default_attempts).then_some(job.max_attempts),
+        "delay_ms": unless_0(job.delay_ms).filter(|_| job.at_ms.is_none()),
+        "at_ms": job.at_ms,
+        "max_attempts": (!job.default_attempts).then_some(job.max_attempts),
         "backoff_ms": backoff.map(|one| one.base_ms),
         "backoff_max_ms": backoff.map(|one| one.max_ms),
         "ttl_ms": unless_0(job.ttl_ms),
         "headers": (!headers.is_empty()).then_some(headers),
-        "group": options.group,
-        "time_limit_ms": unless_0(options.timeout_ms),
-        "retention_ms": options.retention_ms,
-        "if_exists": (options.if_exists == IfExists::Again).then_some("again"),
+        "group": job.group,
+        "time_limit_ms": unless_0(job.timeout_ms),
+        "retention_ms": job.retention_ms,
+        "if_exists": (job.if_exists == IfExists::Again).then_some("again"),
         "consumer": past.and_then(|past| past.consumer.as_ref()),
         "attempts": past.filter(|past| past.consumer.is_some()).map(|past| past.attempts),
         "errors": past.map(|past| &past.errors).filter(|errors| !errors.is_empty()),
         "cause": past.and_then(|past| past.cause.as_ref()),
+        "redrive_ttl_ms": unless_0(job.redrive_ttl_ms),
+        "standing": standing,
     });
     let Value::Object(mut all) = all else { return Map::new() };
     all.retain(|_, value| !value.is_null());

@@ -3,7 +3,7 @@
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::{Census, FETCH_MAX, JobKey};
 use dsync_core::queue::{
-    IfExists, JobDetails, Limits, PushItem, Query, QueryResult, State, Stats, Totals,
+    IfExists, JobDetails, Limits, NewJob, Query, QueryResult, State, Stats, Totals,
 };
 use dsync_ops::queue::cron;
 use dsync_ops::queue::service::{fetch_details, fetch_report, get, query};
@@ -125,7 +125,7 @@ impl<'a> Source<'a> {
         &self,
         job: &JobDetails,
         is_leaving: bool,
-    ) -> Result<Option<PushItem>> {
+    ) -> Result<Option<NewJob>> {
         if !job.has_successor {
             return Ok(None);
         }
@@ -133,11 +133,11 @@ impl<'a> Source<'a> {
         let read = |result| if let QueryResult::Successor(job) = result { Some(job) } else { None };
         let successor = Query::Successor { queue: self.queue.clone(), id: job.view.id.clone() };
         let Some(mut next) = query(self.ctx, successor, read).await?.found else { return Ok(None) };
-        next.options.if_exists = if is_leaving { IfExists::Keep } else { IfExists::Again };
-        Ok(Some((*next).into()))
+        next.if_exists = if is_leaving { IfExists::Keep } else { IfExists::Again };
+        Ok(Some(*next))
     }
 
-    fn write(&mut self, job: &PushItem) -> Result<()> {
+    fn write(&mut self, job: &NewJob) -> Result<()> {
         self.copied.counts.jobs += 1;
         self.sink.write(self.ctx, &format::job_line(job))
     }

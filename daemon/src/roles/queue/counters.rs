@@ -32,7 +32,7 @@ mod tests {
     #[test]
     fn job_metrics_count_each_kind_of_outcome() {
         let metrics = Metrics::new();
-        let push = Command::basic_push(Vec::new());
+        let push = Command::push(Vec::new());
         let pushed = vec![
             Pushed::Created,
             Pushed::Created,

@@ -25,6 +25,7 @@
 //! | none | field | required; these are fixed once the record is released |
 //! | `tag = N, since = F` | field | optional, from format `F` on. Tags ascend, and are never reused |
 //! | `nested` | field | its value has records, whose fields count for [`Record::since`] |
+//! | `with = "module"` | required field | the module encodes it, as with `#[serde(with)]` |
 //! | `reply` | struct | a reader skips the optional fields that it cannot read |
 //! | `stored` | struct | it is part of released snapshots, so serde's derives write its required fields, and an [`Appendix`] the optional ones |
 //!

@@ -3,15 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Ack, BATCH_BYTES_MAX, BATCH_MAX, Command, DELAY_MAX_MS, ERROR_MAX, ERRORS_KEPT, Fire,
-    HEADERS_MAX, INSTANT_MAX_MS, JobChange, JobOptions, LEASE_MAX_MS, LEASE_MIN_MS,
-    LONG_DELAY_MAX_MS, Limits, NewJob, PAYLOAD_MAX, PRIORITY_MAX, PROGRESS_MAX, Postpone, Push,
-    RESULT_MAX, SCHEDULE_BYTES_MAX, ScheduleSwap, Settings, SqsSettings, Submission,
+    Ack, BATCH_BYTES_MAX, BATCH_MAX, Command, DELAY_MAX_MS, ERROR_MAX, ERRORS_KEPT, HEADERS_MAX,
+    INSTANT_MAX_MS, JobChange, LEASE_MAX_MS, LEASE_MIN_MS, LONG_DELAY_MAX_MS, Limits, NewJob,
+    PAYLOAD_MAX, PRIORITY_MAX, PROGRESS_MAX, Postpone, Push, RESULT_MAX, SCHEDULE_BYTES_MAX,
+    ScheduleSwap, Settings, SqsSettings,
 };
-use crate::compat::format::Format;
-use crate::compat::record::Record as _;
 use crate::protocol::fault::{Code, Fault};
-use crate::superseded_queue_command;
 
 /// Maximum size of a reason or an error message in a request.
 const TEXT_MAX: usize = 8 * 1024;
@@ -23,9 +20,8 @@ const TEXT_MAX: usize = 8 * 1024;
 /// `InvalidArgument`, or `LimitReached` if something is too large. The message contains the value.
 pub fn check(command: &Command) -> Result<(), Fault> {
     match command {
-        Command::Enqueue(push) => check_push(push),
-        Command::Finish(ack) => check_ack(ack),
-        superseded_queue_command!() => check(&command.current()),
+        Command::Push(push) => check_push(push),
+        Command::Ack(ack) => check_ack(ack),
         Command::Pop { max, lease_ms, .. } => {
             if *max == 0 {
                 return Err(invalid_argument(
@@ -75,9 +71,6 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         Command::ChangeJob { change, .. } => check_change(change),
         Command::Configure { settings } => check_settings(settings),
         Command::SwapSchedule(swap) => check_swap(swap),
-        Command::Fire(Fire { swap, redrive_ttl_ms }) => {
-            check_swap(swap).and(check_long_delay("the ttl", *redrive_ttl_ms))
-        }
         Command::Adjust(change) => {
             check_limits(&change.limits(&Limits::default()))?;
             check_delay("the warning threshold", change.warn_after_ms.flatten().unwrap_or(0))?;
@@ -158,30 +151,20 @@ fn with_job_id(job: &NewJob, checked: Result<(), Fault>) -> Result<(), Fault> {
         .map_err(|fault| Fault { message: format!("job {}: {}", job.id, fault.message), ..fault })
 }
 
-fn check_basic_delay_and_ttl(job: &NewJob) -> Result<(), Fault> {
-    check_delay("the delay", job.delay_ms).and(check_delay("the ttl", job.ttl_ms))
-}
-
-fn check_long_delay_and_ttl(job: &NewJob) -> Result<(), Fault> {
-    check_long_delay("the delay", job.delay_ms).and(check_long_delay("the ttl", job.ttl_ms))
-}
-
-fn check_jobs<'a>(
-    jobs: impl ExactSizeIterator<Item = &'a NewJob>,
-    check_times: fn(&NewJob) -> Result<(), Fault>,
-) -> Result<(), Fault> {
+fn check_jobs(jobs: &[NewJob]) -> Result<(), Fault> {
     let count = jobs.len();
     let mut bytes = 0;
     check_count("jobs in one push:", count)?;
     for job in jobs {
         bytes += check_job(job)?;
         let backoff = check_delay("the backoff", job.backoff.base_ms.max(job.backoff.max_ms));
-        with_job_id(job, check_times(job).and(backoff))?;
+        let ttl = check_long_delay("the ttl", job.ttl_ms.max(job.redrive_ttl_ms));
+        with_job_id(job, check_long_delay("the delay", job.delay_ms).and(ttl).and(backoff))?;
     }
     if bytes > BATCH_BYTES_MAX && count > 1 {
         return Err(limit_error("size of one push in bytes:", bytes, BATCH_BYTES_MAX));
     }
-    Ok(())
+    jobs.iter().try_for_each(|job| with_job_id(job, check_options(job)))
 }
 
 /// Checks a job, and returns its size in bytes.
@@ -234,28 +217,14 @@ fn check_limits(limits: &Limits) -> Result<(), Fault> {
     Ok(())
 }
 
-fn check_push(push: &Push) -> Result<(), Fault> {
-    if !push.is_basic {
-        for item in &push.jobs {
-            if item.generation > 0 && push.jobs.len() > 1 {
-                return Err(invalid_argument(
-                    "cannot wait for a result when pushing several jobs",
-                    "push the job on its own",
-                ));
-            }
-            with_job_id(&item.submission.job, check_long_delay("the ttl", item.redrive_ttl_ms))?;
-        }
-        return check_submissions(push.submissions());
-    }
-    if push.jobs.since() > Format::FIRST
-        || push.submissions().any(|one| one.options != JobOptions::default())
-    {
+fn check_push(Push { jobs, .. }: &Push) -> Result<(), Fault> {
+    if jobs.len() > 1 && jobs.iter().any(|job| job.generation > 0) {
         return Err(invalid_argument(
-            "a format 1 push does not support job options",
-            "remove the options",
+            "cannot wait for a result when pushing several jobs",
+            "push the job on its own",
         ));
     }
-    check_jobs(push.submissions().map(|one| &one.job), check_basic_delay_and_ttl)
+    check_jobs(jobs)
 }
 
 fn check_ack(Ack { receipts, result, is_late }: &Ack) -> Result<(), Fault> {
@@ -273,18 +242,11 @@ fn check_ack(Ack { receipts, result, is_late }: &Ack) -> Result<(), Fault> {
     check_size("the result", result.0.len(), RESULT_MAX)
 }
 
-fn check_submissions<'a>(
-    mut jobs: impl ExactSizeIterator<Item = &'a Submission> + Clone,
-) -> Result<(), Fault> {
-    check_jobs(jobs.clone().map(|one| &one.job), check_long_delay_and_ttl)?;
-    jobs.try_for_each(|one| with_job_id(&one.job, check_options(one)))
-}
-
-fn check_options(Submission { options, .. }: &Submission) -> Result<(), Fault> {
-    check_absolute_due_time(options.at_ms)?;
-    check_delay("the time limit", options.timeout_ms)?;
-    check_delay("the retention", options.retention_ms.unwrap_or(0))?;
-    let Some(history) = &options.history else {
+fn check_options(job: &NewJob) -> Result<(), Fault> {
+    check_absolute_due_time(job.at_ms)?;
+    check_delay("the time limit", job.timeout_ms)?;
+    check_delay("the retention", job.retention_ms.unwrap_or(0))?;
+    let Some(history) = &job.history else {
         return Ok(());
     };
     if history.errors.len() > ERRORS_KEPT {
@@ -333,5 +295,5 @@ fn check_swap(swap: &ScheduleSwap) -> Result<(), Fault> {
         check_size("the schedule", new.definition.len(), SCHEDULE_BYTES_MAX)?;
         check_absolute_due_time(new.next_ms)?;
     }
-    check_submissions(swap.job.iter())
+    check_jobs(swap.job.as_slice())
 }

@@ -9,29 +9,26 @@
 
 mod details;
 mod job_change;
-mod nested;
+mod job_options;
+pub(crate) mod nested;
 mod new_job;
 mod query;
 mod records;
 mod rules;
 mod settings_change;
 mod stored_schedule;
-mod submission;
-mod superseded;
 mod trace;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::details::{JobDetails, JobEnd, JobLookup, JobResult, QueueDetails};
 pub use self::job_change::JobChange;
-pub use self::new_job::{Backoff, NewJob};
+pub use self::job_options::{Backoff, Fence, History, IfExists, Standing};
+pub use self::new_job::{GROUP_HEADER, NewJob, TIMEOUT_HEADER};
 pub use self::query::{JobView, Query, QueryResult};
-pub use self::records::{Abandon, Ack, Fire, Postpone, Push, PushItem, Standing, Suspend};
+pub use self::records::{Abandon, Ack, Postpone, Push, Suspend};
 pub use self::settings_change::SettingsChange;
 pub use self::stored_schedule::{ScheduleFilter, ScheduleSwap, StoredSchedule};
-pub use self::submission::{
-    Fence, GROUP_HEADER, History, IfExists, JobOptions, Submission, TIMEOUT_HEADER,
-};
 pub use self::trace::{TRACEPARENT_HEADER, TRACESTATE_HEADER, TraceContext, is_trace_header};
 use super::id::{JobId, Receipt};
 use super::limits::Limits;
@@ -46,10 +43,7 @@ use crate::protocol::name::Name;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Adds jobs, in order.
-    Push {
-        /// The jobs.
-        jobs: Vec<NewJob>,
-    },
+    Push(Push),
     /// Delivers jobs on a lease.
     Pop {
         /// Identifies the pop, so that a prompt retry returns the same jobs instead of new ones.
@@ -64,10 +58,7 @@ pub enum Command {
         consumer: Name,
     },
     /// Acknowledges jobs. They are removed, and their ids are remembered for the dedup window.
-    Ack {
-        /// Receipts of the deliveries to acknowledge.
-        receipts: Vec<Receipt>,
-    },
+    Ack(Ack),
     /// Reports jobs as failed. They are retried after a delay, or move to the dead letters.
     Nack {
         /// Receipts of the failed deliveries.
@@ -142,18 +133,6 @@ pub enum Command {
         #[serde(deserialize_with = "nested::deserialize_command")]
         command: Box<Self>,
     },
-    /// Adds jobs with options, in order. The variants from here to `SetClock` require format 3.
-    Submit {
-        /// The jobs.
-        jobs: Vec<Submission>,
-    },
-    /// Acknowledges a job, and keeps its result. The outcome is `Settled`.
-    Complete {
-        /// Receipt of the delivery.
-        receipt: Receipt,
-        /// The result.
-        result: JobResult,
-    },
     /// Records a consumer's progress. The outcome is `Settled`, and is stale in the same cases as
     /// for `Extend`.
     Progress {
@@ -188,12 +167,6 @@ pub enum Command {
         /// Milliseconds since 1970, minus cluster time.
         offset_ms: i64,
     },
-    /// Adds jobs. It supersedes `Push` and `Submit`, which nodes translate to it.
-    #[doc(hidden)]
-    Enqueue(Push),
-    /// Acknowledges jobs. It supersedes `Ack` and `Complete`, which nodes translate to it.
-    #[doc(hidden)]
-    Finish(Ack),
     /// Changes selected limits and settings. The outcome is `Set`.
     #[doc(hidden)]
     Adjust(Box<SettingsChange>),
@@ -203,10 +176,6 @@ pub enum Command {
     /// Like `GiveBack`, but requeues the jobs even if the pop was retried.
     #[doc(hidden)]
     Abandon(Abandon),
-    /// Like `SwapSchedule`, for a scheduled job that is pushed late and therefore has a shortened
-    /// TTL. Only nodes send this command.
-    #[doc(hidden)]
-    Fire(Fire),
     /// Like `Pause`, but also records who paused the queue.
     #[doc(hidden)]
     Suspend(Suspend),

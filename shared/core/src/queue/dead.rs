@@ -95,7 +95,7 @@ mod tests {
             let requests = vec![Request { queue: queue.clone(), command }];
             machine.apply(LogPosition { index, term: 1, t_ms: 0 }, &Batch { requests })
         };
-        run(&mut machine, Command::Push { jobs: (0..500).map(NewJob::numbered).collect() });
+        run(&mut machine, Command::push((0..500).map(NewJob::numbered).collect()));
         let consumer = Name::parse("consumer", "w").unwrap();
         let pop = Command::Pop { request: 1, max: 300, lease_ms: 1_000, ack: false, consumer };
         let mut outcomes = run(&mut machine, pop).outcomes;
@@ -121,7 +121,7 @@ mod tests {
         let queue = Name::parse("queue", "q").unwrap();
         let mut machine = QueueMachine::new();
         let push = |n| {
-            let command = Command::Push { jobs: vec![NewJob::numbered(n)] };
+            let command = Command::push(vec![NewJob::numbered(n)]);
             Request { queue: queue.clone(), command: command.once(&queue, n.into()) }
         };
         let requests = (0..100).map(push).collect();

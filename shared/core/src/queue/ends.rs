@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::extra::{Extra, Place, StoredEnd};
 use super::machine::Step;
-use super::push::Carried;
 use super::state::{AckedId, Job, JobNo, Queue};
 use super::{DEFAULT_RETENTION_MS, ENDS_MAX, JobId, JobResult, Receipt};
 use crate::migrate::Replay;
@@ -66,12 +65,7 @@ impl Queue {
             (Exit::Replaced, _) => return,
             (Exit::Done(_) | Exit::Cancelled, Some(next)) => {
                 self.free_acked_id(step.now_ms, &job.id);
-                return self.insert_job(
-                    step,
-                    &next.job,
-                    &next.options,
-                    Carried::from_generation(generation),
-                );
+                return self.insert_job(step, &next, generation);
             }
             (Exit::Done(result), None) if !is_superseded => (false, result),
             (Exit::Done(_) | Exit::Cancelled, None) => (true, None),
@@ -145,7 +139,7 @@ impl Queue {
         });
         if let Some(next) = successor {
             self.discard(step, no, Exit::Replaced);
-            self.insert_job(step, &next.job, &next.options, Carried::from_generation(generation));
+            self.insert_job(step, &next, generation);
         }
     }
 

@@ -7,21 +7,19 @@ use super::state::{Bucket, Queue};
 use super::{Ack, Command, Limits, Outcome, Popped, Postpone, Settings, SettingsChange, Settled};
 use crate::migrate::Replay;
 use crate::protocol::name::Name;
-use crate::superseded_queue_command;
 
 /// Returns the outcome of a command on a missing queue, or `None` if the command creates the queue.
 pub(super) fn outcome_for_missing_queue(command: &Command) -> Option<Outcome> {
     match command {
-        Command::Enqueue(_)
+        Command::Push(_)
         | Command::Pause { .. }
         | Command::Suspend(_)
         | Command::Limit { .. }
         | Command::Configure { .. }
         | Command::Adjust(_)
-        | Command::Fire(_)
         | Command::SwapSchedule(_) => None,
         Command::Pop { .. } => Some(Outcome::Popped(Popped::default())),
-        Command::Finish(_)
+        Command::Ack(_)
         | Command::Nack { .. }
         | Command::Reject { .. }
         | Command::Release { .. }
@@ -39,24 +37,23 @@ pub(super) fn outcome_for_missing_queue(command: &Command) -> Option<Outcome> {
         | Command::ClearFence { .. } => Some(Outcome::Moved(0)),
         Command::ChangeJob { .. } => Some(Outcome::JobChanged { before: None, is_changed: false }),
         Command::Once { command, .. } => outcome_for_missing_queue(command),
-        superseded_queue_command!() => outcome_for_missing_queue(&command.current()),
     }
 }
 
 impl Queue {
     pub(super) fn execute_command(&mut self, step: &mut Step<'_>, command: &Command) -> Outcome {
         match command {
-            Command::Enqueue(push) => self.push(step, push),
+            Command::Push(push) => self.push(step, push),
             Command::Pop { request, max, lease_ms, ack, consumer } => {
                 let lease_ms = Settings::lease_ms(self.extra.settings.as_ref(), *lease_ms);
                 let options =
                     PopOptions { request: *request, max: *max, lease_ms, ack: *ack, consumer };
                 Outcome::Popped(self.pop(step, &options))
             }
-            Command::Finish(Ack { receipts, is_late: true, .. }) => {
+            Command::Ack(Ack { receipts, is_late: true, .. }) => {
                 self.settle(step, receipts, Self::cancel_delivered)
             }
-            Command::Finish(Ack { receipts, result, .. }) => {
+            Command::Ack(Ack { receipts, result, .. }) => {
                 self.settle(step, receipts, |queue, step, r| queue.ack(step, r, result.as_ref()))
             }
             Command::Nack { receipts, delay_ms, error } => {
@@ -93,10 +90,7 @@ impl Queue {
                 Outcome::Moved(self.extra.fences.remove(name).is_some().into())
             }
             Command::Adjust(change) => self.apply_settings_change(step, change),
-            Command::SwapSchedule(swap) => {
-                self.swap_schedule(step, swap, swap.job.clone().map(Into::into))
-            }
-            Command::Fire(fire) => self.swap_schedule(step, &fire.swap, fire.item()),
+            Command::SwapSchedule(swap) => self.swap_schedule(step, swap),
             // `QueueMachine` has already set the clock.
             Command::SetClock { .. } => Outcome::Set,
             Command::Trim(trim) => Outcome::Moved(self.trim(step, *trim)),
@@ -114,7 +108,6 @@ impl Queue {
                 Outcome::Moved(self.requeue_popped_jobs(step, abandon.request))
             }
             Command::Once { command, .. } => self.execute_command(step, command),
-            superseded_queue_command!() => self.execute_command(step, &command.current()),
         }
     }
 

@@ -10,10 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Backoff, History, JobDetails, JobOptions, JobView, LONG_DELAY_MAX_MS, NewJob, PushItem, Query,
-    Standing, State, Submission,
-};
+use super::{History, JobDetails, LONG_DELAY_MAX_MS, NewJob, Query, Standing, State};
 use crate::compat::record::Record;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
@@ -155,25 +152,8 @@ impl Census {
     }
 }
 
-/// Builds a submission that recreates a job from the fields that a peek returns.
-fn submission_from_view(view: JobView) -> Submission {
-    let JobView { id, payload, priority, max_attempts, headers, state, .. } = view;
-    // Do not count a running delivery as an attempt: it has not failed, and its consumer cannot
-    // report to the destination queue.
-    let attempts = view.attempts.saturating_sub(u32::from(state == State::Leased));
-    let history =
-        History { consumer: view.consumer, attempts, errors: view.errors, cause: view.cause };
-    let history = (history != History::default()).then(|| Box::new(history));
-    let delay_ms = if state == State::Delayed { view.time_ms } else { 0 };
-    let backoff = Backoff::default();
-    Submission {
-        job: NewJob { id, payload, priority, delay_ms, max_attempts, backoff, ttl_ms: 0, headers },
-        options: JobOptions { default_backoff: true, history, ..JobOptions::default() },
-    }
-}
-
-/// Builds a submission that recreates a job, using only the options that format 3 supports.
-pub fn submission_from_details(details: JobDetails) -> Submission {
+/// Builds the job that recreates a job in a queue, as far as a lookup describes it.
+pub fn job_from_details(details: JobDetails) -> NewJob {
     let ttl_ms = match details.ttl_left_ms {
         // Keep the full TTL of a dead letter, because a redrive restarts it.
         _ if details.view.state == State::Dead => details.ttl_ms,
@@ -182,17 +162,26 @@ pub fn submission_from_details(details: JobDetails) -> Submission {
         None => 0,
     };
     let JobDetails { view, backoff, at_ms, group, timeout_ms, retention_ms, .. } = details;
-    let Submission { job, options } = submission_from_view(view);
-    Submission {
-        job: NewJob { backoff, ttl_ms, ..job },
-        options: JobOptions {
-            default_backoff: false,
-            at_ms,
-            group,
-            timeout_ms,
-            retention_ms,
-            ..options
-        },
+    // Do not count a running delivery as an attempt: it has not failed, and its consumer cannot
+    // report to the destination queue.
+    let attempts = view.attempts.saturating_sub(u32::from(view.state == State::Leased));
+    let history =
+        History { consumer: view.consumer, attempts, errors: view.errors, cause: view.cause };
+    NewJob {
+        id: view.id,
+        payload: view.payload,
+        priority: view.priority,
+        delay_ms: if view.state == State::Delayed { view.time_ms } else { 0 },
+        max_attempts: view.max_attempts,
+        backoff,
+        ttl_ms,
+        headers: view.headers,
+        at_ms,
+        group,
+        timeout_ms,
+        retention_ms,
+        history: (history != History::default()).then(|| Box::new(history)),
+        ..NewJob::default()
     }
 }
 
@@ -211,12 +200,12 @@ impl Exported {
         self.details.ttl_left_ms == Some(0) && self.details.view.state != State::Dead
     }
 
-    /// Converts the job to a push item that recreates it.
+    /// Converts the job to the new job that recreates it.
     ///
     /// `elapsed_ms` is the time since the first page was fetched. Delays and TTLs are measured from
     /// that moment; otherwise jobs on later pages would have shorter delays and run first.
-    /// `is_prefix_limited` is whether the queue has a group limit.
-    pub fn into_item(mut self, elapsed_ms: u64, is_limited: bool) -> PushItem {
+    /// `is_limited` is whether the queue has a group limit.
+    pub fn into_item(mut self, elapsed_ms: u64, is_limited: bool) -> NewJob {
         if self.has_expired() {
             let view = &mut self.details.view;
             view.attempts -= u32::from(view.state == State::Leased && view.attempts > 0);
@@ -224,19 +213,18 @@ impl Exported {
         }
         let whole_ttl_ms = self.details.ttl_ms;
         let is_dead = self.details.view.state == State::Dead;
-        let mut item = PushItem::from(submission_from_details(self.details));
-        let Submission { job, options } = &mut item.submission;
+        let mut job = job_from_details(self.details);
         for time in [&mut job.delay_ms, &mut job.ttl_ms] {
             if *time > 0 && !is_dead {
                 *time = LONG_DELAY_MAX_MS.min(*time + elapsed_ms);
             }
         }
         // Omit these two fields when they are redundant, to keep the lines short.
-        item.redrive_ttl_ms = if job.ttl_ms == whole_ttl_ms { 0 } else { whole_ttl_ms };
-        let was_delivered = options.history.as_ref().is_some_and(|past| past.consumer.is_some());
+        job.redrive_ttl_ms = if job.ttl_ms == whole_ttl_ms { 0 } else { whole_ttl_ms };
+        let was_delivered = job.history.as_ref().is_some_and(|past| past.consumer.is_some());
         let usual = Standing::infer(job.delay_ms == 0, was_delivered, is_limited);
-        item.standing = (options.group.is_some() && !is_dead && self.standing != usual)
-            .then_some(self.standing);
-        item
+        job.standing =
+            (job.group.is_some() && !is_dead && self.standing != usual).then_some(self.standing);
+        job
     }
 }

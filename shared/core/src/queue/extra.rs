@@ -1,13 +1,12 @@
 //! The fields that jobs and queues have gained since format 3. They are stored separately, so that
 //! older snapshots keep their encoding, and a job that uses none of them costs only one pointer.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::state::{Job, JobNo, Queue};
-use super::{JobId, JobOptions, JobResult, Settings, StoredSchedule, Submission};
+use super::state::Job;
+use super::{JobId, JobResult, NewJob, Settings, StoredSchedule};
 use crate::collections::tree::Tree;
 use crate::compat::record::Record;
 use crate::protocol::name::Name;
@@ -15,7 +14,7 @@ use crate::protocol::name::Name;
 /// A job's options, and the state that cancellations, successors and progress reports add to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
 #[record(stored)]
-pub(super) struct Extra {
+pub(crate) struct Extra {
     pub(super) group: Option<Name>,
     pub(super) place: Place,
     pub(super) timeout_ms: u64,
@@ -24,7 +23,8 @@ pub(super) struct Extra {
     /// Whether the job was cancelled. If so, it is removed when its lease ends.
     pub(super) is_cancelled: bool,
     /// The job with the same id that is added when this job ends.
-    pub(super) successor: Option<Arc<Submission>>,
+    #[serde(with = "crate::migrate::queue::successor")]
+    pub(super) successor: Option<Arc<NewJob>>,
     /// Identifies the job to callers that wait for it, or 0 if it was never awaited. A job that
     /// replaces or follows this one inherits the generation, unless this one was cancelled.
     #[serde(skip)]
@@ -77,7 +77,7 @@ pub(super) struct StoredEnd {
 
 /// The fields that were added to a queue in format 3.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct QueueExtra {
+pub(crate) struct QueueExtra {
     pub(super) settings: Option<Settings>,
     /// Set while a change of the group limit has not been applied to all groups yet.
     pub(super) readmission: Option<Readmission>,
@@ -87,18 +87,10 @@ pub(super) struct QueueExtra {
     pub(super) schedules: Tree<JobId, Arc<StoredSchedule>>,
 }
 
-/// The extra fields of one queue and its jobs, as stored in a format 3 snapshot.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Additions {
-    queue: QueueExtra,
-    /// The number, lease start time and extra fields of each job that has either.
-    jobs: Vec<(JobNo, Option<u64>, Option<Box<Extra>>)>,
-}
-
 impl Extra {
-    /// Returns the extra fields for a job with these options, or `None` if it needs none.
-    pub(super) fn from_options(options: &JobOptions) -> Option<Box<Self>> {
-        let JobOptions { group, timeout_ms, retention_ms, .. } = options;
+    /// Returns the extra fields for a new job, or `None` if it needs none.
+    pub(super) fn from_options(job: &NewJob) -> Option<Box<Self>> {
+        let NewJob { group, timeout_ms, retention_ms, .. } = job;
         (group.is_some() || *timeout_ms > 0 || retention_ms.is_some()).then(|| {
             let group = group.clone();
             let timeout_ms = *timeout_ms;
@@ -135,30 +127,5 @@ impl Job {
     pub(super) fn exceeded_limit(&self, at_ms: u64) -> Option<u64> {
         let limit = self.extra.as_ref().map(|extra| extra.timeout_ms).filter(|ms| *ms > 0)?;
         (at_ms >= self.rare.leased_ms?.saturating_add(limit)).then_some(limit)
-    }
-}
-
-impl Additions {
-    /// Collects the extra fields of all queues that have any.
-    pub(super) fn collect(queues: &BTreeMap<Name, Queue>) -> BTreeMap<&Name, Self> {
-        let of_queue = |queue: &Queue| {
-            let jobs = queue.jobs.iter();
-            let jobs = jobs.filter(|(_, job)| job.rare.leased_ms.is_some() || job.extra.is_some());
-            let jobs: Vec<_> =
-                jobs.map(|(no, job)| (*no, job.rare.leased_ms, job.extra.clone())).collect();
-            (!jobs.is_empty() || queue.extra != QueueExtra::default())
-                .then(|| Self { queue: queue.extra.clone(), jobs })
-        };
-        queues.iter().filter_map(|(name, queue)| Some((name, of_queue(queue)?))).collect()
-    }
-
-    /// Copies the extra fields back into `queue`. Call this before the indexes are rebuilt.
-    pub(super) fn restore(self, queue: &mut Queue) {
-        queue.extra = self.queue;
-        for (no, leased_ms, extra) in self.jobs {
-            if let Some(job) = queue.jobs.get_mut(no) {
-                job.set_format3_fields(leased_ms, extra);
-            }
-        }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Job {
     pub(super) pushed_ms: u64,
     pub(super) state: JobState,
     pub(crate) rare: Rare,
-    pub(super) extra: Option<Box<Extra>>,
+    pub(crate) extra: Option<Box<Extra>>,
 }
 
 /// Job fields that usually keep their default values until the first delivery.
@@ -57,7 +57,7 @@ pub(crate) struct RareFields {
     /// of that command. Until there is one, format 4 and later store the first expired lease here.
     pub(super) ended: Option<(u64, SettleKind)>,
     /// When the job's last lease began. Since format 3.
-    pub(super) leased_ms: Option<u64>,
+    pub(crate) leased_ms: Option<u64>,
 }
 
 static DEFAULTS: LazyLock<RareFields> = LazyLock::new(|| RareFields {
@@ -172,7 +172,7 @@ impl Extra {
         let successor = self.successor.as_ref().map_or(0, |next| next.size() + 256);
         OPTIONS_BYTES
             + [size_of::<Self>(), group, successor].map(allocation_size).iter().sum::<u64>()
-            + self.successor.as_ref().map_or(0, |next| headers_memory(&next.job.headers))
+            + self.successor.as_ref().map_or(0, |next| headers_memory(&next.headers))
             + self.progress.as_deref().map_or(0, string_memory)
     }
 }
@@ -249,7 +249,7 @@ impl<'de> Deserialize<'de> for Job {
 
 impl Job {
     /// Sets the fields that were added in format 3.
-    pub(super) fn set_format3_fields(&mut self, leased_ms: Option<u64>, extra: Option<Box<Extra>>) {
+    pub(crate) fn set_format3_fields(&mut self, leased_ms: Option<u64>, extra: Option<Box<Extra>>) {
         if leased_ms != self.rare.leased_ms {
             self.rare.leased_ms = leased_ms;
         }
@@ -271,7 +271,6 @@ impl OptionalFields for Job {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::{JobOptions, Submission};
 
     fn plain_job() -> NewJob {
         NewJob {
@@ -283,6 +282,7 @@ mod tests {
             ttl_ms: 0,
             max_attempts: 5,
             backoff: Backoff::default(),
+            ..NewJob::default()
         }
     }
 
@@ -292,7 +292,7 @@ mod tests {
         let job = NewJob { headers, ..plain_job() };
         let state = JobState::Ready { order: 1 };
         let alone = Job::new(job.clone(), 1, state.clone(), None);
-        let successor = Some(Arc::new(Submission { job, options: JobOptions::default() }));
+        let successor = Some(Arc::new(job));
         let extra = Box::new(Extra { successor, ..Extra::default() });
         assert!(Job::new(plain_job(), 1, state, Some(extra)).charge() > alone.charge());
     }

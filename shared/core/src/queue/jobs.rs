@@ -14,7 +14,7 @@ use crate::collections::tree::{Slot, Tree};
 
 /// All jobs of a queue. They are serialized as a single map, ordered by job number.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Jobs {
+pub(crate) struct Jobs {
     live: Tree<JobNo, Job, Job>,
     dead: Tree<JobNo, Job, Job>,
 }
@@ -55,7 +55,7 @@ impl Jobs {
 
     /// Returns a job for modification. If the change turns the job into a dead letter or back, the
     /// caller must then call [`Self::move_to_matching_tree`].
-    pub(super) fn get_mut(&mut self, no: JobNo) -> Option<&mut Job> {
+    pub(crate) fn get_mut(&mut self, no: JobNo) -> Option<&mut Job> {
         if self.dead.contains_key(&no) { self.dead.get_mut(&no) } else { self.live.get_mut(&no) }
     }
 
@@ -94,7 +94,7 @@ impl Jobs {
         })
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&JobNo, &Job)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&JobNo, &Job)> {
         self.range_from(Bound::Unbounded)
     }
 

@@ -6,8 +6,8 @@ use super::extra::{Extra, StoredEnd};
 use super::query::count_as_u64;
 use super::state::{Job, JobState, Queue};
 use super::{
-    BATCH_BYTES_MAX, Fence, JobDetails, JobEnd, JobId, JobLookup, QueryResult, QueueDetails, State,
-    Submission,
+    BATCH_BYTES_MAX, Fence, JobDetails, JobEnd, JobId, JobLookup, NewJob, QueryResult,
+    QueueDetails, State,
 };
 
 /// Maximum number of jobs on one page of a scan.
@@ -81,7 +81,7 @@ impl Queue {
         }
     }
 
-    pub(super) fn successor(&self, id: &JobId) -> Option<Box<Submission>> {
+    pub(super) fn successor(&self, id: &JobId) -> Option<Box<NewJob>> {
         self.job(id)?.extra.as_ref()?.successor.as_deref().cloned().map(Box::new)
     }
 

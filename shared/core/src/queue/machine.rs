@@ -29,7 +29,8 @@ const ENTRY_BUDGET: usize = 10_000;
 pub struct Request {
     /// The queue that the command applies to.
     pub queue: Name,
-    /// The command to execute.
+    /// The command to execute. A log may also hold it in the shape of an earlier format.
+    #[serde(with = "crate::migrate::queue::logged_command")]
     pub command: Command,
 }
 
@@ -269,8 +270,7 @@ impl QueueMachine {
         entry.applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
         self.sweep_due(&mut entry);
         for request in &batch.requests {
-            let outcome =
-                self.execute_or_replay(&request.queue, &request.command.current(), &mut entry);
+            let outcome = self.execute_or_replay(&request.queue, &request.command, &mut entry);
             entry.applied.outcomes.push(outcome);
         }
         entry.applied
@@ -286,7 +286,7 @@ impl QueueMachine {
         }
         let known = self.answers.get(self.now_ms, *key);
         let outcome = match (known, &**command) {
-            (Some(Outcome::Pushed(before)), Command::Enqueue(push)) => {
+            (Some(Outcome::Pushed(before)), Command::Push(push)) => {
                 let outcome = self.push_remaining_jobs(queue, push, before.clone(), entry);
                 if outcome == Outcome::Pushed(before) {
                     // Replaying a cached reply does not extend its lifetime.
@@ -311,7 +311,7 @@ impl QueueMachine {
     ) -> Outcome {
         let rest =
             push.filter_jobs(|at| before.get(at).is_some_and(|pushed| !pushed.is_accepted()));
-        let outcome = self.execute_command(queue, &Command::Enqueue(rest), entry);
+        let outcome = self.execute_command(queue, &Command::Push(rest), entry);
         let Outcome::Pushed(now) = outcome else {
             return outcome;
         };

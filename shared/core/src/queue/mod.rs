@@ -63,7 +63,7 @@
 //! - **Groups**: see `groups.rs`. A job that gets a slot becomes ready at the tail of its priority.
 //! - **Cancel** and **time limit**: the lease can no longer be extended. It is not cut short,
 //!   because the consumer relies on it. A cancelled job is removed when its lease ends, unless it
-//!   is acknowledged first. A cancel also removes the successor, and a later `Submit` with the same
+//!   is acknowledged first. A cancel also removes the successor, and a later push with the same
 //!   id becomes the new successor.
 //! - **Final states**: whether a job was acknowledged or cancelled is stored with its result, for
 //!   the job's retention or else the queue's. If neither is set, it is stored for
@@ -102,6 +102,9 @@
 //! - **Trim** can delete the jobs that `DropOldest` has dropped, and other dead letters if the queue
 //!   allows it. It keeps the summary line of an error, and removes the progress of failed jobs.
 //!
+//! # Rules since format 7
+//! - A **successor** keeps the optional fields of its [`NewJob`], such as its TTL after a redrive.
+//!
 //! # Invariants
 //! - **Q1** Every acknowledged push is later done, dead, explicitly removed, or still in the queue.
 //! - **Q2** Only pushed jobs are delivered, with exactly the same payload.
@@ -133,7 +136,7 @@ mod due;
 mod ends;
 mod execute;
 pub mod export;
-mod extra;
+pub(crate) mod extra;
 pub(crate) mod groups;
 pub mod history;
 mod id;
@@ -201,9 +204,9 @@ pub const LEASE_MIN_MS: u64 = 100;
 pub const LEASE_MAX_MS: u64 = DAY_MS;
 /// Maximum time that a pop's reply is stored once none of its jobs is leased.
 pub const POP_MEMORY_MS: u64 = 60_000;
-/// Maximum delay, backoff, ttl and dedup window: 30 days.
+/// Maximum delay of a retry, time limit, retention and dedup window: 30 days.
 pub const DELAY_MAX_MS: u64 = 30 * DAY_MS;
-/// Maximum delay and ttl of a [`Submission`]: ten years.
+/// Maximum delay and ttl of a [`NewJob`]: ten years.
 pub const LONG_DELAY_MAX_MS: u64 = 3_653 * DAY_MS;
 /// The latest allowed instant, in milliseconds since 1970: the end of the year 9999.
 pub const INSTANT_MAX_MS: u64 = 253_402_300_799_999;

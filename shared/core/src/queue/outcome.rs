@@ -11,7 +11,7 @@ use crate::protocol::fault::{Code, Fault};
 /// The outcome of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Outcome of `Push` and `Submit`, in the order of the jobs.
+    /// Outcome of `Push`, in the order of the jobs.
     Pushed(Vec<Pushed>),
     /// Outcome of `Pop`.
     Popped(Popped),
@@ -115,8 +115,7 @@ impl Outcome {
                 counts.stale = count(Settled::Stale);
             }
             Self::Swapped(is_swapped) => {
-                let pushes = matches!(command, Command::SwapSchedule(swap) if swap.job.is_some())
-                    || matches!(command, Command::Fire(_));
+                let pushes = matches!(command, Command::SwapSchedule(swap) if swap.job.is_some());
                 counts.pushed = usize::from(*is_swapped && pushes);
             }
             Self::Set
@@ -160,11 +159,11 @@ pub enum Pushed {
     },
     /// The queue is full; the text names the limit. The job was not added.
     Refused(String),
-    /// The job replaced a ready, delayed or dead job with the same id. Only for `Submit`.
+    /// The job replaced a ready, delayed or dead job with the same id.
     Replaced,
-    /// The job will be added when the existing job with the same id ends. Only for `Submit`.
+    /// The job will be added when the existing job with the same id ends.
     Follows,
-    /// The queue has seen this larger fencing token. The job was not added. Only for `Submit`.
+    /// The queue has seen this larger fencing token. The job was not added.
     StaleFence(u64),
 }
 

@@ -7,62 +7,40 @@ use super::extra::{Extra, Place};
 use super::machine::Step;
 use super::state::{Job, JobNo, JobState, Queue};
 use super::{
-    DEAD_MAX, DEAD_MS, FENCES_MAX, Fence, History, IfExists, JobOptions, NewJob, Outcome, Overflow,
-    Push, PushItem, Pushed, Standing, State, Submission,
+    DEAD_MAX, DEAD_MS, FENCES_MAX, Fence, History, IfExists, NewJob, Outcome, Overflow, Push,
+    Pushed, Standing, State,
 };
 use crate::migrate::Replay;
+use crate::migrate::queue::successor;
 
 /// The start of the cause that is stored with a job that `DropOldest` has dropped.
 pub(super) const DROPPED: &str = "dropped: the queue was full";
 
-/// State that a new job inherits from its [`PushItem`] or from an earlier job with the same id.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Carried {
-    /// The generation inherited from the previous job with the same id.
-    pub(super) generation: u64,
-    redrive_ttl_ms: u64,
-    standing: Option<Standing>,
-}
-
-impl Carried {
-    pub(super) fn from_generation(generation: u64) -> Self {
-        Self { generation, ..Self::default() }
-    }
-}
-
 impl Queue {
     pub(super) fn push(&mut self, step: &mut Step<'_>, push: &Push) -> Outcome {
-        if let (Some(wanted), [item]) = (push.awaited_job_generation(), push.jobs.as_slice()) {
-            let pushed = self.submit(step, item, false);
+        if let (Some(wanted), [job]) = (push.awaited_job_generation(), push.jobs.as_slice()) {
+            let pushed = self.submit(step, job, false);
             let is_there = pushed.is_accepted() || matches!(pushed, Pushed::Duplicate { .. });
-            let id = &item.submission.job.id;
-            let generation =
-                if is_there { self.get_or_assign_generation(step.now_ms, id, wanted) } else { 0 };
+            let generation = if is_there {
+                self.get_or_assign_generation(step.now_ms, &job.id, wanted)
+            } else {
+                0
+            };
             return Outcome::Awaited { pushed, generation };
         }
-        Outcome::Pushed(push.jobs.iter().map(|one| self.submit(step, one, push.is_basic)).collect())
+        Outcome::Pushed(
+            push.jobs.iter().map(|one| self.submit(step, one, push.is_format1)).collect(),
+        )
     }
 
     /// Pushes one job. If a leased job with the same id is being cancelled and has no successor,
-    /// the new job becomes its successor instead of a duplicate. This does not apply if `is_basic`
-    /// is set, because clients of the original `Push` command cannot decode the outcome `Follows`.
-    pub(super) fn submit(
-        &mut self,
-        step: &mut Step<'_>,
-        item: &PushItem,
-        is_basic: bool,
-    ) -> Pushed {
-        let PushItem { submission: new, redrive_ttl_ms, standing, .. } = item;
-        let carried =
-            Carried { generation: 0, redrive_ttl_ms: *redrive_ttl_ms, standing: *standing };
-        let found = self.order.find(&new.job.id);
-        let leased = found.filter(|_| !is_basic && !self.order.leases.is_empty());
+    /// the new job becomes its successor instead of a duplicate, unless `is_format1` is set.
+    pub(super) fn submit(&mut self, step: &mut Step<'_>, job: &NewJob, is_format1: bool) -> Pushed {
+        let found = self.order.find(&job.id);
+        let leased = found.filter(|_| !is_format1 && !self.order.leases.is_empty());
         let extra = leased.and_then(|no| self.jobs.get(no)?.extra.as_ref());
-        if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
-            let options = JobOptions { if_exists: IfExists::Again, ..new.options.clone() };
-            return self.push_job(step, found, &new.job, &options, carried);
-        }
-        self.push_job(step, found, &new.job, &new.options, carried)
+        let is_leaving = extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none());
+        self.push_job(step, found, job, if is_leaving { IfExists::Again } else { job.if_exists })
     }
 
     /// Pushes one job. `found` is the existing job with the same id, if any.
@@ -71,27 +49,26 @@ impl Queue {
         step: &mut Step<'_>,
         found: Option<JobNo>,
         job: &NewJob,
-        options: &JobOptions,
-        mut carried: Carried,
+        if_exists: IfExists,
     ) -> Pushed {
         if let Some(refusal) =
-            options.fence.as_ref().and_then(|fence| self.check_and_record_fence(fence))
+            job.fence.as_ref().and_then(|fence| self.check_and_record_fence(fence))
         {
             self.totals.refused += 1;
             return refusal;
         }
         let state = self.state_of(found, &job.id, step.now_ms);
-        let needs_room = match (state, options.if_exists) {
+        let needs_room = match (state, if_exists) {
             (Some(state), IfExists::Keep | IfExists::Refuse) => {
                 self.totals.duplicates += 1;
                 return Pushed::Duplicate { state };
             }
             (Some(State::Leased), _) | (Some(State::Ready | State::Delayed), IfExists::Again) => {
-                return self.set_successor(step, job, options);
+                return self.set_successor(step, job, if_exists);
             }
             (Some(State::Ready | State::Delayed), IfExists::Replace) => false,
             (Some(State::Dead | State::Done) | None, _) => {
-                options.history.as_ref().is_none_or(|past| past.cause.is_none())
+                job.history.as_ref().is_none_or(|past| past.cause.is_none())
             }
         };
         if needs_room && !self.ensure_capacity(step) {
@@ -99,13 +76,13 @@ impl Queue {
             return Pushed::Refused(queue_full_message(&self.limits.max_jobs.to_string()));
         }
         let old = state.and_then(|_| self.order.find(&job.id));
+        let generation = old.and_then(|no| self.jobs.get(no)).map_or(0, Job::generation);
         if let Some(no) = old {
-            carried.generation = self.jobs.get(no).map_or(0, Job::generation);
             self.discard(step, no, Exit::Replaced);
         } else if state.is_some() {
             self.free_acked_id(step.now_ms, &job.id);
         }
-        self.insert_job(step, job, options, carried);
+        self.insert_job(step, job, generation);
         if old.is_some() { Pushed::Replaced } else { Pushed::Created }
     }
 
@@ -124,22 +101,27 @@ impl Queue {
     }
 
     /// Stores a job as the successor of the existing job with the same id.
-    fn set_successor(&mut self, step: &Step<'_>, job: &NewJob, options: &JobOptions) -> Pushed {
-        let replaces =
-            options.if_exists == IfExists::Replace && step.format.has(Replay::SupersededJobs);
-        let job = options.apply_to_job(job, None);
-        let options = JobOptions {
+    fn set_successor(&mut self, step: &Step<'_>, job: &NewJob, if_exists: IfExists) -> Pushed {
+        let replaces = if_exists == IfExists::Replace && step.format.has(Replay::SupersededJobs);
+        // The fence has been checked, and the generation is inherited. A history and a standing
+        // describe a job that has already waited or run, which a successor has not.
+        let mut job = NewJob {
             if_exists: IfExists::Again,
             fence: None,
+            generation: 0,
             history: None,
-            ..options.clone()
+            standing: None,
+            ..job.resolved(None)
         };
+        if !step.format.has(successor::OptionalFields) {
+            job = successor::without_optional_fields(job);
+        }
         if let Some(no) = self.order.find(&job.id) {
             let extra = self.jobs.get(no).and_then(|job| job.extra.as_ref());
             if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
                 self.record_awaited_job_as_cancelled(step, no);
             }
-            let next = Arc::new(Submission { job, options });
+            let next = Arc::new(job);
             self.change(no, |job| {
                 let extra = job.extra_mut();
                 extra.successor = Some(next);
@@ -166,29 +148,23 @@ impl Queue {
         has_dropped
     }
 
-    /// Adds a job whose id is free.
-    pub(super) fn insert_job(
-        &mut self,
-        step: &mut Step<'_>,
-        job: &NewJob,
-        options: &JobOptions,
-        carried: Carried,
-    ) {
+    /// Adds a job whose id is free. `generation` is that of the job that it replaces or follows.
+    pub(super) fn insert_job(&mut self, step: &mut Step<'_>, job: &NewJob, generation: u64) {
         self.totals.pushed += 1;
         step.woken = true;
         if !self.extra.ends.is_empty() {
             self.detach_final_state_from_id(job.id.bits());
         }
-        let due_ms = self.stored_due(step.time(), job.delay_ms, options.at_ms);
-        let new = options.apply_to_job(job, self.extra.settings.as_ref());
-        let no = self.add(step.now_ms, due_ms, new, Extra::from_options(options));
-        if carried.generation > 0 {
-            self.change(no, |job| job.extra_mut().generation = carried.generation);
+        let due_ms = self.stored_due(step.time(), job.delay_ms, job.at_ms);
+        let new = job.resolved(self.extra.settings.as_ref());
+        let no = self.add(step.now_ms, due_ms, new, Extra::from_options(job));
+        if generation > 0 {
+            self.change(no, |job| job.extra_mut().generation = generation);
         }
-        if carried.redrive_ttl_ms > 0 && job.ttl_ms > 0 {
-            self.change(no, |job| job.rare.ttl_ms = carried.redrive_ttl_ms);
+        if job.redrive_ttl_ms > 0 && job.ttl_ms > 0 {
+            self.change(no, |stored| stored.rare.ttl_ms = job.redrive_ttl_ms);
         }
-        let past = options.history.as_deref();
+        let past = job.history.as_deref();
         if let Some(History { consumer: Some(consumer), errors, attempts, .. }) = past {
             self.change(no, |job| {
                 (job.rare.consumer, job.rare.attempts) = (Some(consumer.clone()), *attempts);
@@ -197,11 +173,11 @@ impl Queue {
         }
         if let Some(cause) = past.and_then(|past| past.cause.clone()) {
             self.dead_letter(step, no, cause);
-        } else if options.group.is_some() {
+        } else if job.group.is_some() {
             let was_delivered = past.is_some_and(|past| past.consumer.is_some());
             let usual =
                 Standing::infer(due_ms.is_none(), was_delivered, self.group_limit().is_some());
-            self.place_in_group(step, no, carried.standing.unwrap_or(usual));
+            self.place_in_group(step, no, job.standing.unwrap_or(usual));
         }
     }
 

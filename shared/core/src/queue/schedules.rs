@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::machine::Step;
 use super::state::Queue;
 use super::{
-    BATCH_BYTES_MAX, JobId, Outcome, PushItem, Pushed, QueryResult, SCHEDULES_MAX, ScheduleFilter,
+    BATCH_BYTES_MAX, JobId, Outcome, Pushed, QueryResult, SCHEDULES_MAX, ScheduleFilter,
     ScheduleSwap, StoredSchedule,
 };
 use crate::limits::memory::allocation_size;
@@ -32,13 +32,8 @@ impl StoredSchedule {
 }
 
 impl Queue {
-    pub(super) fn swap_schedule(
-        &mut self,
-        step: &mut Step<'_>,
-        swap: &ScheduleSwap,
-        job: Option<PushItem>,
-    ) -> Outcome {
-        let ScheduleSwap { name, expected, new, .. } = swap;
+    pub(super) fn swap_schedule(&mut self, step: &mut Step<'_>, swap: &ScheduleSwap) -> Outcome {
+        let ScheduleSwap { name, expected, new, job } = swap;
         let stamp = self.extra.schedules.get(name).map(|stored| stored.stamp);
         if stamp == new.as_ref().map(|new| new.stamp) {
             return Outcome::Swapped(true);
@@ -49,7 +44,7 @@ impl Queue {
         if stamp.is_none() && self.extra.schedules.len() >= SCHEDULES_MAX {
             return Outcome::LimitReached(too_many_schedules_message());
         }
-        let pushed = job.map(|one| self.submit(step, &one, false));
+        let pushed = job.as_ref().map(|job| self.submit(step, job, false));
         if let Some(Pushed::Refused(_) | Pushed::StaleFence(_)) = pushed {
             return Outcome::LimitReached(NO_ROOM.to_owned());
         }

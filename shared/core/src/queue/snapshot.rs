@@ -2,27 +2,31 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::{self, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::due::{Clock, INSTANTS};
-use super::extra::{Additions, QueueExtra};
+use super::extra::QueueExtra;
 use super::machine::{Batch, QueueMachine};
 use super::reply_cache::ReplyCache;
 use super::state::{JobState, Queue};
 use super::view::Totals;
 use crate::compat::record::{self, Appendix, Record as _};
 use crate::migrate::Replay;
+use crate::migrate::queue::snapshot_format3::Additions;
+use crate::migrate::queue::successor;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Restore;
 use crate::raft::{LogPosition, timestamp_shifter};
 
 /// The latest snapshot version. Version 2 added recent replies, version 3 the wall-clock offset and
-/// the fields in `extra.rs`, and version 4 the optional fields of jobs and queues.
-pub const SNAPSHOT_VERSION: u32 = 4;
+/// the fields in `extra.rs`, version 4 the optional fields of jobs and queues, and version 5 those
+/// of successors.
+pub const SNAPSHOT_VERSION: u32 = 5;
 /// A restore adds this gap to the token counter if the wall clock is not known to be ahead of it,
 /// so that tokens issued after the backup are never issued again.
 const RESTORE_GAP: u64 = 1 << 32;
@@ -44,8 +48,8 @@ pub struct Snapshot {
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let Self { version, index, now_ms, token, queues, answers, clock } = self;
-        let mut parts =
-            to.serialize_tuple(3 + usize::from(*version > 1) + usize::from(*version > 2))?;
+        let added = [1, 2, 4].into_iter().filter(|before| version > before).count();
+        let mut parts = to.serialize_tuple(3 + added)?;
         parts.serialize_element(version)?;
         parts.serialize_element(&(index, now_ms, token))?;
         parts.serialize_element(queues)?;
@@ -59,13 +63,19 @@ impl Serialize for Snapshot {
             let appendices = collect_optional_fields(queues).map_err(ser::Error::custom)?;
             parts.serialize_element(&(clock.offset_ms, extras, appendices))?;
         }
+        if *version > 4 {
+            let jobs = queues.values().flat_map(|queue| queue.jobs.values());
+            let successors = jobs.filter_map(|job| job.extra.as_ref()?.successor.as_deref());
+            let appendix = Appendix::from_records(successors).map_err(ser::Error::custom)?;
+            parts.serialize_element(&appendix)?;
+        }
         parts.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Snapshot {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_tuple(5, SnapshotVisitor)
+        from.deserialize_tuple(6, SnapshotVisitor)
     }
 }
 
@@ -87,7 +97,7 @@ impl<'de> Visitor<'de> for SnapshotVisitor {
         let mut clock = Clock::default();
         // Skip the rest of a snapshot with an unknown version. `restore` rejects it by that
         // version.
-        if let 2..=4 = version {
+        if let 2..=5 = version {
             answers = parts.next_element()?.ok_or_else(|| missing(3))?;
         }
         if version == 3 {
@@ -96,12 +106,18 @@ impl<'de> Visitor<'de> for SnapshotVisitor {
             for (name, additions) in additions {
                 additions.restore(queues.entry(name).or_default());
             }
-        } else if version == 4 {
+        } else if let 4..=5 = version {
             let (extras, appendices): (Vec<QueueExtra>, _);
             (clock.offset_ms, extras, appendices) =
                 parts.next_element()?.ok_or_else(|| missing(4))?;
             queues.values_mut().zip(extras).for_each(|(queue, extra)| queue.extra = extra);
             restore_optional_fields(&mut queues, appendices).map_err(de::Error::custom)?;
+        }
+        if version == 5 {
+            let appendix: Appendix = parts.next_element()?.ok_or_else(|| missing(5))?;
+            let jobs = queues.values_mut().flat_map(|queue| queue.jobs.values_mut());
+            let successors = jobs.filter_map(|job| job.extra.as_mut()?.successor.as_mut());
+            appendix.restore_into(successors.map(Arc::make_mut)).map_err(de::Error::custom)?;
         }
         Ok(Snapshot { version, index, now_ms, token, queues, answers, clock })
     }
@@ -154,7 +170,8 @@ impl QueueMachine {
 
     fn version(&self) -> u32 {
         let steps = [Replay::Once, Replay::JobOptions, Replay::Records];
-        1 + steps.map(|rule| u32::from(self.format.has(rule))).iter().sum::<u32>()
+        let last = u32::from(self.format.has(successor::OptionalFields));
+        1 + steps.map(|rule| u32::from(self.format.has(rule))).iter().sum::<u32>() + last
     }
 
     /// Restores the machine from a snapshot.
@@ -355,7 +372,7 @@ mod tests {
     #[test]
     fn taking_a_snapshot_copies_no_jobs() {
         let queue = Name::parse("queue", "q").unwrap();
-        let command = Command::Push { jobs: (0..500).map(NewJob::numbered).collect() };
+        let command = Command::push((0..500).map(NewJob::numbered).collect());
         let mut machine = QueueMachine::new();
         let requests = vec![Request { queue: queue.clone(), command }];
         machine.apply(LogPosition { index: 1, term: 1, t_ms: 0 }, &Batch { requests });

@@ -52,7 +52,7 @@ pub(super) struct Bucket {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
 #[record(stored)]
 pub(crate) struct Queue {
-    pub(super) jobs: Jobs,
+    pub(crate) jobs: Jobs,
     pub(super) done: Tree<DoneId, AckedId, AckedId>,
     pub(super) pops: Tree<u128, StoredPop>,
     pub(super) limits: Limits,
@@ -67,7 +67,7 @@ pub(crate) struct Queue {
     pub(super) used_ms: u64,
     /// The fields added in format 3, which a snapshot stores after all queues.
     #[serde(skip)]
-    pub(super) extra: QueueExtra,
+    pub(crate) extra: QueueExtra,
     /// Leases of purged jobs that still hold a group slot, keyed by token.
     #[serde(skip)]
     #[record(tag = 1, since = 4)]

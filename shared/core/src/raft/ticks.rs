@@ -85,7 +85,7 @@ mod tests {
 
     fn push(queue: &str, jobs: std::ops::Range<u32>) -> Request {
         let job = |n| NewJob { payload: Vec::new(), delay_ms: DUE, ..NewJob::numbered(n) };
-        let command = Command::Push { jobs: jobs.map(job).collect() };
+        let command = Command::push(jobs.map(job).collect());
         Request { queue: Name::parse("queue", queue).unwrap(), command }
     }
 

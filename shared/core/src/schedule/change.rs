@@ -84,7 +84,7 @@ fn apply_put(
     }
     let mut schedule = new.schedule.clone();
     // Normalize the job id, because it is not part of the definition.
-    schedule.job.job.id = name.clone();
+    schedule.job.id = name.clone();
     let is_paused = new.is_paused.unwrap_or_else(|| old.is_some_and(|old| old.is_paused));
     let last_ms = new.last_ms.max(old.and_then(|old| old.last_ms));
     let pending =

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{NAME_MAX, NO_OVERLAP_HEADER, PAYLOAD_MAX, SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
 use crate::lock::DAY_MS;
 use crate::protocol::fault::{Code, Fault};
-use crate::queue::{self, Command, History, IfExists, JobId, SCHEDULE_BYTES_MAX, Submission};
+use crate::queue::{self, Command, History, IfExists, JobId, NewJob, SCHEDULE_BYTES_MAX};
 
 /// Maximum length of an expression together with its zone.
 const TIMING_MAX: usize = 512;
@@ -23,7 +23,7 @@ pub struct Schedule {
     /// How missed runs are handled.
     pub missed: Missed,
     /// The job that each run pushes. Its id is ignored.
-    pub job: Submission,
+    pub job: NewJob,
 }
 
 /// Defines when a schedule runs.
@@ -102,13 +102,13 @@ impl Timing {
 impl Schedule {
     /// Returns whether a run is skipped while the job of the previous run is unfinished.
     pub fn forbids_overlap(&self) -> bool {
-        self.job.job.headers.iter().any(|(name, _)| name == NO_OVERLAP_HEADER)
+        self.job.headers.iter().any(|(name, _)| name == NO_OVERLAP_HEADER)
     }
 
     /// Makes the schedule skip a run while the job of the previous run is unfinished.
     pub fn forbid_overlap(&mut self) {
         if !self.forbids_overlap() {
-            self.job.job.headers.push((NO_OVERLAP_HEADER.to_owned(), "true".to_owned()));
+            self.job.headers.push((NO_OVERLAP_HEADER.to_owned(), "true".to_owned()));
         }
     }
 
@@ -125,10 +125,10 @@ impl Schedule {
             return Err(Fault::new(Code::InvalidArgument, text)
                 .hint("to run every job, one at a time, use a group with a limit of 1"));
         }
-        let Submission { job, options } = &self.job;
-        let is_timed = job.delay_ms > 0 || options.at_ms.is_some();
-        let is_single = options.fence.is_some() || options.history.is_some();
-        if is_timed || is_single || options.if_exists != IfExists::Keep {
+        let job = &self.job;
+        let is_timed = job.delay_ms > 0 || job.at_ms.is_some();
+        let is_single = job.fence.is_some() || job.history.is_some() || job.generation > 0;
+        if is_timed || is_single || job.if_exists != IfExists::Keep {
             let text = "the job of a schedule cannot have a delay, a time, a fence, a history, or \
                         an if-exists policy";
             return Err(Fault::new(Code::InvalidArgument, text));
@@ -149,25 +149,28 @@ impl Schedule {
     /// Builds the job for one run, with the given `id` and with `time` as its scheduled-time
     /// header.
     #[doc(hidden)]
-    pub fn job(&self, name: &JobId, id: JobId, time: &str) -> Submission {
+    pub fn job(&self, name: &JobId, id: JobId, time: &str) -> NewJob {
         let mut one = self.job.clone();
-        one.job.id = id;
-        one.job.headers.retain(|(header, _)| header != NO_OVERLAP_HEADER);
+        one.id = id;
+        one.headers.retain(|(header, _)| header != NO_OVERLAP_HEADER);
         for (header, value) in [(SCHEDULE_HEADER, name.as_str()), (SCHEDULED_AT_HEADER, time)] {
-            one.job.headers.retain(|(other, _)| other != header);
-            one.job.headers.push((header.to_owned(), value.to_owned()));
+            one.headers.retain(|(other, _)| other != header);
+            one.headers.push((header.to_owned(), value.to_owned()));
         }
         one
     }
 }
 
 /// Subtracts `late_ms` from the job's TTL, so that the TTL counts from the scheduled time. If no
-/// TTL remains, marks the job to be pushed as a dead letter.
-pub fn deduct_lateness_from_ttl(Submission { job, options }: &mut Submission, late_ms: u64) {
+/// TTL remains, marks the job to be pushed as a dead letter. A redrive restores the full TTL.
+pub fn deduct_lateness_from_ttl(job: &mut NewJob, late_ms: u64) {
+    if job.redrive_ttl_ms == 0 {
+        job.redrive_ttl_ms = job.ttl_ms;
+    }
     if job.ttl_ms > late_ms {
         job.ttl_ms -= late_ms;
     } else if job.ttl_ms > 0 {
         let cause = Some(queue::EXPIRED.to_owned());
-        options.history = Some(Box::new(History { cause, ..History::default() }));
+        job.history = Some(Box::new(History { cause, ..History::default() }));
     }
 }

@@ -6,11 +6,15 @@ use std::iter::successors;
 use serde::{Deserialize, Serialize};
 
 use super::{CATCH_UP_MAX, GRACE_MS, Missed, Schedule, ScheduleView};
+use crate::migrate::queue::schedule::decode_version1;
 use crate::queue::{JobId, JobLookup, State};
 
 /// Returns a schedule's first run time after the given time, if any. Both are milliseconds since
 /// 1970.
 pub type Calendar<'a> = &'a dyn Fn(u64) -> Option<u64>;
+
+/// The first byte of a stored record, which says how the rest is encoded.
+const VERSION: u8 = 2;
 
 /// Number of upcoming run times that a `ScheduleView` lists.
 const UPCOMING_RUNS_SHOWN: usize = 3;
@@ -65,6 +69,23 @@ impl Firing {
 }
 
 impl Record {
+    /// Encodes the record as the definition of a [`StoredSchedule`](crate::queue::StoredSchedule).
+    ///
+    /// # Errors
+    /// Fails if postcard cannot encode a field.
+    pub fn encode(&self) -> postcard::Result<Vec<u8>> {
+        postcard::to_extend(self, vec![VERSION])
+    }
+
+    /// Decodes what any release has stored. Returns `None` if the bytes are not a known record.
+    pub fn decode(definition: &[u8]) -> Option<Self> {
+        match definition {
+            [1, bytes @ ..] => decode_version1(bytes),
+            [VERSION, bytes @ ..] => postcard::from_bytes(bytes).ok(),
+            _ => None,
+        }
+    }
+
     /// Returns the next firing at `now_ms`, or `None` if no run is due.
     pub fn fire(&self, now_ms: u64, calendar: Calendar<'_>) -> Option<Firing> {
         let pending = self.next_ms.filter(|pending| *pending <= now_ms)?;

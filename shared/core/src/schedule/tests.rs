@@ -21,8 +21,9 @@ fn interval_schedule(interval_ms: u64, missed: Missed) -> Schedule {
         backoff: Backoff::default(),
         ttl_ms: 0,
         headers: Vec::new(),
+        ..NewJob::default()
     };
-    Schedule { timing: Timing::Every { interval_ms }, missed, job: job.into() }
+    Schedule { timing: Timing::Every { interval_ms }, missed, job }
 }
 
 fn calendar(interval_ms: u64) -> impl Fn(u64) -> Option<u64> {
@@ -140,11 +141,11 @@ fn invalid_intervals_and_oversized_payloads_are_rejected() {
         assert_eq!(code(interval_schedule(interval_ms, Missed::All)), Some(Code::InvalidArgument));
     }
     let mut large = interval_schedule(HOUR, Missed::All);
-    large.job.job.payload = vec![0; PAYLOAD_MAX];
+    large.job.payload = vec![0; PAYLOAD_MAX];
     assert_eq!(code(large.clone()), None);
-    large.job.job.headers = (0..1_000).map(|name| (format!("{name}"), "v".to_owned())).collect();
+    large.job.headers = (0..1_000).map(|name| (format!("{name}"), "v".to_owned())).collect();
     assert_eq!(code(large.clone()), None);
-    large.job.job.payload.push(0);
+    large.job.payload.push(0);
     assert_eq!(code(large), Some(Code::LimitReached));
 }
 
@@ -177,9 +178,10 @@ fn catching_up_calls_the_calendar_once_per_job() {
 fn job_ttl_counts_from_the_scheduled_time() {
     let late = |ttl_ms, late_ms| {
         let mut one = interval_schedule(HOUR, Missed::RunOnce).job;
-        one.job.ttl_ms = ttl_ms;
+        one.ttl_ms = ttl_ms;
         deduct_lateness_from_ttl(&mut one, late_ms);
-        (one.job.ttl_ms, one.options.history.is_some_and(|past| past.cause.is_some()))
+        assert_eq!(one.redrive_ttl_ms, ttl_ms);
+        (one.ttl_ms, one.history.is_some_and(|past| past.cause.is_some()))
     };
     assert_eq!(late(MINUTE, 1_000), (59_000, false));
     assert_eq!(late(MINUTE, 5 * HOUR), (MINUTE, true));

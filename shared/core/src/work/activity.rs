@@ -334,13 +334,11 @@ impl ActivityLog {
         let Some(known) = self.queues.get_mut(queue) else { return };
         let mut recorder = CommandRecorder { now, queue, known, running: &mut self.running, timed };
         match (command, outcome) {
-            (Command::Enqueue(push), Outcome::Pushed(all)) => {
-                push.submissions()
-                    .zip(all)
-                    .for_each(|(one, how)| recorder.record_push(&one.job, how));
+            (Command::Push(push), Outcome::Pushed(all)) => {
+                push.jobs.iter().zip(all).for_each(|(one, how)| recorder.record_push(one, how));
             }
-            (Command::Enqueue(push), Outcome::Awaited { pushed, .. }) => {
-                push.submissions().for_each(|one| recorder.record_push(&one.job, pushed));
+            (Command::Push(push), Outcome::Awaited { pushed, .. }) => {
+                push.jobs.iter().for_each(|one| recorder.record_push(one, pushed));
             }
             (Command::Pop { .. }, Outcome::Popped(popped)) if popped.jobs.is_empty() => {
                 recorder.known.drained_ms = now;

@@ -65,8 +65,9 @@ impl Work {
                 backoff,
                 ttl_ms: 0,
                 headers,
+                ..NewJob::default()
             };
-            self.run(&Command::basic_push(vec![job]));
+            self.run(&Command::push(vec![job]));
         }
     }
 

@@ -3,9 +3,7 @@
 use std::ops::Range;
 
 use crate::api::compat::format::Format;
-use crate::api::queue::{
-    Batch, Command, JobOptions, NewJob, Outcome, QUEUES_MAX, Request, Settings, Submission,
-};
+use crate::api::queue::{Batch, Command, NewJob, Outcome, QUEUES_MAX, Request, Settings};
 use crate::api::raft::LogPosition;
 use crate::support::bench::{Bench, job, name};
 
@@ -17,7 +15,7 @@ fn apply(bench: &mut Bench, commands: impl Iterator<Item = (String, Command)>) -
 }
 
 fn push_one(queue: &str, id: u64) -> (String, Command) {
-    (queue.to_owned(), Command::Push { jobs: vec![job(&format!("single-{id}"))] })
+    (queue.to_owned(), Command::push(vec![job(&format!("single-{id}"))]))
 }
 
 /// Applies an entry with 100 pushes when 30 000 jobs are due. Returns the next deadline after it.
@@ -53,15 +51,15 @@ fn removing_a_group_limit_admits_waiting_jobs_in_bounded_batches() {
     let mut bench = Bench::default();
     bench.configure(Settings { max_per_group: 1, ..Settings::default() });
     for round in 0..JOBS / GROUPS {
-        let submission = |group| Submission {
-            job: job(&format!("{group}-{round}")),
-            options: JobOptions { group: Some(name(&format!("g{group}"))), ..<_>::default() },
+        let grouped = |group| NewJob {
+            group: Some(name(&format!("g{group}"))),
+            ..job(&format!("{group}-{round}"))
         };
-        bench.run(Command::Submit { jobs: (0..GROUPS).map(submission).collect() });
+        bench.run(Command::push((0..GROUPS).map(grouped).collect()));
     }
     let receipts = bench.pop(1_000).into_iter().map(|delivery| delivery.receipt).collect();
     bench.configure(Settings::default());
-    bench.settle(Command::Ack { receipts });
+    bench.settle(Command::ack(receipts));
     assert!(bench.stats().ready < JOBS / 2, "{:?}", bench.stats());
 
     let delivered: usize = (0..100).map(|_| bench.pop(1_000).len()).sum();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use crate::api::queue::{Command, Delivery, JobChange, JobOptions, NewJob, Settings, State};
+use crate::api::queue::{Command, Delivery, JobChange, NewJob, Settings, State};
 use crate::support::bench::{Bench, job, name};
 
 fn bench_with_group_limit(max_per_group: u32) -> Bench {
@@ -15,8 +15,8 @@ fn bench_with_group_limit(max_per_group: u32) -> Bench {
 
 /// Pushes a job whose group is the first letter of its id.
 fn push(bench: &mut Bench, text: &str, priority: u8) {
-    let options = JobOptions { group: text.get(..1).map(name), ..JobOptions::default() };
-    bench.submit(NewJob { priority, ..job(text) }, options);
+    let group = text.get(..1).map(name);
+    bench.submit(NewJob { priority, group, ..job(text) });
 }
 
 /// Pops and acknowledges all jobs one at a time, and returns their ids in delivery order.
@@ -111,7 +111,7 @@ fn settle(bench: &mut Bench, job: &Delivery, how: u8) {
         1 => Command::Release { receipts },
         2 => Command::Reject { receipts, error: String::new() },
         3 => Command::ChangeJob { id: job.receipt.id.clone(), change: JobChange::Cancel },
-        _ => Command::Ack { receipts },
+        _ => Command::ack(receipts),
     };
     bench.run(command);
 }

@@ -119,7 +119,7 @@ fn id_is_reusable_after_the_dedup_window_even_if_not_yet_swept() {
         let ids: Vec<String> = (0..1_000).map(|n| format!("{part}-{n}")).collect();
         bench.push(ids.iter().map(|text| job(text)).collect());
         let receipts = bench.pop(1_000).into_iter().map(|job| job.receipt).collect();
-        bench.run(Command::Ack { receipts });
+        bench.run(Command::ack(receipts));
         bench.now += 1;
     }
     assert_eq!(bench.push(vec![job("2-999")]), [Pushed::Duplicate { state: State::Done }]);
@@ -161,14 +161,14 @@ fn errors_in_a_pop_reply_are_truncated_only_if_their_total_is_too_large() {
 fn invalid_commands_are_refused_with_a_specific_message() {
     let pop =
         |max, lease_ms| Command::Pop { request: 1, max, lease_ms, ack: false, consumer: name("w") };
-    let push = |job| Command::Push { jobs: vec![job] };
+    let push = |job| Command::push(vec![job]);
     let cases = [
         (push(NewJob { priority: 10, ..job("a") }), "priority 10"),
         (push(NewJob { payload: vec![0; PAYLOAD_MAX + 1], ..job("a") }), "524289"),
         (push(NewJob { delay_ms: u64::MAX, ..job("a") }), "the delay is"),
         (push(NewJob { headers: vec![(String::new(), String::new())], ..job("a") }), "header name"),
         (push(NewJob { headers: vec![("x".into(), "y".repeat(9_000))], ..job("a") }), "9001"),
-        (Command::Push { jobs: vec![job("a"); BATCH_MAX + 1] }, "1001"),
+        (Command::push(vec![job("a"); BATCH_MAX + 1]), "1001"),
         (pop(0, 1_000), "a pop cannot ask for 0 jobs"),
         (pop(1, 99), "a lease cannot be 99 ms long"),
         (pop(1, u64::MAX), "a lease cannot be"),

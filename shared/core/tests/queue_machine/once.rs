@@ -45,7 +45,7 @@ fn retried_purge_and_delete_take_effect_once() {
 #[test]
 fn retried_push_reports_created_but_a_new_request_reports_duplicate() {
     let mut bench = Bench::default();
-    let push = |id: &str| Command::Push { jobs: vec![job(id)] };
+    let push = |id: &str| Command::push(vec![job(id)]);
     let created = Outcome::Pushed(vec![Pushed::Created]);
     assert_eq!(run_once(&mut bench, 1, push("a")), created);
     assert_eq!(run_once(&mut bench, 1, push("a")), created);
@@ -63,7 +63,7 @@ fn retried_push_reports_created_but_a_new_request_reports_duplicate() {
 fn cached_replies_and_acked_ids_expire() {
     let mut bench = Bench::default();
     for n in 0..200_u32 {
-        run_once(&mut bench, n.into(), Command::Push { jobs: vec![job(&format!("job-{n}"))] });
+        run_once(&mut bench, n.into(), Command::push(vec![job(&format!("job-{n}"))]));
         let receipt = bench.pop_request(n.into(), 1, 86_400_000).jobs.remove(0).receipt;
         bench.ack(&receipt);
         bench.now += 10;

@@ -1,14 +1,10 @@
 //! Tests of job options, changes to a job by id, and queue settings.
 
 use crate::api::queue::{
-    Backoff, Command, Fence, IfExists, JobChange, JobLookup, JobOptions, JobResult, Limits, NewJob,
-    Outcome, Pushed, QUEUES_MAX, QueueMachine, Rate, Settings, Settled, State,
+    Backoff, Command, Fence, IfExists, JobChange, JobLookup, JobResult, Limits, NewJob, Outcome,
+    Pushed, QUEUES_MAX, QueueMachine, Rate, Settings, Settled, State,
 };
 use crate::support::bench::{Bench, id, job, name};
-
-fn options_with_if_exists(if_exists: IfExists) -> JobOptions {
-    JobOptions { if_exists, ..JobOptions::default() }
-}
 
 fn job_with_payload(text: &str, payload: &str) -> NewJob {
     NewJob { payload: payload.into(), ..job(text) }
@@ -20,7 +16,7 @@ fn replacing_a_job_restarts_its_delay() {
     for (now, payload, pushed) in [(0, "one", Pushed::Created), (900, "two", Pushed::Replaced)] {
         bench.now = now;
         let job = NewJob { delay_ms: 1_000, ..job_with_payload("a", payload) };
-        assert_eq!(bench.submit(job, options_with_if_exists(IfExists::Replace)), pushed);
+        assert_eq!(bench.submit(NewJob { if_exists: IfExists::Replace, ..job }), pushed);
     }
     bench.now = 1_899;
     assert_eq!(bench.pop(9), []);
@@ -36,7 +32,7 @@ fn the_last_successor_runs_once_after_the_job_that_is_running() {
     let first = bench.pop(1).remove(0).receipt;
     for (payload, how) in [("two", IfExists::Again), ("three", IfExists::Replace)] {
         assert_eq!(
-            bench.submit(job_with_payload("a", payload), options_with_if_exists(how)),
+            bench.submit(NewJob { if_exists: how, ..job_with_payload("a", payload) }),
             Pushed::Follows
         );
     }
@@ -72,7 +68,7 @@ fn a_late_ack_cancels_its_job_and_no_later_one_with_that_id() {
     };
     bench.push_all(&["a"]);
     let earlier = expired_receipt(&mut bench);
-    assert_eq!(bench.submit(job("a"), options_with_if_exists(IfExists::Replace)), Pushed::Replaced);
+    assert_eq!(bench.submit(NewJob { if_exists: IfExists::Replace, ..job("a") }), Pushed::Replaced);
     assert_eq!(bench.settle(Command::late_ack(earlier.clone())), Settled::Stale);
     let first = expired_receipt(&mut bench);
     expired_receipt(&mut bench);
@@ -87,8 +83,7 @@ fn push_with_the_id_of_a_cancelled_leased_job_becomes_its_successor() {
     bench.push_all(&["a"]);
     let receipts = vec![bench.pop(1).remove(0).receipt];
     bench.change("a", JobChange::Cancel);
-    let pushed = ["two", "three"]
-        .map(|text| bench.submit(job_with_payload("a", text), JobOptions::default()));
+    let pushed = ["two", "three"].map(|text| bench.submit(job_with_payload("a", text)));
     assert_eq!(pushed, [Pushed::Follows, Pushed::Duplicate { state: State::Leased }]);
     bench.settle(Command::Release { receipts });
     assert_eq!(bench.pop(1).remove(0).payload, b"two");
@@ -97,7 +92,7 @@ fn push_with_the_id_of_a_cancelled_leased_job_becomes_its_successor() {
 #[test]
 fn a_delivery_is_not_extended_beyond_its_time_limit() {
     let mut bench = Bench::default();
-    bench.submit(job("a"), JobOptions { timeout_ms: 5_000, ..JobOptions::default() });
+    bench.submit(NewJob { timeout_ms: 5_000, ..job("a") });
     let receipts = vec![bench.pop(1).remove(0).receipt];
     for (now, answer) in [(4_999, Settled::Done), (5_000, Settled::Stale)] {
         bench.now = now;
@@ -112,10 +107,10 @@ fn a_delivery_is_not_extended_beyond_its_time_limit() {
 #[test]
 fn result_expires_automatically_after_its_retention() {
     let mut bench = Bench::default();
-    bench.submit(job("a"), JobOptions { retention_ms: Some(500_000), ..JobOptions::default() });
+    bench.submit(NewJob { retention_ms: Some(500_000), ..job("a") });
     let receipt = bench.pop(1).remove(0).receipt;
     let result = JobResult(b"42".to_vec());
-    bench.settle(Command::Complete { receipt, result: result.clone() });
+    bench.settle(Command::ack_with_result(receipt, result.clone()));
     bench.now = 499_999;
     assert!(matches!(bench.lookup("a"), JobLookup::Ended(end) if end.result == Some(result)));
     assert_eq!(bench.machine.next_deadline(), Some(500_000));
@@ -132,8 +127,8 @@ fn queue_defaults_apply_only_to_unspecified_values() {
     let max_attempts = Some(9);
     bench.configure(Settings { lease_ms, max_attempts, backoff, ..Settings::default() });
     assert_eq!(bench.counts(), [0; 4], "it exists");
-    bench.submit(job("left"), JobOptions { default_attempts: true, ..JobOptions::default() });
-    bench.submit(job("own"), JobOptions::default());
+    bench.submit(NewJob { default_attempts: true, ..job("left") });
+    bench.submit(job("own"));
     let jobs = bench.pop_request(1, 2, 0).jobs;
     let got: Vec<_> = jobs.iter().map(|job| (job.max_attempts, job.lease_ms)).collect();
     assert_eq!(got, [(9, 700), (3, 700)]);
@@ -159,7 +154,7 @@ fn push_with_a_smaller_token_for_the_same_fence_is_refused() {
     let mut bench = Bench::default();
     let mut push = |text, of: Option<&str>, token| {
         let fence = Some(Fence { name: of.map(name), token });
-        bench.submit(job(text), JobOptions { fence, ..JobOptions::default() })
+        bench.submit(NewJob { fence, ..job(text) })
     };
     let pushed =
         [push("a", None, 8), push("b", None, 7), push("c", Some("x"), 7), push("d", None, 8)];
@@ -170,7 +165,7 @@ fn push_with_a_smaller_token_for_the_same_fence_is_refused() {
 fn absolute_due_time_follows_the_wall_clock_when_cluster_time_stalls() {
     let mut bench = Bench::default();
     bench.run(Command::SetClock { offset_ms: 1_000_000 });
-    bench.submit(job("instant"), JobOptions { at_ms: Some(1_060_000), ..JobOptions::default() });
+    bench.submit(NewJob { at_ms: Some(1_060_000), ..job("instant") });
     bench.push(vec![NewJob { delay_ms: 30_000, ..job("delay") }]);
     let delayed = |bench: &Bench| -> Vec<_> {
         bench.peek(State::Delayed).into_iter().map(|job| (job.id, job.time_ms)).collect()
@@ -187,7 +182,7 @@ fn jobs_with_the_same_due_time_keep_push_order_even_if_pushed_late() {
     let ids: Vec<String> = (0..3_000).map(|n| n.to_string()).collect();
     for (n, text) in ids.iter().enumerate() {
         bench.now = if n < 2_900 { 0 } else { 2_000 };
-        bench.submit(job(text), JobOptions { at_ms: Some(1_000), ..JobOptions::default() });
+        bench.submit(NewJob { at_ms: Some(1_000), ..job(text) });
     }
     assert_eq!([bench.pop_ids(1_000), bench.pop_ids(1_000), bench.pop_ids(1_000)].concat(), ids);
 }
@@ -207,7 +202,7 @@ fn an_ack_can_be_repeated_without_a_dedup_window() {
 #[test]
 fn empty_queue_is_evicted_for_a_new_one_at_the_queue_limit() {
     let mut bench = Bench::default();
-    let push = || Command::Push { jobs: vec![job("a")] };
+    let push = || Command::push(vec![job("a")]);
     (1..QUEUES_MAX).for_each(|n| drop(bench.run_on(&n.to_string(), push())));
     bench.run(push());
     let receipt = bench.pop(1).remove(0).receipt;
@@ -226,11 +221,11 @@ fn snapshots_and_backups_preserve_job_options_and_settings() {
         retention_ms: Some(9_000),
         ..Settings::default()
     });
-    let grouped = JobOptions { group: Some(name("g")), ..options_with_if_exists(IfExists::Again) };
+    let group = Some(name("g"));
     for text in ["a", "b", "c", "b"] {
-        bench.submit(job(text), grouped.clone());
+        bench.submit(NewJob { group: group.clone(), if_exists: IfExists::Again, ..job(text) });
     }
-    bench.submit(job("later"), JobOptions { at_ms: Some(50_000), ..JobOptions::default() });
+    bench.submit(NewJob { at_ms: Some(50_000), ..job("later") });
     let receipt = bench.pop(1).remove(0).receipt;
     bench.ack(&receipt);
     let receipt = bench.pop(1).remove(0).receipt;

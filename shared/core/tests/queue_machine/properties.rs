@@ -112,7 +112,7 @@ fn invariant_checker_detects_invalid_outcomes() {
         ack: false,
         consumer: crate::support::bench::name("w"),
     };
-    let push = Command::Push { jobs: vec![crate::support::bench::job("a")] };
+    let push = Command::push(vec![crate::support::bench::job("a")]);
     let first = bench.run(pop(1));
     let created = Outcome::Pushed(vec![crate::api::queue::Pushed::Created]);
     let seen = |steps: &[(u64, &Command, &Outcome)]| {
@@ -132,7 +132,7 @@ fn invariant_checker_detects_invalid_outcomes() {
     assert_eq!(seen(&[begin, (0, &one, &first), (1_000, &two, &second)]), Ok(()));
     assert!(seen(&[(0, &one, &first)]).unwrap_err().starts_with("Q2"));
     let receipts = popped.jobs.iter().map(|job| job.receipt.clone()).collect();
-    let ack = Command::Ack { receipts };
+    let ack = Command::ack(receipts);
     let done = Outcome::Settled(vec![crate::api::queue::Settled::Done]);
     let late = seen(&[begin, (0, &one, &first), (1_000, &ack, &done)]);
     assert!(late.unwrap_err().starts_with("Q4"), "a receipt counts until its lease ends");

@@ -73,7 +73,7 @@ fn a_lost_lease_makes_its_receipt_stale_for_every_command() {
     let receipts = || vec![old.clone()];
     let error = String::new;
     for command in [
-        Command::Ack { receipts: receipts() },
+        Command::ack(receipts()),
         Command::Nack { receipts: receipts(), delay_ms: None, error: error() },
         Command::Reject { receipts: receipts(), error: error() },
         Command::Release { receipts: receipts() },

@@ -5,9 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use dsync::api::Durability;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{
-    Backoff, Command, IfExists, JobId, LONG_DELAY_MAX_MS, PushItem, Submission, check,
-};
+use dsync_core::queue::{Backoff, Command, IfExists, LONG_DELAY_MAX_MS, NewJob, check};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -21,15 +19,13 @@ use crate::{Backend, Error, Parameters, Result, human, parse};
 
 /// Returns a job with a placeholder id and no payload, which uses the queue's defaults wherever
 /// possible.
-pub fn blank_submission() -> Submission {
-    let mut new = dsync::queue::Job::new(Vec::new()).into_submission();
-    new.job.id = JobId::random(0);
-    new
+pub fn blank_job() -> NewJob {
+    NewJob { default_attempts: true, default_backoff: true, ..NewJob::default() }
 }
 
 /// Validates the job against all rules that do not depend on a queue, and returns it.
-pub(super) fn validate_job(job: PushItem) -> Result<PushItem> {
-    check(&Command::push_items(vec![job.clone()])).map_err(Error::from_validation_fault)?;
+pub(super) fn validate_job(job: NewJob) -> Result<NewJob> {
+    check(&Command::push(vec![job.clone()])).map_err(Error::from_validation_fault)?;
     Ok(job)
 }
 
@@ -39,8 +35,8 @@ pub(super) fn backoff_from(first: Duration) -> Backoff {
     Backoff { base_ms, max_ms: Backoff::default().max_ms.max(base_ms) }
 }
 
-/// Returns the delay from now until `at_ms`, according to this machine's clock. Only nodes of an
-/// earlier format use this delay instead of the absolute time.
+/// Returns the delay from now until `at_ms`, according to this machine's clock. The queue goes by
+/// the absolute time, so this is only an estimate.
 pub fn delay_until(at_ms: u64) -> u64 {
     at_ms.saturating_sub(human::millis(human::since_1970()))
 }
@@ -82,9 +78,9 @@ impl Due {
     }
 
     /// Sets the due time of the job, if one was given.
-    pub(super) fn apply(&self, new: &mut Submission) -> Result<()> {
+    pub(super) fn apply(&self, new: &mut NewJob) -> Result<()> {
         if let Some(due) = self.delay_and_due_time()? {
-            (new.job.delay_ms, new.options.at_ms) = due;
+            (new.delay_ms, new.at_ms) = due;
         }
         Ok(())
     }
@@ -121,18 +117,18 @@ pub(super) struct Properties {
 
 impl Properties {
     /// Copies the properties that were given into the job.
-    pub(super) fn apply(&self, Submission { job, options }: &mut Submission) {
+    pub(super) fn apply(&self, job: &mut NewJob) {
         job.priority = self.priority.map_or(job.priority, |Priority(priority)| priority);
         if let Some(attempts) = self.max_attempts {
-            (job.max_attempts, options.default_attempts) = (attempts, false);
+            (job.max_attempts, job.default_attempts) = (attempts, false);
         }
         if let Some(first) = self.backoff {
-            (job.backoff, options.default_backoff) = (backoff_from(first), false);
+            (job.backoff, job.default_backoff) = (backoff_from(first), false);
         }
         job.ttl_ms = self.ttl.map_or(job.ttl_ms, human::millis);
-        options.group = self.group.clone().or_else(|| options.group.take());
-        options.timeout_ms = self.time_limit.map_or(options.timeout_ms, human::millis);
-        options.retention_ms = self.retention.map(human::millis).or(options.retention_ms);
+        job.group = self.group.clone().or_else(|| job.group.take());
+        job.timeout_ms = self.time_limit.map_or(job.timeout_ms, human::millis);
+        job.retention_ms = self.retention.map(human::millis).or(job.retention_ms);
     }
 }
 
@@ -149,14 +145,14 @@ pub struct JobFlags {
 
 impl JobFlags {
     /// Returns a job with these properties, for the caller to add an id and a payload.
-    pub fn template(&self) -> Result<Submission> {
+    pub fn template(&self) -> Result<NewJob> {
         let mut names: Vec<_> = self.headers.iter().map(|(name, _)| name).collect();
         names.sort();
         if let Some((twice, _)) = names.iter().zip(names.iter().skip(1)).find(|(a, b)| a == b) {
             return Err(Error::usage(format!("header {twice} is given twice")));
         }
-        let mut new = blank_submission();
-        new.job.headers.clone_from(&self.headers);
+        let mut new = blank_job();
+        new.headers.clone_from(&self.headers);
         self.properties.apply(&mut new);
         Ok(new)
     }
@@ -183,11 +179,11 @@ pub struct JobFields {
 
 impl JobFields {
     /// Returns a job with these properties, for the caller to add an id and a payload.
-    pub fn template(&self, backend: &dyn Backend) -> Result<Submission> {
+    pub fn template(&self, backend: &dyn Backend) -> Result<NewJob> {
         let mut new = self.flags.template()?;
         self.due.apply(&mut new)?;
-        new.options.if_exists = self.if_exists.into();
-        new.options.fence = self.fence.fence(backend)?;
+        new.if_exists = self.if_exists.into();
+        new.fence = self.fence.fence(backend)?;
         Ok(new)
     }
 }

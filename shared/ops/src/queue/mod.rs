@@ -30,9 +30,7 @@ pub use self::memory::fill_in_memory_usage;
 pub use audit::{Audit, QueueAudit};
 pub use defaults::{Create, Defaults, QueueDefaults};
 pub use fence::{ClearFence, QueueFence};
-pub use job::{
-    IfExistsArg, JobFields, JobFlags, Payload, blank_submission, delay_until, headers_to_json,
-};
+pub use job::{IfExistsArg, JobFields, JobFlags, Payload, blank_job, delay_until, headers_to_json};
 pub use kind::is_celery_follow_up;
 pub use limit::{Limit, QueueLimits, effective_rate_limit};
 pub use list::{List, QueueList};

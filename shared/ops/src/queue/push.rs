@@ -5,12 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use dsync::api::Durability;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{
-    Command, DEFAULT_RETENTION_MS, IfExists, JobId, Outcome, PushItem, Pushed,
-};
+use dsync_core::queue::{Command, DEFAULT_RETENTION_MS, IfExists, JobId, NewJob, Outcome, Pushed};
 
 use super::fence::FenceFlags;
-use super::job::{DurabilityArg, JobFields, blank_submission};
+use super::job::{DurabilityArg, JobFields, blank_job};
 use super::jobs::{Generation, wait_until_ended};
 use super::pushed::{QueuePush, QueuePushList, SentJob, durability_error};
 use super::reader::{JobText, read_job};
@@ -53,12 +51,12 @@ impl Operation for Push {
         let Self { queue, payload, id, fields, wait } = self;
         let request_id = backend.request_id();
         let mut new = fields.template(backend)?;
-        if id.is_none() && matches!(new.options.if_exists, IfExists::Replace | IfExists::Again) {
+        if id.is_none() && matches!(new.if_exists, IfExists::Replace | IfExists::Again) {
             let how = backend.spell("if_exists");
             let id = backend.spell("id");
             return Err(Error::usage(format!("{how} needs {id}: without one, every job is new")));
         }
-        if wait.is_some() && new.options.retention_ms == Some(0) {
+        if wait.is_some() && new.retention_ms == Some(0) {
             let wait = backend.spell("wait");
             return Err(Error::usage(format!(
                 "{wait} needs a retention above 0, so that the result is kept"
@@ -67,18 +65,18 @@ impl Operation for Push {
         if id.is_none() {
             // A generated id can only collide with a retry of this push, which must keep the
             // existing job.
-            new.options.if_exists = IfExists::Keep;
+            new.if_exists = IfExists::Keep;
         }
         // The default job id is derived from the request id, so that a retry does not add a second
         // job.
-        (new.job.id, new.job.payload) = (id.unwrap_or_else(|| JobId::random(request_id)), payload);
-        if wait.is_some() && new.options.retention_ms.is_none() {
-            new.options.retention_ms = retention_for_awaited_job(backend, &queue).await?;
+        (new.id, new.payload) = (id.unwrap_or_else(|| JobId::random(request_id)), payload);
+        if wait.is_some() && new.retention_ms.is_none() {
+            new.retention_ms = retention_for_awaited_job(backend, &queue).await?;
         }
-        let sent = SentJob::from_submission(&new);
+        let sent = SentJob::from_job(&new);
         let wanted = fields.durability.map(Into::into);
         let PushOutcome { mut pushed, reached, mistaken, generation } =
-            push(backend, &queue, vec![new.into()], wait.is_some(), wanted).await?;
+            push(backend, &queue, vec![new], wait.is_some(), wanted).await?;
         if !mistaken.is_empty() {
             return Err(reused_id_error(queue.as_str()));
         }
@@ -133,8 +131,8 @@ impl Operation for PushBatch {
     type Answer = QueuePushList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueuePushList> {
-        let mut template = blank_submission();
-        template.options.fence = self.fence.fence(backend)?;
+        let mut template = blank_job();
+        template.fence = self.fence.fence(backend)?;
         let read = |(JobText(json), at): (&JobText, u128)| {
             read_job(json, &template, backend.request_id().wrapping_add(at)).map_err(|mut error| {
                 error.fault.message = format!("jobs[{at}]: {}", error.fault.message);
@@ -142,8 +140,7 @@ impl Operation for PushBatch {
             })
         };
         let jobs = self.jobs.iter().zip(0..).map(read).collect::<Result<Vec<_>>>()?;
-        let sent: Vec<_> =
-            jobs.iter().map(|item| SentJob::from_submission(&item.submission)).collect();
+        let sent: Vec<_> = jobs.iter().map(SentJob::from_job).collect();
         let wanted = self.durability.map(Into::into);
         let PushOutcome { mut pushed, reached, mistaken, generation } =
             push(backend, &self.queue, jobs, self.awaited, wanted).await?;
@@ -179,14 +176,14 @@ struct PushOutcome {
 async fn push(
     backend: &dyn Backend,
     queue: &Name,
-    jobs: Vec<PushItem>,
+    jobs: Vec<NewJob>,
     is_awaited: bool,
     durability: Option<Durability>,
 ) -> Result<PushOutcome> {
     let named_by_request = repetition::jobs_with_derived_ids(backend, &jobs);
     let count = jobs.len();
     let command = match jobs.as_slice() {
-        _ if !is_awaited => Command::push_items(jobs),
+        _ if !is_awaited => Command::push(jobs),
         [job] => Command::awaited_push(job.clone(), backend.request_id()),
         _ => return Err(Error::usage("awaited requires a batch of exactly one job")),
     };

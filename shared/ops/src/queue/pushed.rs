@@ -3,7 +3,7 @@
 use dsync::api::Durability;
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{IfExists, JobId, Pushed, State, Submission};
+use dsync_core::queue::{IfExists, JobId, NewJob, Pushed, State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -21,11 +21,11 @@ pub struct SentJob {
 }
 
 impl SentJob {
-    /// Copies the relevant properties from a submission.
-    pub fn from_submission(Submission { job, options }: &Submission) -> Self {
+    /// Copies the relevant properties from a job.
+    pub fn from_job(job: &NewJob) -> Self {
         Self {
             id: job.id.clone(),
-            refuses_duplicate: options.if_exists == IfExists::Refuse,
+            refuses_duplicate: job.if_exists == IfExists::Refuse,
             expires_first: job.ttl_ms > 0 && job.ttl_ms <= job.delay_ms,
         }
     }

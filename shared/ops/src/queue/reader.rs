@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{History, IfExists, JobId, PushItem, Standing, Submission};
+use dsync_core::queue::{History, IfExists, JobId, NewJob, Standing};
 use serde_json::Value;
 
 use super::job::{Due, IfExistsArg, Properties, validate_job};
@@ -79,7 +79,7 @@ impl Parameter for JobText {
 ///
 /// The job is fully validated here, so that one invalid job cannot make a node refuse a whole
 /// batch.
-pub fn read_job(json: &str, template: &Submission, id_bits: u128) -> Result<PushItem> {
+pub fn read_job(json: &str, template: &NewJob, id_bits: u128) -> Result<NewJob> {
     if !json.trim_start().starts_with('{') {
         return Err(Error::usage("the job is not a JSON object"));
     }
@@ -88,17 +88,12 @@ pub fn read_job(json: &str, template: &Submission, id_bits: u128) -> Result<Push
     // An empty `headers` object counts as given, and removes the headers of the template.
     let has_headers = fields.has("headers");
     let given = Given::from_raw_object(JobObject::specs(), fields)?;
-    JobObject::read(&given)?.into_push_item(template.clone(), has_headers, id_bits)
+    JobObject::read(&given)?.into_job(template.clone(), has_headers, id_bits)
 }
 
 impl JobObject {
-    fn into_push_item(
-        self,
-        mut new: Submission,
-        has_headers: bool,
-        id_bits: u128,
-    ) -> Result<PushItem> {
-        new.job.payload = match (self.payload, self.payload_base64) {
+    fn into_job(self, mut new: NewJob, has_headers: bool, id_bits: u128) -> Result<NewJob> {
+        new.payload = match (self.payload, self.payload_base64) {
             // A row exported from a table with both payload columns has `null` in one of them.
             (None | Some(Verbatim::Null), Some(Base64(bytes))) => bytes,
             (Some(payload), None) => payload.into_bytes(),
@@ -112,28 +107,28 @@ impl JobObject {
         self.due.apply(&mut new)?;
         self.properties.apply(&mut new);
         if let Some(max) = self.backoff_max {
-            (new.job.backoff.max_ms, new.options.default_backoff) = (human::millis(max), false);
+            (new.backoff.max_ms, new.default_backoff) = (human::millis(max), false);
         }
         if has_headers {
-            new.job.headers = self.headers;
+            new.headers = self.headers;
         }
-        new.options.if_exists = match (&self.id, self.if_exists) {
+        new.if_exists = match (&self.id, self.if_exists) {
             // A generated id can only collide with a retry of this push, which must keep the
             // existing job.
             (None, _) => IfExists::Keep,
-            (Some(_), given) => given.map_or(new.options.if_exists, Into::into),
+            (Some(_), given) => given.map_or(new.if_exists, Into::into),
         };
-        new.job.id = self.id.unwrap_or_else(|| JobId::random(id_bits));
+        new.id = self.id.unwrap_or_else(|| JobId::random(id_bits));
         let Self { consumer, attempts, errors, cause, .. } = self;
         let history = History { consumer, attempts: attempts.unwrap_or(0), errors, cause };
-        new.options.history = (history != History::default()).then(|| Box::new(history));
+        new.history = (history != History::default()).then(|| Box::new(history));
         let standing = self.standing.map(|standing| match standing {
             StandingArg::Outside => Standing::Outside,
             StandingArg::Joined => Standing::Joined,
             StandingArg::Begun => Standing::Begun,
         });
         let redrive_ttl_ms = self.redrive_ttl.map_or(0, human::millis);
-        validate_job(PushItem { redrive_ttl_ms, standing, ..new.into() })
+        validate_job(NewJob { redrive_ttl_ms, standing, ..new })
     }
 }
 
@@ -152,13 +147,13 @@ mod tests {
     use super::*;
     use crate::queue::JobFlags;
 
-    fn parse_with_template(line: &str) -> Result<Submission> {
+    fn parse_with_template(line: &str) -> Result<NewJob> {
         let query = "priority=3&header.from=flags";
         let flags =
             JobFlags::read(&Given::from_request(JobFlags::specs(), String::new(), query, b"")?)?;
         let mut template = flags.template()?;
-        (template.options.at_ms, template.options.if_exists) = (Some(7), IfExists::Replace);
-        Ok(read_job(line, &template, 0xff)?.submission)
+        (template.at_ms, template.if_exists) = (Some(7), IfExists::Replace);
+        read_job(line, &template, 0xff)
     }
 
     #[test]
@@ -167,33 +162,29 @@ mod tests {
             [r#"{"z": 1,  "a":[1.10, 1e999]}"#, "123456789012345678901234567890", "null", "[]"]
         {
             let new = parse_with_template(&format!(r#"{{"payload": {raw} }}"#)).unwrap();
-            assert_eq!(new.job.payload, raw.as_bytes());
+            assert_eq!(new.payload, raw.as_bytes());
         }
         assert_eq!(
-            parse_with_template(r#"{"payload":"h\u00e9\n"}"#).unwrap().job.payload,
+            parse_with_template(r#"{"payload":"h\u00e9\n"}"#).unwrap().payload,
             "hé\n".as_bytes()
         );
         assert_eq!(
-            parse_with_template(r#"{"payload":null,"payload_base64":"AP8="}"#).unwrap().job.payload,
+            parse_with_template(r#"{"payload":null,"payload_base64":"AP8="}"#).unwrap().payload,
             [0, 255]
         );
     }
 
     #[test]
     fn omitted_job_fields_come_from_the_template() {
-        let Submission { job, options } =
-            parse_with_template(r#"{"payload":"a","priority":null}"#).unwrap();
+        let job = parse_with_template(r#"{"payload":"a","priority":null}"#).unwrap();
         assert_eq!((job.id, job.priority, job.headers.len()), (JobId::random(0xff), 3, 1));
-        assert_eq!(
-            (options.at_ms, options.if_exists, options.history),
-            (Some(7), IfExists::Keep, None)
-        );
-        assert!(options.default_attempts && options.default_backoff);
+        assert_eq!((job.at_ms, job.if_exists, job.history), (Some(7), IfExists::Keep, None));
+        assert!(job.default_attempts && job.default_backoff);
     }
 
     #[test]
     fn job_fields_are_parsed_from_json() {
-        let Submission { job, options } = parse_with_template(
+        let job = parse_with_template(
             r#"{"payload":"a","id":17,"priority":5.0,"delay":"5m","max_attempts":0,"backoff_ms":5.0,
                 "backoff_max_ms":9,"ttl":"400d","headers":{},"group":7,"time_limit_ms":8,"retention":"1s",
                 "if_exists":"again","consumer":"w","attempts":2,"errors":["e"],"cause":"rejected"}"#,
@@ -202,13 +193,10 @@ mod tests {
         assert_eq!((job.id.as_str(), job.priority, job.delay_ms), ("17", 5, 300_000));
         assert_eq!((job.max_attempts, job.ttl_ms, job.headers.len()), (0, 400 * 86_400_000, 0));
         assert_eq!(job.backoff, Backoff { base_ms: 5, max_ms: 9 });
-        assert!(!options.default_attempts && !options.default_backoff);
-        assert_eq!(
-            (options.at_ms, options.timeout_ms, options.retention_ms),
-            (None, 8, Some(1_000))
-        );
-        assert_eq!((options.group.unwrap().as_str(), options.if_exists), ("7", IfExists::Again));
-        let history = options.history.unwrap();
+        assert!(!job.default_attempts && !job.default_backoff);
+        assert_eq!((job.at_ms, job.timeout_ms, job.retention_ms), (None, 8, Some(1_000)));
+        assert_eq!((job.group.unwrap().as_str(), job.if_exists), ("7", IfExists::Again));
+        let history = job.history.unwrap();
         assert_eq!(
             (history.attempts, history.errors.len(), history.cause.unwrap()),
             (2, 1, "rejected".into())
@@ -217,7 +205,7 @@ mod tests {
             [r#""at":"2026-11-25T18:30:00.5Z""#, r#""at":1795631400.5"#, r#""at_ms":1795631400500"#]
         {
             let new = parse_with_template(&format!(r#"{{"payload":"a",{at}}}"#)).unwrap();
-            assert_eq!(new.options.at_ms, Some(1_795_631_400_500), "{at}");
+            assert_eq!(new.at_ms, Some(1_795_631_400_500), "{at}");
         }
     }
 

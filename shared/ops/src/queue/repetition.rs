@@ -2,7 +2,7 @@
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    GROUP_HEADER, JobId, JobView, Popped, PushItem, Pushed, Query, QueryResult, State, Submission,
+    GROUP_HEADER, JobId, JobView, NewJob, Popped, Pushed, Query, QueryResult, State,
     TIMEOUT_HEADER, is_trace_header,
 };
 use futures::future::try_join_all;
@@ -18,18 +18,13 @@ const CONCURRENT_LOOKUPS: usize = 32;
 /// the batch.
 pub(super) fn jobs_with_derived_ids(
     backend: &dyn Backend,
-    jobs: &[PushItem],
-) -> Vec<(usize, Submission)> {
+    jobs: &[NewJob],
+) -> Vec<(usize, NewJob)> {
     if !backend.has_chosen_id() {
         return Vec::new();
     }
     let ids = (0..).map(|at| JobId::random(backend.request_id().wrapping_add(at)));
-    let named = jobs
-        .iter()
-        .map(|item| &item.submission)
-        .zip(ids)
-        .enumerate()
-        .filter(|(_, (new, id))| new.job.id == *id);
+    let named = jobs.iter().zip(ids).enumerate().filter(|(_, (new, id))| new.id == *id);
     named.map(|(at, (job, _))| (at, job.clone())).collect()
 }
 
@@ -38,7 +33,7 @@ pub(super) fn jobs_with_derived_ids(
 pub(super) async fn find_false_duplicates(
     backend: &dyn Backend,
     queue: &Name,
-    jobs: &[(usize, Submission)],
+    jobs: &[(usize, NewJob)],
     pushed: &[Pushed],
 ) -> Result<Vec<usize>> {
     let is_stored = |at: usize| matches!(pushed.get(at), Some(Pushed::Duplicate { state }) if *state != State::Done);
@@ -64,16 +59,16 @@ pub(super) fn mark_done_if_pushed(pushed: &[Pushed], error: Error) -> Error {
 async fn differs_from_stored_job(
     backend: &dyn Backend,
     queue: &Name,
-    new: &Submission,
+    new: &NewJob,
 ) -> Result<bool> {
     let read = |result| if let QueryResult::Job(job) = result { Some(job) } else { None };
-    let lookup = Query::Job { queue: queue.clone(), id: new.job.id.clone() };
+    let lookup = Query::Job { queue: queue.clone(), id: new.id.clone() };
     Ok(query(backend, lookup, read).await?.found.is_some_and(|stored| !is_same_job(&stored, new)))
 }
 
 /// Compares the fields that the producer chose. Times are ignored, because a delay that was
 /// computed from an absolute time shrinks with each retry.
-fn is_same_job(stored: &JobView, Submission { job, options }: &Submission) -> bool {
+fn is_same_job(stored: &JobView, job: &NewJob) -> bool {
     let is_given = |(name, _): &&(String, String)| {
         ![GROUP_HEADER, TIMEOUT_HEADER].contains(&name.as_str()) && !is_trace_header(name)
     };
@@ -83,9 +78,9 @@ fn is_same_job(stored: &JobView, Submission { job, options }: &Submission) -> bo
     job.payload.starts_with(&stored.payload)
         && u32::try_from(job.payload.len()) == Ok(stored.payload_bytes)
         && stored.headers.iter().filter(is_given).eq(job.headers.iter().filter(is_given))
-        && options.group.as_ref().is_none_or(has_group)
+        && job.group.as_ref().is_none_or(has_group)
         && stored.priority == job.priority
-        && (options.default_attempts || stored.max_attempts == job.max_attempts)
+        && (job.default_attempts || stored.max_attempts == job.max_attempts)
 }
 
 /// Fails if the popped jobs do not fit the parameters of this pop. That happens if the queue

@@ -148,15 +148,6 @@ pub async fn fetch_report(
     Ok(report.map(|report| *report))
 }
 
-/// Maps an `Incompatible` error, which means that the cluster does not support the request yet, to
-/// `None`.
-pub fn none_if_unsupported<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(error) if error.fault.code == Code::Incompatible => Ok(None),
-        other => other.map(Some),
-    }
-}
-
 pub(super) fn no_queue_error(queue: &Name) -> Error {
     Error::new(Code::NotFound, format!("there is no queue {queue}"))
         .hint("`dsctl queue list` lists the queues; a queue is created by its first job")

@@ -24,12 +24,6 @@ pub trait ServiceRequest: Clone + Send + Sync {
     /// Returns the request's required right, idempotency, metric label and minimum format.
     fn spec(&self) -> Spec;
 
-    /// Converts the request to the current representation, which the nodes' logic expects.
-    #[must_use]
-    fn into_current(self) -> Self {
-        self
-    }
-
     /// Returns how much longer than usual a healthy node may need to answer this request.
     fn extra_time(&self) -> Duration {
         Duration::ZERO

@@ -183,13 +183,6 @@ impl ServiceRequest for AdminRequest {
     }
 }
 
-impl QueueRequest {
-    fn map_command(self, change: impl FnOnce(queue::Command) -> queue::Command) -> Self {
-        let Self::Do { queue, command, wait_ms, durability } = self else { return self };
-        Self::Do { queue, command: change(command), wait_ms, durability }
-    }
-}
-
 impl ServiceRequest for QueueRequest {
     type Reply = QueueReply;
 
@@ -204,10 +197,6 @@ impl ServiceRequest for QueueRequest {
             Self::Clock => read_only_spec("queue clock", Kind::Admin),
             Self::AckAndPop(both) => both.pop().spec(),
         }
-    }
-
-    fn into_current(self) -> Self {
-        self.map_command(queue::Command::into_current)
     }
 
     fn wait(&self) -> Duration {

@@ -371,7 +371,7 @@ impl JobGuard {
         // An ack that piggybacks on a pop may be confirmed late. A renewal in that interval would
         // find the job gone and report it as lost, so send the ack alone if a renewal is due soon.
         let is_due = self.job.0.lease().renew_at() < self.job.0.now() + ACK_AND_POP_WAIT * 2;
-        if is_due || !matches!(command, Command::Finish(ack) if ack.result.is_none()) {
+        if is_due || !matches!(command, Command::Ack(ack) if ack.result.is_none()) {
             // Boxed, so that the future of an ack stays small.
             return Box::pin(
                 self.job.0.send_receipt_command(command.clone(), CommandOptions::default()),

@@ -5,10 +5,7 @@ use std::time::{Duration, SystemTime};
 use dsync_core::Fault;
 use dsync_core::lock::Token;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{
-    Backoff, DEFAULT_ATTEMPTS, Fence, IfExists, JobId, JobOptions, LONG_DELAY_MAX_MS, NewJob,
-    Submission,
-};
+use dsync_core::queue::{Backoff, Fence, IfExists, JobId, LONG_DELAY_MAX_MS, NewJob};
 
 use crate::dial::millis;
 
@@ -23,25 +20,19 @@ pub(super) fn system_time_to_unix_ms(time: SystemTime) -> u64 {
 /// # Limits
 /// 512 KiB of payload, 8 KiB of headers. They are checked when the job is pushed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Job(Submission);
+pub struct Job(NewJob);
 
 impl Job {
     /// Creates a job with a random id, priority 0, and no delay. Its attempts and its backoff are
     /// the defaults of the queue, or else 5 and 1 s.
     pub fn new(payload: impl Into<Vec<u8>>) -> Self {
-        let job = NewJob {
+        Self(NewJob {
             id: JobId::random(rand::random()),
             payload: payload.into(),
-            priority: 0,
-            delay_ms: 0,
-            max_attempts: DEFAULT_ATTEMPTS,
-            backoff: Backoff::default(),
-            ttl_ms: 0,
-            headers: Vec::new(),
-        };
-        let options =
-            JobOptions { default_attempts: true, default_backoff: true, ..JobOptions::default() };
-        Self(Submission { job, options })
+            default_attempts: true,
+            default_backoff: true,
+            ..NewJob::default()
+        })
     }
 
     /// Sets the id, such as that of an order: 1 to 128 bytes without spaces.
@@ -49,22 +40,22 @@ impl Job {
     /// # Errors
     /// Returns `InvalidArgument` if the id is not valid.
     pub fn id(mut self, id: &str) -> Result<Self, Fault> {
-        self.0.job.id = JobId::parse(id)?;
+        self.0.id = JobId::parse(id)?;
         Ok(self)
     }
 
     /// Sets the priority, 0 to 9; 9 is delivered first.
     #[must_use]
     pub fn priority(mut self, priority: u8) -> Self {
-        self.0.job.priority = priority;
+        self.0.priority = priority;
         self
     }
 
     /// Sets the delay before the first delivery, at most ten years.
     #[must_use]
     pub fn delay(mut self, delay: Duration) -> Self {
-        self.0.job.delay_ms = millis(delay);
-        self.0.options.at_ms = None;
+        self.0.delay_ms = millis(delay);
+        self.0.at_ms = None;
         self
     }
 
@@ -72,9 +63,9 @@ impl Job {
     /// the cluster's clock.
     #[must_use]
     pub fn at(mut self, time: SystemTime) -> Self {
-        self.0.options.at_ms = Some(system_time_to_unix_ms(time));
+        self.0.at_ms = Some(system_time_to_unix_ms(time));
         let left = time.duration_since(SystemTime::now()).map_or(0, millis);
-        self.0.job.delay_ms = left.min(LONG_DELAY_MAX_MS);
+        self.0.delay_ms = left.min(LONG_DELAY_MAX_MS);
         self
     }
 
@@ -82,8 +73,8 @@ impl Job {
     /// means no limit.
     #[must_use]
     pub fn max_attempts(mut self, attempts: u32) -> Self {
-        self.0.job.max_attempts = attempts;
-        self.0.options.default_attempts = false;
+        self.0.max_attempts = attempts;
+        self.0.default_attempts = false;
         self
     }
 
@@ -91,8 +82,8 @@ impl Job {
     /// `max`. A jitter of up to 25 % is applied in either direction.
     #[must_use]
     pub fn backoff(mut self, base: Duration, max: Duration) -> Self {
-        self.0.job.backoff = Backoff { base_ms: millis(base), max_ms: millis(max) };
-        self.0.options.default_backoff = false;
+        self.0.backoff = Backoff { base_ms: millis(base), max_ms: millis(max) };
+        self.0.default_backoff = false;
         self
     }
 
@@ -100,21 +91,21 @@ impl Job {
     /// letters.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.0.job.ttl_ms = millis(ttl);
+        self.0.ttl_ms = millis(ttl);
         self
     }
 
     /// Adds a header for the consumer; each name can be used once.
     #[must_use]
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.0.job.headers.push((name.into(), value.into()));
+        self.0.headers.push((name.into(), value.into()));
         self
     }
 
     /// Sets what happens if a job with the same id exists. The default is [`IfExists::Keep`].
     #[must_use]
     pub fn if_exists(mut self, mode: IfExists) -> Self {
-        self.0.options.if_exists = mode;
+        self.0.if_exists = mode;
         self
     }
 
@@ -124,7 +115,7 @@ impl Job {
     /// # Errors
     /// `InvalidArgument`: the name is not valid.
     pub fn group(mut self, group: &str) -> Result<Self, Fault> {
-        self.0.options.group = Some(Name::parse("group", group)?);
+        self.0.group = Some(Name::parse("group", group)?);
         Ok(self)
     }
 
@@ -132,21 +123,21 @@ impl Job {
     /// exceeds the limit is stopped, and the delivery counts as failed.
     #[must_use]
     pub fn time_limit(mut self, limit: Duration) -> Self {
-        self.0.options.timeout_ms = millis(limit).max(u64::from(!limit.is_zero()));
+        self.0.timeout_ms = millis(limit).max(u64::from(!limit.is_zero()));
         self
     }
 
     /// Sets how long the queue keeps the outcome and the result of the job, at most 30 days.
     #[must_use]
     pub fn retention(mut self, time: Duration) -> Self {
-        self.0.options.retention_ms = Some(millis(time));
+        self.0.retention_ms = Some(millis(time));
         self
     }
 
     /// Attaches a lock's fencing token. The push is refused if the queue has seen a larger token.
     #[must_use]
     pub fn fence(mut self, token: Token) -> Self {
-        self.0.options.fence = Some(Fence { name: None, token: token.0 });
+        self.0.fence = Some(Fence { name: None, token: token.0 });
         self
     }
 
@@ -157,38 +148,22 @@ impl Job {
     /// `InvalidArgument`: the name is not valid.
     pub fn named_fence(mut self, name: &str, token: Token) -> Result<Self, Fault> {
         let name = Some(Name::parse("fence", name)?);
-        self.0.options.fence = Some(Fence { name, token: token.0 });
+        self.0.fence = Some(Fence { name, token: token.0 });
         Ok(self)
     }
 
     pub(super) const fn has_retention(&self) -> bool {
-        self.0.options.retention_ms.is_some()
+        self.0.retention_ms.is_some()
     }
 
     /// Returns the job's id.
     pub fn job_id(&self) -> &JobId {
-        &self.0.job.id
+        &self.0.id
     }
 
-    /// Prefer passing the job to [`Producer::push`](super::Producer::push), which converts it.
-    ///
-    /// Converts the job to the wire format, with all its options.
-    pub fn into_submission(self) -> Submission {
-        self.0
-    }
-
-    /// Use [`Self::into_submission`] instead, which keeps all options.
-    ///
-    /// Converts the job to a [`NewJob`], which **drops** its group, time limit, retention, fence
-    /// and `if_exists`, and does not use the queue's defaults.
+    /// Converts the job to the record that nodes receive.
+    #[doc(hidden)]
     pub fn into_new_job(self) -> NewJob {
-        self.0.job
-    }
-
-    /// Use [`Self::into_submission`] instead, which keeps all options.
-    ///
-    /// Borrows the [`NewJob`] that [`Self::into_new_job`] would return.
-    pub fn as_new_job(&self) -> &NewJob {
-        &self.0.job
+        self.0
     }
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    self, Command, DEFAULT_RETENTION_MS, IfExists, JobId, NewJob, Outcome, State, Submission,
+    self, Command, DEFAULT_RETENTION_MS, IfExists, JobId, NewJob, Outcome, State,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::batch::SubmissionBatcher;
+use super::batch::Batcher;
 use super::call::{CommandOptions, send_queue_command};
 use super::error::{PushAllError, QueueError};
 use super::gather::{Answers, Gatherer, ListCall};
@@ -136,16 +136,15 @@ impl Producer {
     /// If the future is dropped, the job may or may not be in the queue; it is safe to push it
     /// again.
     pub async fn push(&self, job: impl Borrow<Job>) -> Result<Pushed, QueueError> {
-        let job = job.borrow().clone().into_submission();
+        let job = job.borrow().clone().into_new_job();
         // A push with a non-default `if_exists` may change an existing job or need more access
         // rights, so it is sent alone to succeed or fail independently. So is a push from a running
         // job, which may be accepted when others are refused.
-        let pushed =
-            if job.options.if_exists == IfExists::Keep && !super::follow_up::is_called_from_job() {
-                Some(self.0.send_batched(job).await?)
-            } else {
-                self.submit(vec![job]).await?.pop()
-            };
+        let pushed = if job.if_exists == IfExists::Keep && !super::follow_up::is_called_from_job() {
+            Some(self.0.send_batched(job).await?)
+        } else {
+            self.0.call().send(vec![job]).await?.pop()
+        };
         self.check_accepted(pushed)
     }
 
@@ -191,13 +190,11 @@ impl Producer {
         if !job.has_retention() && queue.settings().await?.retention_ms.is_none() {
             job = job.retention(Duration::from_millis(DEFAULT_RETENTION_MS));
         }
-        let awaited = |mut jobs: Vec<Submission>| {
-            jobs.pop().map_or(Command::push(jobs), |job| {
-                Command::awaited_push(job.into(), rand::random())
-            })
+        let awaited = |mut jobs: Vec<NewJob>| {
+            jobs.pop().map_or(Command::push(jobs), |job| Command::awaited_push(job, rand::random()))
         };
         let (mut pushed, generation) =
-            self.0.call().push(vec![job.into_submission()], awaited).await?;
+            self.0.call().push(vec![job.into_new_job()], awaited).await?;
         let pushed = self.check_accepted(pushed.pop())?;
         queue.wait_for_generation(pushed.id, generation, wait).await
     }
@@ -257,18 +254,18 @@ impl Producer {
     /// See [`Self::push`].
     pub async fn push_all(&self, jobs: &[Job]) -> Result<Vec<Pushed>, PushAllError> {
         let mut pushed = Vec::with_capacity(jobs.len());
-        let mut batcher = SubmissionBatcher::new();
+        let mut batcher = Batcher::default();
         let mut rest = jobs.iter();
         loop {
             let (batch, last) = match rest.next() {
-                Some(job) => match batcher.add(job.clone().into_submission()) {
+                Some(job) => match batcher.add(job.clone().into_new_job()) {
                     Some(full) => (full, false),
                     None => continue,
                 },
                 None => (batcher.take(), true),
             };
             if !batch.is_empty() {
-                match self.submit(batch).await {
+                match self.0.call().send(batch).await {
                     Ok(some) => pushed.extend(some),
                     Err(error) => return Err(PushAllError { pushed, error }),
                 }
@@ -283,44 +280,17 @@ impl Producer {
             None => Ok(pushed),
         }
     }
-
-    /// Use [`Self::push_many`] instead, which batches automatically.
-    ///
-    /// Pushes the jobs from a [`Batcher`](super::Batcher).
-    ///
-    /// # Errors
-    /// Returns a `Fault` as [`Self::push`] does. A refused job is reported in its [`Status`]
-    /// instead.
-    ///
-    /// # Cancel safety
-    /// See [`Self::push`].
-    pub async fn push_batch(&self, jobs: Vec<NewJob>) -> Result<Vec<Pushed>, QueueError> {
-        self.submit(jobs.into_iter().map(Submission::from).collect()).await
-    }
-
-    /// Use [`Self::push_many`] instead, which batches automatically.
-    ///
-    /// Pushes the jobs from a [`SubmissionBatcher`].
-    ///
-    /// # Errors
-    /// See [`Self::push_batch`].
-    ///
-    /// # Cancel safety
-    /// See [`Self::push`].
-    pub async fn submit(&self, jobs: Vec<Submission>) -> Result<Vec<Pushed>, QueueError> {
-        self.0.call().send(jobs).await
-    }
 }
 
 impl ListCall for Pushes {
-    type Item = Submission;
+    type Item = NewJob;
     type Answer = Pushed;
 
-    fn size(job: &Submission) -> usize {
+    fn size(job: &NewJob) -> usize {
         job.size()
     }
 
-    fn send(&self, jobs: Vec<Submission>) -> BoxFuture<'_, Answers<Pushed>> {
+    fn send(&self, jobs: Vec<NewJob>) -> BoxFuture<'_, Answers<Pushed>> {
         async { Ok(self.push(jobs, Command::push).await?.0) }.boxed()
     }
 }
@@ -330,11 +300,10 @@ impl Pushes {
     /// the generation that identifies an awaited job, or 0 if the queue reported none.
     async fn push(
         &self,
-        jobs: Vec<Submission>,
-        command: impl FnOnce(Vec<Submission>) -> Command,
+        jobs: Vec<NewJob>,
+        command: impl FnOnce(Vec<NewJob>) -> Command,
     ) -> Result<(Vec<Pushed>, u64), QueueError> {
-        let ids: Vec<_> =
-            jobs.iter().map(|one| (one.job.id.clone(), one.options.if_exists)).collect();
+        let ids: Vec<_> = jobs.iter().map(|one| (one.id.clone(), one.if_exists)).collect();
         let options = CommandOptions { durability: self.durability, ..CommandOptions::default() };
         let (outcome, durability) =
             send_queue_command(&self.client, &self.queue, command(jobs), options).await?;

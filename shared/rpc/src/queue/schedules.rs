@@ -38,7 +38,7 @@ impl Recurring {
     }
 
     fn with_timing(timing: Timing, job: Job) -> Self {
-        Self(Schedule { timing, missed: Missed::default(), job: job.into_submission() })
+        Self(Schedule { timing, missed: Missed::default(), job: job.into_new_job() })
     }
 
     /// Sets which missed runs are pushed after an outage. By default, only the latest one is.

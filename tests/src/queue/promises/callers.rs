@@ -3,8 +3,8 @@
 use dsync_core::migrate::Replay;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Backoff, Command, IfExists, JobChange, JobId, JobOptions, JobResult, Limits, NewJob, Outcome,
-    Overflow, Pushed, Receipt, Settings, SettingsChange, Submission,
+    Backoff, Command, IfExists, JobChange, JobId, JobResult, Limits, NewJob, Outcome, Overflow,
+    Pushed, Receipt, Settings, SettingsChange,
 };
 
 use super::export::{Export, check_same_queue};
@@ -164,8 +164,8 @@ impl<'a> Callers<'a> {
         JobId::parse(&format!("job-{}", self.random.below(12))).expect("an id")
     }
 
-    fn random_job(&mut self) -> Submission {
-        let job = NewJob {
+    fn random_job(&mut self) -> NewJob {
+        NewJob {
             id: self.id(),
             payload: self.next_request().to_string().into_bytes(),
             priority: self.random.pick(&[0, 0, 0, 4, 9]),
@@ -174,22 +174,19 @@ impl<'a> Callers<'a> {
             backoff: Backoff { base_ms: 0, max_ms: 0 },
             ttl_ms: self.random.pick(&[0, 0, 0, 0, 1_000, 5_000]),
             headers: Vec::new(),
-        };
-        let options = JobOptions {
             if_exists: self.random.pick(&[IfExists::Keep, IfExists::Replace, IfExists::Again]),
             group: self.random.pick(&[None, Some("a"), Some("a"), Some("b")]).map(name),
             retention_ms: self.random.pick(&[None, None, None, Some(0), Some(300)]),
-            ..JobOptions::default()
-        };
-        Submission { job, options }
+            ..NewJob::default()
+        }
     }
 
     fn push(&mut self) -> Verdict {
         let mut jobs: Vec<_> =
             (0..self.random.pick(&[1, 1, 1, 3])).map(|_| self.random_job()).collect();
         // Remove duplicate ids, because the state between two jobs of one push cannot be observed.
-        jobs.sort_by(|one, other| one.job.id.cmp(&other.job.id));
-        jobs.dedup_by(|one, other| one.job.id == other.job.id);
+        jobs.sort_by(|one, other| one.id.cmp(&other.id));
+        jobs.dedup_by(|one, other| one.id == other.id);
         self.send(&Command::push(jobs)).map(drop)
     }
 
@@ -201,9 +198,9 @@ impl<'a> Callers<'a> {
             return Ok(());
         }
         let job = self.random_job();
-        let mut waiter = Waiter { id: job.job.id.clone(), generation: 0, lineage: None };
+        let mut waiter = Waiter { id: job.id.clone(), generation: 0, lineage: None };
         if self.random.chance(70) {
-            let command = Command::awaited_push(job.into(), self.next_request());
+            let command = Command::awaited_push(job, self.next_request());
             let (outcome, generation) = self.send(&command)?.with_generation();
             let is_own = generation > 0
                 || matches!(&outcome, Outcome::Pushed(all) if all.iter().all(Pushed::is_accepted));
@@ -362,7 +359,7 @@ impl<'a> Callers<'a> {
         let settings = self.ledger.settings;
         let import = [
             Command::Configure { settings },
-            Command::push_items(export.items),
+            Command::push(export.items),
             Command::Limit { limits },
         ];
         for command in &import {
@@ -375,7 +372,7 @@ impl<'a> Callers<'a> {
         ledger.release(|_, _| true);
         ledger.receipts.clear();
         // Ready jobs in a group are imported in push order, even if a retry had sent them to the tail.
-        for entry in ledger.pushes.values_mut().filter(|entry| entry.sent.options.group.is_some()) {
+        for entry in ledger.pushes.values_mut().filter(|entry| entry.sent.group.is_some()) {
             entry.has_returned_late &= entry.not_before > ledger.now;
         }
         ledger.last.retain(|_, serial| {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use dsync_core::migrate::Replay;
-use dsync_core::queue::export::{Census, JobKey, submission_from_details};
-use dsync_core::queue::{IfExists, JobDetails, JobView, PushItem, Query, QueryResult, State};
+use dsync_core::queue::export::{Census, JobKey, job_from_details};
+use dsync_core::queue::{IfExists, JobDetails, JobView, NewJob, Query, QueryResult, State};
 
 use super::ledger::{Fate, Ledger, Serial, Stage, serial_of};
 use super::store::{Site, VisibleState};
@@ -23,9 +23,9 @@ enum Part {
 #[derive(Debug)]
 pub(super) struct Export {
     part: Part,
-    pub(super) items: Vec<PushItem>,
+    pub(super) items: Vec<NewJob>,
     /// The successors of jobs that are omitted from the export. They are written last.
-    last: Vec<PushItem>,
+    last: Vec<NewJob>,
     /// The pushes that have been in the queue throughout the export.
     steady: BTreeSet<Serial>,
 }
@@ -52,7 +52,7 @@ impl Export {
     pub(super) fn step(&mut self, site: &mut Site<'_>, ledger: &Ledger) -> Verdict<bool> {
         let stays = |serial: &Serial| {
             ledger.pushes.get(serial).is_some_and(|entry| {
-                let is_followed = ledger.last.get(&entry.sent.job.id) != Some(serial);
+                let is_followed = ledger.last.get(&entry.sent.id) != Some(serial);
                 let is_leaving =
                     entry.fate >= Fate::Leaving || is_followed && entry.expires <= ledger.now;
                 entry.stage != Stage::Gone && !is_leaving
@@ -104,7 +104,7 @@ impl Export {
         let QueryResult::Scan { items, next } = site.ask(query) else { panic!("no jobs") };
         for job in items {
             let next = successor_item(site, &job, job.is_cancelled);
-            self.items.extend((!job.is_cancelled).then(|| submission_from_details(job).into()));
+            self.items.extend((!job.is_cancelled).then(|| job_from_details(job)));
             self.items.extend(next);
         }
         states.drain(..usize::from(next.is_none()));
@@ -112,8 +112,7 @@ impl Export {
     }
 
     fn check_complete(&self) -> Verdict {
-        let written: Vec<_> =
-            self.items.iter().map(|item| serial_of(&item.submission.job.payload)).collect();
+        let written: Vec<_> = self.items.iter().map(|item| serial_of(&item.payload)).collect();
         let once = |serial: &Serial| written.iter().filter(|one| *one == serial).count() == 1;
         let is_whole = self.steady.iter().chain(&written).all(once);
         check_promise(Promise::WholeExport, is_whole, || {
@@ -122,11 +121,11 @@ impl Export {
     }
 }
 
-fn successor_item(site: &mut Site<'_>, job: &JobDetails, is_leaving: bool) -> Option<PushItem> {
+fn successor_item(site: &mut Site<'_>, job: &JobDetails, is_leaving: bool) -> Option<NewJob> {
     let query = Query::Successor { queue: site.queue.clone(), id: job.view.id.clone() };
     let QueryResult::Successor(Some(mut next)) = site.ask(query) else { return None };
-    next.options.if_exists = if is_leaving { IfExists::Keep } else { IfExists::Again };
-    Some((*next).into())
+    next.if_exists = if is_leaving { IfExists::Keep } else { IfExists::Again };
+    Some(*next)
 }
 
 /// Compares an imported queue with the original. The rest of the history checks the state that a

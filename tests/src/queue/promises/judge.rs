@@ -24,7 +24,7 @@ impl Ledger {
             if ack {
                 self.record_completion(serial, None);
             } else {
-                let group = self.entry(serial).sent.options.group.clone();
+                let group = self.entry(serial).sent.group.clone();
                 let until = self.now + lease_ms;
                 self.leases.insert(
                     job.receipt.clone(),
@@ -38,11 +38,11 @@ impl Ledger {
     /// Returns the number of leases in a job's group, and the group's other jobs that are due but
     /// not leased.
     fn group_leases_and_due_jobs(&self, serial: Serial, entry: &Entry) -> (usize, Vec<&Entry>) {
-        let group = &entry.sent.options.group;
+        let group = &entry.sent.group;
         let mates = self.pushes.iter().filter(|(other, mate)| {
             mate.stage == Stage::InLine
                 && mate.fate != Fate::Ended
-                && mate.sent.options.group == *group
+                && mate.sent.group == *group
                 && **other != serial
                 && !self.is_leased(**other)
         });
@@ -51,7 +51,7 @@ impl Ledger {
     }
 
     fn group_limit_for(&self, entry: &Entry) -> Option<usize> {
-        entry.sent.options.group.as_ref()?;
+        entry.sent.group.as_ref()?;
         usize::try_from(self.settings.max_per_group).ok().filter(|limit| *limit > 0)
     }
 
@@ -60,8 +60,8 @@ impl Ledger {
     fn find_overtaken_job(&self, entry: &Entry) -> Option<(&Serial, &Entry)> {
         self.pushes.iter().filter(|_| entry.has_returned_late).find(|(serial, other)| {
             (other.stage, other.fate) == (Stage::InLine, Fate::Open)
-                && other.sent.options.group.is_none()
-                && other.sent.job.priority == entry.sent.job.priority
+                && other.sent.group.is_none()
+                && other.sent.priority == entry.sent.priority
                 && other.not_before < entry.not_before
                 && other.expires > self.now
                 && !self.is_leased(**serial)
@@ -116,9 +116,8 @@ impl Ledger {
             }
             let is_held_up = self.group_limit_for(entry).is_some_and(|limit| {
                 let (leases, mates) = self.group_leases_and_due_jobs(*serial, entry);
-                let rank = |one: &Entry| {
-                    (one.holds_place, if limit > 1 { one.sent.job.priority } else { 0 })
-                };
+                let rank =
+                    |one: &Entry| (one.holds_place, if limit > 1 { one.sent.priority } else { 0 });
                 let may_come_first = |mate: &&&Entry| {
                     rank(mate) > rank(entry)
                         || rank(mate) == rank(entry) && !was_pushed_before(entry, mate)
@@ -135,7 +134,7 @@ impl Ledger {
     /// Returns the ids that may have a successor job.
     pub(super) fn ids_with_successors(&self) -> impl Iterator<Item = JobId> + use<> {
         let followers = self.pushes.values().filter(|entry| entry.stage == Stage::Following);
-        followers.map(|entry| entry.sent.job.id.clone()).collect::<BTreeSet<_>>().into_iter()
+        followers.map(|entry| entry.sent.id.clone()).collect::<BTreeSet<_>>().into_iter()
     }
 
     /// Compares the visible state after a step with the ledger. `pushed` is the number of jobs that
@@ -164,7 +163,7 @@ impl Ledger {
             let entry = self.entry(serial).clone();
             let is_leased = self.is_leased(serial);
             // A successor replaces its predecessor if that becomes a dead letter.
-            let is_followed = self.last.get(&entry.sent.job.id) != Some(&serial);
+            let is_followed = self.last.get(&entry.sent.id) != Some(&serial);
             let may_go = entry.fate >= Fate::Leaving
                 || is_followed && (may_drop || self.has_reason_to_die(&entry));
             check_promise(Promise::NeverLost, may_go && !is_leased, || {
@@ -179,7 +178,7 @@ impl Ledger {
     fn has_reason_to_die(&self, entry: &Entry) -> bool {
         entry.fate == Fate::Rejected
             || entry.expires <= self.now
-            || (1..=entry.failures).contains(&entry.sent.job.max_attempts)
+            || (1..=entry.failures).contains(&entry.sent.max_attempts)
     }
 
     fn check_visible_job(&mut self, job: &JobView, may_drop: bool) -> Verdict {
@@ -192,7 +191,7 @@ impl Ledger {
             // A push may have dropped this job's predecessor before or after adding its own job, so
             // the order is unknown.
             entry.order = entry.order.map(|_| steps).filter(|_| !may_drop);
-            entry.start_lifetime(now, entry.sent.job.delay_ms);
+            entry.start_lifetime(now, entry.sent.delay_ms);
         }
         let which = || format!("{job:?} is {entry:?}");
         check_promise(

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Command, IfExists, JobChange, JobId, Limits, Outcome, Overflow, Postpone, Pushed, Receipt,
-    Settings, Settled, State, Submission,
+    Command, IfExists, JobChange, JobId, Limits, NewJob, Outcome, Overflow, Postpone, Pushed,
+    Receipt, Settings, Settled, State,
 };
 
 use super::store::VisibleState;
@@ -44,7 +44,7 @@ pub(super) enum Fate {
 
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
-    pub(super) sent: Submission,
+    pub(super) sent: NewJob,
     /// The serial number of the first push in the chain of pushes that replaced or followed each
     /// other.
     pub(super) lineage: Serial,
@@ -64,7 +64,7 @@ pub(super) struct Entry {
 
 impl Entry {
     pub(super) fn start_lifetime(&mut self, now: u64, delay_ms: u64) {
-        let ttl_ms = self.sent.job.ttl_ms;
+        let ttl_ms = self.sent.ttl_ms;
         self.expires = if ttl_ms == 0 { u64::MAX } else { now + ttl_ms };
         (self.stage, self.not_before, self.failures) = (Stage::Ahead, now + delay_ms, 0);
         (self.fate, self.holds_place) = (Fate::Open, false);
@@ -147,9 +147,10 @@ impl Ledger {
     /// Updates the ledger from the first answer to a command.
     pub(super) fn record_outcome(&mut self, command: &Command, outcome: &Outcome) -> Verdict {
         match (command, outcome.clone().with_generation().0) {
-            (Command::Enqueue(push), Outcome::Pushed(all)) => {
+            (Command::Push(push), Outcome::Pushed(all)) => {
                 return push
-                    .submissions()
+                    .jobs
+                    .iter()
                     .zip(&all)
                     .try_for_each(|(one, how)| self.record_push(one, how, all.len()));
             }
@@ -168,14 +169,12 @@ impl Ledger {
             }
             (Command::Purge, _) => self.purge(|entry| entry.stage != Stage::Dead),
             (Command::PurgeDead { ids, .. }, _) => {
-                self.end_all(|entry| {
-                    entry.stage == Stage::Dead && ids.contains(&entry.sent.job.id)
-                });
+                self.end_all(|entry| entry.stage == Stage::Dead && ids.contains(&entry.sent.id));
             }
             (Command::Redrive { ids, .. }, _) => {
                 let now = self.now;
                 let dead = self.pushes.values_mut();
-                dead.filter(|entry| entry.stage == Stage::Dead && ids.contains(&entry.sent.job.id))
+                dead.filter(|entry| entry.stage == Stage::Dead && ids.contains(&entry.sent.id))
                     .for_each(|entry| entry.start_lifetime(now, 0));
             }
             (Command::Delete, _) => {
@@ -191,7 +190,7 @@ impl Ledger {
     }
 
     /// Records the result of pushing one job. `batch` is the number of jobs in the same push.
-    fn record_push(&mut self, sent: &Submission, how: &Pushed, batch: usize) -> Verdict {
+    fn record_push(&mut self, sent: &NewJob, how: &Pushed, batch: usize) -> Verdict {
         if let Pushed::Refused(_) = how {
             let has_victim = self.sight.jobs.iter().any(|job| {
                 job.state == State::Ready || job.state == State::Delayed && job.time_ms == 0
@@ -205,8 +204,8 @@ impl Ledger {
         if !how.is_accepted() {
             return Ok(());
         }
-        let id = &sent.job.id;
-        let serial = serial_of(&sent.job.payload);
+        let id = &sent.id;
+        let serial = serial_of(&sent.payload);
         let before = self.last.insert(id.clone(), serial).filter(|_| *how != Pushed::Created);
         let mut lineage = before.map_or(serial, |before| self.entry(before).lineage);
         // A cancellation has ended the waits for the earlier pushes, though one of those may still be leased.
@@ -219,10 +218,10 @@ impl Ledger {
         }
         self.ends.remove(&lineage);
         let is_following = *how == Pushed::Follows;
-        for other in self.pushes.values_mut().filter(|other| other.sent.job.id == *id) {
+        for other in self.pushes.values_mut().filter(|other| other.sent.id == *id) {
             if *how == Pushed::Replaced || is_following && other.stage == Stage::Following {
                 other.fate = Fate::Ended;
-            } else if is_following && sent.options.if_exists == IfExists::Replace {
+            } else if is_following && sent.if_exists == IfExists::Replace {
                 other.fate = other.fate.max(Fate::Leaving);
             }
         }
@@ -240,7 +239,7 @@ impl Ledger {
             holds_place: false,
         };
         if !is_following {
-            entry.start_lifetime(self.now, sent.job.delay_ms);
+            entry.start_lifetime(self.now, sent.delay_ms);
         }
         self.pushes.insert(serial, entry);
         Ok(())
@@ -249,7 +248,7 @@ impl Ledger {
     #[expect(clippy::wildcard_enum_match_arm, reason = "only these take receipts")]
     fn record_settlement(&mut self, command: &Command, all: &[Settled]) -> Verdict {
         let (receipts, failures, delay_ms) = match command {
-            Command::Finish(ack) => (&ack.receipts, 0, 0),
+            Command::Ack(ack) => (&ack.receipts, 0, 0),
             Command::Nack { receipts, delay_ms, .. } => (receipts, 1, delay_ms.unwrap_or(0)),
             Command::Reject { receipts, .. } => (receipts, 1, 0),
             Command::Postpone(Postpone { receipts, delay_ms, .. }) => (receipts, 0, *delay_ms),
@@ -272,7 +271,7 @@ impl Ledger {
                 format!("{receipt} is stale")
             })?;
             match (self.end_lease(receipt, failures, delay_ms), command) {
-                (Some(serial), Command::Finish(ack)) => {
+                (Some(serial), Command::Ack(ack)) => {
                     self.record_completion(serial, ack.result.clone().map(|it| it.0));
                 }
                 (Some(serial), Command::Reject { .. }) => {
@@ -287,7 +286,7 @@ impl Ledger {
     pub(super) fn record_completion(&mut self, serial: Serial, result: Option<Vec<u8>>) {
         let entry = self.entry(serial);
         entry.fate = Fate::Ended;
-        let id = entry.sent.job.id.clone();
+        let id = entry.sent.id.clone();
         let lineage = entry.lineage;
         if self.last.get(&id) == Some(&serial) {
             self.ends.insert(lineage, End { is_cancelled: false, result, at: self.now });
@@ -300,7 +299,7 @@ impl Ledger {
             self.release(|receipt, lease| receipt.id == *id && lease.serial.is_some());
             return;
         }
-        let named = |entry: &&mut Entry| entry.sent.job.id == *id && entry.stage != Stage::Gone;
+        let named = |entry: &&mut Entry| entry.sent.id == *id && entry.stage != Stage::Gone;
         for entry in self.pushes.values_mut().filter(named) {
             match change {
                 JobChange::Reschedule { delay_ms, .. } if entry.stage != Stage::Following => {

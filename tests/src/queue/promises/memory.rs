@@ -135,7 +135,7 @@ impl Run<'_> {
 
     fn push(&mut self, payload: Vec<u8>, is_follow_up: bool) -> bool {
         let queue = self.any_queue();
-        let mut push = Command::basic_push(vec![job(&self.now.to_string(), payload)]);
+        let mut push = Command::push(vec![job(&self.now.to_string(), payload)]);
         if is_follow_up {
             push.mark_push_from_running_job();
         }

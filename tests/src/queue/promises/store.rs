@@ -4,8 +4,8 @@ use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{
-    Batch, Command, JobId, JobView, Limits, Outcome, Query, QueryResult, QueueMachine, Request,
-    Settings, State,
+    Batch, Command, JobId, JobView, Limits, NewJob, Outcome, Query, QueryResult, QueueMachine,
+    Request, Settings, State,
 };
 use dsync_core::raft::LogPosition;
 
@@ -189,7 +189,7 @@ impl<'a> Site<'a> {
             if let QueryResult::Jobs { items, .. } = result {
                 sight.jobs.extend(items);
             } else if let QueryResult::Successor(Some(next)) = result {
-                sight.followers.push(next.job.payload);
+                sight.followers.push(next.payload);
             } else if let QueryResult::Stats(Some(stats)) = result {
                 sight.limits = stats.limits;
             } else if let QueryResult::Details(Some(details)) = result {
@@ -207,7 +207,17 @@ impl<'a> Site<'a> {
 fn as_client_of(format: Format, command: &Command) -> Command {
     match command {
         _ if format > Format(3) => command.clone(),
-        Command::Enqueue(push) => Command::push(push.submissions().cloned().collect()),
+        Command::Push(push) => Command::push(
+            push.jobs
+                .iter()
+                .map(|job| NewJob {
+                    generation: 0,
+                    redrive_ttl_ms: 0,
+                    standing: None,
+                    ..job.clone()
+                })
+                .collect(),
+        ),
         Command::Abandon(abandon) => Command::GiveBack { request: abandon.request },
         other => other.clone(),
     }

@@ -50,9 +50,8 @@ impl Waiter {
                 check_promise(Promise::OwnEnd, end.is_some_and(is_same), how)?;
             }
             JobLookup::Unknown => {
-                let kept = own().map(|(_, entry)| {
-                    entry.sent.options.retention_ms.unwrap_or(DEFAULT_RETENTION_MS)
-                });
+                let kept =
+                    own().map(|(_, entry)| entry.sent.retention_ms.unwrap_or(DEFAULT_RETENTION_MS));
                 let is_kept =
                     end.zip(kept.min()).is_some_and(|(end, kept)| ledger.now < end.at + kept);
                 check_promise(

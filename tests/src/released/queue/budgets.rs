@@ -1,4 +1,4 @@
-//! Exercises `Rule::QueueEntryBudget` with more due jobs than one entry may process.
+//! Exercises `Replay::QueueEntryBudget` with more due jobs than one entry may process.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Batch, Command, NewJob, QueueMachine, Request};
@@ -13,7 +13,7 @@ const DELAY_MS: u64 = 1_000;
 
 pub(super) fn exceed_entry_budget(script: &mut Script<'_, QueueMachine>) {
     let delayed = |number| NewJob { delay_ms: DELAY_MS, ..new_job(&format!("due-{number}")) };
-    script.apply(&to_each_queue(&Command::Push { jobs: (0..JOBS).map(delayed).collect() }));
+    script.apply(&to_each_queue(&Command::push((0..JOBS).map(delayed).collect())));
     script.advance_time(DELAY_MS);
 
     let consumer = Name::parse("consumer", "worker").expect("the name is valid");

@@ -36,7 +36,7 @@ pub(super) fn discard_history(script: &mut Script<'_, QueueMachine>) {
     );
 }
 
-/// Exercises `Rule::TrimKeepsSummary` and `Rule::DeleteDeadLetters`.
+/// Exercises `Replay::TrimKeepsSummary` and `Replay::DeleteDeadLetters`.
 pub(super) fn trim_failed_jobs(script: &mut Script<'_, QueueMachine>) {
     let receipt = push_and_pop(script, "with-progress");
     send(script, Command::Progress { receipt: receipt.clone(), text: "half done".to_owned() });
@@ -67,7 +67,7 @@ fn reject_job(script: &mut Script<'_, QueueMachine>, id: &str) {
 
 fn complete_job(script: &mut Script<'_, QueueMachine>, id: &str) {
     let receipt = push_and_pop(script, id);
-    send(script, Command::Complete { receipt, result: JobResult(b"done".to_vec()) });
+    send(script, Command::ack_with_result(receipt, JobResult(b"done".to_vec())));
 }
 
 pub(super) fn new_job(id: &str) -> NewJob {
@@ -80,11 +80,12 @@ pub(super) fn new_job(id: &str) -> NewJob {
         backoff: Backoff { base_ms: 1_000, max_ms: 1_000 },
         ttl_ms: 0,
         headers: Vec::new(),
+        ..NewJob::default()
     }
 }
 
 fn push_and_pop(script: &mut Script<'_, QueueMachine>, id: &str) -> Receipt {
-    send(script, Command::Push { jobs: vec![new_job(id)] });
+    send(script, Command::push(vec![new_job(id)]));
     let request = u128::from(script.machine().index());
     let consumer = Name::parse("consumer", "worker").expect("the name is valid");
     let pop = Command::Pop { request, max: 1, lease_ms: 5_000, ack: false, consumer };

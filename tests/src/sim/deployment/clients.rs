@@ -38,7 +38,7 @@ async fn write(client: &Client, role: Role, id: usize) -> Result<(), Fault> {
             client.lock(request, CallOptions::default()).await?.result.map(drop)
         }
         Role::Queue => {
-            let push = queue::Command::Push { jobs: vec![job(&key, "x")] };
+            let push = queue::Command::push(vec![job(&key, "x")]);
             let queue = jobs::QueueTestClient::new(client, "probes");
             queue.try_execute(push, Duration::ZERO, None).await.map(drop)
         }

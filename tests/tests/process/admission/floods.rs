@@ -338,7 +338,7 @@ mod seldom {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let mut one = job("a", "");
         one.headers = (0..2_000).map(|at| (format!("{at:x}"), String::new())).collect();
-        let push = |jobs| queue_request(Command::Push { jobs: vec![one.clone(); jobs] });
+        let push = |jobs| queue_request(Command::push(vec![one.clone(); jobs]));
         flood(&nodes, Role::Lock, "push", native_requests(|_| push(6))).await;
         flood(
             &nodes,

@@ -29,7 +29,7 @@ async fn assert_lease_survives_overload(address: &str, slow_down: impl FnOnce())
         let user = user(&format!("films-{}", caller % 50));
         for number in 0.. {
             let jobs = vec![job(&format!("{caller}-{number}"), vec![b'x'; 60_000])];
-            if user.try_execute(Command::Push { jobs }, Duration::ZERO, None).await.is_err() {
+            if user.try_execute(Command::push(jobs), Duration::ZERO, None).await.is_err() {
                 sleep(Duration::from_secs(1)).await;
             }
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions, Job, Producer};
 use dsync_core::node::Role;
-use dsync_core::queue::{Command, DEAD_MAX, JobResult, NewJob, Receipt, State, Submission};
+use dsync_core::queue::{Command, DEAD_MAX, JobResult, NewJob, Receipt, State};
 use dsync_core::{Code, Effect, Fault};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
@@ -78,9 +78,9 @@ async fn results_are_trimmed_for_new_jobs_unless_awaited(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
     let finish = async || {
         let receipt = queue.pop_one(LEASE, Duration::ZERO).await.receipt;
-        queue.settle(Command::Complete { receipt, result: JobResult(vec![b'r'; 60_000]) }).await;
+        queue.settle(Command::ack_with_result(receipt, JobResult(vec![b'r'; 60_000]))).await;
     };
-    let awaited = Command::awaited_push(Submission::from(job("awaited", "x")).into(), 1);
+    let awaited = Command::awaited_push(job("awaited", "x"), 1);
     queue.try_execute(awaited, Duration::ZERO, None).await.unwrap();
     finish().await;
     for number in 0..400 {
@@ -113,7 +113,7 @@ async fn redis_is_trimmed_when_it_fills_soon_after_the_last_trim() {
     }
     queue.create((0..300).map(|number| job(&number.to_string(), ""))).await;
     for receipt in receipts(&queue.pop(300, LEASE, Duration::ZERO).await) {
-        queue.settle(Command::Complete { receipt, result: JobResult(vec![b'r'; 60_000]) }).await;
+        queue.settle(Command::ack_with_result(receipt, JobResult(vec![b'r'; 60_000]))).await;
     }
     for round in 0..3 {
         let used: u64 = redis.info("used_memory").unwrap().parse().unwrap();
@@ -192,7 +192,7 @@ async fn a_failing_backlog_is_delivered_and_blocks_no_other_queue(cluster: &Clus
     let queue = QueueTestClient::new(cluster.client("worker"), "failing");
     let small = |_| job(&format!("{:026}", rand::random::<u64>()), vec![7; 120]);
     let mut left = 0;
-    let push = || Command::basic_push((0..100).map(small).collect());
+    let push = || Command::push((0..100).map(small).collect());
     while queue.try_execute(push(), Duration::ZERO, None).await.is_ok() {
         left += 100;
     }
@@ -220,7 +220,7 @@ async fn push_twice_the_memory(queue: &QueueTestClient, ttl_ms: u64) -> Option<F
     for _ in 0..600 {
         let new = NewJob { ttl_ms, ..job(&rand::random::<u64>().to_string(), vec![7; 30_000]) };
         if let Err(refusal) =
-            queue.try_execute(Command::basic_push(vec![new]), Duration::ZERO, None).await
+            queue.try_execute(Command::push(vec![new]), Duration::ZERO, None).await
         {
             return Some(refusal);
         }
@@ -316,7 +316,7 @@ async fn a_backlog_of_jobs_with_follow_ups_drains_after_mass_failures(cluster: &
     let queue = QueueTestClient::new(cluster.client("worker"), "chains");
     let push = |payload: u8, count: usize| {
         let new = |_| job(&format!("{:026}", rand::random::<u64>()), vec![payload; 135]);
-        Command::basic_push((0..count).map(new).collect())
+        Command::push((0..count).map(new).collect())
     };
     let mut left = 0;
     while queue.try_execute(push(1, 100), Duration::ZERO, None).await.is_ok() {

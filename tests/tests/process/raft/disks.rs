@@ -214,7 +214,7 @@ async fn nearly_full_disks_refuse_pushes_but_allow_draining() {
     let mut pushed = 0;
     let refused = loop {
         let jobs = (0..12).map(|n| job(&format!("j{pushed}-{n}"), large.clone())).collect();
-        match user.try_execute(Command::Push { jobs }, Duration::ZERO, None).await {
+        match user.try_execute(Command::push(jobs), Duration::ZERO, None).await {
             Ok(_) => pushed += 1,
             Err(fault) => break fault,
         }
@@ -233,7 +233,7 @@ async fn nearly_full_disks_refuse_pushes_but_allow_draining() {
     }
     wait_until("room", async || {
         let jobs = vec![job(&format!("again-{}", rand::random::<u32>()), "x")];
-        user.try_execute(Command::Push { jobs }, Duration::ZERO, None).await.ok()
+        user.try_execute(Command::push(jobs), Duration::ZERO, None).await.ok()
     })
     .await;
     local.wait_for_convergence().await;

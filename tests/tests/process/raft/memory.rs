@@ -35,7 +35,7 @@ pub(crate) async fn fill_backlog(cluster: &Cluster) -> (u64, Fault) {
     let mut count = 0;
     let mut refused = None;
     while refused.is_none() && count < 1_000 {
-        let push = Command::Push { jobs: vec![job(&count.to_string(), vec![7; 100_000])] };
+        let push = Command::push(vec![job(&count.to_string(), vec![7; 100_000])]);
         refused = queue.try_execute(push, Duration::ZERO, None).await.err();
         count += u64::from(refused.is_none());
     }
@@ -118,7 +118,7 @@ async fn a_cluster_that_is_full_of_results_restores_its_own_backup() {
     }
     // All results arrive in a burst, so that the backup usually begins before they are trimmed.
     for receipt in leased {
-        queue.settle(Command::Complete { receipt, result: JobResult(vec![b'r'; 60_000]) }).await;
+        queue.settle(Command::ack_with_result(receipt, JobResult(vec![b'r'; 60_000]))).await;
     }
     let file = cluster.folder().join("all.backup").display().to_string();
     cluster.dsctl(&["backup", &file]).await.expect(0);
@@ -156,7 +156,7 @@ async fn pushes_are_accepted_again_once_deduplication_entries_expire() {
     queue.set_limits(Limits { dedup_ms: 16_000, ..Limits::default() }).await;
     for round in 0.. {
         let jobs = (0..100).map(|number| job(&format!("{round}-{number}"), "x")).collect();
-        if queue.try_execute(Command::Push { jobs }, Duration::ZERO, None).await.is_err() {
+        if queue.try_execute(Command::push(jobs), Duration::ZERO, None).await.is_err() {
             break;
         }
         queue.ack(receipts(&queue.pop(100, LEASE, Duration::ZERO).await)).await;

@@ -105,7 +105,7 @@ fn open_session(owner: &str, ttl_ms: u64) -> LockRequest {
 }
 
 fn push(to: &str, job: NewJob) -> NodeRequest {
-    queue_request(to, queue::Command::Push { jobs: vec![job] }, 0)
+    queue_request(to, queue::Command::push(vec![job]), 0)
 }
 
 fn queue_request(to: &str, command: queue::Command, wait_ms: u64) -> NodeRequest {

@@ -16,7 +16,7 @@ async fn add_dead_letters(cluster: &Cluster, letters: usize) {
         // Use the highest priority, so that the pop takes these jobs and not those that are already
         // ready.
         let jobs = some.iter().map(|()| job(9)).collect();
-        send_command(&client, &name, Command::Push { jobs }, 0).await;
+        send_command(&client, &name, Command::push(jobs), 0).await;
         let taking = pop_command(u32::try_from(some.len()).unwrap(), false);
         let Outcome::Popped(popped) = send_command(&client, &name, taking, 0).await else {
             panic!("no pop")

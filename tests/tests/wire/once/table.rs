@@ -19,8 +19,8 @@ use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
 use dsync_core::protocol::spec::Idempotency;
 use dsync_core::queue::{
-    Backoff, Batch, Command, IfExists, JobId, JobOptions, Limits, NewJob, Outcome, Query,
-    QueryResult, QueueMachine, Receipt, Request, Submission,
+    Backoff, Batch, Command, IfExists, JobId, Limits, NewJob, Outcome, Query, QueryResult,
+    QueueMachine, Receipt, Request,
 };
 use dsync_core::raft::LogPosition;
 
@@ -65,6 +65,7 @@ pub(super) fn job(priority: u8) -> NewJob {
         backoff: Backoff { base_ms: 0, max_ms: 0 },
         ttl_ms: 0,
         headers: Vec::new(),
+        ..NewJob::default()
     }
 }
 
@@ -127,7 +128,7 @@ impl QueueTarget {
 
     /// Pushes a job, pops it, and returns the receipts.
     async fn lease(&mut self, queue: &Name, pop: Command) -> Vec<Receipt> {
-        self.run(queue, Command::Push { jobs: vec![job(9)] }, rand::random()).await;
+        self.run(queue, Command::push(vec![job(9)]), rand::random()).await;
         let Outcome::Popped(popped) = self.run(queue, pop, rand::random()).await else { panic!() };
         popped.jobs.into_iter().map(|job| job.receipt).collect()
     }
@@ -136,7 +137,7 @@ impl QueueTarget {
     async fn fill(&mut self, queue: &Name) {
         let receipts = self.lease(queue, pop_command(1, false)).await;
         self.run(queue, Command::Reject { receipts, error: String::new() }, rand::random()).await;
-        self.run(queue, Command::Push { jobs: vec![job(0), job(0)] }, rand::random()).await;
+        self.run(queue, Command::push(vec![job(0), job(0)]), rand::random()).await;
     }
 
     async fn state(&self, queue: &Name) -> String {
@@ -170,9 +171,13 @@ fn queue_cases(
     let limit = |max_jobs| Command::Limit { limits: Limits { max_jobs, ..Limits::default() } };
     let row = |command| vec![(command, Command::Resume)];
     match kind {
-        Command::Push { .. } => vec![(Command::Push { jobs: vec![job(9)] }, pop_command(1, true))],
+        Command::Push(push) if push.jobs.iter().all(|job| job.generation == 0) => {
+            let replacing = NewJob { if_exists: IfExists::Replace, ..job(9) };
+            let push = |one| (Command::push(vec![one]), pop_command(1, true));
+            vec![push(job(9)), push(replacing)]
+        }
         Command::Pop { .. } => [row(pop_command(1, false)), row(pop_command(1, true))].concat(),
-        Command::Ack { .. } => row(Command::Ack { receipts }),
+        Command::Ack(ack) if ack.result.is_none() => row(Command::ack(receipts)),
         Command::Nack { .. } => row(Command::Nack { receipts, delay_ms: Some(HOUR_MS), error }),
         Command::Reject { .. } => row(Command::Reject { receipts, error }),
         Command::Release { .. } => row(Command::Release { receipts }),
@@ -182,12 +187,6 @@ fn queue_cases(
         Command::Limit { .. } => vec![(limit(100), limit(200))],
         Command::Redrive { .. } => row(Command::Redrive { ids: Vec::new(), max: 1_000 }),
         Command::PurgeDead { .. } => row(Command::PurgeDead { ids: Vec::new(), max: 1_000 }),
-        Command::Submit { .. } => {
-            let options = JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() };
-            let replacing = Submission { job: job(9), options };
-            let submit = |one| (Command::Submit { jobs: vec![one] }, pop_command(1, true));
-            vec![submit(job(9).into()), submit(replacing)]
-        }
         // Clients may not send internal commands.
         other if other.is_internal() => Vec::new(),
         other => row(other.clone()),
@@ -248,7 +247,7 @@ async fn check_queue_commands(mut place: QueueTarget) {
             // ids, and a job that was returned has been popped again.
             let is_late = matches!(
                 (&place, kind),
-                (QueueTarget::Machine(..), Command::Push { .. } | Command::Submit { .. })
+                (QueueTarget::Machine(..), Command::Push(push)) if push.jobs.iter().all(|job| job.generation == 0)
             );
             if !is_late && !matches!(kind, Command::Release { .. } | Command::GiveBack { .. }) {
                 assert_eq!(again, first, "{command:?}");

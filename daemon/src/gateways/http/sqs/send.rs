@@ -2,11 +2,11 @@
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    BATCH_BYTES_MAX, Command, JobId, Outcome, Pushed, SqsSettings, Submission, check,
+    BATCH_BYTES_MAX, Command, JobId, NewJob, Outcome, Pushed, SqsSettings, check,
 };
 use dsync_ops::human;
 use dsync_ops::queue::service::execute;
-use dsync_ops::queue::{blank_submission, is_celery_follow_up};
+use dsync_ops::queue::{blank_job, is_celery_follow_up};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -78,7 +78,7 @@ impl Message {
 
     /// Converts the message into a job, and the response to return if the queue accepts the job. If
     /// the message has no id, one is generated from `bits`.
-    fn into_job(self, context: &SendContext<'_>, bits: u128) -> Result<(Submission, Value)> {
+    fn into_job(self, context: &SendContext<'_>, bits: u128) -> Result<(NewJob, Value)> {
         let SendContext { settings, sent_ms, mut trace } = *context;
         self.check(settings)?;
         let id = JobId::parse(&self.id.unwrap_or_else(|| uuid(bits)))?;
@@ -87,28 +87,28 @@ impl Message {
         say("MessageId", id.to_string());
         say("MD5OfMessageBody", message::md5_of_body(self.body.as_bytes()));
 
-        let mut new = blank_submission();
+        let mut new = blank_job();
         if let Some(attributes) = self.attributes.filter(|all| !all.is_empty()) {
-            new.job.headers = message::attributes_to_headers(&attributes)?;
+            new.headers = message::attributes_to_headers(&attributes)?;
             say("MD5OfMessageAttributes", message::md5_of_attributes(&attributes));
         }
         if let Some(system) = self.system_attributes.as_ref().filter(|all| !all.is_empty()) {
             trace = system.get("AWSTraceHeader").map(Attribute::text).or(trace);
             say("MD5OfMessageSystemAttributes", message::md5_of_attributes(system));
         }
-        new.job.headers.extend(trace.map(|trace| (TRACE_HEADER.to_owned(), trace.to_owned())));
-        new.job.headers.push((SENT_HEADER.to_owned(), sent_ms.to_string()));
+        new.headers.extend(trace.map(|trace| (TRACE_HEADER.to_owned(), trace.to_owned())));
+        new.headers.push((SENT_HEADER.to_owned(), sent_ms.to_string()));
         let delay = self.delay_seconds.map(|delay| check_in_range("DelaySeconds", delay, DELAY));
-        new.job.delay_ms = u64::from(delay.transpose()?.unwrap_or(settings.delay_s)) * 1_000;
-        new.job.ttl_ms = u64::from(settings.ttl_s) * 1_000;
+        new.delay_ms = u64::from(delay.transpose()?.unwrap_or(settings.delay_s)) * 1_000;
+        new.ttl_ms = u64::from(settings.ttl_s) * 1_000;
         // Without a redrive policy, SQS delivers a message any number of times.
-        new.job.max_attempts = 0;
-        new.options.group = self.group.map(|name| Name::parse("group", &name)).transpose()?;
-        new.job.id = id;
+        new.max_attempts = 0;
+        new.group = self.group.map(|name| Name::parse("group", &name)).transpose()?;
+        new.id = id;
         // Validate the job before adding the payload, to avoid copying the payload.
         check(&Command::push(vec![new.clone()]))
             .map_err(|fault| Kind::InvalidParameter.with_message(fault.message))?;
-        new.job.payload = self.body.into_bytes();
+        new.payload = self.body.into_bytes();
         Ok((new, answer.into()))
     }
 }
@@ -183,17 +183,17 @@ async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<V
 }
 
 /// Pushes the jobs, in several commands if the SQS batch exceeds the size limit of one push.
-async fn push(call: &Call<'_>, queue: &Name, mut jobs: Vec<Submission>) -> Result<Vec<Pushed>> {
+async fn push(call: &Call<'_>, queue: &Name, mut jobs: Vec<NewJob>) -> Result<Vec<Pushed>> {
     let mut all = Vec::with_capacity(jobs.len());
     while !jobs.is_empty() {
         let mut bytes = 0;
-        let fits = |job: &&Submission| {
+        let fits = |job: &&NewJob| {
             bytes += job.size();
             bytes <= BATCH_BYTES_MAX
         };
         let count = jobs.iter().take_while(fits).count().max(1);
         // SQS has no way to mark a follow-up, but Celery's messages tell that a task has sent them.
-        let is_follow_up = jobs.iter().take(count).all(|it| is_celery_follow_up(&it.job.payload));
+        let is_follow_up = jobs.iter().take(count).all(|it| is_celery_follow_up(&it.payload));
         let mut command = Command::push(jobs.drain(..count).collect());
         if is_follow_up {
             command.mark_push_from_running_job();

@@ -166,7 +166,7 @@ impl Batched for QueueState {
     }
 
     fn is_new_work(request: &Request) -> bool {
-        matches!(request.command.plain(), Command::Enqueue(_))
+        matches!(request.command.plain(), Command::Push(_))
     }
 
     fn entry(requests: Vec<Request>, (): &(), _: Format) -> Batch {

@@ -384,7 +384,7 @@ impl RedisQueues {
             return Some(Err(fault));
         }
         let wait = pending.wait_until.saturating_duration_since(Instant::now());
-        if let (Some(durability), Command::Enqueue(_)) = (pending.durability, command) {
+        if let (Some(durability), Command::Push(_)) = (pending.durability, command) {
             let named =
                 super::serve::with_request_id(&pending.queue, command, Some(pending.request));
             let push = self.service.store.submit_durably(&pending.queue, named, Some(durability));

@@ -10,7 +10,7 @@ use dsync_core::Code;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Command, Fire, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
+    Command, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
 };
 use dsync_core::schedule::Record;
 use dsync_core::work::{Finding, explain_schedule};
@@ -21,9 +21,6 @@ pub(super) use self::scheduler::run;
 use super::pops::Store;
 use super::serve::QueueService;
 use super::time_of_day::{OtherClocks, TimeOfDay};
-
-/// The first byte of a stored record, which says how the rest is encoded.
-const RECORD_VERSION: u8 = 1;
 
 /// The operations that schedules need from a store and its nodes.
 pub(super) trait ScheduleHost: OtherClocks + Clone + Send + 'static {
@@ -107,36 +104,29 @@ pub(super) async fn diagnose_schedules(
 }
 
 /// Compares and swaps a schedule record. Returns false if the stored record is not the expected
-/// one. `redrive_ttl_ms` is the job's full TTL before any lateness was deducted, or 0.
+/// one.
 async fn compare_and_swap_record(
     host: &impl ScheduleHost,
     queue: &Name,
     swap: ScheduleSwap,
-    redrive_ttl_ms: u64,
     until: Instant,
 ) -> Result<bool, CausedFault> {
-    let swap = Box::new(swap);
     let wait = std::time::Duration::ZERO;
-    let command = if redrive_ttl_ms > 0 {
-        Command::Fire(Fire { swap, redrive_ttl_ms })
-    } else {
-        Command::SwapSchedule(swap)
-    };
+    let command = Command::SwapSchedule(Box::new(swap));
     let outcome = host.service().execute_command(queue, &command, None, wait, until).await?;
     Ok(outcome == Outcome::Swapped(true))
 }
 
 /// Encodes a record for the store, with a new stamp and the record's next due time.
 fn encode(record: &Record) -> Result<StoredSchedule, CausedFault> {
-    let definition = postcard::to_extend(record, vec![RECORD_VERSION]).map_err(|error| {
+    let definition = record.encode().map_err(|error| {
         CausedFault::new(Code::Internal, format!("cannot encode a schedule: {error}"))
     })?;
     Ok(StoredSchedule { stamp: rand::random(), next_ms: record.next_ms, definition })
 }
 
 fn decode(name: &JobId, stored: &StoredSchedule) -> Result<Record, CausedFault> {
-    let bytes = stored.definition.strip_prefix(&[RECORD_VERSION]);
-    bytes.and_then(|bytes| postcard::from_bytes(bytes).ok()).ok_or_else(|| {
+    Record::decode(&stored.definition).ok_or_else(|| {
         CausedFault::new(Code::Internal, format!("the record of schedule {name} cannot be read"))
             .hint("delete the schedule, and add it again")
     })

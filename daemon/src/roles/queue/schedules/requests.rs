@@ -86,7 +86,7 @@ async fn try_change(
         if let (ScheduleStatus::Pushed(id), Some(record)) = (&status, &record) {
             wanted.job = Some(record.schedule.job(name, id.clone(), &format_time(now_ms)));
         }
-        if !compare_and_swap_record(host, queue, wanted, 0, until).await? {
+        if !compare_and_swap_record(host, queue, wanted, until).await? {
             return Ok(None);
         }
     }

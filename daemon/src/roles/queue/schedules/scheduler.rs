@@ -208,15 +208,12 @@ impl<H: ScheduleHost> Round<'_, H> {
             let job = job.insert(schedule.job(name, job_id(name, time_ms)?, &format_time(time_ms)));
             deduct_lateness_from_ttl(job, self.now_ms + millis(self.begun.elapsed()) - time_ms);
         }
-        let whole_ttl_ms = job.as_ref().map_or(0, |_| schedule.job.job.ttl_ms);
         let new = encode(&firing.record)?;
         let expected = Some(stamp);
         let stamp = new.stamp;
         let wanted = ScheduleSwap { name: name.clone(), expected, new: Some(new), job };
         let until = Instant::now() + ATTEMPT;
-        Ok(compare_and_swap_record(self.host, self.queue, wanted, whole_ttl_ms, until)
-            .await?
-            .then_some(stamp))
+        Ok(compare_and_swap_record(self.host, self.queue, wanted, until).await?.then_some(stamp))
     }
 
     fn report_firing(&self, name: &JobId, since_ms: Option<u64>, firing: &Firing, missed: usize) {
@@ -263,7 +260,7 @@ impl<H: ScheduleHost> Round<'_, H> {
     ) -> Result<bool, CausedFault> {
         let wanted =
             ScheduleSwap { name: name.clone(), expected: Some(stamp), new: Some(new), job: None };
-        compare_and_swap_record(self.host, self.queue, wanted, 0, Instant::now() + ATTEMPT).await
+        compare_and_swap_record(self.host, self.queue, wanted, Instant::now() + ATTEMPT).await
     }
 
     fn report_skipped_run(&self, name: &JobId, time_ms: u64) {

@@ -1,3 +1,8 @@
 //! The old commands, algorithms and snapshots of queues.
 
 pub(crate) mod groups_format3;
+pub(crate) mod logged_command;
+pub(crate) mod schedule;
+pub(crate) mod snapshot_format3;
+mod submission;
+pub(crate) mod successor;

@@ -49,10 +49,7 @@ impl Leader {
                 BUDGET.needs_deletions(&self.machine, &name(queue), is_follow_up);
             let id = JobId::random(self.pushed);
             let payload = vec![7; TASK_BYTES];
-            self.run(
-                queue,
-                Command::Push { jobs: vec![NewJob { id, payload, ..NewJob::numbered(0) }] },
-            );
+            self.run(queue, Command::push(vec![NewJob { id, payload, ..NewJob::numbered(0) }]));
         }
         is_admitted
     }

@@ -4,9 +4,7 @@
 use std::cell::Cell;
 
 use serde::de::Error as _;
-use serde::{Deserialize as _, Deserializer};
-
-use super::Command;
+use serde::{Deserialize, Deserializer};
 
 /// Maximum nesting depth. Only one level is valid, but a few more are decoded so that validation
 /// can report a clear error.
@@ -17,9 +15,9 @@ thread_local! {
     static DEPTH: Cell<u8> = const { Cell::new(0) };
 }
 
-pub(super) fn deserialize_command<'de, D: Deserializer<'de>>(
+pub(crate) fn deserialize_command<'de, D: Deserializer<'de>, C: Deserialize<'de>>(
     from: D,
-) -> Result<Box<Command>, D::Error> {
+) -> Result<Box<C>, D::Error> {
     let depth = DEPTH.get();
     if depth == DEPTH_MAX {
         return Err(D::Error::custom("commands are nested too deeply"));
@@ -32,7 +30,7 @@ pub(super) fn deserialize_command<'de, D: Deserializer<'de>>(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::queue::Command;
 
     #[test]
     fn a_megabyte_of_nested_commands_is_refused() {

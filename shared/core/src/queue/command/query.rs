@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobDetails, JobLookup, QueueDetails, ScheduleFilter, StoredSchedule, Submission};
+use super::{JobDetails, JobLookup, NewJob, QueueDetails, ScheduleFilter, StoredSchedule};
 use crate::access::Right;
 use crate::protocol::name::Name;
 use crate::protocol::spec::{Idempotency, RequestKind, Spec};
@@ -203,7 +203,7 @@ pub enum QueryResult {
         next: Option<Vec<u8>>,
     },
     /// Result of `Successor`, or `None` if the job has no successor.
-    Successor(Option<Box<Submission>>),
+    Successor(Option<Box<NewJob>>),
     /// Result of `Details`, or `None` if the queue does not exist.
     Details(Option<QueueDetails>),
     /// Result of `Schedules`.

@@ -1,8 +1,6 @@
 //! Command arguments that are encoded as records, so that later formats can add fields.
 
-use serde::{Deserialize, Serialize};
-
-use super::{Command, JobResult, NewJob, ScheduleSwap, Submission, TraceContext};
+use super::{Command, JobResult, NewJob, TraceContext};
 use crate::compat::record::{OptionalFields, Record};
 use crate::protocol::name::Name;
 use crate::queue::Receipt;
@@ -13,11 +11,7 @@ use crate::queue::Receipt;
 pub struct Push {
     /// The jobs.
     #[record(nested)]
-    pub jobs: Vec<PushItem>,
-    /// Whether the rules of format 1 apply: jobs have no options, and delays and TTLs are limited
-    /// to 30 days. Clients of that format understand only the outcomes created, duplicate and
-    /// refused.
-    pub is_basic: bool,
+    pub jobs: Vec<NewJob>,
     /// Whether a running job sent this push. If so, the push may use the memory that is reserved
     /// for accepted work.
     #[record(tag = 1, since = 5)]
@@ -26,53 +20,10 @@ pub struct Push {
     /// no store sees it here.
     #[record(tag = 2, since = 6)]
     pub trace: Option<Box<TraceContext>>,
-}
-
-/// One job of a [`Push`].
-#[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Eq, Record)]
-pub struct PushItem {
-    /// The job, with the options that format 3 supports.
-    pub submission: Submission,
-    /// A number that distinguishes this job from others that reuse its id. It is nonzero if the
-    /// caller will wait for the job to finish; the job must then be the only one in the push, and
-    /// the outcome is `Awaited`. The generation of an existing job with the same id may take
-    /// precedence.
-    #[record(tag = 1, since = 4)]
-    pub generation: u64,
-    /// The full TTL to use after a redrive, if the job is pushed with only the remaining part of
-    /// its TTL. Otherwise 0.
-    #[record(tag = 2, since = 4)]
-    pub redrive_ttl_ms: u64,
-    /// The job's status in its group when it was exported. If `None`, the status is inferred.
-    #[record(tag = 3, since = 4)]
-    pub standing: Option<Standing>,
-}
-
-/// A job's membership status in its group, independent of its due time.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
-    /// The job has not joined its group yet, and will join when it is due.
-    Outside,
-    /// The job has joined its group.
-    Joined,
-    /// The job was delivered while a group limit was set, so it gets a slot before new jobs.
-    Begun,
-}
-
-impl Standing {
-    /// Infers the status of a job that was pushed without one. `is_prefix_limited` is whether the queue
-    /// has a group limit.
-    pub const fn infer(is_due: bool, was_delivered: bool, is_limited: bool) -> Self {
-        if was_delivered && is_limited {
-            Self::Begun
-        } else if was_delivered || is_due {
-            Self::Joined
-        } else {
-            Self::Outside
-        }
-    }
+    /// Whether this push was read from a log in the shape of format 1, whose jobs never follow a
+    /// job that is being cancelled. Nodes refuse such a push from a client.
+    #[record(tag = 3, since = 7)]
+    pub(crate) is_format1: bool,
 }
 
 /// Requeues jobs with a delay, without counting the delivery as an attempt.
@@ -107,23 +58,6 @@ pub struct Abandon {
     pub request: u128,
 }
 
-/// Updates a schedule's record, and pushes a job whose TTL has already partly elapsed.
-#[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Eq, Record)]
-pub struct Fire {
-    /// The record update and the job to push.
-    pub swap: Box<ScheduleSwap>,
-    /// See [`PushItem::redrive_ttl_ms`].
-    pub redrive_ttl_ms: u64,
-}
-
-impl Fire {
-    pub(in crate::queue) fn item(&self) -> Option<PushItem> {
-        let job = self.swap.job.clone()?;
-        Some(PushItem { redrive_ttl_ms: self.redrive_ttl_ms, ..job.into() })
-    }
-}
-
 /// Acknowledges jobs. They are removed, and their ids are remembered for the dedup window.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default, Record)]
@@ -139,22 +73,11 @@ pub struct Ack {
     pub is_late: bool,
 }
 
-impl From<Submission> for PushItem {
-    fn from(submission: Submission) -> Self {
-        Self { submission, generation: 0, redrive_ttl_ms: 0, standing: None }
-    }
-}
-
 impl Push {
-    /// Returns the [`PushItem::generation`] of the pushed job, if the caller will wait for that
+    /// Returns the [`NewJob::generation`] of the pushed job, if the caller will wait for that
     /// job.
     pub(in crate::queue) fn awaited_job_generation(&self) -> Option<u64> {
-        self.jobs.first().map(|item| item.generation).filter(|generation| *generation > 0)
-    }
-
-    /// Iterates over the jobs and their options.
-    pub fn submissions(&self) -> impl ExactSizeIterator<Item = &Submission> + Clone {
-        self.jobs.iter().map(|item| &item.submission)
+        self.jobs.first().map(|job| job.generation).filter(|generation| *generation > 0)
     }
 
     /// Returns a copy of this push with only the jobs whose index satisfies `keep`.
@@ -168,19 +91,14 @@ impl Push {
 
     /// Returns the approximate size of the push in a log entry.
     pub(super) fn size(&self) -> usize {
-        let size = |item: &PushItem| {
-            let one = &item.submission;
-            item.optional_fields_size() + if self.is_basic { one.job.size() } else { one.size() }
-        };
-        self.jobs.iter().map(size).sum::<usize>() + self.optional_fields_size()
+        self.jobs.iter().map(NewJob::size).sum::<usize>() + self.optional_fields_size()
     }
 
     /// Calls `part` with each field that identifies this push. `is_follow_up` is excluded, because
     /// a retry may come from outside the job.
     pub(super) fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {
-        for item in &self.jobs {
-            item.submission.fingerprint(part);
-            item.hash_optional_fields(part);
+        for job in &self.jobs {
+            job.fingerprint(part);
         }
     }
 }
@@ -189,7 +107,7 @@ impl Command {
     /// Marks a push as [a follow-up](Push::is_follow_up). Other commands are unchanged.
     #[doc(hidden)]
     pub const fn mark_push_from_running_job(&mut self) {
-        if let Self::Enqueue(push) = self {
+        if let Self::Push(push) = self {
             push.is_follow_up = true;
         }
     }
@@ -197,27 +115,21 @@ impl Command {
     /// Returns whether this command is a push sent by a running job.
     #[doc(hidden)]
     pub fn is_push_from_running_job(&self) -> bool {
-        matches!(self.plain(), Self::Enqueue(push) if push.is_follow_up)
+        matches!(self.plain(), Self::Push(push) if push.is_follow_up)
     }
 
     /// Builds a command that pushes `jobs`.
     #[doc(hidden)]
-    pub fn push(jobs: Vec<Submission>) -> Self {
-        Self::push_items(jobs.into_iter().map(PushItem::from).collect())
-    }
-
-    /// Builds a push from items, which can carry the fields added in format 4.
-    #[doc(hidden)]
-    pub fn push_items(jobs: Vec<PushItem>) -> Self {
-        Self::Enqueue(Push { jobs, ..Push::default() })
+    pub fn push(jobs: Vec<NewJob>) -> Self {
+        Self::Push(Push { jobs, ..Push::default() })
     }
 
     /// Builds a push of one job that the caller will wait for. The generation is derived from the
     /// request id, so that a retry produces an identical command.
     #[doc(hidden)]
-    pub fn awaited_push(job: PushItem, request: u128) -> Self {
+    pub fn awaited_push(job: NewJob, request: u128) -> Self {
         let generation = xxhash_rust::xxh3::xxh3_64(&request.to_be_bytes()).max(1);
-        Self::push_items(vec![PushItem { generation, ..job }])
+        Self::push(vec![NewJob { generation, ..job }])
     }
 
     /// Builds a command that requeues jobs after `delay_ms`, without counting an attempt.
@@ -243,28 +155,21 @@ impl Command {
         Self::Abandon(Abandon { request })
     }
 
-    /// Builds a push that every format supports. See [`Push::is_basic`].
-    #[doc(hidden)]
-    pub fn basic_push(jobs: Vec<NewJob>) -> Self {
-        let jobs = jobs.into_iter().map(|job| Submission::from(job).into()).collect();
-        Self::Enqueue(Push { jobs, is_basic: true, ..Push::default() })
-    }
-
     /// Builds a command that acknowledges jobs.
     #[doc(hidden)]
     pub fn ack(receipts: Vec<Receipt>) -> Self {
-        Self::Finish(Ack { receipts, ..Ack::default() })
+        Self::Ack(Ack { receipts, ..Ack::default() })
     }
 
     /// Builds a command that acknowledges a job and stores its result.
     #[doc(hidden)]
     pub fn ack_with_result(receipt: Receipt, result: JobResult) -> Self {
-        Self::Finish(Ack { receipts: vec![receipt], result: Some(result), ..Ack::default() })
+        Self::Ack(Ack { receipts: vec![receipt], result: Some(result), ..Ack::default() })
     }
 
     /// Builds an ack for a stale receipt, which cancels the job that the receipt was issued for.
     #[doc(hidden)]
     pub fn late_ack(receipt: Receipt) -> Self {
-        Self::Finish(Ack { receipts: vec![receipt], is_late: true, ..Ack::default() })
+        Self::Ack(Ack { receipts: vec![receipt], is_late: true, ..Ack::default() })
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Command, Fire, IfExists, JobChange, Postpone, Submission, Suspend};
+use super::{Ack, Command, IfExists, JobChange, NewJob, Postpone, Push, Suspend};
 use crate::access::Right;
 use crate::collections::priority_queue::OrderKey;
 use crate::compat::record::{OptionalFields, Record};
@@ -11,7 +11,6 @@ use crate::protocol::name::Name;
 use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::queue::reply_cache::SLICE_MS;
 use crate::queue::{DEDUP_MS, JobId, POP_MEMORY_MS, Receipt};
-use crate::superseded_queue_command;
 use crate::work::failure::class_only;
 
 /// The idempotency of commands that nodes wrap in [`Command::Once`].
@@ -20,8 +19,8 @@ const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
 /// Returns the [`Spec`] of a push. If all jobs use `IfExists::Keep`, their ids make a retry safe
 /// for the dedup window, which is assumed to have its default length. Otherwise a retry is safe
 /// only while the reply is cached.
-fn push_spec<'a>(jobs: impl IntoIterator<Item = &'a Submission>) -> Spec {
-    let by_id = jobs.into_iter().all(|one| one.options.if_exists == IfExists::Keep);
+fn push_spec(push: &Push) -> Spec {
+    let by_id = push.jobs.iter().all(|job| job.if_exists == IfExists::Keep);
     let known = if by_id { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
     Spec::new("queue push", Right::Writer, RequestKind::Push, known).adds_data()
 }
@@ -64,8 +63,7 @@ impl Command {
         let manage = |name| Spec::new(name, Admin, Manage, WITHIN_ONCE);
         let internal = |name| Spec::new(name, Admin, Manage, Idempotent).unaudited();
         match self {
-            Self::Enqueue(push) => Spec { since: push.since(), ..push_spec(push.submissions()) },
-            superseded_queue_command!() => self.current().spec(),
+            Self::Push(push) => Spec { since: push.since(), ..push_spec(push) },
             // A pop with a shorter lease is forgotten earlier, but its jobs have been requeued by
             // then.
             Self::Pop { ack, .. } => {
@@ -74,7 +72,7 @@ impl Command {
             }
             // These commands are idempotent, because each receipt identifies one delivery and is
             // never reused.
-            Self::Finish(ack) => Spec { since: ack.since(), ..settle("queue ack") }
+            Self::Ack(ack) => Spec { since: ack.since(), ..settle("queue ack") }
                 .with_release_priority_for_size(ack.optional_fields_size()),
             Self::Nack { .. } => settle("queue nack").with_release_priority(),
             Self::Reject { .. } => settle("queue reject").with_release_priority(),
@@ -103,7 +101,7 @@ impl Command {
             Self::PurgeDead { .. } => Spec::new("queue dlq purge", Admin, Manage, NotIdempotent),
             // Nodes refuse these commands if a client sends them.
             Self::Once { .. } => manage("queue once").unaudited(),
-            Self::SwapSchedule(_) | Self::Fire(_) => internal("queue swap"),
+            Self::SwapSchedule(_) => internal("queue swap"),
             Self::SetClock { .. } => internal("queue clock"),
             Self::Trim(_) => internal("queue trim").with_release_priority(),
         }
@@ -134,7 +132,7 @@ impl Command {
                 | Self::SwapSchedule(_)
                 | Self::SetClock { .. }
                 | Self::Trim(_)
-                | Self::Fire(_)
+                | Self::Push(Push { is_format1: true, .. })
         )
     }
 
@@ -153,8 +151,8 @@ impl Command {
     /// Returns whether the command has an absolute due time, and so needs the wall clock.
     #[doc(hidden)]
     pub fn names_an_instant(&self) -> bool {
-        let has_instant = |one: &Submission| one.options.at_ms.is_some();
-        matches!(&*self.current(), Self::Enqueue(push) if push.submissions().any(has_instant))
+        let has_instant = |job: &NewJob| job.at_ms.is_some();
+        matches!(self, Self::Push(push) if push.jobs.iter().any(has_instant))
             || matches!(
                 self,
                 Self::ChangeJob { change: JobChange::Reschedule { at_ms: Some(_), .. }, .. }
@@ -165,11 +163,9 @@ impl Command {
     #[inline]
     const fn contents(&self) -> (Items<'_>, &str) {
         match self {
-            Self::Enqueue(push) => (Items::Jobs(push.jobs.len()), ""),
-            Self::Push { jobs } => (Items::Jobs(jobs.len()), ""),
-            Self::Finish(ack) => (Items::Receipts(ack.receipts.as_slice()), ""),
+            Self::Push(push) => (Items::Jobs(push.jobs.len()), ""),
             Self::Pop { max, .. } => (Items::UpTo(*max, &[]), ""),
-            Self::Ack { receipts } | Self::Extend { receipts, .. } => {
+            Self::Ack(Ack { receipts, .. }) | Self::Extend { receipts, .. } => {
                 (Items::Receipts(receipts.as_slice()), "")
             }
             Self::Nack { receipts, error, .. }
@@ -200,10 +196,7 @@ impl Command {
             | Self::SetClock { .. }
             | Self::Adjust(_)
             | Self::Abandon(_)
-            | Self::Trim(_)
-            | Self::Fire(_) => (Items::None, ""),
-            Self::Submit { jobs } => (Items::Jobs(jobs.len()), ""),
-            Self::Complete { receipt, .. } => (Items::Receipts(std::slice::from_ref(receipt)), ""),
+            | Self::Trim(_) => (Items::None, ""),
             Self::Progress { receipt, text } => {
                 (Items::Receipts(std::slice::from_ref(receipt)), text.as_str())
             }
@@ -217,8 +210,7 @@ impl Command {
     /// Commands that are [`WITHIN_ONCE`] or not idempotent always need it.
     fn fingerprint(&self, part: &mut impl FnMut(&[u8])) -> bool {
         match self {
-            Self::Enqueue(push) => push.fingerprint(part),
-            superseded_queue_command!() => return self.current().fingerprint(part),
+            Self::Push(push) => push.fingerprint(part),
             Self::Redrive { ids, max } | Self::PurgeDead { ids, max } => {
                 part(&[u8::from(matches!(self, Self::Redrive { .. }))]);
                 part(&max.to_be_bytes());
@@ -242,7 +234,7 @@ impl Command {
             Self::ChangeJob { id, change } => part(format!("{id} {change:?}").as_bytes()),
             Self::ClearFence { name } => part(format!("clear {name:?}").as_bytes()),
             Self::Pop { .. }
-            | Self::Finish(_)
+            | Self::Ack(_)
             | Self::Nack { .. }
             | Self::Reject { .. }
             | Self::Release { .. }
@@ -254,7 +246,6 @@ impl Command {
             | Self::Postpone(_)
             | Self::Abandon(_)
             | Self::Trim(_)
-            | Self::Fire(_)
             | Self::Once { .. } => return false,
         }
         true
@@ -330,7 +321,7 @@ impl Command {
             Items::UpTo(_, ids) => ids.iter().map(|id| id.as_str().len() + 2).sum(),
             Items::Jobs(_) | Items::None => 0,
         };
-        listed + text.len() + self.plain().current().other_bytes() + 64
+        listed + text.len() + self.plain().other_bytes() + 64
     }
 
     /// Returns the approximate size of the command's data that `contents` does not cover, such as
@@ -338,13 +329,13 @@ impl Command {
     fn other_bytes(&self) -> usize {
         if let Self::Pop { consumer, .. } = self {
             consumer.as_str().len()
-        } else if let Self::Enqueue(push) = self {
+        } else if let Self::Push(push) = self {
             push.size()
-        } else if let Self::Finish(ack) = self {
+        } else if let Self::Ack(ack) = self {
             ack.optional_fields_size()
-        } else if let Self::SwapSchedule(swap) | Self::Fire(Fire { swap, .. }) = self {
+        } else if let Self::SwapSchedule(swap) = self {
             let record = swap.new.as_ref().map_or(0, |new| new.definition.len());
-            swap.name.as_str().len() + record + swap.job.as_ref().map_or(0, Submission::size)
+            swap.name.as_str().len() + record + swap.job.as_ref().map_or(0, NewJob::size)
         } else {
             0
         }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Submission;
+use super::NewJob;
 use crate::queue::JobId;
 
 /// The stored record of a schedule.
@@ -30,7 +30,7 @@ pub struct ScheduleSwap {
     /// The new record, or `None` to delete the schedule.
     pub new: Option<StoredSchedule>,
     /// The job to push, if any. If the queue refuses it, the outcome is `LimitReached`.
-    pub job: Option<Submission>,
+    pub job: Option<NewJob>,
 }
 
 /// Which schedules of a queue to read.

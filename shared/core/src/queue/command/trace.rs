@@ -71,9 +71,9 @@ impl Push {
     fn move_trace_into_headers(&mut self) {
         let Some(added) = self.trace.take().map(|trace| trace.headers()) else { return };
         let size = |job: &NewJob| job.payload.len() + size_of_headers(&job.headers);
-        let mut total: usize = self.submissions().map(|one| size(&one.job)).sum();
+        let mut total: usize = self.jobs.iter().map(size).sum();
         let more = size_of_headers(&added);
-        for NewJob { headers, .. } in self.jobs.iter_mut().map(|item| &mut item.submission.job) {
+        for NewJob { headers, .. } in &mut self.jobs {
             let fits =
                 size_of_headers(headers) + more <= HEADERS_MAX && total + more <= BATCH_BYTES_MAX;
             if fits && !headers.iter().any(|(name, _)| is_trace_header(name)) {
@@ -88,7 +88,7 @@ impl Command {
     /// Attaches the producer's trace context to a push. Other commands are unchanged.
     #[doc(hidden)]
     pub fn set_trace(&mut self, trace: &TraceContext) {
-        if let Self::Enqueue(push) = self {
+        if let Self::Push(push) = self {
             push.trace = Some(Box::new(trace.clone()));
         }
     }
@@ -99,7 +99,7 @@ impl Command {
     pub fn move_trace_into_headers(&mut self) {
         if let Self::Once { command, .. } = self {
             command.move_trace_into_headers();
-        } else if let Self::Enqueue(push) = self {
+        } else if let Self::Push(push) = self {
             push.move_trace_into_headers();
         }
     }
@@ -113,7 +113,7 @@ mod tests {
     const TRACE: &str = "0123456789abcdef0123456789abcdef";
 
     fn traced_push(jobs: Vec<NewJob>, span: u64) -> Command {
-        let mut command = Command::basic_push(jobs);
+        let mut command = Command::push(jobs);
         let trace = TraceContext::parse(&format!("00-{TRACE}-{span:016x}-01"), "a=b").unwrap();
         command.set_trace(&trace);
         command
@@ -122,8 +122,8 @@ mod tests {
     fn header_counts(mut command: Command) -> Vec<usize> {
         command.move_trace_into_headers();
         assert_eq!(crate::queue::check::check(&command), Ok(()));
-        let Command::Enqueue(push) = command else { panic!("not a push") };
-        push.submissions().map(|one| one.job.headers.len()).collect()
+        let Command::Push(push) = command else { panic!("not a push") };
+        push.jobs.iter().map(|one| one.headers.len()).collect()
     }
 
     #[test]
@@ -153,7 +153,7 @@ mod tests {
         };
         let job = || vec![NewJob::numbered(1)];
         assert_eq!(key(traced_push(job(), 1)), key(traced_push(job(), 2)));
-        assert_eq!(key(traced_push(job(), 1)), key(Command::basic_push(job())));
+        assert_eq!(key(traced_push(job(), 1)), key(Command::push(job())));
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub struct Calls<'a> {
 impl<'a> Calls<'a> {
     /// Prepares `commands` for execution on `queue`.
     pub fn new(queue: &'a Name, commands: &'a [Command]) -> Self {
-        let left = Command::upgrade_legacy_commands(commands);
+        let left = Cow::Borrowed(commands);
         let outcomes = Vec::new();
         Self { queue, left, outcomes, begun: None, woken: false, full: false, deadline_ms: None }
     }
@@ -99,11 +99,11 @@ impl<'a> Calls<'a> {
 fn without_jobs(command: &Command, count: usize) -> Command {
     if let Command::Once { key, command } = command {
         Command::Once { key: *key, command: Box::new(without_jobs(command, count)) }
-    } else if let Command::Enqueue(push) = command {
-        Command::Enqueue(push.filter_jobs(|position| position >= count))
-    } else if let Command::Finish(ack) = command {
+    } else if let Command::Push(push) = command {
+        Command::Push(push.filter_jobs(|position| position >= count))
+    } else if let Command::Ack(ack) = command {
         let receipts = ack.receipts.iter().skip(count).cloned().collect();
-        Command::Finish(Ack { receipts, ..ack.clone() })
+        Command::Ack(Ack { receipts, ..ack.clone() })
     } else {
         command.clone()
     }

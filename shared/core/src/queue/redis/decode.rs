@@ -44,7 +44,7 @@ pub struct ScriptResult {
 /// # Errors
 /// A reply that the script never sends; the text is for the log. It is unknown what the call did.
 pub fn decode(commands: &[Command], reply: Reply) -> Result<ScriptResult, String> {
-    decode_piece(&Command::upgrade_legacy_commands(commands), reply).map(|(done, _)| done)
+    decode_piece(commands, reply).map(|(done, _)| done)
 }
 
 /// Like `decode`, but also returns the remainder of the last answered command, if that command
@@ -136,7 +136,7 @@ fn split_off_remainder(
 /// Returns whether `outcome` covers only the first jobs of a push or an ack.
 pub(super) fn is_partial(command: &Command, outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Pushed(jobs) if jobs.len() < command.items())
-        || matches!((command, outcome), (Command::Finish(ack), Outcome::Settled(some)) if some.len() < ack.receipts.len())
+        || matches!((command, outcome), (Command::Ack(ack), Outcome::Settled(some)) if some.len() < ack.receipts.len())
 }
 
 /// Returns the number of commands that have an outcome, if the call stopped within this run.
@@ -205,7 +205,7 @@ fn decode_single(command: &Command, count: u64) -> Read<Outcome> {
         | Command::Configure { .. }
         | Command::Adjust(_)
         | Command::SetClock { .. } => Ok(Outcome::Set),
-        Command::Finish(_) | Command::Progress { .. } => {
+        Command::Ack(_) | Command::Progress { .. } => {
             Ok(Outcome::Settled(vec![if count > 0 { Settled::Done } else { Settled::Stale }]))
         }
         Command::ChangeJob { .. } => {
@@ -214,7 +214,7 @@ fn decode_single(command: &Command, count: u64) -> Read<Outcome> {
             let before = before.map(|(_, state)| state);
             Ok(Outcome::JobChanged { before, is_changed: count % 2 == 1 })
         }
-        Command::SwapSchedule(_) | Command::Fire(_) => Ok(match count {
+        Command::SwapSchedule(_) => Ok(match count {
             0 | 1 => Outcome::Swapped(count == 1),
             2 => Outcome::LimitReached(NO_ROOM.to_owned()),
             3 => Outcome::LimitReached(too_many_schedules_message()),
@@ -228,11 +228,7 @@ fn decode_single(command: &Command, count: u64) -> Read<Outcome> {
         | Command::GiveBack { .. }
         | Command::Abandon(_)
         | Command::ClearFence { .. } => Ok(Outcome::Moved(count)),
-        Command::Push { .. }
-        | Command::Submit { .. }
-        | Command::Ack { .. }
-        | Command::Complete { .. }
-        | Command::Enqueue(_)
+        Command::Push(_)
         | Command::Pop { .. }
         | Command::Nack { .. }
         | Command::Reject { .. }
@@ -294,7 +290,7 @@ fn decode_push(
     let all: Vec<Pushed> = all.collect::<Read<_>>()?;
     let is_whole = letters.len() == command.items();
     let is_awaited =
-        matches!(command, Command::Enqueue(push) if push.awaited_job_generation().is_some());
+        matches!(command, Command::Push(push) if push.awaited_job_generation().is_some());
     let awaited = all.first().filter(|_| is_awaited).map(|one| (one.clone(), next_number(larger)));
     if is_whole && letters.contains(&b'm') && !all.iter().any(Pushed::is_accepted) {
         return Ok(Outcome::LimitReached(NO_MEMORY.to_owned()));

@@ -11,12 +11,11 @@ use super::{names_key, partition, queue_key};
 use crate::protocol::name::Name;
 use crate::queue::by_id::force_release_message;
 use crate::queue::{
-    Abandon, Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Postpone, PushItem, Receipt,
+    Abandon, Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Postpone, Receipt,
     ScheduleSwap, Trim, truncate_error,
 };
 use crate::redis::Call;
 use crate::redis::bytes::{put_big_endian, put_length_prefix};
-use crate::superseded_queue_command;
 
 /// How the script executes a command.
 #[derive(Debug, Clone, Copy)]
@@ -36,11 +35,11 @@ pub(super) fn operation(command: &Command) -> Operation {
     let batched = |letter, kind| Operation { letter, kind, is_long: false };
     let single = |letter| batched(letter, Kind::Single);
     match command {
-        Command::Enqueue(push) if push.is_follow_up => batched("Q", Kind::Push),
-        Command::Enqueue(_) => batched("P", Kind::Push),
+        Command::Push(push) if push.is_follow_up => batched("Q", Kind::Push),
+        Command::Push(_) => batched("P", Kind::Push),
         Command::Pop { .. } => batched("T", Kind::Pop),
-        Command::Finish(Ack { is_late: true, .. }) => single("B"),
-        Command::Finish(Ack { result: None, .. }) => batched("A", Kind::Ack),
+        Command::Ack(Ack { is_late: true, .. }) => single("B"),
+        Command::Ack(Ack { result: None, .. }) => batched("A", Kind::Ack),
         Command::Nack { .. }
         | Command::Reject { .. }
         | Command::Release { .. }
@@ -54,17 +53,16 @@ pub(super) fn operation(command: &Command) -> Operation {
         Command::GiveBack { .. } | Command::Abandon(_) => single("G"),
         Command::Trim(_) => single("H"),
         Command::Adjust(_) => single("M"),
-        Command::Finish(_) => single("C"),
+        Command::Ack(_) => single("C"),
         Command::Progress { .. } => single("O"),
         Command::ChangeJob { .. } => single("J"),
         Command::Configure { .. } => single("F"),
         Command::ClearFence { .. } => single("E"),
-        Command::SwapSchedule(_) | Command::Fire(_) => single("Y"),
+        Command::SwapSchedule(_) => single("Y"),
         Command::SetClock { .. } => single("N"),
         Command::Redrive { .. } => Operation { is_long: true, ..single("D") },
         Command::PurgeDead { .. } => Operation { is_long: true, ..single("X") },
         Command::Once { command, .. } => operation(command),
-        superseded_queue_command!() => operation(&command.current()),
     }
 }
 
@@ -86,7 +84,7 @@ pub fn is_long(command: &Command) -> bool {
 /// # Limits
 /// Redis does nothing else meanwhile, so a call may leave commands to [the next](super::Calls).
 pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
-    encode_call(queue, &Command::upgrade_legacy_commands(commands), None, now_ms, None)
+    encode_call(queue, commands, None, now_ms, None)
 }
 
 /// Encodes commands as one call. If the commands continue an earlier call, `resumed` is
@@ -100,9 +98,8 @@ pub(super) fn encode_call(
 ) -> Call {
     let runs = group_into_runs(commands);
     // When Redis is full, it refuses only the commands that add jobs or schedules.
-    let adds = |one: &Command| {
-        Kind::of(one) == Kind::Push || matches!(one, Command::SwapSchedule(_) | Command::Fire(_))
-    };
+    let adds =
+        |one: &Command| Kind::of(one) == Kind::Push || matches!(one, Command::SwapSchedule(_));
     let brings = if commands.iter().any(adds) { "P" } else { "" };
     let resumed = resumed.map(|jobs| jobs.to_string()).unwrap_or_default();
     let mut how = format!("{brings}{resumed}").into_bytes();
@@ -124,7 +121,7 @@ pub(super) fn encode_call(
 /// Returns the letter that tells the script in advance which of its optional parts this command
 /// needs.
 fn script_part_letter(command: &Command) -> Option<u8> {
-    let has_options = matches!(command, Command::Enqueue(push) if !push.jobs.iter().all(is_plain));
+    let has_options = matches!(command, Command::Push(push) if !push.jobs.iter().all(is_plain));
     match Kind::of(command) {
         Kind::Pop => Some(b't'),
         Kind::Settle => Some(b's'),
@@ -181,18 +178,13 @@ fn key_bytes(command: &Command) -> Vec<u8> {
 /// Encodes the arguments of one command. Returns its number of items in the run.
 fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
     match command {
-        Command::Enqueue(push) => {
-            for one in &push.jobs {
-                if push.is_basic {
-                    let job = &one.submission.job;
-                    encode_job(args, encode_job_header(job, &job.headers), job, &job.headers);
-                } else {
-                    encode_push_item(args, one);
-                }
+        Command::Push(push) => {
+            for job in &push.jobs {
+                encode_push_item(args, job);
             }
             return push.jobs.len();
         }
-        Command::Finish(Ack { receipts, result, .. }) => {
+        Command::Ack(Ack { receipts, result, .. }) => {
             if let Some(result) = result {
                 args.extend([result.0.clone(), encode_decimal(1)]);
             }
@@ -215,8 +207,7 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
             args.extend([encode_decimal(trim.batch_size()), b"dead".to_vec()]);
         }
         Command::Adjust(change) => args.extend(encode_settings_change(change)),
-        Command::SwapSchedule(swap) => encode_swap(args, swap, swap.job.clone().map(Into::into)),
-        Command::Fire(fire) => encode_swap(args, &fire.swap, fire.item()),
+        Command::SwapSchedule(swap) => encode_swap(args, swap),
         Command::Pop { request, max, lease_ms, ack, consumer } => {
             let mut wish = Vec::with_capacity(13);
             put_big_endian(&mut wish, 4, u64::from(*max));
@@ -246,7 +237,6 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
         Command::GiveBack { request } => args.extend([request_bytes(*request), Vec::new()]),
         Command::Abandon(Abandon { request }) => args.extend([request_bytes(*request), "*".into()]),
         Command::Once { command, .. } => return encode_command(args, command),
-        superseded_queue_command!() => return encode_command(args, &command.current()),
     }
     1
 }
@@ -264,8 +254,8 @@ fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
     args.extend([id_bytes(id), kind.into(), one, other]);
 }
 
-fn encode_swap(args: &mut Vec<Vec<u8>>, swap: &ScheduleSwap, job: Option<PushItem>) {
-    let ScheduleSwap { name, expected, new, .. } = swap;
+fn encode_swap(args: &mut Vec<Vec<u8>>, swap: &ScheduleSwap) {
+    let ScheduleSwap { name, expected, new, job } = swap;
     let new = new.as_ref().map(schedule_bytes).unwrap_or_default();
     args.extend([
         name.as_str().into(),
@@ -274,7 +264,7 @@ fn encode_swap(args: &mut Vec<Vec<u8>>, swap: &ScheduleSwap, job: Option<PushIte
         encode_decimal(job.is_some()),
     ]);
     if let Some(one) = job {
-        encode_push_item(args, &one);
+        encode_push_item(args, one);
     }
 }
 
@@ -282,7 +272,7 @@ fn optional_u64_bytes(number: Option<u64>) -> Vec<u8> {
     number.map(|number| number.to_be_bytes().to_vec()).unwrap_or_default()
 }
 
-/// Encodes the JOB header (see `lua/common.lua`) with the fields that all formats share.
+/// Encodes the JOB header (see `lua/common.lua`) without its options.
 pub(super) fn encode_job_header(job: &NewJob, headers: &[(String, String)]) -> Vec<u8> {
     let mut head = id_bytes(&job.id);
     put_big_endian(&mut head, 4, job.delay_ms);
@@ -409,13 +399,9 @@ impl Command {
             Self::Extend { receipts, lease_ms } => {
                 Self::Extend { receipts: left(receipts)?, lease_ms: *lease_ms }
             }
-            Self::Push { .. }
-            | Self::Submit { .. }
-            | Self::Ack { .. }
-            | Self::Complete { .. }
-            | Self::Enqueue(_)
+            Self::Push(_)
             | Self::Pop { .. }
-            | Self::Finish(_)
+            | Self::Ack(_)
             | Self::Pause { .. }
             | Self::Suspend(_)
             | Self::Resume
@@ -434,7 +420,6 @@ impl Command {
             | Self::Adjust(_)
             | Self::Abandon(_)
             | Self::Trim(_)
-            | Self::Fire(_)
             | Self::SetClock { .. } => return None,
         })
     }

@@ -1,14 +1,12 @@
-//! Encodes and decodes the Redis data that format 3 added: JOB, OPTIONS, SETTINGS and SCHEDULE in
-//! `lua/common.lua`.
+//! Encodes and decodes JOB, OPTIONS, SETTINGS and SCHEDULE in `lua/common.lua`.
 
 use super::encode::{encode_job, encode_job_header, limits_bytes};
 use super::record::Record;
-use crate::compat::format::Format;
-use crate::compat::record::Record as _;
+use crate::compat::record::OptionalFields as _;
 use crate::protocol::name::Name;
 use crate::queue::{
-    Backoff, DELAY_MAX_MS, History, IfExists, JobOptions, Limits, NewJob, PushItem, Rate, Settings,
-    SettingsChange, SqsSettings, Standing, StoredSchedule, Submission,
+    Backoff, DELAY_MAX_MS, History, IfExists, Limits, NewJob, Rate, Settings, SettingsChange,
+    SqsSettings, Standing, StoredSchedule,
 };
 use crate::redis::bytes::{Bytes, put_big_endian, put_length_prefix};
 use crate::redis::reply::Read;
@@ -42,50 +40,43 @@ pub(super) fn parse_optional_name(text: &str) -> Read<Option<Name>> {
     (!text.is_empty()).then(parse).transpose()
 }
 
-/// Returns whether a job needs no OPTIONS, and so takes the same fast path through the script as
-/// the jobs of a `Push`.
-pub(super) fn is_plain(item: &PushItem) -> bool {
-    let Submission { job, options } = &item.submission;
-    options.is_plain()
+/// Returns whether a job needs no OPTIONS, and so takes the fast path through the script.
+pub(super) fn is_plain(job: &NewJob) -> bool {
+    job.is_plain()
         && job.delay_ms.max(job.ttl_ms) <= DELAY_MAX_MS
-        && item.since() == Format::FIRST
+        && job.optional_fields_size() == 0
 }
 
-pub(super) fn encode_push_item(args: &mut Vec<Vec<u8>>, item: &PushItem) {
-    let Submission { job, options } = &item.submission;
-    let is_plain = is_plain(item);
-    let added = (!is_plain).then(|| options.headers(&job.headers));
+pub(super) fn encode_push_item(args: &mut Vec<Vec<u8>>, job: &NewJob) {
+    let is_plain = is_plain(job);
+    let added = (!is_plain).then(|| job.delivered_headers());
     let headers = added.as_ref().unwrap_or(&job.headers);
     let mut head = encode_job_header(job, headers);
-    head.push(u8::from(options.default_attempts) + 2 * u8::from(options.default_backoff));
+    head.push(u8::from(job.default_attempts) + 2 * u8::from(job.default_backoff));
     if !is_plain {
-        put_options(&mut head, job, options);
+        put_options(&mut head, job);
     }
-    if item.since() > Format::FIRST {
-        put_big_endian(&mut head, 8, item.generation);
-        put_big_endian(&mut head, 6, item.redrive_ttl_ms);
-        let standing = STANDINGS.iter().position(|one| Some(*one) == item.standing);
+    if job.optional_fields_size() > 0 {
+        put_big_endian(&mut head, 8, job.generation);
+        put_big_endian(&mut head, 6, job.redrive_ttl_ms);
+        let standing = STANDINGS.iter().position(|one| Some(*one) == job.standing);
         put_length_prefix(&mut head, 1, standing.map_or(0, |at| at + 1));
     }
     encode_job(args, head, job, headers);
 }
 
-fn put_options(head: &mut Vec<u8>, job: &NewJob, options: &JobOptions) {
-    put_length_prefix(
-        head,
-        1,
-        IF_EXISTS.iter().position(|one| *one == options.if_exists).unwrap_or(0),
-    );
+fn put_options(head: &mut Vec<u8>, job: &NewJob) {
+    put_length_prefix(head, 1, IF_EXISTS.iter().position(|one| *one == job.if_exists).unwrap_or(0));
     put_big_endian(head, 6, job.delay_ms);
     put_big_endian(head, 6, job.ttl_ms);
-    put_option(head, options.at_ms);
-    put_big_endian(head, 4, options.timeout_ms);
-    put_option(head, options.retention_ms);
-    put_bytes(head, 1, name_bytes(options.group.as_ref()));
-    let fence = options.fence.as_ref();
+    put_option(head, job.at_ms);
+    put_big_endian(head, 4, job.timeout_ms);
+    put_option(head, job.retention_ms);
+    put_bytes(head, 1, name_bytes(job.group.as_ref()));
+    let fence = job.fence.as_ref();
     let fence = fence.map(|one| [&one.token.to_be_bytes(), name_bytes(one.name.as_ref())].concat());
     put_bytes(head, 2, &fence.unwrap_or_default());
-    let history = options.history.as_deref();
+    let history = job.history.as_deref();
     put_bytes(head, 4, &history.and_then(encode_marks).unwrap_or_default());
     let cause = history.and_then(|past| past.cause.as_ref()).map(|cause| format!("x{cause}"));
     put_bytes(head, 2, cause.unwrap_or_default().as_bytes());
@@ -104,7 +95,7 @@ fn encode_marks(history: &History) -> Option<Vec<u8>> {
 }
 
 /// Decodes a successor, which is added when the current job with its id ends.
-pub(super) fn decode_successor(value: &[u8]) -> Read<Submission> {
+pub(super) fn decode_successor(value: &[u8]) -> Read<NewJob> {
     let mut rest = Bytes(value);
     let mut head = rest.read_length_prefixed(4)?;
     let id = head.take(16)?;
@@ -114,20 +105,35 @@ pub(super) fn decode_successor(value: &[u8]) -> Read<Submission> {
     let defaults = head.read_u64(1)?;
     head.take(1)?;
     let (delay_ms, ttl_ms) = (head.read_u64(6)?, head.read_u64(6)?);
-    let options = JobOptions {
+    let (at_ms, timeout_ms) = (read_option(&mut head)?, head.read_u64(4)?);
+    let (retention_ms, group) = (read_option(&mut head)?, parse_optional_name(&head.text(1)?)?);
+    // Skip the fence, the marks and the cause, which do not apply to a successor.
+    for width in [2, 4, 2] {
+        head.read_length_prefixed(width)?;
+    }
+    // The optional fields are present only if one is set. They begin with the generation.
+    let redrive_ttl_ms =
+        if head.0.is_empty() { 0 } else { head.take(8).and_then(|_| head.read_u64(6))? };
+    let Record { id, payload, priority, max_attempts, backoff, headers, .. } = record;
+    Ok(NewJob {
+        id,
+        payload,
+        priority,
+        delay_ms,
+        max_attempts,
+        backoff,
+        ttl_ms,
+        headers,
         default_attempts: defaults & 1 > 0,
         default_backoff: defaults & 2 > 0,
         if_exists: IfExists::Again,
-        at_ms: read_option(&mut head)?,
-        timeout_ms: head.read_u64(4)?,
-        retention_ms: read_option(&mut head)?,
-        group: parse_optional_name(&head.text(1)?)?,
-        fence: None,
-        history: None,
-    };
-    let Record { id, payload, priority, max_attempts, backoff, headers, .. } = record;
-    let job = NewJob { id, payload, priority, delay_ms, max_attempts, backoff, ttl_ms, headers };
-    Ok(Submission { job, options })
+        at_ms,
+        group,
+        timeout_ms,
+        retention_ms,
+        redrive_ttl_ms,
+        ..NewJob::default()
+    })
 }
 
 pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {

@@ -93,7 +93,7 @@ impl CommandRecorder<'_> {
     pub(super) fn record_settlement(&mut self, command: &Command, all: &[Settled]) {
         let is_valid = |(_, how): &(&Receipt, &Settled)| **how != Settled::Stale;
         match command {
-            Command::Finish(ack) if !ack.is_late => {
+            Command::Ack(ack) if !ack.is_late => {
                 for one in ack.receipts.iter().zip(all) {
                     if is_valid(&one) {
                         let run = self.finish_delivery(one.0);

@@ -2,9 +2,9 @@
 
 use crate::api::protocol::name::Name;
 use crate::api::queue::{
-    Backoff, Batch, Command, Delivery, JobChange, JobId, JobLookup, JobOptions, JobView, NewJob,
-    Outcome, Popped, Pushed, Query, QueryResult, QueueMachine, Receipt, Request, Settings, Settled,
-    State, Stats, Submission,
+    Backoff, Batch, Command, Delivery, JobChange, JobId, JobLookup, JobView, NewJob, Outcome,
+    Popped, Pushed, Query, QueryResult, QueueMachine, Receipt, Request, Settings, Settled, State,
+    Stats,
 };
 use crate::api::raft::LogPosition;
 
@@ -27,6 +27,7 @@ pub(crate) fn job(text: &str) -> NewJob {
         backoff: Backoff { base_ms: 1_000, max_ms: 10_000 },
         ttl_ms: 0,
         headers: Vec::new(),
+        ..NewJob::default()
     }
 }
 
@@ -60,12 +61,12 @@ impl Bench {
     }
 
     pub(crate) fn push(&mut self, jobs: Vec<NewJob>) -> Vec<Pushed> {
-        let Outcome::Pushed(done) = self.run(Command::Push { jobs }) else { panic!("not pushed") };
+        let Outcome::Pushed(done) = self.run(Command::push(jobs)) else { panic!("not pushed") };
         done
     }
 
-    pub(crate) fn submit(&mut self, job: NewJob, options: JobOptions) -> Pushed {
-        let outcome = self.run(Command::Submit { jobs: vec![Submission { job, options }] });
+    pub(crate) fn submit(&mut self, job: NewJob) -> Pushed {
+        let outcome = self.run(Command::push(vec![job]));
         let Outcome::Pushed(mut done) = outcome else { panic!("{outcome:?}") };
         done.pop().unwrap()
     }
@@ -115,7 +116,7 @@ impl Bench {
     }
 
     pub(crate) fn ack(&mut self, receipt: &Receipt) -> Settled {
-        self.settle(Command::Ack { receipts: vec![receipt.clone()] })
+        self.settle(Command::ack(vec![receipt.clone()]))
     }
 
     pub(crate) fn nack(&mut self, receipt: &Receipt, delay_ms: Option<u64>) -> Settled {

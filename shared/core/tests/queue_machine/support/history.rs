@@ -113,8 +113,8 @@ impl Act {
     pub(crate) fn command(&self, serial: u64, receipts: &[Receipt]) -> Option<Command> {
         Some(match self {
             Self::Wait(_) => return None,
-            Self::Push { id, priority, delay_ms, max_attempts, ttl_ms } => Command::Push {
-                jobs: vec![NewJob {
+            Self::Push { id, priority, delay_ms, max_attempts, ttl_ms } => {
+                Command::push(vec![NewJob {
                     id: job_id(*id),
                     payload: format!("payload {serial}").into_bytes(),
                     priority: *priority,
@@ -123,8 +123,9 @@ impl Act {
                     backoff: Backoff { base_ms: 200, max_ms: 1_000 },
                     ttl_ms: *ttl_ms,
                     headers: vec![("n".to_owned(), serial.to_string())],
-                }],
-            },
+                    ..NewJob::default()
+                }])
+            }
             Self::Pop { request, max, lease_ms, ack } => Command::Pop {
                 request: u128::from(*request),
                 max: *max,
@@ -161,7 +162,7 @@ impl SettleAction {
     fn command(self, receipts: Vec<Receipt>) -> Command {
         let error = "a reason".to_owned();
         match self {
-            Self::Ack => Command::Ack { receipts },
+            Self::Ack => Command::ack(receipts),
             Self::Nack(delay_ms) => Command::Nack { receipts, delay_ms, error },
             Self::Reject => Command::Reject { receipts, error },
             Self::Release => Command::Release { receipts },

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::api::queue::{
-    Command, Delivery, JobId, NewJob, Outcome, Popped, Pushed, Receipt, Settled,
+    Ack, Command, Delivery, JobId, NewJob, Outcome, Popped, Push, Pushed, Receipt, Settled,
 };
 
 /// Tracks what a client can know about the queue, and checks each outcome against it.
@@ -31,7 +31,7 @@ impl InvariantChecker {
     /// Checks one command and its outcome against the invariants.
     pub(crate) fn check_step(&mut self, now: u64, command: &Command, outcome: &Outcome) -> Verdict {
         match (command, outcome) {
-            (Command::Push { jobs }, Outcome::Pushed(done)) => {
+            (Command::Push(Push { jobs, .. }), Outcome::Pushed(done)) => {
                 jobs.iter().zip(done).try_for_each(|(job, done)| self.record_push(now, job, done))
             }
             (Command::Pop { request, lease_ms, ack, .. }, Outcome::Popped(popped)) => {
@@ -48,7 +48,7 @@ impl InvariantChecker {
                 }
                 Ok(())
             }
-            (Command::Ack { receipts }, Outcome::Settled(done)) => {
+            (Command::Ack(Ack { receipts, .. }), Outcome::Settled(done)) => {
                 self.check_settlement(now, receipts, done, "ack", 0)
             }
             (Command::Nack { receipts, delay_ms, .. }, Outcome::Settled(done)) => {

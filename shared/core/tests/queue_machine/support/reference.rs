@@ -1,8 +1,8 @@
 //! A naive reference model of the queue, which keeps one list and searches it for every operation.
 
 use crate::api::queue::{
-    Command, Delivery, JobId, Limits, NewJob, Outcome, Overflow, Popped, Pushed, Receipt, Settled,
-    State, backoff_ms,
+    Ack, Command, Delivery, JobId, Limits, NewJob, Outcome, Overflow, Popped, Push, Pushed,
+    Receipt, Settled, State, backoff_ms,
 };
 
 #[derive(Debug, Clone)]
@@ -46,13 +46,13 @@ impl Reference {
         self.process_due_jobs();
         self.forget_pops();
         Some(match command? {
-            Command::Push { jobs } => {
+            Command::Push(Push { jobs, .. }) => {
                 Outcome::Pushed(jobs.iter().map(|job| self.push(job)).collect())
             }
             Command::Pop { request, max, lease_ms, ack, .. } => {
                 Outcome::Popped(self.pop(*request, *max, *lease_ms, *ack))
             }
-            Command::Ack { receipts } => self.settle_each(receipts, "ack", Self::ack),
+            Command::Ack(Ack { receipts, .. }) => self.settle_each(receipts, "ack", Self::ack),
             Command::Nack { receipts, delay_ms, error } => {
                 self.settle_each(receipts, "nack", |me, at| me.fail_job(at, error, *delay_ms))
             }

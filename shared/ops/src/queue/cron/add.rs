@@ -89,7 +89,7 @@ impl Operation for Add {
     async fn run(self, backend: &dyn Backend) -> Result<QueueScheduleChange> {
         let timing = self.timing(backend)?;
         let mut job = self.job.template()?;
-        job.job.payload = self.payload;
+        job.payload = self.payload;
         let missed = match self.missed {
             None | Some(MissedArg::RunOnce) => Missed::RunOnce,
             Some(MissedArg::Skip) => Missed::Skip,

@@ -1,7 +1,7 @@
 //! The JSON and table representations of schedules.
 
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{JobId, Submission};
+use dsync_core::queue::JobId;
 use dsync_core::schedule::{NO_OVERLAP_HEADER, ScheduleStatus, ScheduleView, Timing};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -63,7 +63,7 @@ impl ScheduleFields {
             Timing::Cron { expression, zone } => (Some(expression), Some(zone), None),
             Timing::Every { interval_ms } => (None, None, Some(interval_ms)),
         };
-        let Submission { job, options } = &view.schedule.job;
+        let job = &view.schedule.job;
         let mut headers = headers_to_json(&job.headers);
         headers.shift_remove(NO_OVERLAP_HEADER);
         Self {
@@ -78,12 +78,12 @@ impl ScheduleFields {
             problem: view.problem.clone(),
             payload: Payload::from_bytes(&job.payload, false),
             priority: job.priority,
-            max_attempts: (!options.default_attempts).then_some(job.max_attempts),
-            backoff_ms: (!options.default_backoff).then_some(job.backoff.base_ms),
+            max_attempts: (!job.default_attempts).then_some(job.max_attempts),
+            backoff_ms: (!job.default_backoff).then_some(job.backoff.base_ms),
             ttl_ms: (job.ttl_ms > 0).then_some(job.ttl_ms),
-            time_limit_ms: (options.timeout_ms > 0).then_some(options.timeout_ms),
-            retention_ms: options.retention_ms,
-            group: options.group.as_ref().map(Name::to_string),
+            time_limit_ms: (job.timeout_ms > 0).then_some(job.timeout_ms),
+            retention_ms: job.retention_ms,
+            group: job.group.as_ref().map(Name::to_string),
             headers,
         }
     }

@@ -150,7 +150,7 @@ parts.extra = is_rare and function()
       if one.how == 'dead' then discard_letter(id) else need('window').forget_id(id) end
       local head, from = unpackb('>I4c0', successor)
       local options = need('options').read(head)
-      options.marks, options.cause, options.standing, options.redrive_ttl = nil, nil, nil, nil
+      options.marks, options.cause, options.standing = nil, nil, nil
       options.generation = extra.generation
       need('push').take_in(id, head, sub(successor, from), options)
       work = work + MOVED + #successor
