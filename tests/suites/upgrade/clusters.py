@@ -41,6 +41,11 @@ def free_ports(count: int) -> list[int]:
             return ports
 
 
+def redis_data(*arguments: object) -> None:
+    ended = subprocess.run([str(REDIS_DATA), *map(str, arguments)], capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
+
+
 class Redis:
     def __init__(self, folder: Path, port: int) -> None:
         self._folder, self.port = folder, port
@@ -61,11 +66,11 @@ class Redis:
         self._server.wait()
 
     def save(self, file: Path) -> None:
-        subprocess.run([str(REDIS_DATA), "save", str(file), "-p", str(self.port)], check=True)
+        redis_data("save", file, "-p", self.port)
 
     def restore(self, file: Path) -> None:
         self.stop()
-        subprocess.run([str(REDIS_DATA), "restore", str(file), str(self._folder)], check=True)
+        redis_data("restore", file, self._folder)
         self._start()
 
 
