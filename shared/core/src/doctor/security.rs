@@ -126,7 +126,7 @@ fn is_local_host(host: &str) -> bool {
 fn check_open_access(node: &NodeObservation) -> Option<Check> {
     let host = node.setting("NODE_HOST");
     let bare = node.setting("CLUSTER_SECRET").is_empty() && !is_local_host(host);
-    bare.then(|| {
+    (bare && node.settings.contains_key("DSYNC_INSECURE")).then(|| {
         Check::warn("DS-SEC-005", format!("{} serves anyone who can reach it", node.node))
             .at(&node.node)
             .with_evidence(format!("NODE_HOST={host}, DSYNC_INSECURE=true and no CLUSTER_SECRET"))

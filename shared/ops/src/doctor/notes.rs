@@ -87,7 +87,7 @@ mod tests {
         let exit = ExitReport { node, role: Role::Lock, address, ms_ago: 0, reason };
         let note = encode(exit.clone()).unwrap();
         assert_eq!(decode(&note), Some(exit));
-        let note = br#"{"node": "a", "role": "lock", "address": "h:1", "ms_ago": 0,
+        let note = br#"{"node": "a", "role": "Lock", "address": "h:1", "ms_ago": 0,
             "why": "DATA_DIR d is in use by another process"}"#;
         assert_eq!(decode(note).unwrap().reason.condition, Condition::DataDirInUse);
     }

@@ -31,8 +31,8 @@ pub struct NodeAnswer<T> {
     pub fields: ReplyFields,
 }
 
-/// Optional fields that can accompany any reply. They are separate from the result, because the
-/// result types can no longer change.
+/// Optional fields that can accompany any reply. They are separate from the result, so that a
+/// later version can add one without changing the encoding of any result.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Record)]
 #[record(reply)]
 pub struct ReplyFields {

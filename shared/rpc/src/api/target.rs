@@ -1,7 +1,7 @@
 //! Addresses an admin request to one role of a node that runs all roles.
 //!
-//! The request header cannot gain a field, so the role is encoded in its target: `queue/NODE`, or
-//! `queue/` for whichever node receives the request. A single-role node ignores the role.
+//! The role is encoded in the request's target: `queue/NODE`, or `queue/` for
+//! whichever node receives the request. A single-role node ignores the role.
 
 use dsync_core::node::Role;
 
