@@ -30,7 +30,7 @@ pub struct CacheConfig {
     pub write: WritePolicy,
     /// `CACHE_MAX_DIRTY_MS`: maximum time until a change is written to the backing store.
     pub max_dirty_ms: u64,
-    /// Keeps the directory in use on Raft, as during an upgrade. Only tests set this.
+    /// Keeps the directory in use on Raft. Only tests set this.
     pub keeps_directory: bool,
 }
 

@@ -90,8 +90,8 @@ impl Share {
 
     /// Assigns the budget to the keys, because a node that reads its replica needs no copies.
     ///
-    /// Copies get the remainder, because the node uses the directory during an upgrade and while
-    /// another node uses write-back.
+    /// Copies get the remainder, because the node uses the directory while another node uses
+    /// write-back.
     fn give_budget_to_keys(budget: u64, configured: CacheConfig) -> Self {
         let memory_bytes = configured.memory_bytes.min(percent_of(budget, EVICTION_PERCENT).max(1));
         let bytes = configured.bytes.min(budget.saturating_sub(memory_bytes).max(1));

@@ -59,20 +59,18 @@ pub enum CacheCall {
         /// The key.
         key: Key,
     },
-    /// Like `Memory`, but sent to a node that can reach the leader when the sender cannot. Since
-    /// format 2.
+    /// Like `Memory`, but sent to a node that can reach the leader when the sender cannot.
     PassOn(StoreRequest),
-    /// Asks how often the node has read these keys lately. Since format 3.
+    /// Asks how often the node has read these keys lately.
     Reads(Vec<Key>),
-    /// Asks a home node to evict keys. Since format 3.
+    /// Asks a home node to evict keys.
     Evict {
         /// Epoch of the sender's view.
         epoch: u64,
         /// The keys to evict. Each is evicted only if it still has the given version.
         keys: Vec<(Key, u64)>,
     },
-    /// Sends several requests to a home node, which replies as soon as some answers are ready. This
-    /// variant and the next three exist since format 4.
+    /// Sends several requests to a home node, which replies as soon as some answers are ready.
     Batch {
         /// Epoch of the sender's view.
         epoch: u64,
@@ -88,7 +86,7 @@ pub enum CacheCall {
     /// keys were invalidated. The reply is `Renewed`.
     Refresh,
     /// Revokes several cache lines. Unlike `Revoke`, the node replies without waiting for writes in
-    /// progress. Since format 5.
+    /// progress.
     RevokeBatch(Vec<(Key, Revocation)>),
 }
 

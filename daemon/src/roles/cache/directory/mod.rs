@@ -1,5 +1,5 @@
-//! The directory protocol, which the cache uses with Redis or write-back, and until an upgrade to
-//! format 6 is finished. [`dsync_core::cache`] describes it.
+//! The directory protocol, which the cache uses with Redis or write-back.
+//! [`dsync_core::cache`] describes it.
 //!
 //! - `keys`: reads and changes of single keys; `many_keys`: of several; `merging`: concurrent changes of one key;
 //!   `abandoned`: changes whose caller has gone; `invalidation`: requests that delete many keys.

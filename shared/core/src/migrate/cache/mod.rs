@@ -1,1 +1,0 @@
-//! The old commands, algorithms and snapshots of the cache.
