@@ -363,7 +363,11 @@ const FAULTS: [(&str, &str, &str); 14] = [
         "if s.stale == 0 or #ids == 0 then return ids end",
         "if true then return ids end",
     ),
-    ("a job that is due goes to the head", "enqueue(failed and 'head' or 'tail'", "enqueue('head'"),
+    (
+        "a job that is due goes to the head",
+        "if is_ready then enqueue('tail'",
+        "if is_ready then enqueue('head'",
+    ),
     ("a job's life goes on while it is leased", "if life > 0 then", "if false then"),
     ("the last attempt is not the last", "attempts >= most then", "attempts > most then"),
 ];

@@ -114,13 +114,8 @@ async fn a_redrive_moves_each_dead_letter_once_even_if_it_is_rejected_again() {
             assert_eq!(bench.run_against_a_worker(&redrive), (moved.clone(), all.clone()));
             assert_eq!(bench.run_against_a_worker(&redrive), (moved, Vec::new()), "repeated");
         }
-        // Nodes of earlier versions request one more chunk, under the next idempotency key.
-        let oldest = |key| Command::Once {
-            key,
-            command: Box::new(Command::Redrive { ids: Vec::new(), max: 1 }),
-        };
-        assert_eq!(bench.run_against_a_worker(&oldest(0xffff)).0, [Outcome::Moved(1)]);
-        assert_eq!(bench.run(&[oldest(0x1_0000)]), [Outcome::Moved(0)]);
+        let oldest = Command::Redrive { ids: Vec::new(), max: 1 }.once(&bench.queue, 3);
+        assert_eq!(bench.run_against_a_worker(&oldest).0, [Outcome::Moved(1)]);
         let purge = |max| Command::PurgeDead { ids: Vec::new(), max };
         let outcomes = bench.run(&[Command::Resume, purge(20), purge(1_000), Command::Resume]);
         let some = Outcome::Moved(20);

@@ -197,11 +197,11 @@ local function load_state(packed)
   }
 end
 
--- Not as STATE: every call writes them to the append-only file, and MessagePack takes a third of the bytes.
-local function save_state()
+-- As STATE, or `is_short`: every call writes them to the append-only file, and MessagePack takes a third of the bytes.
+local function save_state(is_short)
   local all = {
     s.token, s.no, s.due, s.bytes, s.dead_bytes, s.stale, s.level, s.filled, s.lists, s.padded, s.pushed,
     s.duplicates, s.refused, s.delivered, s.acked, s.failed, s.expired, s.died, s.redriven, s.purged
   }
-  return cmsgpack.pack(all)
+  return is_short and cmsgpack.pack(all) or pack(STATE, unpack(all))
 end

@@ -19,7 +19,7 @@ local function save()
   if not existed then call('ZADD', NAMES, 0, ARGV[2]) end
   -- Too short for counters: see `fence.rs`.
   if not packed then call('HSET', C, 's', 'moved in format 3') end
-  local after = save_state()
+  local after = save_state(true)
   if extras and not had_extras then call('HSET', C, 'x', 1) end
   if slices_changed then
     local all = {}
