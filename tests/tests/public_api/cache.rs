@@ -250,3 +250,7 @@ fn selector() -> [Selector; 2] {
 fn size() -> Size {
     Size { keys: any::<u64>(), bytes: any::<u64>(), limit: any::<u64>() }
 }
+
+fn value_as_slice(value: &Bytes) -> &[u8] {
+    value.as_slice()
+}

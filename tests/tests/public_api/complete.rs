@@ -176,7 +176,7 @@ fn item_body(code: &str) -> &str {
 /// Returns the public fields of a struct, the non-unit variants of an enum with their fields, or
 /// the functions of a trait.
 fn member_names(body: &str, is_enum: bool, is_trait: bool) -> Vec<&str> {
-    let lines = || body.lines().map(str::trim);
+    let lines = || body.lines().map(str::trim).filter(|line| !line.starts_with("#[record("));
     let shown = lines().zip(lines().skip(1)).filter(|(before, _)| *before != "#[doc(hidden)]");
     let lines = shown.map(|(_, line)| line).filter(|line| !line.starts_with('#'));
     lines

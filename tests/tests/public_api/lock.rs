@@ -164,3 +164,7 @@ fn holder() -> Holder {
         expires_in_ms: any::<u64>(),
     }
 }
+
+fn permits() -> Mode {
+    Mode::Permits { take: any::<u32>(), of: any::<u32>() }
+}

@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 use dsync::lock::Token;
 use dsync::queue::{
     Backoff, Consumer, ConsumerOptions, Delivered, Durability, Failure, Finished, IfExists, Job,
-    JobDetails, JobEnd, JobGuard, JobId, JobLookup, JobResult, JobView, Producer, PushAllError,
-    Pushed, Queue, QueueError, Rate, Receipt, Settings, SqsSettings, State, Stats, Status,
-    StopReason, Totals,
+    JobDetails, JobEnd, JobGuard, JobId, JobLookup, JobResult, JobView, NewJob, Producer,
+    PushAllError, Pushed, Queue, QueueError, Rate, Receipt, Settings, SqsSettings, State, Stats,
+    Status, StopReason, Totals,
 };
 use dsync::{Client, Fault, Name};
 
@@ -302,4 +302,14 @@ fn settings() -> Settings {
 fn parse_id_and_receipt(text: &str) -> Result<(u128, Receipt), Fault> {
     let _: &str = JobId::parse(text)?.as_str();
     Ok((JobId::random(17).bits(), Receipt::parse(text)?))
+}
+
+fn new_job() -> NewJob {
+    NewJob {
+        delay_ms: any::<u64>(),
+        default_attempts: any::<bool>(),
+        default_backoff: any::<bool>(),
+        history: None,
+        ..NewJob::default()
+    }
 }

@@ -177,7 +177,7 @@ pub enum Outcome {
         last: Token,
     },
     /// The locks of a `Take` were granted, in the requested order. Also returned for an
-    /// `AcquireWith` that was queued with a `waiting_ttl_ms`, and now needs a keep-alive.
+    /// `Acquire` that was queued with a `waiting_ttl_ms`, and now needs a keep-alive.
     Taken {
         /// The session of the holder.
         session: SessionId,
