@@ -359,7 +359,7 @@ mod tests {
 
     #[test]
     fn a_backup_with_fields_of_a_later_format_is_refused() {
-        let mut backup = QueueMachine::new().frozen();
+        let mut backup = QueueMachine { format: Format(5), ..QueueMachine::default() }.frozen();
         let queue = backup.queues.entry(Name::parse("queue", "q").unwrap()).or_default();
         queue.discarded.results = 1;
         let refusal = |format| {
