@@ -261,7 +261,7 @@ struct QueueConsumer {
     seen_ms_ago: u64,
     /// Whether the consumer is currently waiting for a job.
     waiting: bool,
-    /// The number of jobs that it has leased. This and the next three fields are null if the nodes are older than 0.1.4.
+    /// The number of jobs that it has leased. This and the next three fields are null if the report has no figures for it.
     running: Option<u64>,
     /// Time since the oldest of its jobs was delivered; null if it has none.
     oldest_lease_ms: Option<u64>,
