@@ -52,7 +52,7 @@ struct Owner {
 const OWNERS: [Owner; 10] = [
     Owner {
         what: "depends on a format that is only replayed",
-        words: &["Replay::", "migrate::"],
+        words: &["migrate::"],
         owners: &[
             "shared/core/src/migrate",
             // The state machines, and the numbers and ids in their logs.

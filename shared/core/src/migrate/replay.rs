@@ -1,34 +1,16 @@
 //! The rules by which the state machines of formats 1 to 6 differ from today's.
 
-use crate::compat::format::{Format, Introduced};
-
-/// Defines [`Replay`] from a table of formats and the rules that each one introduced.
-macro_rules! rules {
-    ($($format:expr => { $($(#[$doc:meta])+ $rule:ident,)* })+) => {
-        /// A rule that every served format has, but that an old log or snapshot may lack.
-        ///
-        /// Only the state machines and the code that reads stored files may test these rules. The
-        /// format of a rule must not change, because logs would then replay to other states.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub enum Replay {
-            $($($(#[$doc])+ $rule,)*)+
-        }
-
-        impl Introduced for Replay {
-            fn since(self) -> Format {
-                match self {
-                    $($(Self::$rule => $format,)*)+
-                }
-            }
-        }
-    };
-}
+use crate::compat::format::{Format, rules};
 
 rules! {
+    /// A rule that every served format has, but that an old log or snapshot may lack.
+    ///
+    /// Only the state machines and the code that reads stored files may test these rules. The
+    /// format of a rule must not change, because logs would then replay to other states.
+    pub enum Replay;
+
     Format(2) => {
         // Nodes and Raft
-        /// Nodes report the progress of an upgrade, and finish it on request.
-        UpgradeRequests,
         /// A cluster id contains the format at which the cluster was formed.
         FormatInClusterId,
         /// The identity file has a header that nodes of format 1 refuse.
@@ -37,18 +19,12 @@ rules! {
         FormatInLog,
         /// A partly uploaded backup is discarded when its sender stops sending.
         RestoreTimeout,
-        /// Nodes compare the extents of their logs to detect a rolled-back disk.
-        RollbackDetection,
-        /// A node tells its peers why it stops or cannot start.
-        ShutdownNotices,
         /// Restored jobs and cache keys keep the remaining times that they had in the backup.
         RestoreKeepsTimeLeft,
 
         // Locks
         /// A client can acknowledge replies while it still waits for earlier ones.
         Acknowledge,
-        /// An administrator can raise the next fencing token.
-        RaiseToken,
         /// One command opens a session and acquires locks in it.
         Take,
         /// A session that drops saved replies still accepts earlier requests that arrive late.
@@ -71,14 +47,8 @@ rules! {
         ShrinkToLimit,
         /// A new dead letter removes the oldest ones if there are too many or they are too old.
         TrimDeadLetters,
-        /// A list of ready jobs in Redis may begin with stale entries.
-        StaleListHeads,
 
         // Cache
-        /// The id of a cache write depends on its content as well as on its request.
-        DerivedWriteIds,
-        /// A cache node can reach the leader of the backing store through another node.
-        RelayedStoreCalls,
         /// A write to a full cache removes expired keys before it is refused.
         SweepWhenFull,
         /// Restored versions continue above those of other clusters that had the same backup.
@@ -93,16 +63,6 @@ rules! {
         RestoreFollowsClock,
         /// Members can be added, removed and moved to another address.
         MembershipChanges,
-        /// Nodes compare hashes of their states.
-        StateHashes,
-        /// A node announces a requested stop, which earlier nodes would report as a failure.
-        LeaveNotices,
-        /// A node reports its own problems, and probes a role as a client would.
-        NodeReports,
-        /// The data in Redis refuses the scripts of earlier formats.
-        RedisFence,
-        /// Promoting a Redis replica counts as a new server run, even if the run id is unchanged.
-        RedisPromotions,
 
         // Locks
         /// Each level of a grant is one session, with its own lease and its own release.
@@ -110,8 +70,6 @@ rules! {
         /// A `Take` command states explicitly that its client renews the session, regardless of the
         /// session's description.
         SelfRenewingTake,
-        /// A session can be closed after a delay.
-        CloseLater,
         /// Deadlock detection and wound-wait follow the requests of nested commands.
         NestedDeadlocks,
         /// A waiting nested command is checked again when the levels of an enclosing command change.
@@ -121,9 +79,6 @@ rules! {
         LeaseWithinMaxHold,
         /// A grant has a note and an age.
         GrantNotes,
-        /// An acquire can have a note, and a short lease while it waits. A `Take` command can use
-        /// an existing session.
-        AcquireOptions,
         /// A restore deducts the time since the last log entry from running leases.
         RestoreAgesLeases,
         /// A restore identifies a lost grant by its lock and token, not by the token alone.
@@ -134,20 +89,6 @@ rules! {
         // Queues
         /// A job can have options, such as a group.
         JobOptions,
-        /// A consumer can report the progress and the result of a job.
-        JobResults,
-        /// A single job can be changed or cancelled by its id.
-        JobChanges,
-        /// Jobs can be looked up and scanned with their details.
-        JobQueries,
-        /// A queue has settings, such as a default lease.
-        QueueSettings,
-        /// A queue has fences, which an administrator can clear.
-        QueueFences,
-        /// The queue state tracks wall-clock time.
-        QueueClock,
-        /// Schedules push jobs at set times.
-        Schedules,
         /// The receipt of an ack is remembered even if the deduplication window is short.
         RememberReceipts,
         /// At the maximum number of queues, an unused queue is removed to make room for a new one.
@@ -162,8 +103,6 @@ rules! {
         // Cache
         /// A cache change can be an edit, with a condition, an expiry and a fence.
         CacheEdits,
-        /// The cache accepts long keys.
-        LongKeys,
         /// The store records invalidations, so that it can refuse the result of an outdated load.
         CacheLoads,
         /// The cache has an eviction policy, and pins keys that may be locks.
@@ -174,38 +113,8 @@ rules! {
         // Nodes and Raft
         /// Commands and snapshots contain records, which can gain optional fields.
         Records,
-        /// An error carries its cause as data.
-        ErrorCauses,
-        /// Node reports, probes and exit reasons are sent as data instead of text.
-        StructuredReports,
-        /// Access tokens are managed by the cluster.
-        ClusterTokens,
-        /// An operator can found a cluster with a request.
-        ClusterInit,
-        /// A node can have all roles, so a request can name the role that it is for.
-        AllRoles,
-        /// A node stays with the cluster that it has served until an operator accepts another.
-        ServedClusters,
-        /// A node stops if its state differs from the majority's, instead of only reporting it.
-        HaltWhenOutvoted,
-        /// Nodes compare their last committed entries.
-        LogConflictDetection,
-        /// Nodes tell each other how much memory the state may take.
-        MemoryBudgets,
-        /// The roster records rivals (nodes that claim a member's name), and the addresses of
-        /// removed members.
-        Rivals,
-
-        // Locks
-        /// A `Take` command that opens a session can have a note and a maximum hold time.
-        TakeOptions,
-        /// Lock events include their notes and wall-clock timestamps.
-        EventDetails,
 
         // Queues
-        /// A caller can wait for one specific push of a job to finish, even if its id is pushed
-        /// again.
-        Generations,
         /// A leased job that is replaced, or cancelled with its successor, counts as cancelled.
         SupersededJobs,
         /// A remembered job id records whether the job was cancelled or had a result.
@@ -234,32 +143,16 @@ rules! {
         AdjustSettings,
         /// A released job can wait before it is delivered again.
         DelayedRelease,
-        /// The jobs leased by a pop can be requeued even if the pop was retried.
-        AbandonPop,
-        /// One request acknowledges jobs and pops the next ones.
-        AckAndPop,
         /// A queue records when it was paused, and by whom.
         PauseDetails,
-        /// Nodes explain why a queue is stuck.
-        QueueObstacles,
         /// An export includes every job that exists for the whole duration of the export.
         CompleteExports,
-        /// A scheduled job can have a time to live that applies after a redrive.
-        ScheduleRedriveTtl,
-        /// A cron expression can have a step without a range, as in `0/5`.
-        CronStepsWithoutRange,
 
         // Cache
-        /// Cache nodes send batches of calls to home nodes and to the backing store.
-        CacheBatches,
         /// Several changes of one key can be merged into one write.
         MergedWrites,
         /// Accepted deletes and flushes are completed later if they are interrupted.
         DurableRemovals,
-        /// A key can expire at an absolute wall-clock time.
-        AbsoluteExpiry,
-        /// The reply to a heartbeat includes the store's pending removals and counters.
-        HeartbeatNews,
         /// The store counts the keys that have expired.
         CountExpiredKeys,
         /// Pinned keys and fences may use only a share of the cache.
@@ -271,33 +164,21 @@ rules! {
     }
 
     Format(5) => {
-        /// A node tells other nodes the position of a `SCAN` cursor that it has issued.
-        ScanCursorLookup,
         /// If a cluster's counters (tokens, sessions, receipts and versions) started from the wall
         /// clock, each new leader advances them according to the current time.
         TermFollowsClock,
         /// Queues report their memory usage, and job results and errors are trimmed when memory is
         /// low.
         TrimHistory,
-        /// Redis may exceed `maxmemory` by a limited amount to accept follow-up jobs and pushes to
-        /// small queues.
-        PushReserve,
         /// A queue counts the dead letters that its limits have deleted.
         CountDroppedDeadLetters,
-        /// A schedule can skip a run while its previous job is unfinished.
-        NoOverlap,
         /// When many lock outcomes are stored, refusals are stored without the list of holders.
         CompactRefusals,
-        /// The lock leader reports the locks that requests keep giving up on.
-        SkippedLocks,
         /// A value that a failed write has made outdated is evicted even if it is pinned.
         EvictOutdatedPins,
         /// Once pinned keys use half of the cache, new long-lived lock keys are stored unpinned.
         /// Short-lived ones are still pinned, up to three quarters of the cache.
         PinReserve,
-        /// A home node sends revocations in batches, and a node that keeps its copy returns the
-        /// item.
-        RevocationBatches,
     }
     Format(6) => {
         /// The commands of one queue log entry share a budget for the work that they do on the side:
@@ -318,7 +199,5 @@ rules! {
         DeleteDeadLetters,
         /// Trimming keeps the summary line of an error, and removes the progress of a failed job.
         TrimKeepsSummary,
-        /// A node can check whether a backup fits before it is uploaded.
-        RestoreChecks,
     }
 }

@@ -21,8 +21,8 @@ pub struct Spec {
     pub kind: RequestKind,
     /// Whether a client may retry the request after a lost reply.
     pub idempotency: Idempotency,
-    /// The oldest format that supports this request. For a new request, use the format of a new
-    /// [`Rule`](crate::compat::format::Rule) in the unreleased format (`docs/contribute/formats.md`).
+    /// The oldest format that supports this request. It matters only for a request that some served
+    /// format lacks, which gets that of a new [`Rule`](crate::compat::format::Rule).
     pub since: Format,
     /// Whether the request is recorded in the audit log.
     pub is_audited: bool,
@@ -45,18 +45,6 @@ impl Spec {
         kind: RequestKind,
         idempotency: Idempotency,
     ) -> Self {
-        Self::new_since(name, right, kind, idempotency, Format::FIRST)
-    }
-
-    /// Creates a description of a request that needs the format `since`.
-    #[inline]
-    pub const fn new_since(
-        name: &'static str,
-        right: Right,
-        kind: RequestKind,
-        idempotency: Idempotency,
-        since: Format,
-    ) -> Self {
         let is_audited = matches!(right, Right::Admin);
         let is_slow = matches!(idempotency, Idempotency::NotIdempotent);
         let needs_disk_space = false;
@@ -66,7 +54,7 @@ impl Spec {
             right,
             kind,
             idempotency,
-            since,
+            since: Format::FIRST,
             is_audited,
             is_slow,
             needs_disk_space,

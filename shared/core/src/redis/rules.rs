@@ -4,14 +4,14 @@
 //! every call, and a variable for each rule would count toward Lua's limits of 200 locals and 60
 //! upvalues.
 
-use crate::compat::format::{Format, Rule};
+use crate::compat::format::{Format, Introduced as _, Rule};
 
 const PREFIX: &str = "has(Rule.";
 
 /// Replaces each test of a rule by a comparison with the rule's format. Unknown names are left as
 /// they are.
 pub(crate) fn resolve(script: &str) -> String {
-    resolve_with(script, |name| Rule::from_name(name).map(Rule::since))
+    resolve_with(script, |name| Some(Rule::ALL.iter().find(|(known, _)| *known == name)?.1.since()))
 }
 
 fn resolve_with(script: &str, since: impl Fn(&str) -> Option<Format>) -> String {
