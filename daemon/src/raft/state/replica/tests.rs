@@ -175,7 +175,7 @@ fn first_origin_wins_and_survives_a_snapshot() {
     any.restore(None, source(&bytes)).unwrap();
     assert_eq!(any.origin(), Some(Origin { cluster, base: 5_000 }));
     assert_eq!(bytes_of(any.frozen()), bytes);
-    assert_eq!(fresh.machine.last_token().0, 5_000);
+    assert_eq!(fresh.machine.last_token().0, 9_000, "a later origin only advances the counters");
 }
 
 /// The rules of formats 1 and 2 read the upper 32 bits of the id as Unix seconds.
