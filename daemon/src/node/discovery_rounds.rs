@@ -30,18 +30,7 @@ impl RoleService {
             parts.discovery.learn_address(&me, &listed).await;
         }
         parts.nodes.merge([self.own_directory_entry()]);
-        let before = self.other_role_voter_addresses();
-        if let Err(error) = self.update_forwarding_targets() {
-            tracing::debug!(%error, "cannot save in DATA_DIR which clusters this node serves");
-        }
-        parts.nodes.keep(self.nodes_exempt_from_expiry());
-        // Forget voters that were removed. Otherwise they would count as down for a minute.
-        for gone in before
-            .difference(&self.other_role_voter_addresses())
-            .filter_map(|address| parts.nodes.find(address))
-        {
-            parts.nodes.forget_departed_node(gone.node.as_str(), &gone.address);
-        }
+        self.follow_other_roles();
         // If the leader's own address has changed, it sends itself a hello there. A member's new
         // address is only recorded after the member has answered at it.
         let has_moved =
@@ -54,6 +43,23 @@ impl RoleService {
         }
         parts.storage.process_discovery_answers(&me, &answers).await;
         parts.storage.advance_redis_format_upgrade(&parts.discovery).await;
+    }
+
+    /// Updates the nodes that requests for other roles are forwarded to.
+    fn follow_other_roles(&self) {
+        let parts = &*self.parts;
+        let before = self.other_role_voter_addresses();
+        if let Err(error) = self.update_forwarding_targets() {
+            tracing::debug!(%error, "cannot save in DATA_DIR which clusters this node serves");
+        }
+        parts.nodes.keep(self.nodes_exempt_from_expiry());
+        // Forget voters that were removed. Otherwise they would count as down for a minute.
+        for gone in before
+            .difference(&self.other_role_voter_addresses())
+            .filter_map(|address| parts.nodes.find(address))
+        {
+            parts.nodes.forget_departed_node(gone.node.as_str(), &gone.address);
+        }
     }
 
     /// Synchronises access tokens with the other nodes. In a process with several roles, only one

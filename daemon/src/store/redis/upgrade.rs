@@ -62,6 +62,20 @@ impl Default for Wait {
     }
 }
 
+impl Wait {
+    /// Reads the heartbeats once more, and returns this wait in the error if it must continue.
+    async fn check_old_nodes_stopped(
+        mut self,
+        connection: &mut RedisConnection,
+        (address, run): (&str, &str),
+    ) -> Result<(), NotServed> {
+        let heartbeats = read_old_heartbeats(connection).await?;
+        let now_ms = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.nodes.observe(run, now_ms, heartbeats);
+        self.nodes.check_stopped(address).map_err(|fault| NotServed::Waiting(fault, Box::new(self)))
+    }
+}
+
 /// Returns the active format of the store, after raising it if that is needed.
 ///
 /// `address` and `run` identify the server. `before` is the format that this node last saw in the
@@ -71,16 +85,11 @@ pub(super) async fn ensure_served_format(
     connection: &mut RedisConnection,
     (address, run): (&str, &str),
     before: Option<Format>,
-    mut wait: Wait,
+    wait: Wait,
 ) -> Result<Format, NotServed> {
     let mut found = read_format(connection).await?;
     if found < Some(Format::OLDEST_SERVED) {
-        let heartbeats = read_old_heartbeats(connection).await?;
-        let now_ms = u64::try_from(wait.begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        wait.nodes.observe(run, now_ms, heartbeats);
-        if let Err(fault) = wait.nodes.check_stopped(address) {
-            return Err(NotServed::Waiting(fault, Box::new(wait)));
-        }
+        wait.check_old_nodes_stopped(connection, (address, run)).await?;
     }
     if found.is_none() {
         format::create_layout(connection, before.unwrap_or(Format::LATEST)).await?;
@@ -90,14 +99,19 @@ pub(super) async fn ensure_served_format(
     // know of the higher one yet.
     let active = found.max(before).unwrap_or(Format::LATEST).max(Format::OLDEST_SERVED);
     if found != Some(active) {
-        format::activate_format(connection, active).await?;
-        tracing::info!(format = %active, "raised the format of the data in Redis");
+        raise_layout(connection, active).await?;
     }
     // The hash tags that are fenced can be served while a master of a Redis Cluster is down.
     if let Err(error) = fence_earlier_formats(connection, active).await {
         tracing::debug!(%error, "cannot yet block nodes that use earlier formats");
     }
     Ok(active)
+}
+
+async fn raise_layout(connection: &mut RedisConnection, active: Format) -> RedisResult<()> {
+    format::activate_format(connection, active).await?;
+    tracing::info!(format = %active, "raised the format of the data in Redis");
+    Ok(())
 }
 
 /// Returns the format that the layout names, or `None` if there is no layout.
