@@ -365,8 +365,8 @@ const FAULTS: [(&str, &str, &str); 14] = [
     ),
     (
         "a job that is due goes to the head",
-        "if is_ready then enqueue('tail'",
-        "if is_ready then enqueue('head'",
+        "if is_ready then enqueue('tail', priority,",
+        "if is_ready then enqueue('head', priority,",
     ),
     ("a job's life goes on while it is leased", "if life > 0 then", "if false then"),
     ("the last attempt is not the last", "attempts >= most then", "attempts > most then"),
