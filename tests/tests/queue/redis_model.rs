@@ -124,9 +124,10 @@ fn compare_call(
 fn count_outcome(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
     let plain = format!("{:?}", command.plain());
     let plain = plain.split([' ', '{', '(']).next().unwrap_or_default();
-    let plain = match command.plain() {
-        Command::Ack(ack) if ack.is_late => "late Ack",
-        Command::Ack(ack) if ack.result.is_some() => "result Ack",
+    let ack = if let Command::Ack(ack) = command.plain() { Some(ack) } else { None };
+    let plain = match ack {
+        Some(ack) if ack.is_late => "late Ack",
+        Some(ack) if ack.result.is_some() => "result Ack",
         _ => plain,
     };
     let once = if matches!(command, Command::Once { .. }) { "once " } else { "" };

@@ -153,7 +153,7 @@ async fn an_ack_of_large_jobs_is_split_across_script_calls() {
     let mut expected = vec![Settled::Done; 40];
     expected.insert(25, Settled::Stale);
     bench.scripts.calls = 0;
-    let outcomes = bench.run(&[first, second].map(|receipts| Command::ack(receipts)));
+    let outcomes = bench.run(&[first, second].map(Command::ack));
     assert_eq!(outcomes, [expected, vec![Settled::Done; 20]].map(Outcome::Settled));
     assert_eq!(bench.scripts.calls, 4);
     assert_eq!(bench.stats().unwrap().leased, 0);

@@ -243,17 +243,21 @@ async fn check_queue_commands(mut place: QueueTarget) {
             let before = place.state(&queue).await;
             let again = place.run(&queue, command.clone(), id).await;
             assert_eq!(place.state(&queue).await, before, "{command:?} had a second effect");
-            // The reply can differ in two cases: after 8 s a push is deduplicated only by its job
-            // ids, and a job that was returned has been popped again.
-            let is_late = matches!(
-                (&place, kind),
-                (QueueTarget::Machine(..), Command::Push(push)) if push.jobs.iter().all(|job| job.generation == 0)
-            );
-            if !is_late && !matches!(kind, Command::Release { .. } | Command::GiveBack { .. }) {
+            if must_repeat_reply(&place, kind) {
                 assert_eq!(again, first, "{command:?}");
             }
         }
     }
+}
+
+/// The reply can differ in two cases: after 8 s a push is deduplicated only by its job ids, and a
+/// job that was returned has been popped again.
+fn must_repeat_reply(place: &QueueTarget, kind: &Command) -> bool {
+    let is_late = matches!(
+        (place, kind),
+        (QueueTarget::Machine(..), Command::Push(push)) if push.jobs.iter().all(|job| job.generation == 0)
+    );
+    !is_late && !matches!(kind, Command::Release { .. } | Command::GiveBack { .. })
 }
 
 async fn send_lock_command(
