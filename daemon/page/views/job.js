@@ -144,17 +144,13 @@ function details(one, whole) {
  */
 export function job(me, name, id) {
   const found = watch("queue/job-show", { name, query: { id } });
-  // Until an upgrade is finished, nodes know only the older route.
-  const isTooNew = found.problem?.code === "incompatible";
-  /** @type {import("../live.js").Live<JobStatus>} */
-  const shown = isTooNew ? /** @type {any} */ (watch("queue/peek", { name, query: { id } })) : found;
   // A long payload is fetched once for each job that has this id. One that replaces another is younger.
   const ages = trail(found, (data) => data.age_ms ?? 0);
   const replaced = ages.findLast(({ value }, place) => value < (ages[place - 1]?.value ?? 0))?.at;
   const version = `${replaced} ${found.data?.payload_bytes} ${found.data?.payload ?? found.data?.payload_base64}`;
   const query = { id, whole: true };
   const all = found.data?.truncated && watch("queue/job-show", { name, query, every: ONCE, version }).data;
-  const one = shown.data;
+  const one = found.data;
   const back = named("queues", name, { state: one && one.attempts !== undefined ? one.state : null });
   const title = [h("a", { href: href("queues") }, "Queues"), muted(" / "), back, muted(" / "), code(id)];
   const beside = one && [
@@ -162,5 +158,5 @@ export function job(me, name, id) {
     h("div.aside", {}, jobActs(me, name, one)),
   ];
   const missing = h("section.card", {}, note("The queue has no such job: it is done, or was removed."));
-  return [heading(title, beside), loaded(shown, (data) => details(data, all || data), missing)];
+  return [heading(title, beside), loaded(found, (data) => details(data, all || data), missing)];
 }

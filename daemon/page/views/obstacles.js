@@ -73,7 +73,7 @@ function line(key, { warning, summary, fix }, subject) {
   return finding(key, [level, " ", summary], fix, fix && subject && linkToButton(fix, subject));
 }
 
-/** @param {Obstacle[]} [all] nodes tell none until their upgrade is finished */
+/** @param {Obstacle[]} [all] */
 export const obstacles = (all = []) =>
   all.length > 0 &&
   card(

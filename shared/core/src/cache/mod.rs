@@ -1,8 +1,7 @@
 //! The coherent cache: decisions of nodes, homes and the backing store.
 //!
 //! The cache has two modes. On Raft, it is a state machine on a log, and [`stream`] specifies its
-//! writes and [`readers`] its reads. With Redis or write-back, and until an upgrade is finished, it
-//! uses a directory.
+//! writes and [`readers`] its reads. With Redis or write-back, it uses a directory.
 //!
 //! In the directory, every key has a *home*: a node that serves all requests for the key, one at a
 //! time. The value is in the *backing store*. A node that has a *cache line* of the key reads it

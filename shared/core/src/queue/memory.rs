@@ -91,17 +91,13 @@ impl Footprint {
     }
 }
 
-/// Finds the queue and category that use the most memory. Results and errors are considered only if
-/// `can_trim` is false.
+/// Finds the queue and category that use the most memory. Results and errors do not count,
+/// because nodes trim them by themselves.
 #[doc(hidden)]
 pub fn find_largest_memory_use<'a>(
     queues: impl IntoIterator<Item = (&'a Name, Footprint)>,
-    can_trim: bool,
 ) -> Option<LargestUse> {
-    let largest_part = |bytes: &Footprint| {
-        let history = if can_trim { 0 } else { bytes.history() };
-        bytes.jobs.max(bytes.dead_letters).max(bytes.other).max(history)
-    };
+    let largest_part = |bytes: &Footprint| bytes.jobs.max(bytes.dead_letters).max(bytes.other);
     let (queue, bytes) = queues.into_iter().max_by_key(|(_, bytes)| largest_part(bytes))?;
     let size = largest_part(&bytes);
     let word = shell_word(queue.as_str());
@@ -128,7 +124,7 @@ pub fn find_largest_memory_use<'a>(
                 command("limit", "--dead-letters delete-oldest")
             ),
         )
-    } else if size == bytes.other {
+    } else {
         (
             "ids of finished jobs and the schedules",
             format!(
@@ -137,12 +133,6 @@ pub fn find_largest_memory_use<'a>(
                 command("limit", "--dedup 10s"),
                 command("delete", &confirm)
             ),
-        )
-    } else {
-        (
-            "results and errors",
-            "run `dsctl cluster upgrade --finish`, after which they are trimmed automatically"
-                .to_owned(),
         )
     };
     Some(LargestUse {
@@ -274,7 +264,7 @@ impl QueueMachine {
             let dead_letters = charge.bytes.dead_letters - self.freeable_bytes(*charge).1;
             (name, Footprint { dead_letters, ..charge.bytes })
         });
-        find_largest_memory_use(kept, self.format.has(Replay::TrimHistory))
+        find_largest_memory_use(kept)
     }
 
     /// Returns the memory usage of each queue, with the item counts needed to plan trimming.

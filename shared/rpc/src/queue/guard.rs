@@ -269,8 +269,7 @@ impl Delivered {
         result
     }
 
-    /// Sets the result, which is stored for the producer when the job is acknowledged. A cluster
-    /// whose upgrade is not finished keeps no results.
+    /// Sets the result, which is stored for the producer when the job is acknowledged.
     ///
     /// # Errors
     /// Returns `LimitReached` if the result is larger than 64 KiB.

@@ -157,7 +157,7 @@ impl RedisQueues {
                 if memory.deletes_dead_letters { 0 } else { memory.bytes.dead_letters };
             (name, Footprint { dead_letters, ..memory.bytes })
         });
-        last.largest = find_largest_memory_use(footprints, true).filter(|_| work > used / 8);
+        last.largest = find_largest_memory_use(footprints).filter(|_| work > used / 8);
         last.only_full_queue = budget.only_full_queue(&queues).cloned();
         let plan = if is_for_push {
             budget.plan_for_refused_push(used, &queues)

@@ -11,13 +11,6 @@ parts.single = is_rare and function()
     return { count, through, left }
   end
 
-  -- What may be left after a piece that a node of an earlier version has moved: it keeps only the number.
-  local function rest_after(count, at)
-    local wanted, named = tonumber(ARGV[at]), tonumber(ARGV[at + 1])
-    if named > 0 then wanted = min(wanted, named) end
-    return count > 0 and pack('>I4I4', 0, max(wanted - count, 0))
-  end
-
   local function single(letter, at)
     work = work + MOVED
     local once = keys and need('once')
@@ -25,7 +18,7 @@ parts.single = is_rare and function()
     local known = once and once.known({ name, name .. '+' })
     if known and known[name] then
       local count = tonumber(known[name])
-      local rest = (letter == 'D' or letter == 'X') and (known[name .. '+'] or rest_after(count, at))
+      local rest = (letter == 'D' or letter == 'X') and known[name .. '+']
       return answer_of(count, rest), at - 1 + passed
     end
     local count, after, rest = (need('set')[letter] or need('options')[letter] or need('memory')[letter])(at)
