@@ -35,6 +35,8 @@ pub enum DialClass {
     WrongCluster,
     /// A dsd that accepts no more connections for now, or is stopping.
     Busy,
+    /// A dsd that has not joined the cluster that the caller knows.
+    NoCluster,
     /// A dsd that rejects the caller.
     Denied,
     /// The server does not use TLS, but the caller requires it.
@@ -48,7 +50,7 @@ pub enum DialClass {
 }
 
 impl DialClass {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Parse,
         Self::Dns,
         Self::Refused,
@@ -63,6 +65,7 @@ impl DialClass {
         Self::Version,
         Self::WrongCluster,
         Self::Busy,
+        Self::NoCluster,
         Self::Denied,
         Self::Plain,
         Self::Secret,
@@ -87,6 +90,7 @@ impl DialClass {
             Self::Version => "version",
             Self::WrongCluster => "wrong-cluster",
             Self::Busy => "busy",
+            Self::NoCluster => "no-cluster",
             Self::Denied => "denied",
             Self::Plain => "plain",
             Self::Secret => "secret",

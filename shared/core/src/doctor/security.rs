@@ -64,6 +64,7 @@ pub(super) fn access_failure_finding(name: &str, dial: &Dial) -> Option<Check> {
         | DialClass::Version
         | DialClass::WrongCluster
         | DialClass::Busy
+        | DialClass::NoCluster
         | DialClass::Ok => return None,
     };
     Some(check)

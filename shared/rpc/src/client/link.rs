@@ -195,7 +195,7 @@ impl Link {
         let node = lane.connection.greeting().id.clone();
         Err(ConnectError {
             address: self.address.clone(),
-            class: Class::Busy,
+            class: Class::NoCluster,
             detail: format!("dsd {node} has not joined a cluster yet; expected cluster {ours}"),
             node: Some(node),
             elapsed: begun.elapsed(),

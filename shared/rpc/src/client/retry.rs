@@ -315,7 +315,7 @@ impl<'a> CallInProgress<'a> {
             return;
         }
         self.may_redial = self.client.routes.may_be_balanced()
-            && matches!(error.class, Class::Reset | Class::Busy)
+            && matches!(error.class, Class::Reset | Class::Busy | Class::NoCluster)
             && self.turn + 1 < BALANCED_TRIES;
         match self.failures.iter_mut().find(|old| old.address == error.address) {
             Some(old) => *old = error,
@@ -447,6 +447,7 @@ fn access_denied_fault(failure: &ConnectError) -> Option<CausedFault> {
         | Class::Version
         | Class::WrongCluster
         | Class::Busy
+        | Class::NoCluster
         | Class::Ok => return None,
     };
     Some(CausedFault::new(Code::Denied, failure.to_string()).hint(hint))
@@ -454,6 +455,9 @@ fn access_denied_fault(failure: &ConnectError) -> Option<CausedFault> {
 
 /// Returns the advice for the endpoint that came closest to answering.
 fn unreachable_hint(failures: &[ConnectError]) -> String {
+    if failures.iter().any(|one| one.class == Class::NoCluster) {
+        return "the node's log and `dsctl doctor` say what it waits for".to_owned();
+    }
     let absence = |failure: &ConnectError| {
         // This class also covers a request that was sent but not answered.
         let class = DialClass::parse(failure.class.as_str()).filter(|it| *it != DialClass::Timeout);
