@@ -159,8 +159,9 @@ impl Discovery {
             .await
             .inspect(|(_, hello)| self.record_hello(hello));
         let format = answer.as_ref().map_or(Format::FIRST, |(connection, _)| connection.format());
+        let is_outdated = answer.as_ref().is_err_and(|it| it.class == Some(DialClass::Version));
         let hello = answer.map(|(_, hello)| hello).map_err(|error| error.detail);
-        PeerAnswer { address: address.to_owned(), hello, format }
+        PeerAnswer { address: address.to_owned(), hello, format, is_outdated }
     }
 
     /// Looks up members in the directory that do not answer at their configured address: they have
@@ -394,7 +395,9 @@ impl Discovery {
                 (None, None) => Err("not contacted yet".to_owned()),
             };
             let format = slot.and_then(|s| s.format).unwrap_or(Format::FIRST);
-            PeerAnswer { address: address.clone(), hello, format }
+            let is_outdated =
+                slot.and_then(|s| s.error.as_ref()?.class) == Some(DialClass::Version);
+            PeerAnswer { address: address.clone(), hello, format, is_outdated }
         };
         addresses.map(answer).collect()
     }

@@ -207,6 +207,16 @@ async fn perform_handshake<N, P>(
                 }
                 Err(refusal) => {
                     handshake::refuse_busy(&mut stream, refusal.encode().as_bytes()).await;
+                    // The doctor finds an old node by itself, and sees at once when it is upgraded.
+                    if refusal.code == "version" && is_from_node(&hail) {
+                        record_connection_refusal(
+                            &shared.counters,
+                            &shared.log_throttle,
+                            from,
+                            &refusal,
+                        );
+                        return None;
+                    }
                     refusal
                 }
             }
@@ -304,11 +314,12 @@ async fn accept_tls_and_read_hello<N, P>(
     Ok((Some(stream), handshake))
 }
 
-fn admit<N, P>(
-    shared: &Shared<N, P>,
-    stream: &Stream,
-    Hail { hello, format, role }: &Hail,
-) -> Result<Admission, Refusal> {
+fn is_from_node(hail: &Hail) -> bool {
+    hail.hello.plane != Plane::Client || hail.role.is_some()
+}
+
+fn admit<N, P>(shared: &Shared<N, P>, stream: &Stream, hail: &Hail) -> Result<Admission, Refusal> {
+    let Hail { hello, format, role } = hail;
     let admission = match &shared.lock {
         Some(lock) => lock.security.admit(member_for_role(stream, *role), hello)?,
         None => Admission::OPEN,
@@ -318,8 +329,7 @@ fn admit<N, P>(
     }
     // A cluster cannot mix single-role nodes and nodes that run all roles: nodes identify each
     // other by name and address, which the roles of one process share.
-    let is_node = hello.plane != Plane::Client || role.is_some();
-    if is_node && role.is_none() != shared.roles.is_empty() {
+    if is_from_node(hail) && role.is_none() != shared.roles.is_empty() {
         return Err(Refusal::new("cluster", MIXED));
     }
     Ok(admission)

@@ -128,6 +128,9 @@ class Cluster(ExitStack):
         codes = [node.wait(TIMEOUT) for node in nodes]
         assert how == signal.SIGKILL or not any(codes), f"the nodes exited with {codes}"
 
+    def wipe(self, number: int) -> None:
+        shutil.rmtree(self.folder / "data" / str(number))
+
     def exit_code(self, number: int) -> int:
         code = self._running[number].wait(TIMEOUT)
         del self._running[number]

@@ -5,6 +5,7 @@ OLD_PROGRAMS and NEW_PROGRAMS are folders with dsd and dsctl. KILLS is the numbe
 
 import os
 import signal
+import time
 import unittest
 from collections.abc import Iterable
 from pathlib import Path
@@ -96,6 +97,32 @@ class OnRaft(unittest.TestCase):
             self.write(cluster, OLD, "back", at=[2, 3])
             for name in self.tokens:
                 self.assert_kept(cluster, OLD, name, at=[3])
+
+    def test_the_doctor_follows_an_upgrade_of_one_node_at_a_time(self) -> None:
+        with Cluster(3, self.on_redis) as cluster:
+            self.found(cluster)
+            cluster.stop(1)
+            cluster.start(NEW, 1)
+            until("the new node says why it waits", lambda: "which run an older version" in cluster.log(1))
+            report = cluster.run(NEW, "doctor", "cluster", "health", at=[1]).stdout
+            self.assertIn("upgrade every node that runs the older version", report)
+            self.assertNotIn("recovery.md", report)
+
+            # A node reports refusals only once they have gone on for ten seconds.
+            time.sleep(11)
+            for number in 2, 3:
+                cluster.stop(number)
+                cluster.start(NEW, number)
+            cluster.wait_for_all(NEW)
+            self.assertNotIn("keeps being refused", cluster.run(NEW, "doctor", "cluster", "health").stdout)
+
+    def test_an_empty_new_node_says_that_old_nodes_cannot_give_it_data(self) -> None:
+        with Cluster(3, self.on_redis) as cluster:
+            self.found(cluster)
+            cluster.stop(3)
+            cluster.wipe(3)
+            cluster.start(NEW, 3)
+            until("the new node says why it waits", lambda: "cannot copy it from the older version" in cluster.log(3))
 
     def test_nodes_that_are_killed_in_their_first_start_lose_nothing(self) -> None:
         with Cluster(3, self.on_redis) as cluster:

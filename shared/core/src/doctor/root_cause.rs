@@ -185,10 +185,11 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
     }
     let fails = |id: &str| checks.iter().any(|it| it.id == id && it.status == Status::Fail);
     // Omit the recovery advice if the cluster never formed (DS-RAFT-004), or if the root cause is
-    // lost data (DS-RAFT-013), which has its own recovery advice, or a wrong secret (DS-SEC-001).
+    // lost data (DS-RAFT-013), which has its own recovery advice, a wrong secret (DS-SEC-001), or
+    // another program or version at a node's address (DS-NET-011).
     if fails("DS-RAFT-002")
         && !fails("DS-RAFT-004")
-        && !matches!(root.id, "DS-RAFT-013" | "DS-SEC-001")
+        && !matches!(root.id, "DS-RAFT-013" | "DS-SEC-001" | "DS-NET-011")
     {
         fixes.push(RECOVERY_FIX.to_owned());
     }

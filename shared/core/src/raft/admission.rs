@@ -252,7 +252,12 @@ mod tests {
     }
 
     fn answer(hello: Hello) -> PeerAnswer {
-        PeerAnswer { address: hello.address.clone(), hello: Ok(hello), format: Format(3) }
+        PeerAnswer {
+            address: hello.address.clone(),
+            hello: Ok(hello),
+            format: Format(3),
+            is_outdated: false,
+        }
     }
 
     #[test]

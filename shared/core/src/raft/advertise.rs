@@ -74,7 +74,12 @@ mod tests {
     }
 
     fn answer(address: &str, hello: &Hello) -> PeerAnswer {
-        PeerAnswer { address: address.to_owned(), hello: Ok(hello.clone()), format: Format::LATEST }
+        PeerAnswer {
+            address: address.to_owned(),
+            hello: Ok(hello.clone()),
+            format: Format::LATEST,
+            is_outdated: false,
+        }
     }
 
     /// The peer lists use service names that differ from the host names. Each node learns its

@@ -29,6 +29,8 @@ pub struct PeerAnswer {
     pub hello: Result<Hello, String>,
     /// The format that the peer last announced, or the first format if it never announced one.
     pub format: Format,
+    /// Whether the peer runs a version that does not work with this one.
+    pub is_outdated: bool,
 }
 
 /// The next step of a node that is not yet a member of a cluster.
@@ -62,6 +64,15 @@ pub fn common_format(peers: &[PeerAnswer]) -> Format {
 pub fn decide(me: &Hello, peers: &[PeerAnswer]) -> Decision {
     if let Some(member) = find_initialized_peer(me.role, peers) {
         return Decision::Join(member);
+    }
+    let outdated: Vec<_> =
+        peers.iter().filter(|it| it.is_outdated).map(|it| &*it.address).collect();
+    if !outdated.is_empty() {
+        return Decision::Wait(format!(
+            "this node has no data, and cannot copy it from the older version at {}: upgrade the \
+             nodes there, and keep their DATA_DIR",
+            outdated.join(", ")
+        ));
     }
     if me.uses_join_list() {
         let silent = peers
@@ -284,7 +295,12 @@ mod tests {
     const ALL: [&str; 3] = ["a:1", "b:1", "c:1"];
 
     fn answer(node: &str, hello: Hello) -> PeerAnswer {
-        PeerAnswer { address: format!("{node}:1"), hello: Ok(hello), format: Format::LATEST }
+        PeerAnswer {
+            address: format!("{node}:1"),
+            hello: Ok(hello),
+            format: Format::LATEST,
+            is_outdated: false,
+        }
     }
 
     fn two_agreeing_peers() -> Vec<PeerAnswer> {

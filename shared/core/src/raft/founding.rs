@@ -170,6 +170,7 @@ mod tests {
             address: hello.as_ref().map_or("x:1", |hello| &hello.address).to_owned(),
             hello,
             format: Format::LATEST,
+            is_outdated: false,
         };
         let answers: Vec<_> = hellos.into_iter().map(answer).collect();
         let plan = plan_new_clusters(&lock_node("b"), &answers, |role| {

@@ -109,7 +109,10 @@ async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<Clust
     let mut refused = refused.into_iter();
     if let Some(mut first) = refused.next() {
         for more in refused {
-            first.fault.message = format!("{}; {}", first.fault.message, more.fault.message);
+            // The roles of one node often fail for the same reason.
+            if !first.fault.message.contains(&more.fault.message) {
+                first.fault.message = format!("{}; {}", first.fault.message, more.fault.message);
+            }
             if more.cause.as_deref() == Some(&Cause::FormatInDoubt) {
                 first = mark_upgrade_outcome_unknown(first);
             }

@@ -8,7 +8,8 @@ use super::super::{Absence, Check};
 use super::{exit_reason, is_loopback, links, unanswered};
 use crate::access::any_token_hint;
 
-const UPGRADE_FIX: &str = "upgrade every node that runs the older version: docs/operate/upgrade.md";
+const UPGRADE_FIX: &str = "upgrade every node that runs the older version, and keep its DATA_DIR; \
+                           until then, the old nodes may still serve: docs/operate/upgrade.md";
 
 /// Checks that at least one node answers. Returns `None` if none does but other checks report why.
 pub(super) fn check_any_node_answers(observed: &Observations) -> Option<Check> {
