@@ -12,8 +12,8 @@ use dsync::api::{
 };
 use dsync_core::Code;
 use dsync_core::lock::{
-    Acquire, Command, Grant, Holder, LockSpec, Lookup, Mode, Outcome, Request, RequestKey,
-    Requester, SessionId, Token,
+    Acquire, Command, Grant, Holder, LockSpec, Lookup, Mode, NewSession, Outcome, Request,
+    RequestKey, Requester, SessionId, Token,
 };
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
@@ -92,19 +92,36 @@ impl State {
         Some(left)
     }
 
+    fn open_session(&mut self) -> SessionId {
+        self.tokens += 1;
+        self.sessions.insert(SessionId(self.tokens));
+        SessionId(self.tokens)
+    }
+
+    fn take_without_waiting(&mut self, new: &NewSession, wants: &[LockSpec]) -> Outcome {
+        if !wants.iter().all(|want| self.is_available(want)) {
+            return Outcome::WouldBlock { holders: Vec::new(), delay: None };
+        }
+        let session = self.open_session();
+        let grants = wants.iter().map(|want| self.grant(session, &new.owner, want)).collect();
+        Outcome::Taken { session, ttl_ms: new.ttl_ms, grants }
+    }
+
     /// Returns the outcome of a command, or `None` if it has to wait.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "it has only the commands that its tests send"
     )]
     fn decide(&mut self, key: RequestKey, command: &Command) -> Option<Outcome> {
+        if let Command::Acquire(ask) = command
+            && let Requester::Take { session: Some(new), .. } = &ask.requester
+        {
+            return Some(self.take_without_waiting(new, &ask.wants));
+        }
         let session = session_of(key);
         Some(match command {
             Command::OpenSession { ttl_ms, .. } => {
-                self.tokens += 1;
-                let session = SessionId(self.tokens);
-                self.sessions.insert(session);
-                Outcome::SessionOpened { session, ttl_ms: *ttl_ms }
+                Outcome::SessionOpened { session: self.open_session(), ttl_ms: *ttl_ms }
             }
             _ if !self.sessions.contains(&session) => Outcome::SessionExpired,
             Command::CloseSession => {

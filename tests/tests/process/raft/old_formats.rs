@@ -44,7 +44,7 @@ async fn a_new_node_among_old_ones_serves_nothing_and_names_them() {
     let refused = cluster.dsctl(&["lock", "show", "config", "--timeout", "3s"]).await;
     assert!(refused.expect(69).stderr.contains(&fix), "{refused}");
     let says_why = async || {
-        let ready = ask(&cluster.nodes[0].listen, "GET /readyz", b"").await;
+        let ready = ask(&cluster.nodes[0].metrics, "GET /readyz", b"").await;
         assert_eq!(ready.status, 503);
         ready.text().contains(&fix).then_some(())
     };

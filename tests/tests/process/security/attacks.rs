@@ -129,9 +129,10 @@ pub(super) fn invalid_names(role: Role) -> Vec<Attack> {
     let at = message.windows(GOOD.len()).position(|part| part == GOOD).unwrap();
     let length = |length: u64| postcard::to_stdvec(&length).unwrap();
     let text = |text: &[u8]| [length(u64::try_from(text.len()).unwrap()), text.to_vec()].concat();
+    let longest = if role == Role::Cache { 1_024 } else { 255 };
     let all = [
         ("no name", text(b"")),
-        ("a name of 256 letters", text(&[b'x'; 256])),
+        ("a name that is one letter too long", text(&vec![b'x'; longest + 1])),
         ("a name of almost a megabyte", text(&vec![b'x'; (1 << 20) - 200])),
         ("a name that is not UTF-8", text(b"\xff\xfe\xc0\x80")),
         ("a name with a zero", text(b"a\0b")),
