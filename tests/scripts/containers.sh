@@ -52,6 +52,7 @@ optimized_image() { docker/image "$node_image" "${CARGO_TARGET_DIR:-target}/rele
 
 need_packaging_tools() {
   require packages need_program help2man 'help2man dpkg-dev'
+  require packages need_program lintian
   require packages need_packages python3-venv python3 -c 'import ensurepip'
 }
 
