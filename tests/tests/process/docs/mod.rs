@@ -5,6 +5,7 @@ mod guides;
 mod kubernetes;
 pub(crate) mod manual;
 mod manual_start;
+mod openapi_values;
 mod readme;
 mod reference;
 mod shell_recipes;
