@@ -1,4 +1,4 @@
-//! Results of `init_view` and `token`.
+//! Results of `init` and `token`.
 
 use std::path::Path;
 

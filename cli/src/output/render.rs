@@ -1,4 +1,4 @@
-//! Formats views as text, for people (`table`) and for `cut` and `awk` (`render_plain_format`).
+//! Formats views as text, for people (`table`) and for `cut` and `awk` (`plain`).
 
 use comfy_table::{
     Cell as Drawn, CellAlignment, Color, ContentArrangement, Table as Drawing, presets,

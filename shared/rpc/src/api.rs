@@ -225,7 +225,7 @@ pub struct Setting {
     pub key: String,
     /// The value, with secrets masked.
     pub value: String,
-    /// Where the value was set: `flag`, `environment`, `file:line` or `default`.
+    /// Where the value was set: `flag --x`, `environment`, `file:line` or `default`.
     pub source: String,
 }
 

@@ -47,7 +47,7 @@ pub enum EditKind {
     /// Sets the value. Unlike `Set`, the condition `Absent` does not pin the key (protect it from
     /// eviction as a lock), because here the condition only validates an earlier read.
     Store(Value),
-    /// Deletes the key unless it was created or overwritten after version `max_up_to`, which makes the
+    /// Deletes the key unless it was created or overwritten after version `up_to`, which makes the
     /// edit safe to delay or repeat. Since format 4.
     #[doc(hidden)]
     Remove {

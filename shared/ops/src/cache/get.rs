@@ -126,7 +126,7 @@ pub struct CacheValue {
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     /// The source of the value: `shared`, `exclusive`, `modified`, `fetched`, `memory` or `stale`,
-    /// or `from_loaded_value` with `--or-load`.
+    /// or `loaded` with `--or-load`.
     state: Option<&'static str>,
     /// The node that answered.
     served_by: String,

@@ -17,7 +17,7 @@ use crate::{Backend, Error, Long, Result, Verdict, batch};
 pub struct KeyResult {
     /// The key.
     pub key: String,
-    /// `set`, `from_deletion`, `missing`, `failed`, `unknown` or `not-tried`.
+    /// `set`, `deleted`, `missing`, `failed`, `unknown` or `not-tried`.
     pub result: &'static str,
     /// The new version of the key, if it was set.
     pub version: Option<Long>,

@@ -39,7 +39,7 @@ pub(super) struct NodeSetting {
     key: String,
     /// The value of the setting. Secrets are masked.
     value: String,
-    /// `flag`, `environment`, `default`, or a file and its line.
+    /// `environment`, `default`, a flag as in `flag --node-type`, or a file and its line.
     source: String,
 }
 

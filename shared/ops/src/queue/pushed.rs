@@ -223,7 +223,7 @@ pub struct QueuePushItem {
     pub(super) push: QueuePush,
     /// Why the job was refused.
     error: Option<String>,
-    /// If it was refused: `queue_full_error`, `job_exists`, `stale_fence` or `request_id_reused`.
+    /// If it was refused: `queue_full`, `job_exists`, `stale_fence` or `request_id_reused`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) code: Option<&'static str>,
     #[serde(skip)]

@@ -75,7 +75,7 @@ impl Parameter for JobText {
 }
 
 /// Parses a job. Omitted fields are taken from `template`, and a missing id is generated from
-/// `derive_job_id_bits`.
+/// `id_bits`.
 ///
 /// The job is fully validated here, so that one invalid job cannot make a node refuse a whole
 /// batch.

@@ -15,7 +15,7 @@ const ANONYMOUS_VOLUME_NAME_LEN: usize = 64;
 enum Effect {
     /// A finding that the node does not answer.
     Silence,
-    /// File errors that mention `at` and, if `may_have_remote_consumers` is set, also authentication errors.
+    /// File errors that mention `at` and, if `is_shared` is set, also authentication errors.
     Files { at: String, is_shared: bool },
 }
 
