@@ -30,8 +30,9 @@ const ARROWS: [(&str, &[&str]); 8] = [
 
 /// The only dependencies allowed for the pure core. No crate that opens files or sockets may be
 /// added.
-const CORE_DEPENDENCIES: [&str; 8] = [
+const CORE_DEPENDENCIES: [&str; 9] = [
     "dsync-derive",
+    "encoding_rs",
     "hashbrown",
     "postcard",
     "serde",

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
-use dsync_core::text::convert_to_utf8;
+use dsync_core::text::decode;
 use serde_json::json;
 
 use crate::ctx::Ctx;
@@ -132,7 +132,8 @@ fn import(ctx: &Ctx, from: Option<&str>, name: Option<String>, file: &Path) -> R
         EXPORTED_MAX,
         hint,
     )?;
-    let imported: Exported = serde_json::from_slice(&convert_to_utf8(&bytes)).map_err(|error| {
+    let text = decode(&bytes).map_err(|why| super::input::bad_data_error(why.to_string()))?;
+    let imported: Exported = serde_json::from_str(&text).map_err(|error| {
         super::input::bad_data_error(format!("the input is not an exported context: {error}"))
             .hint(hint)
     })?;

@@ -55,7 +55,7 @@ pub(super) async fn observe_docker(file: &str) -> DockerObservation {
 
 /// Reads and parses a compose file, resolving variables from the environment and from `.env`.
 pub(super) fn read_compose(file: &str) -> Result<Compose, String> {
-    read_compose_text(file).and_then(|text| {
+    read_text(file).and_then(|text| {
         let beside =
             node_file::read(&compose_file_dir(file).join(".env").to_string_lossy()).file.lines;
         let of_file = |name: &str| beside.iter().rev().find(|line| line.key == name);
@@ -66,10 +66,11 @@ pub(super) fn read_compose(file: &str) -> Result<Compose, String> {
     })
 }
 
-/// Reads a compose file and decodes it as text.
-fn read_compose_text(file: &str) -> Result<String, String> {
-    let bytes = fs::read(file).map_err(|error| format!("{file}: {error}"))?;
-    text::decode(&bytes).map_err(|why| format!("{file} {why}"))
+/// Reads a file as text. The error names the file.
+fn read_text(file: impl AsRef<Path>) -> Result<String, String> {
+    let name = file.as_ref().display();
+    let bytes = fs::read(&file).map_err(|error| format!("{name}: {error}"))?;
+    text::decode(&bytes).map_err(|why| format!("{name}: {why}"))
 }
 
 /// Returns the directory of a compose file, which its relative paths start from.
@@ -245,8 +246,8 @@ fn inspect_dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, Docker
         .map(|(service, build)| {
             let context = folder.join(&build.context);
             let path = context.join(&build.dockerfile);
-            let text = fs::read_to_string(&path).ok();
-            let ignore = fs::read_to_string(context.join(".dockerignore")).unwrap_or_default();
+            let text = read_text(&path).ok();
+            let ignore = read_text(context.join(".dockerignore")).unwrap_or_default();
             let copied = text.as_deref().map(parse_copy_sources).unwrap_or_default();
             let sources = copied.into_iter().map(|copy| {
                 let there = copy_source_exists(&context, &copy.source);
@@ -257,7 +258,7 @@ fn inspect_dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, Docker
                 path: normalize_path(&path),
                 context: context.is_dir(),
                 sources: sources.collect(),
-                locked: fs::read_to_string(context.join("Cargo.lock"))
+                locked: read_text(context.join("Cargo.lock"))
                     .ok()
                     .map(|text| parse_locked_packages(&text)),
                 text,

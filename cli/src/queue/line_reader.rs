@@ -1,25 +1,30 @@
-//! Reads the lines of a file or a pipe, in UTF-8 or UTF-16.
+//! Reads the lines of a file or a pipe as they arrive.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::collections::VecDeque;
+use std::io::{self, Read};
 
+use dsync_core::text::{BadLine, Decoder, line_content};
 use tokio::sync::mpsc;
 
 /// Maximum length of a line: the longest payload with every byte escaped, and the other fields.
 const LINE_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of lines that are read ahead.
 const READ_AHEAD_LINES: usize = 64;
+/// Maximum number of bytes that are read at once.
+const READ_BYTES: usize = 8 * 1024;
 
-/// A line without byte order mark and outer white space, or the error that ended the input.
+/// A line without its line ending, or the error that ended the input.
 pub(super) type Line = io::Result<String>;
 
-/// Reads lines on a thread of its own, because a pipe may block for any time.
+/// Reads lines on a thread of its own, because a pipe may block for any time. Removes their outer
+/// white space.
 pub(super) fn read_in_background(from: Box<dyn Read + Send>) -> mpsc::Receiver<Line> {
     let (sender, lines) = mpsc::channel(READ_AHEAD_LINES);
     // The thread ends with its input, or when nobody receives its lines any more.
     drop(tokio::task::spawn_blocking(move || {
-        let mut reader = LineReader { from: BufReader::new(from), encoding: None };
-        while let Some(line) = reader.next_line().transpose() {
+        for line in Lines::new(from, LINE_MAX) {
             let is_last = line.is_err();
+            let line = line.map(|line| line.trim_ascii().to_owned());
             if sender.blocking_send(line).is_err() || is_last {
                 return;
             }
@@ -28,73 +33,95 @@ pub(super) fn read_in_background(from: Box<dyn Read + Send>) -> mpsc::Receiver<L
     lines
 }
 
-#[derive(Clone, Copy)]
-enum Encoding {
-    Utf8,
-    Utf16(fn([u8; 2]) -> u16),
-}
-
-struct LineReader<R> {
+/// An iterator over the lines of a text. An error comes after all the lines that precede it.
+pub(super) struct Lines<R> {
     from: R,
-    /// The encoding, once it has been detected from the first byte.
-    encoding: Option<Encoding>,
+    decoder: Decoder,
+    max_bytes: usize,
+    /// The beginning of a line whose end has not arrived yet.
+    partial: String,
+    ready: VecDeque<Line>,
+    has_ended: bool,
 }
 
-impl<R: BufRead> LineReader<R> {
-    fn next_line(&mut self) -> io::Result<Option<String>> {
-        // A byte order mark of UTF-16 begins with a byte that UTF-8 never has.
-        let encoding = match (self.encoding, self.from.fill_buf()?.first()) {
-            (_, None) => return Ok(None),
-            (Some(known), _) => known,
-            (None, Some(0xff)) => Encoding::Utf16(u16::from_le_bytes),
-            (None, Some(0xfe)) => Encoding::Utf16(u16::from_be_bytes),
-            (None, Some(_)) => Encoding::Utf8,
-        };
-        self.encoding = Some(encoding);
-        let line = match encoding {
-            Encoding::Utf8 => self.read_utf8_line()?,
-            Encoding::Utf16(unit) => self.read_utf16_line(unit)?,
-        };
-        let line =
-            line.ok_or_else(|| io::Error::other("the line is not UTF-8: save the file as UTF-8"))?;
-        // Each of several concatenated files may have a byte order mark.
-        Ok(Some(line.trim_start_matches('\u{feff}').trim_ascii().to_owned()))
-    }
-
-    fn read_utf8_line(&mut self) -> io::Result<Option<String>> {
-        let mut line = Vec::new();
-        let most = u64::try_from(LINE_MAX + 1).unwrap_or(u64::MAX);
-        self.from.by_ref().take(most).read_until(b'\n', &mut line)?;
-        check_length(line.len())?;
-        Ok(String::from_utf8(line).ok())
-    }
-
-    fn read_utf16_line(&mut self, unit: fn([u8; 2]) -> u16) -> io::Result<Option<String>> {
-        let mut line = Vec::new();
-        while line.last() != Some(&u16::from(b'\n')) && !self.from.fill_buf()?.is_empty() {
-            let mut pair = [0; 2];
-            self.from.read_exact(&mut pair)?;
-            line.push(unit(pair));
-            check_length(line.len())?;
+impl<R: Read> Lines<R> {
+    /// Creates an iterator that fails at a line of more than `max_bytes`.
+    pub(super) fn new(from: R, max_bytes: usize) -> Self {
+        Self {
+            from,
+            decoder: Decoder::default(),
+            max_bytes,
+            partial: String::new(),
+            ready: VecDeque::new(),
+            has_ended: false,
         }
-        Ok(String::from_utf16(&line).ok())
+    }
+
+    /// Reads once, and queues the lines that this completes.
+    fn read_more(&mut self) -> io::Result<()> {
+        let mut buffer = [0; READ_BYTES];
+        let count = match self.from.read(&mut buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
+            result => result?,
+        };
+        self.has_ended = count == 0;
+        let (text, error) = self.decoder.decode(buffer.split_at(count).0, self.has_ended);
+        for piece in text.split_inclusive('\n') {
+            self.partial.push_str(piece);
+            if piece.ends_with('\n') {
+                self.finish_line()?;
+            }
+        }
+        if let Some(error) = error {
+            return Err(bad_line_error(error));
+        }
+        // A line that is already too long fails now, so that endless input cannot fill the memory.
+        if self.partial.len() > self.max_bytes + "\r".len() {
+            line_content(&self.partial).map_err(bad_line_error)?;
+            return Err(self.too_long_error());
+        }
+        if self.has_ended && !self.partial.is_empty() { self.finish_line() } else { Ok(()) }
+    }
+
+    fn finish_line(&mut self) -> io::Result<()> {
+        let line = line_content(&self.partial).map_err(bad_line_error)?;
+        if line.len() > self.max_bytes {
+            return Err(self.too_long_error());
+        }
+        self.ready.push_back(Ok(line.to_owned()));
+        self.partial.clear();
+        Ok(())
+    }
+
+    fn too_long_error(&self) -> io::Error {
+        io::Error::other(format!("the line is longer than {} bytes", self.max_bytes))
     }
 }
 
-fn check_length(length: usize) -> io::Result<()> {
-    if length > LINE_MAX {
-        return Err(io::Error::other(format!("the line is longer than {LINE_MAX} bytes")));
+impl<R: Read> Iterator for Lines<R> {
+    type Item = Line;
+
+    fn next(&mut self) -> Option<Line> {
+        while self.ready.is_empty() && !self.has_ended {
+            if let Err(error) = self.read_more() {
+                self.ready.push_back(Err(error));
+                self.has_ended = true;
+            }
+        }
+        self.ready.pop_front()
     }
-    Ok(())
+}
+
+fn bad_line_error(cause: BadLine) -> io::Error {
+    io::Error::other(format!("{cause}: {}", cause.fix()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn lines(from: &[u8]) -> io::Result<Vec<String>> {
-        let mut reader = LineReader { from, encoding: None };
-        std::iter::from_fn(|| reader.next_line().transpose()).collect()
+    fn lines(from: impl Read) -> Vec<String> {
+        Lines::new(from, 8).map(|line| line.unwrap_or_else(|error| error.to_string())).collect()
     }
 
     #[test]
@@ -103,9 +130,17 @@ mod tests {
         let text = "\u{feff}ü\u{10a}𝄞\r\n\r\nlast";
         let utf16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect();
         for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            assert_eq!(lines(&bytes).unwrap(), ["ü\u{10a}𝄞", "", "last"]);
+            for at in 0..bytes.len() {
+                let (first, second) = bytes.split_at(at);
+                assert_eq!(lines(first.chain(second)), ["ü\u{10a}𝄞", "", "last"], "{at}");
+            }
         }
-        assert!(lines(b"a\xfc").unwrap_err().to_string().contains("not UTF-8"));
-        assert!(lines(&vec![b' '; LINE_MAX + 1]).unwrap_err().to_string().contains("longer"));
+    }
+
+    #[test]
+    fn a_long_line_ends_the_input_even_if_it_is_endless() {
+        let expected = ["a", "the line is longer than 8 bytes"];
+        assert_eq!(lines(&b"a\n123456789\nb\n"[..]), expected);
+        assert_eq!(lines(b"a\n".chain(io::repeat(b'x'))), expected);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dsync::net::{Net, TcpNetwork};
 use dsync::secure::{
-    ClusterSecret, Fingerprint, SecureNetwork, Token, Trust, authorities_in, cluster_in,
+    ClusterSecret, Fingerprint, SecureNetwork, Token, Trust, authorities_in, cluster_in, decode_pem,
 };
 use dsync_core::Code;
 use dsync_core::access::Right;
@@ -133,7 +133,7 @@ fn read_pem<T>(
     parse: impl FnOnce(&[u8]) -> std::result::Result<T, String>,
 ) -> Result<T> {
     let read = std::fs::read(file).map_err(|error| format!("the file cannot be read: {error}"));
-    read.and_then(|pem| parse(&pem)).map_err(|why| {
+    read.and_then(|bytes| parse(&decode_pem(&bytes)?)).map_err(|why| {
         let text = format!("{} contains {lacks}: {why}", file.display());
         Failure::usage(text)
             .hint("use the nodes' TLS_CA and TLS_CERT files, in PEM format")
@@ -165,11 +165,13 @@ pub(crate) fn read_node_secrets(vars: Vars<'_>) -> Result<Vec<ClusterSecret>> {
 }
 
 fn read_secret(file: &Path) -> Result<String> {
-    let read = std::fs::read(file).map_err(|error| format!("cannot be read: {error}"));
-    read.and_then(|bytes| text::decode(&bytes)).map_err(|why| {
-        let text = format!("the cluster's secret {} {why}", file.display());
-        Failure::new(Code::Denied, text)
+    let unreadable = |why: String| {
+        let text = format!("the cluster's secret {} cannot be read: {why}", file.display());
+        Failure::new(Code::Denied, text).with_exit_code(Exit::Config)
+    };
+    let bytes = std::fs::read(file).map_err(|error| {
+        unreadable(error.to_string())
             .hint(format!("run dsctl as a user that can read it; or, {}", any_token_hint()))
-            .with_exit_code(Exit::Config)
-    })
+    })?;
+    text::decode(&bytes).map_err(|why| unreadable(why.to_string()))
 }

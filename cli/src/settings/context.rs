@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dsync_core::Code;
-use dsync_core::text::convert_to_utf8;
+use dsync_core::text::decode;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Failure, Result};
@@ -69,8 +69,8 @@ impl Contexts {
             }
             Err(error) => return Err(invalid_file_error(file, &error)),
         };
-        serde_json::from_slice(&convert_to_utf8(&bytes))
-            .map_err(|error| invalid_file_error(file, &error))
+        let text = decode(&bytes).map_err(|error| invalid_file_error(file, &error))?;
+        serde_json::from_str(&text).map_err(|error| invalid_file_error(file, &error))
     }
 
     /// Changes the file under a lock, so that two programs do not overwrite each other's changes.

@@ -1,7 +1,7 @@
 //! Reads node files in the same way as `dsd` does. Their settings are validated elsewhere.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, Read as _};
 
 use dsync::secure::ClusterSecret;
 use dsync_core::config::{EnvFile, EnvLine, Inputs, Problem, dotenv, files_to_read, installed};
@@ -20,8 +20,7 @@ pub(crate) fn read(name: &str) -> NodeFile {
         one.problems.push(dotenv::unreadable_file_problem(name, error));
         return one;
     }
-    let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
-    one.marked = marks.iter().any(|mark| bytes.starts_with(mark));
+    one.marked = text::has_byte_order_mark(&bytes);
     let lines = bytes.split(|byte| *byte == b'\n').position(|line| line.ends_with(b"\r"));
     one.carriage_return = lines.map(|at| at + 1);
     (one.file, one.problems) = parse(name, &bytes);
@@ -67,7 +66,8 @@ const SECRET_MAX: u64 = 4_096;
 fn read_secret_file(path: &str) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(SECRET_MAX).read_to_end(&mut bytes));
-    read.map_err(|error| format!("cannot be read: {error}")).and_then(|_| text::decode(&bytes))
+    let text = read.and_then(|_| text::decode(&bytes).map_err(io::Error::other));
+    text.map_err(|error| format!("cannot be read: {error}"))
 }
 
 /// Parses a node file into its assignments, and a problem for each invalid line.

@@ -261,7 +261,7 @@ fn read_secret(path: &Path) -> Result<String, String> {
     if bytes.len() > SECRET_FILE_MAX {
         return Err(format!("has more than {SECRET_FILE_MAX} bytes"));
     }
-    text::decode(&bytes)
+    text::decode(&bytes).map_err(|why| format!("cannot be read: {why}"))
 }
 
 /// Describes why a file cannot be read. If access is denied, the text names the file's owner.

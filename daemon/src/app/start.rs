@@ -4,7 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::process::ExitCode;
 
-use dsync_core::config::{NodeConfig, Refused};
+use dsync_core::config::{NodeConfig, Refused, parse_log_level};
 use dsync_core::node::Role;
 use dsync_core::problem::phrases::NO_ENV_FILE;
 use dsync_core::problem::{Explanation, Fix};
@@ -160,7 +160,13 @@ fn run_cluster_command(
 ) -> ExitCode {
     let mut config = dev::lock_node_config(0, &[], Path::new(""));
     let init = if asked.is_some() { telemetry::init } else { telemetry::init_quiet };
-    config.log_level = asked.unwrap_or_else(|| level.to_owned());
+    config.log_level = match parse_log_level(asked.as_deref().unwrap_or(level)) {
+        Ok(level) => level,
+        Err(why) => {
+            let message = format!("LOG_LEVEL: {why}; set LOG_LEVEL=info");
+            return report_failure_with_code(exit::CONFIG, message);
+        }
+    };
     match init(&config) {
         Ok(recent) => run_in_new_runtime(work(recent)),
         Err(error) => report_failure_with_code(exit::INTERNAL, error),

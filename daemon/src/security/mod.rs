@@ -346,12 +346,12 @@ pub fn read_certificates(key: &str, file: &str) -> Result<Vec<CertificateDer<'st
     }
 }
 
-/// Reads a PEM file, also accepting the encodings that Windows editors use.
+/// Reads a PEM file.
 ///
 /// # Errors
-/// Fails if the file cannot be read.
+/// Fails if the file cannot be read, or is not text.
 pub fn read_pem(file: &str) -> std::io::Result<Vec<u8>> {
-    std::fs::read(file).map(|bytes| dsync_core::text::convert_to_utf8(&bytes).into_owned())
+    dsync::secure::decode_pem(&std::fs::read(file)?).map_err(std::io::Error::other)
 }
 
 #[cfg(test)]

@@ -1,30 +1,23 @@
-//! Helpers for text from and for users: file encodings, deceptive characters, and formatting.
+//! Helpers for text from and for users: decoding, deceptive characters, numbers and formatting.
 
-use std::borrow::Cow;
+mod decoder;
 
-/// Converts the content of a file to UTF-8 without a byte order mark. For example, `>` in
-/// PowerShell writes UTF-16 with such a mark.
-pub fn convert_to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => Cow::Owned(from_utf16(rest, u16::from_le_bytes)),
-        [0xfe, 0xff, rest @ ..] => Cow::Owned(from_utf16(rest, u16::from_be_bytes)),
-        [0xef, 0xbb, 0xbf, rest @ ..] => Cow::Borrowed(rest),
-        _ => Cow::Borrowed(bytes),
+pub use decoder::{BadLine, Decoder, NotText, decode, has_byte_order_mark, line_content};
+
+/// Parses a decimal number such as `2`, `1.5` or `.5`, and multiplies it by `factor`. Uses
+/// integers, because floating point would round large values. Returns `None` on overflow too.
+pub fn scale_decimal(number: &str, factor: u64) -> Option<u64> {
+    let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
+    let digits = || whole.bytes().chain(decimals.bytes());
+    if digits().next().is_none() || !digits().all(|digit| digit.is_ascii_digit()) {
+        return None;
     }
-}
-
-/// Decodes the text of a file.
-///
-/// # Errors
-/// Fails if the text is not valid UTF-8. The message does not quote the content.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = String::from_utf8(convert_to_utf8(bytes).into_owned());
-    text.map_err(|_| "is not valid UTF-8".to_owned())
-}
-
-/// Splits a text into lines that end with LF, CRLF or a bare CR.
-pub fn lines(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().flat_map(|line| line.split('\r'))
+    let scaled = |digit: u8| u128::from(digit - b'0') * u128::from(factor);
+    let tenths = decimals.bytes().rev().fold(0, |lower, digit| scaled(digit) + lower / 10);
+    let whole = whole
+        .bytes()
+        .try_fold(0_u128, |higher, digit| higher.checked_mul(10)?.checked_add(scaled(digit)))?;
+    u64::try_from(whole.checked_add((tenths + 5) / 10)?).ok()
 }
 
 /// True for invisible characters that move or hide others: control characters, line ends and
@@ -105,15 +98,6 @@ pub fn dsctl_command(verb: &str, names: &[&str], flags: &str) -> String {
     format!("`dsctl {}`", parts.join(" "))
 }
 
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {
-    let pairs = bytes.chunks_exact(2).map(|pair| match pair {
-        [first, second] => unit([*first, *second]),
-        _ => 0,
-    });
-    let letters = char::decode_utf16(pairs).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER));
-    letters.collect::<String>().into_bytes()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -122,24 +106,6 @@ mod tests {
     fn abridged_text_keeps_both_ends_and_whole_characters() {
         assert_eq!(abridged("short", 5), "short");
         assert_eq!(abridged(&format!("x{}yz", "é".repeat(50)), 16), "xéé … éyz");
-    }
-
-    #[test]
-    fn utf8_and_utf16_files_decode_to_the_same_text() {
-        let text = "KEY=ü𝄞\r\n";
-        let utf16 = |order: fn(u16) -> [u8; 2], mark: [u8; 2]| -> Vec<u8> {
-            mark.into_iter().chain(text.encode_utf16().flat_map(order)).collect()
-        };
-        let marked = ["\u{feff}", text].concat().into_bytes();
-        for bytes in [
-            text.as_bytes().to_vec(),
-            marked,
-            utf16(u16::to_le_bytes, [0xff, 0xfe]),
-            utf16(u16::to_be_bytes, [0xfe, 0xff]),
-        ] {
-            assert_eq!(decode(&bytes).as_deref(), Ok(text));
-        }
-        assert!(decode(b"K=\xfc").is_err(), "Latin-1");
     }
 
     #[test]

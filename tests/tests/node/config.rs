@@ -95,7 +95,7 @@ fn all_configuration_problems_are_reported_together_with_exit_78() {
           REDIS_PASSWORD hunter2\r\n\
           PEER_ADDRESSES=\"127.0.0.1:1, b\"\r\n\
           REDIS_PASSWORD=\"hunter2\\d\"\r\n\
-          \xff=1\r\n",
+          ?=1\r\n",
     );
     let (code, stdout, stderr) = run(dir.path(), &CHECK);
     assert_eq!((code, stdout.as_str()), (78, ""));
@@ -104,8 +104,8 @@ fn all_configuration_problems_are_reported_together_with_exit_78() {
         "dsd: 6 problems in the configuration; nothing was started
   1. node.env:3: there is no = right after \"REDIS_PASSWORD\"
      fix: write REDIS_PASSWORD=value
-  2. node.env:6: byte 1 is not UTF-8
-     fix: save the file as UTF-8
+  2. node.env:6: the line does not have the form KEY=value
+     fix: write KEY=value, or begin the line with #
   3. node.env:5: the value in double quotes has an escape that is not one of \\\\ \\\" \\' \\$ \\n
      fix: put the value in single quotes, where a backslash is a backslash
   4. node.env:1: NODE_ID: \"lock node\" is not a node id

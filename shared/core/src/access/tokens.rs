@@ -19,6 +19,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use super::Right;
+use crate::text::{NotText, line_content};
 
 /// Name of a reported setting: fingerprints of the named tokens that the node accepts.
 pub const TOKENS_LISTED: &str = "TOKENS_FILE listed";
@@ -90,8 +91,10 @@ impl TokenList {
     /// # Errors
     /// See [`Self::parse`].
     pub fn add(&mut self, text: &str) -> Result<(), String> {
-        for (at, line) in crate::text::lines(text).enumerate() {
-            let line = line.trim();
+        for (at, line) in text.lines().enumerate() {
+            let line = line_content(line)
+                .map_err(|cause| NotText { line: at + 1, cause }.to_string())?
+                .trim();
             if line.is_empty() || line.starts_with('#') {
                 self.revoked.extend(parse_revocation(line));
                 continue;
@@ -299,13 +302,15 @@ mod tests {
     }
 
     #[test]
-    fn any_line_ending_gives_the_same_tokens() {
+    fn lines_may_end_in_lf_or_crlf_but_not_in_a_bare_cr() {
         let hash = "0".repeat(64);
         let text = format!("# tokens\nwriter ci {hash} never\nreader web {hash} never\n");
-        for ending in ["\n", "\r\n", "\r"] {
+        for ending in ["\n", "\r\n"] {
             let list = TokenList::parse(&text.replace('\n', ending)).unwrap();
             assert_eq!(list.entries.len(), 2, "{ending:?}");
         }
+        let error = TokenList::parse(&text.replace('\n', "\r")).unwrap_err();
+        assert!(error.starts_with("line 1: the line contains a carriage return"), "{error}");
     }
 
     #[test]

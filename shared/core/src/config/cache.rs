@@ -7,6 +7,7 @@ use super::values::Values;
 use crate::cache::line_events::WritePolicy;
 use crate::cache::readers::DEFAULT_LEASE_MS;
 use crate::cache::store::Policy;
+use crate::text::scale_decimal;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -96,24 +97,30 @@ pub(super) fn read_choice<T: Copy>(
     value
 }
 
-/// Reads a size: `64MiB`, `64mb` or a plain number of bytes.
+/// Parses a size as Docker, Kubernetes and Redis spell it: `2g`, `512Mi`, `1.5GB`, or a number of
+/// bytes. Every unit is a power of 1024.
+pub(super) fn parse_byte_size(text: &str) -> Result<u64, String> {
+    let lower = text.to_ascii_lowercase();
+    let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
+    let factor = match unit.strip_suffix('b').unwrap_or(unit) {
+        "" if !number.contains('.') => Some(1),
+        "k" | "ki" => Some(1 << 10),
+        "m" | "mi" => Some(1 << 20),
+        "g" | "gi" => Some(1 << 30),
+        "t" | "ti" => Some(1 << 40),
+        _ => None,
+    };
+    let bytes = factor.and_then(|factor| scale_decimal(number.trim_end(), factor));
+    bytes.ok_or_else(|| format!("{} is not a number of bytes", quote_value(text)))
+}
+
+/// Reads a size of at least 1 MiB.
 pub(super) fn read_byte_size(values: &mut Values, key: Key, default: u64) -> u64 {
     // For `MAX_MEMORY_BYTES`, suggest the minimum that the manual gives for a whole node.
     let example = if key == Key::MaxMemoryBytes { "512MiB" } else { "256MiB" };
     let fix = format!("{}={example}, or a number of bytes, at least 1MiB", key.name());
     let value = values.read(key, default, &fix, |text| {
-        let lower = text.to_ascii_lowercase();
-        let units = [("kib", 1024), ("mib", MIB), ("gib", 1024 * MIB)];
-        let short = [("kb", 1024), ("mb", MIB), ("gb", 1024 * MIB)];
-        let unit = units.iter().chain(&short).find(|(unit, _)| lower.ends_with(unit));
-        let (digits, factor) = match unit {
-            Some((unit, factor)) => (lower.trim_end_matches(unit).trim(), *factor),
-            None => (lower.as_str(), 1),
-        };
-        let most = u64::MAX / (1024 * MIB);
-        let bytes = parse_number(digits, 1, if factor == 1 { u64::MAX } else { most })
-            .map_err(|_| format!("{} is not a number of bytes", quote_value(text)))?
-            .saturating_mul(factor);
+        let bytes = parse_byte_size(text)?;
         if bytes < MIB {
             Err(format!("{} is less than 1MiB", quote_value(text)))
         } else {

@@ -1,14 +1,14 @@
 //! Preparation of `.env` files for their parser.
 //!
 //! The parser (dotenvy 0.15) would expand `$NAME` outside single quotes, continue a quoted value on
-//! the next line, stop at a space in an unquoted value, treat `KEY=#x` as an empty value, and keep
-//! a byte order mark. To get what the author meant, this module checks each line, and passes it on
-//! with the value in double quotes and with `$`, `"` and `\` escaped. `dsd`, `dsctl` and its doctor
-//! read all `.env` files this way.
+//! the next line, stop at a space in an unquoted value, and treat `KEY=#x` as an empty value. To
+//! get what the author meant, this module checks each line, and passes it on with the value in
+//! double quotes and with `$`, `"` and `\` escaped. `dsd`, `dsctl` and its doctor read all `.env`
+//! files this way.
 
 use super::problem::{Problem, escape_to_one_line, quote_value};
 use super::{EnvFile, EnvLine, Key};
-use crate::text::convert_to_utf8;
+use crate::text::{NotText, decode, line_content};
 
 /// Maximum length of a line in bytes: enough for 64 addresses with the longest names.
 pub const LINE_MAX: usize = 32 * 1024;
@@ -60,15 +60,14 @@ pub fn prepare(name: &str, bytes: &[u8]) -> (Vec<Prepared>, Vec<Problem>) {
             Problem::new(escape_to_one_line(name), message, "use the .env file of one node");
         return (lines, vec![problem]);
     }
-    let bytes = convert_to_utf8(bytes);
-    // Classic Mac OS editors end lines with a bare CR.
-    let end = if bytes.trim_ascii_end().contains(&b'\n') || !bytes.trim_ascii_end().contains(&b'\r')
-    {
-        b'\n'
-    } else {
-        b'\r'
+    let text = match decode(bytes) {
+        Ok(text) => text,
+        Err(NotText { line, cause }) => {
+            let problem = Problem::new(format_location(name, line), cause.to_string(), cause.fix());
+            return (lines, vec![problem]);
+        }
     };
-    for (index, raw) in bytes.trim_ascii_end().split(|b| *b == end).enumerate() {
+    for (index, raw) in text.lines().enumerate() {
         let number = index + 1;
         let here = format_location(name, number);
         match prepare_line(raw) {
@@ -123,13 +122,13 @@ fn line_error<T>(message: impl Into<String>, fix: impl Into<String>) -> Result<T
     Err((message.into(), fix.into()))
 }
 
-fn prepare_line(raw: &[u8]) -> Result<Option<String>, LineError> {
-    let raw = raw.strip_suffix(b"\r").unwrap_or(raw);
+fn prepare_line(raw: &str) -> Result<Option<String>, LineError> {
+    let raw = line_content(raw).or_else(|cause| line_error(cause.to_string(), cause.fix()))?;
     if raw.len() > LINE_MAX {
         let message = format!("the line has {} bytes, the limit is {LINE_MAX}", raw.len());
         return line_error(message, "shorten it; is this a .env file?");
     }
-    let line = decode_line(raw)?.trim();
+    let line = raw.trim();
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
     }
@@ -158,21 +157,6 @@ fn prepare_line(raw: &[u8]) -> Result<Option<String>, LineError> {
         _ => parse_unquoted(key, value)?,
     };
     Ok(Some(format!("{key}=\"{value}\"")))
-}
-
-/// Decodes a line as UTF-8. Invalid bytes are tolerated in a comment, which may use another
-/// encoding.
-fn decode_line(raw: &[u8]) -> Result<&str, LineError> {
-    let error = match std::str::from_utf8(raw) {
-        Ok(line) => return Ok(line),
-        Err(error) => error,
-    };
-    let column = error.valid_up_to();
-    let head = raw.get(..column).and_then(|head| std::str::from_utf8(head).ok()).unwrap_or("");
-    if head.trim_start().starts_with('#') || head.contains(" #") || head.contains("\t#") {
-        return Ok(head);
-    }
-    line_error(format!("byte {} is not UTF-8", column + 1), "save the file as UTF-8")
 }
 
 fn is_key(key: &str) -> bool {

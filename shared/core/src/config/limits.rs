@@ -3,7 +3,8 @@
 use std::ops::RangeInclusive;
 
 use super::Key;
-use super::cache::read_byte_size;
+use super::cache::{parse_byte_size, read_byte_size};
+use super::problem::quote_value;
 use super::tuning::{parse_bool, parse_number, read_milliseconds};
 use super::values::Values;
 
@@ -95,13 +96,7 @@ pub(super) fn read_limits(values: &mut Values, peers: usize) -> LimitsConfig {
             1..=65_536,
         ),
         in_flight: read_count(values, Key::MaxInFlight, default.in_flight, 1..=4_096),
-        // The minimum leaves room for at least one message from each kind of caller.
-        arriving_bytes: read_count(
-            values,
-            Key::MaxArrivingBytes,
-            default.arriving_bytes,
-            4 * MIB..=1024 * MIB,
-        ),
+        arriving_bytes: read_arriving_bytes(values, default.arriving_bytes),
         memory_bytes: read_memory_limit(values),
         greet_ms: read_milliseconds(values, Key::GreetTimeoutMs, default.greet_ms, 100, 60_000),
         idle_ms: read_milliseconds(values, Key::IdleTimeoutMs, default.idle_ms, 1_000, DAY_MS),
@@ -110,6 +105,20 @@ pub(super) fn read_limits(values: &mut Values, peers: usize) -> LimitsConfig {
         sqs: read_bool(values, Key::Sqs, default.sqs),
         resp: read_bool(values, Key::Resp, default.resp),
     }
+}
+
+fn read_arriving_bytes(values: &mut Values, default: usize) -> usize {
+    let key = Key::MaxArrivingBytes;
+    let fix = format!("{}={}MiB", key.name(), default / MIB);
+    let bytes = values.read(key, default, &fix, |text| {
+        match usize::try_from(parse_byte_size(text)?) {
+            // The minimum leaves room for at least one message from each kind of caller.
+            Ok(bytes) if (4 * MIB..=1024 * MIB).contains(&bytes) => Ok(bytes),
+            _ => Err(format!("{} is not a size from 4MiB to 1GiB", quote_value(text))),
+        }
+    });
+    values.record_effective(key, bytes.to_string());
+    bytes
 }
 
 fn read_memory_limit(values: &mut Values) -> Option<u64> {

@@ -10,7 +10,7 @@
 //! One `KEY=value` per line, optionally with `export`. A value is unquoted, or completely in single
 //! or double quotes. Every value is literal: `$` is a dollar sign, and variables are not expanded.
 //! A `#` after a space starts a comment. Only double quotes have escapes: `\\`, `\"`, `\'`, `\$`,
-//! `\ ` and `\n`. Ambiguous lines are refused.
+//! `\ ` and `\n`. Ambiguous lines are refused, and so is a setting that refers to a variable.
 
 mod address;
 mod agreement;
@@ -26,6 +26,7 @@ mod redis;
 mod security;
 mod tuning;
 mod values;
+mod variables;
 
 pub mod dotenv;
 pub mod installed;
@@ -48,4 +49,5 @@ pub use security::{
     OLD_REDIS_PASSWORD, Security, TlsFiles, is_accessible_to_others, is_writable_by_others,
     secret_files,
 };
+pub use tuning::parse_log_level;
 pub use values::{EnvFile, EnvLine, Flag, Inputs, Setting, files_to_read};

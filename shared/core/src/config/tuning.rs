@@ -1,6 +1,6 @@
 //! Reads the settings for the store, timers, logging and metrics.
 
-use super::address::is_unspecified;
+use super::address::{is_unspecified, parse_port};
 use super::cache::read_choice;
 use super::node_config::format_host_port;
 use super::problem::quote_value;
@@ -160,35 +160,47 @@ pub(super) fn read_log_format(values: &mut Values) -> LogFormat {
     format
 }
 
-/// Reads `LOG_LEVEL`, which is a single level or a list of levels per target, such as `info` or
-/// `warn,dsd::raft=debug`.
 pub(super) fn read_log_level(values: &mut Values) -> String {
     const FIX: &str = "LOG_LEVEL=info (or off, error, warn, debug, trace), or by target: \
                        LOG_LEVEL=info,dsd=debug";
-    let is_level = |text: &str| {
-        ["off", "error", "warn", "info", "debug", "trace"]
-            .iter()
-            .any(|level| level.eq_ignore_ascii_case(text))
-    };
+    let level = values.read(Key::LogLevel, "info".to_owned(), FIX, parse_log_level);
+    values.record_effective(Key::LogLevel, &level);
+    level
+}
+
+/// Parses a single level or a list of levels per target, such as `info` or `warn,dsd::raft=debug`,
+/// and returns it with the level names that the logger knows.
+///
+/// # Errors
+/// Names the first part that is not a level.
+pub fn parse_log_level(text: &str) -> Result<String, String> {
     let is_target = |text: &str| {
         !text.is_empty()
             && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | ':'))
     };
-    let level = values.read(Key::LogLevel, "info".to_owned(), FIX, |text| {
-        let parts: Vec<&str> = text.split(',').map(str::trim).filter(|p| !p.is_empty()).collect();
-        for part in &parts {
-            let good = match part.split_once('=') {
-                Some((target, level)) => is_target(target) && is_level(level),
-                None => is_level(part),
-            };
-            if !good {
-                return Err(format!("{} is not a log level", quote_value(part)));
-            }
+    let normalize = |part: &str| match part.split_once('=') {
+        Some((target, level)) if is_target(target) => {
+            Some(format!("{target}={}", level_name(level)?))
         }
-        Ok(parts.join(","))
+        _ => level_name(part).map(str::to_owned),
+    };
+    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(|part| {
+        normalize(part).ok_or_else(|| format!("{} is not a log level", quote_value(part)))
     });
-    values.record_effective(Key::LogLevel, &level);
-    level
+    Ok(parts.collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+/// Also accepts the names of other loggers, because applications often share `LOG_LEVEL`.
+fn level_name(text: &str) -> Option<&'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "off" | "none" => Some("off"),
+        "error" | "critical" | "fatal" => Some("error"),
+        "warn" | "warning" => Some("warn"),
+        "info" | "information" | "notice" => Some("info"),
+        "debug" => Some("debug"),
+        "trace" => Some("trace"),
+        _ => None,
+    }
 }
 
 pub(super) fn read_metrics_addr(
@@ -197,7 +209,13 @@ pub(super) fn read_metrics_addr(
     closed: bool,
 ) -> Option<String> {
     const FIX: &str = "METRICS_ADDR=127.0.0.1:9100, or empty for no metrics";
-    let address = values.read(Key::MetricsAddr, None, FIX, |text| Address::parse(text).map(Some));
+    let address = values.read(Key::MetricsAddr, None, FIX, |text| {
+        // A port alone does not expose the metrics on more addresses than the node itself.
+        match parse_port(text.strip_prefix(':').unwrap_or(text)) {
+            Ok(port) => Ok(Some(Address { host: host.to_owned(), port })),
+            Err(_) => Address::parse(text).map(Some),
+        }
+    });
     if let (Some(address), Some(port)) = (&address, port) {
         let listen = Address { host: host.to_owned(), port };
         let everywhere = is_unspecified(host) || is_unspecified(&address.host);

@@ -3,8 +3,10 @@
 use std::net::IpAddr;
 
 use super::problem::{Problem, Warning, escape_to_one_line, quote_value};
+use super::variables::unexpanded_variable_problem;
 use super::{Key, Secret};
 use crate::collections::vec_map::{VecMap, VecSet};
+use crate::text::is_deceptive;
 
 /// A value from the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -207,13 +209,26 @@ impl Values {
 
     fn set_value(&mut self, key: Key, value: String, place: String) {
         let value = if key.is_secret() { value } else { value.trim().to_owned() };
-        if let Some(control) = value.chars().find(|c| c.is_control()) {
-            let message = format!("{} contains the control character {control:?}", key.name());
+        if let Some(hidden) = value.chars().find(|c| is_deceptive(*c)) {
+            let kind = if hidden.is_control() { "control" } else { "invisible" };
+            let message = format!("{} contains the {kind} character {hidden:?}", key.name());
             self.problem(&place, message, "remove it");
             self.refused.insert(key);
             return;
         }
         self.given.insert(key, SourcedValue { value, place });
+    }
+
+    /// Reports each effective value that refers to a variable. That problem replaces the others of
+    /// the value, which only follow from it.
+    pub(super) fn refuse_unexpanded_variables(&mut self) {
+        for key in Key::ALL {
+            let Some(SourcedValue { value, place }) = self.get(key) else { continue };
+            if let Some(problem) = unexpanded_variable_problem(key, &value, &place) {
+                self.problems.retain(|it| it.place != place || !it.message.contains(key.name()));
+                self.problems.push(problem);
+            }
+        }
     }
 
     /// Returns the value of a key, or `None` if it is unset or empty.

@@ -103,6 +103,7 @@ enum Level {
     /// Errors
     Error,
     /// Warnings and errors
+    #[value(alias = "warning")]
     Warn,
     /// Information about normal operation, and all above
     Info,

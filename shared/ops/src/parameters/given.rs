@@ -6,7 +6,7 @@ use std::hash::{Hash as _, Hasher};
 
 use dsync_core::Code;
 use dsync_core::protocol::error::Cause;
-use dsync_core::text::convert_to_utf8;
+use dsync_core::text::{NotText, decode};
 use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
@@ -52,8 +52,11 @@ impl Given {
         if specs.iter().any(|spec| spec.location == Location::Body) {
             given.body = body.to_vec();
         } else {
-            let body = convert_to_utf8(body);
-            given.add_raw_fields(specs, parse_body_object(&body)?)?;
+            let body = decode(body).map_err(|NotText { line, cause }| {
+                Error::usage(format!("the body is not JSON: line {line}: {cause}"))
+                    .hint("send a JSON object in UTF-8")
+            })?;
+            given.add_raw_fields(specs, parse_body_object(body.as_bytes())?)?;
         }
         Ok(given)
     }

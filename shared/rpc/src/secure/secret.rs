@@ -5,6 +5,7 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use dsync_core::access::{Right, hex};
+use dsync_core::text::is_deceptive;
 use ring::digest::{SHA256, digest};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
@@ -42,13 +43,13 @@ impl ClusterSecret {
         Self(bytes)
     }
 
-    /// Parses base64; surrounding white space and a byte order mark are ignored.
+    /// Parses base64; surrounding white space is ignored.
     ///
     /// # Errors
     /// Fails if the text is not 32 bytes in base64. The message does not include the text.
     pub fn parse(text: &str) -> Result<Self, String> {
         let bytes = STANDARD
-            .decode(text.trim_start_matches('\u{feff}').trim())
+            .decode(trim_visible("secret", text)?)
             .map_err(|_| "the secret is not base64".to_owned())?;
         let count = bytes.len();
         let bytes =
@@ -166,7 +167,7 @@ impl Token {
     /// # Errors
     /// Fails if the text is not a token. The message does not include the text.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let text = text.trim();
+        let text = trim_visible("token", text)?;
         let right = text.strip_prefix("dsync-").and_then(|rest| rest.split_once('-'));
         let good =
             right.is_some_and(|(right, rest)| Right::parse(right).is_some() && !rest.is_empty());
@@ -191,6 +192,16 @@ impl Token {
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token(****)")
+    }
+}
+
+/// Trims a credential, and names an invisible character in it. For example, `$(cat FILE)` keeps a
+/// byte order mark, and the credential then looks right.
+fn trim_visible<'a>(what: &str, text: &'a str) -> Result<&'a str, String> {
+    let text = text.trim();
+    match text.chars().find(|c| is_deceptive(*c)) {
+        Some(hidden) => Err(format!("the {what} contains the invisible character {hidden:?}")),
+        None => Ok(text),
     }
 }
 

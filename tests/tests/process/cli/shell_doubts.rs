@@ -137,10 +137,10 @@ async fn suspicious_input_is_reported_on_stderr_and_ordinary_input_is_not() {
 #[tokio::test]
 async fn lines_are_jobs_despite_bom_or_crlf_and_a_receipt_may_begin_with_a_dash() {
     let shell = Shell::start();
-    let text = r#"set -e; printf '\357\273\277a b\r\n\n\377\n@c' | dsctl queue push q --lines -o plain | cut -f 2
+    let text = r#"set -e; printf '\357\273\277a b\r\n\n\303\274\n@c' | dsctl queue push q --lines -o plain | cut -f 2
         dsctl queue pop q -n 3 --ack -o jsonl | jq -r '.payload // .payload_base64'
         dsctl queue push q x --id -100123 -o name; dsctl queue ack q "$(dsctl queue pop q -o name)" -o plain | cut -f 3"#;
-    assert_eq!(shell.run(text).await.expect(0).stdout, "3\na b\n/w==\n@c\n-100123\ndone\n");
+    assert_eq!(shell.run(text).await.expect(0).stdout, "3\na b\nü\n@c\n-100123\ndone\n");
 }
 
 #[tokio::test]

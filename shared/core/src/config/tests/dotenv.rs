@@ -59,9 +59,10 @@ fn ambiguous_lines_are_rejected() {
         ("K=\"a\"#b", "unexpected text after the closing quote"),
         ("K=a\\b", "has a bare backslash"),
         ("K=a\u{a0}b", "contains the space"),
-        ("K=a\0b", "control character '\\0'"),
+        ("K=a\0b", "a NUL byte"),
         ("K=a\u{1b}[31m", "control character '\\u{1b}'"),
-        ("K=a\rL=b\n# more", "control character '\\r'"),
+        ("K=a\rL=b\n# more", "a carriage return without a line feed"),
+        ("# a node\rA=1\rB=2\r", "a carriage return without a line feed"),
     ] {
         let (good, bad) = prepare_lines(text.as_bytes());
         assert_eq!(good, [], "{text}");
@@ -82,20 +83,21 @@ fn errors_do_not_quote_an_invalid_line() {
 }
 
 #[test]
-fn lines_may_end_with_cr_alone() {
-    assert_eq!(prepare_lines(b"# a node\rA=1\rB=2\r"), prepare_lines(b"# a node\nA=1\nB=2\n"));
+fn a_file_in_another_encoding_is_refused_with_its_line() {
+    let refused = vec!["x.env:2: the line is not UTF-8".to_owned()];
+    assert_eq!(prepare_lines(b"A=1\nB=2 # f\xfcr\n"), (vec![], refused));
 }
 
 #[test]
 fn lines_after_an_invalid_line_are_still_read() {
-    let text = b"\xef\xbb\xbfA=1\r\n\r\n  # no\r\nB\xff=2\r\nC=3\nD='\nE=5";
+    let text = b"\xef\xbb\xbfA=1\r\n\r\n  # no\r\nB?=2\r\nC=3\nD='\nE=5";
     let (good, bad) = prepare_lines(text);
     let numbers: Vec<usize> = good.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, [1, 5, 7]);
     assert_eq!(
         bad,
         [
-            "x.env:4: byte 2 is not UTF-8",
+            "x.env:4: the line does not have the form KEY=value",
             "x.env:6: the quote before the value of D is never closed"
         ]
     );
@@ -125,9 +127,7 @@ fn problems_and_sizes_are_capped_and_other_encodings_are_handled() {
     );
     assert_eq!(good.len(), 0, "{bad:?}");
     let clean = prepare_lines(b"K=v").0;
-    for saved in
-        [&b"\xff\xfeK\0=\0v\0"[..], b"\xfe\xff\0K\0=\0v", b"\xef\xbb\xbfK=v", b"K=v # f\xfcr"]
-    {
+    for saved in [&b"\xff\xfeK\0=\0v\0"[..], b"\xfe\xff\0K\0=\0v", b"\xef\xbb\xbfK=v"] {
         assert_eq!(prepare_lines(saved).0, clean, "{saved:?}");
     }
     assert_eq!(prepare_lines(&vec![b'\n'; FILE_MAX + 1]).1.len(), 1);

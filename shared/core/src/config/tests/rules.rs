@@ -32,7 +32,7 @@ fn bad_values_are_named_with_key_line_and_value() {
     for (line, why) in [
         ("NODE_HOST=a:8001", "NODE_HOST: \"a:8001\" is not a host name: it contains ':'"),
         ("NODE_HOST=http://a", "NODE_HOST: \"http://a\" is not a host name"),
-        ("NODE_HOST=${HOST}", "variables with $ are not expanded here"),
+        ("NODE_HOST=${HOST}", "NODE_HOST contains \"${HOST}\", but variables are not expanded"),
         ("NODE_ADVERTISE=a:0", "NODE_ADVERTISE: \"a:0\": \"0\" is not a port"),
         (
             "NODE_ADVERTISE=0.0.0.0",
@@ -60,7 +60,7 @@ fn bad_values_are_named_with_key_line_and_value() {
         ("LOG_FORMAT=xml", "LOG_FORMAT: \"xml\" is not a log format"),
         ("LOG_LEVEL=loud", "LOG_LEVEL: \"loud\" is not a log level"),
         ("LOG_LEVEL=info,dsd=", "LOG_LEVEL: \"dsd=\" is not a log level"),
-        ("METRICS_ADDR=9100", "METRICS_ADDR: \"9100\" has no port"),
+        ("METRICS_ADDR=localhost", "METRICS_ADDR: \"localhost\" has no port"),
         ("METRICS_ADDR=127.0.0.1:8001", "has the same port as the node itself"),
         ("METRICS_ADDR=0.0.0.0:8001", "has the same port as the node itself"),
         ("REDIS_PASSWORD=a\u{7}b", "REDIS_PASSWORD contains the control character '\\u{7}'"),

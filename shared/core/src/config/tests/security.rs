@@ -22,7 +22,6 @@ fn limits_are_validated_against_their_ranges() {
         ("MAX_UNGREETED_PER_ADDRESS", "-1", 1, 65_536),
         ("MAX_IN_FLIGHT", "4097", 1, 4_096),
         ("MAX_IN_FLIGHT", "18446744073709551616", 1, 4_096),
-        ("MAX_ARRIVING_BYTES", "32MiB", 4_194_304, 1_073_741_824),
         ("GREET_TIMEOUT_MS", "99", 100, 60_000),
         ("GREET_TIMEOUT_MS", "3s", 100, 60_000),
         ("IDLE_TIMEOUT_MS", "999", 1_000, 86_400_000),
