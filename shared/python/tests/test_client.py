@@ -36,8 +36,12 @@ class Settings(Case):
             client = Client.from_env()
             self.assertEqual((client.timeout, client.owner, client.cache.get(self.name)), (90, "ci", None))
             self.assertEqual(Client.from_env(timeout=2).timeout, 2)
-            os.environ["DSCTL_TIMEOUT"] = "soon"
-            self.assertRaisesRegex(ValueError, "DSCTL_TIMEOUT", Client.from_env)
+            for text, seconds in [("7", 7), (".5s", 0.5), ("1w", 604800), ("2 Hours", 7200), ("1h 30min", 5400)]:
+                os.environ["DSCTL_TIMEOUT"] = text
+                self.assertEqual(Client.from_env().timeout, seconds)
+            for text in ("soon", "1h30", "5M", "1y"):
+                os.environ["DSCTL_TIMEOUT"] = text
+                self.assertRaisesRegex(ValueError, "DSCTL_TIMEOUT", Client.from_env)
             del os.environ["DSCTL_ENDPOINTS"]
             self.assertRaisesRegex(ValueError, "DSCTL_ENDPOINTS", Client.from_env)
 

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::limits::VALUES_MAX;
 use super::{Given, Parameter, Parameters, Shape, object_schema};
 use crate::documents::merge_objects;
+use crate::parse::{BareNumber, parse_duration};
 use crate::{Error, Result, human, parse};
 
 /// The longest duration, in milliseconds. Most parameters have a lower limit, which the core checks.
@@ -190,15 +191,12 @@ impl Parameter for Duration {
         json!({"type": "string", "pattern": "^(0|([0-9]+(ms|s|m|h|d))+)$", "examples": ["30s"]})
     }
 
-    /// Parses a duration. Unlike on the command line, the unit is required, because a program could
-    /// mean either seconds or milliseconds.
     fn parse(name: &str, value: &Value) -> Result<Self> {
-        parse_with(name, value, |text| match humantime::parse_duration(text) {
-            Ok(long) if human::millis(long) > LONGEST_MS => {
+        parse_with(name, value, |text| match parse_duration(text, BareNumber::Refused)? {
+            long if human::millis(long) > LONGEST_MS => {
                 Err(format!("{text:?} is longer than ten years"))
             }
-            Ok(duration) => Ok(duration),
-            Err(_) => Err(format!("{text:?} is not a duration; write 500ms, 30s, 1m30s, 2h or 1d")),
+            duration => Ok(duration),
         })
     }
 }

@@ -2,6 +2,7 @@
 //! value and shows a valid one.
 
 mod cache;
+mod duration;
 mod lock;
 mod queue;
 mod rate;
@@ -13,6 +14,7 @@ use dsync_core::protocol::name::Name;
 
 pub use cache::{Version, key, key_value, signed_integer, ttl_of_key, version};
 pub use dsync::client::{endpoint, endpoints};
+pub(crate) use duration::{BareNumber, parse_duration};
 pub use lock::{reason, session, token};
 pub use queue::{
     Priority, Time, delay, error_text, header, job_id, lease, long_delay, non_negative_integer,
@@ -34,32 +36,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a duration without an upper limit.
 fn unbounded_duration(text: &str) -> Result<Duration, String> {
-    let bad = || format!("{text:?} is not a duration; write 500ms, 30s, 1m30s, 2h or 1d");
-    let trimmed = text.trim();
-    let is_number = trimmed.ends_with(|c: char| c.is_ascii_digit());
-    let seconds = if is_number { format!("{trimmed}s") } else { trimmed.to_owned() };
-    let mut rest = seconds.as_str();
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(bad)?;
-        let (number, tail) = rest.split_at(digits);
-        let letters = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(letters);
-        let number: f64 = number.parse().map_err(|_| bad())?;
-        let unit = match unit {
-            "us" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" | "min" => 60.0,
-            "h" => 3_600.0,
-            "d" => 86_400.0,
-            _ => return Err(bad()),
-        };
-        let part = Duration::try_from_secs_f64(number * unit).map_err(|_| bad())?;
-        total = total.checked_add(part).ok_or_else(bad)?;
-        rest = tail;
-    }
-    if trimmed.is_empty() { Err(bad()) } else { Ok(total) }
+    parse_duration(text, BareNumber::Seconds)
 }
 
 /// Error text for a duration of 0.
