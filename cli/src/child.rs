@@ -3,6 +3,7 @@
 //! descendants when the lease ends. On Linux, a guardian also kills them when dsctl dies.
 
 mod guardian;
+mod leftovers;
 mod orphans;
 mod platform;
 mod process_tree;
@@ -30,6 +31,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 
 use self::guardian::Guardian;
+use self::leftovers::Leftovers;
 use self::platform::{HAS_GUARDIAN, Relay, prepare_guardian};
 use self::start_errors::start_failure;
 use self::stop::Stop;
@@ -84,6 +86,8 @@ pub(crate) struct Child {
     /// Set while an INT is pending that `dsctl` has sent to itself, and must not forward.
     has_raised_interrupt: bool,
     stop: Stop,
+    /// Set once the command has exited by itself, if it has left processes running.
+    leftovers: Option<Leftovers>,
     /// The warnings that were already printed, so that they are not repeated.
     warned: Warned,
 }
@@ -212,6 +216,7 @@ fn spawn(
         relay: None,
         has_raised_interrupt: false,
         stop: Stop::new(options.deadline),
+        leftovers: None,
         warned: Warned::default(),
     })
 }
@@ -231,7 +236,7 @@ fn run_failed_error(message: String) -> Failure {
 impl Drop for Child {
     fn drop(&mut self) {
         let child = self.guardian.as_ref().map_or(self.pid, |guardian| guardian.pid);
-        // Once the command has exited, its leftover processes may keep running, so only the
+        // Once the command has exited, the daemons that it started may keep running, so only the
         // guardian is killed. If the command is still running, the guardian kills it and its
         // descendants.
         if self.guardian.is_some() && self.status.is_some() && self.process.start_kill().is_ok() {

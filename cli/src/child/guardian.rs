@@ -18,7 +18,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinHandle;
 
@@ -46,6 +46,8 @@ pub(super) struct Guardian {
     pub(super) has_children: bool,
     /// Whether the command was still running when the timer expired.
     pub(super) has_expired: bool,
+    /// Whether the guardian has received TERM from outside since the command exited.
+    pub(super) has_received_term: bool,
     pub(super) timer: LeaseTimer,
     reports: tokio::net::UnixStream,
     /// The task that raises a signal in `dsctl` after the guardian has reported it.
@@ -65,6 +67,7 @@ impl Guardian {
             command,
             has_children: true,
             has_expired: false,
+            has_received_term: false,
             timer,
             reports: socket.try_into()?,
             raise_task: None,
@@ -89,21 +92,59 @@ impl Guardian {
     /// Cancel safe, because each report is written and read in one piece.
     pub(super) async fn next_status(&mut self) -> ExitStatus {
         while let Some(report) = self.read_guardian_report().await {
-            if report == TIMER_FIRED {
-                self.has_expired = true;
-                continue;
-            }
-            if report & SIGNALLED == 0 {
-                self.has_children = report & HAS_CHILDREN != 0;
-                return ExitStatus::from_raw(report & !HAS_CHILDREN);
-            }
-            if let Some(signal) = Signal::from_named_raw(report & !SIGNALLED) {
-                self.raise_task = Some(tokio::spawn(raise_signal_unless_received(signal)));
+            if let Some(status) = self.handle_report(report) {
+                return status;
             }
         }
-        // The socket is closed, so the guardian was killed. The command must not outlive it.
+        // The socket is closed, so the guardian was killed.
+        self.kill_former_descendants();
+        ExitStatus::from_raw(Signal::KILL.as_raw())
+    }
+
+    /// Waits until the guardian exits, which it does after its last descendant.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(super) async fn wait_for_exit(&mut self) {
+        while let Some(report) = self.read_guardian_report().await {
+            self.handle_report(report);
+        }
+        // The socket closes a moment before the exit status is available.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        rustix::io::retry_on_intr(|| waitid(WaitId::Pid(self.pid), options)).unwrap_or_default();
+    }
+
+    /// Handles the reports that have arrived, even if tokio has not noticed them yet.
+    pub(super) fn read_pending_reports(&mut self) {
+        let mut bytes = [0; 4];
+        while rustix::io::read(&self.reports, &mut bytes) == Ok(4) {
+            self.handle_report(i32::from_ne_bytes(bytes));
+        }
+    }
+
+    /// Acts on a report, and returns the command's status if it contains one.
+    fn handle_report(&mut self, report: i32) -> Option<ExitStatus> {
+        if report == TIMER_FIRED {
+            self.has_expired = true;
+        } else if report & SIGNALLED == 0 {
+            self.has_children = report & HAS_CHILDREN != 0;
+            self.has_received_term = false;
+            return Some(ExitStatus::from_raw(report & !HAS_CHILDREN));
+        } else if let Some(signal) = Signal::from_named_raw(report & !SIGNALLED) {
+            self.has_received_term |= signal == Signal::TERM;
+            self.raise_task = Some(tokio::spawn(raise_signal_unless_received(signal)));
+        }
+        None
+    }
+
+    pub(super) fn was_killed(&self) -> bool {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        matches!(waitid(WaitId::Pid(self.pid), options), Ok(Some(status)) if !status.exited())
+    }
+
+    /// Kills the processes of a guardian that was killed, because nothing enforces their deadline.
+    pub(super) fn kill_former_descendants(&self) {
         kill_process_group(self.command, Signal::KILL).unwrap_or_default();
         super::orphans::kill_orphans_of(self.pid);
-        ExitStatus::from_raw(Signal::KILL.as_raw())
     }
 }

@@ -20,11 +20,13 @@ const ROUNDS_MAX: usize = 100;
 const SHELLS: [&str; 8] = ["sh", "ash", "bash", "busybox", "dash", "fish", "ksh", "zsh"];
 
 /// A process, as `/proc` shows it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) id: i32,
     pub(super) parent: i32,
     pub(super) group: i32,
+    pub(super) session: i32,
+    pub(super) is_zombie: bool,
     /// The start time of the process, in clock ticks since boot.
     pub(super) started: u64,
 }
@@ -42,10 +44,13 @@ impl Process {
     }
 
     fn parse(id: i32, stat: &[u8]) -> Option<Self> {
-        let mut fields = stat_fields(stat).skip(1);
+        let mut fields = stat_fields(stat);
+        let is_zombie = fields.next()? == b"Z";
         let (parent, group) = (parse_number(fields.next()?)?, parse_number(fields.next()?)?);
+        let session = parse_number(fields.next()?)?;
         // The start time is field 22 in proc_pid_stat(5).
-        Some(Self { id, parent, group, started: parse_number(fields.nth(22 - 6)?)? })
+        let started = parse_number(fields.nth(22 - 7)?)?;
+        Some(Self { id, parent, group, session, is_zombie, started })
     }
 
     /// Sends `signal` to the process. Returns false if the process no longer exists, or if
@@ -164,7 +169,8 @@ mod tests {
     fn groups_started_by_a_signal_forwarding_parent_are_not_signalled() {
         // The shell 2 runs 3 in a new group, and 4 in its own. 4 supervises 5, another shell.
         let all = [(2, 1, 2), (3, 2, 3), (4, 2, 2), (5, 4, 5), (6, 5, 6), (7, 1, 7)];
-        let all = all.map(|(id, parent, group)| Process { id, parent, group, started: 0 });
+        let all =
+            all.map(|(id, parent, group)| Process { id, parent, group, ..Process::default() });
         let groups = groups_to_signal(1, &all, |one| [2, 5].contains(&one.id));
         assert_eq!(groups, BTreeSet::from([2, 3, 7]));
     }
@@ -174,7 +180,14 @@ mod tests {
         let stat = b"71 (a) (b 1 2) S 70 71 9 0 -1 4194304 105 0 0 0 0 0 0 0 20 0 1 0 777 5";
         assert_eq!(
             Process::parse(71, stat),
-            Some(Process { id: 71, parent: 70, group: 71, started: 777 })
+            Some(Process {
+                id: 71,
+                parent: 70,
+                group: 71,
+                session: 9,
+                is_zombie: false,
+                started: 777
+            })
         );
         assert_eq!(Process::parse(71, b"71 (a"), None);
     }
@@ -182,7 +195,7 @@ mod tests {
     #[test]
     fn descendants_are_found_in_any_order_and_any_group() {
         let all = [(3, 12), (10, 1), (11, 10), (12, 11), (17, 1), (18, 17)];
-        let all = all.map(|(id, parent)| Process { id, parent, group: id, started: 0 });
+        let all = all.map(|(id, parent)| Process { id, parent, group: id, ..Process::default() });
         let found = descendants_in(&all, BTreeSet::from([10]));
         assert_eq!(found.iter().map(|one| one.id).collect::<Vec<_>>(), [11, 12, 3]);
     }

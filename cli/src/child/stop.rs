@@ -9,7 +9,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::Child;
 use super::process_tree::{self, Process, descendants, groups_to_signal};
@@ -24,14 +24,11 @@ pub(crate) const SHORT_GRACE: Duration = Duration::from_millis(500);
 /// the command without telling the user.
 const KILL_LEAD: Duration = Duration::from_millis(40);
 /// How often to check whether the processes have exited.
-const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long helper processes, such as the `tee` in `> >(tee log)`, get to finish before they count
-/// as leftovers.
-const SETTLE_TIME: Duration = Duration::from_millis(200);
+pub(super) const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of processes listed by name in a message.
 const LISTED_PROCESSES_MAX: usize = 3;
 /// How long to wait for leftover processes before printing a notice on stderr.
-const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(1);
+pub(super) const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait for killed processes to exit. The wait is bounded because a process may be
 /// stuck in the kernel, or belong to another user.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,6 +73,10 @@ impl Stop {
         Self { deadline, ..Self::default() }
     }
 
+    pub(super) fn begin(&mut self, grace: Duration) {
+        self.grace.get_or_insert_with(|| Grace { start: boot_time(), length: grace });
+    }
+
     pub(super) fn record_term(&mut self, group: Pid) {
         self.terminated.insert(group.as_raw_pid());
     }
@@ -103,7 +104,10 @@ impl Child {
     /// Begins to stop the command and its descendants, unless they are already being stopped. From
     /// now on, [`Self::wait`] waits for all of them.
     pub(crate) fn stop(&mut self, grace: Duration) {
-        self.stop.grace.get_or_insert_with(|| Grace { start: boot_time(), length: grace });
+        self.stop.begin(grace);
+        if let Some(leftovers) = &mut self.leftovers {
+            leftovers.spares_daemons = false;
+        }
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
@@ -115,19 +119,34 @@ impl Child {
         self.guardian.as_ref().is_some_and(|guardian| guardian.has_expired)
     }
 
-    /// Waits until the command ends. If it is being stopped, also waits for its descendants.
+    /// Waits until the command ends. If it is being stopped, or after [`Self::await_leftovers`], also
+    /// waits for its descendants.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub(crate) async fn wait(&mut self) -> Result<ExitStatus> {
-        if !self.is_stopping() {
-            let status = self.wait_for_command().await?;
-            if !self.has_expired() {
+        loop {
+            if !self.is_stopping() {
+                self.wait_for_leftovers().await;
+                let status = self.wait_for_command().await?;
+                if self.has_expired() {
+                    self.stop(Duration::ZERO);
+                    self.stop.killed_at = Some(boot_time());
+                } else if !self.is_stopping() {
+                    return Ok(status);
+                }
+            }
+            let status = self.wait_until_stopped().await?;
+            if !self.spares_daemons() || self.running_processes().is_none() {
                 return Ok(status);
             }
-            self.stop(Duration::ZERO);
-            self.stop.killed_at = Some(boot_time());
+            // The leftovers of a failed command have survived KILL, as those of another user do.
+            // Only the lease keeps the next holder from running beside them.
+            (self.stop.grace, self.stop.killed_at) = (None, None);
         }
+    }
+
+    async fn wait_until_stopped(&mut self) -> Result<ExitStatus> {
         loop {
             if let Some(status) = self.advance_stop(boot_time()) {
                 return Ok(status);
@@ -238,6 +257,9 @@ impl Child {
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::KILL);
         let Some(guardian) = &self.guardian else { return };
+        if self.spares_daemons() {
+            return process_tree::kill_all(|| self.running_processes().unwrap_or_default());
+        }
         if self.check_signalable() == Err(rustix::io::Errno::PERM) {
             let group = self.pid.as_raw_pid();
             self.out.note_in_background(format!(
@@ -248,8 +270,8 @@ impl Child {
         process_tree::kill_all(|| descendants(guardian.pid));
     }
 
-    /// Returns whether the command was told to stop or died of a signal. If it exited on its own,
-    /// its background processes keep running by default.
+    /// Returns whether the command was told to stop or died of a signal, instead of exiting by
+    /// itself.
     pub(crate) fn was_signaled_to_stop(&self, status: ExitStatus) -> bool {
         // Many programs reload their configuration on HUP instead of exiting.
         let was_asked =
@@ -261,30 +283,6 @@ impl Child {
     /// Returns whether any process is left in the command's process group.
     pub(crate) fn has_group_members(&self) -> bool {
         self.check_signalable().is_ok()
-    }
-
-    /// Waits briefly for helper processes that exit together with the command.
-    pub(crate) async fn wait_briefly_for_leftovers_to_exit(&self) {
-        let begun = Instant::now();
-        while self.running_processes().is_some() && begun.elapsed() < SETTLE_TIME {
-            sleep(EXIT_POLL_INTERVAL).await;
-        }
-    }
-
-    /// Warns if a failed command has left processes running. `lease` is the message's word for the
-    /// resource that they no longer hold, such as "lock".
-    pub(crate) async fn warn_about_leftover_processes(&self, status: ExitStatus, lease: &str) {
-        if status.success() {
-            return;
-        }
-        self.wait_briefly_for_leftovers_to_exit().await;
-        if let Some(leftovers) = self.running_processes() {
-            self.out.note_in_background(format!(
-                "{} failed and left {} running without the {lease}; use --stop-leftovers to stop them",
-                self.label,
-                describe_processes(&leftovers)
-            ));
-        }
     }
 
     fn report_leftover_processes(&self, verb: &str, leftovers: &[Process]) {
@@ -299,10 +297,11 @@ impl Child {
     }
 
     /// Returns the command and its descendants, or `None` if all have exited. The list is empty if
-    /// `/proc` is unavailable, or if there is no guardian.
-    fn running_processes(&self) -> Option<Vec<Process>> {
+    /// `/proc` is unavailable, or if there is no guardian. Daemons that are spared do not count.
+    pub(super) fn running_processes(&self) -> Option<Vec<Process>> {
         if self.has_group && self.guardian.is_none() {
-            return (self.status.is_none() || self.has_group_members()).then(Vec::new);
+            let has_members = self.check_signalable() != Err(rustix::io::Errno::SRCH);
+            return (self.status.is_none() || has_members).then(Vec::new);
         }
         let guardian = self.guardian.as_ref().filter(|guardian| guardian.has_children);
         let unknown = self.status.is_none().then(Vec::new);
@@ -310,13 +309,15 @@ impl Child {
         // A scan of `/proc` can miss a process that forks and exits during the scan. Check the
         // guardian instead, which stays alive as long as any descendant does.
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        matches!(waitid(WaitId::Pid(guardian.pid), options), Ok(None))
-            .then(|| descendants(guardian.pid))
-            .or(unknown)
+        if !matches!(waitid(WaitId::Pid(guardian.pid), options), Ok(None)) {
+            return unknown;
+        }
+        let all = descendants(guardian.pid);
+        if self.spares_daemons() { self.without_daemons(all) } else { Some(all) }
     }
 }
 
-fn describe_processes(processes: &[Process]) -> String {
+pub(super) fn describe_processes(processes: &[Process]) -> String {
     let named: Vec<_> =
         processes.iter().take(LISTED_PROCESSES_MAX).map(|one| one.label()).collect();
     match processes.len() - named.len() {

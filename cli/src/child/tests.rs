@@ -171,3 +171,29 @@ async fn without_a_guardian_a_suspended_command_is_detected() {
     child.signal(Signal::TERM);
     assert_eq!(exit_code_for_status(child.wait().await.unwrap()).number(), 143);
 }
+
+#[tokio::test]
+async fn without_a_guardian_the_group_is_awaited_after_a_success_and_stopped_after_a_failure() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = folder.path().join("log");
+    for (code, seconds, expected) in [(0, 2, "finished\n"), (1, 600, "stopped\n")] {
+        let step = format!(
+            "exec 3> {}; trap 'echo stopped >&3; exit' TERM; echo ready; sleep {seconds}; echo finished >&3",
+            log.display()
+        );
+        let (mut child, _stdout) = start_in_plain_group(&format!("({step}) & exit {code}")).await;
+        let status = child.wait().await.unwrap();
+        assert!(child.await_leftovers(status, false, Duration::from_secs(20)));
+        assert_eq!(child.wait().await.unwrap().code(), Some(code));
+        assert_eq!(std::fs::read_to_string(&log).unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_command_without_leftovers_needs_no_further_wait() {
+    let guarded = start_command(&["true"], &[]).unwrap();
+    for mut child in [guarded, start_in_plain_group("echo ready").await.0] {
+        let status = child.wait().await.unwrap();
+        assert!(!child.await_leftovers(status, false, Duration::ZERO));
+    }
+}

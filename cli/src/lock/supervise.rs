@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use crate::child::{self, Child};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::signals::Signals;
+use crate::signals::{ENDING, Signals, exit_code_for_signal};
 
 use super::Ctx;
 use super::args::Run;
@@ -23,7 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for tokio to deliver a signal that the process has already received.
 const SIGNAL_LAG: Duration = Duration::from_millis(1);
 
-/// Waits for the command, passes on signals, and makes sure that it ends before the lease expires.
+/// Waits for the command and its leftovers, passes on signals, and makes sure that all end before
+/// the lease expires.
 pub(super) async fn supervise(
     ctx: &Ctx,
     held: &Acquired,
@@ -36,6 +37,8 @@ pub(super) async fn supervise(
         LeaseRenewer::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
     // The error to exit with, once the command is being stopped because of its lock.
     let mut loss = None;
+    // The signal that has cut off the leftovers, so that the command's success no longer counts.
+    let mut interruption = None;
     loop {
         let now = ctx.net().boot_time();
         let state = renewer.state().with_max_hold(held, grace, now);
@@ -69,12 +72,19 @@ pub(super) async fn supervise(
                         ));
                     }
                     Some(loss) => return Err(loss),
-                    None if !child.is_stopping()
-                        && must_stop_leftovers(&mut child, status, args, signals).await => child.stop(grace),
-                    None => return Ok(child::exit_code_for_status(status)),
+                    None if must_wait_for_leftovers(&mut child, status, args, grace, signals).await => {}
+                    None => {
+                        let interrupted = interruption.filter(|_| status.success()).map(exit_code_for_signal);
+                        return Ok(interrupted.unwrap_or_else(|| child::exit_code_for_status(status)));
+                    }
                 }
             }
             signal = signals.next() => {
+                let is_reload = signal == Signal::HUP && signals.is_hup_a_reload;
+                if child.is_awaiting_leftovers() && ENDING.contains(&signal) && !is_reload {
+                    interruption = Some(signal);
+                    child.stop(grace);
+                }
                 // SIGALRM marks a time limit. Many programs ignore it, so kill the command.
                 if signal == Signal::ALARM { child.kill() } else { child.forward_signal(signal) }
             }
@@ -84,27 +94,27 @@ pub(super) async fn supervise(
     }
 }
 
-/// Returns whether the processes that outlive the command must end before the locks are released. A
-/// script exits immediately on a signal, but its workers may need more time.
-async fn must_stop_leftovers(
+/// Begins to stop or await the processes that outlive the command, and returns whether the locks
+/// must be kept for them. A script exits immediately on a signal, but its workers may need more time.
+async fn must_wait_for_leftovers(
     child: &mut Child,
     status: ExitStatus,
     args: &Run,
+    grace: Duration,
     signals: &mut Signals,
 ) -> bool {
+    if child.is_stopping() || child.is_awaiting_leftovers() {
+        return false;
+    }
     // systemd may signal dsctl and the command together, and the exit may be noticed first.
     if let Ok(signal) = timeout(SIGNAL_LAG, signals.next_ending()).await {
         child.forward_signal(signal);
     }
     if child.was_signaled_to_stop(status) {
+        child.stop(grace);
         return true;
     }
-    if args.stop_leftovers {
-        child.wait_briefly_for_leftovers_to_exit().await;
-    } else {
-        child.warn_about_leftover_processes(status, "lock").await;
-    }
-    args.stop_leftovers
+    child.await_leftovers(status, args.stop_leftovers, grace)
 }
 
 fn loss_reason(lease_state: &LeaseState) -> String {

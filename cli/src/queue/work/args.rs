@@ -14,7 +14,9 @@ use crate::error::{Failure, Result};
 ///
 /// The command reads the payload from stdin. Exit code 0 acknowledges the job; any other code
 /// or a signal is a failure: the job is retried after its backoff, and the end of stderr is
-/// kept as the error. The lease is renewed while the command runs; if it is lost, the command
+/// kept as the error. The lease is renewed until the command and its background processes have
+/// exited, except daemons that have called setsid. If the command fails, its background processes
+/// are stopped. If the lease is lost, the command
 /// gets TERM and is killed with all processes it started, because another consumer may have the
 /// job. So does the command of a job that is cancelled, or past its time limit. After the first
 /// Ctrl-C or TERM no more jobs are taken, and running commands can finish; a second one stops
@@ -64,7 +66,7 @@ pub(crate) struct Work {
     /// [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, allow_hyphen_values = true)]
     pub(crate) stop_timeout: Option<Duration>,
-    /// When a command exits, stop every process that it has left running before finishing its job
+    /// When a command exits, stop its background processes and daemons instead of waiting
     #[arg(long)]
     pub(crate) stop_leftovers: bool,
     /// Keep the command's stdout, up to 64 KiB, as the result of the job instead of printing it

@@ -39,8 +39,8 @@ const SIGNAL_SKEW: Duration = Duration::from_millis(200);
 const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for returning a job to the queue.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the pipes are still read after the command has ended. Its leftover processes may keep
-/// them open.
+/// How long the pipes are still read after the command has ended. A daemon that it started may
+/// keep them open.
 const PIPE_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The result of a job.
@@ -318,7 +318,7 @@ async fn failed_during_shutdown(
     tokio::time::timeout(patience, ends).await.is_ok()
 }
 
-/// Waits until the command ends, or stops it.
+/// Waits until the command and its leftovers end, or stops them.
 async fn supervise_command(
     ctx: &Ctx,
     args: &Work,
@@ -364,16 +364,16 @@ async fn supervise_command(
         if let Some(end) = end {
             return Ok(end);
         }
-        if !child.was_signaled_to_stop(status)
-            && !failed_during_shutdown(child, status, &mut stage).await
-        {
-            if !args.stop_leftovers {
-                child.warn_about_leftover_processes(status, "job's lease").await;
-                return Ok(End::Itself(status));
-            }
-            child.wait_briefly_for_leftovers_to_exit().await;
+        if child.is_awaiting_leftovers() {
+            return Ok(End::Itself(status));
         }
-        end = Some(End::Itself(status));
+        if child.was_signaled_to_stop(status)
+            || failed_during_shutdown(child, status, &mut stage).await
+        {
+            end = Some(End::Itself(status));
+        } else if !child.await_leftovers(status, args.stop_leftovers, args.grace) {
+            return Ok(End::Itself(status));
+        }
     }
 }
 

@@ -12,6 +12,7 @@ mod shell_doubts;
 mod shell_ends;
 mod shell_guardian;
 mod shell_inner;
+mod shell_leftovers;
 mod shell_matrix;
 mod shell_notes;
 pub(crate) mod shell_owners;

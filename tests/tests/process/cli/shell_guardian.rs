@@ -28,14 +28,14 @@ async fn all_descendants_of_a_command_die_when_dsctl_is_killed() {
 }
 
 #[tokio::test]
-async fn leftover_processes_are_stopped_on_request_and_reported_after_a_failure() {
+async fn a_daemon_is_stopped_only_on_request_or_after_a_signal() {
     let shell = Shell::start();
     let job = "setsid sleep 40 >/dev/null 2>&1 & echo $! > pid; exit $1";
     fs::write(shell.folder().join("job"), job).unwrap();
     for verb in ["lock run l", "queue work q --max-jobs 1"] {
         for (flag, code, fate, note) in [
             ("", 0, "runs", None),
-            ("", 1, "runs", Some("use --stop-leftovers")),
+            ("", 1, "runs", None),
             ("", 141, "gone", Some("exit code 141")),
             ("--stop-leftovers", 0, "gone", Some("stopping")),
             ("--stop-leftovers", 124, "gone", Some("stopping")),
