@@ -13,9 +13,9 @@ each_requirement() {
   local copied_clients='process http::(quick|closed)::go_and_node'
   local rails='resp libraries::(rails|redis_rb)_'
 
-  $visit 'process (node::lifecycle::the_advice_after_a_start_as_root|cli::shell_owners::a_command_of_another_user)' need_root
+  $visit 'process (node::lifecycle::the_advice_after_a_start_as_root|cli::shell_owners::a_command_of_another_user|cli::shell_leftovers::the_lock_is_kept_for)' need_root
   $visit 'process node::lifecycle::(a_full_disk_ends|a_disk_without_inodes)' need_mount
-  $visit "$networks|small_disks |node log_damage::a_full_disk|process (cli::shell_matrix::|cli::shell_owners::as_the_first)" need_namespaces
+  $visit "$networks|small_disks |node log_damage::a_full_disk|process (cli::shell_matrix::|cli::shell_owners::as_the_first|cli::shell_strangers::containers)" need_namespaces
   $visit "$networks" need_program ip iproute2
   $visit "$networks" need_program iptables
 
@@ -24,7 +24,7 @@ each_requirement() {
   $visit "$scenarios|process http::(proxies::|sqs::celery_runs)" need_server haproxy
   $visit 'process (node::alerts::|node::observability::the_documentation|raft::replicas::(.*_node_with_another_state|two_nodes_that_differ))' need_server promtool
 
-  $visit "$manual|$scenarios|process (lock::levels::|cli::shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe|interrupted_recipes))" need_program jq
+  $visit "$manual|$scenarios|process (lock::levels::|cli::shell_leftovers::|cli::shell_strangers::a_shell_releases|cli::shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe|interrupted_recipes))" need_program jq
   $visit "$manual|$scenarios|process (raft::growing|docs::kubernetes|http::(closed|proxies|probes))::" need_program curl
   $visit 'process (security::closed::metrics|http::(quick::curl|frozen::the_recipe|interrupted_recipes|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
   $visit "$tls_clients" need_program wget

@@ -14,9 +14,10 @@ use crate::signals::Signals;
 use crate::verbs::Execute;
 
 use super::args::Acquire;
+use super::calling_script::Caller;
 use super::lease::renewer::{LeaseRenewer, MAX_HOLD_IS_OVER};
 use super::lease::take::{AcquireOptions, Acquired, acquire_locks, release_locks};
-use super::{BY_KEEPALIVE, Ctx, calling_script, owner};
+use super::{BY_KEEPALIVE, Ctx, owner};
 
 /// Timeout for releasing the lock before `dsctl` exits.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,17 +30,17 @@ impl Execute for Acquire {
 
 /// Acquires a lock and prints the grant; with --keepalive holds it until interrupted.
 async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
+    let id = owner::named_id(ctx, args.common.id.as_ref(), args.owner_flag.0.as_ref());
     let meta = if args.keepalive {
         BY_KEEPALIVE.to_owned()
     } else {
-        calling_script::session_description(args.common.id.is_some())
+        Caller::identify(&args.verb.name, id).session_description()
     };
     let mut ask = args.verb.options.build_request(ctx, vec![args.verb.name], meta)?;
     ctx.extend_deadline(ask.wait);
     let around = &ctx.settings.lock_ids;
-    let id = args.common.id.as_ref();
     if !around.is_empty() || id.is_some() {
-        ask.line = owner::owner_chain(around, id, ctx.request_id);
+        ask.line = owner::owner_chain(around, id.unwrap_or(ctx.request_id));
     }
     ask.self_renewing = args.keepalive;
     let options = AcquireOptions {

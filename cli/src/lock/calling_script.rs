@@ -1,142 +1,89 @@
 //! Identifies the script that ran `lock acquire`. The script is recorded in the session's
 //! description, so that another script of the same user cannot release the lock just because it has
-//! the same owner name.
+//! the same owner label.
 //!
 //! The script is the nearest ancestor of `dsctl` that is not a wrapper such as `timeout`. If that
-//! ancestor is a subshell, the shells that it was forked from belong to the script too. An
-//! interactive shell does not count as a script.
+//! ancestor is a subshell, the shells that it was forked from belong to the script too. Only a shell
+//! counts, because any other parent, such as cron or a CI runner, may start unrelated jobs.
 
-use std::fs;
+use dsync_core::protocol::name::Name;
+use xxhash_rust::xxh3::xxh3_64;
 
-use rustix::process::getpid;
+use super::ancestors::{Process, pid_namespace_id, self_and_ancestors};
 
-/// The prefix of the session descriptions built here. It is the whole description if the
-/// script cannot be identified.
-const DESCRIPTION_PREFIX: &str = "dsctl";
 /// Maximum number of processes recorded for a script. The nearest ancestors suffice to identify it.
-const RECORDED_PROCESSES_MAX: usize = 6;
+const RECORDED_PROCESSES_MAX: usize = 16;
+/// Takes the place of the owner id of a command without `--id`.
+const NO_ID: &str = "-";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Process {
-    id: i32,
-    parent: i32,
-    /// Whether the process leads the terminal's foreground process group, which means that a user
-    /// started it from a shell with job control.
-    is_foreground_leader: bool,
-    /// The start time in clock ticks since boot, which distinguishes processes that reuse an id.
-    started: u64,
+/// The script that runs this `dsctl` for one lock.
+#[derive(Debug)]
+pub(super) struct Caller {
+    /// A hash of the lock's name, because a session that has entered a lock does not show which.
+    lock: String,
+    id: Option<String>,
+    namespace: String,
+    /// `dsctl` and its wrappers. A shell may replace itself with its last command, so one of them
+    /// may have been the script.
+    command: Vec<String>,
+    /// The script's processes, nearest ancestor first.
+    shells: Vec<String>,
 }
 
-impl Process {
-    /// Reads `/proc/PID/stat`. Returns `None` if the process has exited.
-    fn read(id: i32) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
-        let stat = String::from_utf8_lossy(&stat);
-        // Skip the program name, which is in parentheses and may contain any character.
-        let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        let [state, parent, _, _, _, foreground, ..] = fields.as_slice() else { return None };
-        let parent = parent.parse().ok()?;
-        let started = fields.get(19)?.parse().ok()?;
-        (*state != "Z").then_some(Self {
-            id,
-            parent,
-            is_foreground_leader: foreground.parse() == Ok(id),
-            started,
-        })
-    }
-
-    /// Returns the command line of the process, excluding the program name.
-    fn arguments(self) -> Vec<u8> {
-        let line = fs::read(format!("/proc/{}/cmdline", self.id)).unwrap_or_default();
-        line.into_iter().skip_while(|byte| *byte != 0).collect()
-    }
-
-    fn is_guardian(self) -> bool {
-        let name = fs::read(format!("/proc/{}/comm", self.id)).unwrap_or_default();
-        name.trim_ascii_end() == crate::child::GUARDIAN_NAME.to_bytes()
-    }
-
-    /// Returns the process that was recorded as `PID@START_TIME`, if it is still running.
-    fn find_by_pid_and_start_time(text: &str) -> Option<Self> {
-        let (id, started) = text.split_once('@')?;
-        Self::read(id.parse().ok()?).filter(|process| started.parse() == Ok(process.started))
-    }
-}
-
-/// Returns this process and its ancestors, excluding the guardians of `lock run` and `queue work`.
-fn self_and_ancestors() -> impl Iterator<Item = Process> {
-    std::iter::successors(Process::read(getpid().as_raw_pid()), |one| Process::read(one.parent))
-        .filter(|one| !one.is_guardian())
-}
-
-/// Returns a hash of the boot id and the PID namespace. Process ids are only comparable within one
-/// boot of one machine, and one container.
-fn pid_namespace_id() -> Option<String> {
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let both = format!("{boot}{}", fs::read_link("/proc/self/ns/pid").ok()?.display());
-    Some(format!("{:016x}", xxhash_rust::xxh3::xxh3_64(both.as_bytes())))
-}
-
-/// Returns the processes of the script that started `dsctl`, nearest ancestor first. The list is
-/// empty if `dsctl` was started interactively.
-fn parent_script_processes() -> Vec<Process> {
-    let all: Vec<_> = self_and_ancestors().collect();
-    let own = all.first().map(|own| own.arguments()).unwrap_or_default();
-    let wrappers = all.iter().take_while(|one| one.arguments().ends_with(&own)).count();
-    let (below, above) = all.split_at(wrappers);
-    let Some(nearest) = above.first().filter(|_| !below.iter().any(|one| one.is_foreground_leader))
-    else {
-        return Vec::new();
-    };
-    let arguments = nearest.arguments();
-    let copies = above
-        .iter()
-        .skip(1)
-        .take_while(|one| !arguments.is_empty() && one.arguments() == arguments);
-    std::iter::once(nearest).chain(copies).copied().take(RECORDED_PROCESSES_MAX).collect()
-}
-
-/// Builds the session description for `lock acquire`. If `may_have_remote_consumers` is set, several commands form
-/// one owner and any of them may release the lock, so no script is recorded.
-pub(super) fn session_description(is_shared: bool) -> String {
-    let script = if is_shared { Vec::new() } else { parent_script_processes() };
-    let script: Vec<_> = script.iter().map(|one| format!("{}@{}", one.id, one.started)).collect();
-    match pid_namespace_id().filter(|_| !script.is_empty()) {
-        Some(namespace) => format!("{DESCRIPTION_PREFIX} for {namespace} {}", script.join(" ")),
-        None => DESCRIPTION_PREFIX.to_owned(),
-    }
-}
-
-/// The holder of a grant that the calling script did not acquire itself.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OtherHolder {
-    /// The process id of another script that is still running on this machine.
-    Script(i32),
-    /// A program that releases its locks itself.
-    Program,
-}
-
-/// Returns the holder that a session description identifies, if it is not the calling script.
-///
-/// Returns `None` if the recorded script is an ancestor of this process, has exited or is not
-/// visible from here, or if `dsctl` was started interactively.
-pub(super) fn find_holder_outside_own_script(description: &str) -> Option<OtherHolder> {
-    let words: Vec<_> = description.split(' ').collect();
-    match words.as_slice() {
-        _ if parent_script_processes().is_empty() => None,
-        [DESCRIPTION_PREFIX, "for", namespace, recorded @ ..]
-            if pid_namespace_id().as_deref() == Some(*namespace) =>
+impl Caller {
+    /// Identifies the caller. `id` is the owner id from `--id`.
+    pub(super) fn identify(lock: &Name, id: Option<u128>) -> Self {
+        let mut all = self_and_ancestors().peekable();
+        let mut command: Vec<Process> = Vec::new();
+        while let Some(one) =
+            all.next_if(|one| command.first().is_none_or(|own| one.is_wrapper_of(own)))
         {
-            // A shell and its subshells count as one script. Exited processes are ignored.
-            let script: Vec<_> = recorded
-                .iter()
-                .filter_map(|one| Process::find_by_pid_and_start_time(one))
-                .collect();
-            let is_own =
-                self_and_ancestors().any(|one| script.iter().any(|part| part.id == one.id));
-            script.first().filter(|_| !is_own).map(|nearest| OtherHolder::Script(nearest.id))
+            command.push(one);
         }
-        [DESCRIPTION_PREFIX, ..] => None,
-        _ => Some(OtherHolder::Program),
+        let nearest = all.next().filter(Process::is_shell);
+        let shells = std::iter::successors(nearest, |shell| {
+            all.next().filter(|parent| shell.is_subshell_of(parent))
+        });
+        Self {
+            lock: format!("{:016x}", xxh3_64(lock.as_str().as_bytes())),
+            id: id.map(|id| format!("{id:x}")),
+            namespace: pid_namespace_id(),
+            command: command.into_iter().map(|one| one.key).collect(),
+            shells: shells.take(RECORDED_PROCESSES_MAX).map(|one| one.key).collect(),
+        }
+    }
+
+    /// Builds the session description for `lock acquire`.
+    pub(super) fn session_description(&self) -> String {
+        let Self { lock, id, namespace, shells, .. } = self;
+        let id = id.as_deref().unwrap_or(NO_ID);
+        format!("dsctl lock {lock} id {id} for {namespace} {}", shells.join(" "))
+    }
+
+    /// Returns whether the caller has opened the session with this description: by its id if it has
+    /// one, and otherwise by its shell.
+    pub(super) fn has_opened(&self, description: &str) -> bool {
+        let words: Vec<_> = description.split_whitespace().collect();
+        let ["dsctl", "lock", lock, "id", id, "for", namespace, recorded @ ..] = words.as_slice()
+        else {
+            return false;
+        };
+        *lock == self.lock
+            && match &self.id {
+                Some(own) => own == id,
+                None => *namespace == self.namespace && self.is_same_script(recorded),
+            }
+    }
+
+    /// A lock belongs to the subshell that acquired it, and passes to its parent when the subshell
+    /// exits. The shells above and below the owner may release it. A sibling may not, because it is
+    /// a parallel job.
+    fn is_same_script(&self, recorded: &[&str]) -> bool {
+        let nearest = self.command.iter().chain(self.shells.first());
+        let is_above = nearest.map(String::as_str).any(|key| recorded.contains(&key));
+        is_above || {
+            let owner = recorded.iter().find(|key| Process::is_running(key));
+            owner.is_some_and(|owner| self.shells.iter().any(|key| key == owner))
+        }
     }
 }

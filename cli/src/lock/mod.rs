@@ -1,6 +1,7 @@
 //! `dsctl lock …`: the verbs that wait, watch or start programs. The others are in `dsync_ops`.
 
 mod acquire;
+mod ancestors;
 mod args;
 mod calling_script;
 mod convert;

@@ -1,26 +1,28 @@
-//! `dsctl lock release`. Without `--token`, it releases the grant that this owner holds.
+//! `dsctl lock release`. Without `--token`, it releases the grant that its caller has acquired.
 
 use clap::Args;
+use dsync::api::{LockReply, LockRequest};
 use dsync_core::Code;
 use dsync_core::lock::{Holder, RequestKey, Token};
 use dsync_core::protocol::name::Name;
-use dsync_ops::lock::service::{fetch_outcome, find, find_session};
+use dsync_core::text::shell_word;
+use dsync_ops::lock::service::{fetch_outcome, find, find_session, query};
 use dsync_ops::lock::{self, refusal};
 use dsync_ops::parse;
 
-use super::BY_HOLD;
-use super::calling_script::{self, OtherHolder};
+use super::calling_script::Caller;
+use super::{BY_HOLD, owner};
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::output::human;
+use crate::output::{self, human};
 use crate::verbs::{Execute, print};
 
 /// Release a lock
 ///
-/// Without --token, releases what this owner holds; if that is more than one grant, lists their
-/// tokens. A lock held by a `dsctl` process, such as `lock run`, needs --token. A lock acquired by
-/// another running script on this machine, or by another program, needs --token or --owner.
+/// Without --token, --id or --owner, releases only what the same shell has acquired. For another
+/// grant of this owner, it asks at a terminal, and otherwise exits with 77. A lock held by a `dsctl`
+/// process, such as `lock run`, needs --token.
 ///
 /// Commands with one --id, or inside `lock run`, share a token, and each has a level of the lock.
 /// --session names one; otherwise the level that ends first is released. If its lease has ended,
@@ -40,6 +42,9 @@ pub(crate) struct Release {
         help = "Owner that holds the lock [env: DSCTL_OWNER] [default: user@host]"
     )]
     owner: Option<Name>,
+    /// Release what was acquired with this --id, and with the same --owner if any
+    #[arg(long, value_name = "ID", value_parser = parse::name, conflicts_with = "token")]
+    id: Option<Name>,
 }
 
 impl Execute for Release {
@@ -59,31 +64,69 @@ impl Execute for Release {
 }
 
 impl Release {
-    /// Returns the token of this owner's grant.
+    /// Returns the token of the grant that the caller may release.
     async fn own_token(&self, ctx: &Ctx) -> Result<Token> {
         let name = &self.verb.name;
         let owner = ctx.settings.owner(self.owner.as_ref())?;
         let holders = find(ctx, name).await?.map(|lock| lock.holders).unwrap_or_default();
+        let id = owner::named_id(ctx, self.id.as_ref(), self.owner.as_ref());
+        let caller = Caller::identify(name, id);
+        let mut own = Vec::new();
+        for grant in holders.iter().filter(|grant| grant.owner == owner) {
+            if has_level(ctx, &caller, grant, &holders).await? {
+                own.push(grant.clone());
+            }
+        }
+        if !own.is_empty() {
+            return Ok(find_single_grant(name, &owner, &own)?.token);
+        }
         let grant = find_single_grant(name, &owner, &holders)?;
-        // Inside `lock run`, a re-entered lock may be released, because that removes only one
-        // level.
-        let entered = grant.count > 1 && !ctx.settings.lock_ids.is_empty();
-        if !entered
-            && let Some(command) =
-                lock::Release::fetch_dsctl_session_label(ctx, grant.session).await?
-        {
+        if let Some(command) = lock::Release::fetch_dsctl_session_label(ctx, grant.session).await? {
             return Err(held_by_dsctl_error(name, grant, command));
         }
-        if !entered
-            && self.owner.is_none()
-            && let Some(other) = find_session(ctx, grant.session)
-                .await?
-                .and_then(|it| calling_script::find_holder_outside_own_script(&it.meta))
-        {
-            return Err(held_by_other_error(name, grant, other));
+        let token = grant.token.0;
+        let how = match &self.id {
+            Some(id) => format!("with --id {id}"),
+            None if self.owner.is_some() => return Ok(grant.token),
+            None => "by this shell".to_owned(),
+        };
+        let why = format!("{name} is held by {owner} (token {token}), but was not acquired {how}");
+        if !output::is_interactive() {
+            let name = shell_word(name.as_str());
+            return Err(Failure::new(Code::NotOwner, why).hint(format!(
+                "another job may be using it; to release it anyway, run \
+                 `dsctl lock release {name} --token {token}`"
+            )));
         }
+        output::confirm(&format!("{why}. Release it?"), ctx.settings.yes)?;
+        // The time that the user took to answer does not count against the timeout.
+        ctx.renew_time();
         Ok(grant.token)
     }
+}
+
+/// Returns whether the caller has acquired or entered `grant`, which is one of `holders`.
+async fn has_level(ctx: &Ctx, caller: &Caller, grant: &Holder, holders: &[Holder]) -> Result<bool> {
+    if find_session(ctx, grant.session).await?.is_some_and(|it| caller.has_opened(&it.meta)) {
+        return Ok(true);
+    }
+    // A lock shows only the session of its oldest level, so search the younger sessions.
+    let mut next = (grant.count > 1).then_some(grant.session);
+    while let Some(after) = next {
+        let read = |reply| {
+            if let LockReply::Sessions { items, more } = reply { Some((items, more)) } else { None }
+        };
+        let (page, more) =
+            query(ctx, LockRequest::Sessions { after, limit: u32::MAX }, read).await?;
+        let mut entrants = page.iter().filter(|it| {
+            it.tickets == 0 && holders.iter().all(|holder| holder.session != it.session)
+        });
+        if entrants.any(|it| caller.has_opened(&it.meta)) {
+            return Ok(true);
+        }
+        next = page.last().filter(|_| more).map(|it| it.session);
+    }
+    Ok(false)
 }
 
 /// Returns the error for a lock that a `dsctl` command holds. The caller's own lease may have
@@ -100,18 +143,6 @@ fn held_by_dsctl_error(name: &Name, grant: &Holder, by: &str) -> Failure {
     };
     Failure::new(Code::NotOwner, format!("{name} is held by `{by}` (token {token})"))
         .hint(format!("{other_way}, or release its grant with --token {token}"))
-}
-
-fn held_by_other_error(name: &Name, grant: &Holder, other: OtherHolder) -> Failure {
-    let token = grant.token.0;
-    let who = match other {
-        OtherHolder::Script(process) => {
-            format!("another script, which is still running as process {process}")
-        }
-        OtherHolder::Program => "a program other than dsctl".to_owned(),
-    };
-    Failure::new(Code::NotOwner, format!("{name} is held by {who} (token {token})"))
-        .hint(format!("to release the lock anyway, pass --token {token}"))
 }
 
 /// Returns this owner's grant, or an error unless it has exactly one.

@@ -165,6 +165,7 @@ fn acquire_options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
     if args.hold_at_least.zip(max_hold).is_some_and(|(least, most)| least > most) {
         return Err(Failure::usage("--hold-at-least is longer than --max-hold"));
     }
+    let id = owner::named_id(ctx, args.common.id.as_ref(), args.owner.as_ref());
     let ask = AcquireRequest {
         wants,
         owner: ctx.settings.owner(args.owner.as_ref())?,
@@ -173,7 +174,7 @@ fn acquire_options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
         waiting: args.ttl.min(WAITING),
         wait,
         policy: args.policy.into(),
-        line: owner::owner_chain(&ctx.settings.lock_ids, args.common.id.as_ref(), random_id()),
+        line: owner::owner_chain(&ctx.settings.lock_ids, id.unwrap_or_else(random_id)),
         self_renewing: true,
         note,
         max_hold,

@@ -237,7 +237,8 @@ async fn a_lock_is_released_if_its_grant_cannot_be_printed() {
 async fn a_release_retried_with_its_request_id_has_the_same_result_as_the_first() {
     let cluster = Cluster::start(1).await;
     acquire(&cluster, "a", "tester@bench", &[]).await;
-    let release = ["lock", "release", "a", "--request-id", "ab", "-o", "json"];
+    let release =
+        ["lock", "release", "a", "--owner", "tester@bench", "--request-id", "ab", "-o", "json"];
     let first = cluster.dsctl(&release).await.ok();
     // Another owner acquires the lock before the retry.
     acquire(&cluster, "a", "other", &[]).await;

@@ -17,6 +17,7 @@ mod shell_matrix;
 mod shell_notes;
 pub(crate) mod shell_owners;
 mod shell_stops;
+mod shell_strangers;
 mod shell_terminal;
 mod shells;
 mod spellings;

@@ -115,7 +115,7 @@ async fn a_held_lock_is_refused_to_others_and_granted_to_a_waiter_on_release() {
                 })
             })
             .await;
-        cluster.dsctl(&["lock", "release", "a", "-o", "json"]).await.ok()
+        cluster.dsctl(&["lock", "release", "a", "--owner", "tester@bench", "-o", "json"]).await.ok()
     };
     let (granted, released) = tokio::join!(waiting, releasing);
     let granted = granted.ok();

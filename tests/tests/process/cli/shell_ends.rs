@@ -91,21 +91,17 @@ async fn a_script_that_failed_to_acquire_cannot_release_another_scripts_lock() {
         );
         let run = shell.run(&text).await;
         assert_eq!(run.stdout, "second 77\nfirst 0\n", "{run}");
-        assert!(run.stderr.contains("another script, which is still running"), "{run}");
+        assert!(run.stderr.contains("was not acquired by this shell"), "{run}");
     }
 }
 
 #[tokio::test]
-async fn a_later_step_may_release_without_a_token_but_an_http_lock_needs_the_owner_flag() {
+async fn releasing_an_http_lock_without_its_token_needs_the_owner_flag() {
     let shell = Shell::start();
     let text = "release() { \"$@\" >/dev/null; echo $?; }
-        sh -c 'dsctl lock acquire a; true' >/dev/null; release setsid -w sh -c 'dsctl lock release a; exit $?'
-        (dsctl lock acquire a; true) >/dev/null; release timeout 60 dsctl lock release a
-        sh -c 'dsctl lock acquire a; true' >/dev/null; (setsid sh -c 'dsctl lock release a >/dev/null; echo $? > code' &)
-        until [ -s code ]; do sleep 0.05; done; cat code
         curl -sX POST \"$DSCTL_ENDPOINTS/v1/lock/acquire/a?owner=ci&ttl=5m\" >/dev/null
         release env DSCTL_OWNER=ci dsctl lock release a; release dsctl lock release a --owner ci";
-    assert_eq!(shell.run(text).await.stdout, "0\n0\n0\n77\n0\n");
+    assert_eq!(shell.run(text).await.stdout, "77\n0\n");
 }
 
 #[tokio::test]

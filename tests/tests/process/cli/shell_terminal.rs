@@ -66,7 +66,7 @@ impl<'a> Terminal<'a> {
 
 async fn assert_lock_is_free(cluster: &Cluster, lock: &str) {
     cluster.dsctl(&["lock", "acquire", lock, "--no-wait"]).await.expect(0);
-    cluster.dsctl(&["lock", "release", lock]).await.expect(0);
+    cluster.dsctl(&["lock", "release", lock, "--owner", "tester@bench"]).await.expect(0);
 }
 
 #[tokio::test]

@@ -78,11 +78,9 @@ async fn the_cron_recipe_runs_its_job_on_only_one_host() {
 async fn the_deploy_recipe_does_not_run_without_the_lock() {
     let (cluster, commands) = set_up_recipe("--fencing-token").await;
     run_shell(&cluster, &commands).await.expect(0);
-    assert!(
-        recorded_runs(&cluster).concat().trim().starts_with("--fencing-token "),
-        "{:?}",
-        recorded_runs(&cluster)
-    );
+    let ran = recorded_runs(&cluster).concat();
+    let (token, arguments) = ran.split_once(' ').unwrap();
+    assert!(!token.is_empty() && arguments == format!("--fencing-token {token}"), "{ran}");
     cluster.dsctl(&["lock", "acquire", "deploy/prod", "--ttl", "1h"]).await.expect(0);
     let run = run_shell(&cluster, &commands.replace("--wait 30", "--wait 1")).await;
     assert!(run.expect(75).stdout.is_empty(), "{run}");
@@ -112,17 +110,19 @@ async fn the_leader_recipe_reacquires_the_lock_after_losing_it() {
 }
 
 #[tokio::test]
-async fn the_id_recipe_makes_several_commands_one_owner() {
-    let (cluster, commands) = set_up_recipe("--id").await;
+async fn the_transfer_recipe_takes_both_locks_or_none() {
+    let (cluster, commands) = set_up_recipe("accounts/ada").await;
     run_shell(&cluster, &commands).await.expect(0);
-    assert_eq!(recorded_runs(&cluster), [" ada bob"]);
+    // The script records one line for the token of each lock.
+    let ran = recorded_runs(&cluster);
+    assert!(ran.len() == 2 && ran.concat().ends_with(" ada bob"), "{ran:?}");
     let list = ["lock", "list", "-o", "name"];
     assert_eq!(cluster.dsctl(&list).await.expect(0).stdout, "");
     // If another owner holds one of the locks, the recipe stops early and leaves that lock alone.
     cluster.dsctl(&["lock", "acquire", "accounts/bob", "--ttl", "1h"]).await.expect(0);
     run_shell(&cluster, &commands.replace("--wait 10", "--wait 1")).await.expect(75);
-    assert_eq!(recorded_runs(&cluster).len(), 1, "it went on without the lock");
-    let held = cluster.dsctl(&["lock", "show", "accounts/bob", "-o", "name"]).await;
+    assert_eq!(recorded_runs(&cluster), ran, "it went on without the lock");
+    let held = cluster.dsctl(&list).await;
     assert_eq!(held.expect(0).stdout.trim(), "accounts/bob");
 }
 

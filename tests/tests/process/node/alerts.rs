@@ -287,7 +287,8 @@ async fn a_slow_or_hung_disk_raises_an_alert() {
             let endpoints = local.endpoints();
             let take = ["lock", "acquire", &name, "--ttl", "1h"];
             dsctl::run(&endpoints, &take).await.expect(0);
-            dsctl::run(&endpoints, &["lock", "release", &name]).await.expect(0);
+            let release = ["lock", "release", &name, "--owner", "tester@bench"];
+            dsctl::run(&endpoints, &release).await.expect(0);
         }
         local.wait_for_convergence().await;
     };

@@ -194,7 +194,7 @@ async fn raise_token_lifts_new_tokens_above_those_of_a_lost_cluster() {
     let cluster = Cluster::start(1).await;
     let take = async || {
         let taken = cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
-        cluster.dsctl(&["lock", "release", "a"]).await.expect(0);
+        cluster.dsctl(&["lock", "release", "a", "--owner", "tester@bench"]).await.expect(0);
         taken["token"].as_str().unwrap().parse::<u64>().unwrap()
     };
     assert_eq!(take().await, 1);
