@@ -106,13 +106,12 @@ async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<Clust
             }
         }
     }
+    // The roles of one node often fail for the same reason.
+    refused.dedup();
     let mut refused = refused.into_iter();
     if let Some(mut first) = refused.next() {
         for more in refused {
-            // The roles of one node often fail for the same reason.
-            if !first.fault.message.contains(&more.fault.message) {
-                first.fault.message = format!("{}; {}", first.fault.message, more.fault.message);
-            }
+            first.fault.message = format!("{}; {}", first.fault.message, more.fault.message);
             if more.cause.as_deref() == Some(&Cause::FormatInDoubt) {
                 first = mark_upgrade_outcome_unknown(first);
             }
