@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
 use std::path::Path;
 
+use clap::Args;
 use dsync_core::Code;
 
 use crate::error::{Failure, Result};
@@ -13,44 +14,70 @@ use crate::exit::Exit;
 /// so that the error can report its size.
 const READ_MAX: u64 = 64 * 1024 * 1024;
 
-/// The source of the input.
-enum Source {
-    Text(String),
-    Stdin,
-    File(String),
+/// The flags that say how to interpret the argument with a payload or a value.
+// `--file` takes no value, so that a single untrusted argument, `--file=PATH`, cannot read a file.
+#[derive(Debug, Clone, Copy, Default, Args)]
+#[group(skip)]
+pub(crate) struct InputFlags {
+    /// Read the data from the file that the argument names
+    #[arg(long, conflicts_with = "literal")]
+    pub(crate) file: bool,
+    /// Take the argument as text, even if it is - or begins with @
+    #[arg(long)]
+    pub(crate) literal: bool,
 }
 
-impl Source {
-    /// Determines the source from the argument. `what` names the input in the error if it is
-    /// missing.
-    fn from_argument(given: Option<&str>, what: &str) -> Result<Self> {
+/// The source of the input.
+pub(crate) enum Source<'a> {
+    Text(&'a str),
+    Stdin,
+    File(&'a str),
+}
+
+impl<'a> Source<'a> {
+    /// Determines the source from an argument that is data, unless `flags` say otherwise. `what`
+    /// names the input in errors.
+    pub(crate) fn from_argument(
+        given: Option<&'a str>,
+        flags: InputFlags,
+        what: &str,
+    ) -> Result<Self> {
         match given {
-            None if io::stdin().is_terminal() => {
+            None if flags.file => Err(Failure::usage("--file needs the name of a file")),
+            None if flags.literal || io::stdin().is_terminal() => {
                 Err(Failure::usage(format!("a {what} is missing"))
-                    .hint("pass the data as an argument, as @FILE, or on stdin (-)"))
+                    .hint("pass the data as an argument, with --file FILE, or on stdin (-)"))
             }
+            Some(text) if flags.literal => Ok(Self::Text(text)),
             None | Some("-") => Ok(Self::Stdin),
-            Some(text) => Ok(match text.strip_prefix('@') {
-                Some(file) => Self::File(file.to_owned()),
-                None => Self::Text(text.to_owned()),
-            }),
+            Some(file) if flags.file => Ok(Self::File(file)),
+            // Scripts that mean a file, as in curl, must not silently store its name.
+            Some(text) if text.starts_with('@') => Err(Failure::usage(format!(
+                "the {what} begins with @, which is ambiguous"
+            ))
+            .hint("use --file, without the @, to read a file, or --literal to keep the text")),
+            Some(text) => Ok(Self::Text(text)),
         }
     }
-}
 
-/// Opens the input for streaming.
-pub(crate) fn open(given: Option<&str>, what: &str) -> Result<Box<dyn Read + Send>> {
-    Ok(match Source::from_argument(given, what)? {
-        Source::Text(text) => Box::new(io::Cursor::new(text)),
-        Source::Stdin => Box::new(io::stdin()),
-        Source::File(file) => open_file_argument(&file)?,
-    })
-}
+    /// Determines the source from an argument that is never data, so that a leading `@` is not
+    /// ambiguous.
+    pub(crate) fn from_file_argument(given: &'a str) -> Self {
+        if given == "-" {
+            Self::Stdin
+        } else {
+            Self::File(given.strip_prefix('@').unwrap_or(given))
+        }
+    }
 
-fn open_file_argument(file: &str) -> Result<Box<dyn Read + Send>> {
-    let hint =
-        "a value that begins with @ names a file; to use such a value literally, pass it on stdin";
-    open_file(Path::new(file)).map_err(|failure| failure.hint(hint))
+    /// Opens the input for streaming.
+    pub(crate) fn open(self) -> Result<Box<dyn Read + Send>> {
+        match self {
+            Self::Text(text) => Ok(Box::new(io::Cursor::new(text.to_owned()))),
+            Self::Stdin => Ok(Box::new(io::stdin())),
+            Self::File(file) => open_file(Path::new(file)),
+        }
+    }
 }
 
 /// Returns a warning if the input defaulted to stdin because no argument was given, and stdin was
@@ -70,15 +97,15 @@ pub(crate) fn open_file(file: &Path) -> Result<Box<dyn Read + Send>> {
 
 /// Reads the whole input. Fails with `too_large_hint` if the input exceeds `max_bytes`.
 pub(crate) fn bytes(
-    given: Option<&str>,
+    source: &Source<'_>,
     what: &str,
     max_bytes: usize,
     too_large_hint: &str,
 ) -> Result<Vec<u8>> {
-    let bytes = match Source::from_argument(given, what)? {
-        Source::Text(text) => text.into_bytes(),
+    let bytes = match *source {
+        Source::Text(text) => text.as_bytes().to_vec(),
         Source::Stdin => read_up_to_limit(io::stdin().lock(), "stdin")?,
-        Source::File(file) => read_up_to_limit(open_file_argument(&file)?, &file)?,
+        Source::File(file) => read_up_to_limit(open_file(Path::new(file))?, file)?,
     };
     if bytes.len() > max_bytes {
         // If reading stopped at the limit, the input may be larger still.

@@ -8,7 +8,7 @@ use dsync_ops::parse;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input;
+use crate::input::{self, InputFlags, Source};
 use crate::verbs::Execute;
 
 /// Hint for a value that is too large.
@@ -16,26 +16,28 @@ const TOO_LARGE_HINT: &str = "store the value elsewhere, and cache a reference t
 
 /// Set a key
 ///
-/// The value is the argument, stdin (-) or a file (@FILE). Text from others belongs on stdin: as
-/// an argument that begins with @, it would name a file. The tags and the time to live of the key
+/// The value is the argument, stdin (-) or a file (--file). The tags and the time to live of the key
 /// are replaced too. Exit code 73 if the condition of --nx, --xx or --if-version is not met, or the
 /// key has seen a larger token than --fence; then nothing was changed.
 #[derive(Debug, Args)]
 #[command(
-    before_help = "Example:\n  dsctl cache set user/17 ada --ttl 10m --tag users\n  dsctl cache set user/17 @ada.json --if-version 3"
+    before_help = "Example:\n  dsctl cache set user/17 ada --ttl 10m --tag users\n  dsctl cache set user/17 --file ada.json --if-version 3"
 )]
 #[group(skip)]
 pub(crate) struct Set {
     #[command(flatten)]
     verb: cache::Set,
-    /// The value; @FILE reads a file, - or nothing reads stdin
+    /// The value; - or nothing reads stdin
     #[arg(value_name = "VALUE", allow_negative_numbers = true)]
     value: Option<String>,
+    #[command(flatten)]
+    input: InputFlags,
 }
 
 impl Execute for Set {
     async fn execute(mut self, ctx: &Ctx) -> Result<Exit> {
-        self.verb.value = input::bytes(self.value.as_deref(), "value", VALUE_MAX, TOO_LARGE_HINT)?;
+        let source = Source::from_argument(self.value.as_deref(), self.input, "value")?;
+        self.verb.value = input::bytes(&source, "value", VALUE_MAX, TOO_LARGE_HINT)?;
         if let Some(warning) =
             input::empty_stdin_warning(self.value.as_deref(), &self.verb.value, "value")
         {
@@ -55,14 +57,13 @@ impl Execute for Set {
 #[command(before_help = "Example:\n  dsctl cache mset user/17=ada user/18=bob --ttl 10m")]
 #[group(skip)]
 pub(crate) struct Mset {
-    /// Keys and values; the first = ends the key, and KEY=@FILE reads a file
+    /// Keys and values; the first = ends the key
     #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse::key_value)]
     pairs: Vec<(Key, String)>,
     #[command(flatten)]
     fields: ValueFields,
-    /// Take values that begin with @ as text; use it for text from others
-    #[arg(long)]
-    literal: bool,
+    #[command(flatten)]
+    input: InputFlags,
 }
 
 impl Execute for Mset {
@@ -74,16 +75,13 @@ impl Execute for Mset {
                 .hint("give each key one value; nothing was set"));
         }
         let read = |(key, value): (Key, String)| {
-            if self.literal || !value.starts_with('@') {
-                return Ok((key, value.into_bytes()));
-            }
-            let bytes = input::bytes(Some(&value), "value", VALUE_MAX, TOO_LARGE_HINT);
-            bytes.map(|bytes| (key, bytes)).map_err(|failure| match failure.fault.hint.as_deref() {
-                Some(TOO_LARGE_HINT) => failure,
-                _ => failure.hint(
-                    "use --literal to treat a value that starts with @ as text; nothing was set",
-                ),
-            })
+            let source = match Source::from_argument(Some(&value), self.input, "value")? {
+                // Several values cannot share stdin.
+                Source::Stdin if self.input.file => Source::File(&value),
+                Source::Stdin => Source::Text(&value),
+                source @ (Source::Text(_) | Source::File(_)) => source,
+            };
+            Ok((key, input::bytes(&source, "value", VALUE_MAX, TOO_LARGE_HINT)?))
         };
         let pairs = self.pairs.into_iter().map(read).collect::<Result<_>>()?;
         cache::Mset::from_pairs(pairs, &self.fields).execute(ctx).await

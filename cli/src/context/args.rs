@@ -40,7 +40,7 @@ pub(crate) enum Context {
     ///
     /// The endpoints are those of --endpoints, else those in the context.
     #[command(
-        before_help = "Example:\n  dsctl context import @context.json --endpoints 10.0.0.1:8001,10.0.0.2:8001"
+        before_help = "Example:\n  dsctl context import context.json --endpoints 10.0.0.1:8001,10.0.0.2:8001"
     )]
     Import {
         /// A file, or - for stdin

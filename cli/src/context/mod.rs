@@ -123,15 +123,11 @@ const EXPORTED_MAX: usize = 64 * 1024;
 
 fn import(ctx: &Ctx, from: Option<&str>, name: Option<String>, file: &Path) -> Result<()> {
     let hint = "import the output of `dsctl context export`";
-    // Accept a file name without the `@` prefix, as `queue import` does.
-    let is_file = |text: &&str| *text != "-" && !text.trim_start().starts_with(['@', '{']);
-    let named = from.filter(is_file).map(|file| format!("@{file}"));
-    let bytes = super::input::bytes(
-        named.as_deref().or(from).or(Some("-")),
-        "context",
-        EXPORTED_MAX,
-        hint,
-    )?;
+    let source = match from.unwrap_or("-") {
+        json if json.trim_start().starts_with('{') => super::input::Source::Text(json),
+        file => super::input::Source::from_file_argument(file),
+    };
+    let bytes = super::input::bytes(&source, "context", EXPORTED_MAX, hint)?;
     let text = decode(&bytes).map_err(|why| super::input::bad_data_error(why.to_string()))?;
     let imported: Exported = serde_json::from_str(&text).map_err(|error| {
         super::input::bad_data_error(format!("the input is not an exported context: {error}"))

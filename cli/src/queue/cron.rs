@@ -7,7 +7,7 @@ use dsync_ops::Error;
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::exit::Exit;
-use crate::input::bytes;
+use crate::input::{InputFlags, Source, bytes};
 use crate::verbs::{Execute, subcommands};
 
 dsync_ops::cron_verbs!(subcommands);
@@ -45,9 +45,11 @@ pub(crate) struct Add {
         allow_negative_numbers = true
     )]
     first: Option<String>,
-    /// The payload of its jobs; @FILE reads a file, - reads stdin
+    /// The payload of its jobs; - reads stdin
     #[arg(value_name = "PAYLOAD", allow_negative_numbers = true)]
     second: Option<String>,
+    #[command(flatten)]
+    input: InputFlags,
 }
 
 fn looks_like_cron_expression(text: &str) -> bool {
@@ -57,7 +59,7 @@ fn looks_like_cron_expression(text: &str) -> bool {
 
 impl Execute for Add {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        let Self { mut verb, first, second } = self;
+        let Self { mut verb, first, second, input } = self;
         let payload = if verb.every.is_none() {
             verb.expression = first;
             second
@@ -79,7 +81,8 @@ impl Execute for Add {
         };
         let payload = payload.ok_or_else(missing)?;
         let hint = "store the payload elsewhere, and give the schedule a reference to it";
-        verb.payload = bytes(Some(&payload), "payload", PAYLOAD_MAX, hint)?;
+        let source = Source::from_argument(Some(&payload), input, "payload")?;
+        verb.payload = bytes(&source, "payload", PAYLOAD_MAX, hint)?;
         // Typing the payload may have taken the user some time.
         ctx.renew_time();
         verb.execute(ctx).await

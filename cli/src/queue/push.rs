@@ -1,7 +1,5 @@
 //! `dsctl queue push`: the payload comes from an argument, a file or stdin.
 
-use std::path::Path;
-
 use clap::Args;
 use dsync_core::queue::PAYLOAD_MAX;
 use dsync_ops::queue::delay_until;
@@ -11,9 +9,9 @@ use super::job::print_result;
 use super::lines::push_lines;
 use super::plain_lines::PlainLines;
 use crate::ctx::Ctx;
-use crate::error::Result;
+use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input::{bytes, empty_stdin_warning, open, open_file};
+use crate::input::{InputFlags, Source, bytes, empty_stdin_warning};
 use crate::output::style::Format;
 use crate::verbs::{Execute, print};
 
@@ -23,8 +21,7 @@ const TOO_LARGE_HINT: &str = "store the payload elsewhere, and push a reference 
 /// Push a job; with --lines or --jsonl, one for each line
 ///
 /// A queue is created by its first job. The payload is the argument, stdin (-) or a file
-/// (@FILE). Text from others belongs on stdin: as an argument that begins with @, it would name a
-/// file. The result is created or duplicate: if a job with the same id is in the queue, or was
+/// (--file). The result is created or duplicate: if a job with the same id is in the queue, or was
 /// acknowledged within the dedup window, nothing is added, unless --if-exists says otherwise. With
 /// --jsonl each line of a file or of stdin is a job: {"payload": JSON | "payload_base64": TEXT,
 /// "id", "priority", "delay", "at", "group", "headers": {}, …}; flags give the defaults for fields
@@ -38,14 +35,16 @@ const TOO_LARGE_HINT: &str = "store the payload elsewhere, and push a reference 
 pub(crate) struct Push {
     #[command(flatten)]
     verb: dsync_ops::queue::Push,
-    /// The payload; @FILE reads a file, - or nothing reads stdin
+    /// The payload; - or nothing reads stdin
     #[arg(value_name = "PAYLOAD", allow_negative_numbers = true)]
     payload: Option<String>,
-    /// Read one job in JSON from each line; PAYLOAD may be the name of a file
-    #[arg(long, conflicts_with_all = ["id", "wait"])]
+    #[command(flatten)]
+    input: InputFlags,
+    /// Read one job in JSON from each line of stdin or of a file
+    #[arg(long, conflicts_with_all = ["id", "wait", "literal"])]
     jsonl: bool,
     /// Push each line of stdin or of a file as a job, without its line end; skip empty ones
-    #[arg(long, conflicts_with_all = ["id", "wait", "jsonl"])]
+    #[arg(long, conflicts_with_all = ["id", "wait", "jsonl", "literal"])]
     lines: bool,
 }
 
@@ -56,18 +55,22 @@ impl Execute for Push {
         // Wrong flags are refused before the user types the payload.
         verb.fields.template(ctx)?;
         if self.jsonl || self.lines {
-            let is_file = |text: &&str| {
-                if self.lines { *text != "-" && !text.starts_with('@') } else { is_file_name(text) }
+            let source = match given {
+                // If the argument could be data too, untrusted data could name a file.
+                Some(text) if self.jsonl && text.trim_start().starts_with(['{', '[']) => {
+                    return Err(Failure::usage("with --jsonl, the argument is the name of a file")
+                        .hint("pass the JSON on stdin"));
+                }
+                Some(file) => Source::from_file_argument(file),
+                None => Source::from_argument(None, self.input, "payload")?,
             };
-            let lines = match given.filter(is_file) {
-                Some(file) => open_file(Path::new(file))?,
-                None => open(given, "payload")?,
-            };
+            let lines = source.open()?;
             let lines = if self.lines { Box::new(PlainLines::new(lines)) } else { lines };
             return push_lines(ctx, &verb.queue, &verb.fields, lines, &mut super::import::OnlyJobs)
                 .await;
         }
-        verb.payload = bytes(given, "payload", PAYLOAD_MAX, TOO_LARGE_HINT)?;
+        let source = Source::from_argument(given, self.input, "payload")?;
+        verb.payload = bytes(&source, "payload", PAYLOAD_MAX, TOO_LARGE_HINT)?;
         if let Some(warning) = empty_stdin_warning(given, &verb.payload, "payload")
             .or_else(|| multiline_payload_warning(given, &verb.payload))
         {
@@ -106,11 +109,4 @@ fn format_due_time(at_ms: u64) -> String {
         0 => format!("due at {}, which has passed", human::format_utc(at_ms)),
         ms => format!("due at {}, in {}", human::format_utc(at_ms), human::ms(ms)),
     }
-}
-
-/// Returns whether the argument of --jsonl can only be the name of a file: it is neither JSON nor
-/// `-` or `@FILE`.
-fn is_file_name(text: &str) -> bool {
-    let start = text.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
-    text != "-" && !start.is_empty() && !start.starts_with(['@', '{', '['])
 }

@@ -140,7 +140,7 @@ async fn binary_values_round_trip_and_oversized_values_exit_65() {
     assert_eq!(got["value"].as_str().map(str::len), Some(largest.len()));
     let larger = run_cache_with_stdin(&nodes, &["set", "k"], &[&largest[..], b"x"].concat()).await;
     shape::assert_error_document(&larger.expect(65).json(), 65);
-    assert_fails(&nodes, &["set", "k", "@/nonexistent"], 66, "/nonexistent").await;
+    assert_fails(&nodes, &["set", "k", "--file", "/nonexistent"], 66, "/nonexistent").await;
 }
 
 #[tokio::test]
@@ -368,10 +368,9 @@ async fn mset_reads_values_from_files_and_mget_prints_them_in_full() {
     let file = folder.path().join("value");
     let long = "x".repeat(200);
     std::fs::write(&file, [0, 255]).unwrap();
-    run_cache(&nodes, &["mset", &format!("a=@{}", file.display()), &format!("b={long}")])
-        .await
-        .ok();
-    run_cache(&nodes, &["mset", "c=@ada"]).await.expect(66);
+    run_cache(&nodes, &["mset", "--file", &format!("a={}", file.display())]).await.ok();
+    run_cache(&nodes, &["mset", &format!("b={long}")]).await.ok();
+    run_cache(&nodes, &["mset", "c=@ada"]).await.expect(64);
     run_cache(&nodes, &["mset", "c=@ada", "--literal"]).await.ok();
     let run = nodes.cluster.dsctl(&["cache", "mget", "a", "b", "c", "-o", "plain"]).await;
     let values: Vec<_> = run.stdout.lines().filter_map(|line| line.split('\t').nth(1)).collect();

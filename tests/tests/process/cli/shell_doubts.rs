@@ -116,7 +116,7 @@ async fn suspicious_input_is_reported_on_stderr_and_ordinary_input_is_not() {
         ("dsctl cache set k </dev/null", 0, "the value is empty"),
         ("seq 3 | dsctl queue push mails", 0, "the 3 lines of stdin are pushed as one job"),
         ("seq 3 | dsctl queue push mails -", 0, ""),
-        ("dsctl queue push mails @ann", 66, "a value that begins with @ names a file"),
+        ("dsctl queue push mails @ann", 64, "the payload begins with @"),
         ("printf '{\n}' | dsctl queue push mails", 0, ""),
         ("dsctl queue push mails x --at $(($(date +%s) + 7230)) | grep -q ', in 2h'", 0, ""),
         ("dsctl queue push mails x --at 2026-01-01T00:00:00+0000 | grep -q passed", 0, ""),

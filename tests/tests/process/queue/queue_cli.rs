@@ -241,7 +241,7 @@ async fn invalid_arguments_exit_64_and_name_the_value() {
     ] {
         assert_fails(&cluster, arguments, 64, text).await;
     }
-    assert_fails(&cluster, &["push", "q", "@/nonexistent"], 66, "/nonexistent").await;
+    assert_fails(&cluster, &["push", "q", "--file", "/nonexistent"], 66, "/nonexistent").await;
     assert!(items(&run_queue(&cluster, &["list"]).await.ok()).is_empty(), "nothing was pushed");
 }
 
