@@ -33,7 +33,7 @@ pub(crate) fn run(command: Command, subject: &Subject, ctx: &Ctx) -> Result<Exit
             block_on(run_with_hints(ctx, subject, backup::save(&args.file, ctx)))
         }
         Command::Restore(args) => {
-            block_on(run_with_hints(ctx, subject, backup::restore(&args.file, ctx)))
+            block_on(run_with_hints(ctx, subject, backup::restore(&args, ctx)))
         }
         Command::Debug(verb) => block_on(run_with_hints(ctx, subject, debug::run(verb, ctx))),
         Command::Bench(verb) => block_on(run_with_hints(ctx, subject, bench::run(verb, ctx))),

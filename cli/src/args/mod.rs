@@ -15,7 +15,7 @@ use dsync_ops::logs::{Events, Logs};
 
 use crate::about::args::{Completion, Help, Man};
 use crate::access::args::{Init, Token};
-use crate::backup::BackupFile;
+use crate::backup::{BackupFile, Restore};
 use crate::bench::args::Bench;
 use crate::context::args::Context;
 use crate::doctor::args::{Doctor, DoctorArgs};
@@ -97,15 +97,16 @@ pub(crate) enum Command {
     Events(Events),
     /// Save all Raft data and the tokens of the cluster to one file
     ///
-    /// The cluster keeps serving. An existing file is replaced only when the new one is complete
-    /// and verified. Jobs and values in Redis are not saved, and the result says so.
+    /// The cluster keeps serving. An earlier backup of this cluster is replaced when the new one is
+    /// complete and verified, and any other file only after a confirmation. Jobs and values in
+    /// Redis are not saved, and the result says so.
     #[command(before_help = "Example:\n  dsctl backup dsync.backup")]
     Backup(BackupFile),
     /// Restore a backup: it adds the locks and tokens, and replaces the jobs and cached values
     ///
     /// Nothing is changed if the file is damaged, or one of its roles has no Raft group here.
     #[command(before_help = "Example:\n  dsctl restore dsync.backup --yes")]
-    Restore(BackupFile),
+    Restore(Restore),
     /// Collect information for troubleshooting
     #[command(subcommand, before_help = "Example:\n  dsctl debug bundle")]
     Debug(DebugVerb),

@@ -7,6 +7,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
 use std::path::Path;
 
 use dsync_core::node::Role;
@@ -166,6 +167,21 @@ pub(super) fn read_and_verify_parts(file: &File) -> io::Result<Vec<Part>> {
         parts.push(part);
     }
     Err(foreign(&parts))
+}
+
+/// Returns where the snapshots of an archive are, without reading them. Returns `None` if the file
+/// is not a tar archive.
+pub(super) fn snapshot_ranges(file: &File) -> Option<Vec<Range<u64>>> {
+    let names = Role::ALL.map(|role| Kind::State(role).file_name());
+    let mut ranges = Vec::new();
+    for entry in tar::Archive::new(file).entries_with_seek().ok()? {
+        let entry = entry.ok()?;
+        if names.iter().any(|name| name.as_bytes() == &*entry.path_bytes()) {
+            let start = entry.raw_file_position();
+            ranges.push(start..start.checked_add(entry.size())?);
+        }
+    }
+    Some(ranges)
 }
 
 /// Computes the hash of a part. For a snapshot, also verifies the trailing checksum that the node

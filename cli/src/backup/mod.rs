@@ -2,6 +2,8 @@
 //! one file.
 
 mod archive;
+mod dry_run;
+pub(crate) mod origin;
 mod tokens;
 
 use std::fs::File;
@@ -20,6 +22,7 @@ use dsync_ops::raft::{Restored, group_route};
 use serde_json::json;
 
 use self::archive::{Draft, Kind, Part};
+use self::origin::Origin;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -28,12 +31,28 @@ use crate::raft::snapshot::{self, file_error};
 use crate::signals::{Signals, interrupted_error};
 use crate::survey::find_unresponsive_endpoints;
 
-/// The arguments of `dsctl backup` and `dsctl restore`.
+/// Words that users may take for subcommands of `dsctl backup`.
+const LIKELY_SUBCOMMANDS: [&str; 11] = [
+    "check", "create", "help", "info", "list", "ls", "restore", "save", "show", "status", "verify",
+];
+
+/// The arguments of `dsctl backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupFile {
     /// Path of the backup file
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
+}
+
+/// The arguments of `dsctl restore`.
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    /// Path of the backup file
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Only verify the file, and show what it holds
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Where a cluster keeps the state of a role.
@@ -87,22 +106,39 @@ async fn is_role_absent(role: Role, ctx: &Ctx) -> Result<bool> {
 /// Writes a backup to `file`. If any role cannot be saved, the whole backup fails and an existing
 /// file is left unchanged.
 pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
+    if let Some(word) = file.to_str().filter(|word| LIKELY_SUBCOMMANDS.contains(word)) {
+        return Err(Failure::usage(format!("`dsctl backup` has no subcommand {word}")).hint(format!(
+            "`dsctl restore --dry-run FILE` shows a backup; to write a file of this name, use ./{word}"
+        )));
+    }
     let file = &output::resolve_output_file(file)?;
+    let (mut roles, mut origins) = (Vec::new(), Vec::new());
+    for role in Role::ALL {
+        let storage = find_role_storage(role, ctx).await?;
+        if let RoleStorage::Raft(route) = &storage {
+            origins.push(Origin::fetch(role, route, ctx).await?);
+        }
+        roles.push((role, storage));
+    }
+    // Ask before the signals are caught, so that Ctrl-C ends the prompt.
+    origin::confirm_replacement(file, &origins, ctx)?;
     let mut signals = Signals::listen_for_termination()?;
     tokio::select! {
-        view = write_backup(file, ctx) => ctx.out.show(&view?)?,
+        view = write_backup(file, roles, ctx) => ctx.out.show(&view?)?,
         signal = signals.next_ending() => return Err(interrupted_error(signal)),
     }
     Ok(Exit::Done)
 }
 
-async fn write_backup(file: &Path, ctx: &Ctx) -> Result<View> {
+async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -> Result<View> {
     let failed = |error: io::Error| file_error("write", file, &error);
     let mut draft = Draft::create_next_to(file).map_err(failed)?;
     let (mut in_redis, mut absent) = (Vec::new(), Vec::new());
-    for role in Role::ALL {
-        match find_role_storage(role, ctx).await? {
-            RoleStorage::Raft(route) => {
+    for (role, storage) in roles {
+        match storage {
+            RoleStorage::Raft(_) => {
+                // The leader may have changed while the earlier roles were saved.
+                let route = find_required_raft_route(role, ctx).await?;
                 snapshot::stream_snapshot(
                     &mut |piece| draft.write(piece).map_err(failed),
                     route,
@@ -149,16 +185,17 @@ async fn write_backup(file: &Path, ctx: &Ctx) -> Result<View> {
 }
 
 /// Restores a backup, or the snapshot of one role.
-pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
+pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
+    let file = &args.file;
     let mut from = File::open(file).map_err(|error| file_error("read", file, &error))?;
+    if args.dry_run {
+        ctx.out.show(&dry_run::describe(&mut from, file)?)?;
+        return Ok(Exit::Done);
+    }
     if !file.is_file() || is_snapshot(&mut from) {
         return snapshot::restore(file, None, ctx).await;
     }
-    let parts = archive::read_and_verify_parts(&from).map_err(|why| {
-        Failure::new(Code::InvalidArgument, format!("{} cannot be restored: {why}", file.display()))
-            .hint("nothing was changed; use an unmodified, uncompressed file from `dsctl backup`")
-            .with_exit_code(Exit::Data)
-    })?;
+    let parts = verify_archive(&from, file)?;
     for part in &parts {
         if let Kind::State(role) = part.kind {
             let route = find_required_raft_route(role, ctx).await?;
@@ -200,6 +237,14 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
         .fill("RESTORED", results);
     ctx.out.show(&view.table(table).with_name_field("file"))?;
     Ok(Exit::Done)
+}
+
+fn verify_archive(from: &File, file: &Path) -> Result<Vec<Part>> {
+    archive::read_and_verify_parts(from).map_err(|why| {
+        Failure::new(Code::InvalidArgument, format!("{} cannot be restored: {why}", file.display()))
+            .hint("nothing was changed; use an unmodified, uncompressed file from `dsctl backup`")
+            .with_exit_code(Exit::Data)
+    })
 }
 
 fn is_snapshot(from: &mut File) -> bool {

@@ -374,6 +374,17 @@ pub(crate) fn resolve_output_file(file: &Path) -> Result<PathBuf> {
     }
 }
 
+/// Returns whether replacing `file` would destroy anything.
+pub(crate) fn has_contents(file: &Path) -> bool {
+    fs::metadata(file).is_ok_and(|there| there.len() > 0)
+}
+
+/// Returns the path of a temporary file that will replace `file`. Process ids would not do: they
+/// are predictable, and repeat across containers.
+pub(crate) fn draft_path(file: &Path) -> PathBuf {
+    file.with_extension(format!("part.{:016x}", rand::random::<u64>()))
+}
+
 /// Forwards output from a child process to stderr. Writes on another thread, so that a blocked
 /// stderr stalls only the child.
 pub(crate) async fn forward_child_stderr(said: Vec<u8>) {

@@ -4,13 +4,15 @@ pub(super) mod format;
 mod source;
 
 use std::fs::{self, File};
-use std::io::{BufWriter, Write as _};
+use std::io::{BufRead as _, BufReader, BufWriter, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dsync_core::Code;
+use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
+use dsync_ops::cluster::survey::node_infos;
 use dsync_ops::parse;
 use dsync_ops::queue::service::get;
 use serde_json::json;
@@ -20,10 +22,13 @@ use crate::exit::Exit;
 use crate::output::{self, View};
 use crate::signals::{Signals, interrupted_error};
 
-use self::format::End;
+use self::format::{End, Head, Line};
 use self::source::{Copied, Source};
 use crate::ctx::Ctx;
 use crate::verbs::Execute;
+
+/// More than the length of the first line of any export.
+const HEAD_MAX: u64 = 64 * 1024;
 
 /// Write a queue as JSON lines, without changing it
 ///
@@ -37,7 +42,7 @@ pub(crate) struct Export {
     /// Name of the queue
     #[arg(value_parser = parse::name)]
     queue: Name,
-    /// File to write; - or nothing: stdout. At a terminal, replacing one needs a confirmation, or --yes
+    /// File to write; - or nothing: stdout. Replacing one needs a confirmation, unless a script replaces its export of this queue
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Include dead letters
@@ -69,11 +74,16 @@ enum Sink {
 
 async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
     get(ctx, &args.queue).await?;
-    let file = destination(args.file.as_deref(), ctx)?;
+    let file = destination(args.file.as_deref())?;
+    let mut cluster = None;
+    if let Some(file) = &file {
+        cluster = fetch_cluster_id(ctx).await?;
+        confirm_replacement(file, &args.queue, cluster.as_deref(), ctx)?;
+    }
     let mut signals = Signals::listen_for_termination()?;
     let mut sink = Sink::open(file.as_deref())?;
     let copied = tokio::select! {
-        copied = Source::new(ctx, &args.queue, &mut sink).write_export(args.dead) => copied,
+        copied = Source::new(ctx, &args.queue, &mut sink).write_export(args.dead, cluster) => copied,
         signal = signals.next_ending() => Err(interrupted_error(signal).on_stderr()),
     };
     let Copied { counts, has_changed } = match copied {
@@ -101,26 +111,51 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
 }
 
 /// Returns the file to write, or `None` for stdout.
-fn destination(file: Option<&Path>, ctx: &Ctx) -> Result<Option<PathBuf>> {
+fn destination(file: Option<&Path>) -> Result<Option<PathBuf>> {
     let Some(file) = file.filter(|file| *file != Path::new("-") && !output::is_stdout(file)) else {
         return Ok(None);
     };
-    let file = output::resolve_output_file(file)?;
-    // Prompt only at a terminal, so that a nightly script can overwrite its previous export. An
-    // empty file is overwritten without a prompt.
-    if output::is_interactive() && fs::metadata(&file).is_ok_and(|there| there.len() > 0) {
-        output::confirm(&format!("{} exists. Replace it?", file.display()), ctx.settings.yes)?;
+    output::resolve_output_file(file).map(Some)
+}
+
+/// Returns the id of the Raft group or the Redis store that holds the queues.
+async fn fetch_cluster_id(ctx: &Ctx) -> Result<Option<String>> {
+    ctx.renew_time();
+    let infos = node_infos(ctx).await?.into_iter().filter_map(|reply| reply.answer.ok());
+    let id = infos.filter(|info| info.role == Role::Queue).find_map(|info| info.cluster);
+    Ok(id.map(|id| id.to_string()))
+}
+
+/// Asks for confirmation before a file is replaced. A nightly script may replace its own earlier
+/// export.
+fn confirm_replacement(file: &Path, queue: &Name, cluster: Option<&str>, ctx: &Ctx) -> Result<()> {
+    if !output::has_contents(file) {
+        return Ok(());
     }
-    Ok(Some(file))
+    let what = match read_head(file) {
+        None => "exists, and is not an export",
+        Some(head) if head.queue != queue.as_str() => "is an export of another queue",
+        Some(head) if head.cluster.as_deref().is_some_and(|old| Some(old) != cluster) => {
+            "is an export from another cluster"
+        }
+        Some(_) if output::is_interactive() => "exists",
+        Some(_) => return Ok(()),
+    };
+    output::confirm(&format!("{} {what}. Replace it?", file.display()), ctx.settings.yes)
+}
+
+fn read_head(file: &Path) -> Option<Head> {
+    let line = BufReader::new(File::open(file).ok()?.take(HEAD_MAX)).lines().next()?.ok()?;
+    if let Ok(Line::Export(head)) = serde_json::from_str(&line) { Some(head) } else { None }
 }
 
 impl Sink {
     fn open(file: Option<&Path>) -> Result<Self> {
         let Some(file) = file else { return Ok(Self::Stdout) };
         // The file is replaced only when the export is complete.
-        let draft = file.with_extension(format!("part.{}", std::process::id()));
+        let draft = output::draft_path(file);
         // The file contains payloads, so only its owner may read it.
-        let open = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
+        let open = File::options().write(true).create_new(true).mode(0o600).open(&draft);
         let open = open.map_err(|error| write_error(&draft, &error))?;
         Ok(Self::File(BufWriter::new(open), draft, file.to_owned()))
     }

@@ -33,7 +33,7 @@ impl Execute for Snapshot {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Write the state to a file; an existing file is replaced only when the new one is complete
+    /// Write the state to a file; only an earlier snapshot of the same group is replaced without a confirmation
     #[command(before_help = "Example:\n  dsctl raft snapshot save locks.snap")]
     Save(SnapshotSave),
     /// Restore the state from a file; later fencing tokens are larger than all earlier ones

@@ -20,6 +20,7 @@ use dsync_ops::{Backend as _, Served};
 use serde_json::json;
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::backup::origin::{Origin, confirm_replacement};
 use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -45,7 +46,8 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
     let file = &output::resolve_output_file(file)?;
     let place = group_route::route_for_role(role, ctx).await?;
     let role = place.role;
-    let draft = file.with_extension(format!("part.{}", std::process::id()));
+    confirm_replacement(file, &[Origin::fetch(role, &place.route, ctx).await?], ctx)?;
+    let draft = output::draft_path(file);
     let mut signals = Signals::listen_for_termination()?;
     let result = tokio::select! {
         copied = download_to_file(&draft, place.route, ctx) => copied,
@@ -85,7 +87,7 @@ async fn save_to_stdout(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
 /// this program, because only `dsd` can read a data directory.
 pub(super) fn save_from_data_dir(dir: &Path, file: &Path, ctx: &Ctx) -> Result<Exit> {
     let file = &output::resolve_output_file(file)?;
-    let draft = file.with_extension(format!("part.{}", std::process::id()));
+    let draft = output::draft_path(file);
     let beside = std::env::current_exe().ok().map(|me| me.with_file_name("dsd"));
     let dsd = beside.filter(|dsd| dsd.is_file()).unwrap_or_else(|| PathBuf::from("dsd"));
     let run = Command::new(&dsd).arg("backup").arg("--from").arg(dir).arg(&draft).output();
@@ -102,6 +104,8 @@ pub(super) fn save_from_data_dir(dir: &Path, file: &Path, ctx: &Ctx) -> Result<E
     let mut written = File::open(&draft).map_err(|error| file_error("read", &draft, &error))?;
     let total = written.metadata().map_err(|error| file_error("read", &draft, &error))?.len();
     let role = read_snapshot_role(&mut written, &draft)?;
+    confirm_replacement(file, Origin::read(&written, 0..total).as_slice(), ctx)
+        .inspect_err(|_| fs::remove_file(&draft).unwrap_or_default())?;
     fs::rename(&draft, file).map_err(|error| file_error("write", file, &error))?;
     let node = String::from_utf8_lossy(&run.stdout);
     ctx.out.show(&save_result_view(file, total, role, node.trim()))?;
@@ -111,7 +115,7 @@ pub(super) fn save_from_data_dir(dir: &Path, file: &Path, ctx: &Ctx) -> Result<E
 /// Copies the snapshot in chunks from the node that took it.
 async fn download_to_file(draft: &Path, route: NodeRoute, ctx: &Ctx) -> Result<(u64, String)> {
     // The file contains names, values and payloads, so only its owner may read it.
-    let made = File::options().write(true).create(true).truncate(true).mode(0o600).open(draft);
+    let made = File::options().write(true).create_new(true).mode(0o600).open(draft);
     let mut file = made.map_err(|error| file_error("write", draft, &error))?;
     let mut to =
         |piece: &[u8]| file.write_all(piece).map_err(|error| file_error("write", draft, &error));
@@ -197,7 +201,8 @@ pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
         Role::Queue => "queues and jobs",
         Role::Cache => "keys",
     };
-    let question = format!("Restore {what} from {} ({size})?", file.display());
+    let effect = if its == Role::Lock { "" } else { " It replaces the current ones." };
+    let question = format!("Restore {what} from {} ({size})?{effect}", file.display());
     output::confirm(&question, ctx.settings.yes)?;
     verify_snapshot(&mut from, file, total)?;
     ctx.renew_time();
@@ -225,7 +230,7 @@ pub(crate) fn hash_snapshot(bytes: &mut impl Read, size: u64) -> io::Result<(Xxh
 
 /// Fails if the file is damaged. The nodes would notice that only after they have deleted history to
 /// make room for it.
-fn verify_snapshot(from: &mut File, file: &Path, size: u64) -> Result<()> {
+pub(crate) fn verify_snapshot(from: &mut File, file: &Path, size: u64) -> Result<()> {
     let hashed = hash_snapshot(from, size).and_then(|hashed| from.rewind().map(|()| hashed));
     let (_, is_intact) = hashed.map_err(|error| file_error("read", file, &error))?;
     if is_intact {

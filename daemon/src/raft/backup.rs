@@ -21,7 +21,9 @@ use dsync_ops::raft::Restored;
 use tokio::time::Instant;
 
 use self::encoded::{EncodedBackup, memory_needed_for};
-pub(super) use self::encoded::{with_header_and_checksum, with_memory_trailer};
+pub(super) use self::encoded::{
+    with_cluster_trailer, with_header_and_checksum, with_memory_trailer,
+};
 use self::transfer_slots::{TransferSlot, TransferSlots};
 use super::engine::{Core, ProposeError};
 use super::state::chunks::Chunks;

@@ -45,6 +45,10 @@ impl Line {
 pub(crate) struct Head {
     pub(crate) version: u32,
     pub(crate) queue: String,
+    /// The id of the cluster, in an export to a file. It protects the file from exports of other
+    /// clusters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<String>,
     pub(crate) paused: Option<String>,
     pub(crate) limits: Option<LimitFields>,
     pub(crate) settings: Option<SettingFields>,

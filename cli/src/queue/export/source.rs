@@ -34,7 +34,11 @@ impl<'a> Source<'a> {
     }
 
     /// Writes the whole export: the header, the jobs, the schedules and the end line.
-    pub(super) async fn write_export(mut self, with_dead: bool) -> Result<Copied> {
+    pub(super) async fn write_export(
+        mut self,
+        with_dead: bool,
+        cluster: Option<String>,
+    ) -> Result<Copied> {
         let ctx = self.ctx;
         let queue = self.queue;
         ctx.renew_time();
@@ -44,6 +48,7 @@ impl<'a> Source<'a> {
         let head = Head {
             version: VERSION,
             queue: queue.to_string(),
+            cluster,
             paused: before.paused.clone(),
             limits: (before.limits != Limits::default()).then(|| before.limits.clone().into()),
             settings: settings.map(Into::into),

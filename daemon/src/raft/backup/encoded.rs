@@ -3,9 +3,10 @@
 use std::io;
 
 use dsync::api::AdminReply;
-use dsync::backup::Header;
+use dsync::backup::{CLUSTER_TRAILER_MAGIC, Header};
 use dsync_core::Code;
 use dsync_core::limits::memory::Usage;
+use dsync_core::node::ClusterId;
 use dsync_core::protocol::error::CausedFault;
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -22,6 +23,16 @@ pub(super) const PIECE: usize = 256 * 1024;
 /// Marks the trailer that records the memory usage of a state. Earlier versions ignore any bytes
 /// after the state.
 const MEMORY_TRAILER_MAGIC: [u8; 8] = *b"DSYNCMEM";
+
+/// Appends the id of the cluster, so that `dsctl` does not replace the backup of one cluster with
+/// that of another.
+pub(crate) fn with_cluster_trailer(state: Encode, cluster: Option<ClusterId>) -> Encode {
+    let Some(ClusterId(id)) = cluster else { return state };
+    Box::new(move |to| {
+        state(to)?;
+        to.write_all([CLUSTER_TRAILER_MAGIC, id.to_le_bytes()].as_flattened())
+    })
+}
 
 /// Appends a trailer with the memory usage of the state, because a restore cannot derive that from
 /// the encoded size.

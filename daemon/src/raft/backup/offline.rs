@@ -10,7 +10,7 @@ use dsync_core::node::{ClusterId, Role};
 use dsync_core::raft::LogPosition;
 use openraft::entry::EntryPayload;
 
-use super::{with_header_and_checksum, with_memory_trailer};
+use super::{with_cluster_trailer, with_header_and_checksum, with_memory_trailer};
 use crate::raft::state::encode::{self, Encode};
 use crate::raft::state::machine::Machine;
 use crate::raft::state::replica::Replica;
@@ -118,6 +118,7 @@ impl StoredData {
             last = id.index();
         }
         let machine = &replica.machine;
-        Ok((last, machine.now_ms(), with_memory_trailer(machine.frozen(), machine.memory())))
+        let state = with_cluster_trailer(machine.frozen(), Some(self.cluster));
+        Ok((last, machine.now_ms(), with_memory_trailer(state, machine.memory())))
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::ProposeError;
 use super::memory::Memory;
-use crate::raft::backup::with_memory_trailer;
+use crate::raft::backup::{with_cluster_trailer, with_memory_trailer};
 use crate::raft::engine::options::{EngineOptions, raft_config};
 use crate::raft::peers::network::PeerNetworkFactory;
 use crate::raft::peers::transport::Transport;
@@ -314,12 +314,16 @@ impl Core {
     /// it is now.
     pub(crate) fn backup(&self) -> (u64, u64, Encode) {
         let now_ms = self.leader_time().map_or(0, |(_, t)| t);
+        let cluster = self.transport().cluster();
         let replica = self.inner.shared.machine.lock();
         let machine = &replica.machine;
         (
             self.log_progress().applied,
             machine.now_ms(),
-            with_memory_trailer(machine.backup(now_ms), machine.memory()),
+            with_memory_trailer(
+                with_cluster_trailer(machine.backup(now_ms), cluster),
+                machine.memory(),
+            ),
         )
     }
 

@@ -91,7 +91,7 @@ async fn populate_queue(cluster: &Cluster) {
     jobs.extend(
         (0..1_200).map(|at| json!({"id": format!("d{at}"), "payload": "", "delay": "400d"})),
     );
-    run(&format!("push q @{} --jsonl", write_jsonl(cluster, "jobs", &jobs))).await;
+    run(&format!("push q {} --jsonl", write_jsonl(cluster, "jobs", &jobs))).await;
     run("cron add q yearly 0~3~1~1~* --tz Europe/Berlin --missed all --group g report").await;
     run("cron add q idle --every 300d --max-attempts 2 --header k=v tick").await;
     run("cron pause q idle").await;
@@ -107,6 +107,8 @@ async fn export(cluster: &Cluster, name: &str) -> (String, Vec<Value>) {
     let told = ["jobs", "schedules", "changed"].map(|field| summary[field].clone());
     assert_eq!(told, [json!(2_411), json!(2), json!(false)]);
     let mut lines = parse_jsonl(&fs::read_to_string(&path).unwrap());
+    let cluster_id = lines[0]["export"].as_object_mut().unwrap().remove("cluster");
+    assert!(cluster_id.is_some(), "both stores have an id");
     for (name, value) in lines.iter_mut().flat_map(|line| line.as_object_mut().unwrap()) {
         if name == "delay_ms" || name == "ttl_ms" {
             *value = format!("{}h", value.as_u64().unwrap().div_ceil(3_600_000)).into();
@@ -212,10 +214,11 @@ async fn export_asks_before_overwriting_and_import_detects_truncation() {
     run("limit q --max-jobs 1".to_owned()).await.ok();
     run(format!("export none {path}")).await.expect(66);
     assert_eq!(run_at_terminal(&cluster, &format!("queue export q {path}"), "n"), Some(64));
+    run(format!("export q {path}")).await.expect(64);
     assert_eq!(parse_jsonl(&fs::read_to_string(&path).unwrap()), old);
-    run(format!("export q {path}")).await.ok();
-    assert_ne!(parse_jsonl(&fs::read_to_string(&path).unwrap()), old, "a script is not asked");
     run(format!("export q {path} --yes")).await.ok();
+    assert_eq!(run_at_terminal(&cluster, &format!("queue export q {path}"), "n"), Some(64));
+    run(format!("export q {path}")).await.ok();
     assert_eq!(run(format!("push jobs @{path} --jsonl")).await.ok()["created"], 1);
 
     let mut lines = parse_jsonl(&fs::read_to_string(&path).unwrap());
@@ -232,7 +235,7 @@ async fn export_asks_before_overwriting_and_import_detects_truncation() {
 async fn export_warns_if_the_queue_changes_while_it_runs() {
     let cluster = start_on_raft().await;
     let job = [json!({"payload": "x".repeat(400_000)})];
-    run_queue(&cluster, &format!("push q @{} --jsonl", write_jsonl(&cluster, "job", &job)))
+    run_queue(&cluster, &format!("push q --file {} --jsonl", write_jsonl(&cluster, "job", &job)))
         .await
         .ok();
     let words = ["queue", "export", "q"];

@@ -106,6 +106,25 @@ async fn a_failed_backup_keeps_the_previous_backup() {
 }
 
 #[tokio::test]
+async fn a_backup_replaces_only_a_snapshot_of_the_same_data() {
+    let redis = start_redis(&[]).await;
+    let folder = TempDir::new().unwrap();
+    let here = folder.path();
+    run_redis_command(&redis, "SET dsync:store 1234567890123456789");
+    fs::write(here.join("redis.rdb"), "a secret").unwrap();
+    assert_exits(&mut save_command(here, &redis), 1, "is not a snapshot");
+    // The second is what nodes leave in a server that lost its data, and has been restarted since.
+    for change in ["SET dsync:store 9876543210987654321", "SADD dsync:lost earlier-run"] {
+        assert_exits(save_command(here, &redis).env("FORCE", "1"), 0, "saved");
+        assert_exits(&mut save_command(here, &redis), 0, "saved");
+        let before = contents(here);
+        run_redis_command(&redis, change);
+        assert_exits(&mut save_command(here, &redis), 1, "FORCE=1");
+        assert_eq!(contents(here), before);
+    }
+}
+
+#[tokio::test]
 async fn a_restore_that_fails_changes_nothing() {
     let mut redis = start_redis(&[]).await;
     let folder = TempDir::new().unwrap();

@@ -117,7 +117,7 @@ async fn backup_reports_the_roles_whose_data_is_in_redis() {
     // Restoring changes nothing if the backup has roles that this cluster stores in Redis.
     let other = machines::start(1, "").await;
     put(&other, "a").await;
-    other.dsctl(&["backup", &file]).await.expect(0);
+    other.dsctl(&["backup", &file, "--yes"]).await.expect(0);
     cluster.dsctl(&["restore", &file, "--yes"]).await.expect(76);
     assert_eq!(has(&cluster, "a").await, [false; 3]);
 }
@@ -146,7 +146,7 @@ async fn a_damaged_file_restores_nothing() {
     assert_eq!(has(&cluster, "after").await, [true, false, false], "locks are merged");
 
     // `restore` also accepts the snapshot of a single role.
-    cluster.dsctl(&["raft", "snapshot", "save", &file, "--role", "cache"]).await.expect(0);
+    cluster.dsctl(&["raft", "snapshot", "save", &file, "--role", "cache", "--yes"]).await.expect(0);
     put(&cluster, "last").await;
     cluster.dsctl(&["restore", &file, "--yes"]).await.expect(0);
     assert_eq!(has(&cluster, "last").await, [true, true, false]);
