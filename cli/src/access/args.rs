@@ -47,9 +47,9 @@ pub(crate) struct Init {
 pub(crate) enum Change {
     /// Create the next secret in the file of --previous
     Next,
-    /// Swap the two secrets
+    /// Switch to the next secret, and move the old one to the file of --previous
     Swap,
-    /// Remove the secret in the file of --previous
+    /// Remove the old secret
     Forget,
 }
 

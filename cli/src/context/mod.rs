@@ -148,12 +148,39 @@ fn import(ctx: &Ctx, from: Option<&str>, name: Option<String>, file: &Path) -> R
         {
             context.endpoints.clone_from(&before.endpoints);
         }
+        if let Some(note) = keep_displaced_context(contexts, &name, context.access.as_ref()) {
+            ctx.out.note(&note);
+        }
         let view = view::context_view(&name, &context, true);
         contexts.current = Some(name.clone());
         contexts.contexts.insert(name, context);
         Ok(view)
     })?;
     ctx.out.show(&view)
+}
+
+/// Copies the context `name` to a free name if its credentials are for another cluster than
+/// `access`, because they may be the only ones for that cluster. Returns a note for the user.
+pub(crate) fn keep_displaced_context(
+    contexts: &mut Contexts,
+    name: &str,
+    access: Option<&Access>,
+) -> Option<String> {
+    let displaced = contexts.contexts.get(name)?.clone();
+    let old = displaced.access.as_ref()?;
+    // Consecutive steps of a secret rotation always have an authority in common.
+    let is_same_cluster = |new: &Access| {
+        new.cluster == old.cluster && new.authorities.iter().any(|it| old.authorities.contains(it))
+    };
+    if access.is_some_and(is_same_cluster) {
+        return None;
+    }
+    let mut names = (1..=usize::MAX).map(|number| format!("{name}.{number}"));
+    let free = names.find(|name| !contexts.contexts.contains_key(name))?;
+    let note =
+        format!("context {name} had the credentials of another cluster: they are kept as {free}");
+    contexts.contexts.insert(free, displaced);
+    Some(note)
 }
 
 fn add(ctx: &Ctx, args: ContextAdd, file: &Path) -> Result<()> {

@@ -7,27 +7,31 @@ use dsync_core::Code;
 use dsync_core::access::Right;
 use dsync_core::protocol::name::Name;
 
+use crate::context::keep_displaced_context;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::settings::access::Access;
 use crate::settings::context::{Context, Contexts};
-use crate::settings::files::{FileMode, create, lock_file, read, replace, swap};
+use crate::settings::files::{FileMode, create, lock_file, read, replace};
 
-use super::args::{Change, Init};
+use super::args::Init;
 use super::view;
 
 mod redis_users;
+mod rotation;
 
 /// Creates the secret if it does not exist, and the files that are derived from it.
 pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
+    rotation::check_files(args)?;
     let _held = args.previous.as_deref().map(lock_file).transpose()?;
     let mut secret = load_or_create_secret(&args.secret)?;
     let previous = args.previous.as_deref();
     let mut previous =
         previous.map(|file| load_previous_secret(file, &args.secret)).transpose()?.flatten();
     if let (Some(step), Some(file)) = (args.change, &args.previous) {
-        (secret, previous) = rotate_secret(step, &args.secret, secret, file, previous)?;
+        (secret, previous) =
+            rotation::perform_step(step, &args.secret, secret, file, previous, ctx)?;
     }
     let old = previous.as_ref();
     if let Some(file) = &args.redis_acl {
@@ -89,44 +93,6 @@ fn load_previous_secret(file: &Path, secret: &Path) -> Result<Option<ClusterSecr
     if text.trim().is_empty() { Ok(None) } else { parse_secret(file, &text).map(Some) }
 }
 
-/// Performs one step of a secret rotation. Fails if the files show that the step was already done,
-/// or that an earlier step is missing.
-fn rotate_secret(
-    step: Change,
-    file: &Path,
-    secret: ClusterSecret,
-    previous_file: &Path,
-    previous: Option<ClusterSecret>,
-) -> Result<(ClusterSecret, Option<ClusterSecret>)> {
-    match (step, previous) {
-        (Change::Next, None) => {
-            let next = ClusterSecret::new(rand::random());
-            replace(previous_file, &format!("{}\n", next.print()), FileMode::Owner)?;
-            Ok((secret, Some(next)))
-        }
-        (Change::Swap, Some(previous)) => {
-            swap(file, previous_file)?;
-            Ok((previous, Some(secret)))
-        }
-        (Change::Forget, Some(_)) => {
-            replace(previous_file, "", FileMode::Owner)?;
-            Ok((secret, None))
-        }
-        (Change::Next, Some(_)) => {
-            let text = format!("{} already contains another secret", previous_file.display());
-            Err(Failure::new(Code::Conflict, text)
-                .hint("continue with --change swap, or remove it with --change forget"))
-        }
-        (Change::Swap | Change::Forget, None) => {
-            let text = format!(
-                "no secret rotation is in progress: {} contains no second secret",
-                previous_file.display()
-            );
-            Err(Failure::new(Code::Conflict, text).hint("start the change with --change next"))
-        }
-    }
-}
-
 /// Writes a file derived from `secret`, readable only by the secret's owner. An existing file is
 /// kept if it contains `mark`, and replaced if it contains `before`, the mark of the previous
 /// secret.
@@ -161,6 +127,9 @@ fn save_context(args: &Init, access: Option<Access>, ctx: &Ctx) -> Result<String
     let name = String::from(Name::parse("context", &args.name)?);
     let file = ctx.settings.context_file()?;
     Contexts::update_file(file, |contexts| {
+        if let Some(note) = keep_displaced_context(contexts, &name, access.as_ref()) {
+            ctx.out.note(&note);
+        }
         let context = contexts.contexts.entry(name.clone()).or_insert_with(Context::default);
         if context.access.is_some() && context.access != access {
             ctx.out.note(&format!("context {name} used another secret and was updated"));
