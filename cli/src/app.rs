@@ -12,7 +12,7 @@ use crate::ctx::Ctx;
 use crate::error::Failure;
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::output::style::{Format, Verbosity};
+use crate::output::style::Format;
 use crate::run;
 use crate::settings::installed::Installed;
 use crate::settings::{Settings, choice, format_from_raw_args, read_env_var, style_from_raw_args};
@@ -47,11 +47,10 @@ pub(crate) fn main() -> ExitCode {
         out.note(&format!("{argument} is empty: check for an unset shell variable"));
     }
     if settings.is_cluster_unnamed
-        && settings.style.verbosity != Verbosity::Quiet
         && cli.command.settings_scope() == SettingsScope::Cluster
-        && let Some(note) = choice::note_if_ambiguous(&settings.endpoints)
+        && let Err(failure) = choice::check_unambiguous(&settings)
     {
-        out.note(&note);
+        return report_failure(&failure, &out).into();
     }
     let ctx = Ctx::new(settings, out);
     child::inherit_orphans();

@@ -21,22 +21,9 @@ pub(crate) struct Installed(EnvFile);
 
 impl Installed {
     /// Reads the installed node file. Returns `None` if the file is missing, unreadable or empty.
-    pub(super) fn read() -> Option<Self> {
+    pub(crate) fn find() -> Option<Self> {
         let file = node_file::read(NODE_FILE).file;
         (!file.lines.is_empty()).then_some(Self(file))
-    }
-
-    /// Like [`Self::read`], but also returns `None` if a development cluster is listening on
-    /// [`DEV_PORTS`].
-    pub(crate) fn find() -> Option<Self> {
-        let listens = |port: &u16| {
-            TcpStream::connect_timeout(
-                &(Ipv4Addr::LOCALHOST, *port).into(),
-                Duration::from_millis(100),
-            )
-            .is_ok()
-        };
-        Self::read().filter(|_| !DEV_PORTS.iter().all(listens))
     }
 
     /// Returns the value of a setting in the node file. As in the systemd unit,
@@ -78,6 +65,10 @@ impl Installed {
             return None;
         }
         let own = self.endpoints();
+        // A development cluster may have the port of the installed node, if that is stopped.
+        if endpoints != own && is_dev_cluster_listening() {
+            return None;
+        }
         endpoints
             .iter()
             .find(|address| own.contains(&address.replace("localhost:", "127.0.0.1:")))?;
@@ -107,4 +98,11 @@ impl Installed {
             )
         })
     }
+}
+
+fn is_dev_cluster_listening() -> bool {
+    DEV_PORTS.iter().all(|port| {
+        TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, *port).into(), Duration::from_millis(100))
+            .is_ok()
+    })
 }

@@ -79,13 +79,13 @@ async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
     let without_token = run("DSCTL_TOKEN= dsctl lock list").await;
     assert!(without_token.expect(77).stderr.contains("DSCTL_TOKEN is set"), "{without_token}");
 
-    let dev = run("dsd dev >dev.log 2>&1 & dsctl -e 127.0.0.1:8002 cluster wait --for nodes=9 --timeout 60s; dsctl cluster status").await;
+    let dev = run("dsd dev >dev.log 2>&1 & dsctl -e 127.0.0.1:8002 cluster wait --for nodes=9 --timeout 60s; dsctl -e 127.0.0.1:8002 cluster status").await;
     assert!(dev.expect(0).stdout.contains("9 of 9 nodes answer"), "{dev}");
 }
 
 #[tokio::test]
-async fn plain_dsctl_says_which_of_two_clusters_it_uses() {
-    let test = "node::three_machines::plain_dsctl_says_which_of_two_clusters_it_uses";
+async fn plain_dsctl_refuses_to_choose_between_two_clusters() {
+    let test = "node::three_machines::plain_dsctl_refuses_to_choose_between_two_clusters";
     let Some(_network) = Namespace::enter(test) else { return };
     let cluster = machines::start(1, "").await;
     let run = async |script: &str| run_script(cluster.folder(), script).await;
@@ -98,17 +98,15 @@ async fn plain_dsctl_says_which_of_two_clusters_it_uses() {
     drop(other_program);
 
     // A busy node may finish its handshake too late to be noticed, so the command is retried.
-    let noted = async |start: &str, note: &str| {
+    for start in ["dsd --node-type all", "dsd dev"] {
         let script = format!(
             "{start} >log 2>&1 & dsctl -e 127.0.0.1:8001 cluster wait --for leader --timeout 60s
-             for _ in $(seq 50); do dsctl cache get k 2>&1 | grep '{note}' && found=1 && break; done
-             kill $!; wait; test \"$found\""
+             for _ in $(seq 50); do dsctl -q cache get k 2>said || {{ code=$?; break; }}; done
+             dsctl -e 127.0.0.1:{port} cache get k --timeout 30s
+             kill $!; wait; cat said; test \"$code\" = 78; grep '/etc/dsync/node.env.*127.0.0.1:' said"
         );
         run(&script).await.expect(0);
-    };
-    noted("dsd --node-type all", "using the cluster in /etc/dsync/node.env, not .* 127.0.0.1:8001")
-        .await;
-    noted("dsd dev", "using the development cluster").await;
+    }
 }
 
 #[tokio::test]
