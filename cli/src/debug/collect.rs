@@ -29,6 +29,7 @@ use crate::error::{Failure, Result};
 use crate::survey::client_for_route;
 
 use super::masked::mask_secrets;
+use super::redact;
 
 /// Timeout of one request. A node may need up to a second to ask another one.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_300);
@@ -55,7 +56,8 @@ impl Collected {
 
     /// Adds a document with its secrets masked.
     fn add_document(&mut self, name: &str, document: Value) {
-        let text = serde_json::to_string_pretty(&mask_secrets(document)).unwrap_or_default();
+        let text = serde_json::to_string_pretty(&mask_secrets(redact::document(document)))
+            .unwrap_or_default();
         self.add_text_file(name, text + "\n");
     }
 
@@ -72,7 +74,9 @@ impl Collected {
     fn add_log_lines(&mut self, name: &str, answer: Answer<Vec<Logged>>) {
         match answer {
             Ok(lines) => {
-                let lines = lines.iter().map(|one| mask_secrets(one.fields()).to_string() + "\n");
+                let lines = lines
+                    .iter()
+                    .map(|one| mask_secrets(redact::log_line(one.fields())).to_string() + "\n");
                 self.add_text_file(name, lines.collect());
             }
             Err(fault) => self.missing.push((name.to_owned(), fault.message)),
@@ -85,8 +89,10 @@ impl Collected {
 /// # Errors
 /// Fails if no node responds.
 pub(super) async fn all(ctx: &Ctx) -> Result<Collected> {
-    let (report, of_nodes) =
-        tokio::join!(doctor::diagnose_without_writes(ctx), collect_from_all_nodes(ctx));
+    let (report, of_nodes) = tokio::join!(
+        doctor::diagnose_without_writes(ctx, redact::observations),
+        collect_from_all_nodes(ctx)
+    );
     let mut collected = of_nodes?;
     collected
         .add_document("doctor.json", DoctorReport::from_report(&report).document().complete_json());

@@ -4,6 +4,7 @@ mod archive;
 mod collect;
 mod masked;
 mod readme;
+mod redact;
 pub(crate) mod view;
 
 use std::path::PathBuf;

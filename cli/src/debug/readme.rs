@@ -23,8 +23,9 @@ cache-stats.json            the statistics of every cache node
 pub(super) fn readme_text(collected: &Collected, at: &str) -> String {
     let mut text = format!(
         "`dsctl debug bundle` collected these files from a dsync cluster at {at}, for \
-         troubleshooting.\n\n{FILES}\nThe bundle contains no job payloads, cache keys or cached \
-         values.\nIt does contain addresses, and the names of locks, queues and nodes.\n\
+         troubleshooting.\n\n{FILES}\nThe bundle contains no job payloads, job ids, cache keys or \
+         cached values.\nErrors of jobs are reduced to their class.\nIt does contain addresses, \
+         and the names of locks, queues, schedules, clients and nodes.\n\
          Passwords, secrets and tokens are masked: ****\n\nNodes: {}\n",
         collected.nodes.join(", ")
     );

@@ -14,7 +14,7 @@ mod writes;
 
 use std::time::Duration;
 
-use dsync_core::doctor::{self, Report, Scope, Verdict};
+use dsync_core::doctor::{self, Observations, Report, Scope, Verdict};
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
@@ -85,10 +85,13 @@ pub(super) async fn run(args: DoctorArgs, ctx: &Ctx) -> Result<Exit> {
     }
 }
 
-/// Diagnoses the cluster without test writes, and returns the report.
-pub(super) async fn diagnose_without_writes(ctx: &Ctx) -> Report {
+/// Diagnoses the cluster without test writes, and returns the report. `redact` can remove from
+/// the observations what the report must not quote.
+pub(super) async fn diagnose_without_writes(ctx: &Ctx, redact: fn(&mut Observations)) -> Report {
     let plan = Plan { scope: Scope::Cluster, writes: false, containers: false };
-    doctor::diagnose(&Box::pin(observe::observe(ctx, plan)).await, plan.scope)
+    let mut seen = Box::pin(observe::observe(ctx, plan)).await;
+    redact(&mut seen);
+    doctor::diagnose(&seen, plan.scope)
 }
 
 /// Runs the checks and prints the report. With `--wait`, repeats them until no finding reaches the
