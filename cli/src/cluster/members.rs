@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::output::progress;
+use crate::output::{self, progress};
 use crate::settings::Settings;
 use crate::verbs::Execute;
 
@@ -47,9 +47,9 @@ impl Execute for Add {
 
 /// Remove members from a Raft group for good: one comes back only with an empty DATA_DIR
 ///
-/// A leader hands over its lead first. Removed nodes stop, and their data can never be a member
-/// again. Exit code 73 if a majority of the remaining voters has not caught up. The change goes
-/// on if this command is interrupted.
+/// At a terminal, it asks for confirmation. A leader hands over its lead first. Removed nodes stop,
+/// and their data can never be a member again. Exit code 73 if a majority of the remaining voters
+/// has not caught up. The change goes on if this command is interrupted.
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl cluster remove node-lock-4 node-lock-5")]
 #[group(skip)]
@@ -60,6 +60,14 @@ pub(crate) struct Remove {
 
 impl Execute for Remove {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
+        if output::is_interactive() {
+            let question = format!(
+                "Remove {} for good? A removed node can return only with an empty DATA_DIR.",
+                self.verb.nodes.join(", ")
+            );
+            output::confirm(&question, ctx.settings.yes)?;
+            ctx.renew_time();
+        }
         wait_for_membership_change(
             request_membership_change(self.verb, Duration::ZERO, ctx).await?,
             ctx,

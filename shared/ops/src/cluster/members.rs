@@ -57,7 +57,7 @@ pub struct Remove {
     /// Names or addresses of members, which need not run
     #[arg(required = true, value_name = "NODE")]
     #[param(name = "node")]
-    nodes: Vec<String>,
+    pub nodes: Vec<String>,
     #[command(flatten)]
     of: OfRole,
 }
