@@ -6,6 +6,7 @@ mod dsctl;
 mod endpoints;
 mod groups;
 mod input;
+mod safe_defaults;
 mod saved_files;
 mod scripting;
 mod shell_doubts;
