@@ -10,7 +10,7 @@ use super::origin::Origin;
 use super::{is_snapshot, verify_archive};
 use crate::error::Result;
 use crate::output::{Cell, Table, View, human};
-use crate::raft::snapshot::{file_error, verify_snapshot};
+use crate::raft::snapshot::verify_snapshot;
 
 /// One row of the result.
 struct Row {
@@ -21,9 +21,8 @@ struct Row {
 }
 
 /// Verifies a backup or the snapshot of one role, and describes its parts.
-pub(super) fn describe(from: &mut File, file: &Path) -> Result<View> {
+pub(super) fn describe(from: &mut File, file: &Path, bytes: u64) -> Result<View> {
     let rows: Vec<Row> = if is_snapshot(from) {
-        let bytes = from.metadata().map_err(|error| file_error("read", file, &error))?.len();
         verify_snapshot(from, file, bytes)?;
         let origin = Origin::read(from, 0..bytes);
         vec![Row { part: origin.map(|it| it.role.as_str()), origin, bytes, saved_at_s: None }]

@@ -187,12 +187,12 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
 /// Restores a backup, or the snapshot of one role.
 pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
     let file = &args.file;
-    let mut from = File::open(file).map_err(|error| file_error("read", file, &error))?;
+    let (mut from, size) = snapshot::open_backup(file)?;
     if args.dry_run {
-        ctx.out.show(&dry_run::describe(&mut from, file)?)?;
+        ctx.out.show(&dry_run::describe(&mut from, file, size)?)?;
         return Ok(Exit::Done);
     }
-    if !file.is_file() || is_snapshot(&mut from) {
+    if is_snapshot(&mut from) {
         return snapshot::restore(file, None, ctx).await;
     }
     let parts = verify_archive(&from, file)?;

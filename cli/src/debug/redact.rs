@@ -37,7 +37,7 @@ fn obstacle(found: &mut Obstacle) {
             holders.iter_mut().for_each(job_id);
         }
         Obstacle::SilentConsumer { holder, .. } | Obstacle::LongJob { holder, .. } => {
-            job_id(holder)
+            job_id(holder);
         }
         Obstacle::NoConsumer { .. }
         | Obstacle::RateLimit { .. }

@@ -175,15 +175,20 @@ pub(crate) async fn stream_snapshot(
     }
 }
 
-/// Restores the state of a Raft group from a snapshot file.
-pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
-    let mut from = File::open(file).map_err(|error| file_error("read", file, &error))?;
+/// Opens a backup or a snapshot, and returns it with its size.
+pub(crate) fn open_backup(file: &Path) -> Result<(File, u64)> {
+    let from = File::open(file).map_err(|error| file_error("read", file, &error))?;
     let about = from.metadata().map_err(|error| file_error("read", file, &error))?;
-    let total = about.len();
     if !about.is_file() {
         return Err(Failure::usage(format!("{} is not a regular file", file.display()))
             .hint("write the backup to a file first: its size must be known"));
     }
+    Ok((from, about.len()))
+}
+
+/// Restores the state of a Raft group from a snapshot file.
+pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
+    let (mut from, total) = open_backup(file)?;
     if total == 0 {
         return Err(Failure::new(Code::InvalidArgument, format!("{} is empty", file.display()))
             .with_exit_code(Exit::Data));

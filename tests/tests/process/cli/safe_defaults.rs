@@ -41,7 +41,7 @@ async fn an_argument_reads_a_file_only_with_a_flag() {
 async fn a_file_is_replaced_only_by_a_later_copy_of_the_same_data() {
     let other = machines::start(1, "").await;
     let script = format!(
-        r#"other='-e {}'
+        r"other='-e {}'
         dsctl queue push q x; dsctl queue push r x; dsctl $other queue push q y
         dsctl init --no-context; cp cluster.secret secret.copy
         for save in backup 'raft snapshot save' 'queue export q'; do
@@ -55,7 +55,7 @@ async fn a_file_is_replaced_only_by_a_later_copy_of_the_same_data() {
         dsctl queue export q jobs; fails 64 dsctl queue export r jobs
         dsctl raft snapshot save locks; fails 64 dsctl raft snapshot save locks --role queue
         dsctl backup all; fails 64 dsctl raft snapshot save all
-        fails 64 dsctl backup list; test ! -e list; dsctl backup ./list"#,
+        fails 64 dsctl backup list; test ! -e list; dsctl backup ./list",
         other.endpoints()
     );
     run_script(&Shell::start(), &script).await;
@@ -69,6 +69,7 @@ async fn a_dry_run_shows_a_backup_without_a_cluster() {
           dsctl restore $file --dry-run -e 127.0.0.1:1 -o plain >shown
           grep -q ^queue.*$cluster shown; cut -f 1 shown
           head -c 60 $file >cut; fails 65 dsctl restore cut --dry-run
+          fails 64 dsctl restore <(cat $file) --dry-run
         done";
     assert_eq!(run_script(&Shell::start(), script).await, "lock\nqueue\ncache\nqueue\n");
 }
@@ -77,11 +78,11 @@ async fn a_dry_run_shows_a_backup_without_a_cluster() {
 async fn rotation_keeps_the_last_backup_of_a_lost_cluster() {
     let lost = machines::start(1, "").await;
     let script = format!(
-        r#"mkdir saved
+        r"mkdir saved
         for year in 2001 2002; do dsctl -e {} backup saved/dsync-${{year}}0101T000000Z.backup >&2; done
         for year in 2003 2004; do dsctl backup saved/dsync-${{year}}0101T000000Z.backup >&2; done
         {}/docker/systemd/rotate-backups saved 2 >&2
-        ls saved | cut -c 7-10 | head -n -1"#,
+        ls saved | cut -c 7-10 | head -n -1",
         lost.endpoints(),
         root().display()
     );
