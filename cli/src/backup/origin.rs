@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use dsync::api::{AdminReply, AdminRequest};
-use dsync::backup::{CLUSTER_TRAILER_MAGIC, HEADER_MAX, Header};
+use dsync::backup::{HEADER_MAX, Header};
 use dsync_core::compat::format::Format;
 use dsync_core::node::{ClusterId, Role};
 use dsync_ops::node::NodeRoute;
@@ -47,7 +47,7 @@ impl Origin {
         let (Header { role, index, .. }, _) = Header::read(&head).ok()?;
         let mut trailer = [0; 16];
         file.read_exact_at(&mut trailer, range.end.checked_sub(TRAILER_FROM_END)?).ok()?;
-        let id = trailer.strip_prefix(&CLUSTER_TRAILER_MAGIC).and_then(|id| id.try_into().ok());
+        let id = trailer.strip_prefix(&ClusterId::BACKUP_MAGIC).and_then(|id| id.try_into().ok());
         Some(Self { role, cluster: id.map(u64::from_le_bytes).map(ClusterId), index })
     }
 

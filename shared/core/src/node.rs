@@ -89,6 +89,10 @@ pub fn raft_id(node: &str, random: u64) -> RaftId {
 pub struct ClusterId(pub u64);
 
 impl ClusterId {
+    /// Precedes the id in a backup. The trailer with the memory usage follows the id.
+    #[doc(hidden)]
+    pub const BACKUP_MAGIC: [u8; 8] = *b"DSYNCCID";
+
     /// Creates the id of a cluster that is formed at `format`, from the random bits in `seed`.
     #[doc(hidden)]
     pub fn formed_at(format: Format, seed: u64) -> Self {

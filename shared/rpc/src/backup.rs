@@ -12,11 +12,6 @@ pub const FORMAT: u32 = 1;
 /// Maximum size of a header in bytes.
 pub const HEADER_MAX: usize = 64;
 
-/// Marks the id of the cluster that a backup is from. The id and then the trailer with the memory
-/// usage follow it.
-#[doc(hidden)]
-pub const CLUSTER_TRAILER_MAGIC: [u8; 8] = *b"DSYNCCID";
-
 /// The header that precedes the state in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {

@@ -13,6 +13,7 @@ const READERS: [&str; 2] = ["shared/core/src/doctor/exit_message", "shared/core/
 /// Other files that may search text: the path, the number of such lines, and what they search.
 const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("cli/src/access/ca.rs", 2, "the head of an HTTP response"),
+    ("cli/src/debug/redact.rs", 1, "the error of a job, to hide all but its class"),
     ("cli/src/doctor/docker.rs", 2, "the output of docker"),
     ("cli/src/doctor/host.rs", 1, "a file in /proc"),
     ("cli/src/output_snapshots.rs", 1, "it is a test"),

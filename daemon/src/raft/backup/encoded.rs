@@ -3,7 +3,7 @@
 use std::io;
 
 use dsync::api::AdminReply;
-use dsync::backup::{CLUSTER_TRAILER_MAGIC, Header};
+use dsync::backup::Header;
 use dsync_core::Code;
 use dsync_core::limits::memory::Usage;
 use dsync_core::node::ClusterId;
@@ -30,7 +30,7 @@ pub(crate) fn with_cluster_trailer(state: Encode, cluster: Option<ClusterId>) ->
     let Some(ClusterId(id)) = cluster else { return state };
     Box::new(move |to| {
         state(to)?;
-        to.write_all([CLUSTER_TRAILER_MAGIC, id.to_le_bytes()].as_flattened())
+        to.write_all([ClusterId::BACKUP_MAGIC, id.to_le_bytes()].as_flattened())
     })
 }
 
