@@ -97,9 +97,10 @@ async fn simulate_stuck_deployment(client: &Client) -> Done {
     let hotfix = open_session(client, "ci-runner-2", "hotfix of the cart").await?;
     let backup = open_session(client, "backup-1", "nightly dump").await?;
     let _stuck = release.acquire("deploy/prod", &LONG_WAIT).await?;
-    let _migrating = hotfix.acquire("db/migrate", &LONG_WAIT).await?;
+    let as_hotfix = LONG_WAIT.clone().owner(hotfix.owner().as_str());
+    let _migrating = hotfix.acquire("db/migrate", &as_hotfix).await?;
     let _next = tokio::select! {
-        granted = hotfix.acquire("deploy/prod", &LONG_WAIT) => granted?,
+        granted = hotfix.acquire("deploy/prod", &as_hotfix) => granted?,
         granted = backup.acquire("db/migrate", &LONG_WAIT) => granted?,
     };
     sleep(SECOND * 30).await;

@@ -22,7 +22,7 @@
 //!
 //! # Guarantees
 //! While [`Session::is_valid`] is true, nobody else is granted a conflicting lock, unless this one
-//! was taken away: by force, by an older request (wound-wait), or at the end of its `max_hold`.
+//! was taken away: by force, by an older request if both chose wound-wait, or at the end of its `max_hold`.
 //! [`LockGuard::lost`] reports these. The session counts its lease from the moment it *sent* the
 //! last acknowledged keep-alive, on a clock that includes suspended time, and treats it as expired
 //! a safety margin before the cluster does. After the machine resumes from suspension, no guard is
@@ -54,6 +54,7 @@ mod holders;
 mod inner;
 mod keepalive;
 mod list;
+mod owners;
 mod pending;
 mod seqs;
 mod session;

@@ -19,7 +19,8 @@ async fn use_session(client: &Client) -> Result<(), LockError> {
     if !session.is_valid() {
         session.lost().await;
     }
-    let how = Acquire::shared().wait(Duration::from_secs(1)).policy(Policy::WoundWait);
+    let how =
+        Acquire::shared().wait(Duration::from_secs(1)).policy(Policy::WoundWait).owner("task");
     let guard: LockGuard = session.acquire("invoices", &how).await?;
     let holder: Option<Holder> = session.validate("invoices", guard.token()).await?;
     drop(holder);

@@ -102,9 +102,10 @@ async fn a_lock_is_released_even_if_its_upgrade_future_was_dropped() {
     let (locks, _server, client) = start().await;
     let a = open_session(&client, "a").await;
     let b = open_session(&client, "b").await;
-    let mut one = a.acquire("x", &Acquire::shared()).await.unwrap();
+    let how = Acquire::shared().owner("task");
+    let mut one = a.acquire("x", &how).await.unwrap();
     // Acquire the same shared grant a second time.
-    let again = a.acquire("x", &Acquire::shared()).await.unwrap();
+    let again = a.acquire("x", &how).await.unwrap();
     let two = b.acquire("x", &Acquire::shared()).await.unwrap();
     let mut upgrading = Box::pin(one.convert(Mode::Exclusive, LONG));
     tokio::select! {

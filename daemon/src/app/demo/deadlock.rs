@@ -20,20 +20,19 @@ pub(super) async fn run_deadlock_step(
     narrator.begin_step("A request that would cause a deadlock is refused, with the reason");
     let alice = stage.session("alice", TTL).await?;
     let bob = stage.session("bob", TTL).await?;
-    let how = Acquire::exclusive();
-    let of_alice = alice.acquire(FIRST, &how).await?;
-    let of_bob = bob.acquire(SECOND, &how).await?;
+    let [as_alice, as_bob] = ["alice", "bob"].map(|name| Acquire::exclusive().owner(name));
+    let of_alice = alice.acquire(FIRST, &as_alice).await?;
+    let of_bob = bob.acquire(SECOND, &as_bob).await?;
     narrator.say(format_args!("alice holds {FIRST}, bob holds {SECOND}"));
     let waiting = tokio::spawn({
         let alice = alice.clone();
-        let how = how.clone();
-        async move { alice.acquire(SECOND, &how).await }
+        async move { alice.acquire(SECOND, &as_alice).await }
     });
     peers::wait_for_waiter_count(stage, SECOND, 1).await?;
     narrator.say(format_args!("alice waits for {SECOND}"));
 
     let begun = Instant::now();
-    let refused = bob.acquire(FIRST, &how).await;
+    let refused = bob.acquire(FIRST, &as_bob).await;
     let Err(LockError::Deadlock(cycle)) = refused else {
         return Err(StepError::new(format!("bob was not refused: {refused:?}")));
     };

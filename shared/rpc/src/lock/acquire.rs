@@ -33,14 +33,12 @@ impl Session {
             .iter()
             .map(|(lock, mode)| Ok(LockSpec { lock: Name::parse("lock", lock)?, mode: *mode }))
             .collect();
-        let owner = match &how.owner {
-            Some(label) => Name::parse("owner", label)?,
-            None => self.inner.owner.clone(),
-        };
+        let name = how.owner.as_deref().map(|name| Name::parse("owner", name)).transpose()?;
+        let owner = self.inner.owners.claim(name, &self.inner.owner)?;
         let sent = self.inner.now();
-        let grants = self.request_grants(&wants?, &owner, how).await?;
+        let grants = self.request_grants(&wants?, owner.label(), how).await?;
         // Create the guards first, so that they release the locks if this future is cancelled.
-        let guard = |grant| LockGuard::new(Arc::clone(&self.inner), grant);
+        let guard = |grant| LockGuard::new(Arc::clone(&self.inner), owner.clone(), grant);
         let mut guards: Vec<_> = grants.into_iter().map(guard).collect();
         let max_hold = how.max_hold.filter(|hold| !hold.is_zero());
         if max_hold.is_some() {

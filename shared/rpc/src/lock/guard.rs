@@ -9,6 +9,7 @@ use dsync_core::protocol::name::Name;
 
 use super::error::LockError;
 use super::inner::{Inner, send_lock_command};
+use super::owners::Owner;
 use super::pending::send_and_await_outcome;
 use crate::dial::millis;
 use crate::lease::{CLOCK_CHECK_INTERVAL, await_change};
@@ -18,8 +19,8 @@ use crate::lease::{CLOCK_CHECK_INTERVAL, await_change};
 pub enum Loss {
     /// The session's lease has expired, or was not renewed in time.
     Session,
-    /// An older request wants the lock (wound-wait): it is taken away after `grace`, unless it is
-    /// released before.
+    /// The lock was acquired with wound-wait, and an older request wants it: it is taken away after
+    /// `grace`, unless it is released before.
     Revoked {
         /// The owner of the older request.
         by: Name,
@@ -37,6 +38,9 @@ pub enum Loss {
 /// released.
 pub struct LockGuard {
     session: Arc<Inner>,
+    /// Keeps other requests from getting the holder's label, with which they would enter the lock.
+    /// The label is free once the release has begun, because new requests wait for it.
+    owner: Owner,
     grant: Grant,
     /// The release request, once it has been sent. A retry must resend the same request.
     releasing: Option<Request>,
@@ -55,8 +59,8 @@ impl fmt::Debug for LockGuard {
 }
 
 impl LockGuard {
-    pub(super) fn new(session: Arc<Inner>, grant: Grant) -> Self {
-        Self { session, grant, releasing: None, released: false, ends_at: None }
+    pub(super) fn new(session: Arc<Inner>, owner: Owner, grant: Grant) -> Self {
+        Self { session, owner, grant, releasing: None, released: false, ends_at: None }
     }
 
     /// Records when the grant's `max_hold` expires.
@@ -221,6 +225,7 @@ impl LockGuard {
     /// it with the returned token.
     pub fn leak(mut self) -> Token {
         self.released = true;
+        self.owner.add_user();
         self.session.current_token(self.grant.token)
     }
 }

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::close_on_drop::CloseOnDrop;
 use super::error::LockError;
+use super::owners::Owners;
 use super::seqs::Seqs;
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
@@ -24,6 +25,7 @@ pub(super) struct Inner {
     pub(super) client: Client,
     pub(super) id: SessionId,
     pub(super) owner: Name,
+    pub(super) owners: Owners,
     /// Set once any lock was requested with `max_hold`, after which a re-entered lock may have one
     /// too.
     pub(super) has_max_hold: AtomicBool,
@@ -57,6 +59,7 @@ impl Inner {
             client,
             id,
             owner,
+            owners: Owners::default(),
             has_max_hold,
             lease,
             seqs,

@@ -69,8 +69,7 @@ pub struct Acquire {
     pub age: u64,
     /// The lock is released after this time, even if the session is still valid.
     pub max_hold: Option<Duration>,
-    /// The owner label within the session, or `None` for the session's owner. A request with the
-    /// same label as the holder re-enters the lock.
+    /// The name of the owner within the session. With `None`, the request is an owner of its own.
     pub owner: Option<String>,
 }
 
@@ -112,14 +111,23 @@ impl Acquire {
         self.policy = policy;
         self
     }
+
+    /// Names the owner, which stands for one thread of execution. An owner re-enters the locks that
+    /// it holds, and waits for one request at a time. The cluster detects deadlocks between owners,
+    /// so give one name to locks that are acquired one after another.
+    #[must_use]
+    pub fn owner(mut self, name: impl Into<String>) -> Self {
+        self.owner = Some(name.into());
+        self
+    }
 }
 
 /// A lease under which a client acquires locks. See the [module documentation](crate::lock) for an
 /// example.
 ///
-/// Clones share the session's locks: if two tasks request the same exclusive lock with clones of
-/// one session, **both** get it, with the same token, because the owner is the same. Give each task
-/// its own session, or its own owner label ([`Acquire::owner`]).
+/// Tasks can share a session through its clones. Each request is an owner of its own, and so
+/// excludes the others, unless it [names its owner](Acquire::owner()). Owners that are active at the
+/// same time are shown with a number after the session's label, as in `billing#2`.
 ///
 /// The session renews its lease in the background each time a third of the lease has elapsed. When
 /// the last clone and the last guard are dropped, the session is closed in the background. A

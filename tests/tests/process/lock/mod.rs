@@ -6,4 +6,5 @@ mod idle_time;
 mod levels;
 mod library;
 mod notes;
+mod owners;
 mod run;

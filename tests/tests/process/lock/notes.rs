@@ -128,8 +128,8 @@ async fn a_guard_expires_at_max_hold_even_if_no_node_responds() {
     let mut cluster = Cluster::start(1).await;
     let session = open_session(&cluster, "hung").await;
     let how = Acquire::exclusive().max_hold(Duration::from_secs(4));
-    let guard = session.acquire("a", &how).await.unwrap();
-    let entered = session.acquire("a", &Acquire::exclusive()).await.unwrap();
+    let guard = session.acquire("a", &how.owner("task")).await.unwrap();
+    let entered = session.acquire("a", &Acquire::exclusive().owner("task")).await.unwrap();
     cluster.node(0).signal(Signal::STOP);
     for guard in [&guard, &entered] {
         assert_eq!(timeout(WAIT_TIMEOUT, guard.lost()).await, Ok(Loss::Taken));
