@@ -197,7 +197,7 @@ class Wounds(Case):
     def test_a_holder_learns_of_a_wound_before_the_older_request_has_the_lock(self) -> None:
         older = {"id": self.name, "ttl": "1m", "policy": "wound-wait", "wait": "20s"}
         self.client.ask("POST", f"/v1/lock/acquire/{self.name}-age", older)
-        with self.assertRaises(LockLost), self.client.lock(self.name, ttl=600) as lock:
+        with self.assertRaises(LockLost), self.client.lock(self.name, ttl=600, policy="wound-wait") as lock:
             lost = lock.lost
             self.client.ask("POST", f"/v1/lock/acquire/{self.name}", older, wait=20)
             self.assertTrue(lost.is_set())
@@ -205,7 +205,7 @@ class Wounds(Case):
     def test_a_request_logs_the_holder_that_it_preempts(self) -> None:
         # Nested locks have the age of the outermost one.
         with self.client.lock(f"{self.name}-age"), self.assertLogs("dsync_client", "WARNING") as logs:
-            self.client.ask("POST", f"/v1/lock/acquire/{self.name}", {"owner": "ann", "ttl": "1m"})
+            self.client.ask("POST", f"/v1/lock/acquire/{self.name}", {"owner": "ann", "ttl": "1m", "policy": "wound-wait"})
             with self.client.lock(self.name, policy="wound-wait", wait=20):
                 pass
         self.assertIn(f"wound-wait takes {self.name} from ann", logs.output[0])

@@ -4,7 +4,7 @@ use super::grant::Grantee;
 use super::machine::{LockMachine, Step};
 use super::state::{Ticket, TicketLease, TicketLock, TicketOptions, TicketStatus};
 use super::{
-    Acquire, GRANTS_MAX, Grant, LOCKS_MAX, LockSpec, Mode, Outcome, RequestKey, Requester,
+    Acquire, GRANTS_MAX, Grant, LOCKS_MAX, LockSpec, Mode, Outcome, Policy, RequestKey, Requester,
     SessionId,
 };
 use crate::migrate::Replay;
@@ -75,16 +75,17 @@ impl LockMachine {
         if let Some(limit) = self.exceeded_limit(request, &wants) {
             return Outcome::LimitReached(limit);
         }
-        if wants
-            .iter()
-            .all(|w| w.status == TicketStatus::Held || self.is_grantable_without_waiting(&w.want))
-        {
+        let is_open = |w: &TicketLock| {
+            w.status == TicketStatus::Held || self.is_grantable_without_waiting(&w.want)
+        };
+        if wants.iter().all(is_open) && self.has_turn((request.session, request.owner), &wants) {
             let to = Grantee {
                 session: request.session,
                 owner: request.owner,
                 age: request.age,
                 max_hold_ms: request.ask.max_hold_ms,
                 note: &request.ask.note,
+                uses_wound_wait: request.ask.policy == Policy::WoundWait,
             };
             let grants = self.grant_all(step, &wants, to);
             for grant in &grants {
@@ -191,7 +192,9 @@ impl LockMachine {
                 .then(|| self.held_token(to.session, to.owner, &want.lock))
                 .flatten()
                 .and_then(|token| self.enter(to.session, &want.lock, token));
-            grants.push(held.unwrap_or_else(|| self.grant(step, want, to)));
+            let grant = held.unwrap_or_else(|| self.grant(step, want, to));
+            self.record_sharing(to.session, want, &grant);
+            grants.push(grant);
             self.schedule_recheck_for_level_change(step, to.session, &want.lock);
         }
         grants

@@ -91,7 +91,8 @@ pub enum Policy {
     /// Wait, unless this would cause a deadlock: then fail, and report the cycle.
     #[default]
     Detect,
-    /// Wound-wait: an older requester takes the lock from a younger holder; a younger one waits.
+    /// Wound-wait: an older requester takes the lock from a younger holder that chose this policy
+    /// too. Any other requester waits.
     WoundWait,
     /// Wait-die: an older requester waits; a younger one fails immediately.
     WaitDie,

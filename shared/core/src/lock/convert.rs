@@ -29,6 +29,11 @@ impl LockMachine {
         if !held.expired.is_empty() {
             return self.not_holder_outcome(lock);
         }
+        if to == Mode::Exclusive
+            && let Some(refusal) = self.refuse_if_shared_by_siblings(lock, token)
+        {
+            return refusal;
+        }
         match (held.mode, to) {
             (Mode::Exclusive, Mode::Shared) => self.downgrade(step, lock, token),
             (Mode::Shared, Mode::Exclusive) => {
@@ -49,7 +54,9 @@ impl LockMachine {
                 self.request_upgrade(step, lock, token, ticket)
             }
             (from, to) if from == to => {
-                Outcome::Converted(Grant { lock: lock.clone(), mode: to, token, count: held.count })
+                let count = held.count;
+                self.end_sharing(step, lock, token);
+                Outcome::Converted(Grant { lock: lock.clone(), mode: to, token, count })
             }
             (from, to) => Outcome::Invalid(format!(
                 "lock {:?} is held with {} and cannot be converted to {}: release and acquire",

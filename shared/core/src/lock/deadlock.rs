@@ -13,7 +13,8 @@
 //! When a waiter is granted its lock, this changes who is a holder and who is ahead, but not who
 //! waits for whom. So only a new ticket can close a cycle, or a grant to an owner that waits
 //! elsewhere too (`nested_waiters.rs`). Wounded grants do not count, because they end by
-//! themselves.
+//! themselves. A command that waits for its turn (`turns.rs`) waits for the requests of the
+//! siblings in its way.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -119,7 +120,10 @@ impl<'a> Search<'a> {
     fn owner_has_no_waiters(&self, ticket: &Ticket) -> bool {
         let state = &self.machine.state;
         self.machine.owner_and_enclosing_grants(ticket.session, &ticket.owner).all(|grants| {
-            let is_free = |name| state.locks.get(name).is_none_or(|l: &Lock| l.queue.is_empty());
+            let is_free = |name| {
+                state.locks.get(name).is_none_or(|l: &Lock| l.queue.is_empty())
+                    && !self.machine.has_reentering_tickets(name)
+            };
             grants.len() <= 64 && grants.keys().all(is_free)
         })
     }
@@ -142,6 +146,10 @@ impl<'a> Search<'a> {
         let mut back = false;
         while let Some(id) = open.pop() {
             let Some(ticket) = state.tickets.get(&id) else { continue };
+            for (other, _) in self.machine.tickets_before_turn(ticket) {
+                back |= new.is_some_and(|(start, _)| other == start);
+                open.extend(seen.insert(other).then_some(other));
+            }
             for (name, _, position) in ticket.positions(id) {
                 let Some(lock) = state.locks.get(name) else { continue };
                 back = back
@@ -197,9 +205,11 @@ impl<'a> Search<'a> {
         // The locks that each ticket still waits for, as far as known.
         let mut waits: BTreeMap<TicketId, BTreeSet<&'a Name>> = BTreeMap::new();
         for id in &tickets {
-            let positions =
-                state.tickets.get(id).into_iter().flat_map(|ticket| ticket.positions(*id));
-            waits.insert(*id, positions.map(|(name, ..)| name).collect());
+            let ticket = state.tickets.get(id).into_iter();
+            let queued = ticket.flat_map(|ticket| ticket.positions(*id)).map(|(name, ..)| name);
+            // No queue clears a wait for a turn, so such a ticket is left to `stuck_among`.
+            let turns = self.turn_blockers(*id, &tickets).map(|(_, name)| name);
+            waits.insert(*id, queued.chain(turns).collect());
         }
         let all: BTreeSet<&'a Name> = waits.values().flatten().copied().collect();
         let mut open = all.clone();
@@ -212,6 +222,18 @@ impl<'a> Search<'a> {
             open.extend(served.into_iter().flat_map(|id| self.affected_locks(id, &all)));
         }
         tickets
+    }
+
+    /// Returns those of `tickets` that must end before ticket `id` gets its turn, with the lock.
+    fn turn_blockers(
+        &self,
+        id: TicketId,
+        tickets: &BTreeSet<TicketId>,
+    ) -> impl Iterator<Item = (TicketId, &'a Name)> {
+        let machine = self.machine;
+        let ticket = machine.state.tickets.get(&id).into_iter();
+        let before = ticket.flat_map(move |ticket| machine.tickets_before_turn(ticket));
+        before.filter(move |(other, _)| tickets.contains(other))
     }
 
     /// Returns the tickets that can be granted at a lock now, and wait for no other lock.
@@ -268,6 +290,9 @@ impl<'a> Search<'a> {
             .flat_map(|(id, ticket)| ticket.positions(id).map(|(name, _, _)| name))
             .collect();
         let mut stuck = BTreeSet::new();
+        for id in tickets {
+            stuck.extend(self.turn_blockers(*id, tickets).map(|(_, name)| (*id, name)));
+        }
         for name in names {
             let Some(lock) = state.locks.get(name) else { continue };
             let mut taken = Occupancy::default();
@@ -327,7 +352,7 @@ impl<'a> Search<'a> {
     ) -> Vec<(TicketId, &'a Name)> {
         let state = &self.machine.state;
         let Some(ticket) = state.tickets.get(&id) else { return Vec::new() };
-        let mut found = Vec::new();
+        let mut found: Vec<_> = self.turn_blockers(id, ids).collect();
         for (name, mode, position) in ticket.positions(id) {
             let Some(lock) = state.locks.get(name).filter(|_| stuck.contains(&(id, name))) else {
                 continue;

@@ -17,6 +17,7 @@ pub(super) struct Grantee<'a> {
     pub(super) age: u64,
     pub(super) max_hold_ms: u64,
     pub(super) note: &'a str,
+    pub(super) uses_wound_wait: bool,
 }
 
 /// How a grant ends.
@@ -55,6 +56,7 @@ impl LockMachine {
                 wound: None,
                 expired: Expired::default(),
                 note: GrantNote::new(to.note, step.now_ms, self.format),
+                is_preemptible: to.uses_wound_wait && self.format.has(Replay::WoundsNeedConsent),
             };
             self.tracked_bytes += held.memory(&want.lock);
             held.note.publish_to_watchers(step, token);

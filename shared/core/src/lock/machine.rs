@@ -35,6 +35,8 @@ pub struct LockMachine {
     pub(super) nested: NestingIndex,
     /// Locks with waiters.
     pub(super) awaited: BTreeSet<Name>,
+    /// For each lock, the waiting requests that will re-enter it.
+    pub(super) reentering: BTreeMap<Name, BTreeSet<TicketId>>,
     /// Total number of grants.
     pub(super) grants: usize,
     /// The estimated memory use of all sessions, grants and tickets, in bytes.
@@ -104,6 +106,8 @@ impl LockMachine {
         if is_first && self.format.has(Replay::RestoreMergesLocks) {
             // A restore may have freed locks that have waiters.
             step.touched.clone_from(&self.awaited);
+            let entered = self.reentering.keys().filter(|lock| self.has_reentering_tickets(lock));
+            step.touched.extend(entered.cloned());
         }
         if is_first && self.format.has(Replay::Levels) {
             self.recount_levels();

@@ -34,8 +34,9 @@
 //! is short; the one that it asks for begins with the first keep-alive after the grant. An owner can
 //! span several takes, which run inside each other (`nested_owners.rs`): the inner ones enter the locks of the
 //! outer ones. Each has a **level** of the grant, with its own lease and its own release, and the
-//! grant lasts while any level does (`levels.rs`). A request in any other session can have a short
-//! lease while it waits too (`waiting_lease.rs`).
+//! grant lasts while any level does (`levels.rs`). Takes that do not enclose each other enter one at
+//! a time (`turns.rs`). A request in any other session can have a short lease while it waits too
+//! (`waiting_lease.rs`).
 //!
 //! # Granting
 //! - **Modes.** Shared holders can hold a lock together. Permits `k` of `n` are granted while there
@@ -56,7 +57,7 @@
 //! - **Convert.** A downgrade is immediate. An upgrade is granted when there is no other shared
 //!   holder, and otherwise waits at the head of the queue; a second upgrade fails immediately with
 //!   `Deadlock`.
-//! - **Note and maximum hold time** belong to the grant: entering it changes neither.
+//! - **Note, maximum hold time and policy** belong to the grant: entering it changes none of them.
 //! - **Lost grants.** A grant that was taken away (expiry, force, maximum hold time) still blocks
 //!   the lock in its mode until the lock delay is over. A released grant does not, nor does a
 //!   wounded one after its grace period.
@@ -66,9 +67,9 @@
 //! requests are not affected (`deadlock.rs` has the algorithm). If a grant to an owner of several
 //! takes closes one, the youngest request of that owner on it fails (`nested_waiters.rs`). Requests can choose a policy based
 //! on age, where a smaller number is older: with **wound-wait**, the request takes the lock from
-//! younger holders after a revoke event and a grace period, and immediately ends the requests for
-//! which their owners wait; with **wait-die**, it fails if a holder or a waiter ahead of it is
-//! older.
+//! younger holders that chose wound-wait too, after a revoke event and a grace period, and
+//! immediately ends the requests for which their owners wait; with **wait-die**, it fails if a
+//! holder or a waiter ahead of it is older.
 //!
 //! # Idempotency
 //! A key identifies a request forever. A repetition has no effect: it gets the saved outcome, or
@@ -96,6 +97,8 @@
 //! - **L10** acquire, release and get of a lock are linearizable.
 //! - **L11** A grant with several levels lasts as long as any of their clients was promised, unless
 //!   that client has released it.
+//! - **L12** A command enters a grant only if each of its levels encloses the command, or both only
+//!   share the lock.
 //!
 //! `tests/lock` checks them: with transcripts of each rule, random histories against the invariants
 //! and a naive reference model, all interleavings of three clients, and reintroduced known bugs.
@@ -133,6 +136,7 @@ mod session_replies;
 mod snapshot;
 pub(crate) mod state;
 mod take;
+mod turns;
 mod view;
 mod view_age;
 #[doc(hidden)]

@@ -3,7 +3,7 @@
 //! Each [`Take`](super::Requester::Take) request carries the id of its client command and the ids
 //! of the enclosing commands.
 //! - A command can re-enter a lock that an enclosing command holds, and gets the same token.
-//!   Sibling commands still compete for all other locks.
+//!   Sibling commands take turns in it (`turns.rs`), and compete for all other locks.
 //! - While a command waits, its enclosing commands count as waiting too, so that a deadlock across
 //!   several commands is detected.
 //! - Each command that shares a grant has a separate hold on it (a "level") with its own lease. See
@@ -30,7 +30,7 @@ use crate::protocol::name::Name;
 #[record(stored)]
 pub(crate) struct Nesting {
     /// The ids of the enclosing commands, outermost first, followed by this command's id.
-    ancestors: Vec<u128>,
+    pub(super) ancestors: Vec<u128>,
     /// The lease duration that applies after the grant, or 0 once that lease has begun.
     ttl_ms: u64,
     /// Grants of other sessions that this session has re-entered.
@@ -42,6 +42,10 @@ pub(crate) struct Nesting {
     #[serde(skip)]
     #[record(tag = 2, since = 3)]
     pub(crate) has_max_hold: bool,
+    /// Exclusive grants that the session entered with a shared request.
+    #[serde(skip)]
+    #[record(tag = 3, since = 7)]
+    pub(super) sharing: Tree<Name, Token>,
 }
 
 /// Returns the owner id for a user-supplied name, as in `dsctl lock acquire --id`.
@@ -112,14 +116,15 @@ impl NestingIndex {
     }
 }
 
-fn remove_from_index<K: Ord>(
-    index: &mut BTreeMap<K, BTreeSet<SessionId>>,
+/// Removes a value from the set of `key`, and the set once it is empty.
+pub(super) fn remove_from_index<K: Ord, V: Ord + Copy>(
+    index: &mut BTreeMap<K, BTreeSet<V>>,
     key: &K,
-    session: SessionId,
+    value: V,
 ) {
-    if let Some(sessions) = index.get_mut(key) {
-        sessions.remove(&session);
-        if sessions.is_empty() {
+    if let Some(values) = index.get_mut(key) {
+        values.remove(&value);
+        if values.is_empty() {
             index.remove(key);
         }
     }

@@ -44,7 +44,12 @@ impl LockMachine {
         if self.format.has(Replay::NestedWaiters)
             && let Some(id) = self.state.nesting.get(&session).and_then(Nesting::own_id)
         {
-            *step.rechecks.owners.entry(id).or_default() |= self.awaited.contains(lock);
+            let has_turns = self.has_reentering_tickets(lock);
+            *step.rechecks.owners.entry(id).or_default() |=
+                has_turns || self.awaited.contains(lock);
+            if has_turns {
+                step.touched.insert(lock.clone());
+            }
         }
     }
 
@@ -115,7 +120,8 @@ impl LockMachine {
             return false;
         }
         self.remove_ticket(step, id);
-        let waits = ticket.positions(id).next().is_some();
+        let waits = ticket.positions(id).next().is_some()
+            || !self.has_turn(ticket.owner_key(), &ticket.wants);
         self.index_ticket(id, &ticket);
         self.state.tickets.insert(id, ticket);
         if !waits {

@@ -37,8 +37,9 @@ impl LockMachine {
         None
     }
 
-    /// Applies wound-wait: returns the grants to revoke for this request. For permits, it picks
-    /// only as many as needed, youngest first. Stops as soon as they exceed [`VICTIMS_MAX`].
+    /// Applies wound-wait: returns the grants to revoke for this request, among those that chose
+    /// this policy too. For permits, it picks only as many as needed, youngest first. Stops as soon
+    /// as they exceed [`VICTIMS_MAX`].
     pub(super) fn select_wound_victims(
         &self,
         ticket: &Ticket,
@@ -57,6 +58,7 @@ impl LockMachine {
                 .filter(|(_, h)| {
                     h.wound.is_none() && h.age > ticket.age && blocks_ticket(h, mode, ticket)
                 })
+                .filter(|(_, h)| h.is_preemptible || !self.format.has(Replay::WoundsNeedConsent))
                 .filter(|(_, h)| !spares_others || meta(h.session) == meta(ticket.session))
                 .collect();
             younger.sort_by_key(|(token, held)| std::cmp::Reverse((held.age, **token)));

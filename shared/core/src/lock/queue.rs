@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::deadlines::Deadline;
 use super::grant::Grantee;
 use super::machine::{LockMachine, Step};
-use super::state::{Ticket, TicketId, TicketLease, TicketStatus};
+use super::nested_owners::remove_from_index;
+use super::state::{Ticket, TicketId, TicketLease, TicketLock, TicketStatus};
 use super::{
     EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX,
 };
@@ -77,8 +78,12 @@ impl LockMachine {
 
     /// Refuses a request if a queue is full.
     fn refuse_if_queue_full(&self, ticket: &Ticket) -> Option<Outcome> {
-        for (name, _, _) in ticket.positions(TicketId(0)) {
-            let waiters = self.state.locks.get(name).map_or(0, |lock| lock.queue.len());
+        for TicketLock { want: LockSpec { lock: name, .. }, status } in &ticket.wants {
+            let waiters = if *status == TicketStatus::Held {
+                self.reentering_tickets(name).count()
+            } else {
+                self.state.locks.get(name).map_or(0, |lock| lock.queue.len())
+            };
             if waiters >= WAITERS_MAX {
                 return Some(Outcome::LimitReached(format!(
                     "{waiters} wait for lock {:?} already: try again later",
@@ -115,6 +120,9 @@ impl LockMachine {
                 positions += 1;
             }
         }
+        for want in ticket.reentered() {
+            self.reentering.entry(want.lock.clone()).or_default().insert(id);
+        }
         if let Some(session) = self.state.sessions.get_mut(&ticket.session) {
             session.tickets.insert(ticket.owner.clone(), id);
             session.positions += positions;
@@ -139,6 +147,9 @@ impl LockMachine {
             }
             step.touched.insert(name.clone());
             positions += 1;
+        }
+        for want in ticket.reentered() {
+            remove_from_index(&mut self.reentering, &want.lock, id);
         }
         if let Some(session) = self.state.sessions.get_mut(&ticket.session) {
             session.tickets.remove(&ticket.owner);
@@ -183,11 +194,12 @@ impl LockMachine {
         step.touched.clear();
     }
 
-    /// Serves the touched locks once. Returns whether a request left a queue position unused, in
-    /// which case its locks remain touched.
+    /// Serves the touched locks once. Returns whether the locks that remain touched need another
+    /// pass, because a request left a queue position unused, or others wait to re-enter them.
     fn serve_queues_once(&mut self, step: &mut Step) -> bool {
         let mut candidates = BTreeSet::new();
         for name in &std::mem::take(&mut step.touched) {
+            candidates.extend(self.reentering_tickets(name).filter(|id| self.is_turn_of(*id)));
             let Some(lock) = self.state.locks.get_mut(name) else { continue };
             if lock.is_empty() {
                 self.state.locks.remove(name);
@@ -200,7 +212,7 @@ impl LockMachine {
         }
         let mut unused = false;
         for id in candidates {
-            if self.is_grantable(id) {
+            if self.is_grantable(id) && self.is_turn_of(id) {
                 unused |= !self.grant_ticket(step, id);
             }
         }
@@ -209,7 +221,11 @@ impl LockMachine {
                 lock.recompute_compatible_prefix();
             }
         }
-        unused
+        unused || step.touched.iter().any(|name| self.has_reentering_tickets(name))
+    }
+
+    fn is_turn_of(&self, id: TicketId) -> bool {
+        self.state.tickets.get(&id).is_some_and(|t| self.has_turn(t.owner_key(), &t.wants))
     }
 
     /// Returns whether the ticket is in the compatible prefix of every queue that it waits in.
@@ -247,6 +263,7 @@ impl LockMachine {
                 age: ticket.age,
                 max_hold_ms: ticket.max_hold_ms,
                 note: &ticket.options.note,
+                uses_wound_wait: ticket.wants.iter().any(|w| w.status == TicketStatus::Wounding),
             };
             let grants = self.grant_all(step, &ticket.wants, to);
             if ticket.is_take() || ticket.options.lease == TicketLease::Short {
@@ -255,7 +272,7 @@ impl LockMachine {
                 Outcome::Granted(grants)
             }
         };
-        let granted = !matches!(outcome, Outcome::NotHolder { .. });
+        let granted = !matches!(outcome, Outcome::NotHolder { .. } | Outcome::Invalid(_));
         step.applied.waited_ms.push(step.now_ms.saturating_sub(ticket.since_ms));
         self.record_outcome(step, ticket.key, outcome);
         granted && !enters
@@ -271,21 +288,19 @@ impl LockMachine {
 
     /// Returns a lock that the ticket expected to re-enter but no longer can, if any.
     pub(super) fn lost_reentrant_lock<'a>(&self, ticket: &'a Ticket) -> Option<&'a Name> {
-        let entered = ticket.wants.iter().filter(|w| w.status == TicketStatus::Held);
-        entered.map(|w| &w.want).find(|want| !self.can_reenter(ticket, want)).map(|want| &want.lock)
+        ticket.reentered().find(|want| !self.can_reenter(ticket, want)).map(|want| &want.lock)
     }
 
     fn finish_upgrade(&mut self, step: &mut Step, ticket: &Ticket) -> Outcome {
         let want = ticket.wants.first().map(|w| &w.want);
-        let grant = want.and_then(|want| {
+        let outcome = want.and_then(|want| {
             let token =
                 self.state.sessions.get(&ticket.session)?.token(&ticket.owner, &want.lock)?;
-            self.upgrade(step, &want.lock, token)
+            // A sibling may have entered the grant while the upgrade waited.
+            self.refuse_if_shared_by_siblings(&want.lock, token)
+                .or_else(|| self.upgrade(step, &want.lock, token).map(Outcome::Converted))
         });
-        match grant {
-            Some(grant) => Outcome::Converted(grant),
-            None => Outcome::NotHolder { current: Vec::new() },
-        }
+        outcome.unwrap_or(Outcome::NotHolder { current: Vec::new() })
     }
 
     /// Upgrades a shared grant to exclusive, with a new token.

@@ -198,6 +198,7 @@ impl LockMachine {
     pub(super) fn reindex(&mut self) {
         let mut deadlines = Deadlines::default();
         self.awaited.clear();
+        self.reentering.clear();
         self.tracked_bytes = self.state.sessions.values().map(Session::memory).sum();
         self.state.remembered.reindex();
         for (id, session) in &self.state.sessions {

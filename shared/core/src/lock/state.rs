@@ -151,6 +151,10 @@ pub(crate) struct HeldGrant {
     #[serde(skip)]
     #[record(tag = 2, since = 3)]
     pub(crate) note: GrantNote,
+    /// Whether the grant was requested with wound-wait, so that an older request may preempt it.
+    #[serde(skip)]
+    #[record(tag = 3, since = 7)]
+    pub(super) is_preemptible: bool,
 }
 
 /// Marks a grant that an older request will preempt under the wound-wait policy.

@@ -57,7 +57,21 @@ impl LockMachine {
 
     /// Returns whether any request waits for this lock.
     pub fn has_waiters(&self, lock: &Name) -> bool {
-        self.awaited.contains(lock)
+        self.awaited.contains(lock) || self.turn_waiters(lock).next().is_some()
+    }
+
+    /// Returns the locks with waiters, starting at `from`, sorted by name.
+    fn locks_with_waiters(&self, from: Bound<&str>) -> impl Iterator<Item = &Name> {
+        let range = (from, Bound::Unbounded);
+        let mut queued = self.awaited.range::<str, _>(range).peekable();
+        let entered = self.reentering.range::<str, _>(range).map(|(name, _)| name);
+        let mut others = entered
+            .filter(|name| !self.awaited.contains(*name) && self.has_waiters(name))
+            .peekable();
+        std::iter::from_fn(move || {
+            let other = others.next_if(|other| queued.peek().is_none_or(|next| other < next));
+            other.or_else(|| queued.next())
+        })
     }
 
     /// Returns the locks with this `prefix` after `after`, sorted by name, and whether there are
@@ -83,8 +97,7 @@ impl LockMachine {
         let range: Box<dyn Iterator<Item = (&Name, &Lock)>> = if waiting {
             // Use the index: few of a million locks may have waiters, and a scan would block all
             // requests.
-            let awaited = self.awaited.range::<str, _>((from, Bound::Unbounded));
-            Box::new(awaited.filter_map(|name| locks.get_key_value(name)))
+            Box::new(self.locks_with_waiters(from).filter_map(|name| locks.get_key_value(name)))
         } else {
             Box::new(locks.range_from::<str>(from))
         };
@@ -123,6 +136,23 @@ impl LockMachine {
         let mut budget = PageBudget::new(PAGE_BYTES);
         let mut looks = 0;
         for (id, ticket) in &self.state.tickets {
+            let mut add = |lock: &Name, holder: &Name| {
+                let step = CycleStep {
+                    waiter: ticket.owner.clone(),
+                    session: ticket.session,
+                    lock: lock.clone(),
+                    holder: holder.clone(),
+                };
+                let fits = steps.len() < WAIT_GRAPH_MAX && budget.try_reserve(&step);
+                steps.extend(fits.then_some(step));
+                fits
+            };
+            for want in ticket.reentered() {
+                let levels = self.blocking_level_views(ticket.owner_key(), want);
+                if !levels.iter().all(|level| add(&want.lock, &level.owner)) {
+                    return (steps, true);
+                }
+            }
             for (name, mode, position) in ticket.positions(*id) {
                 let Some(lock) = self.state.locks.get(name) else { continue };
                 if self.is_grantable_at(name, position) {
@@ -141,17 +171,8 @@ impl LockMachine {
                             && h.owner_key() != ticket.owner_key()
                     })
                     .map(|h| &h.owner);
-                for holder in ahead.into_iter().chain(holders) {
-                    let step = CycleStep {
-                        waiter: ticket.owner.clone(),
-                        session: ticket.session,
-                        lock: name.clone(),
-                        holder: holder.clone(),
-                    };
-                    if steps.len() >= WAIT_GRAPH_MAX || !budget.try_reserve(&step) {
-                        return (steps, true);
-                    }
-                    steps.push(step);
+                if !ahead.into_iter().chain(holders).all(|holder| add(name, holder)) {
+                    return (steps, true);
                 }
             }
         }
@@ -171,7 +192,8 @@ impl LockMachine {
             ttl_ms: session.ttl_ms,
             expires_in_ms: self.lease_left(*id),
             grants: saturating_u32(session.held),
-            tickets: saturating_u32(session.positions),
+            // A request that only waits for its turn has no queue position.
+            tickets: saturating_u32(session.positions.max(session.tickets.len())),
         });
         let items = take_fitting(views, PAGE_BYTES);
         let last = items.last().map_or(after, |view| view.session);
@@ -195,14 +217,16 @@ impl LockMachine {
     fn lock_view(&self, name: &Name, lock: &Lock, bytes: usize) -> LockView {
         let holders = lock.holders.iter().map(|(token, held)| self.holder_view(name, *token, held));
         let holders = take_fitting(holders.take(VIEW_HOLDERS_MAX), bytes);
-        let queue = lock.queue.keys().zip(1_u32..);
-        let waiters = queue.filter_map(|(position, at)| self.waiter_view(name, *position, at));
+        let turns: Vec<TicketId> = self.turn_waiters(name).collect();
+        let total = turns.len() + lock.queue.len();
+        let all = turns.into_iter().chain(lock.queue.keys().map(|position| position.ticket));
+        let waiters = all.zip(1_u32..).filter_map(|(id, at)| self.waiter_view(name, id, at));
         let waiters = take_fitting(waiters, bytes);
         LockView {
             name: name.clone(),
             mode: lock.holders.values().next().map(|held| held.mode),
             more_holders: saturating_u32(lock.holders.len().saturating_sub(holders.len())),
-            more_waiters: saturating_u32(lock.queue.len().saturating_sub(waiters.len())),
+            more_waiters: saturating_u32(total.saturating_sub(waiters.len())),
             holders,
             waiters,
             delay: self.delay_view(lock),
@@ -227,8 +251,8 @@ impl LockMachine {
         }
     }
 
-    fn waiter_view(&self, name: &Name, at: QueuePosition, position: u32) -> Option<Waiter> {
-        let ticket = self.state.tickets.get(&at.ticket)?;
+    fn waiter_view(&self, name: &Name, id: TicketId, position: u32) -> Option<Waiter> {
+        let ticket = self.state.tickets.get(&id)?;
         let own = ticket.wants.iter().find(|w| w.want.lock == *name)?;
         let group = ticket.wants.iter().map(|w| &w.want.lock).filter(|other| *other != name);
         Some(Waiter {
@@ -318,25 +342,35 @@ impl LockMachine {
 
     /// Returns the first few holders that block a request.
     fn blocking_holders(&self, who: (SessionId, &Name), wants: &[TicketLock]) -> Vec<Holder> {
-        wants
-            .iter()
-            .filter(|w| w.status != TicketStatus::Held)
-            .filter_map(|w| Some((&w.want, self.state.locks.get(&w.want.lock)?)))
-            .flat_map(|(want, lock)| lock.holders.iter().map(move |holder| (want, holder)))
-            .filter(|(want, (_, held))| held.mode.conflicts(want.mode) && held.owner_key() != who)
-            .take(HOLDERS_SHOWN_MAX)
-            .map(|(want, (token, held))| self.holder_view(&want.lock, *token, held))
-            .collect()
+        let mut found = Vec::new();
+        for TicketLock { want, status } in wants {
+            if *status == TicketStatus::Held {
+                found.extend(self.blocking_level_views(who, want));
+            } else if let Some(lock) = self.state.locks.get(&want.lock) {
+                let blocking = (lock.holders.iter())
+                    .filter(|(_, held)| held.mode.conflicts(want.mode) && held.owner_key() != who)
+                    .take(HOLDERS_SHOWN_MAX.saturating_sub(found.len()))
+                    .map(|(token, held)| self.holder_view(&want.lock, *token, held));
+                found.extend(blocking);
+            }
+        }
+        found.truncate(HOLDERS_SHOWN_MAX);
+        found
     }
 
     /// Returns the ticket's position, starting at 1, in the first queue where it is not at the
-    /// head.
+    /// head. Those that wait for their turn come before the queue.
     pub(super) fn position(&self, id: TicketId) -> u32 {
         let Some(ticket) = self.state.tickets.get(&id) else { return 1 };
-        ticket
-            .positions(id)
-            .filter_map(|(name, _, position)| {
-                let ahead = self.state.locks.get(name)?.queue.range(..position).count();
+        (ticket.wants.iter())
+            .filter_map(|TicketLock { want, status }| {
+                let mut turns = self.turn_waiters(&want.lock);
+                let ahead = match status.position(id) {
+                    Some(own) => {
+                        turns.count() + self.state.locks.get(&want.lock)?.queue.range(..own).count()
+                    }
+                    None => turns.position(|other| other == id)?,
+                };
                 u32::try_from(ahead + 1).ok()
             })
             .find(|position| *position > 1)

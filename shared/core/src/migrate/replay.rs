@@ -200,4 +200,11 @@ rules! {
         /// Trimming keeps the summary line of an error, and removes the progress of a failed job.
         TrimKeepsSummary,
     }
+
+    Format(7) => {
+        /// Nested commands that do not enclose each other take turns in the grant that they enter.
+        NestedTurns,
+        /// Only a grant that was requested with `wound-wait` can be wounded.
+        WoundsNeedConsent,
+    }
 }

@@ -27,7 +27,7 @@ fn node_with_many_shared_grants(format: Format) -> (Node, SessionId) {
     let eldest = node.open_with_meta(0, String::new());
     for number in (1..).take(HOLDERS) {
         let session = node.open_with_meta(number, String::new());
-        let outcome = node.execute(key(session, 1), acquire_all(Mode::Shared, Policy::Detect));
+        let outcome = node.execute(key(session, 1), acquire_all(Mode::Shared, Policy::WoundWait));
         assert!(matches!(outcome, Outcome::Granted(_)), "{outcome:?}");
     }
     (node, eldest)

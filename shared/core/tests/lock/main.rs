@@ -16,4 +16,5 @@ mod script;
 mod speed;
 mod support;
 mod transcripts;
+mod turns;
 mod wait;

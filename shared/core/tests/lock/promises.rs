@@ -151,12 +151,33 @@ fn format_1_refuses_a_late_request_as_stale() {
 }
 
 #[test]
+fn only_a_holder_that_chose_wound_wait_is_wounded() {
+    let keeps_lock = |format, policy, waits_first: bool| {
+        let mut cluster = Cluster::new();
+        cluster.machine.set_format(format);
+        let [older, younger] = ["older", "younger"].map(|who| cluster.open(who));
+        let first = waits_first.then(|| token(&cluster.acquire_lock(younger, 1, "x", 0)));
+        cluster.request(key(younger, 2), 1, acquire_command("x", "o", 10_000, policy));
+        first.map(|first| cluster.release_token(younger, 3, "x", first));
+        cluster.request(key(older, 1), 1, acquire_command("x", "o", 10_000, Policy::WoundWait));
+        cluster.advance_time(5_000);
+        cluster.machine.get("x").unwrap().holders[0].session == younger
+    };
+    for waits_first in [false, true] {
+        let policies = [Policy::Detect, Policy::WaitDie, Policy::WoundWait];
+        let kept = |format| policies.map(|policy| keeps_lock(format, policy, waits_first));
+        assert_eq!(kept(Format::LATEST), [true, true, false]);
+        assert_eq!(kept(Format(6)), [false; 3], "the released rule");
+    }
+}
+
+#[test]
 fn wound_is_lifted_if_the_wounding_request_times_out() {
     let mut cluster = Cluster::new();
     let older = cluster.open("older");
     let younger = cluster.open("younger");
-    let held = token(&cluster.acquire_lock(younger, 1, "x", 0));
     let wound = |wait_ms| acquire_command("x", "o", wait_ms, Policy::WoundWait);
+    let held = token(&cluster.request(key(younger, 1), 1, wound(0)));
     let asked = cluster.request(key(older, 1), 1, wound(500));
     assert!(matches!(asked, Outcome::Queued { .. }), "{asked:?}");
     cluster.advance_time(600);
@@ -182,7 +203,7 @@ fn wound_is_not_lifted_if_that_would_leave_a_deadlock() {
         (key(session, seq), acquire_command(lock, "o", wait_ms, policy))
     };
     let mut ask = |(key, command)| cluster.request(key, 1, command);
-    ask(of(youngest, 1, "x", 0, Policy::Detect));
+    ask(of(youngest, 1, "x", 0, Policy::WoundWait));
     ask(of(middle, 1, "y", 0, Policy::Detect));
     ask(of(oldest, 1, "x", 500, Policy::WoundWait));
     ask(of(middle, 2, "x", 60_000, Policy::Detect));

@@ -141,6 +141,7 @@ fn generated_histories_cover_all_tracked_outcomes() {
         sum.converted += seen.converted;
         sum.revoked += seen.revoked;
         sum.entered += seen.entered;
+        sum.turns += seen.turns;
         sum.closed += seen.closed;
         sum.restored += seen.restored;
     }
@@ -148,4 +149,5 @@ fn generated_histories_cover_all_tracked_outcomes() {
     assert!(sum.deadlocks > 5 && sum.wounded > 5 && sum.revoked > 10, "{sum:?}");
     assert!(sum.expired > 50 && sum.timeouts > 20 && sum.converted > 20, "{sum:?}");
     assert!(sum.entered > 40 && sum.closed > 2 && sum.restored > 30, "{sum:?}");
+    assert!(sum.turns > 10, "{sum:?}");
 }

@@ -169,7 +169,7 @@ pub enum PolicyArg {
     /// Wait; a request that would cause a deadlock fails
     #[default]
     Detect,
-    /// Take the lock from any younger holder after a short grace, whatever its policy and even without a deadlock; without --id, a command is a new owner
+    /// Take the lock from a younger holder that chose this policy too, after a short grace; without --id, a command is a new owner
     WoundWait,
     /// A younger owner fails immediately; without --id, a command is a new owner
     WaitDie,

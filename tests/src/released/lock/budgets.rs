@@ -20,7 +20,7 @@ pub(super) fn exceed_budgets(script: &mut Script<'_, LockMachine>) {
     let writer = open_session(script, FIRST_ID);
     for reader in 1..=READERS {
         let session = open_session(script, FIRST_ID + reader);
-        acquire(script, session, Mode::Shared, Policy::Detect);
+        acquire(script, session, Mode::Shared, Policy::WoundWait);
     }
     let outcome = acquire(script, writer, Mode::Exclusive, Policy::WoundWait);
     script.require("too many victims are refused", matches!(outcome, Outcome::LimitReached(_)));

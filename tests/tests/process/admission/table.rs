@@ -319,7 +319,7 @@ async fn wound_wait_by_a_prefix_token_cancels_no_wait_outside_its_prefix() {
         (token_with_right(Right::Writer), "web/h", "out/busy"),
         (web.clone(), "web/own", "web/busy"),
     ] {
-        acquire(&token, &format!("{held}?id=young")).await.expect(200);
+        acquire(&token, &format!("{held}?id=young&policy=wound-wait")).await.expect(200);
         let ticket =
             acquire(&token, &format!("{wanted}?id=young&wait=1h&poll=0s")).await.expect(202);
         acquire(&web, &format!("{held}?id=old&policy=wound-wait&wait=100ms")).await;

@@ -17,7 +17,7 @@ async fn assert_prints(shell: &Shell, script: &str, text: &str) {
 async fn wound_wait_and_force_release_name_the_previous_holder() {
     let shell = Shell::start();
     let wound =
-        "dsctl lock acquire first --id old --ttl 10m; dsctl lock acquire l --owner alice --ttl 10m
+        "dsctl lock acquire first --id old --ttl 10m; dsctl lock acquire l --owner alice --ttl 10m --policy wound-wait
         dsctl lock acquire l --id old --policy wound-wait --wait 20";
     assert_prints(&shell, wound, "wound-wait takes l from alice").await;
     let force = "dsctl lock force-release k --reason x --token $(dsctl lock acquire k --owner bob --ttl 10m -o token)";

@@ -86,20 +86,38 @@ async fn sibling_commands_exclude_each_other() {
     fs::write(cluster.folder().join("count"), "0").unwrap();
     let add = "n=$(cat count); sleep 0.05; echo $((n + 1)) > count";
     fs::write(cluster.folder().join("add"), add).unwrap();
-    let text = "dsctl lock run x -- xargs -P 6 -n 1 dsctl lock run y -- sh add < <(seq 12)";
-    run_bash_script(&cluster, text).await.expect(0);
-    assert_eq!(fs::read_to_string(cluster.folder().join("count")).unwrap().trim(), "12");
+    for (lock, count) in [("other", "12"), ("x", "24")] {
+        let steps = format!("xargs -P 6 -n 1 dsctl lock run {lock} -- sh add < <(seq 12)");
+        run_bash_script(&cluster, &format!("dsctl lock run x -- {steps}")).await.expect(0);
+        assert_eq!(fs::read_to_string(cluster.folder().join("count")).unwrap().trim(), count);
+    }
 }
 
 /// Each sibling waits for the other while it holds the outer lock, so both must hold it at once.
 #[tokio::test]
-async fn sibling_commands_reenter_the_outer_lock_concurrently() {
+async fn sibling_commands_share_the_outer_lock_if_they_ask_to() {
     let cluster = Cluster::start(1).await;
     fs::write(cluster.folder().join("meet"), "touch $1; until [ -e $2 ]; do sleep 0.05; done")
         .unwrap();
     let text = "dsctl lock run x -- bash -ec '
-        dsctl lock run x -- sh meet a b & dsctl lock run x -- sh meet b a; wait $!'";
+        dsctl lock run x -s -- sh meet a b & dsctl lock run x -s -- sh meet b a; wait $!'";
     run_bash_script(&cluster, text).await.expect(0);
+}
+
+#[tokio::test]
+async fn a_sibling_that_waits_for_its_turn_is_shown_and_can_give_up() {
+    let cluster = Cluster::start(1).await;
+    let steps = "token=$(dsctl lock acquire x --owner first --ttl 10m -o token)
+        dsctl lock run x -n -- true || echo busy $?
+        dsctl lock run x --owner second -- echo entered &
+        for _ in $(seq 300); do dsctl lock list --waiting -o name | grep -q x && break; sleep 0.1; done
+        dsctl lock show x -o json > shown
+        echo releasing; dsctl lock release x --token $token > /dev/null; wait $!";
+    fs::write(cluster.folder().join("steps"), steps).unwrap();
+    let run = run_bash_script(&cluster, "dsctl lock run x -- bash -e steps").await;
+    assert_eq!(run.expect(0).stdout, "busy 75\nreleasing\nentered\n");
+    assert!(run.stderr.contains("first"), "{run}");
+    assert!(fs::read_to_string(cluster.folder().join("shown")).unwrap().contains("second"));
 }
 
 #[tokio::test]

@@ -109,7 +109,7 @@ async fn a_wounded_holder_is_promised_only_the_grace_period() {
     let dev = Dev::start();
     let node = &dev.lock;
     acquire_token(node, "age", "id=old&ttl=1h").await;
-    let young = acquire_token(node, "a", "ttl=1h").await;
+    let young = acquire_token(node, "a", "ttl=1h&policy=wound-wait").await;
     let ticket = post(node, "acquire/a?id=old&policy=wound-wait&wait=1h&poll=0").await.expect(202);
     assert_eq!(ticket["preempted"][0]["token"], young.as_str(), "{ticket}");
     for line in ["GET /v1/lock/validate", "POST /v1/lock/renew"] {

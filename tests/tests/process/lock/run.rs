@@ -244,7 +244,7 @@ async fn a_wound_wait_request_gets_the_lock_only_after_the_child_is_dead() {
     let older = holdings::open(&client, "older", 600_000).await;
     let file = cluster.folder().join("pid");
     let child = ["sh", "-c", SLEEPER, "child", file.to_str().unwrap()];
-    let mut run = start_lock_run(&cluster, &["--ttl", "1h"], &child);
+    let mut run = start_lock_run(&cluster, &["--ttl", "1h", "--policy", "wound-wait"], &child);
     let pid = wait_for_child_pid(&cluster, &file).await;
     let mut ask = holdings::acquire("a", "older", 60_000);
     let Command::Acquire(acquire) = &mut ask else { unreachable!("an acquire") };

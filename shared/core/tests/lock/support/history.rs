@@ -477,7 +477,7 @@ fn wait_ms(wait: u8) -> u64 {
 
 fn policy_from_number(number: u8) -> Policy {
     match number {
-        0 | 1 => Policy::WoundWait,
+        0 | 1 | 3 => Policy::WoundWait,
         2 => Policy::WaitDie,
         _ => Policy::Detect,
     }

@@ -110,6 +110,8 @@ pub(crate) struct Coverage {
     pub(crate) revoked: u32,
     /// Requests that re-entered a grant held by another session.
     pub(crate) entered: u32,
+    /// Entries after which a nested command waited for its turn.
+    pub(crate) turns: u32,
     /// Deadlocks that were caused by a grant instead of a new request.
     pub(crate) closed: u32,
     /// Grants that were restored from a backup.
@@ -135,6 +137,7 @@ impl Run {
         let applied = self.machine.apply(at, batch);
         self.seen.count_outcomes(&applied);
         self.checkers.check(at, batch, &applied, &self.machine)?;
+        self.seen.turns += u32::from(self.checkers.has_turn_waiters());
         self.clients.record_outcomes(batch, &applied);
         if self.judge == Judge::All {
             self.compare_with_reference(at, batch, &applied)?;

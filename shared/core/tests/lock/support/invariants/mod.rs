@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dsync_core::lock::{
     Applied, Batch, Command, Event, EventKind, Grant, Holder, LockMachine, LockView, Mode, Outcome,
-    RequestKey, SessionId, Token,
+    RequestKey, SessionId, Token, Waiter,
 };
 use dsync_core::protocol::name::Name;
 use dsync_core::raft::LogPosition;
@@ -59,6 +59,9 @@ pub(crate) struct Checkers {
     pending: BTreeMap<RequestKey, Waiting>,
     decided: BTreeMap<RequestKey, Outcome>,
     locks: Vec<LockView>,
+    /// The requests that wait for their turn in a grant, each with the lock. They are not in
+    /// `locks`. The reference model and `turns.rs` check when they may enter.
+    turns: Vec<(Name, Waiter)>,
 }
 
 fn violation(checker: &'static str, what: impl Into<String>) -> Violation {
@@ -79,6 +82,7 @@ impl Checkers {
         machine: &LockMachine,
     ) -> Result<(), Violation> {
         let pending_before = self.pending.clone();
+        let turns_before = self.turns.clone();
         self.advance_time(at, batch, applied);
         self.record_downgrades(applied);
         for event in &applied.events {
@@ -89,15 +93,29 @@ impl Checkers {
         self.record_leases(batch, applied);
         self.record_shared_leases(machine);
         let before = std::mem::replace(&mut self.locks, machine.list("", false, None, 10_000).0);
+        self.set_turn_waiters_aside(machine);
         self.check_idempotency(batch, applied)?;
         self.record_owners(machine);
         self.check_views_match_events()?;
         self.check_no_overdue_lease(machine)?;
         self.check_no_stale_waiters(machine)?;
         self.check_fifo_order(&before, &pending_before, applied)?;
-        waiting::check_reported_cycles(&before, batch, applied)?;
+        waiting::check_reported_cycles(&before, &turns_before, batch, applied)?;
         self.check_no_undetected_deadlock()?;
         self.check_no_grantable_waiter()
+    }
+
+    pub(crate) fn has_turn_waiters(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    fn set_turn_waiters_aside(&mut self, machine: &LockMachine) {
+        self.turns.clear();
+        for lock in &mut self.locks {
+            let count = machine.turn_waiter_count(&lock.name);
+            self.turns.extend(lock.waiters.drain(..count).map(|w| (lock.name.clone(), w)));
+            lock.waiters.iter_mut().for_each(|w| w.position -= u32::try_from(count).unwrap());
+        }
     }
 
     fn record_owners(&mut self, machine: &LockMachine) {
@@ -121,6 +139,7 @@ impl Checkers {
             }
         }
         (self.held, self.locks) = (now, locks);
+        self.set_turn_waiters_aside(machine);
         self.record_owners(machine);
         for view in machine.sessions(SessionId(0), 10_000).0 {
             let is_anew = self.brought.contains(&view.session) && view.expires_in_ms == view.ttl_ms;

@@ -125,7 +125,8 @@ impl Checkers {
             }
         }
         for (key, waiting) in &self.pending {
-            let shown = self.locks.iter().flat_map(|lock| &lock.waiters);
+            let queued = self.locks.iter().flat_map(|lock| &lock.waiters);
+            let shown = queued.chain(self.turns.iter().map(|(_, waiter)| waiter));
             let mut own =
                 shown.filter(|w| w.session == waiting.session && w.owner == waiting.owner);
             if own.next().is_none() || !matches!(machine.lookup(key), Lookup::Pending { .. }) {

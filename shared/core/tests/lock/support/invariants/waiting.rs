@@ -86,7 +86,8 @@ impl Checkers {
     pub(super) fn check_no_grantable_waiter(&self) -> Result<(), Violation> {
         for waiting in self.pending.values() {
             let who = (waiting.session, waiting.owner.clone());
-            if !self.is_blocked(&who, None) {
+            let waits_for_turn = self.turns.iter().any(|(_, w)| w.session == waiting.session);
+            if !waits_for_turn && !self.is_blocked(&who, None) {
                 return Err(violation("L4", format!("{who:?} could be granted")));
             }
         }
@@ -147,6 +148,7 @@ impl Checkers {
 /// to the first (L9).
 pub(super) fn check_reported_cycles(
     before: &[LockView],
+    turns: &[(Name, Waiter)],
     batch: &Batch,
     applied: &Applied,
 ) -> Result<(), Violation> {
@@ -170,7 +172,11 @@ pub(super) fn check_reported_cycles(
         let alone = batch.requests.len() == 1
             && applied.settled.is_empty()
             && matches!(applied.events.as_slice(), [e] if matches!(e.kind, EventKind::Deadlock(_)));
-        if alone && !cycle.iter().all(|step| is_valid_cycle_step(step, step == first, before)) {
+        let is_valid = |step: &CycleStep| {
+            turns.iter().any(|(lock, w)| *lock == step.lock && w.owner == step.waiter)
+                || is_valid_cycle_step(step, step == first, before)
+        };
+        if alone && !cycle.iter().all(is_valid) {
             return Err(violation("L9", format!("{cycle:?} is not true of {before:?}")));
         }
     }

@@ -36,7 +36,9 @@ impl Reference {
                 let hold_until =
                     grant.hold_until.map(|t| (t + self.now).saturating_sub(backup.now));
                 let session = ids[&grant.session];
-                self.grants.push(HeldGrant { session, guests, hold_until, wound: None, ..grant });
+                let sharers = grant.sharers.iter().filter_map(|id| ids.get(id)).copied().collect();
+                let grant = HeldGrant { session, guests, sharers, hold_until, ..grant };
+                self.grants.push(HeldGrant { wound: None, ..grant });
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Nested commands and their levels of a grant in the reference model.
 
-use dsync_core::lock::{EventKind, Grant, LockSpec, Outcome, SessionId, Token};
+use dsync_core::lock::{EventKind, Grant, LockSpec, Mode, Outcome, SessionId, Token};
 use dsync_core::protocol::name::Name;
 
 use super::requests::mode_covers;
@@ -51,10 +51,39 @@ impl Reference {
         lost.map(|want| self.not_holder_outcome(&want.lock))
     }
 
-    pub(super) fn reenter_grant(&mut self, ticket: &Ticket, lock: &Name) -> Grant {
+    /// Returns the levels that must end before the request can enter the grant that it wants.
+    pub(super) fn blocking_levels(&self, ticket: &Ticket, want: &LockSpec) -> Vec<SessionId> {
+        let held = self.reenterable_grant(ticket, &want.lock);
+        let Some(held) = held.filter(|g| mode_covers(g.mode, want.mode)) else { return Vec::new() };
+        let around = self.enclosing_sessions(ticket.session);
+        let shares = |level| {
+            held.mode == Mode::Shared || want.mode == Mode::Shared && held.sharers.contains(level)
+        };
+        let mut levels = held.levels();
+        levels.sort();
+        let others = levels.iter().filter(|level| **level != ticket.session);
+        others.filter(|level| !around.contains(level) && !shares(*level)).copied().collect()
+    }
+
+    /// Returns whether two levels of a grant do not enclose each other.
+    pub(super) fn is_shared_by_siblings(&self, held: &HeldGrant) -> bool {
+        let encloses = |outer, inner| self.enclosing_sessions(inner).contains(&outer);
+        let are_siblings = |a, b| a != b && !encloses(a, b) && !encloses(b, a);
+        held.levels().iter().any(|a| held.levels().iter().any(|b| are_siblings(*a, *b)))
+    }
+
+    pub(super) fn has_turn(&self, ticket: &Ticket) -> bool {
+        ticket.wants.iter().all(|(want, _)| self.blocking_levels(ticket, want).is_empty())
+    }
+
+    pub(super) fn reenter_grant(&mut self, ticket: &Ticket, want: &LockSpec) -> Grant {
+        let lock = &want.lock;
         let token = self.reenterable_grant(ticket, lock).unwrap().token;
         let held = self.find_grant_mut(lock, token).unwrap();
         held.count += 1;
+        if (want.mode, held.mode) == (Mode::Shared, Mode::Exclusive) {
+            held.sharers.push(ticket.session);
+        }
         if held.session != ticket.session {
             held.guests.push(ticket.session);
             held.guests.sort();

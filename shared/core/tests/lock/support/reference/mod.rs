@@ -70,6 +70,10 @@ struct HeldGrant {
     age: u64,
     hold_until: Option<u64>,
     wound: Option<(Name, u64)>,
+    /// Whether the grant was requested with wound-wait.
+    preemptible: bool,
+    /// The sessions that entered the grant with a shared request while it was exclusive.
+    sharers: Vec<SessionId>,
     /// The sessions that have re-entered the grant, oldest first.
     guests: Vec<SessionId>,
     /// The sessions whose levels of this grant have expired. `renewed` records whether a renewal by

@@ -181,10 +181,11 @@ impl Reference {
     }
 
     fn grant_or_wait(&mut self, ticket: Ticket, wants: &[LockSpec], policy: Policy) -> Outcome {
+        let ticket = Ticket { wounds: policy == Policy::WoundWait, ..ticket };
         let Some(ticket) = self.resolve_lock_statuses(ticket, wants) else {
             return invalid_outcome();
         };
-        if self.is_grantable(&ticket) {
+        if self.is_grantable(&ticket) && self.has_turn(&ticket) {
             self.grant_all(&ticket)
         } else if ticket.until == self.now {
             self.would_block_outcome(&ticket)
@@ -435,7 +436,11 @@ impl Reference {
         if !held.expired.is_empty() {
             return self.not_holder_outcome(lock);
         }
+        if to == Mode::Exclusive && self.is_shared_by_siblings(&held) {
+            return invalid_outcome();
+        }
         if held.mode == to {
+            self.find_grant_mut(lock, token).unwrap().sharers.clear();
             let grant = Grant { lock: lock.clone(), mode: to, token, count: held.count };
             return Outcome::Converted(grant);
         }

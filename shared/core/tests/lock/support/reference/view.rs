@@ -41,6 +41,11 @@ impl Reference {
         let mut found = Vec::new();
         for (want, standing) in &ticket.wants {
             if *standing == Standing::Held {
+                for session in self.blocking_levels(ticket, want) {
+                    let grant = self.holder(self.reenterable_grant(ticket, &want.lock).unwrap());
+                    let owner = self.session(session).unwrap().owner.clone();
+                    found.push(Holder { owner, session, ..grant });
+                }
                 continue;
             }
             for g in self.grants_of_lock(&want.lock) {
@@ -67,13 +72,24 @@ impl Reference {
         queue.into_iter().map(|(_, ticket)| ticket).collect()
     }
 
+    /// Returns the requests that wait for their turn at a lock, followed by its queue.
+    fn waiters(&self, lock: &Name) -> Vec<&Ticket> {
+        let waits_for_turn = |ticket: &&Ticket| {
+            let mut wants = ticket.wants.iter();
+            wants.any(|(want, standing)| {
+                want.lock == *lock
+                    && *standing == Standing::Held
+                    && !self.blocking_levels(ticket, want).is_empty()
+            })
+        };
+        self.tickets.iter().filter(waits_for_turn).chain(self.queue(lock)).collect()
+    }
+
     pub(super) fn queued(&self, ticket: &Ticket) -> Outcome {
         let mut position = 1;
-        for (want, standing) in &ticket.wants {
-            if *standing == Standing::Held {
-                continue;
-            }
-            let ahead = self.queue(&want.lock).iter().position(|t| t.id == ticket.id).unwrap();
+        for (want, _) in &ticket.wants {
+            let ahead =
+                self.waiters(&want.lock).iter().position(|t| t.id == ticket.id).unwrap_or(0);
             if ahead > 0 {
                 position = u32::try_from(ahead + 1).unwrap();
                 break;
@@ -139,7 +155,7 @@ impl Reference {
             name: name.clone(),
             mode: self.grants_of_lock(name).first().map(|g| g.mode),
             holders: self.grants_of_lock(name).into_iter().map(|g| self.holder(g)).collect(),
-            waiters: self.queue(name).iter().enumerate().map(waiter).collect(),
+            waiters: self.waiters(name).iter().enumerate().map(waiter).collect(),
             delay: self.lock_delay(name),
             more_holders: 0,
             more_waiters: 0,
@@ -163,9 +179,10 @@ impl Reference {
                     self.tickets
                         .iter()
                         .filter(|t| t.session == s.id)
-                        .flat_map(|t| &t.wants)
-                        .filter(|(_, standing)| *standing != Standing::Held)
-                        .count(),
+                        .map(|t| {
+                            t.wants.iter().filter(|(_, s)| *s != Standing::Held).count().max(1)
+                        })
+                        .sum(),
                 ),
             })
             .collect();

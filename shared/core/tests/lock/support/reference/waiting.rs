@@ -1,6 +1,8 @@
 //! Implements the wait queues of locks in the reference model.
 
-use dsync_core::lock::{EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
+use dsync_core::lock::{
+    EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId, Token,
+};
 use dsync_core::protocol::name::Name;
 
 use super::{HeldGrant, Kind, Reference, Standing, Ticket, are_compatible, modes_conflict};
@@ -53,12 +55,16 @@ impl Reference {
     /// the next round.
     pub(super) fn serve(&mut self) {
         loop {
-            let clear: Vec<_> =
-                self.tickets.iter().filter(|t| self.is_grantable(t)).cloned().collect();
+            let is_clear = |t: &&Ticket| self.is_grantable(t) && self.has_turn(t);
+            let clear: Vec<_> = self.tickets.iter().filter(is_clear).cloned().collect();
             if clear.is_empty() {
                 return;
             }
             for ticket in clear {
+                // A sibling may have entered earlier in this round.
+                if !self.has_turn(&ticket) {
+                    continue;
+                }
                 self.tickets.retain(|t| t.id != ticket.id);
                 let ticket = self.with_reentrant_locks(&ticket);
                 let outcome =
@@ -80,12 +86,15 @@ impl Reference {
         for (want, standing) in &ticket.wants {
             match standing {
                 Standing::Queued => grants.push(self.grant(ticket, want)),
-                Standing::Held => grants.push(self.reenter_grant(ticket, &want.lock)),
+                Standing::Held => grants.push(self.reenter_grant(ticket, want)),
                 Standing::Upgrade => {
                     let session = ticket.session;
                     let owner = &ticket.owner;
-                    let token = self.find_grant_of_owner(session, owner, &want.lock).unwrap().token;
-                    return Outcome::Converted(self.upgrade(&want.lock, token));
+                    let held = self.find_grant_of_owner(session, owner, &want.lock).unwrap();
+                    if self.is_shared_by_siblings(held) {
+                        return Outcome::Invalid(String::new());
+                    }
+                    return Outcome::Converted(self.upgrade(&want.lock, held.token));
                 }
             }
         }
@@ -105,6 +114,8 @@ impl Reference {
             age: ticket.age,
             hold_until: (ticket.max_hold > 0).then_some(self.now + ticket.max_hold),
             wound: None,
+            preemptible: ticket.wounds,
+            sharers: Vec::new(),
             guests: Vec::new(),
             expired: Vec::new(),
             renewed: false,
@@ -121,6 +132,7 @@ impl Reference {
         let new = Token(self.last_token);
         let held = self.find_grant_mut(lock, token).unwrap();
         held.token = new;
+        held.sharers.clear();
         held.mode = Mode::Exclusive;
         let owner = held.owner.clone();
         let session = held.session;
@@ -164,7 +176,6 @@ impl Reference {
         }
         self.last_ticket += 1;
         ticket.id = self.last_ticket;
-        ticket.wounds = policy == Policy::WoundWait;
         self.tickets.push(ticket.clone());
         if self.stuck_tickets(&victims).iter().any(|t| t.id == ticket.id) {
             self.tickets.pop();
@@ -212,9 +223,8 @@ impl Reference {
         let all_permits = at.iter().all(|g| matches!(g.mode, Mode::Permits { .. }));
         let mut younger: Vec<&&HeldGrant> = at
             .iter()
-            .filter(|g| {
-                g.wound.is_none() && g.age > ticket.age && modes_conflict(g.mode, want.mode)
-            })
+            .filter(|g| g.preemptible && g.wound.is_none())
+            .filter(|g| g.age > ticket.age && modes_conflict(g.mode, want.mode))
             .collect();
         younger.sort_by_key(|g| std::cmp::Reverse((g.age, g.token)));
         let mut free_later = 0;
@@ -277,6 +287,10 @@ impl Reference {
         }
     }
 
+    fn is_inside(&self, ticket: &Ticket, level: SessionId) -> bool {
+        self.enclosing_sessions(ticket.session).contains(&level)
+    }
+
     /// Returns the deadlocked tickets. It repeatedly removes any ticket that could be granted if
     /// all owners that are not stuck released their locks.
     pub(super) fn stuck_tickets(&self, victims: &[(Name, Token)]) -> Vec<&Ticket> {
@@ -291,8 +305,13 @@ impl Reference {
         let mut stuck: Vec<&Ticket> =
             self.tickets.iter().filter(|t| !depends_on_ending_grant(t)).collect();
         loop {
+            let is_stuck =
+                |level| stuck.iter().any(|s| s.session == level || self.is_inside(s, level));
             let goes_on = stuck.iter().position(|t| {
-                t.wants.iter().filter(|(_, s)| *s != Standing::Held).all(|(want, standing)| {
+                t.wants.iter().all(|(want, standing)| {
+                    if *standing == Standing::Held {
+                        return !self.blocking_levels(t, want).into_iter().any(is_stuck);
+                    }
                     let own = |g: &HeldGrant| g.session == t.session && g.owner == t.owner;
                     let mut modes: Vec<Mode> = self
                         .grants
