@@ -22,11 +22,11 @@
 //!
 //! # Guarantees
 //! While [`Session::is_valid`] is true, nobody else is granted a conflicting lock, unless this one
-//! was taken away: by force, by an older request if both chose wound-wait, or at the end of its `max_hold`.
-//! [`LockGuard::lost`] reports these. The session counts its lease from the moment it *sent* the
-//! last acknowledged keep-alive, on a clock that includes suspended time, and treats it as expired
-//! a safety margin before the cluster does. After the machine resumes from suspension, no guard is
-//! returned for a lease that has expired.
+//! was taken away: by force, by an older request if both chose wound-wait, or at the end of its
+//! `max_hold`. [`LockGuard::lost`] reports these. The session counts its lease from the moment it
+//! *sent* the last acknowledged keep-alive, on a clock that includes suspended time, and treats it
+//! as expired a safety margin before the cluster does. After the machine resumes from suspension,
+//! no guard is returned for a lease that has expired.
 //!
 //! Unused locks are released: a dropped future withdraws its request, a dropped guard releases its
 //! lock, and a dropped session closes. If the runtime shuts down first, as at the end of `main`,

@@ -34,8 +34,8 @@
 //! is short; the one that it asks for begins with the first keep-alive after the grant. An owner can
 //! span several takes, which run inside each other (`nested_owners.rs`): the inner ones enter the locks of the
 //! outer ones. Each has a **level** of the grant, with its own lease and its own release, and the
-//! grant lasts while any level does (`levels.rs`). Takes that do not enclose each other enter one at
-//! a time (`turns.rs`). A request in any other session can have a short lease while it waits too
+//! grant lasts while any level does (`levels.rs`). Takes that do not enclose each other enter one
+//! at a time (`turns.rs`). A request in any other session can have a short lease while it waits too
 //! (`waiting_lease.rs`).
 //!
 //! # Granting

@@ -39,7 +39,7 @@ impl LockMachine {
         for level in levels.into_iter().rev() {
             let Some(other) = self.state.nesting.get(&level) else { continue };
             if other.own_id().is_none_or(|id| enclosing.contains(&id)) {
-                // A full line may have lost its outermost ids, which the enclosing levels still have.
+                // A full line may have lost its outermost ids, which enclosing levels still have.
                 if line.len() == LINE_MAX {
                     enclosing.extend(&other.ancestors);
                 }

@@ -1,4 +1,4 @@
-//! Chooses the owner label of each request, which is how the cluster tells a session's owners apart.
+//! Chooses the owner label of each request, by which the cluster tells a session's owners apart.
 //!
 //! An owner gets the label that its user would expect. If another owner of the session is using
 //! that label, a number is appended, as in `billing#2`.

@@ -126,8 +126,8 @@ impl Acquire {
 /// example.
 ///
 /// Tasks can share a session through its clones. Each request is an owner of its own, and so
-/// excludes the others, unless it [names its owner](Acquire::owner()). Owners that are active at the
-/// same time are shown with a number after the session's label, as in `billing#2`.
+/// excludes the others, unless it [names its owner](Acquire::owner()). Owners that are active at
+/// the same time are shown with a number after the session's label, as in `billing#2`.
 ///
 /// The session renews its lease in the background each time a third of the lease has elapsed. When
 /// the last clone and the last guard are dropped, the session is closed in the background. A

@@ -37,7 +37,7 @@ impl Reference {
                     grant.hold_until.map(|t| (t + self.now).saturating_sub(backup.now));
                 let session = ids[&grant.session];
                 let sharers = grant.sharers.iter().filter_map(|id| ids.get(id)).copied().collect();
-                let grant = HeldGrant { session, guests, sharers, hold_until, ..grant };
+                let grant = HeldGrant { session, hold_until, sharers, guests, ..grant };
                 self.grants.push(HeldGrant { wound: None, ..grant });
             }
         }
