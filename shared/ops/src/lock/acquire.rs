@@ -66,7 +66,7 @@ pub struct AcquireOptions {
     /// What to do if the lock is held
     #[arg(long, value_enum, default_value = "detect", value_name = "POLICY")]
     policy: PolicyArg,
-    /// Requests with one id are one owner: they can acquire again what one of them holds, and count as one when deadlocks are detected
+    /// Requests with the same owner label and id are one owner: they can acquire again what one of them holds, and count as one when deadlocks are detected
     #[arg(skip)]
     pub id: Option<Name>,
     #[command(flatten)]

@@ -138,7 +138,9 @@ async fn create_neighbor_data(admin: &Caller) -> BTreeMap<&'static str, String> 
 /// Makes two other clients deadlock on `web/d` and a lock outside the prefix. Returns the client
 /// that keeps waiting.
 async fn cause_deadlock(admin: &Caller) -> Background {
-    let acquire = |lock, id| ["lock", "acquire", lock, "--id", id, "--ttl", "1h", "--wait", "1h"];
+    let acquire = |lock, id| {
+        ["lock", "acquire", lock, "--owner", id, "--id", id, "--ttl", "1h", "--wait", "1h"]
+    };
     dsctl::run(&admin.node, &acquire("web/d", "first")).await.expect(0);
     dsctl::run(&admin.node, &acquire("PAYROLL/d", "second")).await.expect(0);
     let waiter = Background::start(&admin.node, &acquire("PAYROLL/d", "first"));

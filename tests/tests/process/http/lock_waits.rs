@@ -206,8 +206,27 @@ async fn requests_with_one_id_are_one_owner() {
         assert_eq!(refused["code"], "deadlock");
         assert_eq!(refused["cycle"].as_array().unwrap().len(), 2, "{refused}");
     }
-    assert_eq!(acquire_token(node, "a", "id=A").await, a);
+    assert_eq!(acquire_token(node, "a", "id=A&owner=ann").await, a);
+    post(node, "acquire/a?id=A&owner=bob").await.expect(423);
     post(node, "acquire/a?id=C").await.expect(423);
+}
+
+#[tokio::test]
+async fn a_chain_of_ids_nests_requests_whatever_their_owner_labels() {
+    let dev = Dev::start();
+    let acquire = async |chain: &str, line: &str| {
+        let line = format!("POST /v1/lock/acquire/{line}");
+        ask_with(&dev.lock, &line, &[("Dsync-Lock-Chain", chain)], b"").await
+    };
+    let [a, b, in_a, in_b] = ["a", "b", "c", "d"].map(|digit| digit.repeat(32));
+    acquire(&a, "a?ttl=5m&owner=ann").await.expect(200);
+    acquire(&b, "b?ttl=5m&owner=bob").await.expect(200);
+    acquire(&format!("{a}, {in_a}"), "b?wait=1h&poll=0").await.expect(202);
+    let refused = acquire(&format!("{b},{in_b}"), "a?wait=1h&poll=0").await.expect(409);
+    assert_eq!(refused["code"], "deadlock");
+    for malformed in ["1", &"x".repeat(32), &format!("{a},")] {
+        acquire(malformed, "c").await.expect(400);
+    }
 }
 
 #[tokio::test]

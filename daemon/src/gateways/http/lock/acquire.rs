@@ -89,14 +89,14 @@ async fn serve(
     // Never issue a ticket to a caller that selects one field, because it would mistake the
     // ticket's field for that of a grant.
     let poll = if context.given.field()?.is_some() { Duration::MAX } else { poll };
-    let line =
-        options.id.iter().map(|id| caller::owner_id_for_caller(&context.backend, id)).collect();
+    let id = options.id.clone();
     let request = options.build_request(
         &context.backend,
         names,
         caller::caller_session_meta(&context.backend),
     )?;
     caller::warn_about_shared_key(&context);
+    let line = caller::owner_chain(&context, &request.owner, id.as_ref())?;
     let mut request = AcquireRequest { line, ..request };
     let is_final = request.wait <= poll;
     if !is_final && !comes_back_soon {

@@ -2,8 +2,9 @@
 
 use std::sync::Once;
 
-use dsync_core::lock::{SessionView, owner_id};
+use dsync_core::lock::{LINE_MAX, SessionView, owner_id};
 use dsync_core::protocol::name::Name;
+use dsync_ops::{Error, Result};
 
 use crate::gateways::http::backend::HttpBackend;
 use crate::gateways::http::context::Context;
@@ -11,6 +12,14 @@ use crate::gateways::node::HTTP_SESSION_PREFIX;
 
 /// Headers that proxies add.
 const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
+
+/// Lists the random ids of the requests whose holders cannot release before this request has ended,
+/// outermost first, and then its own. This is a header instead of a parameter, because older nodes
+/// reject unknown parameters.
+const LOCK_CHAIN: &str = "Dsync-Lock-Chain";
+
+/// The length of an id in [`LOCK_CHAIN`]. A shorter one, such as a process id, would not be unique.
+const CHAIN_ID_DIGITS: usize = 32;
 
 /// Returns the metadata of this caller's sessions, by which a prefix-limited token finds its own
 /// sessions.
@@ -30,16 +39,37 @@ pub(super) fn may_use_session(backend: &HttpBackend, session: &SessionView) -> b
     }
 }
 
-/// Returns the owner for an `id`, which is the same as for `dsctl --id`.
+/// Returns the owner ids of the enclosing requests, followed by that of this request.
 ///
-/// A prefix-limited token gets separate owners, so that it can neither re-enter the grants of other
+/// An `id` counts only within its `owner` label, as with `dsctl --id` and `--owner`. A
+/// prefix-limited token gets separate owners, so that it can neither re-enter the grants of other
 /// callers nor make them wait.
-pub(super) fn owner_id_for_caller(backend: &HttpBackend, id: &Name) -> u128 {
-    if backend.is_prefix_limited() {
-        // The separator is unambiguous, because a name cannot contain a line break.
-        return owner_id(&format!("{}\n{id}", caller_session_meta(backend)));
+///
+/// # Errors
+/// Fails if the header is malformed.
+pub(super) fn owner_chain(context: &Context, owner: &Name, id: Option<&Name>) -> Result<Vec<u128>> {
+    let mut ids = Vec::new();
+    for value in context.headers.get_all(LOCK_CHAIN) {
+        for id in String::from_utf8_lossy(value.as_bytes()).split(',').map(str::trim) {
+            if id.len() != CHAIN_ID_DIGITS || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+                return Err(Error::usage(format!(
+                    "{LOCK_CHAIN} must list random ids of {CHAIN_ID_DIGITS} hex digits"
+                )));
+            }
+            ids.push(id.to_owned());
+        }
     }
-    owner_id(id.as_str())
+    // The separators are unambiguous, because a name cannot contain a line break.
+    ids.extend(id.map(|id| format!("{owner}\n\n{id}")));
+    let backend = &context.backend;
+    let scope = if backend.is_prefix_limited() {
+        caller_session_meta(backend) + "\n"
+    } else {
+        String::new()
+    };
+    // Deep nesting keeps its innermost levels, as in dsctl.
+    let innermost = ids.iter().skip(ids.len().saturating_sub(LINE_MAX));
+    Ok(innermost.map(|id| owner_id(&format!("{scope}{id}"))).collect())
 }
 
 /// Logs once that hosts behind a proxy may share a grant: the node sees one address for all of them.
