@@ -46,11 +46,13 @@ class Settings(Case):
             self.assertRaisesRegex(ValueError, "DSCTL_ENDPOINTS", Client.from_env)
 
     def test_a_token_is_taken_as_a_file_has_it_and_is_never_shown(self) -> None:
-        with self.assertWarnsRegex(UserWarning, "in clear") as warned:
-            client = Client(*NODES, token="\ufeffdsync-writer-abc\r\n")
+        client = Client(*NODES, token="\ufeffdsync-writer-abc\r\n")
         with self.assertRaises(ValueError) as refused:
             Client(*NODES, token="dsync-writer-abc\ndsync-writer-def")
-        self.assertNotIn("dsync-writer", f"{refused.exception} {warned.warning} {client!r} {client.cache!r}")
+        self.assertNotIn("dsync-writer", f"{refused.exception} {client!r} {client.cache!r}")
+
+    def test_a_token_means_https_unless_the_address_says_http(self) -> None:
+        self.assertEqual(repr(Client("a:1", "http://b:1", token="dsync-writer-abc")), "Client('https://a:1', 'http://b:1')")
 
     def test_plain_http_loads_no_certificates(self) -> None:
         with mock.patch.object(ssl.SSLContext, "load_default_certs") as load:

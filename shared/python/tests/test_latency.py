@@ -44,7 +44,9 @@ class Line(Threads):
         self.now += min(delay, timeout)
         if delay > timeout:
             raise socket.timeout
-        return Answer(200, http.client.HTTPMessage(), b"{}")
+        fields = http.client.HTTPMessage()
+        fields["Dsync-Request-Id"] = "1"
+        return Answer(200, fields, b"{}")
 
     def close(self) -> None:
         pass

@@ -149,6 +149,25 @@ class Deadlocks(Case):
         ends = [aside(lambda: transfer("a", "b")), aside(lambda: transfer("b", "a"))]
         self.assertEqual(sorted(end.result(LONG) for end in ends), ["done", "refused"])
 
+    def test_a_nested_block_takes_a_further_permit_only_if_one_is_free(self) -> None:
+        def nest() -> None:
+            with self.client.lock(self.name, permits=2), self.client.lock(self.name, permits=2):
+                self.assertEqual(len(self.shown("holders")), 2)
+                self.assertRaises(dsync.Deadlock, self.client.lock(self.name, permits=2).acquire)
+
+        aside(nest).result(LONG)
+
+    def test_a_bare_acquire_within_a_block_can_close_a_cycle(self) -> None:
+        def wait_in_block() -> None:
+            with self.client.lock(self.name + "b", owner="bob"):
+                self.client.lock(self.name + "a").acquire().release()
+
+        with self.client.lock(self.name + "a", owner="ann"):
+            other = aside(wait_in_block)
+            self.until(lambda: self.shown("waiters", self.name + "a"))
+            self.assertRaises(dsync.Deadlock, self.client.lock(self.name + "b", wait=LONG).acquire)
+        other.result(LONG)
+
     def test_a_thread_does_not_wait_for_itself_and_does_not_re_enter(self) -> None:
         def nest() -> None:
             with self.client.lock(self.name), self.client.lock(self.name + "inner"):

@@ -53,6 +53,16 @@ class Proxies(Case):
             with self.assertRaisesRegex(Error, "status 404"):
                 aside(call).result(LONG)
 
+    def test_the_status_of_a_page_decides_nothing(self) -> None:
+        proxy = self.proxy(always("", Fault.REFUSE))
+        client = Client(proxy.address, timeout=LEASE)
+        for status in (200, 204, 302, 304, 410, 412, 423):
+            proxy.status = status
+            for call in (client.lock("x").acquire, lambda: client.cache.set("x", "x"), lambda: client.ask("GET", "/readyz")):
+                with self.subTest(status), self.assertRaises(Error) as refused:
+                    aside(call).result(LONG)
+                self.assertEqual((type(refused.exception), refused.exception.code), (Error, "unexpected"))
+
 
 class Alarms(Case):
     def test_the_timeout_of_a_signal_handler_ends_a_wait(self) -> None:
