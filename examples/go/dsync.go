@@ -19,6 +19,7 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -32,11 +33,18 @@ const (
 	maxWait        = 24 * time.Hour   // the most that a node allows for one request
 	defaultLease   = 30 * time.Second
 	dedupWindow    = 2 * time.Minute // a later retry of a push could duplicate a finished job
+	maxIdle        = 256             // connections to each node that are kept for later requests
+
+	// A cancelled call waits this long for its cleanup, because the program may be about to exit.
+	cleanupGrace = 250 * time.Millisecond
+	reportGrace  = 2 * time.Second // longer, because a job whose result is lost runs again
 )
 
 var (
 	// ErrNotAcquired means that somebody else held the lock until the wait ended.
 	ErrNotAcquired = errors.New("dsync: the lock was not acquired")
+	// ErrDeadlock means that the wait could never end. Release the enclosing locks, and try again.
+	ErrDeadlock = errors.New("dsync: deadlock")
 	// ErrLost means that a lock or job was taken away, or could not be renewed in time.
 	ErrLost = errors.New("dsync: the lease was lost")
 
@@ -55,10 +63,15 @@ type Error struct {
 
 func (e *Error) Error() string { return strings.TrimSuffix("dsync: "+e.Detail+"; "+e.Hint, "; ") }
 
-// Is lets errors.Is recognize ErrNotAcquired and ErrLost.
+// Is lets errors.Is recognize ErrNotAcquired, ErrDeadlock and ErrLost.
 func (e *Error) Is(target error) bool {
-	lost := e.Code == "conflict" || e.Code == "session_expired" || e.Code == "stale_receipt"
-	return target == ErrLost && lost || target == ErrNotAcquired && e.Status == http.StatusLocked
+	switch e.Code {
+	case "conflict", "session_expired", "stale_receipt":
+		return target == ErrLost
+	case "deadlock":
+		return target == ErrDeadlock || target == ErrNotAcquired
+	}
+	return target == ErrNotAcquired && e.Status == http.StatusLocked && e.Code != "invalid_response"
 }
 
 // Config describes a cluster. With a Token or a CA, the client uses TLS.
@@ -73,7 +86,7 @@ type Config struct {
 // Client is safe for concurrent use.
 type Client struct {
 	config  Config
-	http    http.Client
+	http    *http.Client
 	current atomic.Int64 // the index of the node that is tried first
 }
 
@@ -92,14 +105,16 @@ func New(config Config) (*Client, error) {
 	host, _ := os.Hostname()
 	config.Owner = cmp.Or(config.Owner, fmt.Sprintf("%s:%d", host, os.Getpid()))
 	config.Timeout = cmp.Or(config.Timeout, 15*time.Second)
-	transport := &http.Transport{TLSHandshakeTimeout: config.Timeout}
+	transport := &http.Transport{TLSHandshakeTimeout: config.Timeout, MaxIdleConnsPerHost: maxIdle, IdleConnTimeout: time.Minute}
 	if len(config.CA) > 0 {
 		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
 		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(config.CA) {
 			return nil, errors.New("dsync: Config.CA is not the PEM text of a certificate")
 		}
 	}
-	return &Client{config: config, http: http.Client{Transport: transport}}, nil
+	// A node never redirects, so a redirect would lead to some other server's page.
+	refuse := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &Client{config: config, http: &http.Client{Transport: transport, CheckRedirect: refuse}}, nil
 }
 
 // LockOptions are the options of WithLock.
@@ -108,20 +123,48 @@ type LockOptions struct {
 	Wait time.Duration // how long to wait for another holder; math.MaxInt64 for no limit
 }
 
+// heldLock is a lock whose work is running. The context of that work lists it under heldBy.
+type heldLock struct {
+	name, id string
+	ended    atomic.Bool
+}
+
+type heldBy struct{ client *Client }
+
 // WithLock acquires a lock, renews it while work runs, and releases it. The work gets the fencing
 // token, and must stop when its context ends. If the lock was lost, the error matches ErrLost.
+//
+// Pass the work's context to nested calls, so that a deadlock is reported as ErrDeadlock. Locks
+// are not re-entrant.
 func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 	work func(ctx context.Context, token uint64) error) error {
+	enclosing, _ := ctx.Value(heldBy{c}).([]*heldLock)
+	enclosing = slices.DeleteFunc(slices.Clone(enclosing), func(lock *heldLock) bool { return lock.ended.Load() })
+	var chain string
+	for _, lock := range enclosing {
+		// With the id of this lock, the node would let the request re-enter it.
+		if lock.name == name {
+			detail := name + " is held by an enclosing call, and locks are not re-entrant"
+			return &Error{Code: "deadlock", Detail: detail, Outcome: "none"}
+		}
+		chain += lock.id + ","
+	}
 	ttl, waitUntil := cmp.Or(options.TTL, defaultLease), time.Now().Add(options.Wait)
 	for ctx.Err() == nil {
-		wait := max(0, time.Until(waitUntil))
-		token, err := c.acquire(ctx, name, ttl, min(wait, maxWait))
-		if wait > maxWait && errors.Is(err, ErrNotAcquired) {
+		lock, wait := &heldLock{name: name, id: newID()}, max(0, time.Until(waitUntil))
+		token, err := detach(ctx, cleanupGrace, func() (uint64, error) {
+			return c.acquire(ctx, name, chain+lock.id, ttl, min(wait, maxWait))
+		})
+		if wait > maxWait && errors.Is(err, ErrNotAcquired) && !errors.Is(err, ErrDeadlock) {
 			continue
 		}
 		if err == nil {
 			var started bool
-			if started, err = c.hold(ctx, name, token, ttl, work); started {
+			started, err = c.hold(ctx, name, token, ttl, func(ctx context.Context, token uint64) error {
+				defer lock.ended.Store(true)
+				return work(context.WithValue(ctx, heldBy{c}, append(enclosing, lock)), token)
+			})
+			if started {
 				return err
 			}
 		}
@@ -134,7 +177,7 @@ func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 }
 
 // acquire returns the token of a grant that has only the short lease of a waiter.
-func (c *Client) acquire(ctx context.Context, name string, ttl, wait time.Duration) (uint64, error) {
+func (c *Client) acquire(ctx context.Context, name, chain string, ttl, wait time.Duration) (uint64, error) {
 	var reply struct {
 		Session string
 		Token   uint64 `json:",string"`
@@ -144,7 +187,7 @@ func (c *Client) acquire(ctx context.Context, name string, ttl, wait time.Durati
 	params["ttl_ms"] = min(ttl, waiterLease).Milliseconds() // a renewal cannot shorten the lease
 	// This request is not interrupted, because its response is needed to withdraw it.
 	detached := context.WithoutCancel(ctx)
-	err := c.Do(detached, Request{Route: "lock/acquire", Name: name, Params: params}, &reply)
+	err := c.Do(detached, Request{Route: "lock/acquire", Name: name, Params: params, lockChain: chain}, &reply)
 	for err == nil && reply.Token == 0 {
 		poll := Request{Route: "lock/ticket", Name: reply.Session, Wait: pollWait}
 		poll.Params = Params{"wait_ms": pollWait.Milliseconds()}
@@ -152,20 +195,29 @@ func (c *Client) acquire(ctx context.Context, name string, ttl, wait time.Durati
 		err = c.Do(ctx, poll, &reply)
 	}
 	if ctx.Err() != nil && reply.Session != "" {
-		cancel := Request{Route: "lock/cancel", Name: reply.Session}
+		cancel := Request{Route: "lock/cancel", Name: reply.Session, persistUntil: time.Now().Add(waiterLease)}
 		return 0, errors.Join(ctx.Err(), c.Do(detached, cancel, nil))
 	}
 	return reply.Token, err
 }
 
+func (c *Client) release(ctx context.Context, name string, token uint64) error {
+	release := Request{Route: "lock/release", Name: name, Params: Params{"token": fmt.Sprint(token)}}
+	_, err := detach(ctx, cleanupGrace, func() (any, error) {
+		err := c.Do(context.WithoutCancel(ctx), release, nil)
+		if err != nil && !errors.Is(err, ErrLost) {
+			log.Printf("%v; the lock %s stays held until its lease ends", err, name)
+		}
+		return nil, err
+	})
+	return err
+}
+
 func (c *Client) hold(ctx context.Context, name string, token uint64, ttl time.Duration,
 	work func(context.Context, uint64) error) (started bool, err error) {
 	defer func() {
-		release := Request{Route: "lock/release", Name: name, Params: Params{"token": fmt.Sprint(token)}}
-		if failure := c.Do(context.WithoutCancel(ctx), release, nil); errors.Is(failure, ErrLost) {
+		if failure := c.release(ctx, name, token); errors.Is(failure, ErrLost) {
 			err = errors.Join(err, failure)
-		} else if failure != nil {
-			log.Printf("%v; the lock %s stays held until its lease ends", failure, name)
 		}
 	}()
 	renewal := Request{Route: "lock/renew", Name: name}
@@ -239,7 +291,7 @@ func (c *Client) Push(ctx context.Context, queue string, job Job) (string, error
 
 // Handler runs a job. An error or a panic is a failed attempt, and nil acknowledges the job.
 // Its context ends when the lease is lost, the job's time limit passes, or the worker is cancelled.
-// After that, the job is not acknowledged, whatever the handler returns.
+// If the handler may have noticed that, through Done or Err, even nil does not acknowledge the job.
 type Handler func(ctx context.Context, job Job) error
 
 // WorkOptions are the options of Work.
@@ -263,10 +315,18 @@ func (c *Client) Work(ctx context.Context, queue string, options WorkOptions, ha
 	pop.Params = Params{"owner": c.config.Owner, "lease_ms": lease.Milliseconds(), "wait_ms": pollWait.Milliseconds()}
 	stopped := func() bool { return isClosed(options.Stop) || ctx.Err() != nil }
 	for !stopped() {
-		var reply struct{ Items []delivery }
 		// A pop is not interrupted, and keeps its key until it returns a job. Otherwise a job would
 		// stay leased if an attempt that has timed out takes it later.
-		if err := c.Do(context.WithoutCancel(ctx), pop, &reply); err != nil {
+		jobs, err := detach(ctx, cleanupGrace, func() ([]delivery, error) {
+			var reply struct{ Items []delivery }
+			err := c.Do(context.WithoutCancel(ctx), pop, &reply)
+			if len(reply.Items) > 0 && stopped() {
+				c.process(ctx, queue, reply.Items[0], lease, true, handler)
+				return nil, nil
+			}
+			return reply.Items, err
+		})
+		if err != nil {
 			var failure *Error
 			if !errors.As(err, &failure) || !failure.Retryable {
 				return err
@@ -275,10 +335,10 @@ func (c *Client) Work(ctx context.Context, queue string, options WorkOptions, ha
 			sleep(ctx, time.Second)
 			continue
 		}
-		if len(reply.Items) > 0 {
+		if len(jobs) > 0 {
 			pop.Key = newID()
-			c.process(ctx, queue, reply.Items[0], lease, stopped(), handler)
-		} else if options.Drain && c.isDrained(ctx, queue) {
+			c.process(ctx, queue, jobs[0], lease, stopped(), handler)
+		} else if options.Drain && !stopped() && c.isDrained(ctx, queue) {
 			break
 		}
 	}
@@ -313,7 +373,11 @@ func (c *Client) process(ctx context.Context, queue string, job delivery, lease 
 			defer cancel()
 		}
 		started, failure := c.keep(limited, renewal, lease, func(ctx context.Context) error {
-			err := run(context.WithValue(ctx, insideJob{}, true), handler, job.Job)
+			watched := &watchedContext{Context: context.WithValue(ctx, insideJob{}, true)}
+			err := run(watched, handler, job.Job)
+			if err == nil && !watched.noticed.Load() {
+				return nil
+			}
 			return errors.Join(context.Cause(ctx), err) // an interrupted handler may not have finished
 		})
 		if failure == nil {
@@ -323,14 +387,37 @@ func (c *Client) process(ctx context.Context, queue string, job delivery, lease 
 		}
 	}
 	report.persistUntil = time.Now().Add(max(lease, c.config.Timeout))
-	err := c.Do(ctx, report, nil)
-	if err != nil && ctx.Err() != nil {
-		report.persistUntil = time.Time{} // a cancelled worker reports too, but waits out no outage
-		err = c.Do(context.WithoutCancel(ctx), report, nil)
-	}
+	_, err := detach(ctx, reportGrace, func() (any, error) { return nil, c.Do(context.WithoutCancel(ctx), report, nil) })
 	if err != nil {
 		log.Printf("%v; the job %s may run again", err, job.ID)
 	}
+}
+
+// watchedContext records whether its user may have noticed that it has ended.
+type watchedContext struct {
+	context.Context
+	noticed atomic.Bool
+}
+
+func (w *watchedContext) Done() <-chan struct{} {
+	w.noticed.Store(true)
+	return w.Context.Done()
+}
+
+func (w *watchedContext) Err() error {
+	err := w.Context.Err()
+	if err != nil {
+		w.noticed.Store(true)
+	}
+	return err
+}
+
+func (w *watchedContext) Value(key any) any {
+	value := w.Context.Value(key)
+	if _, ok := value.(context.Context); ok { // context.Cause gets at the inner context in this way
+		w.noticed.Store(true)
+	}
+	return value
 }
 
 // run uses a goroutine, so that runtime.Goexit ends only the handler.
@@ -359,6 +446,7 @@ type Request struct {
 	Key                 string        // the idempotency key; by default, a random one
 	Wait                time.Duration // how long the node may hold the request; set "wait_ms" in Params too
 
+	lockChain      string // the ids of the enclosing locks, and then that of this request
 	attemptTimeout time.Duration
 	persistUntil   time.Time // replaces the timeout, and applies even if all nodes are down
 }
@@ -409,7 +497,8 @@ func (c *Client) do(ctx context.Context, request Request, reply any) (time.Time,
 	}
 }
 
-// send makes one attempt. It is refused if the connection fails before the attempt times out.
+// send makes one attempt. It is refused if the connection fails before the attempt times out, or if
+// some other server answers in place of the node.
 func (c *Client) send(ctx context.Context, node string, request Request, limit time.Duration,
 	reply any) (failure *Error, refused bool) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -434,9 +523,15 @@ func (c *Client) send(ctx context.Context, node string, request Request, limit t
 	failure.Status, failure.Detail = response.StatusCode, node+": "+response.Status
 	if err != nil {
 		failure.Detail = err.Error()
+	} else if response.Header.Get("Dsync-Request-Id") == "" {
+		failure.Detail += fmt.Sprintf(": the response is not from a dsync node: %.200s", bytes.TrimSpace(body))
+		if response.StatusCode < 500 { // otherwise, a load balancer may pick a live node next time
+			failure.Code, failure.Retryable = "invalid_response", response.StatusCode != http.StatusRequestEntityTooLarge
+			return failure, true
+		}
 	} else if response.StatusCode >= 300 {
 		failure.Retryable = response.StatusCode >= 500
-		if json.Unmarshal(body, failure) != nil { // for example, the error of a proxy
+		if json.Unmarshal(body, failure) != nil {
 			failure.Detail += fmt.Sprintf(": %.200s", bytes.TrimSpace(body))
 		}
 	} else if reply == nil {
@@ -471,6 +566,9 @@ func (c *Client) encode(ctx context.Context, node string, request Request) (*htt
 	if c.config.Token != "" {
 		encoded.Header.Set("Authorization", "Bearer "+c.config.Token)
 	}
+	if request.lockChain != "" {
+		encoded.Header.Set("Dsync-Lock-Chain", request.lockChain)
+	}
 	if ctx.Value(insideJob{}) != nil {
 		encoded.Header.Set("Dsync-Follow-Up", "true")
 	}
@@ -487,6 +585,29 @@ func isHostPort(node string) bool {
 }
 
 func newID() string { return fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()) }
+
+// detach returns the result of task. Once ctx has ended, it waits only for the grace period, and
+// then leaves the task to finish in the background.
+func detach[T any](ctx context.Context, grace time.Duration, task func() (T, error)) (T, error) {
+	var value, none T
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		value, err = task()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return value, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-done:
+		return value, err
+	case <-time.After(grace):
+		return none, ctx.Err()
+	}
+}
 
 // sleep returns false if the context ends first.
 func sleep(ctx context.Context, duration time.Duration) bool {

@@ -18,6 +18,10 @@ const WAITER_LEASE = 10_000; // how long a dead waiter can delay the others
 const MAX_WAIT = 86_400_000; // the most that a node allows for one request
 const DEFAULT_LEASE = 30_000;
 const DEDUP_WINDOW = 120_000; // a later retry of a push could duplicate a finished job
+// An aborted call waits this long for its cleanup, because the program may be about to exit.
+const CLEANUP_GRACE = 250;
+const REPORT_GRACE = 2_000; // longer, because a job whose result is lost runs again
+const BACKGROUND_LIMIT = 15_000; // for the rest of that cleanup, which keeps the process alive
 
 /**
  * @typedef {object} Job
@@ -41,6 +45,7 @@ const DEDUP_WINDOW = 120_000; // a later retry of a push could duplicate a finis
  * @property {number} [timeout] Replaces the client's timeout.
  * @property {number} [attemptTimeout]
  * @property {boolean} [persist] Keep trying even if all nodes are down.
+ * @property {string} [lockChain] The ids of the enclosing locks, and then that of this request.
  */
 
 /** A failed request, or a lost lease. */
@@ -59,8 +64,10 @@ export class DsyncError extends Error {
     /** Whether the request took effect: "none", "done" or "unknown". */
     this.outcome = outcome;
     this.retryable = retryable;
-    /** Somebody else held the lock until the wait ended. */
-    this.notAcquired = status === 423;
+    /** The wait could never end. Release the enclosing locks, and try again. */
+    this.deadlock = code === "deadlock";
+    /** Somebody else held the lock until the wait ended, or there is a deadlock. */
+    this.notAcquired = this.deadlock || (status === 423 && code !== "invalid_response");
     /** The lock or job was taken away, or could not be renewed in time. */
     this.lost = ["conflict", "session_expired", "stale_receipt"].includes(code);
   }
@@ -68,6 +75,9 @@ export class DsyncError extends Error {
 
 /** @type {AsyncLocalStorage<boolean>} */
 const insideJob = new AsyncLocalStorage();
+
+/** @type {AsyncLocalStorage<{client: Client, name: string, id: string, ended: boolean}[]>} */
+const heldLocks = new AsyncLocalStorage();
 
 export class Client {
   #nodes;
@@ -101,6 +111,8 @@ export class Client {
    * Acquires a lock, renews it while `work` runs, and releases it. The work gets the fencing token,
    * and must stop when its signal aborts. If the lock was lost, this rejects with a `lost` error.
    * The signal is stale after synchronous work, which delays its timer, so writes need the token as a fence.
+   * A call that the work starts is nested, and fails with a `deadlock` error if its wait could never end.
+   * Locks are not re-entrant.
    * @template T
    * @param {string} name
    * @param {object} options
@@ -115,19 +127,36 @@ export class Client {
     if (![ttl, wait].every((ms) => typeof ms === "number" && ms >= 0)) {
       throw new TypeError("ttl and wait are numbers of milliseconds");
     }
+    const held = (heldLocks.getStore() ?? []).filter((lock) => !lock.ended);
+    const enclosing = held.filter((lock) => lock.client === this);
+    // With the id of such a lock, the node would let the request re-enter it.
+    if (enclosing.some((lock) => lock.name === name)) {
+      const detail = `${name} is held by an enclosing call, and locks are not re-entrant`;
+      throw new DsyncError({ detail, code: "deadlock", outcome: "none", retryable: false });
+    }
     const waitUntil = performance.now() + wait;
     for (;;) {
       const until = Math.min(waitUntil, performance.now() + MAX_WAIT);
+      const lock = { client: this, name, id: randomUUID().replaceAll("-", ""), ended: false };
+      const lockChain = [...enclosing, lock].map(({ id }) => id).join();
       let started = false;
       try {
-        const token = await this.#acquire(name, ttl, until, signal);
+        signal?.throwIfAborted();
+        const token = await detach(signal, CLEANUP_GRACE, (background) =>
+          this.#acquire({ name, lockChain, signal }, ttl, until, background),
+        );
         const renewal = { route: "lock/renew", name, params: { token, ttl_ms: ttl }, signal };
         return await this.#keep(renewal, ttl, (signal) => {
           started = true;
-          return work(BigInt(token), signal);
-        }).finally(() => this.#release(name, token));
+          return heldLocks.run([...held, lock], () => work(BigInt(token), signal));
+        }).finally(() => {
+          lock.ended = true;
+          return this.#release(name, token, signal);
+        });
       } catch (error) {
-        if (!started && until < waitUntil && error instanceof DsyncError && error.notAcquired) continue;
+        if (!started && until < waitUntil && error instanceof DsyncError && error.notAcquired && !error.deadlock) {
+          continue;
+        }
         // A pause or an outage can end the place in line, or a grant that was not yet renewed.
         if (started || !isLost(error) || performance.now() > waitUntil + this.#timeout) throw error;
       }
@@ -136,19 +165,18 @@ export class Client {
 
   /**
    * Returns the token of a grant that has only the short lease of a waiter.
-   * @param {string} name
+   * @param {Pick<Request, "name" | "lockChain" | "signal">} request
    * @param {number} ttl
    * @param {number} waitUntil
-   * @param {AbortSignal} [signal]
+   * @param {AbortSignal} background Ends the withdrawal of an aborted request.
    * @returns {Promise<string>}
    */
-  async #acquire(name, ttl, waitUntil, signal) {
-    signal?.throwIfAborted();
+  async #acquire({ signal, ...request }, ttl, waitUntil, background) {
     const left = () => Math.max(0, Math.round(waitUntil - performance.now()));
     // The lease must not exceed the ttl, because a renewal cannot shorten it.
     const params = { owner: this.#owner, ttl_ms: Math.min(ttl, WAITER_LEASE), wait_ms: left(), poll_ms: 0 };
     // This request is not interrupted, because its response is needed to withdraw it.
-    let { session, token } = await this.request({ route: "lock/acquire", name, params });
+    let { session, token } = await this.request({ ...request, route: "lock/acquire", params, signal: background });
     const poll = { route: "lock/ticket", name: session, params: { wait_ms: POLL_WAIT }, wait: POLL_WAIT };
     try {
       while (!token) {
@@ -158,7 +186,8 @@ export class Client {
       if (!signal?.aborted) throw error;
     }
     if (signal?.aborted) {
-      await this.request({ route: "lock/cancel", name: session }).catch(warn("the wait ends with its lease"));
+      const cancel = { route: "lock/cancel", name: session, persist: true, timeout: WAITER_LEASE };
+      await this.request({ ...cancel, signal: background }).catch(warn("the wait ends with its lease"));
       throw signal.reason;
     }
     return token;
@@ -167,14 +196,17 @@ export class Client {
   /**
    * @param {string} name
    * @param {string} token
+   * @param {AbortSignal} [signal]
    */
-  async #release(name, token) {
-    try {
-      await this.request({ route: "lock/release", name, params: { token } });
-    } catch (error) {
-      if (isLost(error)) throw error;
-      warn(`the lock ${name} stays held until its lease ends`)(error);
-    }
+  async #release(name, token, signal) {
+    await detach(signal, CLEANUP_GRACE, (background) =>
+      this.request({ route: "lock/release", name, params: { token }, signal: background }).catch((error) => {
+        if (isLost(error)) throw error;
+        warn(`the lock ${name} stays held until its lease ends`)(error);
+      }),
+    ).catch((error) => {
+      if (error !== signal?.reason) throw error;
+    });
   }
 
   /**
@@ -193,7 +225,7 @@ export class Client {
     const left = () => sent + 0.9 * ttl - performance.now(); // the rest is the work's time to stop
     const lost = new DsyncError({ detail: "the lease was lost", code: "session_expired", retryable: false });
     const working = new AbortController();
-    const detach = forwardAbort(signal, working);
+    const stopForwarding = forwardAbort(signal, working);
     // Renewals outlast the signal, because aborted work needs its lease until it has returned.
     const renewing = new AbortController();
     const renew = async () => {
@@ -215,7 +247,7 @@ export class Client {
       throw lost.cause ? lost : error;
     } finally {
       renewing.abort();
-      detach();
+      stopForwarding();
     }
   }
 
@@ -264,12 +296,17 @@ export class Client {
       try {
         // A pop is not interrupted, and keeps its key until it returns a job. Otherwise a job would
         // stay leased if an attempt that has timed out takes it later.
-        const { items } = await this.request({ route: "queue/pop", name: queue, params, key, wait: POLL_WAIT });
-        if (items.length > 0) {
+        const pop = { route: "queue/pop", name: queue, params, key, wait: POLL_WAIT };
+        const job = await detach(signal, CLEANUP_GRACE, async (background) => {
+          const [job] = (await this.request({ ...pop, signal: background })).items;
+          return job && stopped() ? this.#process(queue, job, lease, null, signal) : job;
+        });
+        if (job) {
           key = randomUUID();
-          await this.#process(queue, items[0], lease, stopped() ? null : handler, signal);
-        } else if (drain && (await this.#isDrained(queue))) return;
+          await this.#process(queue, job, lease, stopped() ? null : handler, signal);
+        } else if (drain && !stopped() && (await this.#isDrained(queue, signal))) return;
       } catch (error) {
+        if (signal?.aborted) return;
         if (!(error instanceof DsyncError && error.retryable)) throw error;
         warn("retrying")(error);
         await sleep(1_000, signal);
@@ -280,10 +317,11 @@ export class Client {
   /**
    * Asks for the counts, because a pop is also empty while a limit holds jobs back.
    * @param {string} queue
+   * @param {AbortSignal} [signal]
    */
-  async #isDrained(queue) {
+  async #isDrained(queue, signal) {
     try {
-      const { ready, paused } = await this.request({ method: "GET", route: "queue/stats", name: queue });
+      const { ready, paused } = await this.request({ method: "GET", route: "queue/stats", name: queue, signal });
       return ready === 0 || paused !== null;
     } catch (error) {
       if (error instanceof DsyncError && error.code === "not_found") return true;
@@ -309,7 +347,7 @@ export class Client {
         report.params = { receipt, error: Buffer.from(format(error).slice(0, 4096)).toString() };
       };
       const limited = new AbortController();
-      const detach = forwardAbort(signal, limited);
+      const stopForwarding = forwardAbort(signal, limited);
       const expire = () => {
         limited.abort(new Error("the job exceeded its time limit"));
         if (!signal?.aborted) fail(limited.signal.reason);
@@ -328,12 +366,12 @@ export class Client {
         }
       }).catch(warn(`the job ${id} was interrupted`));
       clearTimeout(timer);
-      detach();
+      stopForwarding();
     }
-    await this.request({ ...report, signal, persist: true, timeout: Math.max(lease, this.#timeout) })
-      // An aborted worker reports too, but waits out no outage.
-      .catch((error) => (signal?.aborted ? this.request(report) : Promise.reject(error)))
-      .catch(warn(`the job ${id} may run again`));
+    const timeout = Math.max(lease, this.#timeout);
+    await detach(signal, REPORT_GRACE, (background) =>
+      this.request({ ...report, signal: background, persist: true, timeout }),
+    ).catch(warn(`the job ${id} may run again`));
   }
 
   /**
@@ -376,13 +414,14 @@ export class Client {
   }
 
   /**
-   * Makes one attempt. It is refused if the connection fails before the attempt times out.
+   * Makes one attempt. It is refused if the connection fails before the attempt times out, or if
+   * some other server answers in place of the node.
    * @param {number} node
    * @param {Request & {key: string}} request
    * @param {number} limit
    * @returns {Promise<{reply?: unknown, failure?: DsyncError, refused?: boolean}>}
    */
-  async #send(node, { method = "POST", route, name, params, key, signal }, limit) {
+  async #send(node, { method = "POST", route, name, params, key, lockChain, signal }, limit) {
     const url = /** @type {URL} */ (this.#nodes[node]);
     const secure = url.protocol === "https:";
     const path = name ? `/v1/${route}/${encodeURIComponent(name)}` : `/v1/${route}`;
@@ -390,11 +429,12 @@ export class Client {
     /** @type {Record<string, string>} */
     const headers = method === "GET" ? {} : { "Idempotency-Key": key };
     if (this.#token) headers.Authorization = `Bearer ${this.#token}`;
+    if (lockChain) headers["Dsync-Lock-Chain"] = lockChain;
     if (insideJob.getStore()) headers["Dsync-Follow-Up"] = "true";
     const attempt = new AbortController();
     const options = { method, path, headers, ca: this.#ca, signal: attempt.signal };
     const outgoing = (secure ? https : http).request(url, options);
-    const detach = forwardAbort(signal, attempt); // only now, because the line above can throw
+    const stopForwarding = forwardAbort(signal, attempt); // only now, because the line above can throw
     const timer = setTimeout(() => attempt.abort(), limit);
     let connected = outgoing.reusedSocket;
     outgoing.on("socket", (socket) => {
@@ -409,10 +449,17 @@ export class Client {
       let text = "";
       for await (const chunk of response.setEncoding("utf8")) text += chunk;
       const status = response.statusCode ?? 0;
+      const excerpt = `status ${status}: ${text.trim().slice(0, 200)}`;
+      if (!response.headers["dsync-request-id"]) {
+        const detail = `${url.host}: the response is not from a dsync node: ${excerpt}`;
+        // After a 5xx, a load balancer may pick a live node for the next attempt.
+        if (status >= 500) return { failure: new DsyncError({ detail, status }) };
+        const failure = new DsyncError({ detail, status, code: "invalid_response", retryable: status !== 413 });
+        return { failure, refused: true };
+      }
       const reply = parseJson(text);
       if (status < 300 && reply !== undefined) return { reply };
-      // An error of a proxy is not JSON, and its outcome is unknown.
-      const detail = `${url.host}: unexpected response with status ${status}: ${text.trim().slice(0, 200)}`;
+      const detail = `${url.host}: unexpected response with ${excerpt}`;
       return { failure: new DsyncError({ detail, retryable: status >= 500, ...reply, status }) };
     } catch (error) {
       const detail = `${url.host}: ${attempt.signal.aborted ? "no response in time" : error}`;
@@ -420,7 +467,7 @@ export class Client {
       return { failure, refused: !connected && !attempt.signal.aborted };
     } finally {
       clearTimeout(timer);
-      detach();
+      stopForwarding();
     }
   }
 }
@@ -452,6 +499,35 @@ function isLost(error) {
 /** @param {string} consequence */
 function warn(consequence) {
   return (/** @type {unknown} */ error) => console.warn(`${error}; ${consequence}`);
+}
+
+/**
+ * Returns the result of the task. Once the signal has aborted, this waits only for the grace period, and
+ * then leaves the task to finish in the background, until the signal that it was given aborts too.
+ * @template T
+ * @param {AbortSignal | undefined} signal
+ * @param {number} grace
+ * @param {(background: AbortSignal) => Promise<T>} task
+ * @returns {Promise<T>}
+ */
+function detach(signal, grace, task) {
+  return new Promise((resolve, reject) => {
+    const background = new AbortController();
+    /** @type {ReturnType<typeof setTimeout>[]} */
+    const timers = [];
+    const startTimers = () => {
+      timers.push(setTimeout(() => reject(signal?.reason), grace));
+      timers.push(setTimeout(() => background.abort(signal?.reason), BACKGROUND_LIMIT));
+    };
+    if (signal?.aborted) startTimers();
+    else signal?.addEventListener("abort", startTimers);
+    task(background.signal)
+      .finally(() => {
+        signal?.removeEventListener("abort", startTimers);
+        timers.forEach(clearTimeout);
+      })
+      .then(resolve, reject);
+  });
 }
 
 /**

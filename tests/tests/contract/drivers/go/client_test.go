@@ -4,12 +4,14 @@ package main
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -94,6 +96,97 @@ func TestShutdownReturnsTheJob(t *testing.T) {
 	expectCounts(t, counts{Ready: 1})
 }
 
+func TestJobFinishedAfterShutdownIsAcknowledged(t *testing.T) {
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	client := connect(t, nodes...)
+	_, err := client.Push(ctx, t.Name(), dsync.Job{})
+	check(t, err)
+	expectError(t, client.Work(ctx, t.Name(), dsync.WorkOptions{}, func(context.Context, dsync.Job) error {
+		cancel()
+		return nil
+	}), "canceled")
+	expectCounts(t, counts{})
+}
+
+func TestHandlerThatSawTheCauseIsNotAcknowledged(t *testing.T) {
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	client := connect(t, nodes...)
+	_, err := client.Push(ctx, t.Name(), dsync.Job{})
+	check(t, err)
+	expectError(t, client.Work(ctx, t.Name(), dsync.WorkOptions{}, func(ctx context.Context, _ dsync.Job) error {
+		cancel()
+		t.Log(context.Cause(ctx))
+		return nil
+	}), "canceled")
+	expectCounts(t, counts{Ready: 1})
+}
+
+func TestConcurrentCallsKeepTheirConnections(t *testing.T) {
+	const calls = 8
+	var arrived sync.WaitGroup
+	var connections atomic.Int64
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: nodes[0]})
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
+		arrived.Done()
+		arrived.Wait()
+		proxy.ServeHTTP(response, request)
+	}))
+	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			connections.Add(1)
+		}
+	}
+	server.Start()
+	defer server.Close()
+	client, results := connect(t, server.Listener.Addr().String()), make(chan error)
+	// The wait keeps a slow attempt from being repeated on a new connection.
+	request := dsync.Request{Method: http.MethodGet, Route: "node/info", Wait: time.Minute}
+	for range 2 {
+		arrived.Add(calls)
+		for range calls {
+			go func() { results <- client.Do(background, request, nil) }()
+		}
+		for range calls {
+			check(t, <-results)
+		}
+	}
+	if connections.Load() != calls {
+		t.Fatalf("expected %d connections, got %d", calls, connections.Load())
+	}
+}
+
+func TestNestingDeeperThanTheClusterTracks(t *testing.T) {
+	client := connect(t, nodes...)
+	var nest func(ctx context.Context, name string) error
+	nest = func(ctx context.Context, name string) error {
+		if len(name) > len(t.Name())+20 {
+			return nil
+		}
+		return client.WithLock(ctx, name, dsync.LockOptions{}, func(ctx context.Context, _ uint64) error {
+			return nest(ctx, name+"x")
+		})
+	}
+	check(t, nest(background, t.Name()))
+}
+
+func TestLockIsNotReentered(t *testing.T) {
+	client := connect(t, nodes...)
+	var leftBehind context.Context
+	take := func(ctx context.Context) error {
+		return client.WithLock(ctx, t.Name(), dsync.LockOptions{}, func(context.Context, uint64) error { return nil })
+	}
+	check(t, client.WithLock(background, t.Name(), dsync.LockOptions{}, func(ctx context.Context, _ uint64) error {
+		if err := take(ctx); !errors.Is(err, dsync.ErrDeadlock) || !errors.Is(err, dsync.ErrNotAcquired) {
+			t.Errorf("expected a deadlock, got %v", err)
+		}
+		leftBehind = context.WithoutCancel(ctx)
+		return nil
+	}))
+	check(t, take(leftBehind))
+}
+
 func TestLostLeaseFailsTheJob(t *testing.T) {
 	var refuse atomic.Bool
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: nodes[0]})
@@ -165,7 +258,7 @@ func TestResponsesThatAreNotJSON(t *testing.T) {
 		_, _ = response.Write([]byte("requires HTTPS"))
 	}))
 	expectError(t, client.Do(background, dsync.Request{Route: "refused"}, nil), "requires HTTPS")
-	expectError(t, client.Do(background, dsync.Request{Route: "accepted"}, &counts{}), "decode")
+	expectError(t, client.Do(background, dsync.Request{Route: "accepted"}, &counts{}), "not from a dsync node")
 	if requests.Load() != 2 {
 		t.Fatalf("expected no retries, got %d requests", requests.Load())
 	}

@@ -20,7 +20,9 @@ const client = new Client({ nodes });
 async function serve(context, respond) {
   const server = createServer(async (request, response) => {
     const reply = await respond(request);
-    response.writeHead(reply.status, { Connection: "close" }).end(await reply.text());
+    const id = reply.headers.get("Dsync-Request-Id");
+    response.writeHead(reply.status, { Connection: "close", ...(id && { "Dsync-Request-Id": id }) });
+    response.end(await reply.text());
   });
   await new Promise((resolve) => server.listen(0, "127.0.0.1", () => resolve(undefined)));
   context.after(() => server.close());
@@ -76,6 +78,15 @@ test("a wait can be unlimited, and a short ttl applies at once", async () => {
   const show = () => client.request({ method: "GET", route: "lock/show", name: "standby" });
   const { holders } = await client.withLock("standby", { wait: Infinity, ttl: 3_000 }, show);
   assert.ok(holders[0].expires_in_ms <= 3_000);
+});
+
+test("a lock is not re-entered, and can be taken again by what its work has left behind", async () => {
+  const take = () => client.withLock("nested", { wait: 60_000 }, () => {});
+  const [later] = await client.withLock("nested", {}, async () => {
+    await assert.rejects(take(), { deadlock: true, notAcquired: true });
+    return [delay(0, undefined).then(take)];
+  });
+  await later;
 });
 
 test("push passes its options on", async () => {
