@@ -239,7 +239,12 @@ impl Consumer {
         intake.give_back();
         self.finish(working, &hurry).await;
         drop(tokio::time::timeout(REQUEUE_TIMEOUT, intake.given_back()).await);
-        drop(tokio::time::timeout(self.options.grace, self.given_back()).await);
+        // During an outage, an abandoned pop must not delay a worker that was told to stop now.
+        let hurried = self.stop_now.cancelled().then(|()| tokio::time::sleep(FINAL_REPORT_TIMEOUT));
+        tokio::select! {
+            _ = tokio::time::timeout(self.options.grace, self.given_back()) => {}
+            () = hurried => {}
+        }
         result
     }
 
