@@ -6,6 +6,8 @@ use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dsync::secure::ClusterSecret;
+use dsync_core::access::Right;
 use dsync_tests::process::binaries;
 use dsync_tests::process::namespace::{Namespace, Remote};
 use dsync_tests::source::root;
@@ -53,6 +55,8 @@ pub(crate) struct Options {
     pub(crate) first: usize,
     /// Whether the driver gets only the first address.
     pub(crate) alone: bool,
+    /// The cluster secret from which the driver's token is derived.
+    pub(crate) secret: Option<[u8; 32]>,
 }
 
 /// Runs `scenario` with all selected clients, and panics with a list of those that broke the rule.
@@ -100,6 +104,11 @@ impl<'a> Cell<'a> {
         }
     }
 
+    /// Reads the world, without waiting for the other cells.
+    pub(crate) async fn inspect_world<T>(&self, look: impl FnOnce(&World) -> T) -> T {
+        look(&self.stage.world.lock().await.0)
+    }
+
     /// Starts a driver that waits for `go`.
     pub(crate) async fn prepare(&self, step: &[&str], options: Options) -> Driver {
         let (program, first_argument) = self.client.driver();
@@ -129,6 +138,10 @@ impl<'a> Cell<'a> {
             && matches!(self.scenario.fault, Some((_, Fault::Frozen)));
         let timeout = options.timeout.or(is_blind.then_some(30));
         command.envs(timeout.map(|seconds| ("TIMEOUT", seconds.to_string())));
+        if let Some(secret) = options.secret.map(ClusterSecret::new) {
+            command.env("DSCTL_TOKEN", secret.token(Right::Writer).expose());
+            command.env("DSCTL_AUTHORITY", secret.authority().to_string());
+        }
         Driver::start(
             command,
             format!("[{}]", step[..step.len().min(2)].join(" ")),

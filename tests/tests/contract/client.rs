@@ -44,6 +44,10 @@ pub(crate) enum Feature {
     Futures,
     /// A time limit for running jobs after the first stop signal.
     Grace,
+    /// Shared locks and semaphores.
+    Modes,
+    /// The program keeps running after it has cancelled a call.
+    Background,
 }
 
 impl Client {
@@ -105,7 +109,9 @@ impl Client {
     }
 
     pub(crate) fn runs_scenario(self, scenario: &Scenario) -> bool {
-        self.is_targeted_by(scenario) && self.exemption(scenario).is_none()
+        self.is_targeted_by(scenario)
+            && self.exemption_from(scenario.rule).is_none()
+            && self.exemption(scenario).is_none()
     }
 
     /// Returns the clients that run `scenario`, as filtered by `DSYNC_CONTRACT_CLIENTS`.
@@ -125,6 +131,8 @@ impl Client {
             (Self::Redis, 1) => Some("its commands have no identity"),
             (Self::Redis, 7) => Some("its waiters only ask again, and have no lease"),
             (Self::Redis, 10..=13) => Some("it has no jobs"),
+            (Self::Curl | Self::Redis, 14) => Some("its requests name no enclosing lock"),
+            (Self::Curl | Self::Redis, 15) => Some("its user chooses TLS"),
             _ => None,
         }
     }
@@ -147,6 +155,8 @@ impl Client {
             (Feature::Futures, Dsctl | Curl) => Some("its handlers are commands"),
             (Feature::Futures, Go) => Some("its handlers are synchronous"),
             (Feature::Grace, Dsctl | Curl) => Some("the second signal is its only time limit"),
+            (Feature::Modes, Go | Node) => Some("its locks are exclusive"),
+            (Feature::Background, Dsctl | Curl) => Some("it exits when it is cancelled"),
             _ => None,
         }
     }

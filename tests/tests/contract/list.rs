@@ -3,12 +3,15 @@
 use dsync_core::node::Role::{Cache, Lock, Queue};
 
 use crate::client::Feature;
-use crate::rules::{failover, grants, jobs, redis, requests, waits};
+use crate::front::Page;
+use crate::rules::{failover, grants, jobs, nesting, pages, redis, requests, waits};
 use crate::scenario::Fault::{CutOff, Deaf, Frozen, Killed, Stopped};
 use crate::scenario::Moment::{AfterTicket, Late};
 use crate::scenario::Scenario;
 use crate::scenario::Victim::{Follower, Leader};
-use crate::scenario::Way::{Addresses, BareHaproxy, CuttingHaproxy, CuttingNginx, Haproxy, Nginx};
+use crate::scenario::Way::{
+    Addresses, BareHaproxy, CuttingHaproxy, CuttingNginx, Front, Haproxy, Nginx,
+};
 
 /// Builds a scenario that is named after its function.
 macro_rules! rule {
@@ -22,6 +25,8 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         request_scenarios(),
         failover_scenarios(),
         lock_scenarios(),
+        nesting_scenarios(),
+        page_scenarios(),
         job_scenarios(),
         redis_protocol_scenarios(),
     ]
@@ -49,6 +54,15 @@ fn request_scenarios() -> Vec<Scenario> {
         rule!(4, Queue, requests::the_caller_sets_the_time_limit),
         rule!(4, Lock, requests::the_caller_sets_the_time_limit),
         rule!(4, Lock, waits::a_wait_counts_beside_the_time_limit),
+        rule!(4, Lock, grants::a_request_is_cancelled_in_an_outage)
+            .proxied()
+            .needs(Feature::Background)
+            .include_in_sample(),
+        rule!(4, Lock, grants::a_wait_is_cancelled_in_an_outage).proxied(),
+        rule!(4, Lock, grants::a_holder_is_cancelled_in_an_outage)
+            .proxied()
+            .needs(Feature::Background),
+        rule!(4, Queue, jobs::a_worker_is_cancelled_in_an_outage).proxied(),
         rule!(6, Lock, requests::an_error_is_a_value).needs(Feature::Errors).include_in_sample(),
     ];
     let on_both_stores = [
@@ -129,6 +143,38 @@ fn lock_scenarios() -> Vec<Scenario> {
         rule!(9, Lock, grants::a_lock_is_taken_away),
         rule!(9, Lock, grants::another_cluster_takes_the_addresses),
     ]
+}
+
+fn nesting_scenarios() -> Vec<Scenario> {
+    vec![
+        rule!(14, Lock, nesting::an_exclusive_lock_is_nested_in_itself),
+        rule!(14, Lock, nesting::a_shared_lock_is_nested_in_itself)
+            .needs(Feature::Modes)
+            .include_in_sample(),
+        rule!(14, Lock, nesting::two_holders_nest_a_semaphore).needs(Feature::Modes),
+        rule!(14, Lock, nesting::two_holders_wait_for_each_other).include_in_sample(),
+        rule!(14, Lock, nesting::parallel_tasks_take_turns).include_in_sample(),
+    ]
+}
+
+fn page_scenarios() -> Vec<Scenario> {
+    let mut all = vec![
+        rule!(15, Queue, pages::a_token_is_not_sent_in_clear)
+            .connected_via(Front(Page::Html))
+            .include_in_sample(),
+    ];
+    for page in [Page::Redirect, Page::Html, Page::Json, Page::Unavailable, Page::Gone] {
+        let scenarios = [
+            rule!(3, Queue, pages::a_page_is_no_push)
+                .include_in_sample_if(matches!(page, Page::Redirect | Page::Json)),
+            rule!(3, Lock, pages::a_page_is_no_grant),
+            rule!(5, Lock, pages::a_hold_outlasts_a_page),
+            rule!(5, Queue, pages::a_worker_outlasts_a_page),
+            rule!(9, Lock, pages::a_page_is_no_renewal).include_in_sample_if(page == Page::Json),
+        ];
+        all.extend(scenarios.map(|scenario| scenario.connected_via(Front(page))));
+    }
+    all
 }
 
 fn job_scenarios() -> Vec<Scenario> {

@@ -27,6 +27,7 @@ mod cell;
 mod client;
 mod driver;
 mod drivers;
+mod front;
 mod list;
 mod observer;
 mod rules;

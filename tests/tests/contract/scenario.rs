@@ -7,6 +7,7 @@ use futures::future::LocalBoxFuture;
 
 use crate::cell::Cell;
 use crate::client::Feature;
+use crate::front::Page;
 
 /// How clients reach the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub(crate) enum Way {
     Nginx,
     /// nginx that cuts connections after 10 s.
     CuttingNginx,
+    /// A proxy that can answer with this page in place of the nodes.
+    Front(Page),
 }
 
 /// The fault that is injected into one node.
@@ -151,7 +154,7 @@ impl Scenario {
 
 fn snake_case(name: &str) -> String {
     let mut words = String::new();
-    for letter in name.chars() {
+    for letter in name.chars().filter(char::is_ascii_alphabetic) {
         if letter.is_uppercase() && !words.is_empty() {
             words.push('_');
         }

@@ -12,7 +12,7 @@ use crate::scenario::Scenario;
 
 const PAGE: &str = "tests/tests/contract/README.md";
 const HEADING: &str = "| rule | ";
-const RULES: u8 = 13;
+const RULES: u8 = 15;
 
 pub(crate) fn check_readme_table() {
     let all = scenarios();

@@ -11,6 +11,7 @@ use dsync_tests::process::{
 use rustix::process::Signal;
 use tokio::time::sleep;
 
+use crate::front::Front;
 use crate::observer::Observer;
 use crate::scenario::{Fault, Scenario, Victim, Way};
 
@@ -22,6 +23,7 @@ pub(crate) struct World {
     /// One load balancer for HTTP and one for dsync's own protocol. Empty if clients connect to the
     /// nodes directly.
     balancers: Vec<LoadBalancer>,
+    front: Option<Front>,
     cluster: Cluster,
     redis: Option<Redis>,
     /// The node that the fault of the scenario hits.
@@ -52,10 +54,14 @@ impl World {
             node.environment.push(("COUNT_FROM".to_owned(), String::new()));
         }
         let fault = scenario.fault.map(|(_, fault)| fault);
-        let mut this = Self { balancers: Vec::new(), cluster, redis, victim: 0, fault };
+        let mut this =
+            Self { balancers: Vec::new(), front: None, cluster, redis, victim: 0, fault };
         this.start_nodes().await;
         for plan in balancers(scenario.way) {
             this.balancers.push(LoadBalancer::start(plan, &this.addresses()).await);
+        }
+        if let Way::Front(page) = scenario.way {
+            this.front = Some(Front::start(page, this.addresses().remove(0)).await);
         }
         // Nodes that keep their data in Redis have no leader.
         if let Some((victim, _)) = scenario.fault.filter(|_| !scenario.on_redis) {
@@ -84,12 +90,19 @@ impl World {
 
     /// Returns the addresses for clients: a load balancer, or else all nodes with the victim first.
     pub(crate) fn endpoints(&self, for_http: bool) -> Vec<String> {
+        if let Some(front) = &self.front {
+            return vec![front.address.clone()];
+        }
         if let Some(balancer) = self.balancers.get(usize::from(!for_http)) {
             return vec![balancer.address.clone()];
         }
         let mut all = self.addresses();
         all.rotate_left(self.victim);
         all
+    }
+
+    pub(crate) const fn front(&self) -> &Front {
+        self.front.as_ref().unwrap()
     }
 
     pub(crate) fn observer(&self) -> Observer {
@@ -187,7 +200,7 @@ impl World {
 
 fn balancers(way: Way) -> Vec<BalancerPlan> {
     let kind = match way {
-        Way::Addresses => return Vec::new(),
+        Way::Addresses | Way::Front(_) => return Vec::new(),
         Way::Haproxy | Way::BareHaproxy | Way::CuttingHaproxy => Balancer::Haproxy,
         Way::Nginx | Way::CuttingNginx => Balancer::Nginx,
     };

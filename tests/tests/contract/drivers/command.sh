@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What the drivers of dsctl and curl run under a lock, or for a job. Usage: command.sh hold|job
+# What the drivers of dsctl and curl run under a lock, or for a job. Usage: command.sh hold|job|nest MODE LOCK TASKS
 
 # A child that ends in the usual way. Under dsctl it takes its parent's lock again, and releases it.
 fork() {
@@ -12,6 +12,19 @@ if [[ $1 == hold ]]; then
   while read -r step && [[ $step != release ]]; do
     if [[ $step == fork ]]; then fork; fi
   done
+  exit 0
+fi
+
+if [[ $1 == nest ]]; then
+  echo held
+  read -r _
+  for ((task = 0; task < $4; task++)); do
+    {
+      dsctl lock run "$3" "$2" --wait 600s -- bash -c 'echo entered; until [[ -e gate ]]; do sleep 0.2; done'
+      if (($? == 81)); then echo deadlock; fi
+    } &
+  done
+  wait
   exit 0
 fi
 

@@ -18,6 +18,7 @@ case $1 in
       0) echo released ;;
       75) echo refused ;;
       80) echo lost ;;
+      130) echo cancelled ;;
       *) failed ;;
     esac
     ;;

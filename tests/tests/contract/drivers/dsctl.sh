@@ -12,7 +12,7 @@ echo ready
 read -r _
 case $1 in
   hold)
-    trap : INT
+    trap 'echo cancelled' INT
     dsctl -o json lock run "$2" --ttl "$3s" --wait "$4s" -- bash -c 'exec "$@" >&3' - "${command[@]}" hold 3>&1 >"$said" 2>&1
     case $?:$(error outcome) in
       0:*) echo released ;;
@@ -21,6 +21,11 @@ case $1 in
       *) failed ;;
     esac
     cat "$said" >&2
+    ;;
+  nest)
+    mode=--$2
+    if [[ $2 == permits ]]; then mode=--permits=1/2; fi
+    dsctl lock run "$3" "$mode" --wait 600s -- "${command[@]}" nest "$mode" "$4" "$5" && echo released
     ;;
   push)
     again=()

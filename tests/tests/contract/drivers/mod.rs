@@ -1,11 +1,13 @@
 //! A driver uses one client as its manual describes, and prints what happens, one event per line.
 //!
-//! Its environment has `NODES`, `OWNER` and perhaps `TIMEOUT`, and its arguments are the first step.
+//! Its environment has `NODES`, `OWNER` and perhaps `TIMEOUT` and `DSCTL_TOKEN`, and its arguments
+//! are the first step.
 //! It prints `ready`, reads `go`, and sends its request. All times are in seconds.
 //!
 //! | first step | events |
 //! |---|---|
 //! | `hold LOCK TTL WAIT` | `held TOKEN`, later perhaps `lost`; or `refused` |
+//! | `nest MODE OUTER INNER TASKS`, where the mode is `exclusive`, `shared` or `permits` (1 of 2) | `held`; after the step `inner`, of each task `entered` or `deadlock`; once the file `gate` exists, `released` |
 //! | `push QUEUE PAYLOAD [ID]` | `pushed` |
 //! | `batch QUEUE COUNT` | `pushed`, or `partly` |
 //! | `reuse lock NAME`, `reuse job NAME` | of each of two different requests with one identity: `done` |
@@ -13,9 +15,9 @@
 //! | `defer QUEUE LEASE` | `drain` with an asynchronous handler, which the client may refuse: `refused` |
 //! | `hurry QUEUE LEASE` | `work` with a grace period of a second |
 //!
-//! Any step can print `failed OUTCOME` instead. INT cancels `hold`, and TERM stops a worker. A
-//! driver keeps running after a failure or a cancellation if it can, so that its exit does not
-//! clean up on the client's behalf.
+//! Any step can print `failed OUTCOME` instead. INT cancels `hold`, which prints `cancelled`, and
+//! TERM stops a worker. A driver keeps running after a failure or a cancellation if it can, so that
+//! its exit does not clean up on the client's behalf.
 //!
 //! | later step | events |
 //! |---|---|

@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from dsync_client import Client, Error, Job, Lock, LockLost, NotAcquired, Queue
+from dsync_client import Client, Deadlock, Error, Job, Lock, LockLost, NotAcquired, Queue
 
 
 def say(*words: object) -> None:
@@ -74,7 +74,7 @@ def hold(client: Client, name: str, ttl: str, wait: str) -> None:
     try:
         keep(client.lock(name, ttl=int(ttl), wait=int(wait), owner=os.environ["OWNER"]), other_thread)
     except KeyboardInterrupt:
-        pass
+        say("cancelled")
     except Error as error:
         report(error)
         for step in steps():
@@ -84,6 +84,28 @@ def hold(client: Client, name: str, ttl: str, wait: str) -> None:
                 say("copied")
     gc.collect()
     sys.stdin.read()
+
+
+def nest(client: Client, mode: str, outer: str, inner: str, tasks: str) -> None:
+    def lock(name: str) -> Lock:
+        return client.lock(name, shared=mode == "shared", permits=2 if mode == "permits" else None, owner=os.environ["OWNER"])
+
+    def enter() -> None:
+        try:
+            with lock(inner):
+                say("entered")
+                while not os.path.exists("gate"):
+                    time.sleep(0.05)
+        except Deadlock:
+            say("deadlock")
+
+    with lock(outer), ThreadPoolExecutor() as pool:
+        say("held")
+        next(steps())
+        for _ in range(int(tasks) - 1):
+            pool.submit(enter)
+        enter()
+    say("released")
 
 
 def push(queue: Queue, payload: str, id: str | None = None) -> None:
@@ -130,12 +152,15 @@ async def handle_later(job: Job) -> None:
 
 def main(step: str, name: str, *more: str) -> None:
     nodes, timeout = os.environ["NODES"].split(","), os.environ.get("TIMEOUT")
-    client = Client(*nodes, timeout=int(timeout)) if timeout else Client(*nodes)
+    token = os.environ.get("DSCTL_TOKEN")
+    client = Client(*nodes, token=token, timeout=int(timeout)) if timeout else Client(*nodes, token=token)
     queue = client.queue(name)
     say("ready")
     next(steps())
     if step == "hold":
         hold(client, name, *more)
+    elif step == "nest":
+        nest(client, name, *more)
     elif step == "push":
         push(queue, *more)
     elif step == "batch":

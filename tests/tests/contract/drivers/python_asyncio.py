@@ -13,7 +13,7 @@ import sys
 import threading
 from collections.abc import AsyncIterator
 
-from dsync_client import Error, LockLost, NotAcquired
+from dsync_client import Deadlock, Error, LockLost, NotAcquired
 from dsync_client.aio import AsyncClient, AsyncJob, AsyncLock, AsyncQueue
 
 
@@ -84,7 +84,7 @@ async def hold(client: AsyncClient, steps: Steps, name: str, ttl: str, wait: str
     try:
         await task
     except asyncio.CancelledError:
-        pass
+        say("cancelled")
     except Error as error:
         report(error)
         async for step in steps:
@@ -97,6 +97,28 @@ async def hold(client: AsyncClient, steps: Steps, name: str, ttl: str, wait: str
     gc.collect()
     async for _ in steps:
         pass
+
+
+async def nest(client: AsyncClient, steps: Steps, mode: str, outer: str, inner: str, tasks: str) -> None:
+    def lock(name: str) -> AsyncLock:
+        return client.lock(name, shared=mode == "shared", permits=2 if mode == "permits" else None, owner=os.environ["OWNER"])
+
+    async def enter() -> None:
+        try:
+            async with lock(inner):
+                say("entered")
+                while not os.path.exists("gate"):
+                    await asyncio.sleep(0.05)
+        except Deadlock:
+            say("deadlock")
+
+    async with lock(outer):
+        say("held")
+        await steps.next()
+        others = asyncio.gather(*(enter() for _ in range(int(tasks) - 1)))
+        await enter()
+        await others
+    say("released")
 
 
 async def push(queue: AsyncQueue, steps: Steps, payload: str, id: str | None = None) -> None:
@@ -145,11 +167,15 @@ async def work(queue: AsyncQueue, step: str, lease: str) -> None:
 
 async def main(step: str, name: str, *more: str) -> None:
     nodes, timeout, steps = os.environ["NODES"].split(","), os.environ.get("TIMEOUT"), Steps()
-    async with AsyncClient(*nodes, timeout=int(timeout)) if timeout else AsyncClient(*nodes) as client:
+    token = os.environ.get("DSCTL_TOKEN")
+    client = AsyncClient(*nodes, token=token, timeout=int(timeout)) if timeout else AsyncClient(*nodes, token=token)
+    async with client:
         say("ready")
         await steps.next()
         if step == "hold":
             await hold(client, steps, name, *more)
+        elif step == "nest":
+            await nest(client, steps, name, *more)
         elif step == "push":
             await push(client.queue(name), steps, *more)
         elif step == "batch":

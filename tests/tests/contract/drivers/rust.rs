@@ -9,6 +9,8 @@ use dsync::queue::{
     Consumer, ConsumerOptions, Delivered, Failure, Job, Producer, PushAllError, QueueError, Status,
 };
 use dsync::{Client, Effect, Fault};
+use dsync_core::lock::Mode;
+use futures::future::join_all;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -35,7 +37,8 @@ impl Steps {
 
 pub(crate) async fn drive(step: &[&str]) {
     let variable = |name| std::env::var(name).ok();
-    let mut client = Client::connect(&variable("NODES").unwrap()).unwrap();
+    let setting = |name: &str| std::env::var(name.replace("DSCTL_ENDPOINTS", "NODES")).ok();
+    let mut client = Client::from_vars(&setting).unwrap();
     if let Some(timeout) = variable("TIMEOUT") {
         client = client.timeout(seconds(&timeout));
     }
@@ -44,6 +47,9 @@ pub(crate) async fn drive(step: &[&str]) {
         ["hold", lock, ttl, wait] => {
             let options = SessionOptions::new(owner).ttl(seconds(ttl));
             hold(&client, options, lock, &Acquire::exclusive().wait(seconds(wait))).await;
+        }
+        ["nest", mode, outer, inner, tasks] => {
+            nest(&client, &owner, mode, [outer, inner], tasks.parse().unwrap()).await;
         }
         ["push", queue, payload] => push(&client, queue, Job::new(payload)).await,
         ["push", queue, payload, id] => {
@@ -89,7 +95,10 @@ async fn hold(client: &Client, options: SessionOptions, lock: &str, how: &Acquir
     };
     let ended = tokio::select! {
         ended = holding => ended,
-        _ = interrupt.recv() => Ok(None),
+        _ = interrupt.recv() => {
+            println!("cancelled");
+            Ok(None)
+        }
     };
     ended.as_ref().err().inspect(|error| print_lock_error(error));
     while steps.next().await.as_deref() == Some("copy") {
@@ -139,6 +148,44 @@ async fn run_steps_while_holding(
             }
             _ => return Ok(second),
         }
+    }
+}
+
+async fn nest(client: &Client, owner: &str, mode: &str, [outer, inner]: [&str; 2], tasks: usize) {
+    let mode = match mode {
+        "shared" => Mode::Shared,
+        "permits" => Mode::Permits { take: 1, of: 2 },
+        _ => Mode::Exclusive,
+    };
+    // Requests of one session are nested if they name the same owner.
+    let mut how = Acquire::mode(mode).wait(Duration::from_secs(600));
+    how.owner = Some(owner.to_owned());
+    let open = async || Session::open(client, SessionOptions::new(owner)).await.unwrap();
+    let session = open().await;
+    let mut steps = Steps::begin().await;
+    let guard = session.acquire(outer, &how).await.unwrap();
+    println!("held");
+    steps.next().await;
+    let enter = async |task| {
+        let session = if task == 0 { session.clone() } else { open().await };
+        match session.acquire(inner, &how).await {
+            Ok(guard) => {
+                println!("entered");
+                await_gate().await;
+                guard.release().await.unwrap();
+            }
+            Err(LockError::Deadlock(_)) => println!("deadlock"),
+            Err(error) => print_lock_error(&error),
+        }
+    };
+    join_all((0..tasks).map(enter)).await;
+    guard.release().await.unwrap();
+    println!("released");
+}
+
+async fn await_gate() {
+    while !Path::new("gate").exists() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
@@ -197,11 +244,7 @@ async fn work(consumer: Consumer, how: &str) {
 
 async fn handle(job: Delivered) -> Result<(), Failure> {
     match job.payload() {
-        b"gate" => {
-            while !Path::new("gate").exists() {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
+        b"gate" => await_gate().await,
         b"fail" => return Err(Failure::retry(format!("{}\0\n+&%zz broken", "é☃".repeat(2_000)))),
         b"crash" => panic!("in the future"),
         _ => tokio::task::yield_now().await,

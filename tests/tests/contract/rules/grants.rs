@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{LONG, PATIENT, check_and_release, sleep_secs, start_holder, start_waiter};
+use super::{ENDLESS, LONG, PATIENT, check_and_release, sleep_secs, start_holder, start_waiter};
 use crate::cell::{Cell, Options};
+use crate::driver::Driver;
 use crate::observer::poll_until;
 
 /// A lease, in seconds, that is short enough for a scenario to wait until it expires.
@@ -49,6 +50,37 @@ pub(crate) async fn a_request_is_cancelled_at_its_grant(cell: &Cell<'_>) {
     cell.at_barrier(async |_| {}).await;
     driver.signal(Signal::INT);
     cell.at_barrier(async |world| world.heal()).await;
+    assert_lock_is_released(cell).await;
+}
+
+/// Cancels the driver while no reply reaches it. It must not wait for the end of the outage.
+async fn cancel_in_outage(cell: &Cell<'_>, driver: &Driver) {
+    driver.signal(Signal::INT);
+    driver.expect("cancelled").await;
+    cell.at_barrier(async |world| world.heal()).await;
+}
+
+pub(crate) async fn a_request_is_cancelled_in_an_outage(cell: &Cell<'_>) {
+    let driver = cell.prepare(&["hold", cell.name, LONG, "0"], ENDLESS).await;
+    cell.at_barrier(async |world| world.hold_answers()).await;
+    driver.send_step("go");
+    cell.observer.wait_until_held_by(cell.name, cell.name).await;
+    cancel_in_outage(cell, &driver).await;
+    assert_lock_is_released(cell).await;
+}
+
+pub(crate) async fn a_wait_is_cancelled_in_an_outage(cell: &Cell<'_>) {
+    let (driver, _) = start_waiter(cell, cell.name, ENDLESS).await;
+    cell.at_barrier(async |world| world.cut_off_clients()).await;
+    cancel_in_outage(cell, &driver).await;
+    cell.observer.await_waiters(cell.name, &[]).await;
+}
+
+pub(crate) async fn a_holder_is_cancelled_in_an_outage(cell: &Cell<'_>) {
+    let driver = cell.start_with(&["hold", cell.name, LONG, "0"], ENDLESS).await;
+    driver.expect("held").await;
+    cell.at_barrier(async |world| world.cut_off_clients()).await;
+    cancel_in_outage(cell, &driver).await;
     assert_lock_is_released(cell).await;
 }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::{LONG, PATIENT, expect_job_done, sleep_secs, start_blocked_worker, start_idle_worker};
+use super::{
+    ENDLESS, LONG, PATIENT, expect_job_done, sleep_secs, start_blocked_worker, start_idle_worker,
+};
 use crate::cell::{Cell, Options};
 use crate::driver::Driver;
 use crate::observer::string_or_empty;
@@ -212,4 +214,15 @@ pub(crate) async fn nothing_can_be_taken(cell: &Cell<'_>) {
     cell.observer.post("queue/pause", cell.name, "reason=test").await;
     drain(cell).await;
     cell.observer.expect_counts(cell.name, &[("delivered", 0)]).await;
+}
+
+pub(crate) async fn a_worker_is_cancelled_in_an_outage(cell: &Cell<'_>) {
+    let mut worker = start_idle_worker(cell, ["work", cell.name, LONG], ENDLESS).await;
+    cell.at_barrier(async |world| world.cut_off_clients()).await;
+    for _ in 0..2 {
+        // Signals that arrive together count as one.
+        sleep_secs(1).await;
+        worker.terminate();
+    }
+    worker.exit_code().await;
 }

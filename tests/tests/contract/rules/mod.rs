@@ -3,6 +3,8 @@
 pub(crate) mod failover;
 pub(crate) mod grants;
 pub(crate) mod jobs;
+pub(crate) mod nesting;
+pub(crate) mod pages;
 pub(crate) mod redis;
 pub(crate) mod requests;
 pub(crate) mod waits;
@@ -15,7 +17,10 @@ const LONG: &str = "600";
 
 /// Options with a long timeout, for scenarios that hold back replies until the slowest client has
 /// caught up with the others.
-const PATIENT: Options = Options { timeout: Some(30), first: 0, alone: false };
+const PATIENT: Options = Options { timeout: Some(30), first: 0, alone: false, secret: None };
+
+/// Options with a timeout that does not end during a scenario.
+const ENDLESS: Options = Options { timeout: Some(600), ..PATIENT };
 
 async fn sleep_secs(seconds: u64) {
     tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;

@@ -12,7 +12,7 @@ use crate::scenario::Fault;
 
 /// Options for a client that uses only the first node and does not retry, with a timeout longer
 /// than the time for which a node tries a command.
-const ONCE: Options = Options { timeout: Some(25), first: 0, alone: true };
+const ONCE: Options = Options { timeout: Some(25), first: 0, alone: true, secret: None };
 
 /// Number of keys, enough that each node is the home of some.
 const KEYS: usize = 12;

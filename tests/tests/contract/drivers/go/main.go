@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -40,6 +41,8 @@ func report(err error, success string) {
 	switch {
 	case err == nil:
 		fmt.Println(success)
+	case errors.Is(err, dsync.ErrDeadlock):
+		fmt.Println("deadlock")
 	case errors.Is(err, dsync.ErrNotAcquired):
 		fmt.Println("refused")
 	case errors.Is(err, dsync.ErrLost):
@@ -68,7 +71,11 @@ func hold(name string, options dsync.LockOptions) {
 			}
 		}
 	})
-	report(err, "released")
+	if errors.Is(err, context.Canceled) {
+		fmt.Println("cancelled")
+	} else {
+		report(err, "released")
+	}
 	for step := range steps {
 		var failure *dsync.Error
 		if step == "copy" && errors.As(fmt.Errorf("wrapped: %w", err), &failure) {
@@ -77,6 +84,40 @@ func hold(name string, options dsync.LockOptions) {
 			}
 		}
 	}
+}
+
+func nest(outer, inner string, tasks int) {
+	options := dsync.LockOptions{Wait: 10 * time.Minute}
+	enter := func(ctx context.Context, _ uint64) error {
+		fmt.Println("entered")
+		return awaitGate(ctx)
+	}
+	report(client.WithLock(background, outer, options, func(ctx context.Context, _ uint64) error {
+		fmt.Println("held")
+		<-steps
+		var running sync.WaitGroup
+		for range tasks {
+			running.Add(1)
+			go func() {
+				defer running.Done()
+				if err := client.WithLock(ctx, inner, options, enter); err != nil {
+					report(err, "")
+				}
+			}()
+		}
+		running.Wait()
+		return nil
+	}), "released")
+}
+
+func awaitGate(ctx context.Context) error {
+	for _, err := os.Stat("gate"); err != nil; _, err = os.Stat("gate") {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	return nil
 }
 
 func push(queue string, job dsync.Job) {
@@ -115,11 +156,8 @@ func handle(ctx context.Context, job dsync.Job) error {
 	fmt.Println("started")
 	switch string(job.Payload) {
 	case "gate":
-		for _, err := os.Stat("gate"); err != nil; _, err = os.Stat("gate") {
-			if ctx.Err() != nil {
-				return ctx.Err()
-			}
-			time.Sleep(50 * time.Millisecond)
+		if err := awaitGate(ctx); err != nil {
+			return err
 		}
 	case "fail":
 		return errors.New(strings.Repeat("é☃", 100) + "\xff\xfe\x00\n+&%zz" + strings.Repeat("é☃", 2000))
@@ -154,6 +192,7 @@ func work(step, queue string, lease time.Duration) {
 
 func main() {
 	config := dsync.Config{Nodes: strings.Split(os.Getenv("NODES"), ","), Owner: os.Getenv("OWNER")}
+	config.Token = os.Getenv("DSCTL_TOKEN")
 	if timeout := os.Getenv("TIMEOUT"); timeout != "" {
 		config.Timeout = seconds(timeout)
 	}
@@ -173,6 +212,8 @@ func main() {
 	switch step, name, more := os.Args[2], os.Args[3], os.Args[4:]; step {
 	case "hold":
 		hold(name, dsync.LockOptions{TTL: seconds(more[0]), Wait: seconds(more[1])})
+	case "nest":
+		nest(more[0], more[1], number(more[2]))
 	case "push":
 		job := dsync.Job{Payload: []byte(more[0])}
 		if len(more) > 1 {

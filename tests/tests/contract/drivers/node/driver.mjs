@@ -6,8 +6,9 @@ import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
 import { Client, DsyncError } from "../../../../../examples/node/dsync.mjs";
 
-const { NODES = "", OWNER, TIMEOUT } = process.env;
-const client = new Client({ nodes: NODES.split(","), owner: OWNER, timeout: TIMEOUT ? seconds(TIMEOUT) : undefined });
+const { NODES = "", OWNER, TIMEOUT, DSCTL_TOKEN } = process.env;
+const timeout = TIMEOUT ? seconds(TIMEOUT) : undefined;
+const client = new Client({ nodes: NODES.split(","), owner: OWNER, token: DSCTL_TOKEN, timeout });
 const steps = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 
 /** @param {string} [text] */
@@ -23,6 +24,7 @@ async function nextStep() {
 /** @param {unknown} error */
 function report(error) {
   if (!(error instanceof DsyncError)) console.error(error);
+  else if (error.deadlock) console.log("deadlock");
   else if (error.notAcquired) console.log("refused");
   else if (error.lost) console.log("lost", JSON.stringify(String(error.cause ?? error)));
   else console.log("failed", error.outcome, JSON.stringify(error.message));
@@ -58,7 +60,8 @@ async function hold(name, ttl, wait) {
     await client.withLock(name, { ttl, wait, signal: interrupt.signal }, keep);
     console.log("released");
   } catch (error) {
-    report(error);
+    if (error === interrupt.signal.reason) console.log("cancelled");
+    else report(error);
     if ((await nextStep()) === "copy" && error instanceof DsyncError) {
       const copy = JSON.parse(JSON.stringify(error));
       const isSame = copy.notAcquired && copy.outcome === error.outcome;
@@ -66,6 +69,25 @@ async function hold(name, ttl, wait) {
     }
   }
   while (await nextStep());
+}
+
+/**
+ * @param {string} outer
+ * @param {string} inner
+ * @param {number} tasks
+ */
+async function nest(outer, inner, tasks) {
+  const options = { wait: 600_000 };
+  const enter = async () => {
+    console.log("entered");
+    while (!existsSync("gate")) await delay(50, undefined);
+  };
+  await client.withLock(outer, options, async () => {
+    console.log("held");
+    await nextStep();
+    await Promise.all(Array.from({ length: tasks }, () => client.withLock(inner, options, enter).catch(report)));
+  });
+  console.log("released");
 }
 
 /**
@@ -142,10 +164,11 @@ async function work(step, queue, lease) {
   await client.work(queue, { lease, drain, stop: stop.signal, signal: abort.signal }, handle);
 }
 
-const [step = "", name = "", first = "", second] = process.argv.slice(2);
+const [step = "", name = "", first = "", second, third] = process.argv.slice(2);
 console.log("ready");
 await nextStep();
 if (step === "hold") await hold(name, seconds(first), seconds(second));
+else if (step === "nest") await nest(first, second ?? "", Number(third));
 else if (step === "push") await push(name, first, second);
 else if (step === "batch") await batch(name, Number(first));
 else if (step === "reuse") await reuse(name, first);
