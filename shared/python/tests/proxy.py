@@ -70,10 +70,12 @@ class Proxy:
         return sum(part in one.target for one in self.seen)
 
     def down(self) -> None:
-        for one in (self._listener, *self.connections):
+        # A client that sees its connection end may call `up` before this returns.
+        listener = self._listener
+        for one in (listener, *self.connections):
             with contextlib.suppress(OSError):
                 one.shutdown(socket.SHUT_RDWR)
-        self._listener.close()
+        listener.close()
 
     def up(self) -> None:
         self._listener = _bound(self._keeper.getsockname()[1])

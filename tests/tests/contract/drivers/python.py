@@ -8,6 +8,7 @@ import copy
 import gc
 import os
 import pickle
+import select
 import sys
 import threading
 import time
@@ -22,8 +23,16 @@ def say(*words: object) -> None:
     os.write(1, f"{line}\n".encode())
 
 
+def read_line() -> bytes:
+    # Python does not handle a signal that arrives just before a blocking call until that call returns.
+    while not select.select([0], [], [], 0.2)[0]:
+        pass
+    with open(0, "rb", buffering=0, closefd=False) as unbuffered:
+        return unbuffered.readline()
+
+
 def steps() -> Iterator[str]:
-    return (line.strip() for line in iter(sys.stdin.readline, ""))
+    return (line.decode().strip() for line in iter(read_line, b""))
 
 
 def report(error: Error) -> None:
