@@ -51,6 +51,8 @@ fn run_quick_start(
     assert!(done, "{heading}: {said}");
     let dsctl = |line: &str| {
         let mut command = Command::new(binaries::dsctl());
+        // The developer's own context would add its token.
+        command.env("XDG_CONFIG_HOME", folder.path());
         let output = command.args(["-e", &dev.lock]).args(line.split(' ')).output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
