@@ -139,12 +139,12 @@ async fn the_lock_is_kept_for_a_process_of_another_user_that_cannot_be_stopped()
 #[tokio::test]
 async fn the_curl_recipes_await_and_stop_background_processes() {
     let shell = Shell::start();
-    let start = r#"source <(awk '/^```/ { code = /^```bash/; next } code' http.md)
+    let start = r#"source <(awk '/^```/ { code = /^```bash/; next } code' curl.md)
         nodes=("$DSCTL_ENDPOINTS") DS_TIMEOUT=30 DS_DRAIN=1"#;
     let job = format!(
         "{DAEMON}; sh step & until [ -s pid ]; do sleep 0.05; done; echo $$ > command; exit $1"
     );
-    assert!(fs::copy(root().join("docs/clients/http.md"), shell.folder().join("http.md")).is_ok());
+    assert!(fs::copy(root().join("docs/clients/curl.md"), shell.folder().join("curl.md")).is_ok());
     for (name, text) in [("step", STEP), ("job", &job)] {
         assert!(fs::write(shell.folder().join(name), text).is_ok());
     }

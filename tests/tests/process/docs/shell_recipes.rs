@@ -133,9 +133,8 @@ async fn the_curl_recipe_reports_an_unreachable_redis() {
     let mut cluster =
         Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
     cluster.spawn_all().await;
-    let page = fs::read_to_string(root().join("docs/clients/http.md")).unwrap();
-    let (_, recipes) = page.split_once("\n## Recipes for scripts\n").unwrap();
-    let functions = recipes.split("```").nth(1).unwrap().trim_start_matches("bash");
+    let page = fs::read_to_string(root().join("docs/clients/curl.md")).unwrap();
+    let functions = page.split("```").nth(1).unwrap().trim_start_matches("bash");
     let script = format!("{functions}\nnodes=($DSCTL_ENDPOINTS); DS_TIMEOUT=3 push q x");
     fs::write(cluster.folder().join("script"), script).unwrap();
     let run = run_shell(&cluster, "bash script").await;

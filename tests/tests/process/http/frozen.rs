@@ -107,7 +107,7 @@ async fn the_recipe_returns_the_exit_code_of_a_command_that_ends_while_a_renewal
     let node = &cluster.nodes[0];
     let mut bash = Command::new("bash");
     bash.args(["-c", KEEP, "keep"])
-        .arg(root().join("docs/clients/http.md"))
+        .arg(root().join("docs/clients/curl.md"))
         .current_dir(cluster.folder());
     bash.args([&node.listen, &node.pid().unwrap().to_string()]);
     let run = tokio::task::spawn_blocking(move || bash.output().unwrap()).await.unwrap();

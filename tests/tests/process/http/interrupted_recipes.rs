@@ -24,7 +24,7 @@ done
 async fn a_lock_is_released_if_a_signal_arrives_while_its_grant_is_read() {
     let cluster = Cluster::start(1).await;
     let mut bash = Command::new("bash");
-    bash.args(["-c", SCRIPT, "script"]).arg(root().join("docs/clients/http.md"));
+    bash.args(["-c", SCRIPT, "script"]).arg(root().join("docs/clients/curl.md"));
     bash.arg(&cluster.nodes[0].listen).current_dir(cluster.folder());
     let run = tokio::task::spawn_blocking(move || bash.output().unwrap()).await.unwrap();
     assert_eq!(String::from_utf8_lossy(&run.stdout), ".session 200\n.token 200\n", "{run:?}");
