@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dsync::net::{Net, TcpNetwork};
 use dsync::secure::{
-    ClusterSecret, Fingerprint, SecureNetwork, Token, Trust, authorities_in, cluster_in, decode_pem,
+    ClusterSecret, Fingerprint, SecureNetwork, Token, Trust, authorities_in, cluster_in,
 };
 use dsync_core::Code;
 use dsync_core::access::Right;
@@ -133,7 +133,7 @@ fn read_pem<T>(
     parse: impl FnOnce(&[u8]) -> std::result::Result<T, String>,
 ) -> Result<T> {
     let read = std::fs::read(file).map_err(|error| format!("the file cannot be read: {error}"));
-    read.and_then(|bytes| parse(&decode_pem(&bytes)?)).map_err(|why| {
+    read.and_then(|bytes| parse(&text::decode_pem(&bytes)?)).map_err(|why| {
         let text = format!("{} contains {lacks}: {why}", file.display());
         Failure::usage(text)
             .hint("use the nodes' TLS_CA and TLS_CERT files, in PEM format")

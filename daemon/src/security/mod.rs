@@ -351,7 +351,7 @@ pub fn read_certificates(key: &str, file: &str) -> Result<Vec<CertificateDer<'st
 /// # Errors
 /// Fails if the file cannot be read, or is not text.
 pub fn read_pem(file: &str) -> std::io::Result<Vec<u8>> {
-    dsync::secure::decode_pem(&std::fs::read(file)?).map_err(std::io::Error::other)
+    dsync_core::text::decode_pem(&std::fs::read(file)?).map_err(std::io::Error::other)
 }
 
 #[cfg(test)]

@@ -2,7 +2,9 @@
 
 mod decoder;
 
-pub use decoder::{BadLine, Decoder, NotText, decode, has_byte_order_mark, line_content};
+pub use decoder::{
+    BadLine, Decoder, NotText, decode, decode_pem, has_byte_order_mark, line_content,
+};
 
 /// Parses a decimal number such as `2`, `1.5` or `.5`, and multiplies it by `factor`. Uses
 /// integers, because floating point would round large values. Returns `None` on overflow too.

@@ -40,4 +40,4 @@ pub use network::{Acceptor, Credentials, SecureNetwork, member_of};
 pub(crate) use network::{NoHandshake, stream_under_tls};
 pub use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 pub use secret::{ClusterSecret, Fingerprint, Token};
-pub use trust::{TlsError, Trust, authorities_in, cluster_in, decode_pem, member_in};
+pub use trust::{TlsError, Trust, authorities_in, cluster_in, member_in};

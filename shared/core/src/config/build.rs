@@ -127,8 +127,6 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
     let log_format = read_log_format(values);
     let log_level = read_log_level(values);
     let metrics_addr = read_metrics_addr(values, (&host, port), security.requires_authentication());
-    let resp_public_address = read_resp_public_address(values);
-    values.refuse_unexpanded_variables();
 
     NodeConfig {
         node_id: node_id.unwrap_or_default(),
@@ -136,7 +134,7 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
         has_all_roles,
         host,
         port: port.unwrap_or_default(),
-        resp_public_address,
+        resp_public_address: read_resp_public_address(values),
         advertise: advertise.as_ref().map(Address::to_string).unwrap_or_default(),
         join,
         peers: peers.iter().map(Address::to_string).collect(),

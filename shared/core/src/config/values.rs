@@ -131,6 +131,7 @@ impl Values {
         for flag in inputs.flags {
             values.set_value(flag.key, flag.value, format!("flag {}", flag.name));
         }
+        values.refuse_unexpanded_variables();
         values
     }
 
@@ -219,14 +220,15 @@ impl Values {
         self.given.insert(key, SourcedValue { value, place });
     }
 
-    /// Reports each effective value that refers to a variable. That problem replaces the others of
-    /// the value, which only follow from it.
-    pub(super) fn refuse_unexpanded_variables(&mut self) {
+    /// Refuses each value that refers to a variable. An overridden one does no harm, because a
+    /// file that Compose expands into the environment may also be read directly.
+    fn refuse_unexpanded_variables(&mut self) {
         for key in Key::ALL {
             let Some(SourcedValue { value, place }) = self.get(key) else { continue };
             if let Some(problem) = unexpanded_variable_problem(key, &value, &place) {
-                self.problems.retain(|it| it.place != place || !it.message.contains(key.name()));
                 self.problems.push(problem);
+                self.given.remove(&key);
+                self.refused.insert(key);
             }
         }
     }

@@ -81,6 +81,17 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     }
 }
 
+/// Decodes the content of a PEM file.
+///
+/// # Errors
+/// Fails if the file is not text. Windows exports certificates and keys in binary formats by
+/// default.
+pub fn decode_pem(bytes: &[u8]) -> Result<Vec<u8>, String> {
+    decode(bytes)
+        .map(String::into_bytes)
+        .map_err(|why| format!("{why}, or convert it to PEM if it is in DER or PKCS #12 format"))
+}
+
 /// Returns a line without its line ending.
 ///
 /// # Errors

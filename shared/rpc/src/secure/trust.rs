@@ -118,17 +118,6 @@ impl Trust {
     }
 }
 
-/// Decodes the content of a PEM file.
-///
-/// # Errors
-/// The file is not text. Windows exports certificates and keys in binary formats by default.
-#[doc(hidden)]
-pub fn decode_pem(bytes: &[u8]) -> Result<Vec<u8>, String> {
-    let text = dsync_core::text::decode(bytes);
-    text.map(String::into_bytes)
-        .map_err(|why| format!("{why}, or convert it to PEM if it is in DER or PKCS #12 format"))
-}
-
 /// Returns the fingerprints of the certificates in a PEM text.
 ///
 /// # Errors

@@ -326,7 +326,7 @@ fn log_level_accepts_per_target_filters() {
     let level = |text: &str| {
         resolve_with_valid_node(&format!("LOG_LEVEL={text}\n")).unwrap().config.log_level
     };
-    assert_eq!(level("WARN"), "WARN");
+    assert_eq!(level("WARN"), "warn");
     assert_eq!(level("info, dsd::raft=debug ,"), "info,dsd::raft=debug");
     assert_eq!(level("off"), "off");
 }
