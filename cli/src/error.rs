@@ -173,7 +173,8 @@ impl Failure {
             self.fault.effect = Effect::Done;
         }
         let repeat = format!(
-            "repeat with --request-id {}: lines already pushed are not duplicated",
+            "repeat with --request-id {}: lines already pushed are not duplicated, unless their \
+             jobs have been done for longer than the dedup window (2m by default)",
             hex_id(request_id)
         );
         self.fault.hint = Some(match self.fault.hint {

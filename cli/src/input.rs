@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
+use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use clap::Args;
@@ -69,15 +70,6 @@ impl<'a> Source<'a> {
             Self::File(given.strip_prefix('@').unwrap_or(given))
         }
     }
-
-    /// Opens the input for streaming.
-    pub(crate) fn open(self) -> Result<Box<dyn Read + Send>> {
-        match self {
-            Self::Text(text) => Ok(Box::new(io::Cursor::new(text.to_owned()))),
-            Self::Stdin => Ok(Box::new(io::stdin())),
-            Self::File(file) => open_file(Path::new(file)),
-        }
-    }
 }
 
 /// Returns a warning if the input defaulted to stdin because no argument was given, and stdin was
@@ -87,12 +79,13 @@ pub(crate) fn empty_stdin_warning(given: Option<&str>, bytes: &[u8], what: &str)
         .then(|| format!("the {what} is empty: no argument was given, and stdin is empty"))
 }
 
-/// Opens a file for reading.
-pub(crate) fn open_file(file: &Path) -> Result<Box<dyn Read + Send>> {
-    Ok(Box::new(
-        File::open(file)
-            .map_err(|error| unreadable_input_error(&file.display().to_string(), &error))?,
-    ))
+/// Opens a file for reading, or stdin.
+pub(crate) fn open(file: Option<&Path>) -> Result<File> {
+    let (name, opened) = match file.filter(|file| *file != Path::new("-")) {
+        Some(file) => (file.to_string_lossy(), File::open(file)),
+        None => ("stdin".into(), io::stdin().as_fd().try_clone_to_owned().map(File::from)),
+    };
+    opened.map_err(|error| unreadable_input_error(&name, &error))
 }
 
 /// Reads the whole input. Fails with `too_large_hint` if the input exceeds `max_bytes`.
@@ -105,7 +98,7 @@ pub(crate) fn bytes(
     let bytes = match *source {
         Source::Text(text) => text.as_bytes().to_vec(),
         Source::Stdin => read_up_to_limit(io::stdin().lock(), "stdin")?,
-        Source::File(file) => read_up_to_limit(open_file(Path::new(file))?, file)?,
+        Source::File(file) => read_up_to_limit(open(Some(Path::new(file)))?, file)?,
     };
     if bytes.len() > max_bytes {
         // If reading stopped at the limit, the input may be larger still.

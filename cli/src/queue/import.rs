@@ -1,7 +1,6 @@
 //! `dsctl queue import`.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use dsync_core::protocol::name::Name;
@@ -12,11 +11,12 @@ use dsync_ops::queue::{JobFields, cron};
 use dsync_ops::{Call, parse};
 
 use super::export::format::{Head, Line, ScheduleLine, VERSION};
+use super::line_reader::open_lines;
 use super::lines::{OtherLines, push_lines};
 use crate::ctx::{Ctx, random_id};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
-use crate::input::{bad_data_error, open_file};
+use crate::input::bad_data_error;
 use crate::verbs::Execute;
 
 /// Bring back what `queue export` wrote, from a file or stdin
@@ -40,11 +40,7 @@ pub(crate) struct Import {
 impl Execute for Import {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
         self.fields.template(ctx)?;
-        let from = match self.file.as_deref() {
-            None => Box::new(io::stdin()),
-            Some(file) if file == Path::new("-") => Box::new(io::stdin()),
-            Some(file) => open_file(file)?,
-        };
+        let from = Box::new(open_lines(self.file.as_deref())?);
         let queue = &self.queue;
         let mut rest = MetadataImporter { ctx, queue, limits: None, is_open: false };
         let pushed = push_lines(ctx, queue, &self.fields, from, &mut rest).await;

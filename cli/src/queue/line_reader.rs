@@ -1,10 +1,15 @@
 //! Reads the lines of a file or a pipe as they arrive.
 
 use std::collections::VecDeque;
-use std::io::{self, Read};
+use std::fs::File;
+use std::io::{self, Read, Seek as _, SeekFrom};
+use std::path::Path;
 
 use dsync_core::text::{BadLine, Decoder, line_content};
 use tokio::sync::mpsc;
+
+use crate::error::Result;
+use crate::input::{bad_data_error, open, unreadable_input_error};
 
 /// Maximum length of a line: the longest payload with every byte escaped, and the other fields.
 const LINE_MAX: usize = 4 * 1024 * 1024;
@@ -15,6 +20,25 @@ const READ_BYTES: usize = 8 * 1024;
 
 /// A line without its line ending, or the error that ended the input.
 pub(super) type Line = io::Result<String>;
+
+/// Opens a file of lines, or stdin.
+///
+/// A regular file is first checked to its end. Its first line in another encoding may come late, and
+/// the jobs before it could be done and forgotten by the time that the user has converted the file.
+pub(super) fn open_lines(file: Option<&Path>) -> Result<File> {
+    let mut from = open(file)?;
+    if from.metadata().is_ok_and(|about| about.is_file()) {
+        let unreadable = |error| unreadable_input_error("the input", &error);
+        let start = from.stream_position().map_err(unreadable)?;
+        for (number, line) in (1_u64..).zip(Lines::new(&from, LINE_MAX)) {
+            line.map_err(|why| {
+                bad_data_error(format!("line {number}: {why}; nothing was pushed"))
+            })?;
+        }
+        from.seek(SeekFrom::Start(start)).map_err(unreadable)?;
+    }
+    Ok(from)
+}
 
 /// Reads lines on a thread of its own, because a pipe may block for any time. Removes their outer
 /// white space.

@@ -1,11 +1,15 @@
 //! `dsctl queue push`: the payload comes from an argument, a file or stdin.
 
+use std::io::Read;
+use std::path::Path;
+
 use clap::Args;
 use dsync_core::queue::PAYLOAD_MAX;
 use dsync_ops::queue::delay_until;
 use dsync_ops::{Operation as _, human};
 
 use super::job::print_result;
+use super::line_reader::open_lines;
 use super::lines::push_lines;
 use super::plain_lines::PlainLines;
 use crate::ctx::Ctx;
@@ -25,8 +29,8 @@ const TOO_LARGE_HINT: &str = "store the payload elsewhere, and push a reference 
 /// acknowledged within the dedup window, nothing is added, unless --if-exists says otherwise. With
 /// --jsonl each line of a file or of stdin is a job: {"payload": JSON | "payload_base64": TEXT,
 /// "id", "priority", "delay", "at", "group", "headers": {}, …}; flags give the defaults for fields
-/// that a line omits. A line that cannot be read ends the command with exit code 65; the lines
-/// before it were pushed.
+/// that a line omits. A line that cannot be read ends the command with exit code 65; the error
+/// says how many jobs were pushed before it.
 #[derive(Debug, Args)]
 #[command(
     before_help = "Example:\n  dsctl queue push mails hello --priority 5 --delay 10m\n  dsctl queue push mails - --jsonl"
@@ -43,7 +47,7 @@ pub(crate) struct Push {
     /// Read one job in JSON from each line of stdin or of a file
     #[arg(long, conflicts_with_all = ["id", "wait", "literal"])]
     jsonl: bool,
-    /// Push each line of stdin or of a file as a job, without its line end; skip empty ones
+    /// Push each line of stdin or of a file as a job, without its line end; skip blank ones
     #[arg(long, conflicts_with_all = ["id", "wait", "jsonl", "literal"])]
     lines: bool,
 }
@@ -64,7 +68,8 @@ impl Execute for Push {
                 Some(file) => Source::from_file_argument(file),
                 None => Source::from_argument(None, self.input, "payload")?,
             };
-            let lines = source.open()?;
+            let file = if let Source::File(file) = source { Some(Path::new(file)) } else { None };
+            let lines: Box<dyn Read + Send> = Box::new(open_lines(file)?);
             let lines = if self.lines { Box::new(PlainLines::new(lines)) } else { lines };
             return push_lines(ctx, &verb.queue, &verb.fields, lines, &mut super::import::OnlyJobs)
                 .await;

@@ -39,6 +39,19 @@ async fn a_line_that_is_not_text_ends_the_push_with_its_cause() {
 }
 
 #[tokio::test]
+async fn a_file_in_another_encoding_pushes_nothing() {
+    let shell = Shell::start();
+    shell.run(r#"printf '{"payload": 1}\n{"payload": "Zo\353"}\n' > list"#).await.expect(0);
+    for push in
+        ["push q --lines list", "push q --lines < list", "push q --jsonl list", "import q list"]
+    {
+        let run = shell.run(&format!("dsctl queue {push}")).await;
+        assert!(run.expect(65).stderr.contains("line 2: the line is not UTF-8"), "{}", run.stderr);
+        shell.run("dsctl queue stats q").await.expect(66);
+    }
+}
+
+#[tokio::test]
 async fn a_short_line_is_pushed_while_its_pipe_is_still_open() {
     let shell = Shell::start();
     for line in [r"a\n", r"\377\376a\0\n\0"] {
