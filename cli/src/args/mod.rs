@@ -162,6 +162,9 @@ impl Command {
     /// Returns which connection settings the command needs.
     pub(crate) fn settings_scope(&self) -> SettingsScope {
         match self {
+            Self::Restore(args) if args.dry_run => SettingsScope::None,
+            Self::Raft(raft::Verb::Snapshot(args)) if args.reads_data_dir() => SettingsScope::None,
+            Self::Init(args) if args.change.is_some() => SettingsScope::Perhaps,
             Self::Lock(_)
             | Self::Queue(_)
             | Self::Cache(_)

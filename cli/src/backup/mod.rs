@@ -52,7 +52,7 @@ pub(crate) struct Restore {
     file: PathBuf,
     /// Only verify the file, and show what it holds
     #[arg(long)]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
 }
 
 /// Where a cluster keeps the state of a role.
@@ -212,10 +212,11 @@ pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
     }
     let names: Vec<&str> = parts.iter().map(|part| part.kind.as_str()).collect();
     let question = format!(
-        "Restore {} from {} ({})? It replaces all jobs or cached values of these roles.",
+        "Restore {} from {} ({}) into {}? It replaces all jobs or cached values of these roles.",
         file.display(),
         human::format_utc(parts.first().map_or(0, |part| part.saved_at.saturating_mul(1_000))),
-        names.join(", ")
+        names.join(", "),
+        ctx.settings.describe_cluster()
     );
     output::confirm(&question, ctx.settings.yes)?;
     let mut items = Vec::new();

@@ -42,7 +42,7 @@ pub(crate) struct Export {
     /// Name of the queue
     #[arg(value_parser = parse::name)]
     queue: Name,
-    /// File to write; - or nothing: stdout. Replacing one needs a confirmation, unless a script replaces its export of this queue
+    /// File to write; - or nothing: stdout. Replacing one needs a confirmation or --yes, unless a script replaces its export of this queue
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Include dead letters
@@ -86,6 +86,16 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
         copied = Source::new(ctx, &args.queue, &mut sink).write_export(args.dead, cluster) => copied,
         signal = signals.next_ending() => Err(interrupted_error(signal).on_stderr()),
     };
+    let copied = copied.and_then(|copied| match &file {
+        Some(file) if copied.counts.jobs == 0 && has_jobs_of_unknown_origin(file) => {
+            let question = format!(
+                "{} has jobs that may be from another cluster, and this export has none. Replace it?",
+                file.display()
+            );
+            output::confirm(&question, ctx.settings.yes).map(|()| copied)
+        }
+        _ => Ok(copied),
+    });
     let Copied { counts, has_changed } = match copied {
         Ok(copied) => copied,
         Err(failure) => {
@@ -142,6 +152,15 @@ fn confirm_replacement(file: &Path, queue: &Name, cluster: Option<&str>, ctx: &C
         Some(_) => return Ok(()),
     };
     output::confirm(&format!("{} {what}. Replace it?", file.display()), ctx.settings.yes)
+}
+
+/// Returns whether a file is an export with jobs that does not name its cluster, as one from stdout.
+fn has_jobs_of_unknown_origin(file: &Path) -> bool {
+    read_head(file).is_some_and(|head| head.cluster.is_none())
+        && File::open(file).is_ok_and(|open| {
+            let mut lines = BufReader::new(open).lines().map_while(std::io::Result::ok);
+            lines.any(|line| !Line::is_metadata_line(&line))
+        })
 }
 
 fn read_head(file: &Path) -> Option<Head> {

@@ -19,6 +19,13 @@ pub(crate) struct Snapshot {
     verb: Verb,
 }
 
+impl Snapshot {
+    /// Returns whether the command reads the files of a stopped node, and so needs no cluster.
+    pub(crate) fn reads_data_dir(&self) -> bool {
+        matches!(self.verb, Verb::Save(SnapshotSave { from: Some(_), .. }))
+    }
+}
+
 impl Execute for Snapshot {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
         match self.verb {

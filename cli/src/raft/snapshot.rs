@@ -207,7 +207,9 @@ pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
         Role::Cache => "keys",
     };
     let effect = if its == Role::Lock { "" } else { " It replaces the current ones." };
-    let question = format!("Restore {what} from {} ({size})?{effect}", file.display());
+    let cluster = ctx.settings.describe_cluster();
+    let question =
+        format!("Restore {what} from {} ({size}) into {cluster}?{effect}", file.display());
     output::confirm(&question, ctx.settings.yes)?;
     verify_snapshot(&mut from, file, total)?;
     ctx.renew_time();

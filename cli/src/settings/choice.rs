@@ -39,18 +39,23 @@ pub(crate) fn check_unambiguous(settings: &Settings) -> Result<()> {
     };
     let mut others = filter_by_handshake(others, None, is_node);
     if let Some(access) = settings.access.as_ref().filter(|_| !others.is_empty()) {
-        let is_ours = |class| matches!(class, DialClass::Ok | DialClass::Busy);
-        let ours = filter_by_handshake(others.clone(), Some(access), is_ours);
+        let ours = nodes_that_accept(access, others.clone());
         others.retain(|other| !ours.contains(other));
     }
     let Some(other) = others.first() else { return Ok(()) };
     let text = format!("this machine has two clusters: that of {NODE_FILE}, and one at {other}");
     Err(Failure::new(Code::InvalidArgument, text)
         .hint(format!(
-            "stop one, or choose with DSCTL_ENDPOINTS={} or DSCTL_ENDPOINTS={other}",
+            "stop one, or choose with DSCTL_ENDPOINTS={} or with DSCTL_CONTEXT=- DSCTL_ENDPOINTS={other}",
             own.join(",")
         ))
         .with_exit_code(Exit::Config))
+}
+
+/// Returns those of `addresses` at which a node accepts the credentials.
+pub(crate) fn nodes_that_accept(access: &Access, addresses: Vec<String>) -> Vec<String> {
+    let is_accepted = |class| matches!(class, DialClass::Ok | DialClass::Busy);
+    filter_by_handshake(addresses, Some(access), is_accepted)
 }
 
 fn port(address: &str) -> Option<&str> {

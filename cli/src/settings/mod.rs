@@ -84,6 +84,15 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Names the cluster that the command uses, for a question before a destructive change.
+    pub(crate) fn describe_cluster(&self) -> String {
+        let cluster = format!("the cluster at {}", self.endpoints.join(","));
+        match &self.context {
+            Some((name, _)) => format!("{cluster} (context {name})"),
+            None => cluster,
+        }
+    }
+
     /// Combines the sources, in this order: flag, variable, default context, built-in default.
     pub(crate) fn resolve(global: &Global, vars: Vars<'_>, way: SettingsScope) -> Result<Self> {
         let context_file = context::contexts_file_path(vars);

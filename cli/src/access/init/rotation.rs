@@ -5,6 +5,7 @@
 //! replaces. That reveals nothing, and leaves 192 random bits.
 
 use std::path::Path;
+use std::slice;
 
 use dsync::secure::ClusterSecret;
 use dsync_core::Code;
@@ -15,6 +16,8 @@ use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::confirm;
+use crate::settings::access::Access;
+use crate::settings::choice::nodes_that_accept;
 use crate::settings::files::{FileMode, replace, resolve_symlinks, swap};
 
 const RANDOM_BYTES: usize = 24;
@@ -72,6 +75,29 @@ pub(super) fn check_files(args: &Init) -> Result<()> {
     Ok(())
 }
 
+/// Fails if a node that accepts the secrets from `before` the step would refuse those `after` it.
+/// Nodes that are down or of another cluster accept neither.
+fn check_nodes(
+    after: &[ClusterSecret],
+    before: &[ClusterSecret],
+    why: &str,
+    ctx: &Ctx,
+) -> Result<()> {
+    let accepting = |secrets, addresses| match Access::from_secrets(secrets) {
+        Some(access) => nodes_that_accept(&access, addresses),
+        None => Vec::new(),
+    };
+    let mut behind = accepting(before, ctx.settings.endpoints.clone());
+    let ready = accepting(after, behind.clone());
+    behind.retain(|node| !ready.contains(node));
+    if behind.is_empty() {
+        return Ok(());
+    }
+    let text = format!("nothing was changed, because the nodes at {} {why}", behind.join(", "));
+    Err(Failure::new(Code::Conflict, text)
+        .hint("finish the previous step: give every node both secret files, and restart it"))
+}
+
 /// Performs one step, unless it is already done. Returns the secrets that the two files then hold.
 pub(super) fn perform_step(
     step: Change,
@@ -97,7 +123,7 @@ pub(super) fn perform_step(
         }
         (Change::Next, Some((SecondSecret::Old | SecondSecret::Unknown, _))) => {
             Err(Failure::new(Code::Conflict, format!("{name} already contains another secret"))
-                .hint("finish that change first: its last step is --change forget"))
+                .hint("finish that change first: its other steps are swap, and then forget"))
         }
         (Change::Swap, None) => {
             let text =
@@ -108,6 +134,9 @@ pub(super) fn perform_step(
             if matches!(kind, SecondSecret::Unknown) {
                 ask(format!("{name} may hold the old or the new secret. Switch to it?"))?;
             }
+            let with_new_token = [previous.clone(), secret.clone()];
+            let with_old_token = [secret.clone(), previous.clone()];
+            check_nodes(&with_new_token, &with_old_token, "do not know the new secret", ctx)?;
             swap(file, previous_file)?;
             Ok((previous, Some(secret)))
         }
@@ -115,7 +144,7 @@ pub(super) fn perform_step(
             ctx.out.note(&format!("{name} contains no second secret, so nothing was changed"));
             Ok((secret, None))
         }
-        (Change::Forget, Some((kind, _))) => {
+        (Change::Forget, Some((kind, previous))) => {
             match kind {
                 SecondSecret::Old => {}
                 SecondSecret::New => ask(format!(
@@ -126,6 +155,13 @@ pub(super) fn perform_step(
                     ask(format!("{name} may hold the old or the new secret. Delete it?"))?;
                 }
             }
+            let both = [previous, secret.clone()];
+            check_nodes(
+                slice::from_ref(&secret),
+                &both,
+                "use the secret that would be deleted",
+                ctx,
+            )?;
             replace(previous_file, "", FileMode::Owner)?;
             Ok((secret, None))
         }

@@ -49,8 +49,9 @@ pub(crate) async fn wait_until_token_refused(token: &Entry, ctx: &Ctx) -> Result
     };
     let tell = |text: String| ctx.out.report_success("TokenRevoked", json!({"name": name}), &text);
     if refuse + accept.len() == 0 {
-        return tell(format!(
-            "{name} revoked: nodes notice it within seconds; no node could be asked to confirm"
+        let text = format!("{name} was removed from the list, but no node has confirmed that");
+        return Err(Failure::new(Code::Timeout, text).hint(
+            "the token works until a node reads the changed file: check with `dsctl token list`",
         ));
     }
     let counted = format!("{refuse} of {all} nodes already refuse it{unheard}");

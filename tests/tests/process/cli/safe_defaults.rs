@@ -5,6 +5,7 @@ use dsync_tests::process::{Cluster, machines};
 use dsync_tests::source::root;
 
 use super::shell_doubts::Shell;
+use crate::security::cluster_tokens::enable_cluster_secret;
 
 /// Runs a script that must succeed. In it, `fails CODE COMMAND…` expects that exit code.
 async fn run_script(shell: &Shell, script: &str) -> String {
@@ -53,6 +54,8 @@ async fn a_file_is_replaced_only_by_a_later_copy_of_the_same_data() {
           dsctl $other $save nightly --yes; dsctl $other $save nightly
         done
         dsctl queue export q jobs; fails 64 dsctl queue export r jobs
+        dsctl queue export q >piped; dsctl $other queue purge q --confirm q
+        fails 64 dsctl $other queue export q piped; dsctl queue export q piped
         dsctl raft snapshot save locks; fails 64 dsctl raft snapshot save locks --role queue
         dsctl backup all; fails 64 dsctl raft snapshot save all
         fails 64 dsctl backup list; test ! -e list; dsctl backup ./list",
@@ -107,6 +110,42 @@ async fn each_step_of_a_secret_rotation_can_be_repeated() {
         done
         change next; change forget --yes; cmp cluster.secret new
         cp ../../old previous; fails 64 change swap; fails 64 change forget";
+    run_script(&Shell::start(), script).await;
+}
+
+#[tokio::test]
+async fn a_secret_rotation_does_not_run_ahead_of_the_nodes() {
+    let shell = Shell::start();
+    let setting = enable_cluster_secret();
+    let cluster = machines::start(1, &setting).await;
+    let script = format!(
+        r"{setting}export DSCTL_ENDPOINTS={}
+        change() {{ dsctl init --no-context --previous previous --change $@; }}
+        echo $CLUSTER_SECRET >cluster.secret; cp cluster.secret old
+        change next; fails 73 change swap; cmp cluster.secret old
+        change swap -e 127.0.0.1:1; fails 73 change forget; cmp previous old",
+        cluster.endpoints()
+    );
+    run_script(&shell, &script).await;
+}
+
+#[tokio::test]
+async fn a_revocation_that_reaches_no_node_is_no_success() {
+    let script = r"dsctl init --no-context; export CLUSTER_SECRET_FILE=cluster.secret
+        export DSCTL_ENDPOINTS=127.0.0.1:1
+        dsctl token create ci --role reader --file tokens
+        fails 75 dsctl token revoke ci --file tokens; fails 1 grep '^reader ci' tokens";
+    run_script(&Shell::start(), script).await;
+}
+
+#[tokio::test]
+async fn a_restore_names_the_cluster_that_it_would_overwrite() {
+    let script = r#"dsctl backup all; dsctl raft snapshot save one --role cache
+        dsctl context add production -e $DSCTL_ENDPOINTS
+        for file in all one; do
+          fails 64 dsctl restore $file --context production
+          grep "into the cluster at $DSCTL_ENDPOINTS (context production)" said
+        done"#;
     run_script(&Shell::start(), script).await;
 }
 

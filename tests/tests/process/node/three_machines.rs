@@ -103,6 +103,7 @@ async fn plain_dsctl_refuses_to_choose_between_two_clusters() {
             "{start} >log 2>&1 & dsctl -e 127.0.0.1:8001 cluster wait --for leader --timeout 60s
              for _ in $(seq 50); do dsctl -q cache get k 2>said || {{ code=$?; break; }}; done
              dsctl -e 127.0.0.1:{port} cache get k --timeout 30s
+             dsctl -e 127.0.0.1:{port} backup saved --timeout 30s; dsctl restore saved --dry-run || code=dry
              kill $!; wait; cat said; test \"$code\" = 78; grep '/etc/dsync/node.env.*127.0.0.1:' said"
         );
         run(&script).await.expect(0);
