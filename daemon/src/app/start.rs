@@ -36,7 +36,7 @@ fn execute(args: Args) -> ExitCode {
     match args.command {
         None => run_node_command(&args.node),
         Some(Command::Dev(dev)) => {
-            run_cluster_command("info", config::log_level(), async |recent| {
+            run_cluster_command("info", config::log_level().as_deref(), async |recent| {
                 Box::pin(dev::run(&dev, recent)).await
             })
         }
@@ -155,12 +155,12 @@ fn summarize_config(config: &NodeConfig) -> String {
 /// `asked` for no log level, `level` is used, and only warnings and errors are printed.
 fn run_cluster_command(
     level: &str,
-    asked: Option<String>,
+    asked: Option<&str>,
     work: impl AsyncFnOnce(Recent) -> ExitCode,
 ) -> ExitCode {
     let mut config = dev::lock_node_config(0, &[], Path::new(""));
     let init = if asked.is_some() { telemetry::init } else { telemetry::init_quiet };
-    config.log_level = match parse_log_level(asked.as_deref().unwrap_or(level)) {
+    config.log_level = match parse_log_level(asked.unwrap_or(level)) {
         Ok(level) => level,
         Err(why) => {
             let message = format!("LOG_LEVEL: {why}; set LOG_LEVEL=info");
