@@ -12,6 +12,7 @@ const SHELLS: [&str; 15] = [
     "ash", "bash", "busybox", "csh", "dash", "elvish", "fish", "ksh", "mksh", "nu", "pwsh", "sh",
     "tcsh", "yash", "zsh",
 ];
+const SHELL_OPTIONS_WITH_VALUE: [&str; 6] = ["--init-file", "--rcfile", "-o", "+o", "-O", "+O"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Process {
@@ -78,6 +79,21 @@ impl Process {
         // A login shell has a dash before its name, and some have a version after it.
         let name = program.unwrap_or_default().trim_matches(|c: char| !c.is_ascii_alphabetic());
         SHELLS.contains(&name)
+    }
+
+    /// Returns whether this shell was started without a script file or `-c`, so that it reads its
+    /// commands from stdin.
+    pub(super) fn is_interactive_shell(&self) -> bool {
+        let mut arguments = self.words.iter().skip(1);
+        while let Some(argument) = arguments.next() {
+            if SHELL_OPTIONS_WITH_VALUE.contains(&argument.as_str()) {
+                arguments.next();
+            } else if !argument.starts_with(['-', '+']) {
+                // This is the script file, or the text that follows `-c`.
+                return false;
+            }
+        }
+        true
     }
 
     /// Returns whether this process only runs `command`, as `timeout` and `sudo` do.

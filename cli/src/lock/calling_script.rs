@@ -28,6 +28,8 @@ pub(super) struct Caller {
     command: Vec<String>,
     /// The script's processes, nearest ancestor first.
     shells: Vec<String>,
+    /// Whether the nearest shell reads its commands from a user instead of a script.
+    pub(super) is_interactive: bool,
 }
 
 impl Caller {
@@ -41,6 +43,7 @@ impl Caller {
             command.push(one);
         }
         let nearest = all.next().filter(Process::is_shell);
+        let is_interactive = nearest.as_ref().is_some_and(Process::is_interactive_shell);
         let shells = std::iter::successors(nearest, |shell| {
             all.next().filter(|parent| shell.is_subshell_of(parent))
         });
@@ -50,6 +53,7 @@ impl Caller {
             namespace: pid_namespace_id(),
             command: command.into_iter().map(|one| one.key).collect(),
             shells: shells.take(RECORDED_PROCESSES_MAX).map(|one| one.key).collect(),
+            is_interactive,
         }
     }
 
@@ -60,30 +64,28 @@ impl Caller {
         format!("dsctl lock {lock} id {id} for {namespace} {}", shells.join(" "))
     }
 
-    /// Returns whether the caller has opened the session with this description: by its id if it has
-    /// one, and otherwise by its shell.
-    pub(super) fn has_opened(&self, description: &str) -> bool {
+    /// Returns how many processes lie between the caller and the owner of the session with this
+    /// description, or `None` if the session is not the caller's. A caller with an id is identified
+    /// by that alone, at distance 0.
+    pub(super) fn distance_to_owner(&self, description: &str) -> Option<usize> {
         let words: Vec<_> = description.split_whitespace().collect();
         let ["dsctl", "lock", lock, "id", id, "for", namespace, recorded @ ..] = words.as_slice()
         else {
-            return false;
+            return None;
         };
-        *lock == self.lock
-            && match &self.id {
-                Some(own) => own == id,
-                None => *namespace == self.namespace && self.is_same_script(recorded),
-            }
+        match &self.id {
+            _ if *lock != self.lock => None,
+            Some(own) => (own == id).then_some(0),
+            None if *namespace == self.namespace => self.distance_to_shell(recorded),
+            None => None,
+        }
     }
 
     /// A lock belongs to the subshell that acquired it, and passes to its parent when the subshell
-    /// exits. The shells above and below the owner may release it. A sibling may not, because it is
-    /// a parallel job.
-    fn is_same_script(&self, recorded: &[&str]) -> bool {
-        let nearest = self.command.iter().chain(self.shells.first());
-        let is_above = nearest.map(String::as_str).any(|key| recorded.contains(&key));
-        is_above || {
-            let owner = recorded.iter().find(|key| Process::is_running(key));
-            owner.is_some_and(|owner| self.shells.iter().any(|key| key == owner))
-        }
+    /// exits. The owner's own subshells may release it, because `$(…)` and pipelines run in them.
+    /// Its parent and its siblings may not, because they run in parallel with it.
+    fn distance_to_shell(&self, recorded: &[&str]) -> Option<usize> {
+        let owner = recorded.iter().find(|key| Process::is_running(key))?;
+        self.command.iter().chain(&self.shells).position(|key| key == owner)
     }
 }

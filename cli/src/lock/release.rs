@@ -18,11 +18,15 @@ use crate::exit::Exit;
 use crate::output::{self, human};
 use crate::verbs::{Execute, print};
 
+/// Explains why an id may not match, although `acquire` was given the same one.
+const ID_SCOPE_HINT: &str = "an id counts only within one machine or container, unless `acquire` \
+    and `release` both have the same --owner flag (DSCTL_OWNER is not enough)";
+
 /// Release a lock
 ///
 /// Without --token, --id or --owner, releases only what the same shell has acquired. For another
-/// grant of this owner, it asks at a terminal, and otherwise exits with 77. A lock held by a `dsctl`
-/// process, such as `lock run`, needs --token.
+/// grant of this owner, it asks in an interactive shell, even with --yes, and exits with 77 in a
+/// script. A lock held by a `dsctl` process, such as `lock run`, needs --token.
 ///
 /// Commands with one --id, or inside `lock run`, share a token, and each has a level of the lock.
 /// --session names one; otherwise the level that ends first is released. If its lease has ended,
@@ -33,13 +37,15 @@ use crate::verbs::{Execute, print};
 pub(crate) struct Release {
     #[command(flatten)]
     verb: lock::Release,
-    /// Owner that holds the lock
+    /// Owner label of the grant to release
     #[arg(
         long,
         value_name = "ID",
         value_parser = parse::name,
         conflicts_with = "token",
-        help = "Owner that holds the lock [env: DSCTL_OWNER] [default: user@host]"
+        help = "Release this owner's grant, whichever job has acquired it; with --id, only the \
+                grant acquired with the same two flags. DSCTL_OWNER only sets the label \
+                [default: user@host]"
     )]
     owner: Option<Name>,
     /// Release what was acquired with this --id, and with the same --owner if any
@@ -73,42 +79,61 @@ impl Release {
         let caller = Caller::identify(name, id);
         let mut own = Vec::new();
         for grant in holders.iter().filter(|grant| grant.owner == owner) {
-            if has_level(ctx, &caller, grant, &holders).await? {
-                own.push(grant.clone());
-            }
+            let distance = distance_to_level(ctx, &caller, grant, &holders).await?;
+            own.extend(distance.map(|distance| (distance, grant.clone())));
         }
-        if !own.is_empty() {
+        // A subshell that holds a permit means its own, and not that of its parent.
+        if let Some(nearest) = own.iter().map(|(distance, _)| *distance).min() {
+            own.retain(|(distance, _)| *distance == nearest);
+            let own: Vec<_> = own.into_iter().map(|(_, grant)| grant).collect();
             return Ok(find_single_grant(name, &owner, &own)?.token);
         }
-        let grant = find_single_grant(name, &owner, &holders)?;
+        let grant = find_single_grant(name, &owner, &holders).map_err(|failure| {
+            if self.id.is_some() && !holders.is_empty() {
+                failure.hint(ID_SCOPE_HINT)
+            } else {
+                failure
+            }
+        })?;
         if let Some(command) = lock::Release::fetch_dsctl_session_label(ctx, grant.session).await? {
             return Err(held_by_dsctl_error(name, grant, command));
         }
         let token = grant.token.0;
-        let how = match &self.id {
-            Some(id) => format!("with --id {id}"),
+        let (mismatch, cause) = match &self.id {
+            Some(id) => {
+                (format!("--id {id} does not match that grant"), format!("{ID_SCOPE_HINT}; "))
+            }
             None if self.owner.is_some() => return Ok(grant.token),
-            None => "by this shell".to_owned(),
+            None => ("was not acquired by this shell".to_owned(), String::new()),
         };
-        let why = format!("{name} is held by {owner} (token {token}), but was not acquired {how}");
-        if !output::is_interactive() {
+        let why = format!("{name} is held by {owner} (token {token}), but {mismatch}");
+        // A terminal alone does not mean that a user is present: CI runners give one to scripts.
+        if !(caller.is_interactive && output::is_interactive()) {
             let name = shell_word(name.as_str());
             return Err(Failure::new(Code::NotOwner, why).hint(format!(
-                "another job may be using it; to release it anyway, run \
+                "{cause}another job may be using the lock; to release it anyway, run \
                  `dsctl lock release {name} --token {token}`"
             )));
         }
-        output::confirm(&format!("{why}. Release it?"), ctx.settings.yes)?;
+        // Ignore --yes, because a sourced script looks like a command typed at the prompt.
+        output::confirm(&format!("{why}. Release it?"), false)?;
         // The time that the user took to answer does not count against the timeout.
         ctx.renew_time();
         Ok(grant.token)
     }
 }
 
-/// Returns whether the caller has acquired or entered `grant`, which is one of `holders`.
-async fn has_level(ctx: &Ctx, caller: &Caller, grant: &Holder, holders: &[Holder]) -> Result<bool> {
-    if find_session(ctx, grant.session).await?.is_some_and(|it| caller.has_opened(&it.meta)) {
-        return Ok(true);
+/// Returns the [distance](Caller::distance_to_owner) to the caller's level of `grant`, which is one
+/// of `holders`, or `None` if the caller has neither acquired nor entered it.
+async fn distance_to_level(
+    ctx: &Ctx,
+    caller: &Caller,
+    grant: &Holder,
+    holders: &[Holder],
+) -> Result<Option<usize>> {
+    let oldest = find_session(ctx, grant.session).await?;
+    if let Some(distance) = oldest.and_then(|it| caller.distance_to_owner(&it.meta)) {
+        return Ok(Some(distance));
     }
     // A lock shows only the session of its oldest level, so search the younger sessions.
     let mut next = (grant.count > 1).then_some(grant.session);
@@ -118,15 +143,15 @@ async fn has_level(ctx: &Ctx, caller: &Caller, grant: &Holder, holders: &[Holder
         };
         let (page, more) =
             query(ctx, LockRequest::Sessions { after, limit: u32::MAX }, read).await?;
-        let mut entrants = page.iter().filter(|it| {
+        let entrants = page.iter().filter(|it| {
             it.tickets == 0 && holders.iter().all(|holder| holder.session != it.session)
         });
-        if entrants.any(|it| caller.has_opened(&it.meta)) {
-            return Ok(true);
+        if let Some(distance) = entrants.filter_map(|it| caller.distance_to_owner(&it.meta)).min() {
+            return Ok(Some(distance));
         }
         next = page.last().filter(|_| more).map(|it| it.session);
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// Returns the error for a lock that a `dsctl` command holds. The caller's own lease may have
@@ -155,7 +180,7 @@ fn find_single_grant<'a>(name: &Name, owner: &Name, holders: &'a [Holder]) -> Re
             Code::NotOwner,
             format!("{owner} does not hold {name}: it is held by {}", refusal::holder_list(others)),
         )
-        .hint("name the holder with --owner, or the grant with --token")),
+        .hint("another job may be using it; to release a grant of your own, pass the --token that `lock acquire` printed")),
         (several, _) => {
             let tokens: Vec<_> = several.iter().map(|holder| holder.token.0.to_string()).collect();
             Err(Failure::new(

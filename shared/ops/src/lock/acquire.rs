@@ -60,7 +60,8 @@ pub struct AcquireOptions {
         long,
         value_name = "ID",
         value_parser = parse::name,
-        help = "Owner: a label for the holder [env: DSCTL_OWNER] [default: user@host]"
+        help = "Owner: a label for the holder. With this flag, but not with DSCTL_OWNER, --id also \
+                counts on other machines and containers [env: DSCTL_OWNER] [default: user@host]"
     )]
     owner: Option<Name>,
     /// What to do if the lock is held

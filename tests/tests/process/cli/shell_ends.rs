@@ -105,13 +105,6 @@ async fn releasing_an_http_lock_without_its_token_needs_the_owner_flag() {
 }
 
 #[tokio::test]
-async fn a_script_can_release_a_lock_that_its_running_subshell_acquired() {
-    let text = "(dsctl lock acquire a >/dev/null; touch held; until [ -e go ]; do sleep 0.05; done) &
-        until [ -e held ]; do sleep 0.05; done; dsctl lock release a >/dev/null; echo $?; touch go; wait";
-    assert_eq!(Shell::start().run(text).await.stdout, "0\n");
-}
-
-#[tokio::test]
 async fn lock_run_names_the_holder_while_waiting_and_times_out_even_with_again() {
     let shell = Shell::start();
     let text = "dsctl lock acquire m --owner ann --ttl 5m >/dev/null

@@ -118,7 +118,68 @@ async fn at_a_prompt_only_the_lock_of_another_shell_needs_a_confirmation() {
             script -qec 'bash --norc -i' /dev/null | grep -c y/N; dsctl lock list -o name
         step 'dsctl lock acquire b --ttl 5m'
         for answer in n y; do
-            echo $answer | script -qec 'dsctl lock release b' /dev/null | grep -c y/N; dsctl lock list -o name
+            printf '%s\n' 'dsctl lock release b --yes' $answer exit |
+                script -qec 'bash --norc -o vi -i' /dev/null | grep -c y/N; dsctl lock list -o name
         done";
     assert_prints(&Shell::start(), text, "0\n0\n1\nb\n1\n").await;
+}
+
+/// CI runners give their scripts a terminal.
+#[tokio::test]
+async fn a_script_at_a_terminal_is_neither_asked_nor_confirmed_by_yes() {
+    let text = r#"step 'dsctl lock acquire a --ttl 5m'
+        echo 'dsctl lock release a; exit $?' > job
+        for yes in 0 1; do for job in 'bash job' 'sh -ec ". ./job"' 'dsctl lock release a'; do
+            echo y | DSCTL_YES=$yes script -qec "$job" /dev/null >/dev/null; echo $?
+        done; done"#;
+    assert_prints(&Shell::start(), text, "0\n77\n77\n77\n77\n77\n77\n").await;
+}
+
+/// A shell replaces a subshell with its last command, whose parent is then the main shell.
+#[tokio::test]
+async fn a_refused_sibling_or_parent_leaves_the_lock_of_a_running_subshell_alone() {
+    let shell = Shell::start();
+    let text = "cat > job <<'END'
+        rm -f held go
+        (dsctl lock acquire a --ttl 5m; touch held; until [ -e go ]; do sleep 0.05; done; dsctl lock release a) >/dev/null &
+        until [ -e held ]; do sleep 0.05; done
+        (dsctl lock acquire a; dsctl lock release a); echo $?
+        dsctl lock release a; echo $?
+        touch go; wait $!; echo $?
+END";
+    for program in ["sh", "bash"] {
+        assert_prints(&shell, &format!("{text}\n{program} job"), "77\n77\n0\n").await;
+    }
+}
+
+#[tokio::test]
+async fn each_subshell_releases_its_own_permit() {
+    let text = "take() { dsctl lock acquire a --permits 1/4 --ttl 5m -o token; }
+        take > main; touch held
+        for _ in 1 2 3; do
+            (take >> held; until [ $(wc -l < held) = 3 ]; do sleep 0.05; done; dsctl lock release a) >/dev/null &
+        done; wait
+        dsctl lock show a -o json | jq -r '.holders[].token' | diff - main && echo kept";
+    assert_prints(&Shell::start(), text, "kept\n").await;
+}
+
+#[tokio::test]
+async fn a_release_in_another_container_explains_the_scope_of_an_id() {
+    let shell = Shell::start();
+    let container =
+        "container() { unshare -rpf --mount-proc dsctl lock \"$@\" >/dev/null; echo $?; }";
+    for (lock, label) in [("a", "ci"), ("b", "other")] {
+        let text = format!(
+            "{container}; DSCTL_OWNER=ci step 'dsctl lock acquire {lock} --ttl 5m --id job7'
+            DSCTL_OWNER={label} container release {lock} --id job7"
+        );
+        let said = assert_prints(&shell, &text, "0\n77\n").await;
+        assert!(said.contains("same --owner flag") && !said.contains("not acquired"), "{said}");
+    }
+    let said = assert_prints(&shell, "step 'dsctl lock release a'", "77\n").await;
+    assert!(!said.contains("--owner"), "{said}");
+    let text = format!(
+        "{container}; for verb in acquire release; do container $verb c --id job7 --owner ci; done"
+    );
+    assert_prints(&shell, &text, "0\n0\n").await;
 }
