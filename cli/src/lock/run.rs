@@ -15,7 +15,7 @@ use crate::ctx::random_id;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{human, ids};
-use crate::settings::LOCK_IDS;
+use crate::settings::{LOCK_IDS, LOCK_TOKEN};
 use crate::signals::{Signals, exit_code_for_signal, interrupted_error};
 use crate::verbs::Execute;
 
@@ -197,7 +197,7 @@ fn child_environment(held: &Acquired, ask: &AcquireRequest) -> Vec<(&'static str
     };
     vec![
         ("DSYNC_LOCK_NAME", lines(|grant| grant.lock.to_string())),
-        ("DSYNC_LOCK_TOKEN", lines(|grant| grant.token.0.to_string())),
+        (LOCK_TOKEN, lines(|grant| grant.token.0.to_string())),
         ("DSYNC_LOCK_MODE", lines(|grant| ids::format_mode(grant.mode))),
         ("DSYNC_LOCK_SESSION", held.session.0.to_string()),
         ("DSYNC_LOCK_OWNER", ask.owner.to_string()),

@@ -49,6 +49,8 @@ pub(crate) fn read_env_var(name: &str) -> Option<String> {
 
 /// The environment variable that holds the ids of the enclosing `lock run` commands.
 pub(crate) const LOCK_IDS: &str = "DSYNC_LOCK_IDS";
+/// The environment variable that holds the tokens of the nearest enclosing `lock run`.
+pub(crate) const LOCK_TOKEN: &str = "DSYNC_LOCK_TOKEN";
 
 /// The settings of this run.
 #[derive(Debug, Clone)]
@@ -70,6 +72,8 @@ pub(crate) struct Settings {
     pub(crate) owner: String,
     /// The ids of the enclosing `lock run` commands.
     pub(crate) lock_ids: String,
+    /// The tokens of the nearest enclosing `lock run`, one per line.
+    pub(crate) lock_tokens: String,
     /// The path of the contexts file.
     pub(crate) context_file: Option<PathBuf>,
     /// Endpoints that a flag or variable names, for `context add`.
@@ -149,6 +153,7 @@ impl Settings {
             },
             owner: vars("DSCTL_OWNER").unwrap_or_else(|| user_at_host(vars)),
             lock_ids: vars(LOCK_IDS).unwrap_or_default(),
+            lock_tokens: vars(LOCK_TOKEN).unwrap_or_default(),
             context_file,
             has_default_endpoints: place.is_default || place.endpoints == local_endpoints(),
             is_cluster_unnamed: place.is_default,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dsync::oneshot_acquire::{self, AcquireRequest, Service as _, Waiting};
 use dsync::wait::drive;
 use dsync_core::lock::wait::{End, Wait, Withdrawal};
-use dsync_core::lock::{Grant, Lease, Outcome, RequestKey, SessionId};
+use dsync_core::lock::{Grant, Holder, Lease, Outcome, RequestKey, SessionId};
 use dsync_core::{Code, Effect};
 use futures::FutureExt as _;
 
@@ -198,7 +198,7 @@ async fn acquire(
     for holder in preempted_holders(ctx, ask, &pending).await {
         ctx.out.note(&holder.describe());
     }
-    let text = pending.grants.err().map(|waiting| waiting_text(&what, &waiting));
+    let text = pending.grants.err().map(|waiting| waiting_text(ctx, &what, &waiting));
     waiting.replace(text.clone());
     let end = match text {
         Some(text) => {
@@ -261,8 +261,16 @@ fn expired_grant_error(what: &str, repeated: bool) -> Failure {
     Failure::new(Code::SessionExpired, format!("{what} was granted {when}")).hint(hint)
 }
 
-fn waiting_text(what: &str, Waiting { position, blockers }: &Waiting) -> String {
+fn waiting_text(ctx: &Ctx, what: &str, Waiting { position, blockers }: &Waiting) -> String {
+    let is_enclosing = |holder: &Holder| {
+        ctx.settings.lock_tokens.lines().any(|token| token.parse() == Ok(holder.token.0))
+    };
     match blockers.first() {
+        Some(first) if blockers.iter().all(is_enclosing) => format!(
+            "waiting for {what} (position {position}): another command of {} inside the same \
+             `lock run` has its turn; to run together, give both --shared or the same --id",
+            first.owner
+        ),
         Some(first) => format!("waiting for {what}, held by {} (position {position})", first.owner),
         None => format!("waiting for {what} (position {position})"),
     }

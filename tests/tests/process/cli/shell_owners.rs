@@ -121,6 +121,23 @@ async fn a_sibling_that_waits_for_its_turn_is_shown_and_can_give_up() {
 }
 
 #[tokio::test]
+async fn a_nested_command_says_that_it_waits_for_its_turn() {
+    let cluster = Cluster::start(1).await;
+    let steps = "dsctl lock acquire x --ttl 10m >/dev/null; dsctl lock run x -- true 2>said &
+        until grep -qs waiting said; do sleep 0.05; done; kill $!; wait; cat said";
+    fs::write(cluster.folder().join("steps"), steps).unwrap();
+    let run = run_bash_script(&cluster, "dsctl lock run x -- bash -e steps").await;
+    let said = &run.expect(0).stdout;
+    assert!(
+        said.contains("same `lock run`") && said.contains("--shared or the same --id"),
+        "{run}"
+    );
+    // Now the level that `lock acquire` has left blocks a command of another `lock run`.
+    let run = run_bash_script(&cluster, "dsctl lock run y -- dsctl lock run x -w 3 -- true").await;
+    assert!(!run.expect(75).stderr.contains("its turn"), "{run}");
+}
+
+#[tokio::test]
 async fn a_deadlock_across_several_commands_has_one_victim() {
     let cluster = Cluster::start(1).await;
     // Each script requests its second lock only after the other script holds that lock.
