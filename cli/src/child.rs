@@ -2,6 +2,7 @@
 //! command has its own process group, it gets the terminal when it needs it, and is killed with its
 //! descendants when the lease ends. On Linux, a guardian also kills them when dsctl dies.
 
+mod daemon_helpers;
 mod guardian;
 mod leftovers;
 mod orphans;
@@ -38,6 +39,7 @@ use self::stop::Stop;
 use self::terminal::TerminalGuard;
 
 pub(crate) use guardian::GUARDIAN_NAME;
+pub(crate) use leftovers::LeftoverPolicy;
 pub(crate) use orphans::inherit_orphans;
 pub(crate) use stop::SHORT_GRACE;
 pub(crate) use system::exit_by_signal;

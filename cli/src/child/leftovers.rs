@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
+use super::daemon_helpers::daemon_helpers;
 use super::process_tree::{Process, descendants};
 use super::stop::{EXIT_POLL_INTERVAL, WAIT_NOTICE_DELAY, describe_processes};
 use super::system::boot_time;
@@ -20,9 +21,19 @@ use super::{Child, POLL_INTERVAL};
 /// How long helper processes, such as the `tee` in `> >(tee log)`, get to finish before
 /// `--stop-leftovers` stops them.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
-/// The same after a failure. It is longer, because nobody has asked to cut off the log that explains
-/// the failure.
-const SETTLE_TIME_AFTER_FAILURE: Duration = Duration::from_secs(1);
+/// The same without that flag. It is longer, because nobody has asked to cut off the log that
+/// explains why the command has ended.
+const DEFAULT_SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// What happens to the leftovers of a command that has succeeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeftoverPolicy {
+    Await,
+    /// They are stopped, but daemons keep running.
+    Stop,
+    /// They are stopped, and so are daemons, also after a failure.
+    StopWithDaemons,
+}
 
 /// The progress of waiting for leftovers. Times are readings of the boot clock.
 #[derive(Debug)]
@@ -39,13 +50,12 @@ pub(super) struct Leftovers {
 }
 
 impl Child {
-    /// Makes [`Self::wait`] wait for the leftovers of a command that has exited by itself. With
-    /// `stops_all`, they are stopped even after a success, and daemons are too. Returns false if
-    /// there are none.
+    /// Makes [`Self::wait`] wait for the leftovers of a command that has exited by itself. Returns
+    /// false if there are none.
     pub(crate) fn await_leftovers(
         &mut self,
         status: ExitStatus,
-        stops_all: bool,
+        policy: LeftoverPolicy,
         grace: Duration,
     ) -> bool {
         let has_leftovers = match &self.guardian {
@@ -56,16 +66,16 @@ impl Child {
             return false;
         }
         let since = boot_time();
-        let stop_at = if stops_all {
-            Some(since + SETTLE_TIME)
-        } else {
-            (!status.success()).then_some(since + SETTLE_TIME_AFTER_FAILURE)
+        let stop_at = match policy {
+            LeftoverPolicy::Await if status.success() => None,
+            LeftoverPolicy::Await | LeftoverPolicy::Stop => Some(since + DEFAULT_SETTLE_TIME),
+            LeftoverPolicy::StopWithDaemons => Some(since + SETTLE_TIME),
         };
         self.leftovers = Some(Leftovers {
             since,
             stop_at,
             grace,
-            spares_daemons: !stops_all,
+            spares_daemons: policy != LeftoverPolicy::StopWithDaemons,
             next_check: since,
             has_reported_wait: false,
         });
@@ -75,6 +85,13 @@ impl Child {
     /// Returns whether the command has exited, and [`Self::wait`] waits for its leftovers.
     pub(crate) fn is_awaiting_leftovers(&self) -> bool {
         self.leftovers.is_some()
+    }
+
+    /// Names the leftovers that are still awaited, if the command itself has succeeded.
+    pub(crate) fn describe_unfinished_leftovers(&self) -> Option<String> {
+        let is_waiting = self.is_awaiting_leftovers() && !self.is_stopping();
+        self.status.filter(|status| is_waiting && status.success())?;
+        Some(describe_processes(&self.running_processes()?))
     }
 
     pub(super) fn spares_daemons(&self) -> bool {
@@ -126,7 +143,7 @@ impl Child {
         {
             self.out.note_in_background(format!(
                 "{} has ended; keeping its lease and waiting for {} to exit (start a daemon with \
-                 setsid)",
+                 setsid, or pass --stop-leftovers)",
                 self.label,
                 describe_processes(processes)
             ));
@@ -140,9 +157,13 @@ impl Child {
         // The guardian is alive, so an empty list has missed a process.
         let known = Process::read(guardian.as_raw_pid()).filter(|_| !all.is_empty());
         let Some(Process { id, session, .. }) = known else { return Some(all) };
+        let helpers = daemon_helpers(&all, session);
         // A daemon may never reap a child that it has forked before it left the session.
-        let is_awaited =
-            |one: &Process| one.session == session && (!one.is_zombie || one.parent == id);
+        let is_awaited = |one: &Process| {
+            one.session == session
+                && (!one.is_zombie || one.parent == id)
+                && !helpers.contains(&one.id)
+        };
         if !all.iter().any(is_awaited) {
             // A scan can miss a process that forks and exits meanwhile. So confirm the result by a
             // second scan, and by asking the kernel for the command's group.

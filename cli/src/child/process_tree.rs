@@ -78,7 +78,11 @@ impl Process {
 
     /// Returns the name and id of the process, for use in messages.
     pub(super) fn label(self) -> String {
-        format!("{} (pid {})", self.read_proc_file("comm").trim_end(), self.id)
+        match self.read_proc_file("comm").trim_end() {
+            // The process has exited since it was listed.
+            "" => format!("pid {}", self.id),
+            name => format!("{name} (pid {})", self.id),
+        }
     }
 
     fn read_proc_file(self, name: &str) -> String {

@@ -170,7 +170,7 @@ impl Child {
         let last_moment = self.stop.deadline.map(|deadline| deadline.saturating_sub(KILL_LEAD));
         if now >= last_moment.map_or(grace_end, |last| last.min(grace_end)) {
             if self.status.is_some() {
-                self.report_leftover_processes("killing", &processes);
+                self.report_leftover_processes("killing", &describe_processes(&processes));
             } else {
                 let had_no_grace =
                     self.stop.deadline.is_some_and(|deadline| deadline <= grace.start);
@@ -187,12 +187,16 @@ impl Child {
         }
         let elapsed = now.saturating_sub(grace.start);
         let terminated_before = self.stop.terminated.len();
+        // Read the names first, because they disappear with the processes.
+        let is_unreported = self.status.is_some() && !self.stop.has_reported_leftovers;
+        let names = is_unreported.then(|| describe_processes(&processes));
         self.send_term(&processes, elapsed >= grace.length / 4 * 3);
         self.status?;
         if self.stop.terminated.len() > terminated_before
-            && !std::mem::replace(&mut self.stop.has_reported_leftovers, true)
+            && let Some(names) = names
         {
-            self.report_leftover_processes("stopping", &processes);
+            self.stop.has_reported_leftovers = true;
+            self.report_leftover_processes("stopping", &names);
         }
         if elapsed >= WAIT_NOTICE_DELAY
             && !std::mem::replace(&mut self.stop.has_reported_wait, true)
@@ -285,12 +289,11 @@ impl Child {
         self.check_signalable().is_ok()
     }
 
-    fn report_leftover_processes(&self, verb: &str, leftovers: &[Process]) {
+    fn report_leftover_processes(&self, verb: &str, leftovers: &str) {
         let code = self.status.and_then(|status| termination_signal(status).and(status.code()));
         let why = code.map(|code| format!(" with exit code {code}, which usually means a signal"));
         let label = &self.label;
         let why = why.unwrap_or_default();
-        let leftovers = describe_processes(leftovers);
         self.out.note_in_background(format!(
             "{label} has ended{why}; {verb} its remaining processes: {leftovers}"
         ));

@@ -183,7 +183,7 @@ async fn without_a_guardian_the_group_is_awaited_after_a_success_and_stopped_aft
         );
         let (mut child, _stdout) = start_in_plain_group(&format!("({step}) & exit {code}")).await;
         let status = child.wait().await.unwrap();
-        assert!(child.await_leftovers(status, false, Duration::from_secs(20)));
+        assert!(child.await_leftovers(status, LeftoverPolicy::Await, Duration::from_secs(20)));
         assert_eq!(child.wait().await.unwrap().code(), Some(code));
         assert_eq!(std::fs::read_to_string(&log).unwrap(), expected);
     }
@@ -194,6 +194,6 @@ async fn a_command_without_leftovers_needs_no_further_wait() {
     let guarded = start_command(&["true"], &[]).unwrap();
     for mut child in [guarded, start_in_plain_group("echo ready").await.0] {
         let status = child.wait().await.unwrap();
-        assert!(!child.await_leftovers(status, false, Duration::ZERO));
+        assert!(!child.await_leftovers(status, LeftoverPolicy::Await, Duration::ZERO));
     }
 }

@@ -112,7 +112,8 @@ pub(crate) struct Run {
     /// the cluster holds the locks for the rest
     #[arg(long, value_name = "DURATION", value_parser = parse::ttl, allow_hyphen_values = true)]
     pub(crate) hold_at_least: Option<Duration>,
-    /// After a loss of the locks, wait for them again and run the command again
+    /// After a loss of the locks, wait for them again and run the command again. When the command
+    /// exits, its background processes are stopped, so that a standby can take over
     #[arg(long, conflicts_with_all = ["no_wait", "hold_at_least", "skip_exit_code"])]
     pub(crate) again: bool,
     /// Time between TERM and KILL; shorter if the lock is being lost, or --max-hold is
@@ -131,7 +132,8 @@ pub(crate) struct Run {
         long,
         value_name = "ID",
         value_parser = parse::name,
-        help = "Owner: a label for the holder [env: DSCTL_OWNER] [default: user@host]"
+        help = "Owner: a label for the holder. With this flag, but not with DSCTL_OWNER, --id also \
+                counts on other machines and containers [env: DSCTL_OWNER] [default: user@host]"
     )]
     pub(crate) owner: Option<Name>,
     /// What to do if the lock is held

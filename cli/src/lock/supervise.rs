@@ -7,7 +7,7 @@ use dsync_core::Code;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use crate::child::{self, Child};
+use crate::child::{self, Child, LeftoverPolicy};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::signals::{ENDING, Signals, exit_code_for_signal};
@@ -114,7 +114,15 @@ async fn must_wait_for_leftovers(
         child.stop(grace);
         return true;
     }
-    child.await_leftovers(status, args.stop_leftovers, grace)
+    let policy = if args.stop_leftovers {
+        LeftoverPolicy::StopWithDaemons
+    } else if args.again {
+        // A sidecar that outlives the leader would keep every standby waiting.
+        LeftoverPolicy::Stop
+    } else {
+        LeftoverPolicy::Await
+    };
+    child.await_leftovers(status, policy, grace)
 }
 
 fn loss_reason(lease_state: &LeaseState) -> String {

@@ -16,7 +16,7 @@ use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
 use tokio::sync::watch;
 
 use super::args::Work;
-use crate::child::{self, Child, SHORT_GRACE, SpawnOptions};
+use crate::child::{self, Child, LeftoverPolicy, SHORT_GRACE, SpawnOptions};
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -117,8 +117,9 @@ pub(super) async fn run_job(
         capture_stdout(stdout, &printed),
         forward_stderr(stderr, &tail),
     );
+    let mut unfinished = None;
     let end = wait_while_driving_pipes(
-        supervise_command(ctx, args, &job, &mut child, stage),
+        supervise_command(ctx, args, &job, &mut child, stage, &mut unfinished),
         Box::pin(talking),
     )
     .await;
@@ -133,6 +134,13 @@ pub(super) async fn run_job(
         ctx.out.note_in_background(format!("job {}: {why}", delivered.id()));
         error_text(&why, &tail.borrow())
     };
+    let unfinished =
+        unfinished.map(|names| format!("the command had succeeded, but left {names} running"));
+    if let (Some(why), Ok(End::GivenBack | End::Stopped(StopReason::LeaseLost))) =
+        (&unfinished, &end)
+    {
+        ctx.out.note_in_background(format!("job {}: not acknowledged: {why}", delivered.id()));
+    }
     let verdict = match end {
         Ok(End::Itself(status)) if status.success() => Verdict::Done,
         // The command inherits the worker's stdout. With that pipe closed, every other job would
@@ -147,7 +155,8 @@ pub(super) async fn run_job(
         }
         Ok(End::Stopped(StopReason::Cancelled)) => Verdict::Cancelled,
         Ok(End::Stopped(limit @ StopReason::TimeLimit(_))) => {
-            Verdict::TooSlow(failed(limit.to_string()))
+            let cause = unfinished.map(|why| format!("; {why}")).unwrap_or_default();
+            Verdict::TooSlow(failed(format!("{limit}{cause}")))
         }
         Ok(End::GivenBack) => return release_job(ctx, job).await,
         Err(failure) => return requeue_after_worker_failure(ctx, job, failure).await,
@@ -318,18 +327,22 @@ async fn failed_during_shutdown(
     tokio::time::timeout(patience, ends).await.is_ok()
 }
 
-/// Waits until the command and its leftovers end, or stops them.
+/// Waits until the command and its leftovers end, or stops them. If it stops the leftovers of a
+/// command that has succeeded, it stores their names in `unfinished`.
 async fn supervise_command(
     ctx: &Ctx,
     args: &Work,
     job: &Delivered,
     child: &mut Child,
     mut stage: watch::Receiver<Stage>,
+    unfinished: &mut Option<String>,
 ) -> Result<End> {
     child.label = format!("the command of job {}", job.id());
     // How long before the lease expires TERM is sent. This is short, so that jobs survive long
     // outages.
     let notice = SHORT_GRACE.min(job.lease().saturating_sub(LEASE_WITHOUT_NOTICE) / 10);
+    let policy =
+        if args.stop_leftovers { LeftoverPolicy::StopWithDaemons } else { LeftoverPolicy::Await };
     let mut end = None;
     loop {
         let now = ctx.net().boot_time();
@@ -345,6 +358,7 @@ async fn supervise_command(
         let reason = reason.or_else(|| until_expiry.is_none().then_some(StopReason::LeaseLost));
         end = end.or(reason.map(End::Stopped));
         if end.is_some() {
+            *unfinished = unfinished.take().or_else(|| child.describe_unfinished_leftovers());
             child.stop(args.grace);
         }
         let pause = until_expiry.unwrap_or(notice).min(notice).max(POLL_INTERVAL_MIN);
@@ -371,7 +385,7 @@ async fn supervise_command(
             || failed_during_shutdown(child, status, &mut stage).await
         {
             end = Some(End::Itself(status));
-        } else if !child.await_leftovers(status, args.stop_leftovers, args.grace) {
+        } else if !child.await_leftovers(status, policy, args.grace) {
             return Ok(End::Itself(status));
         }
     }

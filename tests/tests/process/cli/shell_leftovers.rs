@@ -58,6 +58,60 @@ async fn a_daemon_is_neither_awaited_nor_stopped_with_the_other_processes() {
 }
 
 #[tokio::test]
+async fn a_leader_that_exits_stops_its_sidecar_but_not_its_daemon() {
+    let job = format!("{DAEMON}; sh step & until [ -s pid ]; do sleep 0.05; done");
+    let script =
+        "await said waiting; touch go; wait $!; echo $?; cat log; kill $(cat daemon) && echo runs";
+    run_job(&Shell::start(), "lock run l --again", &job, script, "0\nstopped\nruns\n").await;
+}
+
+/// The daemon is like an ssh master with `ControlPersist`, and `cat` like its proxy.
+#[tokio::test]
+async fn a_process_that_only_serves_a_daemon_is_not_awaited() {
+    let shell = Shell::start();
+    let job = r#"python3 -c 'import os, subprocess, time
+proxy = subprocess.Popen("cat; true", shell=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+open("daemon", "w").write(str(os.getpid()))
+os.setsid()
+time.sleep(900)' >/dev/null 2>&1 &"#;
+    let script =
+        "timeout 30 tail --pid=$! -f /dev/null; echo $?; kill $(cat daemon) && wait && echo runs";
+    for verb in VERBS {
+        run_job(&shell, verb, job, script, "0\nruns\n").await;
+    }
+    // This step has merely inherited the same pipes as the daemon.
+    let job =
+        "echo | { setsid sleep 90 <&0 & echo $! > daemon; sh step <&0 & } > >(exec setsid cat)";
+    let script = "await said waiting; leased; touch go; wait $!; kill $(cat daemon); grep -ce --stop-leftovers said";
+    run_job(&shell, "lock run l", job, script, "1\n1\n").await;
+}
+
+#[tokio::test]
+async fn a_job_that_is_stopped_after_its_command_succeeded_names_the_remaining_process() {
+    let shell = Shell::start();
+    let cause = "grep -c 'had succeeded, but left sleep (pid [0-9]*) running'";
+    let script = format!("await said waiting; kill $!; wait $!; {cause} said");
+    run_job(&shell, "queue work q --stop-timeout 0", "sleep 90 &", &script, "1\n").await;
+    let text = format!(
+        "dsctl queue push slow x --id j --time-limit 3s --max-attempts 1 >/dev/null
+        dsctl queue work slow --max-jobs 1 -- sh -c 'sleep 90 &' >/dev/null
+        dsctl queue dlq list slow -o json | {cause}"
+    );
+    let run = shell.run(&text).await;
+    assert!(run.code == 0, "{run}");
+}
+
+/// A process can exit as soon as it gets TERM, and its name is then gone.
+#[tokio::test]
+async fn stopped_processes_are_reported_by_name() {
+    let text = "for _ in $(seq 20); do
+            dsctl lock run l --stop-leftovers -- sh -c 'sleep 90 & sleep 90 & sleep 90 &' 2>&1
+        done | grep -oE '[a-z] [(]pid ' | wc -l";
+    let run = Shell::start().run(text).await;
+    assert_eq!(run.stdout, "60\n", "{run}");
+}
+
+#[tokio::test]
 async fn a_zombie_that_a_daemon_never_reaps_is_not_awaited() {
     let job = "sh -c 'echo $$ > daemon; sleep 0.2 & exec setsid sleep 900' >/dev/null 2>&1 &";
     let script = "wait $!; echo $?; kill $(cat daemon)";
@@ -140,7 +194,8 @@ async fn the_lock_is_kept_for_a_process_of_another_user_that_cannot_be_stopped()
 async fn the_curl_recipes_await_and_stop_background_processes() {
     let shell = Shell::start();
     let start = r#"source <(awk '/^```/ { code = /^```bash/; next } code' curl.md)
-        nodes=("$DSCTL_ENDPOINTS") DS_TIMEOUT=30 DS_DRAIN=1"#;
+        nodes=("$DSCTL_ENDPOINTS") DS_TIMEOUT=30 DS_DRAIN=1
+        strict() { set -euo pipefail; "$@"; }"#;
     let job = format!(
         "{DAEMON}; sh step & until [ -s pid ]; do sleep 0.05; done; echo $$ > command; exit $1"
     );
@@ -153,7 +208,11 @@ async fn the_curl_recipes_await_and_stop_background_processes() {
     for (recipe, code, action, expected) in [
         ("with_lock l 60 0", 0, "leased; touch go", "1\n0\nfinished\n"),
         ("with_lock l 60 0", 0, "kill $!", "130\nstopped\n"),
+        ("with_lock l 60 0", 0, "kill -HUP $!", "130\nstopped\n"),
         ("with_lock l 60 0", 3, ":", "3\nstopped\n"),
+        ("strict with_lock l 60 0", 3, ":", "3\nstopped\n"),
+        ("work q 60", 0, "kill -HUP $!; touch go", "0\nfinished\n"),
+        ("strict work q 60", 0, "leased; touch go", "1\n0\nfinished\n"),
         ("work q 60", 0, "leased; touch go", "1\n0\nfinished\n"),
     ] {
         let text = format!(
