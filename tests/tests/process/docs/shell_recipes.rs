@@ -75,6 +75,15 @@ async fn the_cron_recipe_runs_its_job_on_only_one_host() {
 }
 
 #[tokio::test]
+async fn the_cron_recipe_stops_a_background_process_that_never_ends() {
+    let (cluster, commands) = set_up_recipe("--hold-at-least").await;
+    fs::write(cluster.folder().join("report.sh"), "#!/bin/sh\nsleep 300 &\n").unwrap();
+    let shortened = commands.replace("least 50", "least 1").replace("hold 6h", "hold 3");
+    run_shell(&cluster, &shortened).await.expect(80);
+    cluster.dsctl(&["lock", "acquire", "nightly/report", "-w", "60"]).await.expect(0);
+}
+
+#[tokio::test]
 async fn the_deploy_recipe_does_not_run_without_the_lock() {
     let (cluster, commands) = set_up_recipe("--fencing-token").await;
     run_shell(&cluster, &commands).await.expect(0);
