@@ -291,7 +291,8 @@ func (c *Client) Push(ctx context.Context, queue string, job Job) (string, error
 
 // Handler runs a job. An error or a panic is a failed attempt, and nil acknowledges the job.
 // Its context ends when the lease is lost, the job's time limit passes, or the worker is cancelled.
-// If the handler may have noticed that, through Done or Err, even nil does not acknowledge the job.
+// A handler that then stops early must return an error, such as ctx.Err(), because nil still
+// acknowledges the job, unless its lease was lost.
 type Handler func(ctx context.Context, job Job) error
 
 // WorkOptions are the options of Work.
@@ -373,12 +374,10 @@ func (c *Client) process(ctx context.Context, queue string, job delivery, lease 
 			defer cancel()
 		}
 		started, failure := c.keep(limited, renewal, lease, func(ctx context.Context) error {
-			watched := &watchedContext{Context: context.WithValue(ctx, insideJob{}, true)}
-			err := run(watched, handler, job.Job)
-			if err == nil && !watched.noticed.Load() {
-				return nil
+			if err := run(context.WithValue(ctx, insideJob{}, true), handler, job.Job); err != nil {
+				return errors.Join(context.Cause(ctx), err) // ctx.Err() does not say why the context ended
 			}
-			return errors.Join(context.Cause(ctx), err) // an interrupted handler may not have finished
+			return nil
 		})
 		if failure == nil {
 			report.Route = "queue/ack"
@@ -391,33 +390,6 @@ func (c *Client) process(ctx context.Context, queue string, job delivery, lease 
 	if err != nil {
 		log.Printf("%v; the job %s may run again", err, job.ID)
 	}
-}
-
-// watchedContext records whether its user may have noticed that it has ended.
-type watchedContext struct {
-	context.Context
-	noticed atomic.Bool
-}
-
-func (w *watchedContext) Done() <-chan struct{} {
-	w.noticed.Store(true)
-	return w.Context.Done()
-}
-
-func (w *watchedContext) Err() error {
-	err := w.Context.Err()
-	if err != nil {
-		w.noticed.Store(true)
-	}
-	return err
-}
-
-func (w *watchedContext) Value(key any) any {
-	value := w.Context.Value(key)
-	if _, ok := value.(context.Context); ok { // context.Cause gets at the inner context in this way
-		w.noticed.Store(true)
-	}
-	return value
 }
 
 // run uses a goroutine, so that runtime.Goexit ends only the handler.
@@ -524,7 +496,10 @@ func (c *Client) send(ctx context.Context, node string, request Request, limit t
 	if err != nil {
 		failure.Detail = err.Error()
 	} else if response.Header.Get("Dsync-Request-Id") == "" {
-		failure.Detail += fmt.Sprintf(": the response is not from a dsync node: %.200s", bytes.TrimSpace(body))
+		failure.Detail += fmt.Sprintf(": the response lacks the header Dsync-Request-Id: %.200s", bytes.TrimSpace(body))
+		if response.StatusCode == http.StatusBadRequest && response.TLS == nil {
+			failure.Hint = "if the cluster has a secret, set Config.Token and Config.CA"
+		}
 		if response.StatusCode < 500 { // otherwise, a load balancer may pick a live node next time
 			failure.Code, failure.Retryable = "invalid_response", response.StatusCode != http.StatusRequestEntityTooLarge
 			return failure, true

@@ -21,6 +21,8 @@ import (
 
 var nodes = strings.Split(os.Getenv("NODES"), ",")
 
+var errStoppedEarly = errors.New("stopped early")
+
 func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -60,8 +62,8 @@ func expectCounts(t *testing.T, expected counts) {
 	}
 }
 
-// interrupt runs a job with one attempt, whose handler returns nil once its context has ended.
-func interrupt(t *testing.T, ctx context.Context, node string, headers map[string]string, started func()) {
+// interrupt runs a job with one attempt, whose handler returns result once its context has ended.
+func interrupt(t *testing.T, ctx context.Context, node string, headers map[string]string, started func(), result error) {
 	t.Helper()
 	client, stop := connect(t, node), make(chan struct{})
 	jobs := []dsync.Params{{"payload": "x", "max_attempts": 1, "headers": headers}}
@@ -82,7 +84,7 @@ func interrupt(t *testing.T, ctx context.Context, node string, headers map[strin
 		case <-time.After(10 * time.Second):
 			t.Error("the context did not end")
 		}
-		return nil
+		return result
 	})
 	if !errors.Is(err, context.Canceled) {
 		check(t, err)
@@ -92,7 +94,7 @@ func interrupt(t *testing.T, ctx context.Context, node string, headers map[strin
 func TestShutdownReturnsTheJob(t *testing.T) {
 	ctx, cancel := context.WithCancel(background)
 	defer cancel()
-	interrupt(t, ctx, nodes[0], nil, cancel)
+	interrupt(t, ctx, nodes[0], nil, cancel, errStoppedEarly)
 	expectCounts(t, counts{Ready: 1})
 }
 
@@ -102,25 +104,12 @@ func TestJobFinishedAfterShutdownIsAcknowledged(t *testing.T) {
 	client := connect(t, nodes...)
 	_, err := client.Push(ctx, t.Name(), dsync.Job{})
 	check(t, err)
-	expectError(t, client.Work(ctx, t.Name(), dsync.WorkOptions{}, func(context.Context, dsync.Job) error {
+	expectError(t, client.Work(ctx, t.Name(), dsync.WorkOptions{}, func(ctx context.Context, _ dsync.Job) error {
+		_, err := client.Push(ctx, t.Name()+"-next", dsync.Job{})
 		cancel()
-		return nil
+		return err
 	}), "canceled")
 	expectCounts(t, counts{})
-}
-
-func TestHandlerThatSawTheCauseIsNotAcknowledged(t *testing.T) {
-	ctx, cancel := context.WithCancel(background)
-	defer cancel()
-	client := connect(t, nodes...)
-	_, err := client.Push(ctx, t.Name(), dsync.Job{})
-	check(t, err)
-	expectError(t, client.Work(ctx, t.Name(), dsync.WorkOptions{}, func(ctx context.Context, _ dsync.Job) error {
-		cancel()
-		t.Log(context.Cause(ctx))
-		return nil
-	}), "canceled")
-	expectCounts(t, counts{Ready: 1})
 }
 
 func TestConcurrentCallsKeepTheirConnections(t *testing.T) {
@@ -197,12 +186,12 @@ func TestLostLeaseFailsTheJob(t *testing.T) {
 			proxy.ServeHTTP(response, request)
 		}
 	})
-	interrupt(t, background, node, nil, func() { refuse.Store(true) })
+	interrupt(t, background, node, nil, func() { refuse.Store(true) }, nil)
 	expectCounts(t, counts{Dead: 1})
 }
 
 func TestTimeLimitFailsTheJob(t *testing.T) {
-	interrupt(t, background, nodes[0], map[string]string{"dsync-timeout-ms": "300"}, func() {})
+	interrupt(t, background, nodes[0], map[string]string{"dsync-timeout-ms": "300"}, func() {}, errStoppedEarly)
 	expectCounts(t, counts{Dead: 1})
 }
 
@@ -257,8 +246,13 @@ func TestResponsesThatAreNotJSON(t *testing.T) {
 		}
 		_, _ = response.Write([]byte("requires HTTPS"))
 	}))
-	expectError(t, client.Do(background, dsync.Request{Route: "refused"}, nil), "requires HTTPS")
-	expectError(t, client.Do(background, dsync.Request{Route: "accepted"}, &counts{}), "not from a dsync node")
+	const detail = "the response lacks the header Dsync-Request-Id: requires HTTPS"
+	err := client.Do(background, dsync.Request{Route: "refused"}, nil)
+	expectError(t, err, detail+"; if the cluster has a secret, set Config.Token and Config.CA")
+	err = client.Do(background, dsync.Request{Route: "accepted"}, &counts{})
+	if err == nil || !strings.HasSuffix(err.Error(), detail) {
+		t.Fatalf("expected an error without a hint, got %v", err)
+	}
 	if requests.Load() != 2 {
 		t.Fatalf("expected no retries, got %d requests", requests.Load())
 	}
