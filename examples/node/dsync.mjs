@@ -253,6 +253,7 @@ export class Client {
 
   /**
    * Adds a job and returns its id. If the outcome is unknown, push again with the error's `jobId`.
+   * An aborted push also rejects with a `DsyncError`, whose `cause` is the signal's reason.
    * Inside a handler, the job is a follow-up, which a full cluster accepts.
    * @param {string} queue
    * @param {string | Uint8Array} payload
@@ -266,10 +267,13 @@ export class Client {
     const job = { ...options, id, payload_base64: Buffer.from(payload).toString("base64") };
     const params = { jobs: [job], fence, fence_name, durability };
     const timeout = Math.min(this.#timeout, DEDUP_WINDOW);
+    const outcomeIfAborted = signal?.aborted ? "none" : "unknown";
     try {
       await this.request({ route: "queue/push-batch", name: queue, params, signal, timeout });
       return id;
-    } catch (error) {
+    } catch (cause) {
+      // The reason cannot carry the id, because all calls with that signal share it.
+      const error = signal?.aborted && cause === signal.reason ? abortError(cause, outcomeIfAborted) : cause;
       if (error instanceof DsyncError) error.jobId = id;
       throw error;
     }
@@ -451,10 +455,11 @@ export class Client {
       const status = response.statusCode ?? 0;
       const excerpt = `status ${status}: ${text.trim().slice(0, 200)}`;
       if (!response.headers["dsync-request-id"]) {
-        const detail = `${url.host}: the response is not from a dsync node: ${excerpt}`;
+        const detail = `${url.host}: the response lacks the header Dsync-Request-Id: ${excerpt}`;
         // After a 5xx, a load balancer may pick a live node for the next attempt.
         if (status >= 500) return { failure: new DsyncError({ detail, status }) };
-        const failure = new DsyncError({ detail, status, code: "invalid_response", retryable: status !== 413 });
+        const hint = status === 400 && !secure ? "if the cluster has a secret, pass token and ca" : undefined;
+        const failure = new DsyncError({ detail, hint, status, code: "invalid_response", retryable: status !== 413 });
         return { failure, refused: true };
       }
       const reply = parseJson(text);
@@ -494,6 +499,19 @@ function parseJson(text) {
 /** @param {unknown} error */
 function isLost(error) {
   return error instanceof DsyncError && error.lost;
+}
+
+/**
+ * Wraps the reason of a signal. Callers recognize an abort by its name or by `lost`, so both are kept.
+ * @param {unknown} reason
+ * @param {string} outcome
+ */
+function abortError(reason, outcome) {
+  const code = reason instanceof DsyncError ? reason.code : "aborted";
+  const error = new DsyncError({ detail: `the request was aborted: ${reason}`, code, outcome, retryable: false });
+  error.name = reason instanceof Error ? reason.name : "AbortError";
+  error.cause = reason;
+  return error;
 }
 
 /** @param {string} consequence */

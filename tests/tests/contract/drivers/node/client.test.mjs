@@ -7,7 +7,7 @@ import process from "node:process";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { Client } from "../../../../../examples/node/dsync.mjs";
+import { Client, DsyncError } from "../../../../../examples/node/dsync.mjs";
 
 const nodes = (process.env.NODES ?? "").split(",");
 const client = new Client({ nodes });
@@ -96,6 +96,22 @@ test("push passes its options on", async () => {
   assert.deepEqual(await counts("options"), { ready: 0, delayed: 1, dead: 0 });
 });
 
+test("an aborted push can be repeated without a second job", async (context) => {
+  const deadline = new AbortController();
+  const proxied = await serve(context, async (request) => {
+    const reply = await fetch(`http://${nodes[0]}${request.url}`, { method: "POST", body: await text(request) });
+    deadline.abort(new DOMException("too late", "TimeoutError"));
+    return reply;
+  });
+  const { signal } = deadline;
+  const error = await proxied.push("aborted", "x", { signal }).catch((error) => error);
+  await client.push("aborted", "x", { id: error.jobId });
+  assert.deepEqual(await counts("aborted"), { ready: 1, delayed: 0, dead: 0 });
+  assert.ok(error instanceof DsyncError);
+  assert.deepEqual([error.name, error.outcome, error.cause], ["TimeoutError", "unknown", signal.reason]);
+  await assert.rejects(client.push("aborted", "x", { id: "unsent", signal }), { jobId: "unsent", outcome: "none" });
+});
+
 test("the configuration is trimmed and validated", async () => {
   for (const node of ["", "127.0.0.1", ":1", "127.0.0.1:8o", "127.0.0.1:65536", "http://127.0.0.1:1"]) {
     assert.throws(() => new Client({ nodes: [...nodes, node] }), /host:port/);
@@ -110,8 +126,9 @@ test("a response that is not JSON is reported and not retried", async (context) 
     requests++;
     return new Response("requires HTTPS", { status: url === "/v1/refused" ? 400 : 200 });
   });
-  await assert.rejects(proxied.request({ route: "refused", timeout: 2_000 }), /requires HTTPS/);
-  await assert.rejects(proxied.request({ route: "accepted", timeout: 2_000 }), /requires HTTPS/);
+  const message = /lacks the header Dsync-Request-Id: status \d+: requires HTTPS/;
+  await assert.rejects(proxied.request({ route: "refused", timeout: 2_000 }), { message, hint: /token and ca/ });
+  await assert.rejects(proxied.request({ route: "accepted", timeout: 2_000 }), { message, hint: undefined });
   assert.deepEqual(requests, 2);
 });
 
