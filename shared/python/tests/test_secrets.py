@@ -59,6 +59,10 @@ class Secrets(unittest.TestCase):
             Client(NODE, ca=self.ca).holders("ca")
         self.assertEqual(refused.exception.status, 401)
 
+    def test_a_client_without_a_token_is_told_what_to_pass(self) -> None:
+        with self.assertRaisesRegex(Error, "^the response lacks the header Dsync-Request-Id: status 400: .*`token` and `ca`"):
+            Client(NODE).holders("plain")
+
     def test_the_variables_of_dsctl_are_enough(self) -> None:
         authorities = f"sha256:{'A' * 43}, {self.authority}"
         variables = {"DSCTL_ENDPOINTS": NODE, "DSCTL_TOKEN": self.token, "DSCTL_AUTHORITY": authorities}
@@ -98,3 +102,8 @@ class Secrets(unittest.TestCase):
     def test_a_file_without_certificates_is_named(self) -> None:
         self.assertRaisesRegex(FileNotFoundError, "missing.pem", Client, NODE, ca=self.folder / "missing.pem")
         self.assertRaisesRegex(ValueError, "node.env", Client, NODE, ca=self.folder / "node.env")
+
+    def test_a_file_from_windows_powershell_is_explained(self) -> None:
+        file = self.folder / "utf-16.pem"
+        file.write_text(self.ca.read_text(), encoding="utf-16")
+        self.assertRaisesRegex(ValueError, "is UTF-16; save it as UTF-8$", Client, NODE, ca=file)

@@ -53,6 +53,30 @@ class Proxies(Case):
             with self.assertRaisesRegex(Error, "status 404"):
                 aside(call).result(LONG)
 
+    def test_a_call_fails_over_past_a_page(self) -> None:
+        proxy, statuses = self.proxy(always("", Fault.REFUSE)), (200, 302, 403, 404, 429, 500)
+        for count, status in enumerate(statuses, 1):
+            proxy.status = status
+            with self.subTest(status):
+                Client(proxy.address, NODES[0]).queue(self.name).push("x")
+                self.assertEqual(Client(proxy.address, NODES[0]).cache.incr(self.name), count)
+        self.assertEqual(self.counts(), {"ready": len(statuses)})
+
+    def test_a_write_that_may_have_passed_the_proxy_is_not_repeated(self) -> None:
+        proxy = self.proxy(always("/v1/cache/", Fault.REFUSE))
+        for status in (200, 500):
+            proxy.status = status
+            with self.subTest(status), self.assertRaises(Error) as failed:
+                Client(proxy.address, NODES[0]).cache.incr(self.name)
+            self.assertEqual((failed.exception.outcome, self.cache.get(self.name)), ("unknown", None))
+
+    def test_a_call_fails_at_once_if_no_address_leads_to_a_node(self) -> None:
+        proxy = self.proxy(always("", Fault.REFUSE))
+        proxy.status = 404
+        for addresses in ((proxy.address, self.nowhere()), (self.nowhere(), proxy.address)):
+            with self.assertRaisesRegex(Error, "status 404"):
+                aside(Client(addresses, timeout=LEASE).lock("x").acquire).result(LONG)
+
     def test_the_status_of_a_page_decides_nothing(self) -> None:
         proxy = self.proxy(always("", Fault.REFUSE))
         client = Client(proxy.address, timeout=LEASE)

@@ -61,7 +61,8 @@ pub(crate) struct Options {
 
 /// Runs `scenario` with all selected clients, and panics with a list of those that broke the rule.
 pub(crate) async fn play(scenario: &Scenario, network: &Namespace) {
-    let remote = network.add_remote_machine(scenario.way == Way::Addresses).await;
+    let reaches_nodes = matches!(scenario.way, Way::Addresses | Way::FrontAndNodes(_));
+    let remote = network.add_remote_machine(reaches_nodes).await;
     let world = Mutex::new((World::start(scenario).await, 0));
     let clients = Client::selected_for(scenario);
     let stage = &Stage { world, asked: RefCell::new(vec![0; clients.len()]), remote };

@@ -10,7 +10,7 @@ use crate::scenario::Moment::{AfterTicket, Late};
 use crate::scenario::Scenario;
 use crate::scenario::Victim::{Follower, Leader};
 use crate::scenario::Way::{
-    Addresses, BareHaproxy, CuttingHaproxy, CuttingNginx, Front, Haproxy, Nginx,
+    Addresses, BareHaproxy, CuttingHaproxy, CuttingNginx, Front, FrontAndNodes, Haproxy, Nginx,
 };
 
 /// Builds a scenario that is named after its function.
@@ -173,6 +173,11 @@ fn page_scenarios() -> Vec<Scenario> {
             rule!(9, Lock, pages::a_page_is_no_renewal).include_in_sample_if(page == Page::Json),
         ];
         all.extend(scenarios.map(|scenario| scenario.connected_via(Front(page))));
+        all.push(
+            rule!(5, Queue, pages::a_push_fails_over_past_a_page)
+                .connected_via(FrontAndNodes(page))
+                .include_in_sample_if(page == Page::Html),
+        );
     }
     all
 }

@@ -27,6 +27,8 @@ pub(crate) enum Way {
     CuttingNginx,
     /// A proxy that can answer with this page in place of the nodes.
     Front(Page),
+    /// Clients have the address of that proxy first, and then those of the nodes.
+    FrontAndNodes(Page),
 }
 
 /// The fault that is injected into one node.

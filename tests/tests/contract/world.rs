@@ -24,6 +24,7 @@ pub(crate) struct World {
     /// nodes directly.
     balancers: Vec<LoadBalancer>,
     front: Option<Front>,
+    is_front_alone: bool,
     cluster: Cluster,
     redis: Option<Redis>,
     /// The node that the fault of the scenario hits.
@@ -54,13 +55,21 @@ impl World {
             node.environment.push(("COUNT_FROM".to_owned(), String::new()));
         }
         let fault = scenario.fault.map(|(_, fault)| fault);
-        let mut this =
-            Self { balancers: Vec::new(), front: None, cluster, redis, victim: 0, fault };
+        let is_front_alone = matches!(scenario.way, Way::Front(_));
+        let mut this = Self {
+            balancers: Vec::new(),
+            front: None,
+            is_front_alone,
+            cluster,
+            redis,
+            victim: 0,
+            fault,
+        };
         this.start_nodes().await;
         for plan in balancers(scenario.way) {
             this.balancers.push(LoadBalancer::start(plan, &this.addresses()).await);
         }
-        if let Way::Front(page) = scenario.way {
+        if let Way::Front(page) | Way::FrontAndNodes(page) = scenario.way {
             this.front = Some(Front::start(page, this.addresses().remove(0)).await);
         }
         // Nodes that keep their data in Redis have no leader.
@@ -91,7 +100,8 @@ impl World {
     /// Returns the addresses for clients: a load balancer, or else all nodes with the victim first.
     pub(crate) fn endpoints(&self, for_http: bool) -> Vec<String> {
         if let Some(front) = &self.front {
-            return vec![front.address.clone()];
+            let nodes = if self.is_front_alone { Vec::new() } else { self.addresses() };
+            return [vec![front.address.clone()], nodes].concat();
         }
         if let Some(balancer) = self.balancers.get(usize::from(!for_http)) {
             return vec![balancer.address.clone()];
@@ -200,7 +210,7 @@ impl World {
 
 fn balancers(way: Way) -> Vec<BalancerPlan> {
     let kind = match way {
-        Way::Addresses | Way::Front(_) => return Vec::new(),
+        Way::Addresses | Way::Front(_) | Way::FrontAndNodes(_) => return Vec::new(),
         Way::Haproxy | Way::BareHaproxy | Way::CuttingHaproxy => Balancer::Haproxy,
         Way::Nginx | Way::CuttingNginx => Balancer::Nginx,
     };

@@ -26,6 +26,12 @@ pub(crate) async fn a_page_is_no_push(cell: &Cell<'_>) {
     cell.observer.expect_counts(cell.name, &[("ready", 1)]).await;
 }
 
+pub(crate) async fn a_push_fails_over_past_a_page(cell: &Cell<'_>) {
+    begin_maintenance(cell).await;
+    cell.start(&["push", cell.name, "ok"]).await.expect("pushed").await;
+    cell.observer.expect_counts(cell.name, &[("ready", 1)]).await;
+}
+
 pub(crate) async fn a_page_is_no_grant(cell: &Cell<'_>) {
     let driver = cell.prepare(&["hold", cell.name, LONG, "0"], Options::default()).await;
     begin_maintenance(cell).await;
