@@ -11,9 +11,10 @@ import signal
 import sys
 import threading
 import unittest
+from unittest import mock
 
 from proxy import Fault, always, once
-from support import LEASE, LONG, NODES, AsyncCase, awaited, eventually
+from support import LEASE, LONG, NODES, AsyncCase, aside, awaited, eventually
 
 from dsync_client import Cache, Client, Deadlock, Job, Lock, LockLost, NotAcquired, Queue, Schedules, Unavailable, _http, aio
 from dsync_client._settings import Address
@@ -57,6 +58,17 @@ class Locks(AsyncCase):
                 await self.aio.lock(self.name).acquire()
             with self.assertRaises(NotAcquired):
                 await self.aio.lock(self.name, wait=0).acquire()
+
+    @awaited
+    async def test_a_task_that_a_block_starts_gets_the_lock_after_the_block(self) -> None:
+        async def follow() -> int:
+            async with self.aio.lock(self.name) as second:
+                return second.token
+
+        async with self.aio.lock(self.name) as first:
+            task = asyncio.create_task(follow())
+            await eventually(lambda: task.done() or self.shown("waiters"))
+        self.assertGreater(await task, first.token)
 
     @awaited
     async def test_a_lost_lock_cancels_its_block_and_nothing_after_it(self) -> None:
@@ -110,20 +122,49 @@ class Cancellation(AsyncCase):
             await asyncio.sleep(LONG)
 
     @awaited
-    async def test_a_waiter_has_left_the_line_when_its_task_ends(self) -> None:
+    async def test_a_cancelled_waiter_has_left_the_line_when_the_client_is_closed(self) -> None:
         async with self.aio.lock(self.name, ttl=LEASE):
             task = asyncio.create_task(self.hold(self.aio))
             await eventually(lambda: self.shown("waiters"))
             task.cancel()
             await asyncio.wait([task])
+            await self.aio.close()
             self.assertEqual(self.shown("waiters"), [])
 
     @awaited
-    async def test_a_grant_whose_answer_has_not_come_is_released(self) -> None:
-        task = asyncio.create_task(self.hold(AsyncClient(self.proxy(once("lock/acquire", Fault.HOLD_ANSWER)).address)))
+    async def test_a_cancelled_wait_ends_before_its_withdrawal_in_an_outage(self) -> None:
+        proxy = self.proxy(always("lock/acquire", Fault.HOLD_ANSWER))
+        task = asyncio.create_task(self.hold(AsyncClient(proxy.address)))
         await eventually(lambda: self.shown("holders"))
-        task.cancel()
-        await asyncio.wait([task])
+        with mock.patch("dsync_client._retry.CLEAN_UP", LEASE):
+            task.cancel()
+            await asyncio.wait([task], timeout=LONG / 4)
+        self.assertTrue(task.cancelled())
+        proxy.rule = None
+        await eventually(lambda: not self.shown("holders"))
+
+    def test_the_end_of_a_loop_does_not_wait_again_after_close(self) -> None:
+        proxy = self.proxy(always("lock/acquire", Fault.HANG))
+        patient = mock.patch("dsync_client.aio._tasks.CLEAN_UP", LEASE)
+        self.addCleanup(patient.stop)
+
+        async def main() -> None:
+            async with AsyncClient(proxy.address) as client:
+                task = asyncio.create_task(self.hold(client))
+                await eventually(lambda: proxy.count("acquire"))
+                task.cancel()
+                await asyncio.wait([task])
+            patient.start()
+
+        aside(lambda: asyncio.run(main())).result(LONG)
+
+    @awaited
+    async def test_a_grant_whose_answer_has_not_come_is_released(self) -> None:
+        async with AsyncClient(self.proxy(once("lock/acquire", Fault.HOLD_ANSWER)).address) as client:
+            task = asyncio.create_task(self.hold(client))
+            await eventually(lambda: self.shown("holders"))
+            task.cancel()
+            await asyncio.wait([task])
         self.assertEqual(self.shown("holders"), [])
 
     @awaited
