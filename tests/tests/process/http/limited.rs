@@ -154,7 +154,9 @@ async fn cause_deadlock(admin: &Caller) -> Background {
 
 /// Returns a document without the fields that change over time.
 fn without_volatile_fields(value: &Value) -> Value {
-    let stays = |name: &String| !name.contains("_ms") && name != "state" && name != "summary";
+    let stays = |name: &String| {
+        !name.contains("_ms") && !["state", "summary", "fix"].contains(&name.as_str())
+    };
     match (value.as_object(), value.as_array()) {
         (Some(fields), _) => fields
             .iter()
