@@ -44,8 +44,8 @@ pub(crate) struct Release {
         value_parser = parse::name,
         conflicts_with = "token",
         help = "Release this owner's grant, whichever job has acquired it; with --id, only the \
-                grant acquired with the same two flags. DSCTL_OWNER only sets the label \
-                [default: user@host]"
+                grant acquired with the same two flags. The variable only sets the label \
+                [env: DSCTL_OWNER] [default: user@host]"
     )]
     owner: Option<Name>,
     /// Release what was acquired with this --id, and with the same --owner if any

@@ -66,7 +66,8 @@ def interface_of(program: Path, *command: str) -> Iterator[str]:
     """Yields every subcommand, flag, variable and named value in the help of a command."""
     text, name = output_of(program, *command, "--help"), " ".join(command)
     yield name
-    for pattern in r"^ +(-\w)\b", r"^ +(?:-\w, )?(--[\w-]+)", r"\[env:\s+(\w+)", r"^ +- ([\w-]+):":
+    # Descriptions are indented further than flags, and a wrapped one may begin with a flag's name.
+    for pattern in r"^ {2,6}(-\w)\b", r"^ {2,6}(?:-\w, )?(--[\w-]+)", r"\[env:\s+(\w+)", r"^ +- ([\w-]+):":
         yield from (f"{name} {found}" for found in re.findall(pattern, text, re.MULTILINE))
     listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
     for subcommand in re.findall(r"^  ([a-z][\w-]*)", listed, re.MULTILINE):
