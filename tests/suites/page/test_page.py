@@ -326,7 +326,7 @@ class Closed(PageTest):
         for route, name in (("queue/history", ""), ("queue/search", "secret"), ("queue/dlq-errors", "secret")):
             query = {"queue/history": {"queue": "secret"}, "queue/search": {"contains": "x"}}.get(route, {})
             assert limited.ask(route, name, None, **query)["code"] == "denied"
-        nodes.token("revoke", "shop")
+        nodes.token("revoke", "shop", "--endpoints", ",".join(node.address for node in nodes.nodes.values()))
         page.sees("Sign in")
         assert "web/mails" not in page.text()
         self.sign_in(reader, "guest, reader")
