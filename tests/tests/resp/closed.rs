@@ -79,7 +79,7 @@ async fn token_rights_prefixes_and_revocation_are_enforced() {
     // The replies exceed the socket buffers, so the node is still sending them when the token is
     // revoked.
     slow.send(&frame(["GET", "web/big"]).repeat(1_500)).await;
-    dsctl::run("", &token("revoke web").split(' ').collect::<Vec<_>>()).await.expect(0);
+    dsctl::run(address, &token("revoke web").split(' ').collect::<Vec<_>>()).await.expect(0);
     assert_eq!(web.reply().await, "", "a revoked token is disconnected");
     let mut answered = 0;
     while !slow.reply().await.is_empty() {
