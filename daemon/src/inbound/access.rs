@@ -11,6 +11,7 @@ use dsync::api::{
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::cache::op::Key;
 use dsync_core::node::Role;
+use dsync_core::queue::follow_ups::FollowUpNews;
 use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -77,6 +78,9 @@ pub(crate) trait AuthorizedHandler: Send + Sync {
 
     /// Writes an audit log entry for an action that does not correspond to a single request.
     fn audit(&self, action: &str);
+
+    /// Passes news of a follow-up to the other nodes, and waits for those that answer promptly.
+    fn announce_follow_up(&self, news: FollowUpNews) -> BoxFuture<'_, ()>;
 
     /// Returns the cache of this node, for reads that need no request.
     fn local_cache(&self) -> &dyn LocalCache;

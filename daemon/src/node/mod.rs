@@ -1,5 +1,6 @@
 //! One node: how it answers the requests on its connections.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dsync::api::{
@@ -34,6 +35,7 @@ mod discovered_nodes;
 mod discovery_rounds;
 mod disk;
 pub mod environment;
+mod follow_ups;
 pub mod gauges;
 mod handlers;
 mod hidden;
@@ -144,6 +146,14 @@ pub struct Parts {
     pub security: Option<Arc<Security>>,
     /// Cancelled when the node stops accepting requests. Long polls end then.
     pub stop: CancellationToken,
+}
+
+impl Parts {
+    /// Returns the addresses of the other known nodes, of all roles.
+    fn other_addresses(&self) -> BTreeSet<String> {
+        let others = self.nodes.list().into_iter().filter(|entry| entry.node != self.me.name);
+        others.map(|entry| entry.address).collect()
+    }
 }
 
 /// The service that all connections use. Cheap to clone.

@@ -12,6 +12,8 @@ use dsync_core::Code;
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::{Hello, Role};
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::queue::follow_ups::FollowUpNews;
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{Parts, RoleService};
@@ -171,6 +173,10 @@ impl NodeHandler for RoleDispatcher {
 
     fn local_cache(&self) -> &dyn LocalCache {
         self.service_for(Role::Cache)
+    }
+
+    fn announce_follow_up(&self, news: FollowUpNews) -> BoxFuture<'_, ()> {
+        Box::pin(super::follow_ups::announce(self.service_for(Role::Queue).parts(), news))
     }
 }
 

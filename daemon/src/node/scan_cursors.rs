@@ -3,7 +3,6 @@
 //! Redis clients treat a cursor as a number, which is too short to hold a key. So the issuing node
 //! remembers the key, and the node that receives the next call asks for it.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsync_core::cache::op::Key;
@@ -18,12 +17,10 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks all known nodes in parallel, and returns as soon as one has the cursor, so that an
 /// unresponsive node does not delay scans begun elsewhere. Nodes of any role can issue cursors.
 pub(super) async fn find(parts: &Parts, cursor: u64) -> Option<Key> {
-    let others = parts.nodes.list().into_iter().filter(|entry| entry.node != parts.me.name);
-    let addresses: BTreeSet<String> = others.map(|entry| entry.address).collect();
     let lookup = |address: String| async move {
         let peer = parts.discovery.connect(&address).await?;
         peer.scan_cursor(cursor, LOOKUP_TIMEOUT).await.ok()?.ok()?
     };
-    let lookups: FuturesUnordered<_> = addresses.into_iter().map(lookup).collect();
+    let lookups: FuturesUnordered<_> = parts.other_addresses().into_iter().map(lookup).collect();
     lookups.filter_map(std::future::ready).next().await
 }

@@ -20,7 +20,7 @@ use super::handler::{Handlers, NodeHandler, PeerHandler};
 use super::log_throttle::LogThrottle;
 use super::placement::CLIENTS_PER_ROLE;
 use super::turns::Turns;
-use crate::gateways::http::{Sampler, UsedKeys};
+use crate::gateways::http::{FollowUps, Sampler, UsedKeys};
 use crate::gateways::resp;
 use crate::inbound::handshake_slots::{HandshakeSlots, Slot};
 use crate::inbound::memory::Budgets;
@@ -148,6 +148,7 @@ pub(super) struct Shared<N, P> {
     pub(super) budgets: Budgets,
     pub(super) costly_connections: Turns,
     pub(super) used_keys: Arc<UsedKeys>,
+    pub(super) follow_ups: Arc<FollowUps>,
     pub(super) sampler: Arc<Sampler>,
     pub(super) resp: Arc<resp::Common>,
     pub(super) log_throttle: Arc<LogThrottle>,
@@ -211,6 +212,7 @@ impl Server {
                 waits: Arc::new(Semaphore::new(limits.clients.div_ceil(2))),
             },
             used_keys: Arc::default(),
+            follow_ups: Arc::default(),
             sampler: Arc::default(),
             resp: Arc::default(),
             log_throttle,

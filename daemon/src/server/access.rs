@@ -10,6 +10,7 @@ use dsync::api::{
 };
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::node::Role;
+use dsync_core::queue::follow_ups::FollowUpNews;
 use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -97,6 +98,10 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
 
     fn audit(&self, action: &str) {
         self.scope.audit(action, None);
+    }
+
+    fn announce_follow_up(&self, news: FollowUpNews) -> BoxFuture<'_, ()> {
+        self.handler.announce_follow_up(news)
     }
 
     fn local_cache(&self) -> &dyn LocalCache {

@@ -449,7 +449,9 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
         }
         Plane::Peer | Plane::Bulk => {
             let resp = Arc::clone(&shared.resp);
-            let service = PeerService { handler: shared.handlers.peer.clone(), resp, scope };
+            let follow_ups = Arc::clone(&shared.follow_ups);
+            let handler = shared.handlers.peer.clone();
+            let service = PeerService { handler, resp, follow_ups, scope };
             link.serve_peer(&service, handshake_slots, &shared.stop).await
         }
     }

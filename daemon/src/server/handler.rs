@@ -17,6 +17,8 @@ use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, Ra
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::Hello;
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::queue::follow_ups::FollowUpNews;
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::inbound::Caller;
@@ -89,6 +91,11 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     /// without a request.
     fn local_cache(&self) -> &dyn LocalCache {
         &()
+    }
+
+    /// Passes news of a follow-up to the other nodes.
+    fn announce_follow_up(&self, _news: FollowUpNews) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
     }
 }
 

@@ -34,6 +34,7 @@ use tracing::{Instrument as _, Span};
 
 use super::handler::{Call, NodeHandler, PeerHandler};
 use super::placement::Placement;
+use crate::gateways::http::FollowUps;
 use crate::gateways::resp;
 use crate::inbound::memory::{Accounts, Share};
 use crate::inbound::refusals::{LONGER_LEASE_HINT, Mistake, Named, is_refusal};
@@ -360,6 +361,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for ClientService<N> {
 pub(super) struct PeerService<P> {
     pub(super) handler: P,
     pub(super) resp: Arc<resp::Common>,
+    pub(super) follow_ups: Arc<FollowUps>,
     pub(super) scope: Scope,
 }
 
@@ -369,7 +371,7 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
         until: Instant,
         request: Box<PeerRequest>,
     ) -> BoxFuture<'_, Answered<PeerResponse>> {
-        let Self { handler, resp, scope } = self;
+        let Self { handler, resp, follow_ups, scope } = self;
         let call = scope.new_call_context(until);
         // Use a separate future for each kind of request, so that frequent requests do not need the
         // memory of the much larger hello future.
@@ -411,6 +413,10 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
             }),
             PeerRequest::ScanCursor { cursor } => Box::pin(async move {
                 Box::new(PeerResponse::ScanCursor(Ok(resp.key_for_cursor(cursor)))).into()
+            }),
+            PeerRequest::FollowUp { news } => Box::pin(async move {
+                follow_ups.apply(news);
+                Box::new(PeerResponse::FollowUp(Ok(()))).into()
             }),
         }
     }

@@ -90,6 +90,7 @@ pub(super) async fn serve_http_connection<N: NodeHandler, P>(
         limits: shared.limits,
         waits: Arc::clone(&shared.connection_slots.waits),
         used_keys: Arc::clone(&shared.used_keys),
+        follow_ups: Arc::clone(&shared.follow_ups),
         sampler: Arc::clone(&shared.sampler),
         sqs: http::LastAttributes::default(),
         intake: shared.intake.clone(),

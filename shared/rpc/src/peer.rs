@@ -11,6 +11,7 @@ use dsync_core::compat::format::Rule;
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::{ClusterId, Hello, RaftId};
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::queue::follow_ups::FollowUpNews;
 use dsync_core::raft::replicas::StateHash;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,8 @@ pub trait Peer {
     async fn tokens(news: TokenNews) -> Result<TokenNews, CausedFault>;
     /// Returns the last key that a `SCAN` cursor has passed, if the receiver issued it.
     async fn scan_cursor(cursor: u64) -> Result<Option<Key>, CausedFault>;
+    /// Reports that a task's follow-up was refused, or is no longer at risk.
+    async fn follow_up(news: FollowUpNews) -> Result<(), CausedFault>;
 }
 
 impl PeerClient {

@@ -31,7 +31,7 @@ class Shop:
         self.settings["task_acks_on_failure_or_timeout"] = False
 
     def use_earlier_recipe(self) -> None:
-        """Sets up the queue and the worker as earlier releases recommended. The manual still offers this as an option."""
+        """Sets up the queue and the worker as earlier releases recommended."""
         create_queue(self.node, self.queue)
         self.by_http("defaults", "lease=30m&max_attempts=20", b"")
         self.keep_failed_tasks()
@@ -83,6 +83,10 @@ class Shop:
             return bool(stats["ready"] + stats["leased"] + stats["delayed"] == 0)
 
         self.wait_until(is_empty)
+
+    def redrive(self) -> None:
+        address = self.node.removeprefix("http://")
+        subprocess.run([os.environ["DSCTL"], "-e", address, "queue", "dlq", "redrive", self.queue, "--all"], check=True)
 
     def begin(self, label: str, ending: str) -> None:
         self.send("slow", label, ending)

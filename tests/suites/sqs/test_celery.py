@@ -123,7 +123,6 @@ def test_the_recipe_survives_a_killed_process(shop: Shop) -> None:
 
 def refuse_the_follow_up(shop: Shop, ending: str) -> None:
     """Runs a chain whose first task finds the queue at its `--max-jobs` when it sends its retry or the next task."""
-    start_with_short_lease(shop)
     (shop.signature("slow", "slow", ending) | shop.signature("note", "next")).delay()
     shop.wait_for("slow begun")
     shop.by_http("limit", "max_jobs=1", b"")
@@ -134,15 +133,22 @@ def refuse_the_follow_up(shop: Shop, ending: str) -> None:
 
 
 @pytest.mark.parametrize("ending", ["done", "retried"])
-def test_max_jobs_cuts_a_chain_short(shop: Shop, ending: str) -> None:
+def test_a_chain_that_meets_max_jobs_becomes_a_dead_letter_and_can_be_redriven(shop: Shop, ending: str) -> None:
     create_queue(shop.node, shop.queue)
+    shop.start_worker()
     refuse_the_follow_up(shop, ending)
-    assert shop.notes() == ["slow begun"]
+    assert shop.by_http("stats")["dead"] == 1
+    shop.redrive()
+    shop.wait_for("next")
+    shop.wait_until_empty()
+    assert shop.notes() == ["slow begun", "slow again", "next"]
+    assert shop.by_http("stats")["dead"] == 0
 
 
 @pytest.mark.parametrize("ending", ["done", "retried"])
 def test_the_earlier_recipe_keeps_a_chain_at_max_jobs(shop: Shop, ending: str) -> None:
     shop.use_earlier_recipe()
+    start_with_short_lease(shop)
     refuse_the_follow_up(shop, ending)
     assert shop.notes() == ["slow begun", "slow again", "next"]
 

@@ -57,7 +57,8 @@ def shop(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shop]:
         yield shop
 
 
-def drain_full_backlog(shop: Shop, retries: int) -> None:
+def fill(shop: Shop, retries: int) -> list[str]:
+    """Sends chains until the memory is full, and returns their orders."""
     orders = []
     with pytest.raises(Exception, match=r"OverLimit.*memory"):
         for order in map(str, itertools.count()):
@@ -65,6 +66,11 @@ def drain_full_backlog(shop: Shop, retries: int) -> None:
             (charge | shop.app.signature("receipt", queue=shop.queue)).delay()
             orders.append(order)
     assert len(orders) > 100
+    return orders
+
+
+def drain_full_backlog(shop: Shop, retries: int) -> None:
+    orders = fill(shop, retries)
     # Celery pauses for a second whenever it has finished the tasks that it has prefetched.
     shop.settings["worker_prefetch_multiplier"] = 100
     shop.start_worker(as_printed=True)
@@ -84,3 +90,20 @@ def test_a_worker_finishes_every_chain_of_a_full_backlog(shop: Shop, retries: in
 def test_the_earlier_recipe_drains_a_full_backlog_too(shop: Shop) -> None:
     shop.use_earlier_recipe()
     drain_full_backlog(shop, retries=0)
+
+
+def test_no_chain_is_lost_if_its_next_queue_has_filled_the_memory(shop: Shop) -> None:
+    create_queue(shop.node, shop.queue)
+    receipts = Shop(shop.node, "receipts", shop.steps)
+    for order in map(str, range(12)):
+        # The first task passes on a large result, so these chains use up the room for follow-ups.
+        enlarge = shop.app.signature("enlarge", (order, 250_000), queue=shop.queue)
+        (enlarge | shop.app.signature("receipt", queue=receipts.queue)).delay()
+    waiting = len(fill(receipts, retries=0))
+    shop.settings["worker_prefetch_multiplier"] = 100
+    shop.start_worker(as_printed=True)
+    shop.wait_until_empty()
+    dead = shop.by_http("stats")["dead"]
+    assert dead > 0
+    assert dead + receipts.by_http("stats")["ready"] - waiting == 12
+    receipts.close()

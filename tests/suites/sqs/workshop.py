@@ -53,6 +53,11 @@ def charge(task: Any, order: str, document: str, retries: int) -> tuple[str, str
     return order, document
 
 
+@app.task(name="enlarge")
+def enlarge(order: str, size: int) -> tuple[str, str]:
+    return order, "x" * size
+
+
 @app.task(name="receipt")
 def receipt(charged: tuple[str, str]) -> None:
     note(f"receipt {charged[0]}")

@@ -61,7 +61,7 @@ pub(crate) use self::page::Sampler;
 pub(crate) use self::probes::is_probe;
 use self::problem::Problem;
 use self::slow_client::{Progress, TimeoutStream};
-pub(crate) use self::sqs::LastAttributes;
+pub(crate) use self::sqs::{FollowUps, LastAttributes};
 pub(crate) use self::used_keys::UsedKeys;
 use crate::inbound::memory::Account;
 use crate::inbound::{Authenticator, Identity, Limits, MessageBudget};
@@ -83,6 +83,8 @@ pub(crate) struct HttpState {
     pub(crate) waits: Arc<Semaphore>,
     /// The latest idempotency keys, shared by all connections.
     pub(crate) used_keys: Arc<UsedKeys>,
+    /// The tasks whose follow-up was refused, shared by all connections.
+    pub(crate) follow_ups: Arc<FollowUps>,
     /// The sampler of the queues' recent job counts, shared by all connections.
     pub(crate) sampler: Arc<Sampler>,
     /// The queue settings last read by an SQS request on this connection.

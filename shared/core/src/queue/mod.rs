@@ -137,6 +137,8 @@ mod ends;
 mod execute;
 pub mod export;
 pub(crate) mod extra;
+#[doc(hidden)]
+pub mod follow_ups;
 pub(crate) mod groups;
 pub mod history;
 mod id;

@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use dsync_core::queue::JobView;
+use dsync_core::queue::follow_ups::{FollowUp, TaskKey};
 use dsync_core::text::abridged;
 use serde::Deserialize as _;
 
@@ -19,21 +20,36 @@ pub(super) fn decode_celery_envelope(payload: &[u8]) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Returns whether a payload is a Celery message that a running task has sent: the next task of a
-/// chain, a callback, or a retry.
-pub fn is_celery_follow_up(payload: &[u8]) -> bool {
-    #[derive(serde::Deserialize)]
-    struct Envelope {
-        headers: Headers,
+/// The task in a Celery message.
+#[derive(Debug, serde::Deserialize)]
+pub struct CeleryTask {
+    id: String,
+    parent_id: Option<String>,
+    retries: Option<u64>,
+}
+
+impl CeleryTask {
+    /// Reads the task from a payload, or returns `None` if that is not a Celery message.
+    pub fn parse(payload: &[u8]) -> Option<Self> {
+        #[derive(serde::Deserialize)]
+        struct Envelope {
+            headers: CeleryTask,
+        }
+        let envelope: Envelope = serde_json::from_str(&decode_celery_envelope(payload)?).ok()?;
+        Some(envelope.headers)
     }
-    #[derive(serde::Deserialize)]
-    struct Headers {
-        parent_id: Option<String>,
-        retries: Option<u64>,
+
+    /// Returns the key of the task, which its retries share.
+    pub fn key(&self) -> TaskKey {
+        TaskKey::new(&self.id)
     }
-    let envelope = decode_celery_envelope(payload);
-    let envelope = envelope.and_then(|text| serde_json::from_str::<Envelope>(&text).ok());
-    envelope.is_some_and(|it| it.headers.parent_id.is_some() || it.headers.retries > Some(0))
+
+    /// Returns the follow-up, if a running task has sent this message: the next task of a chain, a
+    /// callback, or a retry.
+    pub fn follow_up(&self) -> Option<FollowUp> {
+        let sender = if self.retries > Some(0) { &self.id } else { self.parent_id.as_ref()? };
+        Some(FollowUp { sender: TaskKey::new(sender), task: self.key() })
+    }
 }
 
 pub(super) fn job_kind(job: &JobView) -> Option<String> {
@@ -68,15 +84,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_celery_message_is_a_follow_up_if_it_has_a_parent_or_is_a_retry() {
-        let is_follow_up = |headers: &str| {
-            let envelope = format!(r#"{{"body": "W10=", "headers": {{{headers}}}}}"#);
-            is_celery_follow_up(BASE64_STANDARD.encode(envelope).as_bytes())
+    fn a_celery_follow_up_is_sent_by_its_parent_unless_it_is_a_retry() {
+        let sender = |headers: &str| {
+            let envelope = format!(r#"{{"body": "W10=", "headers": {{"id": "b", {headers}}}}}"#);
+            let task = CeleryTask::parse(BASE64_STANDARD.encode(envelope).as_bytes()).unwrap();
+            task.follow_up().map(|follow_up| follow_up.sender)
         };
-        assert!(is_follow_up(r#""parent_id": "a", "retries": 0"#));
-        assert!(is_follow_up(r#""parent_id": null, "retries": 1"#));
-        assert!(!is_follow_up(r#""parent_id": null, "retries": 0"#));
-        assert!(!is_follow_up("") && !is_celery_follow_up(b"text"));
+        assert_eq!(sender(r#""parent_id": "a", "retries": 0"#), Some(TaskKey::new("a")));
+        assert_eq!(sender(r#""parent_id": "a", "retries": 1"#), Some(TaskKey::new("b")));
+        assert_eq!(sender(r#""parent_id": null, "retries": 0"#), None);
+        assert!(CeleryTask::parse(b"text").is_none());
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub use audit::{Audit, QueueAudit};
 pub use defaults::{Create, Defaults, QueueDefaults};
 pub use fence::{ClearFence, QueueFence};
 pub use job::{IfExistsArg, JobFields, JobFlags, Payload, blank_job, delay_until, headers_to_json};
-pub use kind::is_celery_follow_up;
+pub use kind::CeleryTask;
 pub use limit::{Limit, QueueLimits, effective_rate_limit};
 pub use list::{List, QueueList};
 pub use pause::{Pause, QueuePause, Resume};

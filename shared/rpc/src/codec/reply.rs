@@ -78,6 +78,7 @@ impl Reply for PeerResponse {
             Self::Exits(_) => Self::Exits(Err(fault)),
             Self::Tokens(_) => Self::Tokens(Err(fault)),
             Self::ScanCursor(_) => Self::ScanCursor(Err(fault)),
+            Self::FollowUp(_) => Self::FollowUp(Err(fault)),
         }
     }
 
@@ -86,7 +87,7 @@ impl Reply for PeerResponse {
             Self::Hello(result) => result.as_mut().err(),
             Self::Raft(result) => result.as_mut().err(),
             Self::Cache(result) => result.as_mut().err(),
-            Self::Exits(result) => result.as_mut().err(),
+            Self::Exits(result) | Self::FollowUp(result) => result.as_mut().err(),
             Self::Tokens(result) => result.as_mut().err(),
             Self::ScanCursor(result) => result.as_mut().err(),
         }

@@ -6,6 +6,7 @@ use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::Hello;
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::queue::follow_ups::FollowUpNews;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -168,6 +169,24 @@ impl PeerConnection {
     ) -> Result<Result<Option<Key>, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::ScanCursor { cursor }, limit).await?;
         if let PeerResponse::ScanCursor(reply) = response {
+            Ok(reply)
+        } else {
+            Err(mismatched_reply_error())
+        }
+    }
+
+    /// Reports that a task's follow-up was refused, or is no longer at risk.
+    ///
+    /// # Errors
+    /// Returns a [`CallError`] if there is no reply.
+    #[doc(hidden)]
+    pub async fn follow_up(
+        &self,
+        news: FollowUpNews,
+        limit: Duration,
+    ) -> Result<Result<(), CausedFault>, CallError> {
+        let response = self.send_request(PeerRequest::FollowUp { news }, limit).await?;
+        if let PeerResponse::FollowUp(reply) = response {
             Ok(reply)
         } else {
             Err(mismatched_reply_error())

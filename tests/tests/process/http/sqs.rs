@@ -6,13 +6,15 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command};
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
 use dsync_tests::process::web::{Web, ask, ask_with};
 use dsync_tests::process::{Balancer, BalancerPlan, Cluster, LoadBalancer, Plan, dsctl, python};
 use dsync_tests::source::root;
 use rustix::process::{Pid, Signal, kill_process_group};
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::closed::{closed_plan, secret};
@@ -45,7 +47,7 @@ fn pytest(scheme: &str, cluster: &Cluster, files: &[&str]) -> Command {
 
 async fn check_boto3_actions(store: Store) {
     let nodes = Nodes::start(Role::Queue, store, 3).await;
-    let files = ["test_queues.py", "test_messages.py", "test_handles.py"];
+    let files = ["test_queues.py", "test_messages.py", "test_handles.py", "test_follow_ups.py"];
     assert_succeeds(pytest("http", &nodes.cluster, &files)).await;
 }
 
@@ -106,6 +108,34 @@ async fn an_sqs_poll_returns_no_messages_while_the_queue_is_unavailable() {
     let send = [("X-Amz-Target", "AmazonSQS.SendMessage")];
     let message = br#"{"QueueUrl":"q","MessageBody":"x"}"#;
     ask_with(&addresses[stays], "POST /", &send, message).await.expect(503);
+}
+
+#[tokio::test]
+async fn a_celery_task_that_cannot_send_its_retry_in_an_outage_becomes_a_dead_letter() {
+    let mut nodes = Nodes::start(Role::Queue, Store::Raft, 3).await;
+    let address = nodes.addresses().swap_remove(0);
+    let sqs = async |action: &str, mut request: Value| {
+        request["QueueUrl"] = "q".into();
+        let target = format!("AmazonSQS.{action}");
+        let headers = [("X-Amz-Target", target.as_str())];
+        ask_with(&address, "POST /", &headers, request.to_string().as_bytes()).await
+    };
+    let task = |retries: u32| {
+        let envelope = json!({ "headers": { "id": "task", "retries": retries } });
+        json!({ "MessageBody": BASE64_STANDARD.encode(envelope.to_string()) })
+    };
+    sqs("SendMessage", task(0)).await.expect(200);
+    let received = sqs("ReceiveMessage", json!({ "VisibilityTimeout": 600 })).await.expect(200);
+
+    nodes.cluster.node(1).kill();
+    nodes.cluster.node(2).kill();
+    sqs("SendMessage", task(1)).await.expect(503);
+    nodes.cluster.node(1).spawn();
+    nodes.cluster.wait_for_leader().await;
+
+    let handle = &received["Messages"][0]["ReceiptHandle"];
+    sqs("DeleteMessage", json!({ "ReceiptHandle": handle })).await.expect(200);
+    assert_eq!(ask(&address, "GET /v1/queue/stats/q", b"").await.expect(200)["dead"], 1);
 }
 
 #[tokio::test]

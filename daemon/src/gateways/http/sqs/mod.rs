@@ -7,6 +7,7 @@
 mod attributes;
 mod batch;
 mod error;
+mod follow_ups;
 mod message;
 mod queues;
 mod receive;
@@ -32,6 +33,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use self::error::{Kind, Result};
+pub(crate) use self::follow_ups::FollowUps;
 use super::HttpState;
 use super::admission::AdmittedRequest;
 use super::backend::HttpBackend;

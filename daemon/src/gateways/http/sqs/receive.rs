@@ -21,7 +21,7 @@ use super::error::{Error, Kind, Result, check_in_range};
 use super::message::{self, MessageAttributes, SENT_HEADER, TRACE_HEADER};
 use super::settle::make_visible_command;
 use super::url::{ACCOUNT, QueueUrl};
-use super::{AttributeNames, Call, JSON};
+use super::{AttributeNames, Call, JSON, follow_ups};
 use crate::gateways::http::json_body::JsonBody;
 use crate::gateways::http::queue::requeue_undelivered_jobs;
 use crate::gateways::http::reply::Reply;
@@ -123,6 +123,7 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
             (Vec::new(), None)
         }
     };
+    follow_ups::record_deliveries(call, &jobs).await;
     // Errors can be ignored here, because the leases of the affected jobs expire shortly anyway.
     drop(make_visible(call, &queue, &jobs).await);
     let now_ms = human::millis(human::since_1970());

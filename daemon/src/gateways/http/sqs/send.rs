@@ -6,14 +6,14 @@ use dsync_core::queue::{
 };
 use dsync_ops::human;
 use dsync_ops::queue::service::execute;
-use dsync_ops::queue::{blank_job, is_celery_follow_up};
+use dsync_ops::queue::{CeleryTask, blank_job};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::attributes::{DELAY, max_message_size};
 use super::error::{Kind, Result, check_in_range};
 use super::message::{self, Attribute, MessageAttributes, SENT_HEADER, TRACE_HEADER};
-use super::{Call, batch};
+use super::{Call, batch, follow_ups};
 use crate::gateways::http::request::hash_to_id;
 
 /// Maximum size of the messages of a batch, as in SQS.
@@ -160,6 +160,25 @@ fn first_message_id_bits(call: &Call<'_>) -> u128 {
 
 /// Pushes the valid messages, in order, and returns the result of each.
 async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<Vec<Result<Value>>> {
+    // SQS has no way to mark a follow-up, but Celery's messages tell that a task has sent them.
+    let follow_up = |message: &Message| CeleryTask::parse(message.body.as_bytes())?.follow_up();
+    let follow_ups: Vec<_> = messages.iter().map(follow_up).collect();
+    let is_follow_up = follow_ups.iter().all(Option::is_some);
+    let sent = push_messages(call, queue, messages, is_follow_up).await;
+    for (place, follow_up) in follow_ups.into_iter().enumerate() {
+        let Some(follow_up) = follow_up else { continue };
+        let error = sent.as_ref().map_or_else(Some, |all| all.get(place)?.as_ref().err());
+        follow_ups::record_send(call, queue, follow_up, error).await;
+    }
+    sent
+}
+
+async fn push_messages(
+    call: &Call<'_>,
+    queue: &Name,
+    messages: Vec<Message>,
+    is_follow_up: bool,
+) -> Result<Vec<Result<Value>>> {
     let context = SendContext {
         settings: call.settings(queue).await?.sqs,
         sent_ms: human::millis(human::since_1970()),
@@ -173,7 +192,7 @@ async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<V
             answer
         }));
     }
-    let pushed = push(call, queue, jobs).await?;
+    let pushed = push(call, queue, jobs, is_follow_up).await?;
     for (result, pushed) in results.iter_mut().filter(|result| result.is_ok()).zip(pushed) {
         if let Pushed::Refused(why) = pushed {
             *result = Err(Kind::OverLimit.with_message(why));
@@ -183,7 +202,12 @@ async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<V
 }
 
 /// Pushes the jobs, in several commands if the SQS batch exceeds the size limit of one push.
-async fn push(call: &Call<'_>, queue: &Name, mut jobs: Vec<NewJob>) -> Result<Vec<Pushed>> {
+async fn push(
+    call: &Call<'_>,
+    queue: &Name,
+    mut jobs: Vec<NewJob>,
+    is_follow_up: bool,
+) -> Result<Vec<Pushed>> {
     let mut all = Vec::with_capacity(jobs.len());
     while !jobs.is_empty() {
         let mut bytes = 0;
@@ -192,8 +216,6 @@ async fn push(call: &Call<'_>, queue: &Name, mut jobs: Vec<NewJob>) -> Result<Ve
             bytes <= BATCH_BYTES_MAX
         };
         let count = jobs.iter().take_while(fits).count().max(1);
-        // SQS has no way to mark a follow-up, but Celery's messages tell that a task has sent them.
-        let is_follow_up = jobs.iter().take(count).all(|it| is_celery_follow_up(&it.payload));
         let mut command = Command::push(jobs.drain(..count).collect());
         if is_follow_up {
             command.mark_push_from_running_job();

@@ -2,7 +2,7 @@
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Command, JobChange, JobLookup, Outcome, Query, QueryResult, Receipt, Settled, State,
+    Command, JobChange, JobId, JobLookup, Outcome, Query, QueryResult, Receipt, Settled, State,
 };
 use dsync_ops::queue::service::{execute, query};
 use futures::future::join_all;
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::attributes::{VISIBILITY, lease_ms};
 use super::error::{Kind, Result, check_in_range};
+use super::follow_ups::keep_unfinished_tasks;
 use super::queues::require_queue;
 use super::send::is_generated_uuid;
 use super::{Call, batch};
@@ -53,7 +54,8 @@ async fn acknowledge(
     handles: &[Handle],
 ) -> Result<Vec<Result<Value>>> {
     let parsed: Vec<_> = handles.iter().map(Handle::receipt).collect();
-    let receipts: Vec<_> = parsed.iter().flatten().cloned().collect();
+    let receipts = parsed.iter().flatten().cloned().collect();
+    let receipts = keep_unfinished_tasks(call, queue, receipts).await?;
     if !receipts.is_empty() {
         let settled = settle(call, queue, Command::ack(receipts.clone())).await?;
         if settled.contains(&Settled::Stale) {
@@ -124,9 +126,7 @@ async fn set_visibility_without_lease(
     receipt: Receipt,
     delay_ms: u64,
 ) -> Result<()> {
-    let lookup = Query::Lookup { queue: queue.clone(), id: receipt.id.clone(), whole: false };
-    let read = |result| if let QueryResult::Lookup(found) = result { Some(found) } else { None };
-    match query(&call.backend, lookup, read).await?.found {
+    match look_up(call, queue, &receipt.id, false).await? {
         JobLookup::Unknown => drop(require_queue(call, queue).await?),
         JobLookup::Ended(_) => {
             // The job has ended, so this ack only reveals whether the same receipt acked it before.
@@ -150,6 +150,18 @@ async fn set_visibility_without_lease(
         }
     }
     Ok(())
+}
+
+/// Looks up a job. Its payload is truncated unless `whole` is set.
+pub(super) async fn look_up(
+    call: &Call<'_>,
+    queue: &Name,
+    id: &JobId,
+    whole: bool,
+) -> Result<JobLookup> {
+    let lookup = Query::Lookup { queue: queue.clone(), id: id.clone(), whole };
+    let read = |result| if let QueryResult::Lookup(found) = result { Some(found) } else { None };
+    Ok(query(&call.backend, lookup, read).await?.found)
 }
 
 /// Returns the command that makes these messages visible again immediately. Their deliveries count
