@@ -27,7 +27,8 @@ pub struct Differential<'a> {
     pub queue: Name,
     /// The current time of both stores.
     pub now: u64,
-    machine: QueueMachine,
+    /// The state machine.
+    pub machine: QueueMachine,
     scripts: &'a mut Scripts,
     index: u64,
     /// Maps the state machine's tokens to those of Redis. Both kinds increase.

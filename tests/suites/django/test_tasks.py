@@ -53,11 +53,11 @@ def test_a_task_that_raises_fails_once_and_keeps_its_error(queue: str, drain: Dr
 def test_a_task_can_ask_to_be_tried_again(queue: str, drain: Drain, dsync: Client) -> None:
     third, never = (task("succeeds_at", queue).enqueue(attempt) for attempt in (3, 99))
     log = drain()
-    assert log.count("Retry: not yet") >= 7 and log.count("has no attempts left") == 1
-    assert [job["cause"] for job in dsync.ask("GET", f"/v1/queue/dlq-list/{queue}").document["items"]] == ["failed 5 times"]
+    assert log.count("Retry: not yet") >= 22 and log.count("has no attempts left") == 1
+    assert [job["cause"] for job in dsync.ask("GET", f"/v1/queue/dlq-list/{queue}").document["items"]] == ["failed 20 times"]
     third, never = fresh(third), fresh(never)
     assert (third.return_value, third.attempts, third.errors[0].exception_class) == (third.id, 3, Retry)
-    assert (never.status, never.attempts, len(never.errors)) == ("FAILED", 5, 5)
+    assert (never.status, never.attempts, len(never.errors)) == ("FAILED", 20, 5)
 
 
 def test_what_cannot_be_stored_is_an_error_and_large_arguments_are_not(queue: str, drain: Drain) -> None:

@@ -22,6 +22,7 @@ mod redis_rest;
 mod redis_store;
 mod redis_topologies;
 mod redis_work;
+mod retries;
 mod schedules;
 mod stuck_groups;
 mod upgraded_groups;

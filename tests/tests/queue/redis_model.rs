@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{
-    Command, Outcome, Overflow, POP_MEMORY_MS, Pushed, ScheduleFilter, Settled,
+    Command, DEFAULT_ATTEMPTS, Outcome, Overflow, POP_MEMORY_MS, Pushed, ScheduleFilter, Settled,
 };
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::differential::STATES;
@@ -30,10 +30,12 @@ struct Setup {
     smallest: bool,
     /// Whether to include the commands with job options.
     options: bool,
+    /// Whether most jobs have the default attempts, and most leases expire.
+    crashes: bool,
 }
 
 fn default_setup(seed: u64) -> Setup {
-    Setup { seed, smallest: false, options: false }
+    Setup { seed, smallest: false, options: false, crashes: false }
 }
 
 /// Runs one history. If Redis and the state machine disagree, returns the difference and the
@@ -55,6 +57,9 @@ fn run_history(
             (false, true) => random.commands_with_options(both.now),
             (false, false) => random.commands(),
         };
+        if setup.crashes {
+            commands = with_crashing_workers(commands, &mut random);
+        }
         // End the call at a delete: Redis leaves stored pop replies to expire, and derives its
         // tokens from the time.
         let deletes = commands.iter().position(|command| *command == Command::Delete);
@@ -85,6 +90,23 @@ fn run_history(
         both.now += deletes.map_or(0, |_| POP_MEMORY_MS);
     }
     Ok(())
+}
+
+/// Gives most jobs the default attempts, and omits most commands that would end a series of
+/// expired leases. Otherwise such a series would hardly ever become long.
+fn with_crashing_workers(mut commands: Vec<Command>, random: &mut Random) -> Vec<Command> {
+    commands.retain_mut(|command| {
+        let Command::Push(push) = command else {
+            return matches!(command, Command::Pop { .. }) || random.chance(25);
+        };
+        for job in &mut push.jobs {
+            job.default_attempts = random.chance(80);
+            (job.max_attempts, job.ttl_ms) = (DEFAULT_ATTEMPTS, 0);
+            job.retry_for_ms = random.pick(&[0, 0, 0, 2_000]);
+        }
+        true
+    });
+    commands
 }
 
 fn compare_call(
@@ -290,6 +312,30 @@ async fn random_commands_with_options_match_the_state_machine() {
     let seen = compare_with_options(1).await;
     for kind in KINDS_WITH_OPTIONS {
         assert!(seen.contains_key(kind), "no {kind} in {seen:#?}");
+    }
+}
+
+#[tokio::test]
+async fn random_commands_with_crashing_workers_match_the_state_machine() {
+    let server = Redis::start(RedisPlan::default()).await;
+    let first_difference = |script: &str| {
+        redis::cmd("FLUSHDB").exec(&mut server.connection()).unwrap();
+        let mut scripts = Scripts::load_from_sources(&server, script, READS);
+        (0..seeds().div_ceil(12)).find_map(|seed| {
+            let setup = Setup { crashes: true, options: seed % 3 > 0, ..default_setup(seed) };
+            run_history(setup, &mut scripts, &mut OutcomeCounts::new()).err()
+        })
+    };
+    if let Some(why) = first_difference(&COMMANDS) {
+        panic!("{why}");
+    }
+    // The histories must reach each rule for the default attempts.
+    for (line, instead) in [
+        ("EXPIRED_LEASES_MAX = 5", "EXPIRED_LEASES_MAX = 6"),
+        ("SUSPECT_FROM = 3", "SUSPECT_FROM = 4"),
+        ("retry_until <= now + pause", "false"),
+    ] {
+        assert!(first_difference(&COMMANDS.replace(line, instead)).is_some(), "{line}");
     }
 }
 

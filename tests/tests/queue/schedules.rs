@@ -302,6 +302,31 @@ async fn no_overlap_skips_runs_until_the_previous_job_has_ended(nodes: Nodes) {
     assert_eq!(nodes.event_count("missed").await, 0);
 }
 
+/// Uses only `dsctl` to add the schedules, and to move their jobs through an export.
+async fn a_failed_run_is_retried_only_until_the_next_one_is_due(nodes: Nodes) {
+    let dsctl = async |line: &str| nodes.cluster.dsctl(&line.split(' ').collect::<Vec<_>>()).await;
+    let file = nodes.cluster.folder().join("export.jsonl");
+    let file = file.to_str().unwrap();
+    for (queue, options, dead) in
+        [("plain", "", 1), ("all", " --missed all", 0), ("limited", " --max-attempts 20", 0)]
+    {
+        let client = |queue: &str| QueueTestClient::new(nodes.user.client().clone(), queue);
+        dsctl(&format!("queue cron add {queue} tick --every 1s{options} p")).await.expect(0);
+        let has_job = async || (client(queue).counts().await[0] > 0).then_some(());
+        nodes.cluster.wait_until("a job", has_job).await;
+        dsctl(&format!("queue cron pause {queue} tick")).await.expect(0);
+        let copy = format!("{queue}-copy");
+        let export = dsctl(&format!("queue export {queue}")).await;
+        std::fs::write(file, &export.expect(0).stdout).unwrap();
+        dsctl(&format!("queue import {copy} {file}")).await.expect(0);
+        for user in [client(queue), client(&copy)] {
+            let job = user.pop_one(LEASE, SECOND).await;
+            user.nack(&job.receipt, Some(60_000), "down").await;
+            assert_eq!((job.max_attempts, user.counts().await[3]), (20, dead), "{}", user.queue());
+        }
+    }
+}
+
 /// Generates one test for each scenario on each store.
 macro_rules! on_both {
     ($($scenario:ident)*) => {
@@ -327,6 +352,7 @@ on_both! {
     many_schedules_are_listed_and_all_fire
     no_overlap_skips_runs_until_the_previous_job_has_ended
     a_job_that_falls_due_in_a_full_outage_is_delivered_afterwards
+    a_failed_run_is_retried_only_until_the_next_one_is_due
 }
 
 #[tokio::test]

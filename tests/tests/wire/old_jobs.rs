@@ -132,6 +132,13 @@ fn a_schedule_of_version_1_is_read() {
 }
 
 #[test]
+fn a_schedule_of_version_1_without_its_own_attempts_gets_the_current_default() {
+    let stored = "010006406461696c79035554430101730170000005000000000100000000000000000001020101010466756c6c0103";
+    let job = Record::decode(&unhex(stored)).unwrap().schedule.job;
+    assert_eq!((job.default_attempts, job.max_attempts), (true, NewJob::default().max_attempts));
+}
+
+#[test]
 fn a_successor_keeps_its_optional_fields_in_snapshots_since_format_7() {
     for (format, kept_ms) in [(Format(6), 0), (Format(7), 9_000)] {
         let mut machine = with_leased_job(format);

@@ -144,8 +144,13 @@ pub(super) fn results() -> [QueryResult; 9] {
     let group = Some(name("g"));
     let counted =
         Counted { key: key.clone(), number: 2, state: State::Dead, priority: 3, time_ms: 4, group };
-    let exported =
-        Exported { details: job.clone(), standing: Standing::Joined, is_superseded: true };
+    let exported = Exported {
+        details: job.clone(),
+        standing: Standing::Joined,
+        is_superseded: true,
+        has_default_attempts: false,
+        retry_for_ms: 0,
+    };
     [
         QueryResult::Lookup(JobLookup::Ended(end)),
         QueryResult::Scan { items: vec![job], next: Some(vec![1]) },

@@ -240,6 +240,7 @@ fn job_fields(job: &NewJob) -> Map<String, Value> {
         "cause": past.and_then(|past| past.cause.as_ref()),
         "redrive_ttl_ms": unless_0(job.redrive_ttl_ms),
         "standing": standing,
+        "retry_for_ms": unless_0(job.retry_for_ms),
     });
     let Value::Object(mut all) = all else { return Map::new() };
     all.retain(|_, value| !value.is_null());

@@ -206,5 +206,9 @@ rules! {
         NestedTurns,
         /// Only a grant that was requested with `wound-wait` can be wounded.
         WoundsNeedConsent,
+        /// A job records that neither its producer nor its queue has chosen its limit of attempts.
+        DefaultAttempts,
+        /// From its second failed attempt on, a job returns to the tail even without a delay.
+        FailuresJoinTail,
     }
 }

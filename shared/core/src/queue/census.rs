@@ -90,7 +90,10 @@ impl Queue {
                 };
                 let details = job.details(time, true);
                 let is_superseded = job.is_superseded();
-                Exported { details, standing, is_superseded }
+                let has_default_attempts = job.max_attempts.is_default();
+                let retry_for_ms =
+                    job.retry_until_ms().map_or(0, |at| at.saturating_sub(time.0).max(1));
+                Exported { details, standing, is_superseded, has_default_attempts, retry_for_ms }
             });
             bytes += job.as_ref().map_or(0, |job| job.details.size());
             jobs.push(job);

@@ -159,7 +159,9 @@ fn check_jobs(jobs: &[NewJob]) -> Result<(), Fault> {
         bytes += check_job(job)?;
         let backoff = check_delay("the backoff", job.backoff.base_ms.max(job.backoff.max_ms));
         let ttl = check_long_delay("the ttl", job.ttl_ms.max(job.redrive_ttl_ms));
-        with_job_id(job, check_long_delay("the delay", job.delay_ms).and(ttl).and(backoff))?;
+        let retries = check_long_delay("the time for retries", job.retry_for_ms);
+        let delay = check_long_delay("the delay", job.delay_ms);
+        with_job_id(job, delay.and(ttl).and(backoff).and(retries))?;
     }
     if bytes > BATCH_BYTES_MAX && count > 1 {
         return Err(limit_error("size of one push in bytes:", bytes, BATCH_BYTES_MAX));

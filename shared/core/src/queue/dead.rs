@@ -51,7 +51,7 @@ impl Queue {
             let state = self.next_ready_state(End::Tail);
             let now = step.now_ms;
             self.change(*no, |job| {
-                job.rare.attempts = 0;
+                job.reset_attempts();
                 job.set_errors([]);
                 job.rare.ended = None;
                 if job.rare.ttl_ms > 0 {

@@ -70,6 +70,12 @@ pub struct Exported {
     /// Whether the job is leased and must not be requeued, because a later push replaced it or its
     /// successor was cancelled.
     pub is_superseded: bool,
+    /// Whether neither the job nor its queue had set a limit of attempts when it was pushed.
+    #[record(tag = 1, since = 7)]
+    pub has_default_attempts: bool,
+    /// The remainder of [`NewJob::retry_for_ms`], at least 1, or 0 if that does not apply.
+    #[record(tag = 2, since = 7)]
+    pub retry_for_ms: u64,
 }
 
 /// The result of a `Fetch`.
@@ -214,7 +220,9 @@ impl Exported {
         let whole_ttl_ms = self.details.ttl_ms;
         let is_dead = self.details.view.state == State::Dead;
         let mut job = job_from_details(self.details);
-        for time in [&mut job.delay_ms, &mut job.ttl_ms] {
+        job.default_attempts = self.has_default_attempts;
+        job.retry_for_ms = if is_dead { 0 } else { self.retry_for_ms };
+        for time in [&mut job.delay_ms, &mut job.ttl_ms, &mut job.retry_for_ms] {
             if *time > 0 && !is_dead {
                 *time = LONG_DELAY_MAX_MS.min(*time + elapsed_ms);
             }

@@ -40,6 +40,10 @@ pub(crate) struct Extra {
     #[serde(skip)]
     #[record(tag = 3, since = 4)]
     pub(super) has_begun: bool,
+    /// When the next run of the job's schedule is due. See [`NewJob::retry_for_ms`].
+    #[serde(skip)]
+    #[record(tag = 4, since = 7)]
+    pub(super) retry_until_ms: Option<u64>,
 }
 
 /// A job's status in its group.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::extra::Extra;
 use super::id::JobId;
 use super::job_state::JobState;
+use super::retries::AttemptLimit;
 use super::{Backoff, NewJob};
 use crate::compat::record::{self, OptionalFields, TaggedFields};
 use crate::limits::memory::{SHARED, allocation_size};
@@ -31,7 +32,10 @@ pub(crate) struct Job {
     pub(super) id: JobId,
     pub(super) payload: Arc<[u8]>,
     pub(super) priority: u8,
-    pub(super) max_attempts: u32,
+    pub(super) max_attempts: AttemptLimit,
+    /// How many of the last attempts in a row ended with an expired lease. Always 0 unless the job
+    /// has the default attempts.
+    pub(super) expired_leases: u8,
     pub(super) pushed_ms: u64,
     pub(super) state: JobState,
     pub(crate) rare: Rare,
@@ -123,7 +127,8 @@ pub(super) fn headers_memory(headers: &[(String, String)]) -> u64 {
 
 impl Job {
     pub(super) fn new(new: NewJob, now: u64, state: JobState, extra: Option<Box<Extra>>) -> Self {
-        let NewJob { id, payload, headers, priority, ttl_ms, max_attempts, backoff, .. } = new;
+        let max_attempts = AttemptLimit::of(&new);
+        let NewJob { id, payload, headers, priority, ttl_ms, backoff, .. } = new;
         let expires_ms = if ttl_ms == 0 { u64::MAX } else { now.saturating_add(ttl_ms) };
         let headers = headers.into();
         let rare = RareFields { headers, backoff, ttl_ms, expires_ms, ..DEFAULTS.clone() }.into();
@@ -132,6 +137,7 @@ impl Job {
             payload: payload.into(),
             priority,
             max_attempts,
+            expired_leases: 0,
             pushed_ms: now,
             state,
             rare,
@@ -185,7 +191,7 @@ struct Stored<'a> {
     payload: Cow<'a, [u8]>,
     headers: Cow<'a, [(String, String)]>,
     priority: u8,
-    max_attempts: u32,
+    max_attempts: AttemptLimit,
     backoff: Backoff,
     pushed_ms: u64,
     ttl_ms: u64,
@@ -239,6 +245,7 @@ impl<'de> Deserialize<'de> for Job {
             payload: stored.payload.into(),
             priority: stored.priority,
             max_attempts: stored.max_attempts,
+            expired_leases: 0,
             pushed_ms: stored.pushed_ms,
             state: stored.state.into_owned(),
             rare: rare.into(),
@@ -259,11 +266,15 @@ impl Job {
 
 impl OptionalFields for Job {
     fn optional_fields(&self) -> record::Result<TaggedFields> {
-        TaggedFields::default().with(1, &self.rare.leased_ms)?.with(2, &self.extra)
+        TaggedFields::default()
+            .with(1, &self.rare.leased_ms)?
+            .with(2, &self.extra)?
+            .with(3, &self.expired_leases)
     }
 
     fn set_optional_fields(&mut self, mut tagged: TaggedFields) -> record::Result<()> {
         self.set_format3_fields(tagged.take(1, false)?, tagged.take(2, false)?);
+        self.expired_leases = tagged.take(3, false)?;
         tagged.finish(false)
     }
 }

@@ -13,8 +13,9 @@
 //! state: *ready*, *delayed* (pushed with a delay, or waiting for a retry), *waiting* for its
 //! group (which callers see as delayed), *leased*, or *dead*.
 //! Ready jobs are delivered by priority, 9 first, and within a priority in the order in which they
-//! became ready. A job that returns from a lease without a delay goes to the head of its priority,
-//! and all others to the tail. A delayed job becomes ready when it is due.
+//! became ready. A job that is released, or fails its first attempt, goes to the head of its
+//! priority if it has no delay. All others go to the tail, so that jobs that keep failing cannot
+//! starve the rest. A delayed job becomes ready when it is due.
 //!
 //! # Rules
 //! - **Push**: an id that exists, or was acknowledged within the dedup window, is a duplicate and
@@ -39,9 +40,14 @@
 //! - **Failed deliveries** (nack, expired lease): after `max_attempts` the job moves to the dead
 //!   letters. Otherwise it waits for the delay of the nack, or for the backoff after the n-th
 //!   attempt: `min(max, base·2^(n-1))`, changed by [`jitter`] by up to a quarter in both
-//!   directions. Without a delay it is ready again at the head. After an expired lease there is no
-//!   delay. `release` does not count the attempt, and puts the job at the head. Jobs that return by
-//!   the same command, or are found together, keep their order.
+//!   directions. After an expired lease there is no delay. `release` does not count the attempt.
+//!   Jobs that return by the same command keep their order. Those whose leases are found expired
+//!   together keep their order at the head, and are in push order at the tail.
+//! - **Default attempts** (`retries.rs`): if neither a job nor its queue sets `max_attempts`, the
+//!   job gets [`DEFAULT_ATTEMPTS`]. It becomes a dead letter earlier if [`EXPIRED_LEASES_MAX`] of
+//!   its attempts in a row end with an expired lease, or if a schedule has pushed it and its retry
+//!   would not come before the next run. After three expired leases in a row it is a *suspect*. A
+//!   queue leases one suspect at a time, and a pop that reaches another one delays it.
 //! - **Leases** end when their time is over. The next command or tick processes expired leases
 //!   before it is executed, at most [`SWEEP_MAX`] at a time, oldest first (at the same time, the
 //!   smaller token first).
@@ -157,6 +163,7 @@ mod push;
 mod query;
 pub mod redis;
 mod reply_cache;
+mod retries;
 mod ring;
 mod schedules;
 mod settings;
@@ -196,8 +203,10 @@ pub const PAYLOAD_MAX: usize = 512 * 1024;
 pub const HEADERS_MAX: usize = 8 * 1024;
 /// Maximum priority.
 pub const PRIORITY_MAX: u8 = 9;
-/// Default maximum number of deliveries.
-pub const DEFAULT_ATTEMPTS: u32 = 5;
+/// Default maximum number of deliveries. With the default backoff, they span about eight hours.
+pub const DEFAULT_ATTEMPTS: u32 = 20;
+/// A job with the default attempts becomes a dead letter after this many expired leases in a row.
+pub const EXPIRED_LEASES_MAX: u8 = 5;
 /// Default lease.
 pub const DEFAULT_LEASE_MS: u64 = 30_000;
 /// Minimum lease.

@@ -59,7 +59,9 @@ impl Queue {
             if !taken.is_empty() && bytes + size > BATCH_BYTES_MAX {
                 break;
             }
-            if self.wait_if_slot_lost(step, no) {
+            if !options.ack && self.delay_if_second_suspect(step.now_ms, no, options.lease_ms)
+                || self.wait_if_slot_lost(step, no)
+            {
                 set_aside += 1;
                 continue;
             }
@@ -253,7 +255,7 @@ impl Job {
             payload: self.payload.to_vec(),
             priority: self.priority,
             attempt: self.rare.attempts,
-            max_attempts: self.max_attempts,
+            max_attempts: self.max_attempts.get(),
             lease_ms,
             age_ms: now.saturating_sub(self.pushed_ms),
             headers: self.rare.headers.to_vec(),

@@ -156,13 +156,18 @@ impl Queue {
             self.detach_final_state_from_id(job.id.bits());
         }
         let due_ms = self.stored_due(step.time(), job.delay_ms, job.at_ms);
-        let new = job.resolved(self.extra.settings.as_ref());
+        let mut new = job.resolved(self.extra.settings.as_ref());
+        new.default_attempts &= step.format.has(Replay::DefaultAttempts);
         let no = self.add(step.now_ms, due_ms, new, Extra::from_options(job));
         if generation > 0 {
             self.change(no, |job| job.extra_mut().generation = generation);
         }
         if job.redrive_ttl_ms > 0 && job.ttl_ms > 0 {
             self.change(no, |stored| stored.rare.ttl_ms = job.redrive_ttl_ms);
+        }
+        if job.retry_for_ms > 0 {
+            let until_ms = step.now_ms.saturating_add(job.retry_for_ms);
+            self.change(no, |stored| stored.extra_mut().retry_until_ms = Some(until_ms));
         }
         let past = job.history.as_deref();
         if let Some(History { consumer: Some(consumer), errors, attempts, .. }) = past {

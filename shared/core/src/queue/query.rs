@@ -198,7 +198,7 @@ impl Job {
             state: self.state.state(),
             priority: self.priority,
             attempts: self.rare.attempts,
-            max_attempts: self.max_attempts,
+            max_attempts: self.max_attempts.get(),
             age_ms: now.saturating_sub(self.pushed_ms),
             time_ms,
             consumer: self.rare.consumer.clone(),

@@ -4,12 +4,21 @@ use std::sync::Arc;
 
 use super::ends::Exit;
 use super::machine::Step;
+use super::retries::Failure;
 use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
 use super::{ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, backoff_ms};
 use crate::migrate::Replay;
 
 /// The cause that is stored with a job that became a dead letter because its TTL expired.
 pub(crate) const EXPIRED: &str = "expired: its time to live was over";
+
+/// Where a job goes when it returns from a lease.
+#[derive(Debug, Clone, Copy)]
+enum Return {
+    Head,
+    Tail,
+    Delayed { pause_ms: u64 },
+}
 
 impl Queue {
     pub(super) fn settle(
@@ -111,7 +120,7 @@ impl Queue {
         let pause = delay_ms.or_else(|| {
             self.jobs.get(no).map(|job| backoff_ms(job.rare.backoff, &job.id, job.rare.attempts))
         });
-        self.fail_delivery(step, no, error, pause.unwrap_or(0))
+        self.fail_delivery(step, no, error, Failure::Nacked { pause_ms: pause.unwrap_or(0) })
     }
 
     pub(super) fn reject(
@@ -162,7 +171,8 @@ impl Queue {
             self.dead_letter_expired_job(step, no);
             return Settled::Dead;
         }
-        self.requeue(step, no, pause);
+        let to = if pause == 0 { Return::Head } else { Return::Delayed { pause_ms: pause } };
+        self.requeue(step, no, to);
         Settled::Done
     }
 
@@ -206,14 +216,17 @@ impl Queue {
         step: &mut Step<'_>,
         no: JobNo,
         error: &str,
-        pause: u64,
+        failure: Failure,
     ) -> Settled {
         if self.discard_if_cancelled(step, no) {
             return Settled::Done;
         }
         self.totals.failed += 1;
         step.woken |= self.limits.max_in_flight > 0;
-        self.change(no, |job| job.record_error(error));
+        self.change(no, |job| {
+            job.record_error(error);
+            job.count_failure(failure);
+        });
         let Some(job) = self.jobs.get(no) else {
             return Settled::Stale;
         };
@@ -221,27 +234,36 @@ impl Queue {
             self.dead_letter_expired_job(step, no);
             return Settled::Dead;
         }
-        if job.max_attempts > 0 && job.rare.attempts >= job.max_attempts {
-            let times = if job.rare.attempts == 1 { "time" } else { "times" };
-            let cause = format!("failed {} {times}", job.rare.attempts);
+        let pause_ms = if let Failure::Nacked { pause_ms } = failure { pause_ms } else { 0 };
+        if let Some(cause) = job.cause_to_give_up(step.now_ms.saturating_add(pause_ms)) {
             self.dead_letter(step, no, cause);
             return Settled::Dead;
         }
-        self.requeue(step, no, pause);
+        let keeps_place = job.rare.attempts <= 1 || !step.format.has(Replay::FailuresJoinTail);
+        let to = match failure {
+            _ if pause_ms == 0 && keeps_place => Return::Head,
+            Failure::Nacked { pause_ms: 0 } => Return::Tail,
+            // After an expired lease, the same sweep makes the job ready. Passing through the
+            // delayed jobs gives both stores one order, although Redis ends leases latest first.
+            Failure::Nacked { .. } | Failure::LeaseExpired => Return::Delayed { pause_ms },
+        };
+        self.requeue(step, no, to);
         Settled::Done
     }
 
-    /// Requeues a job whose lease has ended, with a delay of `pause` milliseconds. Discards the job
-    /// instead if a later push has replaced it.
-    fn requeue(&mut self, step: &mut Step<'_>, no: JobNo, pause: u64) {
+    /// Requeues a job whose lease has ended. Discards the job instead if a later push has replaced
+    /// it.
+    fn requeue(&mut self, step: &mut Step<'_>, no: JobNo, to: Return) {
         if self.jobs.get(no).is_some_and(Job::is_superseded) {
             return self.discard(step, no, Exit::Cancelled);
         }
-        if pause == 0 {
-            self.requeue_at_head(step, no);
-        } else {
-            let due_ms = step.now_ms.saturating_add(pause);
-            self.change(no, |job| job.state = JobState::Delayed { due_ms, head: true });
+        match to {
+            Return::Head => self.requeue_at_head(step, no),
+            Return::Tail => self.make_ready(step, no),
+            Return::Delayed { pause_ms } => {
+                let due_ms = step.now_ms.saturating_add(pause_ms);
+                self.change(no, |job| job.state = JobState::Delayed { due_ms, head: true });
+            }
         }
         self.admit_after_requeue(step, no);
     }
@@ -322,7 +344,7 @@ impl Queue {
         if job.rare.ended.is_none() && step.format.has(Replay::RememberExpiredLease) {
             self.record_lease_end(no, token, SettleKind::Expired);
         }
-        self.fail_delivery(step, no, &error, 0);
+        self.fail_delivery(step, no, &error, Failure::LeaseExpired);
         true
     }
 

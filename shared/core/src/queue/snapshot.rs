@@ -281,6 +281,9 @@ impl Queue {
             if times != (job.rare.expires_ms, job.rare.leased_ms) {
                 (job.rare.expires_ms, job.rare.leased_ms) = times;
             }
+            if let Some(extra) = &mut job.extra {
+                extra.retry_until_ms = extra.retry_until_ms.map(&moved);
+            }
             match &mut job.state {
                 JobState::Ready { .. }
                 | JobState::Waiting

@@ -109,6 +109,8 @@ pub(crate) struct Indexes {
     pub(super) waiting: RankMap<JobNo, ()>,
     /// Leased jobs by lease expiry and token.
     pub(super) leases: RankMap<(u64, u64, JobNo), ()>,
+    /// Number of leased jobs that are suspected of killing their workers.
+    pub(super) leased_suspects: usize,
     /// Expiry times of ready and delayed jobs.
     pub(super) expiries: BTreeSet<(u64, JobNo)>,
     /// All jobs except the dead letters.
@@ -195,6 +197,7 @@ impl Indexes {
             JobState::Waiting => self.waiting.insert(no, ()),
             JobState::Leased { token, until_ms } => {
                 self.leases.insert((*until_ms, *token, no), ());
+                self.leased_suspects += usize::from(job.is_suspect());
             }
             JobState::Dead { since_ms, .. } => {
                 self.dead.insert((*since_ms, no), ());
@@ -220,6 +223,7 @@ impl Indexes {
             }
             JobState::Leased { token, until_ms } => {
                 self.leases.remove(&(*until_ms, *token, no));
+                self.leased_suspects -= usize::from(job.is_suspect());
             }
             JobState::Dead { since_ms, .. } => {
                 self.dead.remove(&(*since_ms, no));

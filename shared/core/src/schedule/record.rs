@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CATCH_UP_MAX, GRACE_MS, Missed, Schedule, ScheduleView};
 use crate::migrate::queue::schedule::decode_version1;
-use crate::queue::{JobId, JobLookup, State};
+use crate::queue::{JobId, JobLookup, LONG_DELAY_MAX_MS, State};
 
 /// Returns a schedule's first run time after the given time, if any. Both are milliseconds since
 /// 1970.
@@ -57,6 +57,18 @@ impl Firing {
         let passed = successors(Some(first), |time| (*time < last).then(|| calendar(*time))?);
         let handled = self.time_ms.or(self.skipped_ms);
         passed.filter(|one| *one <= last && Some(*one) != handled).take(CATCH_UP_MAX).count()
+    }
+
+    /// Returns the value of [`NewJob::retry_for_ms`](crate::queue::NewJob::retry_for_ms) for this
+    /// firing's job, if it is pushed at `now_ms`.
+    ///
+    /// Under [`Missed::All`], a later run does not make up for an earlier one, so each job keeps
+    /// all its attempts.
+    pub fn retry_for_ms(&self, now_ms: u64) -> u64 {
+        let Schedule { missed, job, .. } = &self.record.schedule;
+        let next_ms =
+            self.record.next_ms.filter(|_| job.default_attempts && *missed != Missed::All);
+        next_ms.map_or(0, |next_ms| next_ms.saturating_sub(now_ms).clamp(1, LONG_DELAY_MAX_MS))
     }
 
     /// Returns the next firing if the schedule is catching up under [`Missed::All`]. This avoids

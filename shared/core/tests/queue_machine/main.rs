@@ -15,6 +15,7 @@ mod limits;
 mod once;
 mod options;
 mod properties;
+mod retries;
 mod rules;
 mod snapshots;
 mod support;

@@ -92,7 +92,7 @@ pub(super) struct Properties {
     /// Priority, 0 to 9; 9 is delivered first [default: 0]
     #[arg(long, value_name = "0-9", value_parser = parse::priority, allow_negative_numbers = true)]
     priority: Option<Priority>,
-    /// Maximum number of deliveries, after which the job moves to the dead letters; 0: no limit [default: the queue's, or 5]
+    /// Maximum number of deliveries, after which the job moves to the dead letters; 0: no limit [default: the queue's, or 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..), allow_negative_numbers = true)]
     max_attempts: Option<u32>,
     /// Delay before the first retry, doubled for each further one, and varied by up to 25 %; 0: none [default: the queue's, or 1s]

@@ -42,6 +42,8 @@ struct JobObject {
     redrive_ttl: Option<Duration>,
     /// For an exported job: its state within its group
     standing: Option<StandingArg>,
+    /// For an exported job of a schedule: the time until the next run, which ends its default attempts
+    retry_for: Option<Duration>,
 }
 
 /// The state of a job within its group.
@@ -128,7 +130,8 @@ impl JobObject {
             StandingArg::Begun => Standing::Begun,
         });
         let redrive_ttl_ms = self.redrive_ttl.map_or(0, human::millis);
-        validate_job(NewJob { redrive_ttl_ms, standing, ..new })
+        let retry_for_ms = self.retry_for.map_or(0, human::millis);
+        validate_job(NewJob { redrive_ttl_ms, standing, retry_for_ms, ..new })
     }
 }
 

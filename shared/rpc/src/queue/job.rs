@@ -24,7 +24,7 @@ pub struct Job(NewJob);
 
 impl Job {
     /// Creates a job with a random id, priority 0, and no delay. Its attempts and its backoff are
-    /// the defaults of the queue, or else 5 and 1 s.
+    /// the defaults of the queue, or else 20 and 1 s.
     pub fn new(payload: impl Into<Vec<u8>>) -> Self {
         Self(NewJob {
             id: JobId::random(rand::random()),

@@ -3,8 +3,8 @@
 use dsync_core::migrate::Replay;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Backoff, Command, IfExists, JobChange, JobId, JobResult, Limits, NewJob, Outcome, Overflow,
-    Pushed, Receipt, Settings, SettingsChange,
+    Backoff, Command, DEFAULT_ATTEMPTS, IfExists, JobChange, JobId, JobResult, Limits, NewJob,
+    Outcome, Overflow, Pushed, Receipt, Settings, SettingsChange,
 };
 
 use super::export::{Export, check_same_queue};
@@ -64,7 +64,11 @@ impl<'a> Callers<'a> {
         let chosen = always.into_iter().chain(others.into_iter().filter(|_| random.chance(65)));
         let acts = chosen.flat_map(|(act, weight)| vec![act; weight]).collect();
         let site = Site::new(store, name(&format!("queue-{seed}")));
-        let ledger = Ledger { now: site.now, ..Ledger::default() };
+        let ledger = Ledger {
+            now: site.now,
+            failures_join_tail: site.format().has(Replay::FailuresJoinTail),
+            ..Ledger::default()
+        };
         let (repeatable, operators, waiters) = Default::default();
         let mut callers = Self {
             site,
@@ -165,7 +169,7 @@ impl<'a> Callers<'a> {
     }
 
     fn random_job(&mut self) -> NewJob {
-        NewJob {
+        let job = NewJob {
             id: self.id(),
             payload: self.next_request().to_string().into_bytes(),
             priority: self.random.pick(&[0, 0, 0, 4, 9]),
@@ -178,7 +182,11 @@ impl<'a> Callers<'a> {
             group: self.random.pick(&[None, Some("a"), Some("a"), Some("b")]).map(name),
             retention_ms: self.random.pick(&[None, None, None, Some(0), Some(300)]),
             ..NewJob::default()
+        };
+        if self.site.format().has(Replay::DefaultAttempts) && self.random.chance(40) {
+            return NewJob { max_attempts: DEFAULT_ATTEMPTS, default_attempts: true, ..job };
         }
+        job
     }
 
     fn push(&mut self) -> Verdict {
@@ -371,6 +379,7 @@ impl<'a> Callers<'a> {
         (ledger.is_paused, ledger.imported) = (false, ledger.steps);
         ledger.release(|_, _| true);
         ledger.receipts.clear();
+        ledger.pushes.values_mut().for_each(|entry| entry.expired_leases = 0);
         // Ready jobs in a group are imported in push order, even if a retry had sent them to the tail.
         for entry in ledger.pushes.values_mut().filter(|entry| entry.sent.group.is_some()) {
             entry.has_returned_late &= entry.not_before > ledger.now;

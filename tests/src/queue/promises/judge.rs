@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dsync_core::queue::{Command, Delivery, JobId, JobView, Overflow, Popped, State};
+use dsync_core::queue::{
+    Command, Delivery, EXPIRED_LEASES_MAX, JobId, JobView, Overflow, Popped, State,
+};
 
 use super::ledger::{Entry, Fate, Lease, Ledger, Serial, Stage, serial_of};
 use super::store::VisibleState;
@@ -21,6 +23,8 @@ impl Ledger {
                 continue;
             }
             let serial = self.check_delivery(job)?;
+            let is_second = !ack && self.is_second_suspect(serial);
+            check_promise(Promise::OneSuspect, !is_second, || format!("{job:?} is delivered"))?;
             if ack {
                 self.record_completion(serial, None);
             } else {
@@ -50,6 +54,12 @@ impl Ledger {
         (leases, mates.map(|(_, mate)| mate).collect())
     }
 
+    /// Returns whether this job is a suspect, and another one is leased.
+    fn is_second_suspect(&self, serial: Serial) -> bool {
+        let is_suspect = |serial| self.pushes.get(&serial).is_some_and(Entry::is_suspect);
+        is_suspect(serial) && self.leases.values().filter_map(|lease| lease.serial).any(is_suspect)
+    }
+
     fn group_limit_for(&self, entry: &Entry) -> Option<usize> {
         entry.sent.group.as_ref()?;
         usize::try_from(self.settings.max_per_group).ok().filter(|limit| *limit > 0)
@@ -65,6 +75,7 @@ impl Ledger {
                 && other.not_before < entry.not_before
                 && other.expires > self.now
                 && !self.is_leased(**serial)
+                && !self.is_second_suspect(**serial)
         })
     }
 
@@ -75,6 +86,7 @@ impl Ledger {
         let which = || format!("push {serial} is delivered: {entry:?}");
         check_promise(Promise::Replaced, entry.fate == Fate::Open, which)?;
         check_promise(Promise::InTime, (entry.not_before..entry.expires).contains(&now), which)?;
+        check_promise(Promise::Attempts, entry.expired_leases < EXPIRED_LEASES_MAX, which)?;
         let is_held = self
             .leases
             .iter()
@@ -111,6 +123,7 @@ impl Ledger {
             if entry.stage != Stage::InLine
                 || entry.not_before > self.now
                 || self.is_leased(*serial)
+                || self.is_second_suspect(*serial)
             {
                 continue;
             }
@@ -178,6 +191,7 @@ impl Ledger {
     fn has_reason_to_die(&self, entry: &Entry) -> bool {
         entry.fate == Fate::Rejected
             || entry.expires <= self.now
+            || entry.expired_leases >= EXPIRED_LEASES_MAX
             || (1..=entry.failures).contains(&entry.sent.max_attempts)
     }
 
@@ -215,6 +229,9 @@ impl Ledger {
             check_promise(Promise::NeverLost, entry.stage != Stage::Dead, which)?;
             if entry.not_before <= now {
                 entry.stage = Stage::InLine;
+            }
+            if job.state == State::Delayed && job.time_ms > 0 && self.is_second_suspect(serial) {
+                entry.not_before = now + job.time_ms;
             }
         }
         self.pushes.insert(serial, entry);

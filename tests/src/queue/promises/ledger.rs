@@ -55,7 +55,9 @@ pub(super) struct Entry {
     pub(super) not_before: u64,
     pub(super) expires: u64,
     pub(super) failures: u32,
-    /// Whether the job's last delivery ended with a delay.
+    /// The expired leases in a row of a job with the default attempts.
+    pub(super) expired_leases: u8,
+    /// Whether the job's last delivery ended with a delay, or was a repeated failure.
     pub(super) has_returned_late: bool,
     /// Whether the job was delivered under a group limit, and so keeps its slot in the group until
     /// it ends.
@@ -68,7 +70,12 @@ impl Entry {
         self.expires = if ttl_ms == 0 { u64::MAX } else { now + ttl_ms };
         (self.stage, self.not_before, self.failures) = (Stage::Ahead, now + delay_ms, 0);
         (self.fate, self.holds_place) = (Fate::Open, false);
-        self.has_returned_late = false;
+        (self.has_returned_late, self.expired_leases) = (false, 0);
+    }
+
+    /// Returns whether the job is only delivered while no other such job is leased.
+    pub(super) const fn is_suspect(&self) -> bool {
+        self.expired_leases >= 3
     }
 }
 
@@ -105,6 +112,8 @@ pub(super) struct Ledger {
     pub(super) limits: Limits,
     pub(super) settings: Settings,
     pub(super) is_paused: bool,
+    /// Whether the store sends a job to the tail from its second failure on.
+    pub(super) failures_join_tail: bool,
     pub(super) sight: VisibleState,
     pub(super) deliveries: u64,
 }
@@ -123,16 +132,20 @@ impl Ledger {
         self.now = now;
         let over = self.leases.iter().filter(|(_, lease)| lease.until <= now);
         for receipt in over.map(|(receipt, _)| receipt.clone()).collect::<Vec<_>>() {
-            self.end_lease(&receipt, 1, 0);
+            if let Some(serial) = self.end_lease(&receipt, 1, 0) {
+                let entry = self.entry(serial);
+                entry.expired_leases += u8::from(entry.sent.default_attempts);
+            }
         }
     }
 
     fn end_lease(&mut self, receipt: &Receipt, failures: u32, delay_ms: u64) -> Option<Serial> {
         let serial = self.leases.remove(receipt)?.serial?;
         let now = self.now;
+        let may_join_tail = self.failures_join_tail && failures > 0;
         let entry = self.entry(serial);
         (entry.failures, entry.not_before) = (entry.failures + failures, now + delay_ms);
-        entry.has_returned_late = delay_ms > 0;
+        entry.has_returned_late = delay_ms > 0 || may_join_tail && entry.failures > 1;
         Some(serial)
     }
 
@@ -235,6 +248,7 @@ impl Ledger {
             not_before: 0,
             expires: u64::MAX,
             failures: 0,
+            expired_leases: 0,
             has_returned_late: false,
             holds_place: false,
         };
@@ -274,6 +288,7 @@ impl Ledger {
                 (Some(serial), Command::Ack(ack)) => {
                     self.record_completion(serial, ack.result.clone().map(|it| it.0));
                 }
+                (Some(serial), Command::Nack { .. }) => self.entry(serial).expired_leases = 0,
                 (Some(serial), Command::Reject { .. }) => {
                     self.entry(serial).fate = self.entry(serial).fate.max(Fate::Rejected);
                 }

@@ -27,6 +27,8 @@ pub enum Promise {
     OneLease,
     /// Only deliveries that failed or run count as attempts.
     Attempts,
+    /// Of the jobs that are suspected of killing their workers, at most one is leased.
+    OneSuspect,
     /// The jobs of an abandoned pop return to the queue.
     GivenBack,
     /// A job that was replaced or cancelled is not delivered again.
@@ -37,8 +39,9 @@ pub enum Promise {
     GroupOrder,
     /// A due job is delivered unless a limit or a pause holds it back.
     NotStuck,
-    /// A job that returns after a delay does not overtake the jobs of its priority that were ready
-    /// before it. So a ready job is delivered after a bounded number of others.
+    /// A job that returns after a delay, or after a repeated failure, does not overtake the jobs of
+    /// its priority that were ready before it. So a ready job is delivered after a bounded number
+    /// of others.
     NotStarved,
     /// A full queue that may drop jobs drops old ones, and refuses none.
     DropsOldest,

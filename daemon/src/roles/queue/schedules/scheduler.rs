@@ -206,7 +206,9 @@ impl<H: ScheduleHost> Round<'_, H> {
         if let Some(time_ms) = firing.time_ms {
             self.host.check_capacity(self.queue)?;
             let job = job.insert(schedule.job(name, job_id(name, time_ms)?, &format_time(time_ms)));
-            deduct_lateness_from_ttl(job, self.now_ms + millis(self.begun.elapsed()) - time_ms);
+            let now_ms = self.now_ms + millis(self.begun.elapsed());
+            deduct_lateness_from_ttl(job, now_ms - time_ms);
+            job.retry_for_ms = firing.retry_for_ms(now_ms);
         }
         let new = encode(&firing.record)?;
         let expected = Some(stamp);

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use super::submission::Submission;
+use crate::queue::{DEFAULT_ATTEMPTS, NewJob};
 use crate::schedule::{Missed, Record, Schedule, Timing};
 
 #[derive(Deserialize)]
@@ -21,6 +22,11 @@ struct Version1 {
 pub(crate) fn decode_version1(bytes: &[u8]) -> Option<Record> {
     let Version1 { timing, missed, job, is_paused, next_ms, last_ms, problem, requests } =
         postcard::from_bytes(bytes).ok()?;
-    let schedule = Schedule { timing, missed, job: job.into() };
+    let mut job = NewJob::from(job);
+    // The number is the default of the release that stored it, and no part of the definition.
+    if job.default_attempts {
+        job.max_attempts = DEFAULT_ATTEMPTS;
+    }
+    let schedule = Schedule { timing, missed, job };
     Some(Record { schedule, is_paused, next_ms, last_ms, problem, requests })
 }

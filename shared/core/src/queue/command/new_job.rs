@@ -35,7 +35,9 @@ pub struct NewJob {
     pub ttl_ms: u64,
     /// Headers for the consumer.
     pub headers: Vec<(String, String)>,
-    /// If the queue has a default for `max_attempts`, it replaces the value above.
+    /// If the queue has a default for `max_attempts`, it replaces the value above. If it has none,
+    /// and the value is [`DEFAULT_ATTEMPTS`], the job also becomes a dead letter after
+    /// [`EXPIRED_LEASES_MAX`](crate::queue::EXPIRED_LEASES_MAX) expired leases in a row.
     pub default_attempts: bool,
     /// If the queue has a default for `backoff`, it replaces the value above.
     pub default_backoff: bool,
@@ -70,6 +72,11 @@ pub struct NewJob {
     #[doc(hidden)]
     #[record(tag = 3, since = 4)]
     pub standing: Option<Standing>,
+    /// The time until the next run of the job's schedule, or 0. A job with the default attempts is
+    /// not retried after that. Unlike a TTL, this never prevents the first attempt.
+    #[doc(hidden)]
+    #[record(tag = 4, since = 7)]
+    pub retry_for_ms: u64,
 }
 
 impl Default for NewJob {
@@ -96,6 +103,7 @@ impl Default for NewJob {
             generation: 0,
             redrive_ttl_ms: 0,
             standing: None,
+            retry_for_ms: 0,
         }
     }
 }
@@ -155,6 +163,7 @@ impl NewJob {
             payload: self.payload.clone(),
             headers: self.delivered_headers(),
             max_attempts: attempts.unwrap_or(self.max_attempts),
+            default_attempts: self.default_attempts && attempts.is_none(),
             backoff: backoff.unwrap_or(self.backoff),
             group: self.group.clone(),
             fence: self.fence.clone(),

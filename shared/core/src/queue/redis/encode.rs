@@ -10,6 +10,7 @@ use super::options::{
 use super::{names_key, partition, queue_key};
 use crate::protocol::name::Name;
 use crate::queue::by_id::force_release_message;
+use crate::queue::retries::AttemptLimit;
 use crate::queue::{
     Abandon, Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Postpone, Receipt,
     ScheduleSwap, Trim, truncate_error,
@@ -283,7 +284,7 @@ pub(super) fn encode_job_header(job: &NewJob, headers: &[(String, String)]) -> V
         2,
         headers.iter().map(|(name, value)| name.len() + value.len()).sum(),
     );
-    put_big_endian(&mut head, 4, u64::from(job.max_attempts));
+    put_big_endian(&mut head, 4, u64::from(AttemptLimit::of(job).0));
     put_big_endian(&mut head, 4, job.backoff.base_ms);
     put_big_endian(&mut head, 4, job.backoff.max_ms);
     put_big_endian(&mut head, 4, job.ttl_ms);

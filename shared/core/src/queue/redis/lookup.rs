@@ -5,6 +5,7 @@ use super::options::{STANDINGS, decode_schedule, decode_settings, parse_optional
 use super::query::{decode_job_view, decode_stats};
 use crate::protocol::name::Name;
 use crate::queue::export::{CensusPage, Counted, Exported, Fetched, JobKey};
+use crate::queue::retries::AttemptLimit;
 use crate::queue::{
     Discarded, Fence, Footprint, JobDetails, JobEnd, JobId, JobLookup, JobResult, QueryResult,
     QueueDetails, QueueFacts, QueueMemory,
@@ -100,12 +101,15 @@ pub(super) fn decode_census(answer: Reply) -> Read<CensusPage> {
 
 pub(super) fn decode_exported_jobs(answer: Reply, now_ms: u64) -> Read<Fetched> {
     let exported = |job: Reply| {
-        let [found, standing, superseded] = job.array()?;
+        let [found, standing, superseded, attempts, retry_for] = job.array()?;
         let standing = STANDINGS.get(usize::try_from(standing.count()?).unwrap_or(usize::MAX));
+        let has_default_attempts = attempts.count()? == u64::from(AttemptLimit::DEFAULT.0);
         Ok(Exported {
             details: decode_job_details(found, now_ms)?,
             standing: *standing.ok_or("the script returned an unknown group status")?,
             is_superseded: superseded.count()? > 0,
+            has_default_attempts,
+            retry_for_ms: if has_default_attempts { retry_for.count()? } else { 0 },
         })
     };
     let jobs = answer.list()?.into_iter().map(|job| job.non_nil().map(exported).transpose());

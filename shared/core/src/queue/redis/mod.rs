@@ -180,6 +180,10 @@ mod tests {
             format!("SUMMARY_BYTES = {}\n", crate::queue::trim::SUMMARY_BYTES),
             format!("DROPPED = '{}'\n", crate::queue::push::DROPPED),
             format!("ENDS_MAX = {}\n", crate::queue::ENDS_MAX),
+            format!("DEFAULT_LIMIT = {}\n", crate::queue::retries::AttemptLimit::DEFAULT.0),
+            format!("DEFAULT_ATTEMPTS = {}\n", crate::queue::DEFAULT_ATTEMPTS),
+            format!("EXPIRED_LEASES_MAX = {}\n", crate::queue::EXPIRED_LEASES_MAX),
+            format!("SUSPECT_FROM = {}\n", crate::queue::retries::SUSPECT_FROM),
             format!("FENCES_MAX = {}\n", crate::queue::FENCES_MAX),
             format!("SCHEDULES_MAX = {}\n", crate::queue::SCHEDULES_MAX),
         ] {

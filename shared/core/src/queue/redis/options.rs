@@ -61,6 +61,9 @@ pub(super) fn encode_push_item(args: &mut Vec<Vec<u8>>, job: &NewJob) {
         put_big_endian(&mut head, 6, job.redrive_ttl_ms);
         let standing = STANDINGS.iter().position(|one| Some(*one) == job.standing);
         put_length_prefix(&mut head, 1, standing.map_or(0, |at| at + 1));
+        if job.retry_for_ms > 0 {
+            put_big_endian(&mut head, 6, job.retry_for_ms);
+        }
     }
     encode_job(args, head, job, headers);
 }
@@ -114,6 +117,9 @@ pub(super) fn decode_successor(value: &[u8]) -> Read<NewJob> {
     // The optional fields are present only if one is set. They begin with the generation.
     let redrive_ttl_ms =
         if head.0.is_empty() { 0 } else { head.take(8).and_then(|_| head.read_u64(6))? };
+    // Skip the standing.
+    let retry_for_ms =
+        if head.0.len() <= 1 { 0 } else { head.take(1).and_then(|_| head.read_u64(6))? };
     let Record { id, payload, priority, max_attempts, backoff, headers, .. } = record;
     Ok(NewJob {
         id,
@@ -132,6 +138,7 @@ pub(super) fn decode_successor(value: &[u8]) -> Read<NewJob> {
         timeout_ms,
         retention_ms,
         redrive_ttl_ms,
+        retry_for_ms,
         ..NewJob::default()
     })
 }

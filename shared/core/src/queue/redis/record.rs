@@ -1,6 +1,7 @@
 //! The format of jobs in Redis: the Rust side of RECORD and MARKS in `lua/common.lua`.
 
 use crate::protocol::name::Name;
+use crate::queue::retries::AttemptLimit;
 use crate::queue::{Backoff, JobId, Limits, Overflow, Totals};
 use crate::redis::bytes::Bytes;
 use crate::redis::reply::Read;
@@ -36,7 +37,7 @@ impl Record {
         let priority = bytes.read_integer(1)?;
         let payload_bytes = bytes.read_integer(4)?;
         bytes.take(2)?;
-        let max_attempts = bytes.read_integer(4)?;
+        let max_attempts = AttemptLimit(bytes.read_integer(4)?).get();
         let backoff = Backoff { base_ms: bytes.read_u64(4)?, max_ms: bytes.read_u64(4)? };
         let life = Life { ttl_ms: bytes.read_u64(4)?, expires_ms };
         let text = bytes.text(1)?;

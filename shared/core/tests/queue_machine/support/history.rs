@@ -4,7 +4,9 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::api::queue::{Backoff, Command, JobId, Limits, NewJob, Overflow, Receipt};
+use crate::api::queue::{
+    Backoff, Command, DEFAULT_ATTEMPTS, JobId, Limits, NewJob, Overflow, Receipt,
+};
 use crate::support::bench::{id, name};
 
 /// One step of a history. Steps refer to receipts that the machine has issued earlier.
@@ -69,7 +71,8 @@ fn settle_strategy() -> impl Strategy<Value = SettleAction> {
 }
 
 fn step_strategy() -> impl Strategy<Value = Act> {
-    let push = (0_u8..12, 0_u8..3, prop_oneof![3 => Just(0), 1 => 1_u64..2_000], 0_u32..4)
+    let attempts = prop_oneof![2 => 0_u32..4, 1 => Just(DEFAULT_ATTEMPTS)];
+    let push = (0_u8..12, 0_u8..3, prop_oneof![3 => Just(0), 1 => 1_u64..2_000], attempts)
         .prop_flat_map(|(id, priority, delay_ms, max_attempts)| {
             prop_oneof![5 => Just(0), 1 => 100_u64..3_000].prop_map(move |ttl_ms| Act::Push {
                 id,
@@ -120,6 +123,7 @@ impl Act {
                     priority: *priority,
                     delay_ms: *delay_ms,
                     max_attempts: *max_attempts,
+                    default_attempts: *max_attempts == DEFAULT_ATTEMPTS,
                     backoff: Backoff { base_ms: 200, max_ms: 1_000 },
                     ttl_ms: *ttl_ms,
                     headers: vec![("n".to_owned(), serial.to_string())],

@@ -2,7 +2,7 @@
 
 use crate::api::queue::{
     Ack, Command, Delivery, JobId, Limits, NewJob, Outcome, Overflow, Popped, Push, Pushed,
-    Receipt, Settled, State, backoff_ms,
+    Receipt, Settled, State, backoff_ms, jitter,
 };
 
 #[derive(Debug, Clone)]
@@ -11,6 +11,8 @@ struct Job {
     pushed: u64,
     ends: Option<u64>,
     attempts: u32,
+    /// The expired leases in a row of a job with the default attempts.
+    expired_leases: u32,
     errors: Vec<String>,
     ended: Option<(u64, &'static str)>,
     at: JobState,
@@ -54,7 +56,10 @@ impl Reference {
             }
             Command::Ack(Ack { receipts, .. }) => self.settle_each(receipts, "ack", Self::ack),
             Command::Nack { receipts, delay_ms, error } => {
-                self.settle_each(receipts, "nack", |me, at| me.fail_job(at, error, *delay_ms))
+                self.settle_each(receipts, "nack", |me, at| {
+                    me.jobs[at].expired_leases = 0;
+                    me.fail_job(at, error, *delay_ms, false)
+                })
             }
             Command::Reject { receipts, error } => {
                 self.settle_each(receipts, "reject", |me, at| {
@@ -184,7 +189,8 @@ impl Reference {
             }
             match kind {
                 0 => {
-                    self.fail_job(at, "the lease of worker ran out", Some(0));
+                    self.jobs[at].expired_leases += u32::from(self.jobs[at].new.default_attempts);
+                    self.fail_job(at, "the lease of worker ran out", Some(0), true);
                 }
                 1 => self.jobs[at].at = JobState::Dead(now),
                 _ => self.move_to_tail(at),
@@ -267,6 +273,7 @@ impl Reference {
             pushed: self.now,
             ends,
             attempts: 0,
+            expired_leases: 0,
             errors: Vec::new(),
             ended: None,
             at,
@@ -307,6 +314,14 @@ impl Reference {
                 })
                 .min();
             let Some((.., at)) = first else { break };
+            let is_suspect = |job: &Job| job.expired_leases >= 3;
+            let is_leased_suspect =
+                |job: &Job| is_suspect(job) && matches!(job.at, JobState::Leased(..));
+            if !ack && is_suspect(&self.jobs[at]) && self.jobs.iter().any(is_leased_suspect) {
+                let pause = jitter(lease_ms.min(30_000), &self.jobs[at].new.id, 0);
+                self.jobs[at].at = JobState::Delayed(self.now + pause);
+                continue;
+            }
             self.token += 1;
             self.jobs[at].attempts += 1;
             self.jobs[at].at = JobState::Leased(self.token, self.now + lease_ms);
@@ -401,18 +416,26 @@ impl Reference {
         self.done.push((job.new.id, token, self.now + self.limits.dedup_ms));
     }
 
-    fn fail_job(&mut self, at: usize, error: &str, delay: Option<u64>) -> Settled {
+    fn fail_job(
+        &mut self,
+        at: usize,
+        error: &str,
+        delay: Option<u64>,
+        has_expired: bool,
+    ) -> Settled {
         let now = self.now;
         let job = &mut self.jobs[at];
         job.errors.push(error.to_owned());
         let over = job.new.max_attempts > 0 && job.attempts >= job.new.max_attempts;
-        if over || job.ends.is_some_and(|end| end <= now) {
+        if over || job.expired_leases == 5 || job.ends.is_some_and(|end| end <= now) {
             job.at = JobState::Dead(now);
             return Settled::Dead;
         }
         let pause = delay.unwrap_or_else(|| backoff_ms(job.new.backoff, &job.new.id, job.attempts));
-        if pause == 0 {
+        if pause == 0 && job.attempts == 1 {
             self.move_to_head(at);
+        } else if pause == 0 && !has_expired {
+            self.move_to_tail(at);
         } else {
             job.at = JobState::Delayed(now + pause);
         }
@@ -448,7 +471,7 @@ impl Reference {
             self.move_to_tail(at);
             let now = self.now;
             let job = &mut self.jobs[at];
-            job.attempts = 0;
+            (job.attempts, job.expired_leases) = (0, 0);
             job.errors.clear();
             job.ended = None;
             job.ends = job.ends.map(|_| now + job.new.ttl_ms);

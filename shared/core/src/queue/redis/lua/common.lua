@@ -12,7 +12,8 @@
 --                since format 4, P and B: when it was paused, and by whom; W: its threshold for warnings;
 --                since format 5, R, E and D: the counts of `Discarded`; Em and Ed: where trimming continues in `m` and `d`;
 --                since format 6, K: there if any dead letter may be deleted for memory; F: how many were; Ex: where in `x` the
---                search for expired and dropped jobs continues
+--                search for expired and dropped jobs continues;
+--                since format 7, Su: the receipt of the suspect that was leased last
 --   b    HASH    id -> RECORD of every job that is ready, delayed or leased
 --   r0-9 LIST    ids that are ready, by priority; entries that `g` counts are passed over. The first one stands
 --                for a job, unless UNTRIMMED says that a call had to stop before it came to one
@@ -57,16 +58,17 @@
 -- RECORD: HEAD, id (1+, empty if it is the hexadecimal digits), headers (2+), payload.
 -- MARKS:  attempts4, how1 and token8 of what ended the last lease, consumer (1+), number of errors1,
 --         errors (2+ each), oldest first. While how1 is 0, since format 4, token8 is of the first lease that ran out.
+--         Since format 7, the upper six bits of how1 count the expired leases in a row of a job with the default attempts.
 -- MEMBER: no6 id priority1, so that equal times keep the order of pushes.
 -- TICKET: group (1+), rank1, MEMBER.
 -- JOB:    as it is pushed: id, delay4, HEAD from the priority on. Since format 3 then defaults1 (1: the attempts are
 --         the queue's, 2: the backoff), and OPTIONS if it has any.
 -- OPTIONS: if-exists1, delay6, ttl6, instant?, time limit4, retention?, group (1+), token8 and name of a fence (2+),
 --         MARKS (4+), `x` and the cause of a dead letter (2+). What is empty is missing. Since format 4 there may follow
---         generation8, ttl of a redrive6, standing1 (1: outside, 2: joined, 3: begun).
+--         generation8, ttl of a redrive6, standing1 (1: outside, 2: joined, 3: begun), and since format 7 the time for retries6.
 -- EXTRA:  a table in MessagePack: group; admitted, or waiting (its entry in `h`); ticket (that in `H`); begun; timeout;
 --         retention; ttl, if HEAD has another; at; moved (no longer read); progress;
---         cancelled; successor; superseded; generation.
+--         cancelled; successor; superseded; generation; retry_until.
 -- SETTINGS: lease?, attempts?, first pause?, longest pause4, retention?, jobs of a group4, for SQS16, rate4, its ms4.
 -- A number with `?` has 6 bytes, and is one more than its value; 0: missing.
 

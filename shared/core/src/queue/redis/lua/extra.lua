@@ -139,6 +139,7 @@ parts.extra = is_rare and function()
     local id = one.id
     if one.how == 'stale' then return need('groups').free_place(one.detail .. id) end
     local extra = get(id)
+    if one.how == 'returned' and one.result then enqueue('tail', priority_of(one.detail), id) end
     if one.how == 'returned' then return after_return(id, one.detail, extra) end
     local has_successor = extra.successor
     if next(extra) then call('HDEL', U, id) end
@@ -174,6 +175,7 @@ parts.extra = is_rare and function()
   -- A dead letter is ready again. False: it waits for its group.
   local function revive(id, record)
     local extra = get(id, V)
+    extra.retry_until = nil
     local is_ready = join(member_of(record, id), extra)
     put(id, extra)
     return is_ready, extra.ttl

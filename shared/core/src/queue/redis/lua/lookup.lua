@@ -102,7 +102,8 @@ local function census()
   return { {}, 0, '', s.redriven, false }
 end
 
--- The first jobs of the ids from ARGV[3] on, each with its standing and whether it is superseded; false: it is gone.
+-- The first jobs of the ids from ARGV[3] on, each with its standing, whether it is superseded, its stored limit of
+-- attempts and the time that is left for its retries; false: it is gone.
 local function fetch_jobs()
   local items, bytes = {}, 0
   is_whole = true
@@ -112,7 +113,8 @@ local function fetch_jobs()
     if found then
       local answer, size, extra = details(found)
       local standing = (extra.begun and 2) or ((extra.admitted or extra.waiting) and 1) or 0
-      items[at - 2], bytes = { answer, standing, extra.superseded and 1 or 0 }, bytes + size
+      local most, retry_for = unpackb('>I4', found[3], 26), extra.retry_until and max(extra.retry_until - now, 1) or 0
+      items[at - 2], bytes = { answer, standing, extra.superseded and 1 or 0, most, retry_for }, bytes + size
     end
     if bytes >= SCAN_BYTES then break end
   end

@@ -11,7 +11,9 @@ parts.options = is_rare and function()
       unpackb('>I1I6I6I6I4I6I1c0I2c0I4c0I2c0', head, JOB_BYTES + 2)
     local awaited, redrive_ttl, standing = NO_TOKEN, 0, 0
     if more <= #head then awaited, redrive_ttl, standing = unpackb('>c8I6I1', head, more) end
+    local retry_for = more + 15 <= #head and unpackb('>I6', head, more + 15) or nil
     return {
+      retry_for = retry_for,
       awaited = awaited ~= NO_TOKEN and awaited or nil, standing = standing > 0 and standing or nil,
       redrive_ttl = ttl > 0 and redrive_ttl > 0 and redrive_ttl or nil,
       exists = exists, delay = delay, ttl = ttl, at = at > 0 and at - 1 or nil,
@@ -73,7 +75,7 @@ parts.options = is_rare and function()
     local extra = {
       group = options.group, timeout = options.timeout, retention = options.retention, at = due and options.at,
       ttl = options.redrive_ttl or (options.ttl > unpackb('>I4', record, 38) and options.ttl or nil),
-      generation = options.generation
+      generation = options.generation, retry_until = options.retry_for and now + options.retry_for
     }
     if options.cause then
       add('unlive', member)

@@ -15,12 +15,16 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
   local LEASE_MAX_MS = '86400000'
   -- Jobs that one pop gives where they are taken one by one.
   local GROUPED_MAX = 250
+  -- Expired leases in a row from which a job is suspected of killing its worker: see `retries.rs`.
+  local SUSPECT_FROM = 3
 
   -- Ready jobs taken off their lists for this run and not yet given: ids, records, marks. What is
   -- left at its end goes back.
   local pool
   -- A pop had to stop while it was setting jobs aside.
   local is_unfinished = false
+  -- Whether a suspect is leased; nil until this run has come to one.
+  local has_leased_suspect
   local is_late = now >= (tonumber(string.match(ARGV[3], '<(%d+)')) or NEVER)
 
   -- Ids of a list from which those are taken out that stand for no job.
@@ -178,8 +182,28 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     call('PEXPIRE', key, LEASE_MAX_MS)
   end
 
+  local function is_suspect(marks)
+    return marks and byte(marks, 5) >= SUSPECT_FROM * 4
+  end
+
+  -- Delays the job at that place of the pool if it is a suspect and another one is leased.
+  local function delay_if_second_suspect(at, lease)
+    if not is_suspect(pool.marks[at]) then return false end
+    if has_leased_suspect == nil then
+      local receipt = call('HGET', C, 'Su')
+      has_leased_suspect = receipt and call('ZSCORE', L, receipt) and true
+    end
+    if not has_leased_suspect then return false end
+    -- The same steps as `jitter` in Rust.
+    local id, pause = pool.ids[at], min(lease, DEFAULT_LEASE)
+    pause = pause - floor(pause / 4) + floor(floor(pause / 2) * (unpackb('>I2', id, 15) % 1000) / 1000)
+    add('delay', integer(now + pause), member_of(pool.records[at], id))
+    return true
+  end
+
   -- The next job of the pool that may be delivered, if it fits into so many bytes or is the `first`: its place.
-  local function next_job(want, room, marks_room, first)
+  -- `lease` is false for a pop that acknowledges at once.
+  local function next_job(want, room, marks_room, first, lease)
     local refused = extras and {}
     while not is_unfinished do
       if pool.next > #pool.ids then
@@ -193,7 +217,8 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
       headers = headers * HEADER_WEIGHT
       if not first and size + headers > room then return end
       pool.next = at + 1
-      if not extras or need('extra').deliver(pool.ids[at], pool.records[at], refused) then
+      local is_delayed = lease and delay_if_second_suspect(at, lease)
+      if not is_delayed and (not extras or need('extra').deliver(pool.ids[at], pool.records[at], refused)) then
         return at, life, size, headers
       end
       flush_lists('RPUSH', 'tail')
@@ -209,8 +234,8 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     local token = max(s.token, now_us)
     local first, noted = token + 1, 0
     while given < most and noted < MARKS_MAX and (limits.group == 0 or given < GROUPED_MAX) do
-      local at, life, size, headers =
-        next_job(max(wanted, most) - given, BATCH_BYTES_MAX - bytes, MARKS_MAX - noted, given == 0)
+      local at, life, size, headers = next_job(
+        max(wanted, most) - given, BATCH_BYTES_MAX - bytes, MARKS_MAX - noted, given == 0, not at_once and lease)
       if not at then break end
       local id, record = pool.ids[at], pool.records[at]
       bytes, given, token = bytes + size + headers, given + 1, token + 1
@@ -227,6 +252,10 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
         local receipt = token8 .. id
         memory[given] = receipt
         add('lease', ends, receipt)
+        if is_suspect(pool.marks[at]) then
+          call('HSET', C, 'Su', receipt)
+          has_leased_suspect = true
+        end
         add('hold', id, token8 .. sub(record, 1, HEAD_BYTES) .. consumer)
       end
       ids[given], records[given], marks[given] = id, record, pool.marks[at] or false
@@ -253,7 +282,7 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     end
     for n, value in ipairs(call('MGET', unpack(names))) do remembered[names[n]] = value end
     local leased = limits.in_flight > 0 and call('ZCARD', L) or 0
-    pool = { ids = {}, next = 1 }
+    pool, has_leased_suspect = { ids = {}, next = 1 }, nil
     local answered, once, kept, long = {}, {}, {}, {}
     if keys then once = need('once').names() end
     for n = 1, count do

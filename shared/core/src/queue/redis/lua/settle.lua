@@ -59,6 +59,10 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   local SWEEP_MAX = 1000
   local ERRORS_KEPT = 5
   local NACKED, REJECTED, RELEASED = 1, 2, 3
+  -- The number that a record has for the default attempts: see `retries.rs`.
+  local DEFAULT_LIMIT = 4294967060
+  local DEFAULT_ATTEMPTS = 20
+  local EXPIRED_LEASES_MAX = 5
   -- Bytes of records that go to the dead letters, or are read there, and are not counted as work yet.
   local moving = 0
 
@@ -86,14 +90,14 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   end
 
   local function read_marks(marks)
-    if not marks then return 0, 0, NO_TOKEN, '\0' end
+    if not marks then return 0, 0, NO_TOKEN, '\0', 0 end
     local attempts, how = unpackb('>I4I1', marks)
-    return attempts, how, sub(marks, 6, 13), sub(marks, 15 + byte(marks, 14))
+    return attempts, how % 4, sub(marks, 6, 13), sub(marks, 15 + byte(marks, 14)), floor(how / 4)
   end
 
-  local function write_marks(attempts, how, token8, consumer, errors)
+  local function write_marks(attempts, how, token8, consumer, errors, expired_leases)
     work = work + #errors
-    return pack('>I4I1', attempts, how) .. token8 .. char(#consumer) .. consumer .. errors
+    return pack('>I4I1', attempts, how + (expired_leases or 0) * 4) .. token8 .. char(#consumer) .. consumer .. errors
   end
 
   -- One more error, of which the last ones are kept.
@@ -130,8 +134,8 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   end
 
   -- A job whose lease has ended is delivered again after a pause, unless a later push has replaced it. Gives the answer
-  -- and the marks.
-  local function come_back(id, held, marks, pause)
+  -- and the marks. `at`: where it goes without a pause: head, tail, or due (to the tail in this sweep, in push order).
+  local function come_back(id, held, marks, pause, at)
     local head = sub(held, 9, 49)
     if extras and need('extra').get(id).superseded then
       need('extra').discard(id, head, 'cancelled')
@@ -140,14 +144,20 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     local member, _, _, ends, priority = member_of(head, id), unpackb(HEAD, head)
     add('marks', id, marks)
     if ends > 0 then add('live', integer(ends), member) end
-    if pause == 0 then
-      enqueue('head', priority, id)
-      woken = true
-    else
+    -- The jobs that groups admit go to the tail when the ends are written, so this one must take its turn there.
+    local joins_tail_later = extras and pause == 0 and at == 'tail'
+    if pause > 0 or at == 'due' then
       add('delay', integer(now + pause), member)
+    else
+      if not joins_tail_later then enqueue(at, priority, id) end
+      woken = true
     end
-    has_ended(id, 'returned', member)
+    has_ended(id, 'returned', member, joins_tail_later)
     return 'd', marks
+  end
+
+  local function failed(attempts)
+    return 'failed ' .. integer(attempts) .. (attempts == 1 and ' time' or ' times')
   end
 
   -- A failed delivery of the job that was leased as `held` says: another try, or the dead letters.
@@ -155,10 +165,14 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   local function fail(id, held, marks, text, pause, how)
     if ends_cancelled(id, held) then return 'd', false end
     local _, _, ends, _, size, headers, most, first, longest = unpackb(HEAD, held, 9)
-    local attempts, before, token8, errors = read_marks(marks)
-    attempts = attempts + 1
+    local attempts, before, token8, errors, expired_leases = read_marks(marks)
+    local is_default = most == DEFAULT_LIMIT
+    if is_default then most = DEFAULT_ATTEMPTS end
+    attempts, expired_leases = attempts + 1, (is_default and not how) and expired_leases + 1 or 0
+    pause = pause or backoff(id, first, longest, attempts)
+    local retry_until = is_default and extras and need('extra').get(id).retry_until
     if how or token8 == NO_TOKEN then before, token8 = how or 0, sub(held, 1, 8) end
-    marks = write_marks(attempts, before, token8, sub(held, 50), note(errors, text))
+    marks = write_marks(attempts, before, token8, sub(held, 50), note(errors, text), expired_leases)
     s.failed = s.failed + 1
     woken = woken or limits.in_flight > 0
     local cause
@@ -167,13 +181,17 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     elseif ends > 0 and ends <= now then
       cause = EXPIRED
     elseif most > 0 and attempts >= most then
-      cause = 'failed ' .. integer(attempts) .. (attempts == 1 and ' time' or ' times')
+      cause = failed(attempts)
+    elseif expired_leases >= EXPIRED_LEASES_MAX then
+      cause = 'its lease expired ' .. EXPIRED_LEASES_MAX .. ' times in a row'
+    elseif retry_until and retry_until <= now + pause then
+      cause = failed(attempts) .. ", and the schedule's next run is due before a retry"
     end
     if cause then
       moving = moving + size + headers
       return die(id, cause, marks)
     end
-    return come_back(id, held, marks, pause or backoff(id, first, longest, attempts))
+    return come_back(id, held, marks, pause, (attempts == 1 and 'head') or (how and 'tail') or 'due')
   end
 
   -- Not counted, and at the head again after the pause, unless its life is over. `text`: why it is taken from its
@@ -181,16 +199,16 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   local function release(id, held, marks, text, pause, is_forced)
     if ends_cancelled(id, held) then return 'd', false end
     local _, _, ends, _, size, headers = unpackb(HEAD, held, 9)
-    local attempts, how, token8, errors = read_marks(marks)
+    local attempts, how, token8, errors, expired_leases = read_marks(marks)
     if text ~= '' then errors = note(errors, text) end
     if not is_forced then how, token8 = RELEASED, sub(held, 1, 8) end
-    marks = write_marks(attempts, how, token8, sub(held, 50), errors)
+    marks = write_marks(attempts, how, token8, sub(held, 50), errors, expired_leases)
     woken = woken or limits.in_flight > 0
     if ends > 0 and ends <= now then
       moving = moving + size + headers
       return die(id, EXPIRED, marks)
     end
-    return come_back(id, held, marks, pause or 0)
+    return come_back(id, held, marks, pause or 0, 'head')
   end
 
   -- Takes a leased job from its consumer; only if it has that token, unless that is empty.
