@@ -47,7 +47,6 @@ fn obstacle(found: &mut Obstacle) {
         | Obstacle::ScheduleOverdue { .. }
         | Obstacle::ScheduleAhead { .. }
         | Obstacle::LockHeld { .. }
-        | Obstacle::DeadLetterLimit { .. }
         | Obstacle::LockSkipped { .. }
         | Obstacle::NoProgress { .. } => {}
     }

@@ -97,8 +97,7 @@ impl WorkMetrics {
             "Memory used by a queue, by kind of data",
             self.memory.clone(),
         );
-        let about =
-            "Results, errors and dead letters that a queue deleted to stay within its limits";
+        let about = "Results, errors and dead letters that a queue deleted to free memory";
         queue.register("discarded", about, self.discarded.clone());
         queue.register(
             "oldest_job_seconds",
@@ -197,7 +196,7 @@ impl WorkMetrics {
         for (kind, count) in [
             ("results", discarded.results),
             ("errors", discarded.errors),
-            ("dead_letters", discarded.dead_letters + deleted_for_memory),
+            ("dead_letters", deleted_for_memory),
         ] {
             self.discarded.get_or_create(&with("kind", kind)).inc_by(count);
         }

@@ -58,7 +58,6 @@ def fill(options: dict[str, Any], name: str) -> int:
 def report_failures(connections: list[HTTPSConnection], token: str, name: str, jobs: list[Job]) -> None:
     """Gives each job an error of its own. Most wait for a retry, and every third becomes a dead letter.
 
-    With more dead letters, the queue would free memory by dropping those beyond its limit of 100 000.
     Each error takes a request. They are sent concurrently, so that they share disk syncs.
     """
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}

@@ -3,10 +3,10 @@
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::{Census, FETCH_MAX};
-use dsync_core::queue::redis::{COMMANDS, PARTITION_QUEUES_MAX, READS};
+use dsync_core::queue::redis::PARTITION_QUEUES_MAX;
 use dsync_core::queue::{
-    Command, Delivery, ENDS_MAX, FENCES_MAX, Fence, IfExists, JobId, JobLookup, JobResult, NewJob,
-    Outcome, Pushed, Query, QueryResult, Settings, State, partition_of,
+    Command, Delivery, FENCES_MAX, Fence, IfExists, JobId, JobLookup, JobResult, NewJob, Outcome,
+    Pushed, Query, QueryResult, Settings, State, partition_of,
 };
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
@@ -33,9 +33,7 @@ struct Bench {
 impl Bench {
     async fn new() -> Self {
         let server = Redis::start(RedisPlan::default()).await;
-        // Keep records of only a hundred finished jobs, instead of a hundred thousand.
-        let commands = COMMANDS.replace(&format!("ENDS_MAX = {ENDS_MAX}\n"), "ENDS_MAX = 100\n");
-        let scripts = Scripts::load_from_sources(&server, &commands, READS);
+        let scripts = Scripts::load(&server);
         Self { _server: server, scripts, queue: name("q"), now: BEGIN_MS, pops: 0 }
     }
 
@@ -178,20 +176,6 @@ async fn an_export_has_each_job_once_however_many_were_replaced() {
     bench.push(&ids, &NewJob::default());
     bench.push(&ids[1..9_000], &NewJob { if_exists: IfExists::Replace, ..NewJob::default() });
     assert_eq!(bench.export(), [&ids[..1], &ids[9_000..], &ids[1..9_000]].concat());
-}
-
-#[tokio::test]
-async fn a_new_result_is_kept_even_if_all_others_have_longer_retention() {
-    let mut bench = Bench::new().await;
-    bench.push(&numbered_ids(100), &NewJob { retention_ms: Some(86_400_000), ..NewJob::default() });
-    bench.drain();
-    bench.push(&["new".to_owned()], &NewJob::default());
-    let receipt = bench.pop(1).remove(0).receipt;
-    let result = JobResult(b"5".to_vec());
-    let query = Query::lookup_awaited_job(bench.queue.clone(), receipt.id.clone(), 0);
-    bench.run(Command::ack_with_result(receipt, result.clone()));
-    let QueryResult::Lookup(JobLookup::Ended(end)) = bench.ask(query) else { panic!("it is gone") };
-    assert_eq!(end.result, Some(result));
 }
 
 #[tokio::test]

@@ -5,11 +5,12 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use dsync_core::migrate::queue::history_limits::DEAD_MS;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Calls, READS, SETTLED_TOGETHER};
 use dsync_core::queue::{
-    BATCH_BYTES_MAX, Command, DEAD_MS, Delivery, ERROR_MAX, Limits, NewJob, Outcome, Overflow,
-    PAYLOAD_MAX, Pushed, Query, QueryResult, Receipt, State, partition_of,
+    BATCH_BYTES_MAX, Command, Delivery, ERROR_MAX, Limits, NewJob, Outcome, Overflow, PAYLOAD_MAX,
+    Pushed, Query, QueryResult, Receipt, State, partition_of,
 };
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job, receipts};
@@ -178,13 +179,13 @@ async fn a_push_drops_the_oldest_jobs_in_bounded_chunks() {
             ids(&bench.pop_all()),
             new.iter().map(|job| job.id.as_str()).collect::<Vec<_>>()
         );
-        // Now a push drops its own earlier jobs, and the old dead letters expire.
+        // Now a push drops its own earlier jobs, and the dead letters stay, however old they are.
         bench.run(&[Command::Purge]);
         bench.drop_oldest_above(1);
         bench.advance(DEAD_MS);
         bench.push(&jobs(0..1_000, 3, 0));
-        assert_eq!(bench.counts(), (1, 999));
-        bench.check_audit_and_work("a push that drops its own jobs, and dead letters");
+        assert_eq!(bench.counts(), (1, u64::try_from(count).unwrap() + 999));
+        bench.check_audit_and_work("a push that drops its own jobs");
     }
 }
 

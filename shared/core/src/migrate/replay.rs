@@ -210,5 +210,7 @@ rules! {
         DefaultAttempts,
         /// From its second failed attempt on, a job returns to the tail even without a delay.
         FailuresJoinTail,
+        /// Dead letters have no limit by count or age, and final states none by count.
+        UnlimitedHistory,
     }
 }

@@ -46,9 +46,6 @@ pub struct QueueFacts {
     pub died_lately: u64,
     #[record(tag = 1, since = 5)]
     pub memory: QueueMemory,
-    /// Time since the oldest dead letter was added, or 0 if there is none.
-    #[record(tag = 2, since = 5)]
-    pub oldest_dead_ms: u64,
     /// Whether a job that has a group is ready, leased or waiting for a retry.
     #[record(tag = 3, since = 6)]
     pub has_groups: bool,
@@ -107,7 +104,6 @@ impl Queue {
             died_lately: count_as_u64(order.dead.len() - earlier),
             memory: self.memory(),
             has_groups: order.groups.has_admitted(),
-            oldest_dead_ms: order.dead.first().map_or(0, |((at, _), ())| now.saturating_sub(*at)),
         }
     }
 }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use super::extra::{Extra, Place, StoredEnd};
 use super::machine::Step;
 use super::state::{AckedId, Job, JobNo, Queue};
-use super::{DEFAULT_RETENTION_MS, ENDS_MAX, JobId, JobResult, Receipt};
+use super::{DEFAULT_RETENTION_MS, JobId, JobResult, Receipt};
 use crate::migrate::Replay;
+use crate::migrate::queue::history_limits;
 
 /// Minimum time that the receipt of an acknowledged job is remembered, regardless of the dedup
 /// window. This covers the period in which a client may retry the ack.
@@ -99,15 +100,13 @@ impl Queue {
             let result = result.cloned().map(Arc::new);
             let until_ms = at_ms.saturating_add(kept_ms);
             self.remove_final_state(key);
-            // Evict before inserting, so that the new entry is never the one evicted.
-            if step.format.has(Replay::KeepNewestEnd) {
-                self.evict_final_state_if_over_limit(ENDS_MAX - 1);
-            }
             self.insert_final_state(
                 key,
                 StoredEnd { is_cancelled, result, at_ms, until_ms, generation },
             );
-            self.evict_final_state_if_over_limit(ENDS_MAX);
+            if !step.format.has(Replay::UnlimitedHistory) {
+                history_limits::evict_final_states(self, step.format, key);
+            }
         }
     }
 
@@ -176,14 +175,7 @@ impl Queue {
         self.extra.ends.insert(bits, end);
     }
 
-    /// Evicts the final state that expires first, if more than `most` are stored.
-    fn evict_final_state_if_over_limit(&mut self, most: usize) {
-        if let Some((_, first)) = self.order.ends.first().filter(|_| self.order.ends.len() > most) {
-            self.remove_final_state(*first);
-        }
-    }
-
-    pub(super) fn remove_final_state(&mut self, bits: u128) -> Option<StoredEnd> {
+    pub(crate) fn remove_final_state(&mut self, bits: u128) -> Option<StoredEnd> {
         let end = self.extra.ends.remove(&bits)?;
         self.order.ends.remove(&(end.until_ms, bits));
         self.order.result_bytes -= end.bytes();

@@ -68,7 +68,7 @@ pub(super) struct Readmission {
 /// The stored final state and result of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[record(stored)]
-pub(super) struct StoredEnd {
+pub(crate) struct StoredEnd {
     pub(super) is_cancelled: bool,
     pub(super) result: Option<Arc<JobResult>>,
     pub(super) at_ms: u64,

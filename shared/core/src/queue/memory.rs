@@ -37,7 +37,7 @@ pub struct Discarded {
     pub results: u64,
     /// How often the errors of a job were shortened for lack of memory.
     pub errors: u64,
-    /// Dead letters that were removed because they exceeded the count or age limit.
+    /// Dead letters that a format before 7 removed for exceeding its count or age limit.
     pub dead_letters: u64,
 }
 

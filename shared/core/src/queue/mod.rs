@@ -57,8 +57,8 @@
 //!   a pop stops at an expired job and, if it found no other, tells the client to retry
 //!   immediately.
 //! - **Dead letters** keep payload, errors and cause. They are removed by a redrive (attempts,
-//!   errors and ttl start again, at the tail) or by `PurgeDead`, and since format 2 when they are
-//!   older than [`DEAD_MS`] or there are more than [`DEAD_MAX`].
+//!   errors and ttl start again, at the tail) or by `PurgeDead`. Neither their number nor their age
+//!   is limited.
 //! - **Purge** removes all ready, delayed and leased jobs. Their ids can be used again immediately.
 //!   **Delete** removes the queue with all its data.
 //!
@@ -110,6 +110,8 @@
 //!
 //! # Rules since format 7
 //! - A **successor** keeps the optional fields of its [`NewJob`], such as its TTL after a redrive.
+//! - **Nothing is deleted while there is room.** Dead letters and final states used to have limits
+//!   (`migrate/queue/history_limits.rs`).
 //!
 //! # Invariants
 //! - **Q1** Every acknowledged push is later done, dead, explicitly removed, or still in the queue.
@@ -223,9 +225,6 @@ pub const LONG_DELAY_MAX_MS: u64 = 3_653 * DAY_MS;
 pub const INSTANT_MAX_MS: u64 = 253_402_300_799_999;
 /// Maximum size of a result.
 pub const RESULT_MAX: usize = 64 * 1024;
-/// Maximum number of final states that a queue stores. Beyond it, those that expire first are
-/// evicted.
-pub const ENDS_MAX: usize = 100_000;
 /// Maximum size of a progress report.
 pub const PROGRESS_MAX: usize = 1_024;
 /// Maximum number of distinct fence names in a queue.
@@ -246,10 +245,6 @@ pub const ERROR_MAX: usize = 1_024;
 pub const ERRORS_KEPT: usize = 5;
 /// Maximum size of a payload in the result of a peek.
 pub const PEEK_BYTES: usize = 4_096;
-/// Maximum number of dead letters in a queue. Beyond it, the oldest are deleted.
-pub const DEAD_MAX: usize = 100_000;
-/// Maximum age of a dead letter: 180 days.
-pub const DEAD_MS: u64 = 180 * DAY_MS;
 /// Maximum number of expired leases, delays and TTLs that a queue processes before it executes a
 /// command.
 pub static SWEEP_MAX: TunableLimit = TunableLimit::new("queue: sweep", 1, 1_000);

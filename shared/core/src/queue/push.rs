@@ -7,11 +7,10 @@ use super::extra::{Extra, Place};
 use super::machine::Step;
 use super::state::{Job, JobNo, JobState, Queue};
 use super::{
-    DEAD_MAX, DEAD_MS, FENCES_MAX, Fence, History, IfExists, NewJob, Outcome, Overflow, Push,
-    Pushed, Standing, State,
+    FENCES_MAX, Fence, History, IfExists, NewJob, Outcome, Overflow, Push, Pushed, Standing, State,
 };
 use crate::migrate::Replay;
-use crate::migrate::queue::successor;
+use crate::migrate::queue::{history_limits, successor};
 
 /// The start of the cause that is stored with a job that `DropOldest` has dropped.
 pub(super) const DROPPED: &str = "dropped: the queue was full";
@@ -245,26 +244,10 @@ impl Queue {
         self.totals.died += 1;
         let since_ms = step.now_ms;
         self.change(no, |job| job.state = JobState::Dead { since_ms, cause: cause.into() });
-        if step.format.has(Replay::TrimDeadLetters) {
-            self.evict_old_dead_letters(step);
+        if !step.format.has(Replay::UnlimitedHistory) {
+            history_limits::evict_old_dead_letters(self, step.format, step.now_ms);
         }
         self.after_dead_lettering(step, no);
-    }
-
-    /// Removes the oldest dead letters if there are too many or they are too old: two for each new
-    /// one, so that a queue with far too many is reduced gradually.
-    fn evict_old_dead_letters(&mut self, step: &Step<'_>) {
-        for _ in 0..2 {
-            let Some((&(since, no), ())) = self.order.dead.first() else {
-                return;
-            };
-            if self.order.dead.len() <= DEAD_MAX && since.saturating_add(DEAD_MS) > step.now_ms {
-                return;
-            }
-            self.totals.purged += u64::from(self.remove(no).is_some());
-            self.discarded.dead_letters +=
-                u64::from(step.format.has(Replay::CountDroppedDeadLetters));
-        }
     }
 }
 

@@ -57,7 +57,7 @@ pub(crate) struct Queue {
     pub(super) pops: Tree<u128, StoredPop>,
     pub(super) limits: Limits,
     pub(super) paused: Option<String>,
-    pub(super) totals: Totals,
+    pub(crate) totals: Totals,
     pub(super) bucket: Bucket,
     pub(super) next_no: JobNo,
     /// The next free positions at the tail and at the head of the ready list.
@@ -85,7 +85,7 @@ pub(crate) struct Queue {
     pub(super) warn_after_ms: Option<u64>,
     #[serde(skip)]
     #[record(tag = 5, since = 5)]
-    pub(super) discarded: Discarded,
+    pub(crate) discarded: Discarded,
     /// Whether any dead letter may be deleted to free memory, and not only dropped jobs.
     #[serde(skip)]
     #[record(tag = 6, since = 6)]
@@ -116,14 +116,14 @@ pub(crate) struct Indexes {
     /// All jobs except the dead letters.
     pub(super) live: JobsById,
     /// Dead letters by the time at which they died.
-    pub(super) dead: RankMap<(u64, JobNo), ()>,
+    pub(crate) dead: RankMap<(u64, JobNo), ()>,
     pub(super) letters: JobsById,
     pub(super) done: RankMap<(u64, DoneId), ()>,
     pub(super) done_memory: u64,
     pub(super) pops: BTreeSet<(u64, u128)>,
     pub(crate) groups: Groups,
     /// The keys of the stored final states, by the end of their retention.
-    pub(super) ends: BTreeSet<(u64, u128)>,
+    pub(crate) ends: BTreeSet<(u64, u128)>,
     pub(super) result_bytes: u64,
     /// Schedules by the time at which they must next be processed.
     pub(super) alarms: BTreeSet<(u64, JobId)>,
@@ -354,7 +354,7 @@ impl Queue {
     }
 
     /// Removes a job.
-    pub(super) fn remove(&mut self, no: JobNo) -> Option<Job> {
+    pub(crate) fn remove(&mut self, no: JobNo) -> Option<Job> {
         let job = self.jobs.remove(no)?;
         self.order.unindex_job(no, &job);
         self.order.id_index_for(&job).remove(&job);

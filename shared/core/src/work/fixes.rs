@@ -91,7 +91,7 @@ impl Obstacle {
             Self::Full { limit, .. } => {
                 format!("start more workers, or {}", raise("max-jobs", *limit))
             }
-            Self::JobsDie { .. } | Self::DeadLetterLimit { .. } => format!(
+            Self::JobsDie { .. } => format!(
                 "fix the error that {} or the worker's log shows; then {} runs the jobs again, and {} deletes them",
                 queue("dlq list", ""),
                 queue("dlq redrive", "--all"),

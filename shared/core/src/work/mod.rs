@@ -150,13 +150,6 @@ pub enum Obstacle {
         first_waiter: Name,
         waited_ms: u64,
     },
-    /// The dead letters are close to their count or age limit, or `dropped` of them were already
-    /// deleted for exceeding it.
-    DeadLetterLimit {
-        dead: u64,
-        oldest_ms: u64,
-        dropped: u64,
-    },
     /// `count` pushes have added no job, because a dead letter has their id.
     DeadDuplicates {
         count: u64,
@@ -263,7 +256,6 @@ impl Obstacle {
             Self::LeasesRunOut { .. } => ("leases_run_out", "DS-WORK-003"),
             Self::SilentConsumer { .. } => ("silent_consumer", "DS-WORK-003"),
             Self::JobsDie { .. } => ("jobs_die", "DS-WORK-004"),
-            Self::DeadLetterLimit { .. } => ("dead_letter_limit", "DS-WORK-004"),
             Self::DeadDuplicates { .. } => ("dead_duplicates", "DS-WORK-004"),
             Self::JobsFail { .. } => ("jobs_fail", "DS-WORK-004"),
             Self::SchedulePaused { .. } => ("schedule_paused", "DS-WORK-005"),

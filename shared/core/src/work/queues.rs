@@ -2,9 +2,7 @@
 
 use super::activity::Activity;
 use super::{Finding, Holder, Obstacle, QueueReport, WARN_AFTER_MS, Worker, failure};
-use crate::queue::{
-    DEAD_MAX, DEAD_MS, JobDetails, JobId, Overflow, QueueFacts, Settings, State, Stats,
-};
+use crate::queue::{JobDetails, JobId, Overflow, QueueFacts, Settings, State, Stats};
 use crate::schedule::{Calendar, GRACE_MS, Record};
 
 /// A queue with fewer pushes than this and no schedule is treated as an experiment: the warning
@@ -52,7 +50,6 @@ pub fn explain_queue(
         queue.check_group_limit(),
         queue.check_expired_leases(),
         queue.check_dead_letters(),
-        queue.check_dead_letter_limit(),
         queue.check_failing_worker().or_else(|| queue.check_failure_streak()),
         queue.check_job_limit(),
         queue.check_dead_letter_id_collisions().or_else(|| queue.check_duplicates()),
@@ -100,7 +97,6 @@ pub fn explain_job(job: &JobDetails, queue_findings: Vec<Finding>) -> Vec<Findin
         }
         Obstacle::Full { .. }
         | Obstacle::JobsDie { .. }
-        | Obstacle::DeadLetterLimit { .. }
         | Obstacle::JobsFail { .. }
         | Obstacle::WorkerFails { .. }
         | Obstacle::LeasesRunOut { .. }
@@ -402,16 +398,6 @@ impl QueueChecker<'_> {
                 .filter(|it| !it.is_empty()),
         };
         Some(obstacle.into_finding(is_warning))
-    }
-
-    fn check_dead_letter_limit(&self) -> Option<Finding> {
-        let dead = self.stats.dead;
-        let oldest_ms = self.facts.oldest_dead_ms;
-        let dropped = self.facts.memory.discarded.dead_letters;
-        let are_many = usize::try_from(dead).unwrap_or(usize::MAX) >= DEAD_MAX / 10 * 8;
-        let is_near = are_many || oldest_ms >= DEAD_MS / 10 * 9;
-        (is_near || dropped > 0 && dead > 0)
-            .then(|| Obstacle::DeadLetterLimit { dead, oldest_ms, dropped }.into_finding(is_near))
     }
 
     fn check_failure_streak(&self) -> Option<Finding> {

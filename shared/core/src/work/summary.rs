@@ -4,25 +4,11 @@ use std::fmt;
 
 use super::{Holder, Obstacle};
 use crate::protocol::name::Name;
-use crate::queue::{DEAD_MAX, DEAD_MS};
 use crate::text::{count_with_noun, duration};
 
 /// Formats a count with its noun and verb, such as "1 job waits" or "2 jobs wait".
 fn format_waiting_count(count: u64, noun: &str) -> String {
     format!("{} wait{}", count_with_noun(count, noun), if count == 1 { "s" } else { "" })
-}
-
-fn describe_dead_letter_limit(dead: u64, oldest_ms: u64, dropped: u64) -> String {
-    let loss = match dropped {
-        0 => "its oldest dead letters will be deleted when more jobs die".to_owned(),
-        _ => format!("the queue has lost {}", count_with_noun(dropped, "dead letter")),
-    };
-    format!(
-        "{loss}: a queue keeps at most {DEAD_MAX} dead letters for {}; this one has {dead}, and \
-         the oldest is {} old",
-        duration(DEAD_MS),
-        duration(oldest_ms)
-    )
 }
 
 /// Returns `words` followed by `value`, or an empty string if `value` is `None`.
@@ -125,9 +111,6 @@ impl Obstacle {
                 time(last_ms_ago),
                 prefix_if_some(": ", error.as_ref())
             ),
-            Self::DeadLetterLimit { dead, oldest_ms, dropped } => {
-                describe_dead_letter_limit(*dead, *oldest_ms, *dropped)
-            }
             Self::JobsFail { in_a_row, error } => format!(
                 "the last {in_a_row} deliveries have all failed{}",
                 prefix_if_some(": ", Some(error).filter(|error| !error.is_empty()))

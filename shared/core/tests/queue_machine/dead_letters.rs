@@ -1,8 +1,9 @@
 //! Tests of dead letters: jobs that have failed permanently or expired.
 
 use crate::api::compat::format::Format;
+use crate::api::migrate::queue::history_limits::{DEAD_MAX, DEAD_MS, ENDS_MAX};
 use crate::api::queue::{
-    Command, DEAD_MAX, DEAD_MS, Limits, NewJob, Outcome, Overflow, Receipt, Settled, State,
+    Command, JobLookup, Limits, NewJob, Outcome, Overflow, Receipt, Settled, State,
 };
 use crate::support::bench::{Bench, id, job};
 
@@ -120,8 +121,9 @@ fn receipt_from_before_a_redrive_is_stale() {
 }
 
 #[test]
-fn oldest_dead_letters_are_deleted_beyond_the_count_or_age_limit() {
-    for (format, kept) in [(Format::LATEST, DEAD_MAX), (Format::FIRST, DEAD_MAX + 1_999)] {
+fn only_formats_2_to_6_delete_dead_letters_by_count_or_age() {
+    let all = DEAD_MAX + 1_999;
+    for (format, kept) in [(Format::FIRST, all), (Format(6), DEAD_MAX), (Format::LATEST, all)] {
         let mut bench = Bench::default();
         bench.machine.set_format(format);
         let limits = Limits { max_jobs: 1, overflow: Overflow::DropOldest, ..Limits::default() };
@@ -133,7 +135,24 @@ fn oldest_dead_letters_are_deleted_beyond_the_count_or_age_limit() {
         assert_eq!(bench.audit(), [""; 0]);
         bench.now += DEAD_MS;
         bench.push_all(&["late"]);
-        let left = if format == Format::FIRST { kept + 1 } else { kept - 1 };
+        let left = if kept == all { kept + 1 } else { kept - 1 };
         assert_eq!(bench.counts(), [1, 0, 0, u64::try_from(left).unwrap()]);
+    }
+}
+
+#[test]
+fn only_formats_before_7_delete_final_states_by_count() {
+    for (format, is_kept) in [(Format(6), false), (Format::LATEST, true)] {
+        let mut bench = Bench::default();
+        bench.machine.set_format(format);
+        let retained = |text: &str| NewJob { retention_ms: Some(86_400_000), ..job(text) };
+        for thousand in 0..=ENDS_MAX / 1_000 {
+            bench.push((0..1_000).map(|n| retained(&format!("{thousand}-{n}"))).collect());
+            let receipts = bench.pop(1_000).into_iter().map(|job| job.receipt).collect();
+            bench.run(Command::ack(receipts));
+            bench.now += 10_000;
+        }
+        assert_eq!(matches!(bench.lookup("0-0"), JobLookup::Ended(_)), is_kept);
+        assert!(matches!(bench.lookup("1-0"), JobLookup::Ended(_)));
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct QueueMemory {
     trimmed_results: u64,
     /// Number of times that a job's error list was shortened.
     trimmed_errors: u64,
-    /// Number of dead letters that were deleted because there were too many or they were too old.
+    /// Number of dead letters that a version before 0.2.0 deleted because of their count or age.
     dropped_dead_letters: u64,
     /// Number of dead letters that were deleted to free memory.
     deleted_dead_letters: u64,
@@ -60,7 +60,6 @@ impl QueueMemory {
         for (count, what) in [
             (self.trimmed_results, "results trimmed"),
             (self.trimmed_errors, "error lists shortened"),
-            (self.dropped_dead_letters, "dead letters deleted at their limit"),
             (self.deleted_dead_letters, "dead letters deleted for lack of memory"),
         ] {
             parts.extend((count > 0).then(|| format!("{what}: {count}")));

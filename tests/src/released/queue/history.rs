@@ -1,9 +1,11 @@
 //! Exercises the rules that trim results, errors and dead letters.
 
+use dsync_core::migrate::Replay;
+use dsync_core::migrate::queue::history_limits::DEAD_MS;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Backoff, Batch, Command, DEAD_MS, JobId, JobResult, NewJob, Outcome, QueueMachine, Receipt,
-    Request, SettingsChange, Trim,
+    Backoff, Batch, Command, JobId, JobResult, NewJob, Outcome, QueueMachine, Receipt, Request,
+    SettingsChange, Trim,
 };
 
 use crate::released::script::Script;
@@ -15,7 +17,8 @@ pub(super) fn discard_history(script: &mut Script<'_, QueueMachine>) {
     reject_job(script, "first-dead");
     let ids = vec![job_id("too-old")];
     let redriven = send(script, Command::Redrive { ids, max: 1 });
-    script.require("an old dead letter is dropped", moved_job_count(&redriven) == Some(0));
+    let kept = u64::from(script.machine().format().has(Replay::UnlimitedHistory));
+    script.require("only old formats drop a dead letter", moved_job_count(&redriven) == Some(kept));
 
     reject_job(script, "second-dead");
     let trimmed = send(script, Command::Trim(Trim::Errors { count: 1 }));

@@ -4,13 +4,12 @@
 use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions, Job, Producer};
+use dsync_core::migrate::queue::history_limits::DEAD_MAX;
 use dsync_core::node::Role;
-use dsync_core::queue::{Command, DEAD_MAX, JobResult, NewJob, Receipt, State};
+use dsync_core::queue::{Command, JobResult, NewJob, Receipt, State};
 use dsync_core::{Code, Effect, Fault};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::process::doctor::Diagnosis;
-use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl, machines};
 use futures::future::join_all;
 use serde_json::Value;
@@ -49,7 +48,7 @@ on_both_stores! {
     jobs_dropped_on_overflow_are_deleted_to_make_room: 8,
     expired_jobs_block_only_their_queue_until_deletion_is_allowed: 8,
     a_trimmed_error_is_found_by_its_summary: 8,
-    dead_letters_are_not_deleted_silently: 200,
+    dead_letters_stay_while_there_is_room: 200,
 }
 
 async fn start_raft(mib: u64) -> Cluster {
@@ -289,27 +288,16 @@ async fn a_trimmed_error_is_found_by_its_summary(cluster: &Cluster) {
     assert_eq!(queue.counts().await, [0; 4]);
 }
 
-async fn dead_letters_are_not_deleted_silently(cluster: &Cluster) {
+async fn dead_letters_stay_while_there_is_room(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("worker"), "dying");
-    let kill = async |thousands: std::ops::Range<usize>| {
-        for round in thousands {
-            queue.create((0..1_000).map(|number| job(&format!("{round}-{number}"), ""))).await;
-            while let jobs @ [_, ..] = queue.pop(1_000, LEASE, Duration::ZERO).await.as_slice() {
-                queue
-                    .settle(Command::Reject { receipts: receipts(jobs), error: String::new() })
-                    .await;
-            }
+    let rounds = DEAD_MAX / 1_000 + 1;
+    for round in 0..rounds {
+        queue.create((0..1_000).map(|number| job(&format!("{round}-{number}"), ""))).await;
+        while let jobs @ [_, ..] = queue.pop(1_000, LEASE, Duration::ZERO).await.as_slice() {
+            queue.settle(Command::Reject { receipts: receipts(jobs), error: String::new() }).await;
         }
-    };
-    kill(0..90).await;
-    Diagnosis::wait_for_finding(cluster, "its oldest dead letters will be deleted").await;
-    kill(90..DEAD_MAX / 1_000 + 2).await;
-    Diagnosis::wait_for_finding(cluster, "the queue has lost 2000 dead letters").await;
-    assert_eq!(queue_memory_stats(cluster, "dying").await["dropped_dead_letters"], 2_000);
-    let metrics = http_get(&cluster.nodes[0].metrics, "/metrics").await;
-    let is_count =
-        |line: &str| line.starts_with("dsync_queue_discarded_total") && line.ends_with(" 2000");
-    assert!(metrics.lines().any(is_count), "{metrics}");
+    }
+    assert_eq!(queue.counts().await, [0, 0, 0, u64::try_from(rounds * 1_000).unwrap()]);
 }
 
 async fn a_backlog_of_jobs_with_follow_ups_drains_after_mass_failures(cluster: &Cluster) {

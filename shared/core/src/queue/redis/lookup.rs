@@ -142,7 +142,7 @@ pub(super) fn decode_queue_diagnostics(
     let [of_stats, packed, waiting, schedules] = counts.array()?;
     let [warn_after, paused_by, paused_for, has_groups] = notes.array()?;
     let [leased, first_waiting, group, in_group] = places.array()?;
-    let [next_due, last_dead, died, oldest_dead] = ends.array()?;
+    let [next_due, last_dead, died] = ends.array()?;
     let one = |job: Reply| job.non_nil().map(|job| decode_job_details(job, now)).transpose();
     let all = |jobs: Reply| {
         jobs.list()?.into_iter().map(|job| decode_job_details(job, now)).collect::<Read<_>>()
@@ -163,7 +163,6 @@ pub(super) fn decode_queue_diagnostics(
         last_dead: one(last_dead)?,
         died_lately: died.count()?,
         memory: decode_memory(of_memory)?,
-        oldest_dead_ms: oldest_dead.count()?,
         has_groups: has_groups.count()? > 0,
     }))
 }

@@ -153,8 +153,7 @@ mod tests {
     #[test]
     fn lua_constants_match_the_rust_constants() {
         use crate::queue::{
-            BATCH_BYTES_MAX, DEAD_MAX, DEAD_MS, DEDUP_MS, ERRORS_KEPT, PEEK_BYTES, POP_MEMORY_MS,
-            SWEEP_MAX,
+            BATCH_BYTES_MAX, DEDUP_MS, ERRORS_KEPT, PEEK_BYTES, POP_MEMORY_MS, SWEEP_MAX,
         };
         for line in [
             format!("DEFAULT_DEDUP = {DEDUP_MS}\n"),
@@ -163,9 +162,7 @@ mod tests {
             format!("BATCH_BYTES_MAX = {BATCH_BYTES_MAX}\n"),
             format!("HEADER_WEIGHT = {}\n", crate::queue::pop::HEADER_WEIGHT),
             format!("ERRORS_KEPT = {ERRORS_KEPT}\n"),
-            format!("DEAD_MAX = {DEAD_MAX}\n"),
             format!("MOVED_JOBS = {SETTLED_TOGETHER}\n"),
-            format!("DEAD_MS = {DEAD_MS}\n"),
             format!("POP_MEMORY_MS = {POP_MEMORY_MS}\n"),
             format!("SLICE_MS = {}\n", crate::queue::reply_cache::SLICE_MS),
             format!("DEFAULT_LEASE = {}\n", crate::queue::DEFAULT_LEASE_MS),
@@ -179,7 +176,6 @@ mod tests {
             format!("SHORT_ERROR_BYTES = {}\n", crate::queue::trim::SHORT_ERROR_BYTES),
             format!("SUMMARY_BYTES = {}\n", crate::queue::trim::SUMMARY_BYTES),
             format!("DROPPED = '{}'\n", crate::queue::push::DROPPED),
-            format!("ENDS_MAX = {}\n", crate::queue::ENDS_MAX),
             format!("DEFAULT_LIMIT = {}\n", crate::queue::retries::AttemptLimit::DEFAULT.0),
             format!("DEFAULT_ATTEMPTS = {}\n", crate::queue::DEFAULT_ATTEMPTS),
             format!("EXPIRED_LEASES_MAX = {}\n", crate::queue::EXPIRED_LEASES_MAX),

@@ -1,9 +1,6 @@
 -- The way to the dead letters, and what a job leaves behind in a list.
 
 parts.dead = function()
-  local DEAD_MAX = 100000
-  local DEAD_MS = 15552000000
-
   -- Takes entries off the head that stand for no job, so that the first one does; or as many as a call may.
   local function trim(priority)
     local list = list_of(priority)
@@ -58,27 +55,6 @@ parts.dead = function()
     if extras then many('HDEL', base .. 'v', ids) end
   end
 
-  -- Removes the oldest where they are too many or too old, at most two for each that came.
-  local function forget(came)
-    local over = call('ZCARD', X) - DEAD_MAX
-    local oldest = call('ZRANGE', X, 0, 0, 'WITHSCORES')
-    if over <= 0 and tonumber(oldest[2]) + DEAD_MS > now then return end
-    local ids, found = {}, call('ZRANGE', X, 0, came * 2 - 1, 'WITHSCORES')
-    for at = 1, #found, 2 do
-      if over > #ids or tonumber(found[at + 1]) + DEAD_MS <= now then ids[#ids + 1] = id_of(found[at]) end
-    end
-    -- Whatever the call has done so far: else more would come than go.
-    cut_to_fit(ids, D, WORK_MAX / 2, HANDLED)
-    local records = fetch('HMGET', D, ids)
-    for n, letter in ipairs(records) do
-      local _
-      _, _, _, records[n] = open_dead(letter)
-    end
-    unbury(ids, records)
-    s.purged = s.purged + #ids
-    call('HINCRBY', C, 'D', #ids)
-  end
-
   -- To the dead letters: id, marks and cause of each, which is ready, delayed or leased no more; and its record, if
   -- that was read already. Whoever made the list has counted the work.
   local function bury(list)
@@ -101,7 +77,6 @@ parts.dead = function()
     many('ZADD', X, places)
     many('HDEL', B, ids)
     many('HDEL', M, marked)
-    forget(#list)
   end
 
   return { trim = trim, trim_all = trim_all, bury = bury, unbury = unbury }

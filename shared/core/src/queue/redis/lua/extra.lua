@@ -4,7 +4,6 @@
 parts.extra = is_rare and function()
   local U, V, NEXT = base .. 'u', base .. 'v', base .. 's'
   local J, I = base .. 'j', base .. 'i'
-  local ENDS_MAX = 100000
   local DEFAULT_RETENTION = 3600000
 
   -- An empty table if it has none. `key`: where those of dead letters are.
@@ -93,11 +92,6 @@ parts.extra = is_rare and function()
     return extra.generation
   end
 
-  -- Forgets the end that expires first, if there are more than so many.
-  local function limit_ends(most)
-    if call('ZCARD', I) > most then forget_ends(call('ZRANGE', I, 0, 0)) end
-  end
-
   local function keep_end(one, extra)
     local how = (one.how == 'cancelled' or extra.superseded) and 'c' or one.result and 'r' or 'd'
     if how ~= 'd' and one.how == 'done' and limits.dedup > 0 then
@@ -106,8 +100,6 @@ parts.extra = is_rare and function()
     local unasked = (how ~= 'd' or extra.generation) and DEFAULT_RETENTION or 0
     local kept = extra.retention or (settings and settings.retention) or unasked
     if kept == 0 then return end
-    -- So the new one is never the first to go.
-    limit_ends(ENDS_MAX - 1)
     local rest = (extra.generation and string.upper(how) .. extra.generation or how) .. (how == 'r' and one.result or '')
     call('HSET', J, one.id, pack('>I6I6', now, now + kept) .. rest)
     call('ZADD', I, integer(now + kept), one.id)

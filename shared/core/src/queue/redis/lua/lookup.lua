@@ -297,8 +297,7 @@ local function queue_facts()
     { tonumber(threshold or -1), by, since and max(now - tonumber(since), 0) or -1, call('EXISTS', base .. 'k') },
     { oldest, waiting, group, listed(places) },
     { of_member(call('ZRANGEBYSCORE', Z, '-inf', '(' .. never, 'LIMIT', 0, 1)[1]),
-      dead and (details(view(id_of(dead), 'x', 0))) or false, call('ZCOUNT', X, integer(now - tonumber(ARGV[4])), '+inf'),
-      dead and max(now - tonumber(call('ZRANGE', X, 0, 0, 'WITHSCORES')[2]), 0) or 0 },
+      dead and (details(view(id_of(dead), 'x', 0))) or false, call('ZCOUNT', X, integer(now - tonumber(ARGV[4])), '+inf') },
     queue_memory()
   }
 end
