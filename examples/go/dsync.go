@@ -286,7 +286,12 @@ func (c *Client) Push(ctx context.Context, queue string, job Job) (string, error
 	}
 	ctx, cancel := context.WithTimeout(ctx, dedupWindow)
 	defer cancel()
-	return id, c.Do(ctx, Request{Route: "queue/push-batch", Name: queue, Params: params}, nil)
+	var reply struct{ Items []struct{ Note string } }
+	err := c.Do(ctx, Request{Route: "queue/push-batch", Name: queue, Params: params}, &reply)
+	if len(reply.Items) > 0 && reply.Items[0].Note != "" {
+		log.Printf("dsync: the job %s will not run: %s", id, reply.Items[0].Note)
+	}
+	return id, err
 }
 
 // Handler runs a job. An error or a panic is a failed attempt, and nil acknowledges the job.

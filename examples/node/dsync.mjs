@@ -269,7 +269,9 @@ export class Client {
     const timeout = Math.min(this.#timeout, DEDUP_WINDOW);
     const outcomeIfAborted = signal?.aborted ? "none" : "unknown";
     try {
-      await this.request({ route: "queue/push-batch", name: queue, params, signal, timeout });
+      const reply = await this.request({ route: "queue/push-batch", name: queue, params, signal, timeout });
+      const note = reply.items?.[0]?.note;
+      if (note) console.warn(`dsync: the job ${id} will not run: ${note}`);
       return id;
     } catch (cause) {
       // The reason cannot carry the id, because all calls with that signal share it.

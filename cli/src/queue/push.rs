@@ -25,9 +25,9 @@ const TOO_LARGE_HINT: &str = "store the payload elsewhere, and push a reference 
 /// Push a job; with --lines or --jsonl, one for each line
 ///
 /// A queue is created by its first job. The payload is the argument, stdin (-) or a file
-/// (--file). The result is created or duplicate: if a job with the same id is in the queue, or was
-/// acknowledged within the dedup window, nothing is added, unless --if-exists says otherwise. With
-/// --jsonl each line of a file or of stdin is a job: {"payload": JSON | "payload_base64": TEXT,
+/// (--file). The result is created or duplicate: if a job with the same id waits or runs, or was
+/// acknowledged or died within the dedup window, nothing is added, unless --if-exists says
+/// otherwise. With --jsonl each line of a file or of stdin is a job: {"payload": JSON | "payload_base64": TEXT,
 /// "id", "priority", "delay", "at", "group", "headers": {}, …}; flags give the defaults for fields
 /// that a line omits. A line that cannot be read ends the command with exit code 65; the error
 /// says how many jobs were pushed before it.

@@ -81,6 +81,16 @@ def test_the_dedup_window_decides_when_a_key_is_free(queue: str, dsync: Client, 
     assert (is_duplicate(again), again.status) == (dedup > 0, status)
 
 
+def test_a_failed_task_frees_its_key_after_the_dedup_window(queue: str, dsync: Client) -> None:
+    dsync.queue(queue).limit(dedup=0)
+    failed = with_options("divides", queue).enqueue(6, 0)
+    default_task_backend.drain(queue)
+    again = with_options("divides", queue).enqueue(6, 0)
+    assert (again.id, is_duplicate(again), fresh(again).status) == (failed.id, False, "READY")
+    (letter,) = dsync.queue(queue).dead_letters.list()
+    assert default_task_backend.get_result(f"{letter.id}:{queue}").status == "FAILED"
+
+
 def test_functions_choose_the_key_and_the_group(queue: str, dsync: Client) -> None:
     syncs, jobs = with_options("syncs", queue), dsync.queue(queue)
     results = [syncs.enqueue(1), syncs.enqueue(1), syncs.enqueue(2, "key"), syncs.enqueue(3, note="key")]

@@ -1,6 +1,7 @@
 //! Tests of job queues on Raft and on Redis, with and without faults.
 
 mod backlog;
+mod dead_letter_ids;
 mod expired;
 mod long_log;
 mod promises;

@@ -62,6 +62,14 @@ fn the_checker_detects_that_format_5_starves_jobs() {
     assert!(broken.any(|it| it.promise == Promise::NotStarved));
 }
 
+#[test]
+fn the_checker_detects_that_format_6_loses_jobs_and_blocks_ids() {
+    for promise in [Promise::NeverLost, Promise::IdIsFreed] {
+        let mut broken = (0..200).filter_map(|seed| run_on_state_machine(seed, Format(6)).err());
+        assert!(broken.any(|it| it.promise == promise), "{promise:?}");
+    }
+}
+
 /// Format 3 has the rules of release 0.1.1, and the simulated callers behave like that release's
 /// clients.
 #[test]

@@ -32,7 +32,7 @@ async fn check_push_while_job_is_leased(it: &Library) {
     let running = it.pop_expecting("a").await;
     assert_eq!(running.payload(), b"second");
     assert_eq!(push(IfExists::Replace, "lost").await, Status::Follows);
-    assert_eq!(push(IfExists::Again, "third").await, Status::Follows);
+    assert_eq!(push(IfExists::Again, "third").await, Status::Replaced);
     assert!(it.has_none_ready().await, "never beside the one that runs");
     running.ack().await.unwrap();
     let follower = it.pop_expecting("a").await;
@@ -43,7 +43,7 @@ async fn check_push_while_job_is_leased(it: &Library) {
 async fn check_push_after_job_has_ended(it: &Library) {
     let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
     assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Dead));
-    assert_eq!(push(IfExists::Again, "fourth").await, Status::Replaced);
+    assert_eq!(push(IfExists::Again, "fourth").await, Status::Created);
     it.pop_expecting("a").await.ack().await.unwrap();
     assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Done));
     assert_eq!(push(IfExists::Replace, "fifth").await, Status::Created);

@@ -212,5 +212,10 @@ rules! {
         FailuresJoinTail,
         /// Dead letters have no limit by count or age, and final states none by count.
         UnlimitedHistory,
+        /// A dead letter holds its id only for the dedup window, and is renamed instead of deleted
+        /// when another job takes the id.
+        RenameDeadLetters,
+        /// A push that displaces a successor is reported as a replacement.
+        ReportReplacedSuccessor,
     }
 }

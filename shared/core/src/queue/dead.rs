@@ -2,12 +2,76 @@
 
 use std::collections::BTreeSet;
 
-use super::JobId;
+use super::ends::RECEIPT_MS;
+use super::id::awaited_number;
 use super::machine::Step;
-use super::state::{End, JobNo, Queue};
+use super::state::{End, JobNo, JobState, Queue, SettleKind};
+use super::{IfExists, JobId, NewJob, Receipt};
 use crate::migrate::Replay;
 
+/// Returns the key under which the receipt that ended a renamed dead letter's last lease is stored
+/// among the ids of acknowledged jobs, or `None` if `how` is no command that can make a job dead.
+fn last_receipt_key(id: &JobId, token: u64, how: SettleKind) -> Option<JobId> {
+    let tag: u128 = match how {
+        SettleKind::Nacked => 1,
+        SettleKind::Rejected => 2,
+        SettleKind::Released => 3,
+        SettleKind::Acked | SettleKind::Expired => return None,
+    };
+    Some(JobId::random(!id.bits() ^ u128::from(token) ^ (tag << 120)))
+}
+
 impl Queue {
+    /// Returns whether job `no` is a dead letter that gives up its id to `new`.
+    pub(super) fn dead_letter_yields_id(&self, now: u64, no: JobNo, new: &NewJob) -> bool {
+        let Some(JobState::Dead { since_ms, .. }) = self.jobs.get(no).map(|job| &job.state) else {
+            return false;
+        };
+        match new.if_exists {
+            IfExists::Replace | IfExists::Again => true,
+            // Otherwise each repetition of an import would add another copy of its dead letters.
+            _ if new.history.as_ref().is_some_and(|past| past.cause.is_some()) => false,
+            IfExists::Keep | IfExists::Refuse => {
+                since_ms.saturating_add(self.limits.dedup_ms) <= now
+            }
+        }
+    }
+
+    /// Frees `id` for a new job by renaming the dead letter that has it, if there is one.
+    pub(super) fn rename_dead_letter(&mut self, now: u64, id: &JobId) {
+        let Some(&no) = self.order.letters.ids.get(id) else { return };
+        let Some(job) = self.jobs.get(no) else { return };
+        let mut number = if job.generation() > 0 { awaited_number(job.generation()) } else { no };
+        // Imported dead letters have the numbers of another queue. Growing steps pass many of them
+        // quickly.
+        let mut stride = 0;
+        while self.order.find(&id.renamed(number)).is_some() {
+            stride += 1;
+            number += stride;
+        }
+        let is_recent = matches!(
+            job.state,
+            JobState::Dead { since_ms, .. } if since_ms.saturating_add(RECEIPT_MS) > now
+        );
+        // The consumer may still retry the command that made the job dead, with the old id.
+        if let Some((token, how)) = job.rare.ended.filter(|_| is_recent)
+            && let Some(key) = last_receipt_key(id, token, how)
+        {
+            self.remember_acked_id(&key, token, now.saturating_add(RECEIPT_MS));
+        }
+        let renamed = id.renamed(number);
+        self.order.letters.ids.remove(id);
+        self.order.letters.ids.insert(renamed.clone(), no);
+        self.change(no, |job| job.id = renamed);
+    }
+
+    /// Returns whether this receipt ended the last lease of a dead letter that was recently renamed.
+    pub(super) fn was_renamed_after(&self, now: u64, receipt: &Receipt, how: SettleKind) -> bool {
+        last_receipt_key(&receipt.id, receipt.token, how)
+            .and_then(|key| self.done.get(&(&key).into()))
+            .is_some_and(|done| done.token == receipt.token && done.until_ms > now)
+    }
+
     /// Removes all ready, delayed and leased jobs, and returns their number.
     pub(super) fn purge(&mut self, step: &mut Step<'_>) -> u64 {
         if step.format.has(Replay::PurgeKeepsPlaces) && self.group_limit().is_some() {

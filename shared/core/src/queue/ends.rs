@@ -125,7 +125,7 @@ impl Queue {
     }
 
     /// Frees the group slot of a job that has become a dead letter. If the job has a successor, the
-    /// successor replaces the dead letter, because two jobs cannot share an id.
+    /// successor takes the id and the waiters, and the dead letter is renamed.
     pub(super) fn after_dead_lettering(&mut self, step: &mut Step<'_>, no: JobNo) {
         if self.jobs.get(no).is_none_or(|job| job.extra.is_none()) {
             return;
@@ -137,7 +137,16 @@ impl Queue {
             (successor, generation) = (job.extra_mut().successor.take(), job.generation());
         });
         if let Some(next) = successor {
-            self.discard(step, no, Exit::Replaced);
+            if step.format.has(Replay::RenameDeadLetters) {
+                self.change(no, |job| {
+                    let extra = job.extra_mut();
+                    (extra.generation, extra.is_superseded) = (0, false);
+                    job.extra.take_if(|extra| **extra == Extra::default());
+                });
+                self.rename_dead_letter(step.now_ms, &next.id);
+            } else {
+                self.discard(step, no, Exit::Replaced);
+            }
             self.insert_job(step, &next, generation);
         }
     }

@@ -193,11 +193,15 @@ pub fn job_from_details(details: JobDetails) -> NewJob {
 
 impl Exported {
     /// Returns whether the job will be removed when its lease ends. In that case only its
-    /// successor, if any, is exported. The successor has no position yet, so it comes after all
-    /// other jobs.
-    pub fn is_leaving(&self) -> bool {
-        let JobDetails { is_cancelled, has_successor, .. } = self.details;
-        is_cancelled || self.is_superseded || has_successor && self.has_expired()
+    /// successor, if any, is exported.
+    pub const fn is_leaving(&self) -> bool {
+        self.details.is_cancelled || self.is_superseded
+    }
+
+    /// Returns whether the job's successor becomes the current job in an import. It has no position
+    /// yet, so it comes after all other jobs.
+    pub fn yields_to_successor(&self) -> bool {
+        self.is_leaving() || self.has_expired()
     }
 
     /// Returns whether the TTL has expired although the job is not dead yet, as can happen during a

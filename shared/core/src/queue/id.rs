@@ -5,11 +5,26 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::settle::truncate_at_char_boundary;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Parsed;
 
 /// Maximum length of an id in bytes.
 pub const ID_MAX: usize = 128;
+
+/// The text between the original id and the number in the id of a renamed dead letter.
+pub(super) const RENAMED: &str = "~dead-";
+/// The moduli of [`hash_renamed`]: the four largest primes below 2^32.
+pub(super) const PRIMES: [u32; 4] = [4_294_967_291, 4_294_967_279, 4_294_967_231, 4_294_967_197];
+
+/// Hashes the id of a renamed dead letter. The Redis scripts create such ids, and Lua has no 64-bit
+/// integers for XXH3, so the hash is the text as one number, modulo each of four primes.
+fn hash_renamed(text: &str) -> u128 {
+    PRIMES.into_iter().map(u64::from).fold(0, |bits, prime| {
+        let rest = text.bytes().fold(1, |rest, byte| (rest * 256 + u64::from(byte)) % prime);
+        bits << 32 | u128::from(rest)
+    })
+}
 
 /// Id of a job: 1 to 128 bytes of UTF-8 without control characters or white space.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,6 +34,13 @@ pub struct JobId {
     head: u64,
     /// The text is shared, because a queue stores each id in several indexes.
     text: Arc<str>,
+}
+
+/// Returns the number in the id of an awaited job's renamed dead letter. It depends only on the
+/// generation, so that a waiter can find the dead letter. It is above all job numbers, and small
+/// enough to be exact in Lua.
+pub(super) const fn awaited_number(generation: u64) -> u64 {
+    (1 << 48) + generation % (1 << 48)
 }
 
 impl JobId {
@@ -70,7 +92,29 @@ impl JobId {
     /// Returns the 16 bytes that represent the id in a store: the bits of a random id, or a hash of
     /// any other id.
     pub fn bits(&self) -> u128 {
-        self.random_bits().unwrap_or_else(|| xxhash_rust::xxh3::xxh3_128(self.text.as_bytes()))
+        match self.random_bits() {
+            Some(bits) => bits,
+            None if self.is_renamed() => hash_renamed(&self.text),
+            None => xxhash_rust::xxh3::xxh3_128(self.text.as_bytes()),
+        }
+    }
+
+    /// Returns `ID~dead-NUMBER`, with the id shortened if the result would be too long.
+    pub(super) fn renamed(&self, number: u64) -> Self {
+        let suffix = format!("{RENAMED}{number}");
+        let start = truncate_at_char_boundary(&self.text, ID_MAX - suffix.len());
+        Self::from_text(format!("{start}{suffix}").into())
+    }
+
+    /// Returns the id that the dead letter of an awaited job gets when it is renamed.
+    pub(super) fn renamed_for_generation(&self, generation: u64) -> Self {
+        self.renamed(awaited_number(generation))
+    }
+
+    /// Returns whether the id has the form that [`Self::renamed`] produces.
+    fn is_renamed(&self) -> bool {
+        let start = self.text.trim_end_matches(|c: char| c.is_ascii_digit());
+        start.len() < self.text.len() && start.ends_with(RENAMED)
     }
 
     /// Returns the bits that [`Self::random`] would format as this id, if there are any.

@@ -44,13 +44,26 @@ impl Queue {
         id: &JobId,
         generation: u64,
     ) -> JobLookup {
+        self.find_generation(time, id, generation)
+            .or_else(|| {
+                self.find_generation(time, &id.renamed_for_generation(generation), generation)
+            })
+            .unwrap_or(JobLookup::Unknown)
+    }
+
+    fn find_generation(
+        &self,
+        time: (u64, Clock),
+        id: &JobId,
+        generation: u64,
+    ) -> Option<JobLookup> {
         if let Some(job) = self.job(id).filter(|job| job.generation() == generation) {
-            return JobLookup::Present(Box::new(job.details(time, false)));
+            return Some(JobLookup::Present(Box::new(job.details(time, false))));
         }
         let keys = [id.bits(), generation_key(id.bits(), generation)];
         let mut ends = keys.iter().filter_map(|key| self.extra.ends.get(key));
         let end = ends.find(|end| end.generation == generation && end.until_ms > time.0);
-        end.map_or(JobLookup::Unknown, |end| end.to_lookup(time.0))
+        end.map(|end| end.to_lookup(time.0))
     }
 
     /// Returns one page of the jobs in `state`. The cursor is the number of jobs before the page.

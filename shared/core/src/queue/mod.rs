@@ -18,8 +18,9 @@
 //! starve the rest. A delayed job becomes ready when it is due.
 //!
 //! # Rules
-//! - **Push**: an id that exists, or was acknowledged within the dedup window, is a duplicate and
-//!   changes nothing. A full queue (`max_jobs` of ready, delayed and leased jobs) refuses the job;
+//! - **Push**: an id is taken while its job is ready, delayed or leased, and for the dedup window
+//!   after the job was acknowledged or became a dead letter. A push with such an id is a duplicate
+//!   and changes nothing. A full queue (`max_jobs` of ready, delayed and leased jobs) refuses the job;
 //!   with `DropOldest` it first moves its oldest ready job of the lowest priority to the dead
 //!   letters (cause "dropped: …"), and refuses only if none is ready.
 //! - **Pop** delivers up to `max` ready jobs, limited by `max_in_flight` and the rate. Each
@@ -64,8 +65,7 @@
 //!
 //! # Rules since format 3
 //! - **If it exists**: see [`IfExists`]. A job that is replaced counts as purged. A successor is
-//!   added when its predecessor is done, cancelled or dead, even if the queue is full. It replaces
-//!   the predecessor's dead letter.
+//!   added when its predecessor is done, cancelled or dead, even if the queue is full.
 //! - **Groups**: see `groups.rs`. A job that gets a slot becomes ready at the tail of its priority.
 //! - **Cancel** and **time limit**: the lease can no longer be extended. It is not cut short,
 //!   because the consumer relies on it. A cancelled job is removed when its lease ends, unless it
@@ -112,6 +112,11 @@
 //! - A **successor** keeps the optional fields of its [`NewJob`], such as its TTL after a redrive.
 //! - **Nothing is deleted while there is room.** Dead letters and final states used to have limits
 //!   (`migrate/queue/history_limits.rs`).
+//! - A **dead letter is renamed** to `ID~dead-NUMBER` when a push or a successor takes its id. It
+//!   keeps its place among the dead letters. A retry of the command that made it dead gets the same
+//!   answer, and its generation still finds it, unless a successor has inherited that. An imported
+//!   dead letter is a duplicate of a dead letter of any age, so that an import can be repeated.
+//! - A push that **displaces a successor** is answered with `Replaced`.
 //!
 //! # Invariants
 //! - **Q1** Every acknowledged push is later done, dead, explicitly removed, or still in the queue.

@@ -151,15 +151,16 @@ pub struct JobCounts {
 pub enum Pushed {
     /// The job was added.
     Created,
-    /// The id is already used: the job is in the queue, or was acknowledged within the dedup
-    /// window.
+    /// The id is already used: the job is ready, delayed or leased, or was acknowledged or became a
+    /// dead letter within the dedup window.
     Duplicate {
         /// The state of the existing job.
         state: State,
     },
     /// The queue is full; the text names the limit. The job was not added.
     Refused(String),
-    /// The job replaced a ready, delayed or dead job with the same id.
+    /// The job took the place of one with the same id that will now never run: a ready or delayed
+    /// job, or one that was to follow the current job.
     Replaced,
     /// The job will be added when the existing job with the same id ends.
     Follows,

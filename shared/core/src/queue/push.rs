@@ -56,7 +56,10 @@ impl Queue {
             self.totals.refused += 1;
             return refusal;
         }
-        let state = self.state_of(found, &job.id, step.now_ms);
+        let renames = step.format.has(Replay::RenameDeadLetters);
+        let is_freed =
+            renames && found.is_some_and(|no| self.dead_letter_yields_id(step.now_ms, no, job));
+        let state = if is_freed { None } else { self.state_of(found, &job.id, step.now_ms) };
         let needs_room = match (state, if_exists) {
             (Some(state), IfExists::Keep | IfExists::Refuse) => {
                 self.totals.duplicates += 1;
@@ -73,6 +76,10 @@ impl Queue {
         if needs_room && !self.ensure_capacity(step) {
             self.totals.refused += 1;
             return Pushed::Refused(queue_full_message(&self.limits.max_jobs.to_string()));
+        }
+        // Even an id that was free may now belong to a dropped job that its successor has renamed.
+        if renames {
+            self.rename_dead_letter(step.now_ms, &job.id);
         }
         let old = state.and_then(|_| self.order.find(&job.id));
         let generation = old.and_then(|no| self.jobs.get(no)).map_or(0, Job::generation);
@@ -115,6 +122,7 @@ impl Queue {
         if !step.format.has(successor::OptionalFields) {
             job = successor::without_optional_fields(job);
         }
+        let mut displaces = false;
         if let Some(no) = self.order.find(&job.id) {
             let extra = self.jobs.get(no).and_then(|job| job.extra.as_ref());
             if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
@@ -123,11 +131,15 @@ impl Queue {
             let next = Arc::new(job);
             self.change(no, |job| {
                 let extra = job.extra_mut();
-                extra.successor = Some(next);
+                displaces = extra.successor.replace(next).is_some();
                 extra.is_superseded |= replaces;
             });
         }
-        Pushed::Follows
+        if displaces && step.format.has(Replay::ReportReplacedSuccessor) {
+            Pushed::Replaced
+        } else {
+            Pushed::Follows
+        }
     }
 
     /// Returns whether the queue can accept another job, dropping old jobs first if its overflow

@@ -58,6 +58,7 @@ impl Queue {
         match self.job(&receipt.id).filter(|job| job.rare.ended == Some((receipt.token, wanted))) {
             Some(job) if job.is_dead() => Settled::Dead,
             Some(_) => Settled::Done,
+            None if self.was_renamed_after(step.now_ms, receipt, wanted) => Settled::Dead,
             None => Settled::Stale,
         }
     }

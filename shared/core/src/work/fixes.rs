@@ -134,9 +134,8 @@ impl Obstacle {
                 "if they are different jobs, give each a unique id, or omit the id".to_owned()
             }
             Self::DeadDuplicates { id, .. } => format!(
-                "run the dead letter again with {}, or delete it with {}",
-                item("dlq redrive", id),
-                item("dlq purge", id)
+                "run the dead letter again with {}, or push the job again after the dedup window",
+                item("dlq redrive", id)
             ),
             Self::NotDue { id, .. } => {
                 format!("wait, or run the job now with {}", item("job run", id))

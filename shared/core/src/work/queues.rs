@@ -421,8 +421,8 @@ impl QueueChecker<'_> {
             .then(|| Obstacle::Full { limit, drops_oldest, refused }.into_finding(loses_jobs))
     }
 
-    /// Reports pushes that collide with a dead letter's id. This is a warning, because such pushes
-    /// add no job for as long as the dead letter exists.
+    /// Reports pushes that collide with a dead letter's id. This is a warning, because neither the
+    /// dead letter nor the new job has succeeded.
     fn check_dead_letter_id_collisions(&self) -> Option<Finding> {
         let (count, id) = self.activity.dead_duplicates.clone().filter(|_| self.stats.dead > 0)?;
         Some(Obstacle::DeadDuplicates { count, id }.into_finding(true))

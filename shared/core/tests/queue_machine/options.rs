@@ -30,10 +30,12 @@ fn the_last_successor_runs_once_after_the_job_that_is_running() {
     let mut bench = Bench::default();
     bench.push_all(&["a"]);
     let first = bench.pop(1).remove(0).receipt;
-    for (payload, how) in [("two", IfExists::Again), ("three", IfExists::Replace)] {
+    for (payload, how, pushed) in
+        [("two", IfExists::Again, Pushed::Follows), ("three", IfExists::Replace, Pushed::Replaced)]
+    {
         assert_eq!(
             bench.submit(NewJob { if_exists: how, ..job_with_payload("a", payload) }),
-            Pushed::Follows
+            pushed
         );
     }
     assert_eq!(bench.pop(1), []);

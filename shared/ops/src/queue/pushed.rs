@@ -48,7 +48,8 @@ impl SentJob {
     pub fn will_not_run_warning(&self, pushed: &Pushed) -> Option<&'static str> {
         if *pushed == (Pushed::Duplicate { state: State::Dead }) && !self.refuses_duplicate {
             return Some(
-                "a dead letter has this id, so nothing was added: redrive, purge or replace it",
+                "a dead letter has this id, so nothing was added: redrive it, or push again after \
+                 the dedup window",
             );
         }
         (self.expires_first && pushed.is_accepted()).then_some(

@@ -73,7 +73,8 @@ pub enum Status {
     /// The queue is full, and the text describes the limit. [`Producer::push`] returns an error
     /// instead.
     Refused(String),
-    /// The job replaced a ready, delayed or dead job with the same id.
+    /// The job took the place of one with the same id that will now never run: a ready or delayed
+    /// job, or one that was to follow the current job.
     Replaced,
     /// The job will be added when the existing job with the same id has finished.
     Follows,

@@ -1,5 +1,6 @@
 //! Simulates concurrent producers, consumers, operators, waiters and an export.
 
+use dsync_core::compat::format::Format;
 use dsync_core::migrate::Replay;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
@@ -67,6 +68,7 @@ impl<'a> Callers<'a> {
         let ledger = Ledger {
             now: site.now,
             failures_join_tail: site.format().has(Replay::FailuresJoinTail),
+            allows_silent_replacement: site.format() < Format(6),
             ..Ledger::default()
         };
         let (repeatable, operators, waiters) = Default::default();
@@ -289,7 +291,9 @@ impl<'a> Callers<'a> {
     }
 
     fn redrive_or_purge_dead(&mut self) -> Verdict {
-        let ids = (0..6).map(|_| self.id()).collect();
+        let mut ids: Vec<_> = (0..6).map(|_| self.id()).collect();
+        let renamed = self.ledger.sight.jobs.iter().filter(|job| job.id.as_str().contains('~'));
+        ids.extend(renamed.rev().take(2).map(|job| job.id.clone()));
         let max = 10;
         let command = if self.random.chance(85) {
             Command::Redrive { ids, max }

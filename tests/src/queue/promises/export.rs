@@ -52,9 +52,9 @@ impl Export {
     pub(super) fn step(&mut self, site: &mut Site<'_>, ledger: &Ledger) -> Verdict<bool> {
         let stays = |serial: &Serial| {
             ledger.pushes.get(serial).is_some_and(|entry| {
-                let is_followed = ledger.last.get(&entry.sent.id) != Some(serial);
-                let is_leaving =
-                    entry.fate >= Fate::Leaving || is_followed && entry.expires <= ledger.now;
+                let is_leaving = entry.fate >= Fate::Leaving
+                    || entry.sent.id.as_str().contains('~')
+                    || ledger.may_vanish_when_dead(*serial, entry) && entry.expires <= ledger.now;
                 entry.stage != Stage::Gone && !is_leaving
             })
         };
@@ -85,11 +85,11 @@ impl Export {
         keys.drain(..page.jobs.len());
         for job in page.jobs.into_iter().flatten() {
             let next = successor_item(site, &job.details, job.is_leaving());
-            if job.is_leaving() {
-                self.last.extend(next);
-            } else {
-                self.items.extend([job.into_item(0, is_limited)].into_iter().chain(next));
+            let is_next_last = job.yields_to_successor();
+            if !job.is_leaving() {
+                self.items.push(job.into_item(0, is_limited));
             }
+            if is_next_last { &mut self.last } else { &mut self.items }.extend(next);
         }
         if !keys.is_empty() {
             return Part::Fetch(keys);

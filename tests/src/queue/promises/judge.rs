@@ -175,16 +175,43 @@ impl Ledger {
         for serial in missing.map(|(serial, _)| *serial).collect::<Vec<_>>() {
             let entry = self.entry(serial).clone();
             let is_leased = self.is_leased(serial);
-            // A successor replaces its predecessor if that becomes a dead letter.
-            let is_followed = self.last.get(&entry.sent.id) != Some(&serial);
             let may_go = entry.fate >= Fate::Leaving
-                || is_followed && (may_drop || self.has_reason_to_die(&entry));
+                || self.may_vanish_when_dead(serial, &entry)
+                    && (may_drop || self.has_reason_to_die(&entry));
             check_promise(Promise::NeverLost, may_go && !is_leased, || {
                 format!("push {serial} is gone: {entry:?}")
             })?;
             self.entry(serial).stage = Stage::Gone;
         }
         self.sight = sight;
+        Ok(())
+    }
+
+    /// Returns whether an old format deletes this job's dead letter for a successor.
+    pub(super) fn may_vanish_when_dead(&self, serial: Serial, entry: &Entry) -> bool {
+        self.allows_silent_replacement && self.last.get(&entry.sent.id) != Some(&serial)
+    }
+
+    /// Checks that a job with a new id is a dead letter whose id a later push has taken, and follows
+    /// it under the new id from now on.
+    fn record_rename(&mut self, job: &JobView, may_drop: bool) -> Verdict {
+        let serial = serial_of(&job.payload);
+        let mut entry = self.entry(serial).clone();
+        let is_expected = job.state == State::Dead
+            && job.id.as_str().starts_with(&format!("{}~dead-", entry.sent.id))
+            && self.last.get(&entry.sent.id) != Some(&serial)
+            && self.last.insert(job.id.clone(), serial).is_none();
+        check_promise(Promise::NeverLost, is_expected, || format!("{job:?} was {entry:?}"))?;
+        // The waiters stay with a successor.
+        if self.pushes.range(serial + 1..).any(|(_, later)| later.lineage == entry.lineage) {
+            entry.lineage = Serial::MAX - serial;
+        }
+        // A replaced job may be rejected before its lease ends, or dropped earlier in the same push.
+        if entry.fate == Fate::Leaving || may_drop && entry.stage != Stage::Dead {
+            entry.fate = Fate::Rejected;
+        }
+        entry.sent.id = job.id.clone();
+        self.pushes.insert(serial, entry);
         Ok(())
     }
 
@@ -199,6 +226,9 @@ impl Ledger {
         let serial = serial_of(&job.payload);
         let now = self.now;
         let steps = self.steps;
+        if self.entry(serial).sent.id != job.id {
+            self.record_rename(job, may_drop)?;
+        }
         let mut entry = self.entry(serial).clone();
         let is_leased = self.is_leased(serial);
         if entry.stage == Stage::Following && entry.fate == Fate::Open {

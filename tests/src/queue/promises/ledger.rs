@@ -98,6 +98,9 @@ pub(super) struct End {
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
+    /// Whether a push or a successor may silently delete the dead letter or successor that has its
+    /// id. Old formats do so often enough to hide their other bugs.
+    pub(super) allows_silent_replacement: bool,
     pub(super) now: u64,
     pub(super) steps: u64,
     /// The step of the last import.
@@ -214,6 +217,7 @@ impl Ledger {
                 "the push is refused".to_owned()
             });
         }
+        self.check_id_of_dead_letter(sent, how)?;
         if !how.is_accepted() {
             return Ok(());
         }
@@ -230,9 +234,21 @@ impl Ledger {
             lineage = serial;
         }
         self.ends.remove(&lineage);
-        let is_following = *how == Pushed::Follows;
-        for other in self.pushes.values_mut().filter(|other| other.sent.id == *id) {
-            if *how == Pushed::Replaced || is_following && other.stage == Stage::Following {
+        let is_held =
+            self.leases.iter().any(|(receipt, lease)| receipt.id == *id && lease.serial.is_some());
+        let displaces_successor = *how == Pushed::Replaced
+            && !self.allows_silent_replacement
+            && (is_held || sent.if_exists == IfExists::Again);
+        let is_following = *how == Pushed::Follows || displaces_successor;
+        for (number, other) in self.pushes.iter_mut().filter(|(_, other)| other.sent.id == *id) {
+            let is_replaced = if self.allows_silent_replacement {
+                *how == Pushed::Replaced || is_following && other.stage == Stage::Following
+            } else if displaces_successor {
+                Some(*number) == before
+            } else {
+                *how == Pushed::Replaced && other.stage != Stage::Dead
+            };
+            if is_replaced {
                 other.fate = Fate::Ended;
             } else if is_following && sent.if_exists == IfExists::Replace {
                 other.fate = other.fate.max(Fate::Leaving);
@@ -257,6 +273,18 @@ impl Ledger {
         }
         self.pushes.insert(serial, entry);
         Ok(())
+    }
+
+    fn check_id_of_dead_letter(&self, sent: &NewJob, how: &Pushed) -> Verdict {
+        let letter =
+            self.sight.jobs.iter().find(|job| job.id == sent.id && job.state == State::Dead);
+        let Some(letter) = letter.filter(|_| !self.allows_silent_replacement) else {
+            return Ok(());
+        };
+        let is_taken = sent.if_exists == IfExists::Keep && letter.time_ms < self.limits.dedup_ms;
+        let expected =
+            if is_taken { Pushed::Duplicate { state: State::Dead } } else { Pushed::Created };
+        check_promise(Promise::IdIsFreed, *how == expected, || format!("{how:?} for {letter:?}"))
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "only these take receipts")]

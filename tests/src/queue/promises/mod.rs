@@ -17,8 +17,11 @@ pub use store::{InMachine, InRedis, Store};
 /// A guarantee that the manual gives for queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
-    /// A job leaves only if a command says so, and never comes back.
+    /// An accepted job runs, or stays as a dead letter. It leaves only if a command or the answer to
+    /// a push says so, and never comes back.
     NeverLost,
+    /// A dead letter holds its id for the dedup window, and no longer.
+    IdIsFreed,
     /// A job becomes a dead letter only for one of the named causes.
     DiesForACause,
     /// A job is delivered neither before its time nor after its time to live.
@@ -49,6 +52,8 @@ pub enum Promise {
     SettingStays,
     /// A wait for a job ends when its own push ends, or a later push that replaced it.
     OwnEnd,
+    /// A result stays for its retention, as long as no later job has its id.
+    ResultStays,
     /// A job whose result was discarded is not reported as a success.
     ResultOrError,
     /// An export contains exactly once each job that was in the queue throughout.

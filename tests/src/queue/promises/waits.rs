@@ -59,6 +59,8 @@ impl Waiter {
                     !(is_there || is_kept && self.lineage.is_some()),
                     how,
                 )?;
+                let has_result = end.is_some_and(|end| end.result.is_some());
+                check_promise(Promise::ResultStays, !(is_kept && has_result), how)?;
             }
         }
         Ok(false)

@@ -82,8 +82,14 @@ async fn assert_jobs_preserved(nodes: &Opened) {
             if nodes.has_expired(id) {
                 fact["state"] = "ready".into();
             }
-            let again = nodes.dsctl_json(&["queue", "push", queue, "again", "--id", id]).await;
-            assert_eq!((&again["status"], &again["state"]), (&"duplicate".into(), &fact["state"]));
+            // A dead letter may be too old to hold its id.
+            if fact["state"] != "dead" {
+                let push = nodes.dsctl_json(&["queue", "push", queue, "again", "--id", id]).await;
+                assert_eq!(
+                    (&push["status"], &push["state"]),
+                    (&"duplicate".into(), &fact["state"])
+                );
+            }
             assert_has_fields(
                 &nodes.dsctl_json(&["queue", "peek", queue, "--id", id]).await,
                 &fact,
@@ -113,6 +119,23 @@ async fn assert_jobs_can_be_processed(nodes: &Opened, store: &str) {
     let ready = &nodes.facts["queue"][store]["ready"][0];
     let popped = popped["items"].as_array().unwrap();
     assert!(popped.iter().any(|job| job["id"] == *ready), "{ready} is not in {popped:?}");
+    assert_dead_letters_give_up_their_ids(nodes).await;
+}
+
+async fn assert_dead_letters_give_up_their_ids(nodes: &Opened) {
+    for (queue, jobs) in fields(&nodes.facts["jobs"]) {
+        for (id, fact) in fields(jobs).iter().filter(|(_, fact)| fact["state"] == "dead") {
+            nodes.dsctl_json(&["queue", "limit", queue, "--dedup", "0"]).await;
+            let push = nodes.dsctl_json(&["queue", "push", queue, "again", "--id", id]).await;
+            assert_eq!(push["status"], "created");
+            let letters = nodes.cluster.dsctl(&["queue", "dlq", "list", queue, "-o", "name"]).await;
+            let prefix = format!("{id}~dead-");
+            let renamed = letters.stdout.lines().find(|it| it.starts_with(&prefix)).unwrap();
+            let mut letter = nodes.dsctl_json(&["queue", "peek", queue, "--id", renamed]).await;
+            letter["id"] = id.as_str().into();
+            assert_has_fields(&letter, fact);
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -19,7 +19,9 @@ impl Default for Backoff {
     }
 }
 
-/// What a push does if a job with its id exists, or was acknowledged within the dedup window.
+/// What a push does if its id is taken: a job with that id is ready, delayed or leased, or was
+/// acknowledged or became a dead letter within the dedup window. A dead letter is never deleted. It
+/// is renamed to `ID~dead-NUMBER` when a new job takes its id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum IfExists {
     /// Keeps the existing job and ignores the new one.
@@ -31,7 +33,7 @@ pub enum IfExists {
     /// replaced when its lease ends for any reason.
     Replace,
     /// Adds the new job when the existing one ends, or immediately if it has already ended. If
-    /// several such pushes are pending, the last one wins.
+    /// several such pushes are pending, the last one replaces the others.
     Again,
 }
 

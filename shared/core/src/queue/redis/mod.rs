@@ -180,6 +180,12 @@ mod tests {
             format!("DEFAULT_ATTEMPTS = {}\n", crate::queue::DEFAULT_ATTEMPTS),
             format!("EXPIRED_LEASES_MAX = {}\n", crate::queue::EXPIRED_LEASES_MAX),
             format!("SUSPECT_FROM = {}\n", crate::queue::retries::SUSPECT_FROM),
+            format!("RENAMED = '{}'\n", crate::queue::id::RENAMED),
+            format!("ID_MAX = {}\n", crate::queue::ID_MAX),
+            format!(
+                "PRIMES = {{ {} }}\n",
+                crate::queue::id::PRIMES.map(|it| it.to_string()).join(", ")
+            ),
             format!("FENCES_MAX = {}\n", crate::queue::FENCES_MAX),
             format!("SCHEDULES_MAX = {}\n", crate::queue::SCHEDULES_MAX),
         ] {

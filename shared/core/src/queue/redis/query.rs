@@ -76,7 +76,8 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
             vec!["A".into(), cursor.clone(), state_letter(*state).into(), encode_decimal(*whole)],
         ),
         Query::Awaited { queue, id, generation } => {
-            one(queue, vec!["G".into(), id_bytes(id), generation.to_be_bytes().to_vec()])
+            let renamed = id_bytes(&id.renamed_for_generation(*generation));
+            one(queue, vec!["G".into(), id_bytes(id), generation.to_be_bytes().to_vec(), renamed])
         }
         Query::Census { queue, cursor, with_dead } => {
             one(queue, vec!["I".into(), cursor.clone(), encode_decimal(*with_dead)])

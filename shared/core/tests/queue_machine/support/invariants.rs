@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use crate::api::queue::{
     Ack, Command, Delivery, JobId, NewJob, Outcome, Popped, Push, Pushed, Receipt, Settled,
 };
+use crate::support::bench::id;
 
 /// Tracks what a client can know about the queue, and checks each outcome against it.
 #[derive(Debug, Default)]
 pub(crate) struct InvariantChecker {
-    pushed: BTreeMap<JobId, (NewJob, u64)>,
+    /// The jobs that were created with each id, in order.
+    pushed: BTreeMap<JobId, Vec<NewJob>>,
     /// The token and expiry time of each lease that is not known to have ended.
     leases: BTreeMap<JobId, (u64, u64)>,
     /// The number of failures of each job since its push or the last redrive.
@@ -98,15 +100,25 @@ impl InvariantChecker {
         self.leases.remove(&job.id);
         self.failures.remove(&job.id);
         self.not_before.insert(job.id.clone(), now + job.delay_ms);
-        self.pushed.insert(job.id.clone(), (job.clone(), now));
+        self.pushed.entry(job.id.clone()).or_default().push(job.clone());
         Ok(())
+    }
+
+    /// Returns the last push with the job's id or, for a redriven dead letter that was renamed, an
+    /// earlier push with its original id.
+    fn find_push(&self, job: &Delivery) -> Option<&NewJob> {
+        let Some((original, _)) = job.receipt.id.as_str().split_once("~dead-") else {
+            return self.pushed.get(&job.receipt.id)?.last();
+        };
+        let (_, earlier) = self.pushed.get(&id(original))?.split_last()?;
+        earlier.iter().find(|new| new.payload == job.payload)
     }
 
     fn check_pop(&mut self, now: u64, lease_ms: u64, ack: bool, popped: &Popped) -> Verdict {
         let mut last = u8::MAX;
         for job in &popped.jobs {
             let id = &job.receipt.id;
-            let Some((new, _)) = self.pushed.get(id) else {
+            let Some(new) = self.find_push(job) else {
                 return Err(format!("Q2: {id} was delivered and never pushed"));
             };
             if (&new.payload, &new.headers) != (&job.payload, &job.headers) {

@@ -4,10 +4,13 @@ use crate::api::queue::{
     Ack, Command, Delivery, JobId, Limits, NewJob, Outcome, Overflow, Popped, Push, Pushed,
     Receipt, Settled, State, backoff_ms, jitter,
 };
+use crate::support::bench::id;
 
 #[derive(Debug, Clone)]
 struct Job {
     new: NewJob,
+    /// How many jobs were created before this one.
+    number: u64,
     pushed: u64,
     ends: Option<u64>,
     attempts: u32,
@@ -30,11 +33,15 @@ enum JobState {
 pub(crate) struct Reference {
     now: u64,
     token: u64,
+    created: u64,
     jobs: Vec<Job>,
     done: Vec<(JobId, u64, u64)>,
     /// The receipts of acks, each with the time until which it is remembered regardless of the
     /// dedup window.
     acked: Vec<(Receipt, u64)>,
+    /// The receipts and commands that ended the last leases of renamed dead letters, each with the
+    /// time until which it is remembered.
+    renamed: Vec<(Receipt, &'static str, u64)>,
     pops: Vec<(u128, u64, Vec<Receipt>, bool)>,
     limits: Limits,
     paused: Option<String>,
@@ -199,6 +206,7 @@ impl Reference {
         self.restore_head_order(head);
         self.done.retain(|(_, _, until)| *until > now);
         self.acked.retain(|(_, until)| *until > now);
+        self.renamed.retain(|(.., until)| *until > now);
     }
 
     /// Reverses the jobs that were requeued since the head was at `before`, so that they are
@@ -228,7 +236,11 @@ impl Reference {
     }
 
     fn push(&mut self, new: &NewJob) -> Pushed {
-        if let Some(at) = self.find(&new.id) {
+        let holds_id = |at: &usize| match self.jobs[*at].at {
+            JobState::Dead(since) => self.now < since + self.limits.dedup_ms,
+            _ => true,
+        };
+        if let Some(at) = self.find(&new.id).filter(holds_id) {
             let state = match self.jobs[at].at {
                 JobState::Ready(_) => State::Ready,
                 JobState::Delayed(..) => State::Delayed,
@@ -261,6 +273,7 @@ impl Reference {
                 _ => return Pushed::Refused(format!("the queue is full: {max} jobs")),
             }
         }
+        self.rename_dead_letter(&new.id);
         let at = if new.delay_ms > 0 {
             JobState::Delayed(self.now + new.delay_ms)
         } else {
@@ -270,6 +283,7 @@ impl Reference {
         let ends = (new.ttl_ms > 0).then_some(self.now + new.ttl_ms);
         self.jobs.push(Job {
             new: new.clone(),
+            number: self.created,
             pushed: self.now,
             ends,
             attempts: 0,
@@ -278,7 +292,19 @@ impl Reference {
             ended: None,
             at,
         });
+        self.created += 1;
         Pushed::Created
+    }
+
+    fn rename_dead_letter(&mut self, old: &JobId) {
+        let Some(at) = self.find(old) else { return };
+        let job = &mut self.jobs[at];
+        job.new.id = id(&format!("{old}~dead-{}", job.number));
+        if let (Some((token, how)), JobState::Dead(since)) = (job.ended, &job.at)
+            && self.now < since + 16_000
+        {
+            self.renamed.push((Receipt { id: old.clone(), token }, how, self.now + 16_000));
+        }
     }
 
     fn pop(&mut self, request: u128, max: u32, lease_ms: u64, ack: bool) -> Popped {
@@ -381,6 +407,9 @@ impl Reference {
     fn settle_without_lease(&self, receipt: &Receipt, name: &str) -> Settled {
         if name == "ack" && self.acked.iter().any(|(known, _)| known == receipt) {
             return Settled::Done;
+        }
+        if self.renamed.iter().any(|(known, how, _)| (known, *how) == (receipt, name)) {
+            return Settled::Dead;
         }
         if let Some(at) = self.find(&receipt.id) {
             return match self.jobs[at].ended {

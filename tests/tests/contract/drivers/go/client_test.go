@@ -4,6 +4,7 @@ package main
 import (
 	"context"
 	"errors"
+	"log"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -88,6 +89,20 @@ func interrupt(t *testing.T, ctx context.Context, node string, headers map[strin
 	})
 	if !errors.Is(err, context.Canceled) {
 		check(t, err)
+	}
+}
+
+func TestAPushThatADeadLetterHasBlockedIsReported(t *testing.T) {
+	var logged strings.Builder
+	log.SetOutput(&logged)
+	defer log.SetOutput(os.Stderr)
+	client := connect(t, nodes...)
+	for _, options := range []dsync.Params{{"cause": "rejected"}, nil} {
+		_, err := client.Push(context.Background(), "blocked", dsync.Job{ID: "a", Options: options})
+		check(t, err)
+	}
+	if strings.Count(logged.String(), "the job a will not run: a dead letter has this id") != 1 {
+		t.Fatalf("the log has %q", logged.String())
 	}
 }
 

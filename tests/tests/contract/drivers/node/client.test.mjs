@@ -132,6 +132,14 @@ test("a response that is not JSON is reported and not retried", async (context) 
   assert.deepEqual(requests, 2);
 });
 
+test("a push that a dead letter has blocked is reported", async (context) => {
+  const warn = context.mock.method(console, "warn", () => {});
+  await client.push("blocked", "x", { id: "a", cause: "rejected" });
+  assert.equal(warn.mock.callCount(), 0);
+  await client.push("blocked", "x", { id: "a" });
+  assert.match(warn.mock.calls[0].arguments[0], /the job a will not run: a dead letter has this id/);
+});
+
 test("arguments of the wrong type are refused", async () => {
   // @ts-expect-error The handler is missing.
   await assert.rejects(client.work("no-handler", { drain: true }), TypeError);

@@ -1,6 +1,10 @@
 -- The way to the dead letters, and what a job leaves behind in a list.
 
 parts.dead = function()
+  -- As in `id.rs`.
+  local RENAMED = '~dead-'
+  local ID_MAX = 128
+
   -- Takes entries off the head that stand for no job, so that the first one does; or as many as a call may.
   local function trim(priority)
     local list = list_of(priority)
@@ -79,5 +83,74 @@ parts.dead = function()
     many('HDEL', M, marked)
   end
 
-  return { trim = trim, trim_all = trim_all, bury = bury, unbury = unbury }
+  -- Whether the dead letter with this id has outlasted the dedup window.
+  local function is_past_window(id)
+    if later.dead then flush() end
+    local letter = call('HGET', D, id)
+    work = work + #letter
+    return unpackb('>I6', letter) + limits.dedup <= now
+  end
+
+  -- Returns the text and the 16 bytes of a renamed id, as `JobId::renamed` and `JobId::bits` do.
+  local function renamed_id(original, number)
+    local PRIMES = { 4294967291, 4294967279, 4294967231, 4294967197 }
+    local suffix = RENAMED .. integer(number)
+    local to = min(#original, ID_MAX - #suffix)
+    while to < #original and bit.band(byte(original, to + 1), 192) == 128 do to = to - 1 end
+    local text, id = sub(original, 1, to) .. suffix, ''
+    for _, prime in ipairs(PRIMES) do
+      local rest = 1
+      for at = 1, #text do rest = (rest * 256 + byte(text, at)) % prime end
+      id = id .. pack('>I4', rest)
+    end
+    return text, id
+  end
+
+  -- The field under which `window` remembers the receipt that ended the last lease of a renamed dead letter.
+  local function last_receipt_field(id, token8, how)
+    return token8 .. sub(id, 9) .. char(how)
+  end
+
+  -- Frees an id by renaming the dead letter that has it, if any: see `rename_dead_letter` in `dead.rs`. All jobs must
+  -- have been written, and the caller flushes afterwards.
+  local function rename(id)
+    local letter = call('HGET', D, id)
+    if not letter then return end
+    local since, _, marks, record = open_dead(letter)
+    local original, rest_at = unpackb('>I1c0', record, HEAD_BYTES + 1)
+    if original == '' then original = string.format(string.rep('%02x', 16), byte(id, 1, 16)) end
+    local extra = extras and call('HGET', base .. 'v', id)
+    local generation = extra and cmsgpack.unpack(extra).generation
+    local number, stride = generation and 2 ^ 48 + unpackb('>I6', generation, 3) or unpackb('>I6', record), 0
+    local text, new = renamed_id(original, number)
+    while call('HEXISTS', D, new) == 1 or call('HEXISTS', B, new) == 1 do
+      stride, work = stride + 1, work + HANDLED
+      number = number + stride
+      text, new = renamed_id(original, number)
+    end
+    call('HDEL', D, id)
+    call('HSET', D, new, sub(letter, 1, #letter - #record + HEAD_BYTES) .. char(#text) .. text .. sub(record, rest_at))
+    call('ZREM', X, member_of(record, id))
+    call('ZADD', X, integer(since), member_of(record, new))
+    if extra then
+      call('HDEL', base .. 'v', id)
+      call('HSET', base .. 'v', new, extra)
+    end
+    local how = marks ~= '' and byte(marks, 5) % 4 or 0
+    if how > 0 and since + RECEIPT_MS > now then
+      local token8 = sub(marks, 6, 13)
+      add('acked', last_receipt_field(id, token8, how), token8 .. pack('>I8', now + RECEIPT_MS))
+    end
+    work = work + MOVED + 2 * #letter
+  end
+
+  -- Whether this receipt ended the last lease of a dead letter that was recently renamed.
+  local function was_renamed_after(id, token8, how)
+    return need('window').done_of({ last_receipt_field(id, token8, how) })[1] == token8
+  end
+
+  return {
+    trim = trim, trim_all = trim_all, bury = bury, unbury = unbury, is_past_window = is_past_window, rename = rename,
+    was_renamed_after = was_renamed_after
+  }
 end

@@ -111,13 +111,6 @@ parts.extra = is_rare and function()
     extra.generation = nil
   end
 
-  -- A dead letter is removed.
-  local function discard_letter(id)
-    local _, _, _, record = open_dead(call('HGET', D, id))
-    need('dead').unbury({ id }, { record })
-    s.purged, work = s.purged + 1, work + #record
-  end
-
   -- The lease of a job has ended, and it is back in the order of its group: another one may come before it.
   local function after_return(id, member, extra)
     if not extra.group then return end
@@ -140,11 +133,18 @@ parts.extra = is_rare and function()
     if successor then call('HDEL', NEXT, id) end
     if one.how == 'replaced' then return end
     if successor then
-      if one.how == 'dead' then discard_letter(id) else need('window').forget_id(id) end
+      local generation = extra.generation
+      if one.how == 'dead' then
+        extra.successor, extra.superseded, extra.generation = nil, nil, nil
+        put(id, extra, V)
+        need('dead').rename(id)
+      else
+        need('window').forget_id(id)
+      end
       local head, from = unpackb('>I4c0', successor)
       local options = need('options').read(head)
       options.marks, options.cause, options.standing = nil, nil, nil
-      options.generation = extra.generation
+      options.generation = generation
       need('push').take_in(id, head, sub(successor, from), options)
       work = work + MOVED + #successor
       flush()
@@ -193,7 +193,7 @@ parts.extra = is_rare and function()
 
   return {
     get = get, put = put, join = join, leave = leave, deliver = deliver, exceeded_limit = exceeded_limit,
-    is_renewable = is_renewable, forget_ends = forget_ends, discard_letter = discard_letter, flush = flush_ends,
+    is_renewable = is_renewable, forget_ends = forget_ends, flush = flush_ends,
     generation_of = generation_of,
     revive = revive, await = await, end_generation = end_generation, take_out = take_out, discard = discard
   }

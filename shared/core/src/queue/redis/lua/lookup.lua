@@ -47,8 +47,8 @@ local function lookup()
 end
 
 -- The same, for only the job or the END of the generation ARGV[4].
-local function awaited()
-  local id, generation = ARGV[3], ARGV[4]
+local function find_generation(id)
+  local generation = ARGV[4]
   local found = job(id)
   if found then
     local answer, _, extra = details(found)
@@ -60,6 +60,11 @@ local function awaited()
     end
   end
   return false
+end
+
+-- ARGV[5] is the id that the job has if it became a dead letter and was renamed.
+local function awaited()
+  return find_generation(ARGV[3]) or find_generation(ARGV[5])
 end
 
 -- MEMBER, state1, time8 and group (1+) of some jobs of `b` or `d`, from that cursor of Redis; and the next one.

@@ -114,32 +114,32 @@ parts.options = is_rare and function()
     local state = push.state_of(id) or (need('window').done_of({ id })[1] and 'o')
     local is_pending = state == 'r' or state == 'z'
     local is_after_cancel = state == 'l' and is_leaving(id)
-    if state and options.exists < REPLACE and not is_after_cancel then
+    local frees_id = state == 'x' and not options.cause and options.exists < REPLACE and need('dead').is_past_window(id)
+    if state and options.exists < REPLACE and not is_after_cancel and not frees_id then
       s.duplicates = s.duplicates + 1
       return state
     elseif state == 'l' or (is_pending and options.exists == AGAIN) then
       local extra = extra_of.get(id)
       if is_after_cancel then extra_of.end_generation(id, extra) end
+      local displaces = extra.successor
       extra.successor = true
       if options.exists == REPLACE and not is_after_cancel then extra.superseded = true end
       extra_of.put(id, extra)
       call('HSET', base .. 's', id, pack('>I4', #head) .. head .. rest)
-      return 'a'
+      return displaces and 'p' or 'a'
     elseif is_pending then
       options.generation = extra_of.get(id).generation
       remove(id, 'replaced')
     elseif not options.cause and not push.find_room(call('HLEN', B), {}) then
       s.refused = s.refused + 1
       return 'f'
-    elseif state == 'x' and call('HEXISTS', D, id) == 1 then
-      options.generation = extra_of.get(id, base .. 'v').generation
-      extra_of.discard_letter(id)
     elseif state == 'o' then
       need('window').forget_id(id)
     end
+    if state == 'x' or limits.drop == 1 then need('dead').rename(id) end
     push.take_in(id, head, rest, options)
     flush()
-    return (is_pending or state == 'x') and 'p' or 'c'
+    return is_pending and 'p' or 'c'
   end
 
   -- A leased job keeps its lease, and its place in its group: its consumer may still be at work.

@@ -153,6 +153,8 @@ parts.push = (brings or is_rare) and function()
       local answer = not has_options and (here[id] or (any_dead and call('HEXISTS', D, id) == 1 and 'x')
         or (any_live and call('HEXISTS', B, id) == 1 and place_of(id)) or (done[n] and 'o'))
       local is_repeated = before ~= '' and string.find(sub(before, place, place), ACCEPTED)
+      local frees_id = answer == 'x' and not is_repeated and need('dead').is_past_window(id)
+      if frees_id then answer = nil end
       if is_repeated then
         answer = sub(before, place, place)
       elseif answer then
@@ -166,9 +168,16 @@ parts.push = (brings or is_rare) and function()
         larger[#larger + 1] = token8
         here, live, any_live, any_dead = {}, call('HLEN', B), true, true
       else
-        local has_room
+        local died, has_room = s.died
         has_room, live = find_room(live, here)
+        -- A dropped job with a successor was renamed, possibly to this id or to a later one of this run.
+        local may_have_renamed = extras and s.died > died
+        any_dead = any_dead or may_have_renamed
         if has_room then
+          if frees_id or may_have_renamed then
+            flush()
+            need('dead').rename(id)
+          end
           here[id] = take_in(id, head, rest)
           live, bytes, answer = live + 1, bytes + #rest, 'c'
         else

@@ -126,11 +126,11 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     return true
   end
 
-  -- To the dead letters. Gives the answer, and the marks unless a successor takes the place of the letter.
+  -- To the dead letters. Gives the answer and the marks.
   local function die(id, cause, marks)
     add('dead', { id = id, cause = cause, marks = marks })
     has_ended(id, 'dead')
-    return 'x', not (extras and need('extra').get(id).successor) and marks
+    return 'x', marks
   end
 
   -- A job whose lease has ended is delivered again after a pause, unless a later push has replaced it. Gives the answer
@@ -288,6 +288,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
           dead[id] = answer == 'x'
         elseif kind ~= 'e' then
           answer = repeated(id, token8, HOW[kind], marks[id], dead[id])
+          if answer == 's' and need('dead').was_renamed_after(id, token8, HOW[kind]) then answer = 'x' end
           has_ended(id, 'stale', token8)
         end
         answers[#answers + 1] = answer
