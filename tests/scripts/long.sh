@@ -40,7 +40,8 @@ backlog() {
   local release
   # The last release whose jobs reserved no memory for their failure.
   release=$(tests/scripts/release f438843)
-  RELEASED_DSD=$release/dsd NODE_MIB=512 suite frameworks -s -k 'test_full_cluster or test_small_backlog'
+  RELEASED_DSD=$release/dsd NODE_MIB=512 BUSY_JOBS=${BUSY_JOBS:-1000000} \
+    suite frameworks -s -k 'test_full_cluster or test_small_backlog or test_busy_queue'
 }
 
 generated() {

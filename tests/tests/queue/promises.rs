@@ -6,6 +6,7 @@ use dsync_core::compat::format::Format;
 use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::promises::memory::check_recovery;
+use dsync_tests::queue::promises::neighbours::check_neighbours;
 use dsync_tests::queue::promises::{Broken, InMachine, InRedis, Promise, history};
 
 /// Returns the seeds to run. `DSYNC_QUEUE_SEEDS` overrides their `usual` number.
@@ -53,6 +54,21 @@ async fn a_full_redis_recovers_without_an_operator() {
     for seed in seeds(40).step_by(10) {
         let server = Redis::start(RedisPlan::default()).await;
         check_recovery(&mut InRedis::new(&server), seed);
+    }
+}
+
+#[test]
+fn a_full_queue_closes_no_other_in_the_state_machine() {
+    for payload_bytes in [1, 30_000] {
+        check_neighbours(&mut InMachine::new(Format::LATEST), payload_bytes);
+    }
+}
+
+#[tokio::test]
+async fn a_full_queue_closes_no_other_in_redis() {
+    for payload_bytes in [1, 30_000] {
+        let server = Redis::start(RedisPlan::default()).await;
+        check_neighbours(&mut InRedis::new(&server), payload_bytes);
     }
 }
 

@@ -217,5 +217,7 @@ rules! {
         RenameDeadLetters,
         /// A push that displaces a successor is reported as a replacement.
         ReportReplacedSuccessor,
+        /// A queue remembers the ids of acknowledged jobs and of finished pops by their hashes.
+        HashedIds,
     }
 }

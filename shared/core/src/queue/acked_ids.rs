@@ -1,5 +1,5 @@
-//! Compact storage for the ids of acknowledged jobs. They are remembered for the dedup window, so a
-//! busy queue holds millions.
+//! Storage for the receipts of acknowledged jobs whose ids are not remembered, and for the ids that
+//! were acknowledged before format 7. `recent.rs` has the later ones.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! Decides what happens when the queues run out of memory. There are three rules.
+//! Decides what happens when the queues run out of memory. There are four rules.
 //!
 //! 1. **A push pays for the job's failure.** A job is charged at least three quarters of its size
 //!    after a failure, so a backlog that fails as a whole needs at most a third more than its
@@ -13,14 +13,19 @@
 //! 3. **History yields to new work.** Results and long errors are trimmed from 85 % of the limit,
 //!    down to a sixteenth. Dropped jobs, and the dead letters of a queue that allows it, are
 //!    deleted once a push has needed their room.
+//! 4. **Rate memory has a [share of its own](rate)**, which no backlog can take. A queue that
+//!    exhausts it is refused until enough has expired, and leaves a part to the others.
 //!
-//! A Redis script sees only its own queue and the server's total, so `redis/lua/memory.lua`
-//! approximates the first two rules.
+//! A Redis script sees only its own queue and the server's total, so `redis/lua/reserve.lua`
+//! approximates the rules for pushes.
 
+mod rate;
+
+pub(super) use self::rate::describe_rate_memory;
 use super::memory::Charge;
 use super::query::count_as_u64;
-use super::{QueueMachine, QueueMemory, Trim};
-use crate::limits::memory::{RESERVE, Reclaim, percent_of};
+use super::{Footprint, QueueMachine, QueueMemory, Trim, find_largest_memory_use};
+use crate::limits::memory::{LargestUse, Reclaim, percent_of};
 use crate::protocol::name::Name;
 
 /// The memory limit of the queues, in bytes.
@@ -49,14 +54,15 @@ impl Budget {
     /// Returns the commands that the leader of a Raft group must send now. Dead letters are deleted
     /// only if a push [has needed their room](Self::needs_deletions).
     pub fn plan(self, machine: &QueueMachine, needs_deletions: bool) -> Vec<(Name, Trim)> {
-        let used = machine.memory();
-        let (history, deletable) = machine.freeable_bytes(machine.total_charge());
+        let (used, all) = (self.used(machine), machine.total_charge());
+        let (history, deletable) = machine.freeable_bytes(all);
         let trims = self.needs_trim(used, history);
         let deletes = needs_deletions && deletable > 0;
         let queues = if trims || deletes { machine.memory_by_queue() } else { Vec::new() };
         let mut plan = if trims { self.plan_trim(used, &queues) } else { Vec::new() };
         if deletes {
-            plan.extend(self.plan_deletions(used - history, &queues));
+            let backlogs = machine.backlog_bytes(all) + deletable;
+            plan.extend(self.for_backlogs(machine, false).plan_deletions(backlogs, &queues));
         }
         plan
     }
@@ -125,13 +131,13 @@ impl Budget {
     }
 
     /// Returns the commands that bring queues with deletable dead letters within their allowance.
-    /// `used` excludes history.
+    /// `used` excludes history and rate memory.
     fn plan_deletions(self, mut used: u64, queues: &[(Name, QueueMemory)]) -> Vec<(Name, Trim)> {
-        let beyond_limit = |it: &QueueMemory| it.bytes.work().saturating_sub(self.0);
+        let beyond_limit = |it: &QueueMemory| it.backlog().saturating_sub(self.0);
         used = used.saturating_sub(queues.iter().map(|(_, it)| beyond_limit(it)).sum());
         let mut plan = Vec::new();
         for (name, memory) in self.deletion_candidates(queues) {
-            let own = memory.bytes.work();
+            let own = memory.backlog();
             let others = used.saturating_sub(own.min(self.0));
             let excess = own.saturating_sub(self.allowance(others));
             if excess > 0 {
@@ -167,17 +173,17 @@ impl Budget {
         is_follow_up: bool,
         pending: u64,
     ) -> bool {
-        let work_of = |charge: &Charge| {
-            let (history, deletable) = machine.freeable_bytes(*charge);
-            charge.bytes.total() - history - deletable
-        };
-        self.has_room(machine, queue, is_follow_up, pending, work_of)
+        let work_of = |charge: &Charge| machine.backlog_bytes(*charge);
+        let backlogs = self.for_backlogs(machine, is_follow_up);
+        backlogs.has_room(machine, queue, is_follow_up, pending, work_of)
+            && self.has_rate_room(machine, queue, is_follow_up)
     }
 
     /// Returns whether a push would be refused if no dead letter could be deleted.
     pub fn needs_deletions(self, machine: &QueueMachine, queue: &Name, is_follow_up: bool) -> bool {
-        let work_of = |charge: &Charge| charge.bytes.total() - machine.freeable_bytes(*charge).0;
-        !self.has_room(machine, queue, is_follow_up, 0, work_of)
+        let work_of =
+            |charge: &Charge| machine.backlog_bytes(*charge) + machine.freeable_bytes(*charge).1;
+        !self.for_backlogs(machine, is_follow_up).has_room(machine, queue, is_follow_up, 0, work_of)
     }
 
     fn has_room(
@@ -195,24 +201,28 @@ impl Budget {
         }
         if is_follow_up {
             // The texts of failures do not count, because a refused push can fail the job that sent
-            // it, which would cause more refusals. The ids of finished jobs get extra room, because
-            // their size depends on the job rate, not on the limit.
+            // it, which would cause more refusals.
             let excess = work.saturating_sub(all.texts).saturating_sub(self.0);
-            if excess < self.0 / 8 + all.bytes.other.min(RESERVE / 4) {
+            if excess < self.0 / 8 {
                 return true;
             }
         }
         let queues = &machine.ledger.queues;
         let own = queues.get(queue).map_or(0, work_of);
         let largest = queues.values().map(work_of).max().unwrap_or(0);
-        own < self.allowance((work - own).saturating_sub(largest.saturating_sub(self.0)))
+        let beyond_limit = largest.saturating_sub(self.0);
+        // Each further full queue leaves a seventeenth of the room, which its last push may overrun.
+        // So nearly empty queues also get half of the room of follow-ups.
+        own < self.allowance((work - own).saturating_sub(beyond_limit))
+            || own < self.0 / 256
+                && work.saturating_sub(beyond_limit.max(all.texts)) < self.0 + self.0 / 32 * 3
     }
 
     /// Returns whether a failure in this queue may store its error, and not only its class.
     pub fn can_store_full_errors(self, machine: &QueueMachine, queue: &Name) -> bool {
         let all = machine.total_charge();
         // A queue with few errors keeps storing them, even if another queue has used up the share.
-        all.bytes.total() <= self.0
+        self.used(machine) <= self.0
             || all.texts <= self.0 / 16
             || machine.ledger.queues.get(queue).is_none_or(|own| own.texts < self.0 / 1_024)
     }
@@ -222,16 +232,42 @@ impl Budget {
         used.saturating_sub(self.0) < self.0 / 8
     }
 
-    /// Returns the queue that uses over half of the Redis memory limit, if all other queues
-    /// together use less than a sixteenth.
+    /// Returns whether a queue that Redis has refused may push as if its pushes were follow-ups,
+    /// however much a full queue has grown.
     ///
-    /// The other queues may then push as if their pushes were follow-ups, however much the full
-    /// queue has grown.
-    pub fn only_full_queue(self, queues: &[(Name, QueueMemory)]) -> Option<&Name> {
-        let (name, largest) = queues.iter().max_by_key(|(_, it)| it.bytes.work())?;
-        let all: u64 = queues.iter().map(|(_, it)| it.bytes.work()).sum();
-        let largest = largest.bytes.work();
-        (largest > self.0 / 2 && all - largest < self.0 / 16).then_some(name)
+    /// It may if another queue uses over half of the limit, the remaining backlogs together use less
+    /// than a sixteenth, and its own rate memory is moderate.
+    pub fn is_beside_only_full_queue(self, queue: &Name, queues: &[(Name, QueueMemory)]) -> bool {
+        let all: u64 = queues.iter().map(|(_, it)| it.backlog()).sum();
+        let others = queues.iter().filter(|(name, _)| name != queue);
+        let largest = others.map(|(_, it)| it.backlog()).max().unwrap_or(0);
+        let is_busy = queues.iter().any(|(name, it)| name == queue && it.rate_bytes > self.0 / 8);
+        largest > self.0 / 2 && all - largest < self.0 / 16 && !is_busy
+    }
+
+    /// Describes why a Redis that uses `used` bytes has refused a push to `queue`. Returns `None` if
+    /// the queues use only a small part of that memory.
+    pub fn redis_refusal(
+        self,
+        used: u64,
+        queue: &Name,
+        queues: &[(Name, QueueMemory)],
+    ) -> Option<LargestUse> {
+        let is_busy = |it: &QueueMemory| it.rate_bytes > it.backlog().max(self.0 / 16);
+        if let Some((_, own)) = queues.iter().find(|(name, it)| name == queue && is_busy(it)) {
+            return Some(describe_rate_memory(queue, own.rate_bytes));
+        }
+        let backlogs: u64 = queues.iter().map(|(_, it)| it.backlog()).sum();
+        let kept = queues.iter().map(|(name, it)| {
+            let dead_letters = if it.deletes_dead_letters { 0 } else { it.bytes.dead_letters };
+            let other = it.bytes.other.saturating_sub(it.rate_bytes);
+            (name, Footprint { dead_letters, other, ..it.bytes })
+        });
+        let mut largest = find_largest_memory_use(kept).filter(|_| backlogs > used / 8)?;
+        if queues.iter().map(|(_, it)| it.reserved_bytes).sum::<u64>() > self.0 / 16 {
+            largest.what.push_str(", including the room that is reserved for failures");
+        }
+        Some(largest)
     }
 }
 
@@ -254,5 +290,7 @@ fn largest_cap_within_total(sizes: &mut [u64], mut total: u64) -> u64 {
     u64::MAX
 }
 
+#[cfg(test)]
+mod rate_tests;
 #[cfg(test)]
 mod tests;

@@ -72,11 +72,8 @@ impl Queue {
             (Exit::Done(_) | Exit::Cancelled, None) => (true, None),
         };
         let has_end = is_cancelled || result.is_some();
-        if has_end
-            && step.format.has(Replay::MarkStoredEnds)
-            && let Some(done) = self.done.get_mut(&(&job.id).into())
-        {
-            done.token |= HAD_END;
+        if has_end && step.format.has(Replay::MarkStoredEnds) {
+            self.flag_acked_id(step.now_ms, &job.id, HAD_END);
         }
         self.store_final_state(step, job.id.bits(), retention_ms, is_cancelled, result, generation);
     }
@@ -213,7 +210,7 @@ impl Queue {
     /// Frees the id of an acknowledged job for reuse. Its receipt is kept, because the ack may
     /// still be retried.
     pub(super) fn free_acked_id(&mut self, now: u64, id: &JobId) {
-        let Some(done) = self.remove_acked_id(id.into()) else {
+        let Some(done) = self.take_acked_id(now, id) else {
             return;
         };
         if done.until_ms > now {
@@ -222,9 +219,8 @@ impl Queue {
     }
 
     /// Returns whether a job was recently acknowledged with this receipt.
-    pub(super) fn was_acked(&self, Receipt { id, token }: &Receipt) -> bool {
-        let has =
-            |key: &JobId| self.done.get(&key.into()).is_some_and(|done| done.token() == *token);
+    pub(super) fn was_acked(&self, now: u64, Receipt { id, token }: &Receipt) -> bool {
+        let has = |key: &JobId| self.acked_id(now, key).is_some_and(|done| done.token() == *token);
         has(id) || has(&receipt_key(id, *token))
     }
 }

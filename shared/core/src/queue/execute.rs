@@ -165,6 +165,7 @@ impl Queue {
     pub(super) fn is_spare(&self, now: u64) -> bool {
         self.jobs.is_empty()
             && self.order.done.last().is_none_or(|((until, _), ())| *until <= now)
+            && !self.recent.has_acked_ids(now)
             && self.paused.is_none()
             && self.limits == Limits::default()
             && self.extra == QueueExtra::default()

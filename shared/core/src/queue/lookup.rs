@@ -28,8 +28,7 @@ impl Queue {
         // Report a job whose result is gone as unknown, because "done" would look like an empty
         // result.
         if self
-            .done
-            .get(&id.into())
+            .acked_id(now, id)
             .is_some_and(|done| done.until_ms > now && done.is_acked_without_result())
         {
             return JobLookup::Ended(JobEnd::REMEMBERED);

@@ -71,7 +71,7 @@ impl Dropped {
         match &self.0 {
             Garbage::Jobs(queue) => {
                 let remembered = queue.done.len() + queue.pops.len() + queue.purged_leases.len();
-                queue.jobs.len() + queue.extra.ends.len() + remembered
+                queue.jobs.len() + queue.extra.ends.len() + remembered + queue.recent.len()
             }
             Garbage::Answers(answers) => answers.len(),
         }
@@ -224,6 +224,7 @@ impl QueueMachine {
         let of = |queue: &Queue| {
             let known = queue.jobs.len() * 150 + queue.done.len() * 40 + queue.pops.len() * 50;
             let known = known + queue.extra.ends.len() * 40 + queue.extra.schedules.len() * 300;
+            let known = known + queue.recent.len() * 26;
             (queue.order.bytes() + queue.order.result_bytes)
                 .saturating_add(u64::try_from(known).unwrap_or(u64::MAX))
         };
@@ -268,6 +269,7 @@ impl QueueMachine {
         let mut entry = Entry { applied: Applied::default(), budget, commands, spare_queues: None };
         let forgotten = self.answers.remove_expired_slices(self.now_ms);
         entry.applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
+        self.ledger.replies.advance(self.now_ms);
         self.sweep_due(&mut entry);
         for request in &batch.requests {
             let outcome = self.execute_or_replay(&request.queue, &request.command, &mut entry);
@@ -297,7 +299,9 @@ impl QueueMachine {
             (Some(known), _) => return known,
             (None, command) => self.execute_command(queue, command, entry),
         };
+        let cached = self.answers.memory();
         self.answers.insert_if_effective(self.now_ms, *key, &outcome, self.format);
+        self.ledger.replies.add(queue, self.answers.memory().saturating_sub(cached));
         outcome
     }
 

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::QueueMachine;
+use super::budget::describe_rate_memory;
 use super::query::count_as_u64;
+use super::reply_ledger::ReplyLedger;
 use super::state::{Indexes, Queue};
 use crate::compat::record::Record;
 use crate::limits::memory::{LargestUse, bytes_to_mib, records_size};
@@ -63,6 +65,19 @@ pub struct QueueMemory {
     /// Number of dead letters that were deleted to free memory.
     #[record(tag = 4, since = 6)]
     pub deleted_for_memory: u64,
+    /// The part of `bytes.other` that follows the rate of jobs, and expires by itself.
+    #[record(tag = 5, since = 7)]
+    pub rate_bytes: u64,
+    /// For Redis, the part of `bytes.jobs` that is reserved for failures and not in use yet.
+    #[record(tag = 6, since = 7)]
+    pub reserved_bytes: u64,
+}
+
+impl QueueMemory {
+    /// Returns the bytes that are neither trimmed nor expire by themselves.
+    pub const fn backlog(&self) -> u64 {
+        self.bytes.work().saturating_sub(self.rate_bytes)
+    }
 }
 
 impl Footprint {
@@ -92,7 +107,7 @@ impl Footprint {
 }
 
 /// Finds the queue and category that use the most memory. Results and errors do not count,
-/// because nodes trim them by themselves.
+/// because nodes trim them by themselves. The caller leaves out rate memory, which expires.
 #[doc(hidden)]
 pub fn find_largest_memory_use<'a>(
     queues: impl IntoIterator<Item = (&'a Name, Footprint)>,
@@ -126,11 +141,9 @@ pub fn find_largest_memory_use<'a>(
         )
     } else {
         (
-            "ids of finished jobs and the schedules",
+            "schedules and fences",
             format!(
-                "ids expire after the dedup window, which {} shortens for later jobs; {} frees them \
-                 now, but deletes the whole queue",
-                command("limit", "--dedup 10s"),
+                "delete the schedules that are not needed, or the whole queue with {}",
                 command("delete", &confirm)
             ),
         )
@@ -149,6 +162,8 @@ pub(super) struct Charge {
     pub(super) texts: u64,
     /// The bytes used by dead letters that may be deleted to free memory.
     pub(super) deletable: u64,
+    /// The part of `bytes.other` that follows the rate of jobs.
+    pub(super) rate: u64,
     /// The bytes of job history that hold progress reports from deliveries that have ended.
     progress: u64,
 }
@@ -159,6 +174,7 @@ impl Charge {
             bytes: self.bytes.combine(with.bytes, operation),
             texts: operation(self.texts, with.texts),
             deletable: operation(self.deletable, with.deletable),
+            rate: operation(self.rate, with.rate),
             progress: operation(self.progress, with.progress),
         }
     }
@@ -169,6 +185,7 @@ impl Charge {
 pub(super) struct Ledger {
     pub(super) queues: BTreeMap<Name, Charge>,
     total: Charge,
+    pub(super) replies: ReplyLedger,
 }
 
 impl Ledger {
@@ -189,8 +206,8 @@ impl Queue {
         let Indexes { live, letters, done_memory, result_bytes, schedule_memory, .. } = &self.order;
         let live = &live.memory;
         let letters = &letters.memory;
-        let records =
-            2_048 + records_size(self.pops.len(), 240) + records_size(self.extra.fences.len(), 160);
+        let records = 2_048 + records_size(self.extra.fences.len(), 160);
+        let rate_bytes = done_memory + self.recent.memory() + records_size(self.pops.len(), 240);
         let (deletable_count, deletable_bytes) = self.deletable_dead_letters();
         QueueMemory {
             bytes: Footprint {
@@ -199,7 +216,7 @@ impl Queue {
                 // The allocator rounds the size of a result up by at most 25%.
                 results: records_size(self.extra.ends.len(), 320) + result_bytes + result_bytes / 4,
                 errors: live.trimmable() + letters.trimmable(),
-                other: done_memory + schedule_memory + records,
+                other: rate_bytes + schedule_memory + records,
             },
             result_count: count_as_u64(self.extra.ends.len()),
             long_error_count: count_as_u64(live.trimmable_count() + letters.trimmable_count()),
@@ -208,17 +225,20 @@ impl Queue {
             deletable_count,
             deletable_bytes,
             deleted_for_memory: self.deleted_for_memory,
+            rate_bytes,
+            reserved_bytes: 0,
         }
     }
 
     pub(super) fn charge(&self) -> Charge {
-        let QueueMemory { bytes, deletable_bytes, .. } = self.memory();
+        let QueueMemory { bytes, deletable_bytes, rate_bytes, .. } = self.memory();
         let live = &self.order.live.memory;
         let letters = &self.order.letters.memory;
         Charge {
             bytes,
             texts: live.texts.bytes() + letters.texts.bytes(),
             deletable: deletable_bytes,
+            rate: rate_bytes,
             progress: live.old_progress.bytes + letters.old_progress.bytes,
         }
     }
@@ -237,7 +257,19 @@ impl QueueMachine {
     }
 
     pub(super) fn total_charge(&self) -> Charge {
-        Charge { bytes: self.footprint(), ..self.ledger.total }
+        let rate = self.ledger.total.rate + self.answers.memory();
+        Charge { bytes: self.footprint(), rate, ..self.ledger.total }
+    }
+
+    /// Returns the rate memory of a queue, including its cached replies.
+    pub(super) fn rate_memory_of(&self, queue: &Name) -> u64 {
+        self.ledger.queues.get(queue).map_or(0, |it| it.rate) + self.ledger.replies.bytes_of(queue)
+    }
+
+    /// Returns the bytes of `charge` that nodes cannot free and that do not expire.
+    pub(super) fn backlog_bytes(&self, charge: Charge) -> u64 {
+        let (history, deletable) = self.freeable_bytes(charge);
+        charge.bytes.total() - history - deletable - charge.rate
     }
 
     /// Returns how many bytes of `charge` nodes can free in the active format, as a pair of job
@@ -262,9 +294,17 @@ impl QueueMachine {
     pub fn largest_memory_use(&self) -> Option<LargestUse> {
         let kept = self.ledger.queues.iter().map(|(name, charge)| {
             let dead_letters = charge.bytes.dead_letters - self.freeable_bytes(*charge).1;
-            (name, Footprint { dead_letters, ..charge.bytes })
+            let other = charge.bytes.other - charge.rate;
+            (name, Footprint { dead_letters, other, ..charge.bytes })
         });
-        find_largest_memory_use(kept)
+        let total = self.total_charge();
+        let rates = self.ledger.queues.keys().map(|name| (self.rate_memory_of(name), name));
+        match rates.max() {
+            Some((bytes, name)) if bytes > self.backlog_bytes(total) => {
+                Some(describe_rate_memory(name, bytes))
+            }
+            Some(_) | None => find_largest_memory_use(kept),
+        }
     }
 
     /// Returns the memory usage of each queue, with the item counts needed to plan trimming.

@@ -2,6 +2,7 @@
 //! request.
 
 use super::machine::Step;
+use super::recent::Recent;
 use super::state::{Bucket, Job, JobNo, JobState, Queue, StoredPop};
 use super::{
     BATCH_BYTES_MAX, Delivery, Limits, POP_MEMORY_MS, Popped, Rate, Receipt, SWEEP_MAX, Settings,
@@ -28,10 +29,14 @@ impl Queue {
         {
             self.forget_pop(options.request);
         }
+        let is_retry = self.recent.claim_pop(step.now_ms, options.request);
         if let Some(before) = self.pops.get_mut(&options.request) {
             before.claimed = true;
             let before = before.clone();
             return self.replay_pop(step, &before);
+        }
+        if is_retry {
+            return Popped::default();
         }
         if self.paused.is_some() {
             return Popped { paused: self.paused.clone(), ..Popped::default() };
@@ -86,6 +91,7 @@ impl Queue {
             let most =
                 if step.format.has(Replay::BoundedPopMemory) { POP_MEMORY_MS } else { u64::MAX };
             let until_ms = step.now_ms.saturating_add(options.lease_ms.min(most));
+            let until_ms = self.recent.add_pop(step, options.request, until_ms);
             taken.shrink_to_fit();
             let pop = StoredPop { until_ms, jobs: taken, claimed: false, is_overdue: false };
             self.remember_pop(options.request, pop);
@@ -121,7 +127,7 @@ impl Queue {
                 && step.format.has(Replay::RememberLeasedPops)
                 && self.has_lease(&pop)
             {
-                let until_ms = step.now_ms.saturating_add(POP_MEMORY_MS);
+                let until_ms = Recent::next_pop_check(step);
                 self.remember_pop(request, StoredPop { until_ms, is_overdue: true, ..pop });
             }
         }
@@ -138,13 +144,15 @@ impl Queue {
     }
 
     pub(super) fn give_back(&mut self, step: &mut Step<'_>, request: u128) -> u64 {
-        let is_claimed = self.pops.get(&request).is_some_and(|pop| pop.claimed);
+        let is_claimed = self.pops.get(&request).is_some_and(|pop| pop.claimed)
+            || self.recent.is_pop_claimed(step.now_ms, request);
         if is_claimed { 0 } else { self.requeue_popped_jobs(step, request) }
     }
 
     /// Requeues the still-leased jobs of a pop at the head, in their original order. Returns their
     /// number.
     pub(super) fn requeue_popped_jobs(&mut self, step: &mut Step<'_>, request: u128) -> u64 {
+        self.recent.remove_pop(step.now_ms, request);
         let jobs = self.forget_pop(request).map(|pop| pop.jobs).unwrap_or_default();
         let mut count = 0;
         for (no, token) in jobs.into_iter().rev() {

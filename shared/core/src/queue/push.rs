@@ -222,9 +222,7 @@ impl Queue {
     fn state_of(&self, found: Option<JobNo>, id: &super::JobId, now: u64) -> Option<State> {
         match found.and_then(|no| self.jobs.get(no)) {
             Some(job) => Some(job.state.state()),
-            None => {
-                self.done.get(&id.into()).filter(|done| done.until_ms > now).map(|_| State::Done)
-            }
+            None => self.acked_id(now, id).filter(|done| done.until_ms > now).map(|_| State::Done),
         }
     }
 

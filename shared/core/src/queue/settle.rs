@@ -71,7 +71,11 @@ impl Queue {
     ) -> Settled {
         let Some(no) = self.find_leased_job(receipt) else {
             self.free_slot_if_job_was_purged(step, receipt);
-            return if self.was_acked(receipt) { Settled::Done } else { Settled::Stale };
+            return if self.was_acked(step.now_ms, receipt) {
+                Settled::Done
+            } else {
+                Settled::Stale
+            };
         };
         self.remember_receipt(step, receipt);
         self.finish(step, no, receipt.token, result);
@@ -92,7 +96,7 @@ impl Queue {
         self.totals.acked += 1;
         if self.limits.dedup_ms > 0 {
             let until = step.now_ms.saturating_add(self.limits.dedup_ms);
-            self.remember_acked_id(&job.id, token, until);
+            self.add_acked_id(step, &job.id, token, until);
         }
         self.handle_job_exit(step, job, Exit::Done(result));
     }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::due::{Clock, INSTANTS};
 use super::extra::QueueExtra;
 use super::machine::{Batch, QueueMachine};
+use super::recent::Recent;
 use super::reply_cache::ReplyCache;
 use super::state::{JobState, Queue};
 use super::view::Totals;
@@ -25,7 +26,7 @@ use crate::raft::{LogPosition, timestamp_shifter};
 
 /// The latest snapshot version. Version 2 added recent replies, version 3 the wall-clock offset and
 /// the fields in `extra.rs`, version 4 the optional fields of jobs and queues, and version 5 those
-/// of successors.
+/// of successors, and the hashed ids.
 pub const SNAPSHOT_VERSION: u32 = 5;
 /// A restore adds this gap to the token counter if the wall clock is not known to be ahead of it,
 /// so that tokens issued after the backup are never issued again.
@@ -67,7 +68,8 @@ impl Serialize for Snapshot {
             let jobs = queues.values().flat_map(|queue| queue.jobs.values());
             let successors = jobs.filter_map(|job| job.extra.as_ref()?.successor.as_deref());
             let appendix = Appendix::from_records(successors).map_err(ser::Error::custom)?;
-            parts.serialize_element(&appendix)?;
+            let recent: Vec<_> = queues.values().map(|queue| &queue.recent).collect();
+            parts.serialize_element(&(appendix, recent))?;
         }
         parts.end()
     }
@@ -114,7 +116,9 @@ impl<'de> Visitor<'de> for SnapshotVisitor {
             restore_optional_fields(&mut queues, appendices).map_err(de::Error::custom)?;
         }
         if version == 5 {
-            let appendix: Appendix = parts.next_element()?.ok_or_else(|| missing(5))?;
+            let (appendix, recent): (Appendix, Vec<Recent>) =
+                parts.next_element()?.ok_or_else(|| missing(5))?;
+            queues.values_mut().zip(recent).for_each(|(queue, recent)| queue.recent = recent);
             let jobs = queues.values_mut().flat_map(|queue| queue.jobs.values_mut());
             let successors = jobs.filter_map(|job| job.extra.as_mut()?.successor.as_mut());
             appendix.restore_into(successors.map(Arc::make_mut)).map_err(de::Error::custom)?;
@@ -294,6 +298,7 @@ impl Queue {
             }
         }
         self.done.values_mut().for_each(|done| done.until_ms = moved(done.until_ms));
+        self.recent.shift_timestamps(&moved);
         self.pops.values_mut().for_each(|pop| pop.until_ms = moved(pop.until_ms));
         self.purged_leases.values_mut().for_each(|lease| lease.until_ms = moved(lease.until_ms));
         for end in self.extra.ends.values_mut() {

@@ -17,6 +17,7 @@ use super::jobs::Jobs;
 use super::jobs_memory::JobsMemory;
 use super::limits::Limits;
 use super::machine::Step;
+use super::recent::Recent;
 use super::view::Totals;
 use super::{Discarded, NewJob, PRIORITY_MAX};
 use crate::collections::rank_map::RankMap;
@@ -68,6 +69,9 @@ pub(crate) struct Queue {
     /// The fields added in format 3, which a snapshot stores after all queues.
     #[serde(skip)]
     pub(crate) extra: QueueExtra,
+    /// A snapshot stores this at its end. As an optional field, it would be copied first.
+    #[serde(skip)]
+    pub(super) recent: Recent,
     /// Leases of purged jobs that still hold a group slot, keyed by token.
     #[serde(skip)]
     #[record(tag = 1, since = 4)]
@@ -259,6 +263,7 @@ impl Queue {
             paused: self.paused.clone(),
             paused_by: self.paused_by.clone(),
             extra: self.extra.clone(),
+            recent: self.recent.clone(),
             purged_leases: self.purged_leases.clone(),
             order: Indexes::default(),
             ..*self
@@ -382,6 +387,7 @@ impl Queue {
     /// Deletes up to `most` remembered ids that have expired.
     pub(super) fn remove_expired_acked_ids(&mut self, step: &mut Step<'_>, most: usize) {
         let now = step.now_ms;
+        self.remove_expired_slices(step);
         for _ in 0..most {
             let first = self.order.done.first().filter(|((until, _), ())| *until <= now);
             let Some(((_, id), ())) = first else { break };

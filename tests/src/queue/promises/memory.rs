@@ -19,7 +19,7 @@ use super::store::{InMachine, InRedis, Store};
 use crate::jobs::QueueTestClient;
 use crate::jobs::test_client::job;
 
-const BUDGET: Budget = Budget(4 << 20);
+pub(super) const BUDGET: Budget = Budget(4 << 20);
 
 /// A queue store with a memory limit, together with the memory management that a node performs for
 /// it.
@@ -169,13 +169,20 @@ impl Run<'_> {
     }
 
     fn trim(&mut self) {
-        let used = self.store.used(BUDGET);
+        let used = free_memory(self.store, &self.queues, self.now);
         assert!(!BUDGET.is_far_over_limit(used), "{used} bytes are in use");
-        let found = self.store.ask(&[Query::Memory(self.queues.clone())], self.now).pop();
-        let Some(QueryResult::Memory(found)) = found else { panic!("{found:?}") };
-        let queues: Vec<_> = self.queues.iter().cloned().zip(found).collect();
-        for (queue, trim) in self.store.plan(used, &queues) {
-            self.send(&queue, Command::Trim(trim));
-        }
     }
+}
+
+/// Frees memory as a node would, and returns how much was in use before.
+pub(super) fn free_memory(store: &mut dyn Bounded, queues: &[Name], now: u64) -> u64 {
+    let used = store.used(BUDGET);
+    let found = store.ask(&[Query::Memory(queues.to_vec())], now).pop();
+    let Some(QueryResult::Memory(found)) = found else { panic!("{found:?}") };
+    let reserved: u64 = found.iter().map(|it| it.reserved_bytes).sum();
+    let queues: Vec<_> = queues.iter().cloned().zip(found).collect();
+    for (queue, trim) in store.plan(used + reserved, &queues) {
+        store.run(&queue, Some(Command::Trim(trim)), now);
+    }
+    used
 }

@@ -9,6 +9,7 @@ mod export;
 mod judge;
 mod ledger;
 pub mod memory;
+pub mod neighbours;
 mod store;
 mod waits;
 

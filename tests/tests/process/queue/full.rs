@@ -37,6 +37,8 @@ macro_rules! on_both_stores {
     )*};
 }
 
+mod neighbours;
+
 on_both_stores! {
     results_are_trimmed_for_new_jobs_unless_awaited: 8,
     error_texts_are_trimmed_to_make_room_for_jobs: 8,

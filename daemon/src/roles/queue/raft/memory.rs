@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use dsync_core::Code;
+use dsync_core::limits::memory::{LargestUse, MEMORY_IS_FULL};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Budget, Command, Query, QueryResult};
@@ -62,14 +64,24 @@ impl RaftQueues {
             }
             is_admitted
         });
-        if is_admitted { Ok(push) } else { Err(self.engine().memory_full_fault()) }
+        if is_admitted {
+            return Ok(push);
+        }
+        let cause = self.engine().peek(|it| budget.rate_refusal(&it.machine, queue, is_follow_up));
+        Err(match cause {
+            Some(LargestUse { what, fix }) => {
+                CausedFault::new(Code::LimitReached, format!("{MEMORY_IS_FULL}: {what}"))
+                    .hint(format!("{fix}; or give the nodes more memory (MAX_MEMORY_BYTES)"))
+            }
+            None => self.engine().memory_full_fault(),
+        })
     }
 
     /// Makes a push or a pop wait for trimming if that has fallen behind. Otherwise results and
     /// dropped jobs could arrive faster than they are removed.
     pub(super) async fn trim_if_behind(&self, until: Instant) -> Result<(), CausedFault> {
-        let used = self.engine().peek(|state| state.machine.memory());
-        if self.memory_budget().is_far_over_limit(used) {
+        let budget = self.memory_budget();
+        if budget.is_far_over_limit(self.engine().peek(|state| budget.used(&state.machine))) {
             Box::pin(self.trim(until)).await?;
         }
         Ok(())
@@ -111,7 +123,8 @@ impl RaftQueues {
     }
 
     fn is_memory_low(&self) -> bool {
-        self.memory_budget().is_above_trim_threshold(self.engine().memory().used)
+        let budget = self.memory_budget();
+        self.engine().peek(|state| budget.needs_sweep(&state.machine))
     }
 
     /// Sweeps all queues periodically while memory is low. A queue drops the expired ids of

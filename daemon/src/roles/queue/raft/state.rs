@@ -96,7 +96,7 @@ impl Machine for QueueState {
     }
 
     fn memory(&self) -> u64 {
-        self.machine.memory()
+        self.machine.memory_outside_reserve()
     }
 
     fn trimmable_memory(&self) -> u64 {

@@ -7,9 +7,7 @@ use dsync_core::Code;
 use dsync_core::limits::memory::LargestUse;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{
-    BATCH_MAX, Budget, Footprint, Query, QueryResult, QueueMemory, find_largest_memory_use,
-};
+use dsync_core::queue::{BATCH_MAX, Budget, Query, QueryResult, QueueMemory};
 use dsync_core::redis::errors::KnownError;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -33,11 +31,9 @@ pub(super) struct LastTrim {
     /// Whether Redis had refused a push. Dead letters are deleted only then, so a
     /// periodic round does not show that there is nothing to free.
     was_for_push: bool,
-    /// The largest use of memory in the queues, or `None` if their jobs use only a small part of
-    /// Redis's memory.
-    largest: Option<LargestUse>,
-    /// The result of [`Budget::only_full_queue`].
-    only_full_queue: Option<Name>,
+    /// The used and reserved memory of Redis, and its limit.
+    memory: Option<(u64, Budget)>,
+    queues: Vec<(Name, QueueMemory)>,
 }
 
 /// What to do with a push that Redis has refused for lack of memory.
@@ -77,7 +73,7 @@ impl RedisQueues {
         refusal: CausedFault,
         until: Instant,
     ) -> Option<PushAgain> {
-        let this = self.clone();
+        let (this, queue) = (self.clone(), push.queue.clone());
         // A slow round must outlive this request, or each retry by the client would start over.
         let trimming = spawn(async move {
             let mut last = this.last_trim.lock().await;
@@ -85,10 +81,14 @@ impl RedisQueues {
             if last.started_at < Some(sent) || !last.was_for_push {
                 this.trim_with_backoff(&mut last, true).await;
             }
-            (last.largest.clone(), last.only_full_queue.clone())
+            last.memory.map_or((None, false), |(used, budget)| {
+                let largest = budget.redis_refusal(used, &queue, &last.queues);
+                (largest, budget.is_beside_only_full_queue(&queue, &last.queues))
+            })
         });
         let time_for_retry = ATTEMPT.min(until.saturating_duration_since(Instant::now()) / 2);
-        let (largest, full) = timeout_at(until - time_for_retry, trimming).await.ok()?.ok()?;
+        let (largest, may_use_reserve) =
+            timeout_at(until - time_for_retry, trimming).await.ok()?.ok()?;
         let refusal = CausedFault { code: Code::LimitReached, retryable: false, ..refusal };
         let refusal = match largest {
             Some(LargestUse { what, fix }) => {
@@ -96,7 +96,7 @@ impl RedisQueues {
             }
             None => refusal,
         };
-        let replacement = full.filter(|full| *full != push.queue).map(|_| {
+        let replacement = may_use_reserve.then(|| {
             let mut push = push.clone();
             push.command.mark_push_from_running_job();
             push
@@ -151,18 +151,12 @@ impl RedisQueues {
         let queues = self.memory_by_queue(until).await?;
         self.link.check_now().await;
         let Some((used, budget)) = self.redis_memory() else { return Ok(false) };
-        let work: u64 = queues.iter().map(|(_, memory)| memory.bytes.work()).sum();
-        let footprints = queues.iter().map(|(name, memory)| {
-            let dead_letters =
-                if memory.deletes_dead_letters { 0 } else { memory.bytes.dead_letters };
-            (name, Footprint { dead_letters, ..memory.bytes })
-        });
-        last.largest = find_largest_memory_use(footprints).filter(|_| work > used / 8);
-        last.only_full_queue = budget.only_full_queue(&queues).cloned();
+        let used = used + queues.iter().map(|(_, it)| it.reserved_bytes).sum::<u64>();
+        (last.memory, last.queues) = (Some((used, budget)), queues);
         let plan = if is_for_push {
-            budget.plan_for_refused_push(used, &queues)
+            budget.plan_for_refused_push(used, &last.queues)
         } else {
-            budget.plan_trim(used, &queues)
+            budget.plan_trim(used, &last.queues)
         };
         // Another round may just have made room. Backing off then would refuse the next pushes.
         let has_room = is_for_push && used < budget.0 - budget.0 / 32;

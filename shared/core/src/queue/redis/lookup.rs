@@ -185,6 +185,8 @@ pub(super) fn decode_memory(answer: Reply) -> Read<QueueMemory> {
         deletable_count: next()?,
         deletable_bytes: next()?,
         deleted_for_memory: next()?,
+        rate_bytes: next()?,
+        reserved_bytes: next()?,
     })
 }
 

@@ -75,6 +75,7 @@ pub static COMMANDS: LazyLock<String> = LazyLock::new(|| {
         include_str!("lua/push.lua"),
         include_str!("lua/pop.lua"),
         include_str!("lua/set.lua"),
+        include_str!("lua/reserve.lua"),
         include_str!("lua/memory.lua"),
         include_str!("lua/single.lua"),
         include_str!("lua/main.lua"),

@@ -13,7 +13,8 @@
 --                since format 5, R, E and D: the counts of `Discarded`; Em and Ed: where trimming continues in `m` and `d`;
 --                since format 6, K: there if any dead letter may be deleted for memory; F: how many were; Ex: where in `x` the
 --                search for expired and dropped jobs continues;
---                since format 7, Su: the receipt of the suspect that was leased last
+--                since format 7, Su: the receipt of the suspect that was leased last;
+--                N: the bytes of live jobs up to which follow-ups are accepted while memory is full
 --   b    HASH    id -> RECORD of every job that is ready, delayed or leased
 --   r0-9 LIST    ids that are ready, by priority; entries that `g` counts are passed over. The first one stands
 --                for a job, unless UNTRIMMED says that a call had to stop before it came to one
@@ -143,6 +144,13 @@ end
 
 -- The approximate memory of a job or a result in Redis, excluding its payload.
 local ITEM_BYTES = 260
+-- The memory that the first failure of a job adds, if only the class of its error is stored.
+local FAILURE_BYTES = 320
+
+-- The memory that the queue reserves for the jobs that have not failed yet. See `reserve.lua`.
+local function reserved_bytes()
+  return (call('HLEN', B) - call('HLEN', M)) * FAILURE_BYTES
+end
 
 -- Returns MARKS with only both ends of their last error, and with its summary line if `keeps_summary` is set.
 local function shorten_errors(marks, keeps_summary)
@@ -179,6 +187,17 @@ local function remembered_id_bytes(slices)
     end
   end
   return count * 100
+end
+
+local SLICE_MS = 8192
+
+-- The memory that follows the rate of jobs: remembered ids, and stored replies, which hold the jobs of `pop --ack`.
+local function rate_bytes(slices)
+  local bytes, present = remembered_id_bytes(slices), floor(now / SLICE_MS)
+  for slice = present - 2, present do
+    bytes = bytes + (tonumber(redis.pcall('MEMORY', 'USAGE', base .. 'a' .. integer(slice), 'SAMPLES', 32)) or 0)
+  end
+  return bytes
 end
 
 -- The counters: the token and the number given last, when the next thing happens, bytes of payloads

@@ -225,12 +225,14 @@ local function queue_memory()
   for _, id in ipairs(sample) do sampled_bytes = sampled_bytes + call('HSTRLEN', base .. 'j', id) end
   local live_bytes, live_count = long_errors(M, function(marks) return marks end)
   local dead_bytes, dead_count = long_errors(D, function(letter) return (select(3, open_dead(letter))) end)
+  local rate, reserved = rate_bytes(slices or ''), reserved_bytes()
   return {
-    s.bytes + call('HLEN', B) * ITEM_BYTES, s.dead_bytes + call('HLEN', D) * ITEM_BYTES,
+    s.bytes + call('HLEN', B) * ITEM_BYTES + reserved, s.dead_bytes + call('HLEN', D) * ITEM_BYTES,
     ends * (ITEM_BYTES + sampled_bytes / max(#sample, 1)), live_bytes + dead_bytes,
-    remembered_id_bytes(slices or '') + call('HLEN', base .. 'q') * 1024,
+    rate + call('HLEN', base .. 'q') * 1024,
     ends, live_count + dead_count, tonumber(results or 0), tonumber(errors or 0), tonumber(letters or 0),
-    deletes and 1 or 0, deletable, deletable > 0 and s.dead_bytes + deletable * ITEM_BYTES or 0, tonumber(deleted or 0)
+    deletes and 1 or 0, deletable, deletable > 0 and s.dead_bytes + deletable * ITEM_BYTES or 0, tonumber(deleted or 0),
+    rate, reserved
   }
 end
 

@@ -33,7 +33,6 @@ local function save()
 end
 
 local PART = { P = 'push', Q = 'push', T = 'pop', S = 'settle' }
-local is_at_maxmemory = full
 
 -- One run: its answer, and where the next one begins.
 local function run(letter, at)
@@ -43,9 +42,7 @@ local function run(letter, at)
   end
   if letter == 'A' then return ack(at) end
   if letter == 'G' then return need('settle').give_back(at) end
-  if is_at_maxmemory and (PART[letter] == 'push' or letter == 'Y') then
-    full = not need('memory').fits_reserve(letter == 'Q')
-  end
+  if PART[letter] == 'push' or letter == 'Y' then full = is_refused(letter, at) end
   local part = PART[letter]
   if not part then return need('single').run(letter, at) end
   return need(part).run(at)
@@ -59,6 +56,7 @@ local function close(answers)
     if extras then s.due = first_of(base .. 'i', s.due) end
   end
   save()
+  update_reservation()
   local wait = s.due > 0 and max(s.due - now, 0) or -1
   -- After a delete the counters began anew.
   local happened = {

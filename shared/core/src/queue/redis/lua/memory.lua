@@ -1,33 +1,10 @@
 -- What a queue does when Redis is short of memory. `budget.rs` and `trim.rs` have the same rules for Raft.
 
-parts.memory = (is_rare or full) and function()
+parts.memory = is_rare and function()
   local AWAITED_MS = 600000
   local RECENT_MS = 10000
-  -- The most memory that a failed job adds after its errors were shortened.
-  local FAILURE_BYTES = 700
   -- How much one command reads to find what it can trim.
   local SCAN_ITEMS, SCAN_BYTES = 1000, 8388608
-
-  -- Returns the memory in use on this server, and its limit. The limit is 0 if there is none, or it is unknown.
-  local function server_memory()
-    local info = redis.pcall('INFO', 'memory')
-    if type(info) ~= 'string' then return 0, 0 end
-    local function field(name) return tonumber(string.match(info, '\n' .. name .. ':(%d+)') or 0) end
-    return field('used_memory') - field('mem_not_counted_for_evict'), field('maxmemory')
-  end
-
-  -- Whether a push may go beyond `maxmemory`. The total includes the history that is never trimmed, so the
-  -- reserves are larger than with Raft.
-  local function fits_reserve(is_follow_up)
-    local used, limit = server_memory()
-    local excess, dead = used - limit, call('HLEN', D)
-    local is_small = s.bytes + s.dead_bytes + (call('HLEN', B) + dead) * ITEM_BYTES < limit / 64
-    if not is_follow_up then return is_small and excess < limit / 8 end
-    -- Failures and the ids of finished jobs do not count, or each refusal would cause more. A script cannot see
-    -- those of other queues, so a queue whose workers keep up is exempt.
-    local byproducts = (call('HLEN', M) + dead) * FAILURE_BYTES + 2 * remembered_id_bytes(packed_slices or '')
-    return excess < limit and (is_small or excess - byproducts < limit / 4)
-  end
 
   local function trim_results(most, keep)
     most = min(most, call('ZCARD', base .. 'i') - keep)
@@ -126,7 +103,7 @@ parts.memory = (is_rare or full) and function()
   -- Returns the number of trimmed items.
   local function trim(at)
     local most, keep, count = tonumber(ARGV[at]), tonumber(ARGV[at + 1]), nil
-    local used, limit = server_memory()
+    local used, limit = need('reserve').server_memory()
     -- In a Redis Cluster, it may be another server that is short of memory.
     if used < limit * 0.8 then return 0, at + 2 end
     if ARGV[at + 1] == 'dead' then
@@ -148,5 +125,5 @@ parts.memory = (is_rare or full) and function()
     return count, at + 2
   end
 
-  return { fits_reserve = fits_reserve, H = trim }
+  return { H = trim }
 end

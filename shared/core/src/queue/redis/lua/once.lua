@@ -4,7 +4,6 @@
 local keys, passed
 
 parts.once = function()
-  local SLICE_MS = 8192
   local slice = floor(now / SLICE_MS)
   local this, last = base .. 'a' .. integer(slice), base .. 'a' .. integer(slice - 1)
 
