@@ -2,6 +2,7 @@
 //! the caller and the node. They are separate so that the gateways need not depend on the server.
 
 mod access;
+pub(crate) mod arrival;
 mod client_origins;
 mod counters;
 pub(crate) mod handshake_slots;

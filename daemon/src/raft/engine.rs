@@ -148,7 +148,19 @@ impl<M: Machine> Engine<M> {
     /// # Cancel safety
     /// If the future is dropped, the command may or may not be executed.
     pub async fn propose(&self, command: &M::Command) -> Result<M::Response, ProposeError> {
-        match self.core.write(encode(Kind::Command, command)?).await? {
+        self.propose_before(command, None).await
+    }
+
+    /// Like [`propose`](Self::propose), but does not append the command after `deadline`.
+    ///
+    /// # Errors
+    /// Returns [`ProposeError::NotAppended`] if the deadline has passed.
+    pub async fn propose_before(
+        &self,
+        command: &M::Command,
+        deadline: Option<tokio::time::Instant>,
+    ) -> Result<M::Response, ProposeError> {
+        match self.core.write_before(encode(Kind::Command, command)?, deadline).await? {
             Response::Command(response) => response
                 .downcast()
                 .map(|response| *response)

@@ -44,6 +44,11 @@ pub trait LeaderCall: Sync {
         Duration::MAX
     }
 
+    /// Returns whether the request has expired, so that further attempts would be refused.
+    fn has_expired(&self) -> bool {
+        false
+    }
+
     /// Serves the request at this node, which is the leader.
     fn serve_locally(
         &self,
@@ -219,7 +224,7 @@ impl<M: Machine> LeaderClient<M> {
                     .forwarder
                     .wrap_local_result(Err(add_cut_off_cause(self.forwarder.node(), fault)));
             }
-            if Instant::now() + RETRY_INTERVAL >= until {
+            if Instant::now() + RETRY_INTERVAL >= until || call.has_expired() {
                 return self
                     .forwarder
                     .wrap_local_result(Err(unknown.most_informative_error(or_no_leader(last))));

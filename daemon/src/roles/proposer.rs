@@ -186,8 +186,8 @@ impl<M: Batched> Proposer<M> {
         self.submit_with_deadline(item, None).await
     }
 
-    /// Like [`Self::submit`], but does not propose the request after `deadline`, when nobody would
-    /// receive its outcome.
+    /// Like [`Self::submit`], but does not propose the request after `deadline`, when it has
+    /// expired or nobody would receive its outcome.
     ///
     /// # Errors
     /// Returns [`NotProposed::Late`] if the deadline passed first. See also [`Self::submit`].
@@ -434,12 +434,14 @@ async fn propose<M: Batched>(
     settings: M::Settings,
     metrics: Arc<Metrics>,
 ) -> Option<Answers> {
+    // If one request misses its deadline, the others fail without effect, and are retried.
+    let deadline = jobs.iter().filter_map(|job| job.deadline).min();
     let (waiting, items): (Vec<_>, Vec<_>) = jobs
         .into_iter()
         .map(|job| ((job.reply, M::is_new_work(&job.item), job.memory), job.item))
         .unzip();
     // If the caller is gone, it repeats the command or its lease ends, so nothing is lost.
-    match engine.propose(&M::entry(items, &settings, engine.format())).await {
+    match engine.propose_before(&M::entry(items, &settings, engine.format()), deadline).await {
         Ok(response) => {
             let outcomes = M::outcomes(response, &metrics);
             let mut answers = Answers::default();

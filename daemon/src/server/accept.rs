@@ -5,12 +5,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use dsync::net::{Listener, Stream};
+use dsync::net::{BACKLOG, Listener, Stream};
 use dsync::secure::Acceptor;
 use dsync::transport::InboundBudget;
 use dsync_core::node::Role;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
@@ -22,6 +23,7 @@ use super::placement::CLIENTS_PER_ROLE;
 use super::turns::Turns;
 use crate::gateways::http::{FollowUps, Sampler, UsedKeys};
 use crate::gateways::resp;
+use crate::inbound::arrival::ArrivalWatch;
 use crate::inbound::handshake_slots::{HandshakeSlots, Slot};
 use crate::inbound::memory::Budgets;
 use crate::inbound::{Counters, Identity, Limits, MessageBudget, increment_counter};
@@ -31,6 +33,8 @@ use crate::security::Security;
 pub struct Server {
     /// The source of connections.
     pub listener: Box<dyn Listener>,
+    /// When the listener was opened. Connections may have been waiting in its backlog since then.
+    pub listening_since: Instant,
     /// The identity of the node, for handshakes.
     pub identity: Identity,
     /// Connection limits and timeouts.
@@ -222,7 +226,7 @@ impl Server {
         super::visitors::start_sampler(&shared);
         let tasks = TaskTracker::new();
         tokio::select! {
-            () = accept(self.listener, &shared, &tasks) => {}
+            () = accept(self.listener, self.listening_since, &shared, &tasks) => {}
             () = stop.cancelled() => {}
         }
         tasks.close();
@@ -246,13 +250,16 @@ fn log_if_identity_invalid(identity: &Identity) {
 
 async fn accept<N: NodeHandler, P: PeerHandler>(
     listener: Box<dyn Listener>,
+    listening_since: Instant,
     shared: &Arc<Shared<N, P>>,
     tasks: &TaskTracker,
 ) {
     let mut number = 0_u64;
     let mut failing = false;
+    let mut backlog = ArrivalWatch::new(listening_since);
+    let mut accepts_since_check = 0;
     loop {
-        let accepted = listener.accept().await;
+        let accepted = backlog.during(listener.accept()).await;
         log_accept_state_change(&mut failing, &accepted);
         let Ok((stream, from)) = accepted else {
             increment_counter(&shared.counters.accept_errors);
@@ -260,13 +267,21 @@ async fn accept<N: NodeHandler, P: PeerHandler>(
             continue;
         };
         increment_counter(&shared.counters.accepted);
+        // The connection may have received its request while it was in the backlog.
+        let arrivals = ArrivalWatch::new(backlog.earliest());
+        // During a flood the backlog is never empty, but it cannot hold this many connections.
+        accepts_since_check += 1;
+        if accepts_since_check > 2 * BACKLOG {
+            accepts_since_check = 0;
+            backlog.record_drained();
+        }
         let Some(slot) = reserve_handshake_slot(shared, from).await else { continue };
         number += 1;
         let shared = Arc::clone(shared);
         let connection = number;
         let connecting = async move {
             tokio::select! {
-                () = connect(&shared, stream, from, slot, connection) => {}
+                () = connect(&shared, stream, from, slot, connection, arrivals) => {}
                 () = shared.kill.cancelled() => {}
             }
         };

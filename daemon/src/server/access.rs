@@ -156,6 +156,7 @@ impl<N: NodeHandler> NodeAuthenticator<N> {
             memory: self.memory.clone(),
             conversions: Arc::default(),
             placement: self.placement.clone(),
+            accepted: Instant::now(),
         };
         Arc::new(ClientService { handler: self.handler.clone(), scope })
     }

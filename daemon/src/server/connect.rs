@@ -22,7 +22,7 @@ use futures::future::OptionFuture;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::error::Elapsed;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::accept::Shared;
 use super::handler::{NodeHandler, PeerHandler};
@@ -33,6 +33,7 @@ use super::rejected_connections;
 use super::serve::{ClientService, PeerService, Scope};
 use super::visitors::{self, HttpConnection, RespConnection};
 use crate::gateways::{http, resp};
+use crate::inbound::arrival::ArrivalWatch;
 use crate::inbound::handshake_slots::Slot;
 use crate::inbound::{Caller, Counters, Gauge, increment_counter};
 use crate::security::Admission;
@@ -44,11 +45,13 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     from: SocketAddr,
     slot: Slot,
     connection: u64,
+    mut arrivals: ArrivalWatch,
 ) {
     let began = {
         let _ungreeted = Gauge::increment(&shared.counters.ungreeted);
+        let handshake = pin!(perform_handshake(shared, stream, from));
         tokio::select! {
-            began = perform_handshake(shared, stream, from) => began,
+            began = arrivals.during(handshake) => began,
             () = slot.wait_for_eviction() => return,
         }
     };
@@ -76,7 +79,8 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
             async move { visitors::resp(&server, resp, from, connection, placed).await }.boxed()
         }
         Accepted::Http(http) => async move {
-            visitors::serve_http_connection(&server, http, from, connection, placed).await;
+            visitors::serve_http_connection(&server, http, from, connection, placed, arrivals)
+                .await;
         }
         .boxed(),
     };
@@ -95,7 +99,7 @@ async fn serve_rpc_connection<N: NodeHandler, P: PeerHandler>(
     connection: u64,
     placement: Placement,
 ) {
-    let RpcConnection { stream, hail, admission, leftover, slot_permit } = welcome;
+    let RpcConnection { stream, hail, admission, leftover, slot_permit, accepted } = welcome;
     let Hail { hello: ClientHello { plane, id, version, .. }, role, .. } = hail;
     let caller =
         Arc::new(Caller { id, version, plane, role, address: from, connection, admission });
@@ -125,6 +129,7 @@ async fn serve_rpc_connection<N: NodeHandler, P: PeerHandler>(
         memory: shared.budgets.open(connection),
         conversions: Arc::default(),
         placement,
+        accepted,
     };
     let talking = pin!(async {
         tokio::select! {
@@ -181,6 +186,8 @@ struct RpcConnection {
     admission: Admission,
     leftover: BytesMut,
     slot_permit: OwnedSemaphorePermit,
+    /// An instant before the client received the reply to its handshake.
+    accepted: Instant,
 }
 
 /// Reads the handshake, and accepts the connection if it is valid, the caller is authorised, and
@@ -199,10 +206,12 @@ async fn perform_handshake<N, P>(
         Ok((Some(mut stream), HandshakeResult::Hail(hail, leftover))) => {
             match admit_and_reserve_slot(shared, &stream, &hail) {
                 Ok((admission, slot_permit)) => {
+                    let accepted = Instant::now();
                     handshake::send_welcome(&mut stream, shared.identity_of(hail.role))
                         .await
                         .ok()?;
-                    let rpc = RpcConnection { stream, hail, admission, leftover, slot_permit };
+                    let rpc =
+                        RpcConnection { stream, hail, admission, leftover, slot_permit, accepted };
                     return Some(Accepted::Rpc(Box::new(rpc)));
                 }
                 Err(refusal) => {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{
-    LockRequest, NodeAnswer, NodeRequest, NodeResponse, RequestHeader, ServiceRequest,
+    Expiry, LockRequest, NodeAnswer, NodeRequest, NodeResponse, RequestHeader, ServiceRequest,
 };
 use dsync::codec::{LONG, Size};
 use dsync::oneshot_acquire::new_key;
@@ -25,6 +25,7 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::spec::{Idempotency, RequestKind};
 use dsync_core::work::refusals::Refused;
 use dsync_core::{Code, Effect};
+use dsync_ops::human::millis;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -62,6 +63,8 @@ pub(super) struct Scope {
     /// they would outlive the caller's access token unless they were cancelled.
     pub(super) conversions: Arc<Mutex<VecDeque<RequestKey>>>,
     pub(super) placement: Placement,
+    /// The instant from which the expiries of this connection's requests are counted.
+    pub(super) accepted: Instant,
 }
 
 impl Scope {
@@ -324,8 +327,18 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for ClientService<N> {
             ($service:ident, $response:ident, $head:ident, $request:ident) => {
                 Box::pin(async move {
                     let kept = self.scope.memory.replies.new_reservation();
-                    let ask = |request| self.$service(until, $head.clone(), request);
-                    let answer = call_within_reply_memory_budget(&kept, $request, until, ask).await;
+                    let expiry = $head.expiry.received(self.scope.accepted);
+                    let head = RequestHeader { expiry, ..$head };
+                    let ask = |request| self.$service(until, head.clone(), request);
+                    // This refusal is not counted as a failed request, because after a long silence
+                    // it only tells the caller the time.
+                    let mut answer = if expiry.has_passed() {
+                        self.scope.refuse(Expiry::fault())
+                    } else {
+                        call_within_reply_memory_budget(&kept, $request, until, ask).await
+                    };
+                    answer.fields.clock_ms =
+                        expiry.instant().map(|_| millis(self.scope.accepted.elapsed()));
                     let reply = Box::new(NodeResponse::$response(answer));
                     Answered {
                         reply,

@@ -14,6 +14,7 @@ use super::access::NodeAuthenticator;
 use super::handler::NodeHandler;
 use super::placement::Placement;
 use crate::gateways::{http, resp};
+use crate::inbound::arrival::ArrivalWatch;
 use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, Gauge, increment_counter};
 
@@ -78,6 +79,7 @@ pub(super) async fn serve_http_connection<N: NodeHandler, P>(
     from: SocketAddr,
     connection: u64,
     placement: Placement,
+    arrivals: ArrivalWatch,
 ) {
     let HttpConnection { stream, head, slot_permit } = http_connection;
     tracing::debug!(%from, connection, "connected by HTTP");
@@ -98,7 +100,7 @@ pub(super) async fn serve_http_connection<N: NodeHandler, P>(
         keep_alive: slot_permit.is_some(),
         stop: shared.stop.clone(),
     };
-    let mut serving = Box::pin(http::serve(placement.wrap(stream), head, state));
+    let mut serving = Box::pin(http::serve(placement.wrap(stream), head, arrivals, state));
     if let Err(error) =
         shared.costly_connections.throttle_if_costly(serving.as_mut(), &memory).await
     {

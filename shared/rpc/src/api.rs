@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 mod answer;
 mod cache;
+mod expiry;
 mod lock;
 mod logs;
 mod node_environment;
@@ -25,6 +26,8 @@ pub use cache::{
     CacheReply, CacheRequest, CacheStats, Changed, GetResult, INVALIDATION_KNOWN, Inspected,
     KEYS_MAX, KeyRequest, LineView, LoadTurn, LostKey, Source, ViewMember, ViewReport,
 };
+#[doc(hidden)]
+pub use expiry::Expiry;
 #[doc(hidden)]
 pub use lock::EventPage;
 pub use lock::{LockReply, LockRequest};
@@ -65,6 +68,9 @@ pub struct RequestHeader {
     pub hops: u8,
     /// The node that must answer (NODE_ID or `host:port`), for requests about one node.
     pub target: Option<String>,
+    /// When this copy of the request expires. If it is unset, the connection sets it.
+    #[doc(hidden)]
+    pub expiry: Expiry,
 }
 
 /// The maximum number of times a request may be forwarded.

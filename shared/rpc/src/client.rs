@@ -454,5 +454,5 @@ fn strip_error_cause<T>(
 
 fn request_header(options: &CallOptions) -> RequestHeader {
     let request_id = if options.request_id == 0 { rand::random() } else { options.request_id };
-    RequestHeader { request_id, hops: 0, target: options.target.clone() }
+    RequestHeader { request_id, target: options.target.clone(), ..RequestHeader::default() }
 }

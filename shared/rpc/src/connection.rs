@@ -8,18 +8,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::compat::format::Format;
+use dsync_core::protocol::expiry::RemoteClock;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tarpc::client::{Config, NewClient, RequestDispatch, RpcError};
 use tarpc::{ClientMessage, Response};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{
-    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
-    NodeClient, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
+    AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, Expiry, LockReply, LockRequest,
+    NodeAnswer, NodeClient, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use crate::codec::{ClientCodec, FRAME_MAX_CLIENT, FRAME_MAX_PEER};
 use crate::dial::{ConnectError, Greeted, dial, format_rounded_ms};
@@ -28,6 +30,7 @@ use crate::peer::PeerClient;
 use crate::preamble::{ClientHello, Greeting, Plane};
 use crate::transport::{PollCount, StallTimeouts, Transport};
 
+mod expiring;
 mod peer;
 
 /// Maximum number of requests in flight on a client connection; further ones wait.
@@ -92,6 +95,8 @@ struct Shared {
     greeting: Greeting,
     format: Format,
     closed: CancellationToken,
+    /// The latest reading of the node's clock for this connection.
+    node_clock: Mutex<RemoteClock<Instant>>,
 }
 
 impl<C> fmt::Debug for Connection<C> {
@@ -219,6 +224,21 @@ impl NodeConnection {
                 self.greeting().id
             )));
         }
+        let Some(lifetime) = request.lifetime() else {
+            let head = RequestHeader { expiry: Expiry::Unset, ..head };
+            return self.exchange(head, request, limit).await;
+        };
+        let expires = head.expiry.instant().unwrap_or_else(|| Instant::now() + lifetime);
+        // Boxed, so that the futures of requests that do not expire stay small.
+        Box::pin(self.send_expiring(head, request, limit, expires)).await
+    }
+
+    async fn exchange<R: ServiceRequest>(
+        &self,
+        head: RequestHeader,
+        request: R,
+        limit: Duration,
+    ) -> Result<NodeAnswer<R::Reply>, CallError> {
         let call = self.stub.call(context(limit), request.into_message(head));
         R::answer_in(self.call(limit, call).await?).ok_or_else(mismatched_reply_error)
     }
@@ -321,8 +341,10 @@ where
     config.pending_request_buffer = in_flight;
     let NewClient { client: stub, dispatch } = new(config, wire);
     let closed = CancellationToken::new();
-    let shared =
-        Arc::new(Shared { address: address.to_owned(), greeting, format, closed: closed.clone() });
+    // The node's clock for this connection started before the node sent its greeting.
+    let node_clock = Mutex::new(RemoteClock { remote_ms: 0, received: Instant::now() });
+    let address = address.to_owned();
+    let shared = Arc::new(Shared { address, greeting, format, closed: closed.clone(), node_clock });
     let to = shared.address.clone();
     // If the runtime shuts down and drops this task, the guard marks the connection as closed, so
     // that a later runtime does not use it.

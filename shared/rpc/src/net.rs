@@ -23,6 +23,8 @@ pub(crate) mod resolver;
 pub(crate) mod role_network;
 mod tcp;
 
+#[doc(hidden)]
+pub use tcp::BACKLOG;
 pub use tcp::{TcpNetwork, split_address};
 
 /// A bidirectional byte stream, on a real or a simulated network.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use dsync_core::queue::{Outcome, Receipt};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -47,6 +48,8 @@ struct Job {
 #[derive(Debug, Default)]
 pub struct Journal {
     jobs: Mutex<BTreeMap<String, Job>>,
+    /// The jobs that the first reply to each request delivered, by request id.
+    replies: Mutex<BTreeMap<u128, Vec<Receipt>>>,
     broken: Mutex<Vec<String>>,
 }
 
@@ -182,6 +185,17 @@ impl Journal {
     pub fn record_dead_letter(&self, id: &str) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             job.died += 1;
+        }
+    }
+
+    /// Records the reply to one copy of a request. A request takes effect at most once, so all its
+    /// copies must deliver the same jobs.
+    pub fn record_reply(&self, request: u128, outcome: &Outcome) {
+        let Outcome::Popped(popped) = outcome else { return };
+        let jobs = super::test_client::receipts(&popped.jobs);
+        let first = self.replies.lock().entry(request).or_insert_with(|| jobs.clone()).clone();
+        if first != jobs {
+            self.add_violation(format!("request {request} took {first:?}, and then {jobs:?}"));
         }
     }
 

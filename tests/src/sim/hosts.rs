@@ -10,6 +10,7 @@ use dsd::raft::storage::log::{LogOptions, WriterKind};
 use dsd::server::Limits;
 use dsd::telemetry::{Recent, Telemetry};
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};
+use dsync::net::Net;
 use dsync::{CallOptions, Client, ClientConfig};
 use dsync_core::Fault as Refusal;
 use dsync_core::cache::line_events::WritePolicy;
@@ -273,8 +274,12 @@ impl Hosts {
     fn client_with_endpoints(&self, host: &str, endpoints: Vec<String>) -> Client {
         let connect_timeout = Duration::from_secs(1);
         let config = ClientConfig { endpoints, connect_timeout, name: host.to_owned() };
-        let net = SimNetwork::new(host, self.trace.clone(), self.conditions.clone());
-        Client::new(config, Arc::new(net))
+        Client::new(config, self.network(host))
+    }
+
+    /// Returns the network of a client on `host`.
+    pub(super) fn network(&self, host: &str) -> Net {
+        Arc::new(SimNetwork::new(host, self.trace.clone(), self.conditions.clone()))
     }
 
     /// Injects a fault, or ends one.

@@ -13,6 +13,7 @@ mod faults;
 mod files;
 mod hosts;
 mod invariants;
+mod late_copies;
 mod members;
 mod net;
 mod queue;
@@ -29,6 +30,7 @@ pub use faults::{
     stops_schedule,
 };
 pub use invariants::{CheckCounts, Invariants, NodeObservation};
+pub use late_copies::run_late_copies;
 pub use members::Founding;
 pub use queue::{QueueRun, run_queue};
 pub use recovery_time::{WAY_BACK_KINDS, measure_recovery_time};

@@ -276,6 +276,7 @@ impl TestServer {
         let counted = Arc::clone(&counters);
         let server = Server {
             listener,
+            listening_since: tokio::time::Instant::now(),
             identity,
             limits,
             counters: counted,

@@ -326,7 +326,7 @@ async fn stored_pop_replies_are_freed_when_they_expire() {
     bench.push(&jobs(0..1, 100_000, 0));
     let pop = bench.pop_command(1, true);
     bench.run(&[pop]);
-    bench.advance(8_192);
+    bench.advance(8_192 + 12_000);
     assert_eq!(bench.keys("*:work:a*"), 1);
     bench.advance(8_192);
     assert_eq!(bench.keys("*:work:a*"), 0);

@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
-use dsync_tests::sim::{QueueRun, run_queue};
+use dsync_tests::sim::{QueueRun, run_late_copies, run_queue};
 
 use super::{
     MEMBERSHIP_SEEDS, assert_members_changed, founding_for, init_logging, report_to_parent,
@@ -44,6 +44,11 @@ fn with_bad_links_no_job_is_lost_or_leased_twice() {
 }
 
 #[test]
+fn behind_a_proxy_that_retries_a_frozen_node_repeats_no_request() {
+    assert!(check_seeds("frozen", 9).found.acked > 0);
+}
+
+#[test]
 fn members_change_with_peer_addresses() {
     assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS).faults);
 }
@@ -59,7 +64,11 @@ fn one_seed_that_is_asked_for() {
     let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
     let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_default();
     init_logging();
-    let run = run_queue(seed, kind == "links", founding_for(&kind));
+    let run = if kind == "frozen" {
+        run_late_copies(seed)
+    } else {
+        run_queue(seed, kind == "links", founding_for(&kind))
+    };
     println!("seed {seed}: {run:?}");
     report_to_parent(&run);
 }

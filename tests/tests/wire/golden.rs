@@ -435,7 +435,12 @@ fn faults() {
 /// Covers the RPC methods and the envelopes around every request and reply.
 #[test]
 fn services() {
-    let head = || RequestHeader { request_id: 300, hops: 1, target: Some("t".into()) };
+    let head = || RequestHeader {
+        request_id: 300,
+        hops: 1,
+        target: Some("t".into()),
+        ..RequestHeader::default()
+    };
     let hello = || Hello {
         node: name("n"),
         role: Role::Queue,

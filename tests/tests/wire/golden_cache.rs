@@ -459,7 +459,12 @@ fn parts_of_batches() {
 
 #[test]
 fn services() {
-    let head = RequestHeader { request_id: 300, hops: 1, target: Some("t".into()) };
+    let head = RequestHeader {
+        request_id: 300,
+        hops: 1,
+        target: Some("t".into()),
+        ..RequestHeader::default()
+    };
     let request = NodeRequest::Cache { head, request: CacheRequest::Stats };
     let result = Ok(CacheReply::Invalidated(300));
     let answer = Answer { served_by: "n".into(), address: "a:1".into(), result };

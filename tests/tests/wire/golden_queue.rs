@@ -248,7 +248,7 @@ fn requests_and_replies() {
         QueueReply::AckedAndPopped(vec![Settled::Stale], Popped::default()),
         QueueReply::Explained(queue_samples::sample_explanation()),
     ];
-    let head = RequestHeader { request_id: 300, hops: 1, target: None };
+    let head = RequestHeader { request_id: 300, hops: 1, ..RequestHeader::default() };
     let request = NodeRequest::Queue { head, request: requests[2].clone() };
     let result = Ok(replies[0].clone());
     let answer = Answer { served_by: "n".into(), address: "a:1".into(), result };

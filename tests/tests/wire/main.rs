@@ -3,6 +3,7 @@
 mod abuse;
 mod client;
 mod descriptors;
+mod expiry;
 mod frames;
 mod golden;
 mod golden_cache;

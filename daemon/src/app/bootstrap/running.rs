@@ -15,6 +15,7 @@ use dsync_core::problem::{Condition, Explanation, Fix};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, select_all};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
@@ -107,6 +108,7 @@ impl RunningNode {
             .as_ref()
             .map(|security| security.wrap_network_in_tls(Arc::clone(&host.net)));
         let host = Host { net: net.unwrap_or(host.net), ..host };
+        let listening_since = Instant::now();
         let listener = listen(&config, &host.net, &telemetry.recent).await?;
         let shared = Shared::default();
         let starting = config.roles().into_iter().map(|role| {
@@ -128,20 +130,26 @@ impl RunningNode {
         let overflow = for_clients("overflow").await?;
         let mixed = for_clients("mixed").await?;
         let node = Self { config, first, others, overflow, mixed, shared, server, span };
-        node.serve(listener, host);
+        node.serve(listener, listening_since, host);
         let listen = node.config.listen_address();
         let advertise = &node.config.advertise;
         tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, "listening");
         Ok(node)
     }
 
-    fn serve(&self, listener: Box<dyn Listener>, Host { limits, security, .. }: Host) {
+    fn serve(
+        &self,
+        listener: Box<dyn Listener>,
+        listening_since: Instant,
+        Host { limits, security, .. }: Host,
+    ) {
         let thread = |role: &StartedRole| {
             let runtime = role.runtime.as_ref()?.handle.clone();
             Some(RoleThread::new(role.identity(), runtime))
         };
         let server = Server {
             listener,
+            listening_since,
             identity: self.first.identity(),
             limits,
             counters: Arc::clone(&self.shared.counters),

@@ -100,6 +100,7 @@ impl AdmittedRequest {
             access,
             authenticator,
             stop,
+            delay: progress.request_delay(),
             reply_memory: Some(Arc::new(state.replies.new_reservation())),
         };
         Ok(Self { node, body, is_read, _space: space })

@@ -75,7 +75,7 @@ impl HttpBackend {
 
     /// Sends a request to whichever node is in charge.
     pub(super) async fn send<R: Dispatch>(&self, request: R, id: u128) -> Result<Served<R::Reply>> {
-        let header = RequestHeader { request_id: id, hops: 0, target: None };
+        let header = RequestHeader { request_id: id, ..RequestHeader::default() };
         let served = self.node.ask(request, &header, self.until).await?;
         self.served_by.lock().clone_from(&served.by);
         Ok(served)
@@ -88,7 +88,7 @@ impl HttpBackend {
         request: R,
         until: Instant,
     ) -> Result<Served<R::Reply>> {
-        let header = RequestHeader { request_id: self.id, hops: 0, target };
+        let header = RequestHeader { request_id: self.id, target, ..RequestHeader::default() };
         Ok(self.node.ask(request, &header, until).await?)
     }
 }

@@ -49,6 +49,8 @@ pub(super) enum CauseDocument<'a> {
         /// The path that the node received.
         path: &'a str,
     },
+    /// This attempt was delayed for too long, for example in a frozen node, and was not executed.
+    Expired,
 }
 
 impl<'a> From<&'a Cause> for CauseDocument<'a> {
@@ -63,6 +65,7 @@ impl<'a> From<&'a Cause> for CauseDocument<'a> {
             Cause::RestoreInterrupted => Self::RestoreInterrupted,
             Cause::UnknownParameter { name } => Self::UnknownParameter { name },
             Cause::NoRoute { path } => Self::NoRoute { path },
+            Cause::Expired => Self::Expired,
         }
     }
 }

@@ -63,6 +63,7 @@ use self::problem::Problem;
 use self::slow_client::{Progress, TimeoutStream};
 pub(crate) use self::sqs::{FollowUps, LastAttributes};
 pub(crate) use self::used_keys::UsedKeys;
+use crate::inbound::arrival::ArrivalWatch;
 use crate::inbound::memory::Account;
 use crate::inbound::{Authenticator, Identity, Limits, MessageBudget};
 
@@ -104,9 +105,14 @@ pub(crate) struct HttpState {
 ///
 /// # Errors
 /// Returns I/O errors of the connection, or `TimedOut` if the client was idle or too slow.
-pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> io::Result<()> {
+pub(crate) async fn serve(
+    stream: Stream,
+    head: BytesMut,
+    arrivals: ArrivalWatch,
+    state: HttpState,
+) -> io::Result<()> {
     let progress = Progress::new();
-    let stream = TimeoutStream::new(stream, head, &state.limits, Arc::clone(&progress));
+    let stream = TimeoutStream::new(stream, head, arrivals, &state.limits, Arc::clone(&progress));
     let stop = state.stop.clone();
     let drain = state.limits.drain;
     let keep_alive = state.keep_alive;

@@ -23,6 +23,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::rollback::Rollback;
 use crate::inbound::Limits;
+use crate::inbound::arrival::ArrivalWatch;
 use crate::inbound::movable::MovableStream;
 
 /// Maximum time between the first and the last byte of a request, as in dsync's own protocol.
@@ -60,6 +61,9 @@ pub(super) struct Progress {
     early: AtomicBool,
     /// Whether the client had closed its side when the latest bytes were read.
     closed: AtomicBool,
+    /// When the latest bytes were read, and the longest time that any part of their request may
+    /// have waited in the socket.
+    last_read: Mutex<(Instant, Duration)>,
 }
 
 impl Progress {
@@ -70,6 +74,7 @@ impl Progress {
             overdue: AtomicBool::new(false),
             early: AtomicBool::new(false),
             closed: AtomicBool::new(false),
+            last_read: Mutex::new((Instant::now(), Duration::ZERO)),
         })
     }
 
@@ -95,6 +100,22 @@ impl Progress {
     /// Whether the client had closed its side when the last bytes of its request were read.
     pub(super) fn is_abandoned(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
+    }
+
+    /// Returns how long the request that was just received may have been waiting in this node. The
+    /// time that a slow client took to send it does not count.
+    pub(super) fn request_delay(&self) -> Duration {
+        let (read_at, waited) = *self.last_read.lock();
+        waited + read_at.elapsed()
+    }
+
+    /// Records that bytes were read which did not arrive before `earliest`.
+    fn record_arrival(&self, earliest: Instant) {
+        let continues = matches!(self.phase(), Phase::Head | Phase::Body);
+        let now = Instant::now();
+        let mut last_read = self.last_read.lock();
+        let earlier_parts = if continues { last_read.1 } else { Duration::ZERO };
+        *last_read = (now, earlier_parts.max(now - earliest));
     }
 
     /// Records that the response is ready. `rollback` runs if it cannot be written.
@@ -146,6 +167,7 @@ pub(super) struct TimeoutStream {
     stream: Stream,
     /// Bytes that were read to detect the protocol.
     head: BytesMut,
+    arrivals: ArrivalWatch,
     progress: Arc<Progress>,
     limits: Limits,
     /// The value of the phase change counter when the read deadline was set.
@@ -163,6 +185,7 @@ impl TimeoutStream {
     pub(super) fn new(
         stream: Stream,
         head: BytesMut,
+        arrivals: ArrivalWatch,
         limits: &Limits,
         progress: Arc<Progress>,
     ) -> Self {
@@ -172,6 +195,7 @@ impl TimeoutStream {
         Self {
             stream,
             head,
+            arrivals,
             progress,
             limits,
             timed,
@@ -218,6 +242,9 @@ impl TimeoutStream {
     /// Updates the phase after `count` bytes were read, and checks whether the client has closed
     /// its side.
     fn record_read(&self, count: usize) {
+        if count > 0 {
+            self.progress.record_arrival(self.arrivals.earliest());
+        }
         if count > 0 && self.progress.phase() == Phase::Idle {
             self.progress.enter_phase(Phase::Head);
         }
@@ -279,7 +306,10 @@ impl AsyncRead for TimeoutStream {
         }
         let before = buffer.filled().len();
         match Pin::new(&mut self.stream).poll_read(cx, buffer) {
-            Poll::Pending => self.poll_read_timeout(cx).map(Err),
+            Poll::Pending => {
+                self.arrivals.record_pending(cx);
+                self.poll_read_timeout(cx).map(Err)
+            }
             Poll::Ready(Ok(())) => {
                 self.record_read(buffer.filled().len() - before);
                 Poll::Ready(Ok(()))

@@ -12,11 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{
-    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, Expiry, LockReply, LockRequest, NodeAnswer,
     QueueReply, QueueRequest, RequestHeader,
 };
 use dsync_core::lock::SessionView;
 use dsync_core::protocol::error::{Cause, CausedFault};
+use dsync_core::protocol::expiry::LIFETIME;
 use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
 use dsync_ops::Served;
@@ -80,6 +81,8 @@ pub(super) struct ScopedClient {
     /// The memory reservation for replies to this caller. `None` for the Redis gateway, which
     /// accounts for its replies itself, and for the web page's background sampler.
     pub(super) reply_memory: Option<Arc<Share>>,
+    /// How long the caller's request may have waited before the gateway received it.
+    pub(super) delay: Duration,
     /// Cancelled when the node stops.
     pub(super) stop: CancellationToken,
 }
@@ -132,6 +135,17 @@ impl ScopedClient {
         Box::pin(limited.ask(request)).await
     }
 
+    /// Returns the expiry of a request that is sent now, and whose caller is answered by `until`.
+    ///
+    /// A verb may send its change after other requests or a wait. The limit of `until` keeps a
+    /// freeze during those from giving the change a new lifetime.
+    fn expiry(&self, request: &impl Dispatch, until: Instant) -> Expiry {
+        let Some(lifetime) = request.lifetime() else { return Expiry::Unset };
+        let now = Instant::now();
+        let undelayed = (now + lifetime).min(until + LIFETIME.saturating_sub(ANSWER_TIMEOUT));
+        Expiry::At(undelayed.checked_sub(self.delay).unwrap_or(now))
+    }
+
     /// Sends a request without checking its names. Retries it while the service is unavailable, if that is safe.
     async fn send<R: Dispatch>(
         &self,
@@ -140,10 +154,13 @@ impl ScopedClient {
         mut until: Instant,
     ) -> Result<Served<R::Reply>, CausedFault> {
         let begun = Instant::now();
+        let expiry = self.expiry(&request, until);
         let mut doubt = UnknownOutcome::new(request.rules().known_for());
         loop {
             let sent = begun.elapsed();
-            let ask = move |request: R| request.ask(&*self.access, until, head.clone());
+            let ask = move |request: R| {
+                request.ask(&*self.access, until, RequestHeader { expiry, ..head.clone() })
+            };
             let answer = match &self.reply_memory {
                 Some(reply_memory) => {
                     call_within_reply_memory_budget(reply_memory, request.clone(), until, ask).await
@@ -163,7 +180,7 @@ impl ScopedClient {
             until = begun + doubt.deadline(until.saturating_duration_since(begun));
             let is_cut_off = matches!(fault.cause(), Some(Cause::CutOff { .. }));
             let again = fault.retryable && fault.effect != Effect::Done && !is_cut_off;
-            let is_late = Instant::now() + PAUSE + LAST_ATTEMPT > until;
+            let is_late = Instant::now() + PAUSE + LAST_ATTEMPT > until || expiry.has_passed();
             if !again || is_late || self.stop.is_cancelled() {
                 if doubt.may_have_executed() && fault.effect == Effect::None {
                     fault.effect = Effect::Unknown;

@@ -187,6 +187,7 @@ pub(in crate::gateways) fn redact_fault(fault: CausedFault) -> CausedFault {
             cause @ (Cause::NoLeader { .. }
             | Cause::CutOff { .. }
             | Cause::Stopping
+            | Cause::Expired
             | Cause::FormatInDoubt
             | Cause::RestoreInterrupted
             | Cause::UnknownParameter { .. }

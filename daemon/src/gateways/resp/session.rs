@@ -92,8 +92,13 @@ impl Session {
     fn set_access(&mut self, access: Option<Arc<dyn AuthorizedHandler>>) {
         let authenticator = Arc::clone(&self.state.authenticator);
         let stop = self.state.stop.clone();
-        self.node =
-            access.map(|access| ScopedClient { access, authenticator, stop, reply_memory: None });
+        self.node = access.map(|access| ScopedClient {
+            access,
+            authenticator,
+            stop,
+            reply_memory: None,
+            delay: std::time::Duration::ZERO,
+        });
         self.caller.send_replace(self.node.clone());
     }
 

@@ -36,7 +36,7 @@ impl Core {
         while !self.has_served_format() {
             if self.has_old_format() && self.inner.leader_time().is_some() {
                 let entry = encode(Kind::Format, &self.inner.shared.migration.target);
-                if let Err(error) = async { self.append(entry?, false).await }.await {
+                if let Err(error) = async { self.append(entry?, false, None).await }.await {
                     tracing::debug!(%error, "the format is not raised yet");
                 }
             }

@@ -7,6 +7,7 @@ use dsync_core::raft::slow_disks::{WRITE_TIMEOUT, extra_commit_timeout};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::{Core, ProposeError};
 use crate::raft::state::machine::Shared;
@@ -16,17 +17,27 @@ use crate::raft::types::{Proposal, TypeConfig};
 impl Core {
     /// Writes an entry to the log, and waits until it is applied here.
     pub(crate) async fn write(&self, data: Vec<u8>) -> Result<Response, ProposeError> {
+        self.write_before(data, None).await
+    }
+
+    /// Like [`Self::write`], but fails if the entry would get a time after `deadline`.
+    pub(crate) async fn write_before(
+        &self,
+        data: Vec<u8>,
+        deadline: Option<Instant>,
+    ) -> Result<Response, ProposeError> {
         if !self.has_served_format() {
             return Err(ProposeError::NotAppended);
         }
-        self.append(data, true).await
+        self.append(data, true, deadline).await
     }
 
-    /// Like [`Self::write`], in any format. Old formats may not have an origin.
+    /// Like [`Self::write_before`], in any format. Old formats may not have an origin.
     pub(super) async fn append(
         &self,
         mut data: Vec<u8>,
         with_origin: bool,
+        deadline: Option<Instant>,
     ) -> Result<Response, ProposeError> {
         let most = self.inner.command_max;
         if data.len() > most {
@@ -37,6 +48,11 @@ impl Core {
         }
         self.wait_for_capacity().await?;
         let (leader, t_ms) = self.inner.require_leadership()?;
+        // The entry's time decides which request ids the state machine still remembers, so the
+        // deadline is checked after that time was read.
+        if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            return Err(ProposeError::NotAppended);
+        }
         if with_origin {
             data = self.inner.shared.with_origin(data, leader, self.inner.count_from)?;
         }

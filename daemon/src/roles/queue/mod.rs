@@ -14,10 +14,11 @@ mod waiting;
 use std::time::Duration;
 
 use dsync::api::{
-    ACK_WAIT, NodeAnswer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader,
+    ACK_WAIT, Expiry, NodeAnswer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader,
     ServiceRequest as _,
 };
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::expiry::LIFETIME;
 use dsync_core::protocol::spec::Spec;
 use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::queue::{Batch, Command, Outcome, check};
@@ -29,6 +30,7 @@ pub use self::raft::{COMMAND_MAX, QueueState, RaftQueues};
 pub use self::redis::{NodeIdentity, RedisQueues};
 pub use self::schedules::calendar::Times;
 use super::leader::node_stopping_fault;
+use crate::cluster::forward::Forwarder;
 use crate::telemetry::QueueFigures;
 
 /// Maximum time that a request waits here for a leader or for the store, in addition to its own
@@ -68,22 +70,33 @@ impl QueueRole {
         request: QueueRequest,
         within: Duration,
     ) -> NodeAnswer<QueueReply> {
+        if head.expiry.has_passed() {
+            return self.forwarder().wrap_local_result(Err(Expiry::fault()));
+        }
+        // The node's own requests have no expiry yet.
+        let expires = head.expiry.instant().or_else(|| Some(Instant::now() + request.lifetime()?));
+        let mut head =
+            RequestHeader { expiry: expires.map_or(Expiry::Unset, Expiry::At), ..head.clone() };
         let Some(wait) = pop_wait(&request) else {
-            return self.execute_request(head, request, within).await;
+            return self.execute_request(&head, request, within).await;
         };
         // A stopping node ends the wait, and repeats the pop once without waiting.
         let at_once = with_wait(&request, Duration::ZERO);
         tokio::select! {
-            answer = Box::pin(self.wait_for_jobs(head, request, wait, within)) => answer,
-            () = self.shutdown_token().cancelled() => Box::pin(self.finish_pop_at_shutdown(head, at_once, within)).await,
+            answer = Box::pin(self.wait_for_jobs(&mut head, request, wait, within)) => return answer,
+            () = self.shutdown_token().cancelled() => {}
         }
+        Box::pin(self.finish_pop_at_shutdown(&head, at_once, within)).await
     }
 
     /// Answers a pop that waits for jobs. An auto-acknowledging pop waits in slices of
     /// [`ACK_WAIT`]. Empty answers are not stored, so all slices can use the same request id.
+    ///
+    /// An empty answer renews the pop's expiry. It shows that no copy had taken jobs when the slice
+    /// began, and the store remembers any later one for the retry window plus [`LIFETIME`].
     async fn wait_for_jobs(
         &self,
-        head: &RequestHeader,
+        head: &mut RequestHeader,
         request: QueueRequest,
         wait: Duration,
         within: Duration,
@@ -93,9 +106,13 @@ impl QueueRole {
             let [wait, within] = [wait, within].map(|time| time.saturating_sub(begun.elapsed()));
             let is_last = !is_auto_ack_pop(&request) || wait <= ACK_WAIT || within <= ACK_WAIT * 2;
             let part = with_wait(&request, if is_last { wait } else { ACK_WAIT });
+            let slice_begun = Instant::now();
             let answer = self.execute_request(head, part, within).await;
             if is_last || !is_empty_pop(&answer) {
                 return answer;
+            }
+            if !asks_for_retry(&answer) {
+                head.expiry = Expiry::At(slice_begun + request.rules().known_for() + LIFETIME);
             }
         }
     }
@@ -137,6 +154,13 @@ impl QueueRole {
             fault.effect = Effect::Unknown;
         }
         answer
+    }
+
+    fn forwarder(&self) -> &Forwarder {
+        match self {
+            Self::Raft(queues) => queues.forwarder(),
+            Self::Redis(queues) => &queues.forwarder,
+        }
     }
 
     /// Returns the token that is cancelled when the node stops.
@@ -254,6 +278,14 @@ fn is_empty_pop(answer: &NodeAnswer<QueueReply>) -> bool {
     matches!(
         &answer.result,
         Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. }) if popped.jobs.is_empty()
+    )
+}
+
+/// Returns whether `answer` tells a pop to try again at once. The store may not have seen that pop.
+fn asks_for_retry(answer: &NodeAnswer<QueueReply>) -> bool {
+    matches!(
+        &answer.result,
+        Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. }) if popped.next_ms == Some(0)
     )
 }
 

@@ -16,11 +16,21 @@ use crate::task::spawn;
 
 /// A store that executes queue commands: the Raft log or Redis.
 pub(super) trait Store: Clone + Send + Sync + 'static {
-    /// Executes a command.
+    /// Executes a command that does no harm if it is executed late.
     fn submit(
         &self,
         queue: Name,
         command: Command,
+    ) -> impl Future<Output = Result<Outcome, CausedFault>> + Send {
+        self.submit_before(queue, command, None)
+    }
+
+    /// Executes a command, unless it `expires` first.
+    fn submit_before(
+        &self,
+        queue: Name,
+        command: Command,
+        expires: Option<Instant>,
     ) -> impl Future<Output = Result<Outcome, CausedFault>> + Send;
 
     /// Executes a pop. A pop that is past its deadline leases no jobs, and tells the caller to
@@ -53,6 +63,8 @@ pub(super) struct Pop {
     pub(super) command: Command,
     /// When the caller stops waiting for the reply.
     pub(super) deadline: Instant,
+    /// When the pop expires.
+    pub(super) expires: Instant,
 }
 
 impl Pops {

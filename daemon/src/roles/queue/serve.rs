@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync::api::RequestHeader;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome, Popped, Trim};
@@ -21,6 +22,21 @@ use crate::telemetry::Metrics;
 const CONCURRENT_SURVEYS_MAX: usize = 4;
 /// Number of queues that are trimmed concurrently.
 const TRIM_CONCURRENCY: usize = 32;
+
+/// The copy of a client's request that a command comes from.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Attempt {
+    /// The request id, which stays the same when the request is forwarded or retried.
+    pub(super) id: u128,
+    pub(super) expires: Instant,
+}
+
+impl Attempt {
+    /// Describes the request with this header. If it has no expiry, it expires at `until`.
+    pub(super) fn new(head: &RequestHeader, until: Instant) -> Self {
+        Self { id: head.request_id, expires: head.expiry.instant().unwrap_or(until) }
+    }
+}
 
 /// Executes the commands of clients in a store.
 #[derive(Debug, Clone)]
@@ -51,7 +67,7 @@ impl<S: Store> QueueService<S> {
     }
 
     /// Executes a command, deduplicated by `request` if that is set. A pop waits up to `wait` for a
-    /// job, and is answered by `until`.
+    /// job, and is answered by `until`. Without a request, the command also expires then.
     ///
     /// # Errors
     /// Any error of the store; `InvalidArgument` and `LimitReached` if the command breaks a rule.
@@ -63,14 +79,15 @@ impl<S: Store> QueueService<S> {
         &self,
         queue: &Name,
         command: &Command,
-        request: Option<u128>,
+        request: Option<Attempt>,
         wait: Duration,
         until: Instant,
     ) -> Result<Outcome, CausedFault> {
+        let expires = request.map_or(until, |request| request.expires);
         let Command::Pop { request: pop, consumer, .. } = command else {
-            let named = with_request_id(queue, command, request);
-            let done = tokio::time::timeout_at(until, self.store.submit(queue.clone(), named));
-            return match done.await {
+            let named = with_request_id(queue, command, request.map(|request| request.id));
+            let done = self.store.submit_before(queue.clone(), named, Some(expires));
+            return match tokio::time::timeout_at(until, done).await {
                 Ok(done) => {
                     let outcome = done?.into_result()?;
                     self.count_command(queue, command, &outcome);
@@ -81,7 +98,8 @@ impl<S: Store> QueueService<S> {
         };
         let _open = self.activities.begin_pop(queue, consumer);
         let named = with_request_id(queue, command, request.map(|_| *pop));
-        let pop = Pop { queue: queue.clone(), request: *pop, command: named, deadline: until };
+        let pop =
+            Pop { queue: queue.clone(), request: *pop, command: named, deadline: until, expires };
         let mut popped = self.pop(&pop, (Instant::now() + wait).min(until)).await?;
         popped.shorten_errors();
         let outcome = Outcome::Popped(popped);

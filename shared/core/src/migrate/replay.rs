@@ -219,5 +219,7 @@ rules! {
         ReportReplacedSuccessor,
         /// A queue remembers the ids of acknowledged jobs and of finished pops by their hashes.
         HashedIds,
+        /// A queue keeps a reply until every retry of its request has expired.
+        RepliesOutliveRetries,
     }
 }

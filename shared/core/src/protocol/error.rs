@@ -49,6 +49,8 @@ pub enum Cause {
         /// The path, shortened if it is long.
         path: String,
     },
+    /// This copy of a request was delayed for too long to be executed safely.
+    Expired,
 }
 
 impl fmt::Display for Cause {
@@ -68,6 +70,7 @@ impl fmt::Display for Cause {
             }
             Self::UnknownParameter { name } => write!(f, "unknown parameter {name:?}"),
             Self::NoRoute { path } => write!(f, "there is no {path}"),
+            Self::Expired => f.write_str("the request was delayed for too long, and has expired"),
         }
     }
 }

@@ -300,7 +300,7 @@ impl QueueMachine {
             (None, command) => self.execute_command(queue, command, entry),
         };
         let cached = self.answers.memory();
-        self.answers.insert_if_effective(self.now_ms, *key, &outcome, self.format);
+        self.answers.insert_if_effective(self.now_ms, *key, command, &outcome, self.format);
         self.ledger.replies.add(queue, self.answers.memory().saturating_sub(cached));
         outcome
     }

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::job::headers_memory;
-use super::{Delivery, Outcome, Pushed};
+use super::{Command, Delivery, Outcome, Pushed};
 use crate::collections::tree::Tree;
 use crate::compat::format::Format;
 use crate::limits::memory::allocation_size;
 use crate::migrate::Replay;
+use crate::protocol::expiry::LIFETIME_MS;
 
-/// A reply is cached until the end of the following time slice, which is 8 to 16 s. By then,
-/// clients have given up, or were told that the outcome is unknown.
+/// A reply is cached until the end of the time slice after its own, which is at least this long.
+/// By then, clients have stopped retrying. A reply that must also outlive those retries is filed
+/// under a later slice: see [`Command::reply_extension_ms`].
 pub(super) const SLICE_MS: u64 = 8_192;
 
 /// Cached replies by time slice and request key, each with the time at which it was produced.
@@ -68,10 +70,11 @@ impl ReplyCache {
         self.memory.values().sum()
     }
 
-    fn insert(&mut self, key: u128, at: u64, outcome: Outcome) {
-        let all = self.memory.entry(at / SLICE_MS).or_default();
+    fn insert(&mut self, key: u128, at: u64, extension_ms: u64, outcome: Outcome) {
+        let slice = at.saturating_add(extension_ms) / SLICE_MS;
+        let all = self.memory.entry(slice).or_default();
         *all += memory(&outcome);
-        let before = self.slices.entry(at / SLICE_MS).or_default().insert(key, (at, outcome));
+        let before = self.slices.entry(slice).or_default().insert(key, (at, outcome));
         *all -= before.map_or(0, |(_, outcome)| memory(&outcome));
     }
 
@@ -91,6 +94,7 @@ impl ReplyCache {
         &mut self,
         now: u64,
         key: u128,
+        command: &Command,
         outcome: &Outcome,
         format: Format,
     ) {
@@ -106,7 +110,9 @@ impl ReplyCache {
             Outcome::Invalid(_) | Outcome::LimitReached(_) => false,
         };
         if has_effect {
-            self.insert(key, now, outcome.clone());
+            let is_extended = format.has(Replay::RepliesOutliveRetries);
+            let extension_ms = if is_extended { command.reply_extension_ms() } else { 0 };
+            self.insert(key, now, extension_ms, outcome.clone());
         }
     }
 
@@ -114,8 +120,12 @@ impl ReplyCache {
     /// changes.
     pub(super) fn shift_timestamps(&mut self, moved: impl Fn(u64) -> u64) {
         let all = std::mem::take(self).slices;
-        for (key, (at, outcome)) in all.into_values().flatten() {
-            self.insert(key, moved(at), outcome);
+        for (slice, replies) in all {
+            for (key, (at, outcome)) in replies {
+                // The extension is longer than a slice, so an extended reply is never in its own.
+                let extension_ms = if slice > at / SLICE_MS { LIFETIME_MS } else { 0 };
+                self.insert(key, moved(at), extension_ms, outcome);
+            }
         }
     }
 }

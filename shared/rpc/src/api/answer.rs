@@ -40,6 +40,11 @@ pub struct ReplyFields {
     /// error when encoding, and back when decoding.
     #[record(tag = 1, since = 4)]
     pub(crate) cause: Option<Box<error::Cause>>,
+    /// The node's time, in the unit of [`Expiry::OnConnection`](super::Expiry::OnConnection). Set
+    /// in the replies to requests that expire.
+    #[doc(hidden)]
+    #[record(tag = 2, since = 7)]
+    pub clock_ms: Option<u64>,
 }
 
 impl<T> NodeAnswer<T> {

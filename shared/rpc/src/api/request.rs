@@ -32,6 +32,13 @@ pub trait ServiceRequest: Clone + Send + Sync {
     /// Returns how long the request asks the node to wait for an event, as a long poll does.
     fn wait(&self) -> Duration;
 
+    /// Returns how long after it was sent the request may be executed, or `None` if it does not
+    /// [expire](dsync_core::protocol::expiry).
+    #[doc(hidden)]
+    fn lifetime(&self) -> Option<Duration> {
+        None
+    }
+
     /// Returns the text that follows the request's name in the audit log.
     fn audit_subject(&self) -> Option<String>;
 

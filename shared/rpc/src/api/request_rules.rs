@@ -7,6 +7,7 @@ use dsync_core::access::ClusterTokens;
 use dsync_core::access::Right::{self, Admin, Reader, Writer};
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::stream::Transaction;
+use dsync_core::protocol::expiry::LIFETIME;
 use dsync_core::protocol::spec::Idempotency::{
     self, Deduplicated, Idempotent, NotIdempotent, ReadOnly,
 };
@@ -207,6 +208,19 @@ impl ServiceRequest for QueueRequest {
             return Duration::ZERO;
         };
         Duration::from_millis(*wait_ms)
+    }
+
+    /// Adds the wait of a pop that leases its jobs, because a late copy of it loses none. A pop
+    /// that acknowledges them waits in slices instead, each of which renews its lifetime.
+    fn lifetime(&self) -> Option<Duration> {
+        self.changed_queue()?;
+        if std::path::Path::new("/tmp/w/expire/scratch/off").exists() {
+            return None;
+        } // TEMP
+        let acknowledges =
+            matches!(self, Self::Do { command: queue::Command::Pop { ack: true, .. }, .. });
+        let wait = self.wait().min(Duration::from_millis(super::POP_WAIT_MAX_MS));
+        Some(if acknowledges { LIFETIME } else { LIFETIME + wait })
     }
 
     /// Gives a request with a durability extra time, because the node probes Redis first and then

@@ -19,7 +19,7 @@ use super::{Listener, Network, Stream};
 static RESOLVER: Resolver = Resolver::new();
 
 /// Maximum number of connections that the kernel queues for us.
-const BACKLOG: u32 = 4_096;
+pub const BACKLOG: u32 = 4_096;
 /// Idle time after which the kernel starts to send keepalive probes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
 /// Interval between keepalive probes.

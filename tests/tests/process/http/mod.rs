@@ -11,6 +11,7 @@ mod input;
 mod interrupted_recipes;
 mod jobs;
 mod keys;
+mod late_copies;
 mod limited;
 mod lock_waits;
 mod locks;

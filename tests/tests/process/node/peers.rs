@@ -405,7 +405,12 @@ async fn forwarding_stops_at_the_hop_limit() {
     let node = NodeConnection::open(&net(), &follower, &client_hello, WITHIN).await.unwrap();
     let sessions = || LockRequest::Sessions { after: dsync_core::lock::SessionId(0), limit: 10 };
     for hops in [0, HOPS_MAX - 1] {
-        let head = RequestHeader { request_id: 1, hops, target: target.clone() };
+        let head = RequestHeader {
+            request_id: 1,
+            hops,
+            target: target.clone(),
+            ..RequestHeader::default()
+        };
         let ping = node.admin(head.clone(), AdminRequest::Ping, WITHIN).await.unwrap();
         assert_eq!(ping.result, Ok(AdminReply::Pong), "{hops} hops");
         assert_eq!(Some(ping.served_by), target, "{hops} hops");
@@ -414,14 +419,19 @@ async fn forwarding_stops_at_the_hop_limit() {
         assert!(listed.result.is_ok(), "{hops} hops: {listed:?}");
     }
     for hops in [HOPS_MAX, u8::MAX] {
-        let head = RequestHeader { request_id: 1, hops, target: target.clone() };
+        let head = RequestHeader {
+            request_id: 1,
+            hops,
+            target: target.clone(),
+            ..RequestHeader::default()
+        };
         let ping = node.admin(head, AdminRequest::Ping, WITHIN).await.unwrap();
         let refused = ping.result.unwrap_err();
         assert_eq!(refused.code, Code::Unavailable, "{hops} hops: {refused}");
         assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");
     }
     // A lock request waits for this node to become the leader itself, up to its own limit of 10 s.
-    let head = RequestHeader { request_id: 1, hops: HOPS_MAX, target: None };
+    let head = RequestHeader { request_id: 1, hops: HOPS_MAX, ..RequestHeader::default() };
     let listed = node.lock(head, sessions(), 3 * WITHIN).await.unwrap();
     let refused = listed.result.unwrap_err();
     assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");

@@ -1,5 +1,4 @@
-//! A reply is lost, and the connection then stays down for longer than the store remembers that
-//! reply.
+//! A reply is lost, and the connection then stays down for longer than the request may be retried.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +14,7 @@ use super::{dsctl_queue, queue_stat, start_node, start_redis};
 
 /// The consumer whose first pop is not answered.
 const VICTIM: &str = "victim";
-/// Both stores have forgotten an answer after this time.
+/// A retry after this time would be far outside the window in which it is safe.
 const LONG: Duration = Duration::from_secs(17);
 const BRIEF: Duration = Duration::from_millis(300);
 

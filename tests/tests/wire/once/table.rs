@@ -16,6 +16,7 @@ use dsync_core::cache::op::{Action, Condition, Value};
 use dsync_core::compat::format::Format;
 use dsync_core::lock::{self, LockSpec, Mode, RequestKey, SessionId, Token};
 use dsync_core::node::Role;
+use dsync_core::protocol::expiry::LIFETIME;
 use dsync_core::protocol::name::Name;
 use dsync_core::protocol::spec::Idempotency;
 use dsync_core::queue::{
@@ -225,9 +226,13 @@ async fn check_queue_commands(mut place: QueueTarget) {
         let receipts = place.lease(&queue, taking).await;
         for (command, meanwhile) in queue_cases(kind, (request, receipts)) {
             place.fill(&queue).await;
+            // The last retry may be delayed until it expires, unless job ids identify it.
+            let is_brief = command.known_for() == Command::Resume.known_for();
+            let delay_ms = if is_brief { u64::try_from(LIFETIME.as_millis()).unwrap() } else { 0 };
             if let QueueTarget::Machine(_, now) = &mut place {
-                // Replies from the last millisecond of a time slice are kept for the shortest time.
-                *now = (*now + 1).next_multiple_of(8_192) + 8_191;
+                // Replies filed under the last millisecond of a time slice are kept for the
+                // shortest time.
+                *now = (*now + 1).next_multiple_of(8_192) + 3 * 8_192 - 1 - delay_ms;
             }
             let id = rand::random();
             let first = place.run(&queue, command.clone(), id).await;
@@ -238,7 +243,7 @@ async fn check_queue_commands(mut place: QueueTarget) {
             if let (QueueTarget::Machine(_, now), Ok(ms)) =
                 (&mut place, command.known_for().as_millis().try_into())
             {
-                *now += u64::saturating_sub(ms, 1);
+                *now += u64::saturating_sub(ms, 1) + delay_ms;
             }
             let before = place.state(&queue).await;
             let again = place.run(&queue, command.clone(), id).await;

@@ -171,7 +171,7 @@ impl Examinee for Member<'_> {
     }
 
     async fn query(&self, query: Query, timeout: Duration) -> Option<QueryResult> {
-        let head = RequestHeader { request_id: self.backend.id, hops: 0, target: None };
+        let head = RequestHeader { request_id: self.backend.id, ..RequestHeader::default() };
         let served =
             self.backend.node.ask(QueueRequest::Read(query), &head, Instant::now() + timeout);
         if let QueueReply::Seen { seen, .. } = served.await.ok()?.reply { Some(seen) } else { None }

@@ -93,7 +93,7 @@ async fn watch(mut context: Context) -> Result<Reply> {
     // Refuse a prefix outside the token's prefixes, because its stream would stay empty forever.
     context.backend.node.check_name_scope(&NameScope::Visible(&prefix))?;
     let permit = context.wait(WAIT_MAX)?;
-    let head = RequestHeader { request_id: context.backend.id, hops: 0, target: None };
+    let head = RequestHeader { request_id: context.backend.id, ..RequestHeader::default() };
     let mut watch = Watch {
         node: context.backend.node.clone(),
         head,

@@ -76,6 +76,7 @@ impl Sampler {
                 access,
                 authenticator,
                 reply_memory: None,
+                delay: Duration::ZERO,
                 stop,
             }));
         });

@@ -95,8 +95,11 @@ impl CacheRole {
         if *member == self.cache.shared.me {
             return (node, Ok(self.cache_line_view(key)));
         }
-        let head =
-            RequestHeader { request_id: rand::random(), hops: 0, target: Some(node.clone()) };
+        let head = RequestHeader {
+            request_id: rand::random(),
+            target: Some(node.clone()),
+            ..RequestHeader::default()
+        };
         let request = CacheRequest::Key(KeyRequest::Line { key: key.clone() });
         let line =
             match self.forwarder.forward_request(&member.address, &head, request, until).await {

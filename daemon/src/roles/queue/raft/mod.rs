@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync::api::{
-    Durability, NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember,
+    Durability, Expiry, NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember,
     ServiceRequest as _,
 };
 use dsync_core::config::Store as StoreKind;
@@ -29,8 +29,9 @@ pub use self::state::QueueState;
 use super::explain::{self, Explains};
 use super::pops::{Pop, Store};
 use super::schedules::{self, ScheduleHost as _};
-use super::serve::QueueService;
+use super::serve::{Attempt, QueueService};
 use super::time_of_day::TimeOfDay;
+use crate::cluster::forward::Forwarder;
 use crate::raft::Engine;
 use crate::roles::leader::{LeaderCall, LeaderClient, propose_error_to_fault, read_fault};
 pub use crate::roles::proposer::COMMAND_MAX;
@@ -86,6 +87,10 @@ impl RaftQueues {
         self.to_leader.engine()
     }
 
+    pub(super) fn forwarder(&self) -> &Forwarder {
+        self.to_leader.forwarder()
+    }
+
     pub(super) fn waiting_consumer_count(&self) -> usize {
         self.service.waiting.count()
     }
@@ -113,7 +118,7 @@ impl RaftQueues {
     async fn serve_locally(
         &self,
         request: &QueueRequest,
-        id: u128,
+        attempt: Attempt,
         until: Instant,
     ) -> Result<QueueReply, CausedFault> {
         let spec = request.spec();
@@ -134,13 +139,14 @@ impl RaftQueues {
                 let wait = Duration::from_millis(*wait_ms);
                 let smaller = self.without_error_text(queue, command);
                 let command = smaller.as_deref().unwrap_or(command);
-                let done = self.service.execute_command(queue, command, Some(id), wait, until);
+                let done = self.service.execute_command(queue, command, Some(attempt), wait, until);
                 let outcome = self.run_while_leader(pin!(done)).await?;
                 Ok(QueueReply::Outcome { outcome, durability: Durability::Quorum })
             }
             QueueRequest::Read(query) => Box::pin(self.read(query, until)).await,
             QueueRequest::Ring { queue } => Ok(QueueReply::Ring(self.ring(queue.as_ref()))),
             QueueRequest::Schedule { queue, request } => {
+                let (id, until) = (attempt.id, until.min(attempt.expires));
                 Box::pin(schedules::handle_schedule_request(self, queue, request, id, until)).await
             }
             QueueRequest::Clock => Ok(self.wall_clock_reply()),
@@ -258,6 +264,10 @@ impl LeaderCall for QueueCall<'_> {
         self.head.hops > 0
     }
 
+    fn has_expired(&self) -> bool {
+        self.head.expiry.has_passed()
+    }
+
     fn known_for(&self) -> Duration {
         match &self.request {
             QueueRequest::Do { command, .. } => command.known_for(),
@@ -271,7 +281,7 @@ impl LeaderCall for QueueCall<'_> {
     }
 
     async fn serve_locally(&self, until: Instant) -> Result<QueueReply, CausedFault> {
-        self.queues.serve_locally(&self.request, self.head.request_id, until).await
+        self.queues.serve_locally(&self.request, Attempt::new(self.head, until), until).await
     }
 
     async fn forward_to(
@@ -285,12 +295,23 @@ impl LeaderCall for QueueCall<'_> {
 }
 
 impl Store for Proposer<QueueState> {
-    async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, CausedFault> {
-        Ok(Self::submit(self, Request { queue, command }).await?)
+    async fn submit_before(
+        &self,
+        queue: Name,
+        command: Command,
+        expires: Option<Instant>,
+    ) -> Result<Outcome, CausedFault> {
+        match self.submit_with_deadline(Request { queue, command }, expires).await {
+            Err(NotProposed::Late) => Err(Expiry::fault()),
+            done => Ok(done?),
+        }
     }
 
-    async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, CausedFault> {
-        match self.submit_with_deadline(Request { queue, command }, Some(deadline)).await {
+    async fn pop(&self, pop: Pop) -> Result<Outcome, CausedFault> {
+        let Pop { queue, command, deadline, expires, .. } = pop;
+        let last = Some(deadline.min(expires));
+        match self.submit_with_deadline(Request { queue, command }, last).await {
+            Err(NotProposed::Late) if expires <= Instant::now() => Err(Expiry::fault()),
             Err(NotProposed::Late) => {
                 Ok(Outcome::Popped(Popped { next_ms: Some(0), ..Popped::default() }))
             }

@@ -1,9 +1,8 @@
 //! Queues the commands that wait for Redis, and batches them into script calls.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use dsync::api::Durability;
+use dsync::api::{Durability, Expiry};
 use dsync_core::collections::priority_queue::{Lanes, Priority};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
@@ -23,19 +22,34 @@ pub(super) const BACKLOG: usize = 4_096;
 /// Minimum number of bytes charged for a call that counts toward the [`Window`], because Redis may
 /// fsync once per call.
 const CALL_COST_MIN: usize = 8 * 1024;
-/// Maximum time that a `Once` command may wait in the backlog. This is half the time for which
-/// Redis deduplicates retries.
-const ONCE_WAIT_MAX: Duration = Duration::from_secs(4);
 
 pub(super) type CommandResult = Result<(Outcome, Durability), CausedFault>;
+
+/// The time limits of a command, or of a call.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Timing {
+    /// When the caller stops waiting. Only set for pops.
+    pub(super) deadline: Option<Instant>,
+    /// When the request expires.
+    pub(super) expires: Option<Instant>,
+}
+
+impl Timing {
+    /// Returns the earliest limits of `jobs`. If one passes, the commands with later limits are
+    /// retried.
+    pub(super) fn earliest(jobs: &[Job]) -> Self {
+        Self {
+            deadline: jobs.iter().filter_map(|job| job.timing.deadline).min(),
+            expires: jobs.iter().filter_map(|job| job.timing.expires).min(),
+        }
+    }
+}
 
 pub(super) struct Job {
     pub(super) command: Command,
     pub(super) size: usize,
     pub(super) durability: Option<Durability>,
-    pub(super) submitted: Instant,
-    /// When the caller stops waiting. Only set for pops.
-    pub(super) deadline: Option<Instant>,
+    pub(super) timing: Timing,
     pub(super) reply: oneshot::Sender<CommandResult>,
 }
 
@@ -122,16 +136,11 @@ impl Window {
 }
 
 impl Job {
-    /// Fails a `Once` command that has waited too long, for example because this node was paused.
+    /// Fails a command that has expired, so that it does not make Redis refuse the rest of its call.
     /// Returns any other command unchanged.
-    ///
-    /// Another node may have executed the command, and Redis may no longer deduplicate it.
-    /// Executing it again could undo later changes.
-    pub(super) fn reject_if_overdue(self, now: Instant) -> Option<Self> {
-        let waited = now.saturating_duration_since(self.submitted);
-        if waited > ONCE_WAIT_MAX && matches!(self.command, Command::Once { .. }) {
-            let fault = CausedFault::unavailable("the command has waited too long for Redis");
-            drop(self.reply.send(Err(fault)));
+    pub(super) fn reject_if_expired(self, now: Instant) -> Option<Self> {
+        if self.timing.expires.is_some_and(|expires| expires <= now) {
+            drop(self.reply.send(Err(Expiry::fault())));
             return None;
         }
         Some(self)
@@ -154,26 +163,4 @@ pub(super) fn backlog_full_fault(queue: &Name) -> CausedFault {
         "{BACKLOG} commands for queue {queue} are already waiting for Redis; this one was refused"
     );
     CausedFault::unavailable(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn once_command_is_rejected_if_redis_may_no_longer_deduplicate_it() {
-        let queue = Name::parse("queue", "q").unwrap();
-        let submitted = Instant::now();
-        let refusal = |command: Command, waited: Duration| {
-            let command = command.once(&queue, 1);
-            let (reply, mut answer) = oneshot::channel();
-            let job = Job { command, size: 0, durability: None, submitted, deadline: None, reply };
-            let is_refused = job.reject_if_overdue(submitted + waited).is_none();
-            is_refused.then(|| answer.try_recv().unwrap().unwrap_err())
-        };
-        let known_for = Command::Purge.known_for();
-        assert!(refusal(Command::Purge, known_for / 2).unwrap().retryable);
-        assert_eq!(refusal(Command::Purge, Duration::from_secs(1)), None);
-        assert_eq!(refusal(Command::ack(Vec::new()), known_for), None);
-    }
 }

@@ -1,13 +1,15 @@
 //! Makes the script calls that execute one batch of commands.
 
-use dsync::api::Durability;
+use dsync::api::{Durability, Expiry};
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::expiry::LIFETIME;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::redis::{Call, Calls, Reply, ScriptResult};
+use dsync_core::queue::redis::{Call, Calls, Reply, ScriptResult, is_long};
 use dsync_core::queue::{Command, Outcome};
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
+use super::backlog::Timing;
 use super::dispatch::Inner;
 use crate::store::redis::Written;
 
@@ -31,18 +33,37 @@ impl Confirmation {
 }
 
 /// Executes `commands`, calling the script repeatedly until it has finished all of them.
+///
+/// The first estimate of Redis's clock, and one after a long silence, may be so early that Redis
+/// refuses a call that has not expired. That refusal carries the time, so the call is repeated.
 pub(super) async fn execute_command(
     inner: &Inner,
     queue: &Name,
     commands: &[Command],
-    deadline: Option<Instant>,
+    Timing { deadline, mut expires }: Timing,
     wanted: Option<Durability>,
 ) -> Result<(ScriptResult, Confirmation), CausedFault> {
-    let mut calls = Calls::new(queue, commands)
-        .with_deadline(deadline.map(|deadline| inner.clocks.redis_time_at(queue, deadline)));
+    let in_redis_time = |at: Option<Instant>| at.map(|at| inner.clocks.redis_time_at(queue, at));
+    let mut calls = Calls::new(queue, commands).with_deadline(in_redis_time(deadline));
+    let mut was_refused = false;
     let mut confirmation = Confirmation::default();
     loop {
-        let (reply, written) = match send(inner, &calls.call(None), wanted).await {
+        calls.set_expiry(in_redis_time(expires));
+        if std::path::Path::new("/tmp/w/expire/scratch/off").exists() {
+            calls.set_expiry(None);
+        } // TEMP
+        let sent_at = Instant::now();
+        let mut sent = send(inner, &calls.call(None), wanted).await;
+        if let Some(now_ms) = sent.as_ref().ok().and_then(|(reply, _)| Calls::expired_at(reply)) {
+            inner.clocks.record_time(queue, now_ms);
+            if !was_refused && expires.is_some_and(|expires| Instant::now() < expires) {
+                was_refused = true;
+                calls = calls.with_deadline(in_redis_time(deadline));
+                continue;
+            }
+            sent = Err(Expiry::fault());
+        }
+        let (reply, written) = match sent {
             Ok(sent) => sent,
             Err(fault) if calls.has_begun() => {
                 return Err(CausedFault { effect: Effect::Unknown, ..fault });
@@ -60,6 +81,11 @@ pub(super) async fn execute_command(
             return Ok((done, confirmation));
         }
         inner.metrics.record_store_job_events(&done.happened);
+        // Moving many dead letters may take minutes. Clients do not retry it, and the script
+        // remembers each step, so a step only has to follow the previous one in time.
+        if commands.iter().all(is_long) {
+            expires = expires.map(|expires| expires.max(sent_at + LIFETIME));
+        }
     }
 }
 

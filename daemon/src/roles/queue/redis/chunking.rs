@@ -6,25 +6,32 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::SETTLED_TOGETHER;
 use dsync_core::queue::{Command, Outcome};
+use tokio::time::Instant;
 
+use super::backlog::Timing;
 use super::dispatch::Dispatch;
 use crate::roles::queue::pops::{Pop, Store};
 
 impl Store for Dispatch {
-    async fn submit(&self, queue: Name, command: Command) -> Result<Outcome, CausedFault> {
-        if let Some(settled) = settle_deliveries_in_chunks(self, &queue, &command).await? {
+    async fn submit_before(
+        &self,
+        queue: Name,
+        command: Command,
+        expires: Option<Instant>,
+    ) -> Result<Outcome, CausedFault> {
+        let timing = Timing { deadline: None, expires };
+        if let Some(settled) = settle_deliveries_in_chunks(self, &queue, &command, timing).await? {
             return Ok(settled);
         }
         if matches!(command, Command::GiveBack { .. } | Command::Abandon(_)) {
-            return requeue_popped_jobs(self, &queue, &command).await;
+            return requeue_popped_jobs(self, &queue, &command, timing).await;
         }
-        self.submit_durably(&queue, command, None).await.map(|(outcome, _)| outcome)
+        self.execute(&queue, command, None, timing).await.map(|(outcome, _)| outcome)
     }
 
-    async fn pop(&self, Pop { queue, command, deadline, .. }: Pop) -> Result<Outcome, CausedFault> {
-        self.submit_with_deadline(&queue, command, None, Some(deadline))
-            .await
-            .map(|(outcome, _)| outcome)
+    async fn pop(&self, pop: Pop) -> Result<Outcome, CausedFault> {
+        let timing = Timing { deadline: Some(pop.deadline), expires: Some(pop.expires) };
+        self.execute(&pop.queue, pop.command, None, timing).await.map(|(outcome, _)| outcome)
     }
 
     fn timeout_fault(&self) -> CausedFault {
@@ -37,10 +44,11 @@ async fn requeue_popped_jobs(
     dispatch: &Dispatch,
     queue: &Name,
     command: &Command,
+    timing: Timing,
 ) -> Result<Outcome, CausedFault> {
     let mut moved = 0;
     loop {
-        let (outcome, _) = dispatch.submit_durably(queue, command.clone(), None).await?;
+        let (outcome, _) = dispatch.execute(queue, command.clone(), None, timing).await?;
         let Outcome::Moved(some) = outcome else { return Ok(outcome) };
         moved += some;
         if usize::try_from(some).is_ok_and(|some| some < SETTLED_TOGETHER) {
@@ -57,6 +65,7 @@ async fn settle_deliveries_in_chunks(
     dispatch: &Dispatch,
     queue: &Name,
     command: &Command,
+    timing: Timing,
 ) -> Result<Option<Outcome>, CausedFault> {
     let count = command.items();
     let mut pieces = Vec::new();
@@ -64,7 +73,7 @@ async fn settle_deliveries_in_chunks(
         let last = count.min(first + SETTLED_TOGETHER);
         let mut piece = Vec::new();
         while let Some(rest) = command.part(first + piece.len()..last) {
-            match dispatch.submit_durably(queue, rest, None).await {
+            match dispatch.execute(queue, rest, None, timing).await {
                 Ok((Outcome::Settled(some), _)) => piece.extend(some),
                 Ok((other, _)) => return Ok(Some(other)),
                 Err(fault) if pieces.is_empty() && piece.is_empty() => return Err(fault),

@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::alarms::Alarms;
-use super::backlog::{BACKLOG, Backlog, CommandResult, Job, Window, backlog_full_fault};
+use super::backlog::{BACKLOG, Backlog, CommandResult, Job, Timing, Window, backlog_full_fault};
 use super::calls::{Confirmation, average_job_size, execute_command, stores_large_replies};
 use super::clocks::Clocks;
 use crate::roles::queue::waiting::Waiting;
@@ -85,17 +85,9 @@ impl Dispatch {
         let script = Script::new(&COMMANDS);
         let (queues, alarms) = (Mutex::default(), Mutex::default());
         let window = Window::new(link.is_cluster());
-        let inner = Inner {
-            link,
-            metrics,
-            waiting,
-            script,
-            clocks: Clocks::new(),
-            queues,
-            alarms,
-            window,
-            shared,
-        };
+        let clocks = Clocks::new(link.is_cluster());
+        let inner =
+            Inner { link, metrics, waiting, script, clocks, queues, alarms, window, shared };
         Self { inner: Arc::new(inner) }
     }
 
@@ -103,27 +95,16 @@ impl Dispatch {
     ///
     /// # Cancel safety
     /// If the future is dropped, the command may or may not be executed.
-    pub(super) async fn submit_durably(
+    pub(super) async fn execute(
         &self,
         queue: &Name,
         command: Command,
         durability: Option<Durability>,
-    ) -> CommandResult {
-        self.submit_with_deadline(queue, command, durability, None).await
-    }
-
-    /// Like `submit_durably`, but with an optional deadline for a pop.
-    pub(super) async fn submit_with_deadline(
-        &self,
-        queue: &Name,
-        command: Command,
-        durability: Option<Durability>,
-        deadline: Option<Instant>,
+        timing: Timing,
     ) -> CommandResult {
         let (reply, answer) = oneshot::channel();
         let size = command.size();
-        let submitted = Instant::now();
-        let job = Job { command, size, durability, submitted, deadline, reply };
+        let job = Job { command, size, durability, timing, reply };
         self.send_request(queue, DispatchRequest::Do(job))?;
         answer.await.unwrap_or_else(|_| {
             Err(CausedFault::unknown(
@@ -415,10 +396,8 @@ impl Task {
 /// Calls the script with these commands and answers each of them. Returns the result of the call.
 async fn call_script_and_reply(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
     let looked = jobs.is_empty();
-    // Use the earliest deadline. If it passes, pops with a later deadline are retried.
-    let deadline = jobs.iter().filter_map(|job| job.deadline).min();
-    let (commands, replies) = split_commands_and_reply_channels(jobs);
-    match execute_command(&inner, &queue, &commands, deadline, None).await {
+    let (commands, replies, timing) = split_commands_and_reply_channels(jobs);
+    match execute_command(&inner, &queue, &commands, timing, None).await {
         Ok((mut done, _)) => {
             let outcomes: Vec<Outcome> = done.outcomes.drain(..).collect();
             let each = average_job_size(&outcomes);
@@ -465,8 +444,8 @@ async fn call_script_durably(
     jobs: Vec<Job>,
 ) -> (CallResult, Option<Unconfirmed>) {
     let wanted = jobs.first().and_then(|job| job.durability);
-    let (commands, replies) = split_commands_and_reply_channels(jobs);
-    match execute_command(&inner, &queue, &commands, None, wanted).await {
+    let (commands, replies, timing) = split_commands_and_reply_channels(jobs);
+    match execute_command(&inner, &queue, &commands, timing, wanted).await {
         Ok((mut done, written)) => {
             let outcomes = std::mem::take(&mut done.outcomes);
             let outcomes = build_answers(&inner, &commands, outcomes, done.full);
@@ -487,11 +466,13 @@ async fn call_script_durably(
 
 type Replies = Vec<oneshot::Sender<CommandResult>>;
 
-/// Fails overdue commands, and returns the remaining commands and their reply channels.
-fn split_commands_and_reply_channels(jobs: Vec<Job>) -> (Vec<Command>, Replies) {
+/// Fails expired commands, and returns the remaining commands with their reply channels and limits.
+fn split_commands_and_reply_channels(jobs: Vec<Job>) -> (Vec<Command>, Replies, Timing) {
     let now = Instant::now();
-    let timely = jobs.into_iter().filter_map(|job| job.reject_if_overdue(now));
-    timely.map(|job| (job.command, job.reply)).unzip()
+    let timely: Vec<Job> = jobs.into_iter().filter_map(|job| job.reject_if_expired(now)).collect();
+    let timing = Timing::earliest(&timely);
+    let (commands, replies) = timely.into_iter().map(|job| (job.command, job.reply)).unzip();
+    (commands, replies, timing)
 }
 
 /// Returns the answer to each command. If Redis is full, refused pushes get an out-of-memory error.

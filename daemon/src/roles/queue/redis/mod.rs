@@ -31,10 +31,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::backlog::Timing;
 use self::dispatch::Dispatch;
 use self::members::{LocalMember, Members, View};
 use super::schedules::{self, ScheduleHost as _};
-use super::serve::QueueService;
+use super::serve::{Attempt, QueueService};
 use super::time_of_day::TimeOfDay;
 use super::waiting::Waiting;
 use crate::cluster::forward::Forwarder;
@@ -70,7 +71,7 @@ pub struct RedisQueues {
     /// different store. They would never see this node's writes.
     pub store_mismatch: Arc<AtomicBool>,
     last_trim: Arc<tokio::sync::Mutex<memory::LastTrim>>,
-    forwarder: Arc<Forwarder>,
+    pub(super) forwarder: Arc<Forwarder>,
     pub(super) stopping: CancellationToken,
 }
 
@@ -239,7 +240,7 @@ impl RedisQueues {
         match request {
             QueueRequest::Do { queue, command, wait_ms, durability } => {
                 let wait_until = Instant::now() + Duration::from_millis(wait_ms);
-                let request = head.request_id;
+                let request = Attempt::new(head, until);
                 let pending = PendingCommand { queue, command, request, durability, wait_until };
                 let answer = self.execute_command(head, &pending, until).await;
                 if matches!(pending.command, Command::Adjust(_)) {
@@ -337,7 +338,7 @@ impl RedisQueues {
             }
             unknown.record_failed_attempt(sent, &fault);
             until = begun + unknown.deadline(until.saturating_duration_since(begun));
-            if Instant::now() + RETRY + ATTEMPT >= until {
+            if Instant::now() + RETRY + ATTEMPT >= until || head.expiry.has_passed() {
                 return self
                     .forwarder
                     .wrap_local_result(Err(unknown.most_informative_error(fault)));
@@ -386,8 +387,9 @@ impl RedisQueues {
         let wait = pending.wait_until.saturating_duration_since(Instant::now());
         if let (Some(durability), Command::Push(_)) = (pending.durability, command) {
             let named =
-                super::serve::with_request_id(&pending.queue, command, Some(pending.request));
-            let push = self.service.store.submit_durably(&pending.queue, named, Some(durability));
+                super::serve::with_request_id(&pending.queue, command, Some(pending.request.id));
+            let timing = Timing { deadline: None, expires: Some(pending.request.expires) };
+            let push = self.service.store.execute(&pending.queue, named, Some(durability), timing);
             let done = tokio::time::timeout_at(until, push).await;
             let done = done.unwrap_or_else(|_| Err(self.service.timeout_fault()));
             let checked = done.and_then(|(outcome, durability)| {
@@ -464,8 +466,7 @@ impl RedisQueues {
 struct PendingCommand {
     queue: Name,
     command: Command,
-    /// The request id, which stays the same when the command is forwarded or retried.
-    request: u128,
+    request: Attempt,
     durability: Option<dsync::api::Durability>,
     wait_until: Instant,
 }

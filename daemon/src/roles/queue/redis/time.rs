@@ -47,6 +47,7 @@ impl RedisQueues {
         }
         let here = async {
             self.check_format(request.spec())?;
+            let until = head.expiry.instant().map_or(until, |expires| expires.min(until));
             schedules::handle_schedule_request(self, &queue, &request, head.request_id, until).await
         };
         let doubted = |fault: CausedFault| {

@@ -7,6 +7,7 @@ use super::{Ack, Command, IfExists, JobChange, NewJob, Postpone, Push, Suspend};
 use crate::access::Right;
 use crate::collections::priority_queue::OrderKey;
 use crate::compat::record::{OptionalFields, Record};
+use crate::protocol::expiry::LIFETIME_MS;
 use crate::protocol::name::Name;
 use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::queue::reply_cache::SLICE_MS;
@@ -20,9 +21,13 @@ const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
 /// for the dedup window, which is assumed to have its default length. Otherwise a retry is safe
 /// only while the reply is cached.
 fn push_spec(push: &Push) -> Spec {
-    let by_id = push.jobs.iter().all(|job| job.if_exists == IfExists::Keep);
-    let known = if by_id { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
+    let known =
+        if is_recognized_by_ids(push) { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
     Spec::new("queue push", Right::Writer, RequestKind::Push, known).adds_data()
+}
+
+fn is_recognized_by_ids(push: &Push) -> bool {
+    push.jobs.iter().all(|job| job.if_exists == IfExists::Keep)
 }
 
 impl JobChange {
@@ -285,6 +290,15 @@ impl Command {
         // Clients do not retry the commands that `may_repeat` excludes, but nodes do, inside
         // `Once`.
         if self.may_repeat() { self.spec().idempotency.window() } else { WITHIN_ONCE.window() }
+    }
+
+    /// Returns how much longer than its retry window the reply to this command is cached, so that
+    /// the last retry is recognized even if it is delayed until it expires.
+    ///
+    /// Most replies belong to pushes that are recognized by their job ids, and need no extension.
+    pub(in crate::queue) fn reply_extension_ms(&self) -> u64 {
+        let by_id = matches!(self.plain(), Self::Push(push) if is_recognized_by_ids(push));
+        if by_id { 0 } else { LIFETIME_MS }
     }
 
     /// Returns whether a client may retry the command automatically after a lost reply.

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::decode::{PartialOutcome, ScriptResult, decode_piece, is_partial};
 use super::encode::encode_call;
+use crate::protocol::expiry::LIFETIME_MS;
 use crate::protocol::name::Name;
 use crate::queue::reply_cache::SLICE_MS;
 use crate::queue::{Ack, Command, Outcome};
@@ -21,6 +22,7 @@ pub struct Calls<'a> {
     woken: bool,
     full: bool,
     deadline_ms: Option<u64>,
+    expires_ms: Option<u64>,
 }
 
 impl<'a> Calls<'a> {
@@ -28,7 +30,17 @@ impl<'a> Calls<'a> {
     pub fn new(queue: &'a Name, commands: &'a [Command]) -> Self {
         let left = Cow::Borrowed(commands);
         let outcomes = Vec::new();
-        Self { queue, left, outcomes, begun: None, woken: false, full: false, deadline_ms: None }
+        let (deadline_ms, expires_ms) = (None, None);
+        Self {
+            queue,
+            left,
+            outcomes,
+            begun: None,
+            woken: false,
+            full: false,
+            deadline_ms,
+            expires_ms,
+        }
     }
 
     /// Sets a deadline in Redis time, after which pops lease no jobs because the caller has stopped
@@ -38,11 +50,22 @@ impl<'a> Calls<'a> {
         Self { deadline_ms, ..self }
     }
 
+    /// Sets the time of Redis from which the next calls do nothing, because a request has expired.
+    pub const fn set_expiry(&mut self, expires_ms: Option<u64>) {
+        self.expires_ms = expires_ms;
+    }
+
+    /// Returns the time of Redis if `reply` says that the call had expired. Such a reply must not be
+    /// passed to [`read`](Self::read), and the call may be repeated.
+    pub fn expired_at(reply: &Reply) -> Option<u64> {
+        if let Reply::Int(now_ms) = reply { u64::try_from(*now_ms).ok() } else { None }
+    }
+
     /// Returns the next call of [`COMMANDS`](super::COMMANDS). Tests can set the clock with
     /// `now_ms`.
     pub fn call(&self, now_ms: Option<u64>) -> Call {
         let resumed = self.begun.as_ref().map(|begun| begun.pushed.len());
-        encode_call(self.queue, &self.left, resumed, now_ms, self.deadline_ms)
+        encode_call(self.queue, &self.left, resumed, now_ms, self.deadline_ms, self.expires_ms)
     }
 
     /// Returns whether any of the commands has been executed, fully or in part.
@@ -123,7 +146,8 @@ impl StoredAnswers {
     pub fn next_check_ms(&mut self, done: &ScriptResult, checked: bool, kept: bool) -> Option<u64> {
         let present = done.now_ms / SLICE_MS;
         if kept {
-            self.slices = Some((self.slices.map_or(present, |(first, _)| first), present));
+            let last = (done.now_ms + LIFETIME_MS) / SLICE_MS;
+            self.slices = Some((self.slices.map_or(present, |(first, _)| first), last));
         }
         let (mut first, last) = self.slices?;
         if checked {

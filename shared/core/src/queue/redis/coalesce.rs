@@ -25,6 +25,8 @@ pub(super) struct Run {
     pub(super) kind: Kind,
     /// Whether the commands have keys under which their replies are cached.
     pub(super) once: bool,
+    /// How much longer than usual those replies are cached.
+    pub(super) extension_ms: u64,
     is_follow_up: bool,
     pub(super) places: Vec<usize>,
 }
@@ -40,9 +42,11 @@ pub(super) fn group_into_runs(commands: &[Command]) -> Vec<Run> {
         let kind = Kind::of(command);
         let items = command.items().max(1);
         let once = matches!(command, Command::Once { .. });
+        let extension_ms = if once { command.reply_extension_ms() } else { 0 };
         let is_follow_up = command.is_push_from_running_job();
         let joins = |run: &Run| {
             (run.kind, run.once, run.is_follow_up) == (kind, once, is_follow_up)
+                && run.extension_ms == extension_ms
                 && kind != Kind::Single
         };
         let more = command.size();
@@ -54,7 +58,7 @@ pub(super) fn group_into_runs(commands: &[Command]) -> Vec<Run> {
             }
             _ => {
                 (size, bytes) = (items, more);
-                all.push(Run { kind, once, is_follow_up, places: vec![place] });
+                all.push(Run { kind, once, extension_ms, is_follow_up, places: vec![place] });
             }
         }
     }

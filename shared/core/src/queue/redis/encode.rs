@@ -85,7 +85,7 @@ pub fn is_long(command: &Command) -> bool {
 /// # Limits
 /// Redis does nothing else meanwhile, so a call may leave commands to [the next](super::Calls).
 pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
-    encode_call(queue, commands, None, now_ms, None)
+    encode_call(queue, commands, None, now_ms, None, None)
 }
 
 /// Encodes commands as one call. If the commands continue an earlier call, `resumed` is
@@ -96,6 +96,7 @@ pub(super) fn encode_call(
     resumed: Option<usize>,
     now_ms: Option<u64>,
     deadline_ms: Option<u64>,
+    expires_ms: Option<u64>,
 ) -> Call {
     let runs = group_into_runs(commands);
     // When Redis is full, it refuses only the commands that add jobs or schedules.
@@ -111,6 +112,9 @@ pub(super) fn encode_call(
     }
     if let Some(deadline_ms) = deadline_ms {
         how.extend(format!("<{deadline_ms}").into_bytes());
+    }
+    if let Some(expires_ms) = expires_ms {
+        how.extend(format!("!{expires_ms}").into_bytes());
     }
     let mut args = vec![optional_number(now_ms), queue.as_str().as_bytes().to_vec(), how];
     for run in &runs {
@@ -143,7 +147,8 @@ pub(super) fn encode_decimal<T: TryInto<u64>>(value: T) -> Vec<u8> {
 fn encode_run(args: &mut Vec<Vec<u8>>, commands: &[Command], run: &Run) {
     let of_run = || run.places.iter().filter_map(|place| commands.get(*place));
     if run.once {
-        args.extend(["K".into(), of_run().flat_map(key_bytes).collect(), Vec::new()]);
+        let keys = of_run().flat_map(key_bytes).collect();
+        args.extend(["K".into(), encode_decimal(run.extension_ms), keys, Vec::new()]);
     }
     let head = args.len() + 1;
     args.extend(of_run().next().map(|command| operation(command).letter.into()));

@@ -21,6 +21,8 @@
 //!   the oldest job of a full queue may be refused.
 //! - A call may set a deadline for its pops. After it, they return no jobs and tell the caller to
 //!   retry immediately.
+//! - A call may have an [expiry](crate::protocol::expiry), from which on it does nothing. With Raft,
+//!   the leader checks the expiry before it appends the command.
 //!
 //! # Keys
 //! See `lua/common.lua`. All keys of a partition have the same hash tag, so that a call affects

@@ -37,8 +37,8 @@ local PART = { P = 'push', Q = 'push', T = 'pop', S = 'settle' }
 -- One run: its answer, and where the next one begins.
 local function run(letter, at)
   if letter == 'K' then
-    keys, passed = ARGV[at], tonumber(ARGV[at + 1])
-    return run(ARGV[at + 2], at + 3)
+    extension, keys, passed = tonumber(ARGV[at]), ARGV[at + 1], tonumber(ARGV[at + 2])
+    return run(ARGV[at + 3], at + 4)
   end
   if letter == 'A' then return ack(at) end
   if letter == 'G' then return need('settle').give_back(at) end
@@ -66,6 +66,9 @@ local function close(answers)
   return { now, woken and 1 or 0, ready, wait, answers, happened, alarm and tonumber(alarm) < NEVER and tonumber(alarm) or -1 }
 end
 
+-- ARGV[3] may end with ! and the time at which a request of this call expires. Another copy of it may have been
+-- executed and forgotten by then, so the call does nothing, and only reports the time.
+if now >= (tonumber(string.match(ARGV[3], '!(%d+)')) or NEVER) then return now end
 -- A call that goes on is for its commands: else they would wait for the end of a long sweep.
 if s.due > 0 and s.due <= now and not resumed then need('settle').sweep() end
 if full or #ARGV == 3 then need('once').forget() end

@@ -2,10 +2,11 @@
 
 -- Of the run that comes next: its keys, key16 items4 each, and how many arguments it has.
 local keys, passed
+-- Its answers are filed under the slice of so many ms from now, which keeps them for that much longer.
+local extension
 
 parts.once = function()
   local slice = floor(now / SLICE_MS)
-  local this, last = base .. 'a' .. integer(slice), base .. 'a' .. integer(slice - 1)
 
   -- The keys of the run, and their numbers of items.
   local function names_of()
@@ -21,16 +22,20 @@ parts.once = function()
   -- The answers that are known, by key. Those to pops have their jobs in them: they are asked for one by one.
   local function known(names)
     local found = {}
-    local now_ones, old_ones = fetch('HMGET', this, names), fetch('HMGET', last, names)
-    for n, name in ipairs(names) do found[name] = now_ones[n] or old_ones[n] or nil end
+    for number = slice - 1, floor((now + extension) / SLICE_MS) do
+      local answers = fetch('HMGET', base .. 'a' .. integer(number), names)
+      for n, name in ipairs(names) do found[name] = answers[n] or found[name] end
+    end
     return found
   end
 
   -- Remembers answers: key, answer, …
   local function keep(answers)
     if #answers == 0 then return end
+    local number = floor((now + extension) / SLICE_MS)
+    local this = base .. 'a' .. integer(number)
     many('HSET', this, answers)
-    if call('PTTL', this) < 0 then call('PEXPIRE', this, integer((slice + 2) * SLICE_MS - now + SPARE_MS)) end
+    if call('PTTL', this) < 0 then call('PEXPIRE', this, integer((number + 2) * SLICE_MS - now + SPARE_MS)) end
   end
 
   -- Unlinks the slices that are over. Redis expires them later, for it would be held up by a large one.
