@@ -63,7 +63,8 @@ services:
     logging: *logs
     hostname: redis
     command:
-      [redis-server, --appendonly, "yes", --maxmemory-policy, noeviction, --aclfile, /etc/dsync/users.acl]
+      [redis-server, --appendonly, "yes", --appendfsync, always, --maxmemory-policy, noeviction,
+       --aclfile, /etc/dsync/users.acl]
     depends_on: *secret
     restart: unless-stopped
     networks: [dist_sys_net]

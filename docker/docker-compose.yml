@@ -91,13 +91,13 @@ services:
     image: redis:7-bookworm
     logging: *logs
     hostname: redis
-    # Every change is written to the append-only file, and no data is evicted.
+    # Every change is on disk before it is acknowledged, and no data is evicted.
     command:
       - redis-server
       - --appendonly
       - "yes"
       - --appendfsync
-      - everysec
+      - always
       - --maxmemory-policy
       - noeviction
       # Access only with the password of the cluster, and only to the keys of dsync.

@@ -98,13 +98,13 @@ pub(crate) enum Command {
     /// Save all Raft data and the tokens of the cluster to one file
     ///
     /// The cluster keeps serving. An earlier backup of this cluster is replaced when the new one is
-    /// complete and verified, and any other file only after a confirmation. Jobs and values in
+    /// complete and verified, and any other file only after a confirmation. Cached values in
     /// Redis are not saved, and the result says so.
     #[command(before_help = "Example:\n  dsctl backup dsync.backup")]
     Backup(BackupFile),
     /// Restore a backup: it adds the locks and tokens, and replaces the jobs and cached values
     ///
-    /// Nothing is changed if the file is damaged, or one of its roles has no Raft group here.
+    /// Nothing is changed if the file is damaged, or this cluster cannot take one of its parts.
     #[command(before_help = "Example:\n  dsctl restore dsync.backup --yes")]
     Restore(Restore),
     /// Collect information for troubleshooting

@@ -1,9 +1,9 @@
 //! The file format of `dsctl backup`. It is a tar archive, so that users can extract a single part
 //! with `tar` for `raft snapshot restore`.
 //!
-//! The archive contains `ROLE.snap` for each role on Raft, and `tokens` if the cluster can store
-//! tokens. The last entry, `contents`, lists the size and checksum of each part, so truncation is
-//! detected even between two parts.
+//! The archive contains `ROLE.snap` for each role on Raft, `queues.jsonl` if the queues are in Redis,
+//! and `tokens` if the cluster can store tokens. The last entry, `contents`, lists the size and
+//! checksum of each part, so truncation is detected even between two parts.
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
@@ -14,7 +14,7 @@ use dsync_core::node::Role;
 use tempfile::NamedTempFile;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::output::human;
+use crate::output::{human, parent_dir, sync_parent_dir};
 use crate::raft::snapshot::hash_snapshot;
 
 const CONTENTS: &str = "contents";
@@ -26,17 +26,32 @@ const BLOCK_SIZE: u64 = 512;
 pub(super) enum Kind {
     /// The Raft snapshot of a role.
     State(Role),
+    /// The exports of all queues.
+    Queues,
     /// The tokens of the cluster, and all revocations.
     Tokens,
 }
 
 impl Kind {
     pub(super) const fn as_str(self) -> &'static str {
-        if let Self::State(role) = self { role.as_str() } else { "tokens" }
+        match self {
+            Self::State(role) => role.as_str(),
+            Self::Queues => Role::Queue.as_str(),
+            Self::Tokens => "tokens",
+        }
     }
 
     fn file_name(self) -> String {
-        if let Self::State(role) = self { format!("{role}.snap") } else { self.as_str().to_owned() }
+        match self {
+            Self::State(role) => format!("{role}.snap"),
+            Self::Queues => "queues.jsonl".to_owned(),
+            Self::Tokens => self.as_str().to_owned(),
+        }
+    }
+
+    fn from_file_name(name: &[u8]) -> Option<Self> {
+        let mut all = Role::ALL.map(Self::State).into_iter().chain([Self::Queues, Self::Tokens]);
+        all.find(|kind| kind.file_name().as_bytes() == name)
     }
 
     fn checksum_line(self, size: u64, hash: &Xxh3) -> String {
@@ -44,7 +59,7 @@ impl Kind {
     }
 }
 
-/// The metadata of one archive entry: a role's snapshot, or the tokens.
+/// The metadata of one archive entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) kind: Kind,
@@ -53,6 +68,12 @@ pub(super) struct Part {
     /// The byte offset of the part's data in the archive.
     pub(super) offset: u64,
     pub(super) size: u64,
+}
+
+impl Part {
+    pub(super) const fn range(self) -> Range<u64> {
+        self.offset..self.offset + self.size
+    }
 }
 
 /// An unfinished archive, in a temporary file next to its destination that only the owner can read.
@@ -118,13 +139,9 @@ impl Draft {
         self.file.as_file().sync_all()?;
         let parts = read_and_verify_parts(&self.file.reopen()?)?;
         self.file.persist(destination)?;
-        File::open(parent_dir(destination))?.sync_all()?;
+        sync_parent_dir(destination)?;
         Ok(parts)
     }
-}
-
-fn parent_dir(destination: &Path) -> &Path {
-    destination.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn invalid_data_error(why: impl Into<String>) -> io::Error {
@@ -159,8 +176,7 @@ pub(super) fn read_and_verify_parts(file: &File) -> io::Result<Vec<Part>> {
             }
             return Ok(parts);
         }
-        let mut kinds = Role::ALL.map(Kind::State).into_iter().chain([Kind::Tokens]);
-        let kind = kinds.find(|kind| kind.file_name() == name).ok_or_else(|| foreign(&parts))?;
+        let kind = Kind::from_file_name(name.as_bytes()).ok_or_else(|| foreign(&parts))?;
         let saved_at = entry.header().mtime().unwrap_or(0);
         let part = Part { kind, saved_at, offset: entry.raw_file_position(), size: entry.size() };
         contents.push_str(&kind.checksum_line(part.size, &hash_and_verify_part(&mut entry, part)?));
@@ -169,16 +185,17 @@ pub(super) fn read_and_verify_parts(file: &File) -> io::Result<Vec<Part>> {
     Err(foreign(&parts))
 }
 
-/// Returns where the snapshots of an archive are, without reading them. Returns `None` if the file
-/// is not a tar archive.
-pub(super) fn snapshot_ranges(file: &File) -> Option<Vec<Range<u64>>> {
-    let names = Role::ALL.map(|role| Kind::State(role).file_name());
+/// Returns where the data of each role is in an archive, without reading it. Returns `None` if the
+/// file is not a tar archive.
+pub(super) fn role_ranges(file: &File) -> Option<Vec<(Kind, Range<u64>)>> {
     let mut ranges = Vec::new();
     for entry in tar::Archive::new(file).entries_with_seek().ok()? {
         let entry = entry.ok()?;
-        if names.iter().any(|name| name.as_bytes() == &*entry.path_bytes()) {
+        if let Some(kind) =
+            Kind::from_file_name(&entry.path_bytes()).filter(|it| *it != Kind::Tokens)
+        {
             let start = entry.raw_file_position();
-            ranges.push(start..start.checked_add(entry.size())?);
+            ranges.push((kind, start..start.checked_add(entry.size())?));
         }
     }
     Some(ranges)
@@ -188,7 +205,7 @@ pub(super) fn snapshot_ranges(file: &File) -> Option<Vec<Range<u64>>> {
 /// wrote.
 fn hash_and_verify_part(bytes: &mut impl Read, Part { kind, size, .. }: Part) -> io::Result<Xxh3> {
     let (hash, is_intact) = hash_snapshot(bytes, size)?;
-    if kind != Kind::Tokens && !is_intact {
+    if matches!(kind, Kind::State(_)) && !is_intact {
         return Err(invalid_data_error(format!(
             "the {} part is damaged or truncated",
             kind.as_str()

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::archive::Kind;
 use super::origin::Origin;
 use super::{is_snapshot, verify_archive};
 use crate::error::Result;
@@ -27,10 +26,9 @@ pub(super) fn describe(from: &mut File, file: &Path, bytes: u64) -> Result<View>
         let origin = Origin::read(from, 0..bytes);
         vec![Row { part: origin.map(|it| it.role.as_str()), origin, bytes, saved_at_s: None }]
     } else {
-        let rows = verify_archive(from, file)?.into_iter().map(|part| Row {
+        let rows = verify_archive(from, file)?.0.into_iter().map(|part| Row {
             part: Some(part.kind.as_str()),
-            origin: Origin::read(from, part.offset..part.offset + part.size)
-                .filter(|_| part.kind != Kind::Tokens),
+            origin: Origin::read_part(from, part.kind, part.range()),
             bytes: part.size,
             saved_at_s: Some(part.saved_at),
         });

@@ -1,9 +1,10 @@
-//! `dsctl backup` and `dsctl restore`, which keep the state of all Raft groups and the tokens in
-//! one file.
+//! `dsctl backup` and `dsctl restore`, which keep the state of all Raft groups, the queues in Redis
+//! and the tokens in one file.
 
 mod archive;
 mod dry_run;
 pub(crate) mod origin;
+mod queues;
 mod tokens;
 
 use std::fs::File;
@@ -23,10 +24,12 @@ use serde_json::json;
 
 use self::archive::{Draft, Kind, Part};
 use self::origin::Origin;
+use self::queues::SavedQueues;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{self, Cell, Table, View, human};
+use crate::queue::export::fetch_cluster_id;
 use crate::raft::snapshot::{self, file_error};
 use crate::signals::{Signals, interrupted_error};
 use crate::survey::find_unresponsive_endpoints;
@@ -117,6 +120,8 @@ pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
         let storage = find_role_storage(role, ctx).await?;
         if let RoleStorage::Raft(route) = &storage {
             origins.push(Origin::fetch(role, route, ctx).await?);
+        } else if role == Role::Queue && matches!(storage, RoleStorage::Redis) {
+            origins.push(Origin::of_redis_queues(fetch_cluster_id(ctx).await?));
         }
         roles.push((role, storage));
     }
@@ -147,6 +152,12 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
                 .await?;
                 draft.finish_part(Kind::State(role)).map_err(failed)?;
             }
+            RoleStorage::Redis if role == Role::Queue => {
+                let store = fetch_cluster_id(ctx).await?;
+                let mut write_line = |line: &str| draft.write(line.as_bytes()).map_err(failed);
+                queues::save(&mut write_line, store, ctx).await?;
+                draft.finish_part(Kind::Queues).map_err(failed)?;
+            }
             RoleStorage::Redis => in_redis.push(role.as_str()),
             RoleStorage::Nowhere => absent.push(role.as_str()),
         }
@@ -169,11 +180,9 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
         .with_name_field("file")
         .note(format!("{} was written and verified.", file.display()));
     if !in_redis.is_empty() {
-        view = view.note(format!(
-            "Not saved: the {} nodes keep their data in Redis. Back it up with \
-             `docker/redis-data save`.",
-            in_redis.join(" and ")
-        ));
+        view = view.note(
+            "Not saved: the cached values, which are in Redis. `docker/redis-data save` backs them up.",
+        );
     }
     if !absent.is_empty() {
         view = view.note(format!(
@@ -195,20 +204,9 @@ pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
     if is_snapshot(&mut from) {
         return snapshot::restore(file, None, ctx).await;
     }
-    let parts = verify_archive(&from, file)?;
+    let (parts, queues) = verify_archive(&from, file)?;
     for part in &parts {
-        if let Kind::State(role) = part.kind {
-            let route = find_required_raft_route(role, ctx).await?;
-            snapshot::check_space_for_snapshot(
-                &from,
-                file,
-                part.offset..part.offset + part.size,
-                role,
-                &route,
-                ctx,
-            )
-            .await?;
-        }
+        check_destination(&from, file, *part, ctx).await?;
     }
     let names: Vec<&str> = parts.iter().map(|part| part.kind.as_str()).collect();
     let question = format!(
@@ -225,7 +223,7 @@ pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
     for (at, part) in parts.iter().enumerate() {
         let done = names.get(..at).unwrap_or_default();
         let restored = tokio::select! {
-            restored = restore_part(&mut from, file, *part, ctx) => restored,
+            restored = restore_part(&mut from, file, *part, &queues, ctx) => restored,
             signal = signals.next_ending() => Err(interrupted_error(signal)),
         };
         let (count, result) = restored.map_err(|it| partial_restore_error(it, done))?;
@@ -236,16 +234,39 @@ pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
         View::document("Restore", json!({"file": file.display().to_string(), "parts": items}));
     let table = Table::from_documents(view.document.array_field("parts"), "PART:part,RESTORED")
         .fill("RESTORED", results);
-    ctx.out.show(&view.table(table).with_name_field("file"))?;
+    let mut view = view.table(table).with_name_field("file");
+    if !names.contains(&Role::Queue.as_str()) {
+        view = view.note("No jobs were restored, because the backup has no queue part.");
+    }
+    ctx.out.show(&view)?;
     Ok(Exit::Done)
 }
 
-fn verify_archive(from: &File, file: &Path) -> Result<Vec<Part>> {
-    archive::read_and_verify_parts(from).map_err(|why| {
+/// Verifies a backup. Returns its parts, and the queues that it has as exports.
+fn verify_archive(from: &File, file: &Path) -> Result<(Vec<Part>, SavedQueues)> {
+    let parts = archive::read_and_verify_parts(from).map_err(|why| {
         Failure::new(Code::InvalidArgument, format!("{} cannot be restored: {why}", file.display()))
             .hint("nothing was changed; use an unmodified, uncompressed file from `dsctl backup`")
             .with_exit_code(Exit::Data)
-    })
+    })?;
+    let queues = parts.iter().find(|part| part.kind == Kind::Queues);
+    let queues = queues.map(|part| SavedQueues::read(from, file, &part.range())).transpose()?;
+    Ok((parts, queues.unwrap_or_default()))
+}
+
+/// Fails if the cluster cannot take this part, before any part is restored.
+async fn check_destination(from: &File, file: &Path, part: Part, ctx: &Ctx) -> Result<()> {
+    match part.kind {
+        Kind::State(role) => {
+            let route = find_required_raft_route(role, ctx).await?;
+            snapshot::check_space_for_snapshot(from, file, part.range(), role, &route, ctx).await
+        }
+        Kind::Queues => match find_role_storage(Role::Queue, ctx).await? {
+            RoleStorage::Raft(_) | RoleStorage::Redis => Ok(()),
+            RoleStorage::Nowhere => Err(wrong_role_error(Role::Queue, "are missing")),
+        },
+        Kind::Tokens => Ok(()),
+    }
 }
 
 fn is_snapshot(from: &mut File) -> bool {
@@ -254,15 +275,18 @@ fn is_snapshot(from: &mut File) -> bool {
 }
 
 async fn find_required_raft_route(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
-    let why = match find_role_storage(role, ctx).await? {
-        RoleStorage::Raft(route) => return Ok(route),
-        RoleStorage::Redis => "keep their data in Redis",
-        RoleStorage::Nowhere => "are missing",
-    };
+    match find_role_storage(role, ctx).await? {
+        RoleStorage::Raft(route) => Ok(route),
+        RoleStorage::Redis => Err(wrong_role_error(role, "keep their data in Redis")),
+        RoleStorage::Nowhere => Err(wrong_role_error(role, "are missing")),
+    }
+}
+
+fn wrong_role_error(role: Role, why: &str) -> Failure {
     let text = format!("the backup has a {role} part, but the {role} nodes here {why}");
-    Err(Failure::new(Code::WrongRole, text).hint(
-        "extract the parts with `tar -xf FILE`, then run `dsctl restore` on each .snap file that \
-         you need",
+    Failure::new(Code::WrongRole, text).hint(format!(
+        "restore it into a cluster with {role} nodes on Raft; or extract the parts with `tar -xf \
+         FILE`, then run `dsctl restore` on each .snap file that you need"
     ))
 }
 
@@ -272,6 +296,7 @@ async fn restore_part(
     from: &mut File,
     file: &Path,
     Part { kind, offset, size, .. }: Part,
+    queues: &SavedQueues,
     ctx: &Ctx,
 ) -> Result<(Option<u64>, String)> {
     let failed = |error: io::Error| file_error("read", file, &error);
@@ -283,6 +308,10 @@ async fn restore_part(
         // Restoring locks only adds to them: existing locks are left unchanged.
         let how = if role == Role::Lock { " added" } else { "" };
         return Ok((Some(count), format!("{}{how}", Restored { role, count })));
+    }
+    if kind == Kind::Queues {
+        let count = queues.restore(from, file, ctx).await?;
+        return Ok((Some(count), Restored { role: Role::Queue, count }.to_string()));
     }
     tokens::restore(&io::read_to_string(from.take(size)).map_err(failed)?, ctx).await
 }

@@ -12,7 +12,8 @@ use dsync_core::node::{ClusterId, Role};
 use dsync_ops::node::NodeRoute;
 use dsync_ops::{Backend as _, Served};
 
-use super::archive;
+use super::archive::{self, Kind};
+use super::queues;
 use crate::ctx::{Ctx, unexpected_reply_failure};
 use crate::error::Result;
 use crate::output;
@@ -51,6 +52,20 @@ impl Origin {
         Some(Self { role, cluster: id.map(u64::from_le_bytes).map(ClusterId), index })
     }
 
+    /// Returns the origin of queues that are exported from this Redis store, which has no log.
+    pub(super) const fn of_redis_queues(store: Option<ClusterId>) -> Self {
+        Self { role: Role::Queue, cluster: store, index: 0 }
+    }
+
+    /// Reads the origin of a part of a backup, if it has one.
+    pub(super) fn read_part(file: &File, kind: Kind, range: Range<u64>) -> Option<Self> {
+        match kind {
+            Kind::State(_) => Self::read(file, range),
+            Kind::Queues => Some(Self::of_redis_queues(queues::read_store_id(file, &range))),
+            Kind::Tokens => None,
+        }
+    }
+
     fn supersedes(self, old: Self) -> bool {
         let is_same_cluster = match old.cluster {
             Some(_) => self.cluster == old.cluster,
@@ -67,8 +82,8 @@ fn read_origins(file: &Path) -> Option<Vec<Origin>> {
     if let Some(origin) = Origin::read(&file, 0..file.metadata().ok()?.len()) {
         return Some(vec![origin]);
     }
-    let ranges = archive::snapshot_ranges(&file).filter(|ranges| !ranges.is_empty())?;
-    ranges.into_iter().map(|range| Origin::read(&file, range)).collect()
+    let ranges = archive::role_ranges(&file).filter(|ranges| !ranges.is_empty())?;
+    ranges.into_iter().map(|(kind, range)| Origin::read_part(&file, kind, range)).collect()
 }
 
 /// Asks for confirmation if `file` holds anything that snapshots of `new` do not supersede.

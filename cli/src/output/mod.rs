@@ -385,6 +385,16 @@ pub(crate) fn draft_path(file: &Path) -> PathBuf {
     file.with_extension(format!("part.{:016x}", rand::random::<u64>()))
 }
 
+/// Returns the directory that contains `file`.
+pub(crate) fn parent_dir(file: &Path) -> &Path {
+    file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Makes the name of a new or renamed file durable.
+pub(crate) fn sync_parent_dir(file: &Path) -> io::Result<()> {
+    fs::File::open(parent_dir(file))?.sync_all()
+}
+
 /// Forwards output from a child process to stderr. Writes on another thread, so that a blocked
 /// stderr stalls only the child.
 pub(crate) async fn forward_child_stderr(said: Vec<u8>) {

@@ -1,7 +1,7 @@
 //! `dsctl queue export`.
 
-pub(super) mod format;
-mod source;
+pub(crate) mod format;
+pub(crate) mod source;
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, BufWriter, Read as _, Write as _};
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dsync_core::Code;
-use dsync_core::node::Role;
+use dsync_core::node::{ClusterId, Role};
 use dsync_core::protocol::name::Name;
 use dsync_ops::cluster::survey::node_infos;
 use dsync_ops::parse;
@@ -32,7 +32,7 @@ const HEAD_MAX: u64 = 64 * 1024;
 
 /// Write a queue as JSON lines, without changing it
 ///
-/// It writes the jobs, limits, defaults and schedules, for `queue import`. Leased jobs are
+/// It writes the jobs, dead letters, limits, defaults and schedules, for `queue import`. Leased jobs are
 /// written as ready ones. Results and fences are left out. It has every job that
 /// is in the queue from its start to its end; to move a queue, stop its producers and pause it first.
 #[derive(Debug, Args)]
@@ -45,9 +45,9 @@ pub(crate) struct Export {
     /// File to write; - or nothing: stdout. Replacing one needs a confirmation or --yes, unless a script replaces its export of this queue
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Include dead letters
-    #[arg(long)]
-    dead: bool,
+    /// Has no effect, because dead letters are always included
+    #[arg(long = "dead")]
+    _dead: bool,
 }
 
 impl Execute for Export {
@@ -73,17 +73,18 @@ enum Sink {
 }
 
 async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
-    get(ctx, &args.queue).await?;
+    let stats = get(ctx, &args.queue).await?.found;
     let file = destination(args.file.as_deref())?;
     let mut cluster = None;
     if let Some(file) = &file {
-        cluster = fetch_cluster_id(ctx).await?;
+        cluster = fetch_cluster_id(ctx).await?.map(|id| id.to_string());
         confirm_replacement(file, &args.queue, cluster.as_deref(), ctx)?;
     }
     let mut signals = Signals::listen_for_termination()?;
     let mut sink = Sink::open(file.as_deref())?;
+    let mut write = |line: &str| sink.write(ctx, line);
     let copied = tokio::select! {
-        copied = Source::new(ctx, &args.queue, &mut sink).write_export(args.dead, cluster) => copied,
+        copied = Source::new(ctx, &stats, &mut write).write_export(cluster) => copied,
         signal = signals.next_ending() => Err(interrupted_error(signal).on_stderr()),
     };
     let copied = copied.and_then(|copied| match &file {
@@ -129,11 +130,10 @@ fn destination(file: Option<&Path>) -> Result<Option<PathBuf>> {
 }
 
 /// Returns the id of the Raft group or the Redis store that holds the queues.
-async fn fetch_cluster_id(ctx: &Ctx) -> Result<Option<String>> {
+pub(crate) async fn fetch_cluster_id(ctx: &Ctx) -> Result<Option<ClusterId>> {
     ctx.renew_time();
     let infos = node_infos(ctx).await?.into_iter().filter_map(|reply| reply.answer.ok());
-    let id = infos.filter(|info| info.role == Role::Queue).find_map(|info| info.cluster);
-    Ok(id.map(|id| id.to_string()))
+    Ok(infos.filter(|info| info.role == Role::Queue).find_map(|info| info.cluster))
 }
 
 /// Asks for confirmation before a file is replaced. A nightly script may replace its own earlier
@@ -199,6 +199,8 @@ impl Sink {
         let Self::File(mut open, draft, file) = self else { return Ok(None) };
         let synced = open.flush().and_then(|()| open.get_ref().sync_all());
         let placed = synced.and_then(|()| fs::rename(&draft, &file));
+        // The user may delete the queue next, so the new name must survive a power failure too.
+        let placed = placed.and_then(|()| output::sync_parent_dir(&file));
         if let Err(error) = placed {
             fs::remove_file(&draft).unwrap_or_default();
             return Err(write_error(&file, &error));

@@ -1,23 +1,27 @@
 //! `dsctl queue import`.
 
+use std::io::Read;
 use std::path::PathBuf;
 
 use clap::Args;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{Command, Limits, SettingsChange};
-use dsync_core::schedule::ScheduleChange;
-use dsync_ops::queue::service::execute_with_options;
+use dsync_core::queue::{Command, JobChange, JobId, Limits, SettingsChange};
+use dsync_core::schedule::{NewSchedule, ScheduleChange};
+use dsync_ops::queue::service::{CommandReply, execute_with_options};
 use dsync_ops::queue::{JobFields, cron};
 use dsync_ops::{Call, parse};
 
 use super::export::format::{Head, Line, ScheduleLine, VERSION};
 use super::line_reader::open_lines;
-use super::lines::{OtherLines, push_lines};
+use super::lines::{OtherLines, push_lines, restore_lines};
 use crate::ctx::{Ctx, random_id};
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::input::bad_data_error;
 use crate::verbs::Execute;
+
+/// The reason for the pause of a queue while it is restored.
+const RESTORING: &str = "a restore has not finished; if it was interrupted, run it again";
 
 /// Bring back what `queue export` wrote, from a file or stdin
 ///
@@ -42,7 +46,7 @@ impl Execute for Import {
         self.fields.template(ctx)?;
         let from = Box::new(open_lines(self.file.as_deref())?);
         let queue = &self.queue;
-        let mut rest = MetadataImporter { ctx, queue, limits: None, is_open: false };
+        let mut rest = MetadataImporter::new(ctx, queue);
         let pushed = push_lines(ctx, queue, &self.fields, from, &mut rest).await;
         if let Err(failure) = rest.set_limits().await {
             ctx.out.note(&format!(
@@ -54,6 +58,43 @@ impl Execute for Import {
         // Report the error on stderr, because the result was already printed to stdout.
         if rest.is_open { Err(truncated_export_error().on_stderr()) } else { Ok(exit) }
     }
+}
+
+/// Recreates a deleted queue from its export in a backup. `is_paused` is whether it was paused then.
+pub(crate) async fn restore_queue(
+    ctx: &Ctx,
+    queue: &Name,
+    from: Box<dyn Read + Send>,
+    is_paused: bool,
+) -> Result<()> {
+    // Workers would otherwise take jobs before those that are ahead of them have arrived.
+    send_command(ctx, queue, Command::Pause { reason: RESTORING.to_owned() }).await?.set()?;
+    restore_lines(ctx, queue, from, &mut MetadataImporter::new(ctx, queue)).await?;
+    if !is_paused {
+        send_command(ctx, queue, Command::Resume).await?.set()?;
+    }
+    Ok(())
+}
+
+/// Sends a command under a new request id, so that it is never taken for a retry of an equal one.
+pub(crate) async fn send_command(
+    ctx: &Ctx,
+    queue: &Name,
+    command: Command,
+) -> dsync_ops::Result<CommandReply> {
+    ctx.renew_time();
+    execute_with_options(ctx, queue, command, Call::with_id(random_id()), None).await
+}
+
+pub(crate) async fn put_schedule(
+    ctx: &Ctx,
+    queue: &Name,
+    name: &JobId,
+    new: NewSchedule,
+) -> Result<()> {
+    ctx.renew_time();
+    cron::change_schedule(ctx, queue, name, ScheduleChange::Put(Box::new(new))).await?;
+    Ok(())
 }
 
 fn truncated_export_error() -> Failure {
@@ -70,12 +111,12 @@ impl OtherLines for OnlyJobs {
         Line::is_metadata_line(line)
     }
 
-    async fn take(&mut self, line: &str) -> Result<()> {
+    async fn take(&mut self, line: &str, _: bool) -> Result<()> {
         parse_export_line(line).map(drop)
     }
 }
 
-fn parse_export_line(line: &str) -> Result<Line> {
+pub(crate) fn parse_export_line(line: &str) -> Result<Line> {
     serde_json::from_str(line).map_err(|error| {
         let text = error.to_string();
         // Drop the position from serde's message, because it would be mistaken for a line number of
@@ -85,7 +126,7 @@ fn parse_export_line(line: &str) -> Result<Line> {
     })
 }
 
-/// Imports the lines of an export that are not jobs: the header, the schedules and the end line.
+/// Imports the lines of an export that are not jobs: the header, moves, schedules and the end line.
 struct MetadataImporter<'a> {
     ctx: &'a Ctx,
     queue: &'a Name,
@@ -101,10 +142,13 @@ impl OtherLines for MetadataImporter<'_> {
         Line::is_metadata_line(line)
     }
 
-    async fn take(&mut self, line: &str) -> Result<()> {
+    async fn take(&mut self, line: &str, follows_new_job: bool) -> Result<()> {
         match parse_export_line(line)? {
             Line::Export(_) if self.is_open => Err(truncated_export_error()),
             Line::Export(head) => self.apply_header(head).await,
+            Line::Move { id } if follows_new_job => self.move_to_tail(&id).await,
+            // An earlier import has made this move, and later jobs may be behind the job by now.
+            Line::Move { .. } => Ok(()),
             Line::Schedule(schedule) => self.add_schedule(schedule).await,
             Line::End(_) => {
                 self.is_open = false;
@@ -114,13 +158,23 @@ impl OtherLines for MetadataImporter<'_> {
     }
 }
 
-impl MetadataImporter<'_> {
+/// Fails if this program could lose data of the export.
+pub(crate) fn check_version(head: &Head) -> Result<()> {
+    if head.version > VERSION {
+        let why =
+            format!("the export has version {}, and this dsctl reads {VERSION}", head.version);
+        return Err(bad_data_error(why).hint("use the version of dsctl that wrote the export"));
+    }
+    Ok(())
+}
+
+impl<'a> MetadataImporter<'a> {
+    const fn new(ctx: &'a Ctx, queue: &'a Name) -> Self {
+        Self { ctx, queue, limits: None, is_open: false }
+    }
+
     async fn apply_header(&mut self, head: Head) -> Result<()> {
-        if head.version > VERSION {
-            let why =
-                format!("the export has version {}, and this dsctl reads {VERSION}", head.version);
-            return Err(bad_data_error(why).hint("use the version of dsctl that wrote the export"));
-        }
+        check_version(&head)?;
         self.is_open = true;
         if let Some(reason) = head.paused {
             self.send(Command::Pause { reason }).await?;
@@ -147,9 +201,14 @@ impl MetadataImporter<'_> {
     async fn add_schedule(&mut self, schedule: ScheduleLine) -> Result<()> {
         let (name, new) = schedule.parse_schedule().map_err(bad_data_error)?;
         self.set_limits().await?;
-        self.ctx.renew_time();
-        cron::change_schedule(self.ctx, self.queue, &name, ScheduleChange::Put(Box::new(new)))
-            .await?;
+        put_schedule(self.ctx, self.queue, &name, new).await
+    }
+
+    async fn move_to_tail(&self, id: &str) -> Result<()> {
+        let id = JobId::parse(id).map_err(|fault| bad_data_error(fault.message))?;
+        let change = JobChange::Reschedule { delay_ms: 0, at_ms: None };
+        // The outcome does not matter: a worker may have taken the job already.
+        send_command(self.ctx, self.queue, Command::ChangeJob { id, change }).await?;
         Ok(())
     }
 
@@ -166,10 +225,6 @@ impl MetadataImporter<'_> {
     }
 
     async fn send(&self, command: Command) -> dsync_ops::Result<()> {
-        self.ctx.renew_time();
-        // Use a new request id for each command. Otherwise the second `Limit` would be treated as a
-        // retry of the first.
-        let call = Call::with_id(random_id());
-        execute_with_options(self.ctx, self.queue, command, call, None).await?.set()
+        send_command(self.ctx, self.queue, command).await?.set()
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use dsync::api::Durability;
 use dsync_core::Effect;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX, Command, NewJob, Outcome, Pushed};
+use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX, Command, IfExists, NewJob, Outcome, Pushed};
 use dsync_ops::Call;
 use dsync_ops::queue::service::execute_with_options;
-use dsync_ops::queue::{JobFields, SentJob, durability_error, read_job};
+use dsync_ops::queue::{JobFields, SentJob, blank_job, durability_error, read_job};
 use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -22,7 +22,7 @@ use crate::output::{View, progress};
 use crate::signals::{INTERRUPTED, Signals, interrupted_error};
 
 use super::line_reader::{Line, read_in_background};
-use crate::ctx::Ctx;
+use crate::ctx::{Ctx, random_id};
 
 /// How long a job waits to be batched with later jobs before it is pushed.
 const LINGER: Duration = Duration::from_millis(20);
@@ -32,8 +32,9 @@ pub(super) trait OtherLines {
     /// Returns whether `line` should be passed to `take` instead of being parsed as a job.
     fn claims(&self, line: &str) -> bool;
 
-    /// Handles a claimed line. Called after all jobs before it were pushed.
-    async fn take(&mut self, line: &str) -> Result<()>;
+    /// Handles a claimed line. Called after all jobs before it were pushed. `follows_new_job` is
+    /// whether the last of them was added, and not a duplicate.
+    async fn take(&mut self, line: &str, follows_new_job: bool) -> Result<()>;
 }
 
 /// Pushes the jobs of all lines in order, and prints their number. A line that cannot be read ends
@@ -47,18 +48,8 @@ pub(super) async fn push_lines(
 ) -> Result<Exit> {
     let template = fields.template(ctx)?;
     let mut lines = read_in_background(from);
-    let mut stream = Stream {
-        ctx,
-        queue,
-        durability: fields.durability.map(Into::into),
-        batch: Vec::new(),
-        bytes: 0,
-        is_empty: true,
-        noted: Vec::new(),
-        is_batch_in_flight: false,
-        count: Count::default(),
-        bar: progress::spinner(&ctx.out, format!("pushing to {queue}")),
-    };
+    let mut stream =
+        Stream { durability: fields.durability.map(Into::into), ..Stream::new(ctx, queue) };
     let mut signals = Signals::listen_for_termination()?;
     let result = tokio::select! {
         result = stream.push_all(&mut lines, &template, others) => result,
@@ -86,6 +77,21 @@ pub(super) async fn push_lines(
         .durability
         .and_then(shortfall)
         .map_or(Ok(Exit::Done), |error| Err(Failure::from(error).on_stderr()))
+}
+
+/// Pushes the jobs of a backup, and prints nothing.
+pub(super) async fn restore_lines(
+    ctx: &Ctx,
+    queue: &Name,
+    from: Box<dyn Read + Send>,
+    others: &mut impl OtherLines,
+) -> Result<()> {
+    // The queue was just deleted, so the stored replies of an earlier attempt must not be reused.
+    let mut stream =
+        Stream { request_id: random_id(), is_restore: true, ..Stream::new(ctx, queue) };
+    let pushed = stream.push_all(&mut read_in_background(from), &blank_job(), others).await;
+    stream.bar.finish_and_clear();
+    pushed
 }
 
 /// How many jobs were pushed.
@@ -132,9 +138,16 @@ fn describe_pushed_jobs(queue: &Name, jobs: u64, effect: Effect) -> String {
 }
 
 /// Reads lines and pushes their jobs in batches.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent of each other")]
 struct Stream<'a> {
     ctx: &'a Ctx,
     queue: &'a Name,
+    /// The id from which the request ids of the batches are derived.
+    request_id: u128,
+    /// Whether the jobs are from a backup.
+    is_restore: bool,
+    /// Whether the last job that was pushed, other than a successor, was added.
+    is_last_job_new: bool,
     durability: Option<Durability>,
     /// The jobs of the next batch, each with the number of its line.
     batch: Vec<(u64, NewJob)>,
@@ -150,7 +163,25 @@ struct Stream<'a> {
     bar: ProgressBar,
 }
 
-impl Stream<'_> {
+impl<'a> Stream<'a> {
+    fn new(ctx: &'a Ctx, queue: &'a Name) -> Self {
+        Self {
+            ctx,
+            queue,
+            request_id: ctx.request_id,
+            is_restore: false,
+            is_last_job_new: false,
+            durability: None,
+            batch: Vec::new(),
+            bytes: 0,
+            is_empty: true,
+            noted: Vec::new(),
+            is_batch_in_flight: false,
+            count: Count::default(),
+            bar: progress::spinner(&ctx.out, format!("pushing to {queue}")),
+        }
+    }
+
     async fn push_all(
         &mut self,
         lines: &mut mpsc::Receiver<Line>,
@@ -177,7 +208,7 @@ impl Stream<'_> {
                     self.flush().await?;
                     self.ctx.renew_time();
                     others
-                        .take(&line)
+                        .take(&line, self.is_last_job_new)
                         .await
                         .map_err(|why| self.with_line_numbers(&[number], why))?;
                     continue;
@@ -232,10 +263,11 @@ impl Stream<'_> {
         self.is_batch_in_flight = true;
         // Give each batch its own request id. Identical batches are still separate requests,
         // because their job ids may have become free again.
-        let call = Call::with_id(self.ctx.request_id.wrapping_add(u128::from(*first)).max(1));
-        let pushed =
-            execute_with_options(self.ctx, self.queue, Command::push(jobs), call, self.durability)
-                .await;
+        let call = Call::with_id(self.request_id.wrapping_add(u128::from(*first)).max(1));
+        let last = jobs.iter().rposition(|job| job.if_exists != IfExists::Again);
+        let push =
+            if self.is_restore { Command::restoring_push(jobs) } else { Command::push(jobs) };
+        let pushed = execute_with_options(self.ctx, self.queue, push, call, self.durability).await;
         self.is_batch_in_flight = false;
         let done = pushed.map_err(|mut error| {
             // Show the request id of the whole command, because that is the one to retry with.
@@ -247,6 +279,9 @@ impl Stream<'_> {
         let Outcome::Pushed(states) = &done.outcome else {
             return Err(self.with_line_numbers(&numbers, done.unexpected_outcome_error().into()));
         };
+        if let Some(state) = last.and_then(|last| states.get(last)) {
+            self.is_last_job_new = state.is_accepted();
+        }
         self.count.durability = Some(weaker_durability(self.count.durability, done.durability));
         self.count_outcomes(&numbers, &sent, states)
     }

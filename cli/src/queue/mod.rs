@@ -2,8 +2,8 @@
 
 mod cron;
 mod dlq;
-mod export;
-mod import;
+pub(crate) mod export;
+pub(crate) mod import;
 mod job;
 mod line_reader;
 mod lines;

@@ -20,9 +20,9 @@ use dsync_core::protocol::error::{Cause, CausedFault};
 use dsync_ops::raft::Restored;
 use tokio::time::Instant;
 
-use self::encoded::{EncodedBackup, memory_needed_for};
+use self::encoded::{EncodedBackup, memory_needed_for, source_limit};
 pub(super) use self::encoded::{
-    with_cluster_trailer, with_header_and_checksum, with_memory_trailer,
+    with_cluster_trailer, with_header_and_checksum, with_limit_trailer, with_memory_trailer,
 };
 use self::transfer_slots::{TransferSlot, TransferSlots};
 use super::engine::{Core, ProposeError};
@@ -183,13 +183,18 @@ impl Transfers {
         }
         let bytes = self.collect(upload)?;
         engine.check_disks_for_restore(bytes)?;
-        make_room(engine, bytes, until).await?;
+        // The limit of the source is known only at the end. Until then, assume that it is equal,
+        // unless the file is larger than any state of such nodes.
+        let usage = engine.memory();
+        let assumed = Some(usage.limit).filter(|limit| bytes / 2 <= *limit);
+        make_room(engine, usage.charge_for_backup(bytes, assumed), until).await?;
         let whole = if done { self.into.end(id) } else { None };
         let Some((_place, whole)) = whole else { return Ok(None) };
         let opened = engine.run_blocking(move || open(whole, role)).await;
         let (header, state) = opened.map_err(|error| internal_error(&error))??;
-        let end = state.pieces.last_bytes();
-        make_room(engine, memory_needed_for(end, state.pieces.len()), until).await?;
+        let needed = memory_needed_for(state.pieces.last_bytes(), state.pieces.len());
+        let source = source_limit(state.pieces.last_bytes());
+        make_room(engine, usage.charge_for_backup(needed, source), until).await?;
         let count = replicate_backup(engine, state, until).await?;
         let restored = Restored { role, count };
         let text =
@@ -224,7 +229,9 @@ pub(super) fn check_restore(engine: &Core, backup: &RestoreCheck) -> Result<(), 
     let end = before_checksum.and_then(<[u8]>::last_chunk).copied();
     // A file without a memory trailer may be truncated. Assume only its own size here, so that the
     // upload reports the damage instead of a lack of memory.
-    engine.check_memory_for_restore(memory_needed_for(end, 0).max(backup.bytes))
+    let needed = memory_needed_for(end, 0).max(backup.bytes);
+    let source = source_limit(before_checksum.and_then(<[u8]>::last_chunk).copied());
+    engine.check_memory_for_restore(engine.memory().charge_for_backup(needed, source))
 }
 
 /// Ensures that `bytes` fit in memory alongside the current state, trimming that state's history if

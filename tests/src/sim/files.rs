@@ -120,6 +120,7 @@ impl Files {
         let peers = machines.into_iter().enumerate().filter(|(other, _)| is_listed(*other));
         NodeConfig {
             has_all_roles: self.told.role.is_none(),
+            is_store_explicit: false,
             node_id: node_name(at),
             role: self.told.role.unwrap_or(Role::Lock),
             host: "0.0.0.0".to_owned(),

@@ -427,3 +427,14 @@ fn an_overridden_secret_file_causes_a_warning_that_omits_the_secret() {
     assert!(stderr.contains("node.env:4: CLUSTER_SECRET_FILE has no effect here"), "{stderr}");
     assert!(!stderr.contains("AAA") && !stderr.contains("EEE"), "{stderr}");
 }
+
+#[test]
+fn every_shipped_redis_syncs_each_write() {
+    for name in ["envs/redis.conf", "docker/docker-compose.yml", "docker/docker-compose.single.yml"]
+    {
+        let text = fs::read_to_string(repository().join(name)).unwrap();
+        let words: Vec<_> =
+            text.split(|c: char| !c.is_ascii_alphabetic()).filter(|it| !it.is_empty()).collect();
+        assert!(words.join(" ").contains("appendonly yes appendfsync always"), "{name}");
+    }
+}

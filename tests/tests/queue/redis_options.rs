@@ -96,9 +96,9 @@ impl Bench {
         let mut ids = Vec::new();
         while let Some(query) = census.query() {
             let QueryResult::Census(page) = self.ask(query) else { panic!("no census") };
-            census.add_page(page).unwrap();
+            census.add_page(page);
         }
-        let keys = census.keys();
+        let keys = census.into_order().keys;
         while ids.len() < keys.len() {
             let keys = keys.iter().skip(ids.len()).take(FETCH_MAX).cloned().collect();
             let page = self.ask(Query::Fetch { queue: self.queue.clone(), keys });

@@ -150,6 +150,7 @@ pub(super) fn results() -> [QueryResult; 9] {
         is_superseded: true,
         has_default_attempts: false,
         retry_for_ms: 0,
+        number: 7,
     };
     [
         QueryResult::Lookup(JobLookup::Ended(end)),
@@ -160,7 +161,6 @@ pub(super) fn results() -> [QueryResult; 9] {
         QueryResult::Census(CensusPage {
             jobs: vec![counted],
             ready: vec![(5, key)],
-            redriven: 6,
             next: Some(vec![7]),
         }),
         QueryResult::Fetched(Fetched { now_ms: 1, jobs: vec![None, Some(exported)] }),

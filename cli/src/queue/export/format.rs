@@ -1,6 +1,6 @@
 //! The JSON Lines format of `queue export`.
 //!
-//! The first line is a [`Head`], then come jobs and schedules, and the last line is an [`End`]. A
+//! The first line is a [`Head`], then come jobs, moves and schedules, and the last line is an [`End`]. A
 //! job has the fields that `queue push --jsonl` reads. Each other line is an object with one field.
 
 use dsync_core::queue::{
@@ -24,14 +24,21 @@ const HEAD: &str = "{\"export\":";
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Line {
     Export(Head),
+    /// Moves a ready job behind the others of its priority. Its line came earlier, because the order
+    /// of the lines is also the order of its group.
+    Move {
+        id: String,
+    },
     Schedule(ScheduleLine),
     End(End),
 }
 
 impl Line {
-    /// Returns whether `text` starts like a header, schedule or end line.
+    /// Returns whether `text` starts like a header, move, schedule or end line.
     pub(crate) fn is_metadata_line(text: &str) -> bool {
-        [HEAD, "{\"schedule\":", "{\"end\":"].iter().any(|start| text.starts_with(start))
+        [HEAD, "{\"move\":", "{\"schedule\":", "{\"end\":"]
+            .iter()
+            .any(|start| text.starts_with(start))
     }
 
     pub(crate) fn json_line(&self) -> String {

@@ -1,48 +1,67 @@
 //! Reads a queue page by page, and writes the lines of its export.
 
+use std::collections::BTreeMap;
+
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::export::{Census, FETCH_MAX, JobKey};
+use dsync_core::queue::export::{Census, Exported, FETCH_MAX, Order};
 use dsync_core::queue::{
-    IfExists, JobDetails, Limits, NewJob, Query, QueryResult, State, Stats, Totals,
+    IfExists, JobDetails, JobId, Limits, NewJob, Query, QueryResult, Stats, Totals,
 };
 use dsync_ops::queue::cron;
-use dsync_ops::queue::service::{fetch_details, fetch_report, get, query};
+use dsync_ops::queue::service::{fetch_details, fetch_report, find, query};
 
-use super::Sink;
 use super::format::{self, End, Head, Line, ScheduleLine, VERSION};
 use crate::ctx::Ctx;
 use crate::error::Result;
 
 /// A summary of what an export has written.
 #[derive(Debug, Default)]
-pub(super) struct Copied {
-    pub(super) counts: End,
-    pub(super) has_changed: bool,
+pub(crate) struct Copied {
+    pub(crate) counts: End,
+    pub(crate) has_changed: bool,
 }
 
 /// An export in progress.
-pub(super) struct Source<'a> {
+pub(crate) struct Source<'a> {
     ctx: &'a Ctx,
     queue: &'a Name,
-    sink: &'a mut Sink,
+    /// The statistics of the queue before the export.
+    before: &'a Stats,
+    write_line: &'a mut dyn FnMut(&str) -> Result<()>,
     copied: Copied,
+    /// Whether the queue has a group limit.
+    is_limited: bool,
+    /// The store's time when the first jobs were fetched.
+    begun_ms: Option<u64>,
+    /// The sequence numbers of the jobs that were fetched.
+    numbers: Vec<u64>,
+    /// The successors of omitted jobs. They have no position yet, so they are written last.
+    last: Vec<NewJob>,
 }
 
 impl<'a> Source<'a> {
-    pub(super) fn new(ctx: &'a Ctx, queue: &'a Name, sink: &'a mut Sink) -> Self {
-        Self { ctx, queue, sink, copied: Copied::default() }
+    pub(crate) fn new(
+        ctx: &'a Ctx,
+        before: &'a Stats,
+        write_line: &'a mut dyn FnMut(&str) -> Result<()>,
+    ) -> Self {
+        Self {
+            ctx,
+            queue: &before.queue,
+            before,
+            write_line,
+            copied: Copied::default(),
+            is_limited: false,
+            begun_ms: None,
+            numbers: Vec::new(),
+            last: Vec::new(),
+        }
     }
 
     /// Writes the whole export: the header, the jobs, the schedules and the end line.
-    pub(super) async fn write_export(
-        mut self,
-        with_dead: bool,
-        cluster: Option<String>,
-    ) -> Result<Copied> {
-        let ctx = self.ctx;
-        let queue = self.queue;
+    pub(crate) async fn write_export(mut self, cluster: Option<String>) -> Result<Copied> {
+        let Self { ctx, queue, before, .. } = self;
         ctx.renew_time();
-        let before = get(ctx, queue).await?.found;
         let settings = fetch_details(ctx, queue).await?.and_then(|details| details.settings);
         let report = fetch_report(ctx, queue, None).await?;
         let head = Head {
@@ -55,55 +74,58 @@ impl<'a> Source<'a> {
             warn_after_ms: report.as_ref().and_then(|it| it.warn_after_ms),
             deletes_dead_letters: report.is_some_and(|it| it.memory.deletes_dead_letters),
         };
-        self.sink.write(ctx, &Line::Export(head).json_line())?;
-        let keys = self.list_job_keys(with_dead).await?;
-        let is_limited = settings.is_some_and(|settings| settings.max_per_group > 0);
-        self.export_jobs(&keys, with_dead, is_limited).await?;
+        (self.write_line)(&Line::Export(head).json_line())?;
+        self.is_limited = settings.is_some_and(|settings| settings.max_per_group > 0);
+        let order = self.list_jobs(Census::new(queue.clone(), true)).await?;
+        self.export_jobs(&order).await?;
+        // A Redis that restarts or fails over invalidates its cursors, even in an idle queue.
+        let total = before.ready + before.delayed + before.leased + before.dead;
+        let is_short = u64::try_from(self.numbers.len()).is_ok_and(|fetched| fetched < total);
+        self.copied.has_changed = self.has_changed().await?;
+        if is_short || self.copied.has_changed {
+            let numbers = std::mem::take(&mut self.numbers);
+            let rest =
+                self.list_jobs(Census::remainder(queue.clone(), order.keys, numbers)).await?;
+            self.export_jobs(&rest).await?;
+        }
+        std::mem::take(&mut self.last).iter().try_for_each(|job| self.write(job))?;
         self.export_schedules().await?;
-        ctx.renew_time();
-        self.copied.has_changed =
-            activity_counters(&get(ctx, queue).await?.found) != activity_counters(&before);
-        self.sink.write(ctx, &Line::End(self.copied.counts).json_line())?;
+        (self.write_line)(&Line::End(self.copied.counts).json_line())?;
         Ok(self.copied)
     }
 
-    /// Returns the keys of all jobs, in export order.
-    async fn list_job_keys(&self, with_dead: bool) -> dsync_ops::Result<Vec<JobKey>> {
-        let read = |result| if let QueryResult::Census(page) = result { Some(page) } else { None };
-        let mut census = Census::new(self.queue.clone(), with_dead);
-        while let Some(next) = census.query() {
-            self.ctx.renew_time();
-            census.add_page(query(self.ctx, next, read).await?.found)?;
-        }
-        Ok(census.keys())
+    async fn has_changed(&self) -> Result<bool> {
+        self.ctx.renew_time();
+        let now = find(self.ctx, self.queue).await?;
+        Ok(now.is_none_or(|now| activity_counters(&now.found) != activity_counters(self.before)))
     }
 
-    /// Fetches the current state of the jobs in `keys` and writes it to the export. Skips jobs that
+    async fn list_jobs(&self, mut census: Census) -> Result<Order> {
+        let read = |result| if let QueryResult::Census(page) = result { Some(page) } else { None };
+        while let Some(next) = census.query() {
+            self.ctx.renew_time();
+            census.add_page(query(self.ctx, next, read).await?.found);
+        }
+        Ok(census.into_order())
+    }
+
+    /// Fetches the current state of the jobs in `order` and writes it to the export. Skips jobs that
     /// no longer exist.
-    async fn export_jobs(
-        &mut self,
-        mut keys: &[JobKey],
-        with_dead: bool,
-        is_limited: bool,
-    ) -> Result<()> {
+    async fn export_jobs(&mut self, order: &Order) -> Result<()> {
         let read = |result| {
             let QueryResult::Fetched(page) = result else { return None };
             (!page.jobs.is_empty()).then_some(page)
         };
-        let mut begun_ms = None;
-        let mut last = Vec::new();
-        while !keys.is_empty() {
+        let mut moves = order.moves.iter().peekable();
+        let mut moving: BTreeMap<_, _> = order.moves.iter().map(|it| (it.job, None)).collect();
+        let mut done = 0;
+        while done < order.keys.len() {
             self.ctx.renew_time();
-            let some = keys.iter().take(FETCH_MAX).cloned().collect();
-            let page =
-                query(self.ctx, Query::Fetch { queue: self.queue.clone(), keys: some }, read)
-                    .await?
-                    .found;
-            let elapsed_ms = page.now_ms.saturating_sub(*begun_ms.get_or_insert(page.now_ms));
+            let keys = order.keys.iter().skip(done).take(FETCH_MAX).cloned().collect();
+            let fetch = Query::Fetch { queue: self.queue.clone(), keys };
+            let page = query(self.ctx, fetch, read).await?.found;
             for job in page.jobs {
-                if let Some(job) =
-                    job.filter(|job| with_dead || job.details.view.state != State::Dead)
-                {
+                if let Some(job) = job {
                     let next =
                         self.fetch_next_job_with_same_id(&job.details, job.is_leaving()).await?;
                     if job.details.has_successor && next.is_none() {
@@ -111,17 +133,38 @@ impl<'a> Source<'a> {
                         // again.
                         break;
                     }
-                    if job.is_leaving() {
-                        last.extend(next);
-                    } else {
-                        self.write(&job.into_item(elapsed_ms, is_limited))?;
-                        next.map_or(Ok(()), |next| self.write(&next))?;
+                    let ready = self.export_job(job, next, page.now_ms)?;
+                    moving.entry(done).and_modify(|id| *id = ready);
+                }
+                done += 1;
+                while let Some(due) = moves.next_if(|it| it.after == done) {
+                    if let Some(id) = moving.remove(&due.job).flatten() {
+                        (self.write_line)(&Line::Move { id: id.to_string() }.json_line())?;
                     }
                 }
-                keys = keys.get(1..).unwrap_or_default();
             }
         }
-        last.iter().try_for_each(|item| self.write(item))
+        Ok(())
+    }
+
+    /// Writes a job and its successor. Returns the job's id if an import makes it ready.
+    fn export_job(
+        &mut self,
+        job: Exported,
+        next: Option<NewJob>,
+        now_ms: u64,
+    ) -> Result<Option<JobId>> {
+        self.numbers.push(job.number);
+        let elapsed_ms = now_ms.saturating_sub(*self.begun_ms.get_or_insert(now_ms));
+        if job.is_leaving() {
+            self.last.extend(next);
+            return Ok(None);
+        }
+        let job = job.into_item(elapsed_ms, self.is_limited);
+        self.write(&job)?;
+        next.map_or(Ok(()), |next| self.write(&next))?;
+        let is_dead = job.history.is_some_and(|past| past.cause.is_some());
+        Ok((job.delay_ms == 0 && job.at_ms.is_none() && !is_dead).then_some(job.id))
     }
 
     /// Fetches the job that is queued to run after `job` under the same id, if any. `is_leaving`
@@ -144,15 +187,14 @@ impl<'a> Source<'a> {
 
     fn write(&mut self, job: &NewJob) -> Result<()> {
         self.copied.counts.jobs += 1;
-        self.sink.write(self.ctx, &format::job_line(job))
+        (self.write_line)(&format::job_line(job))
     }
 
     async fn export_schedules(&mut self) -> Result<()> {
         self.ctx.renew_time();
         for schedule in cron::all(self.ctx, self.queue).await? {
             self.copied.counts.schedules += 1;
-            self.sink
-                .write(self.ctx, &Line::Schedule(ScheduleLine::from_view(&schedule)).json_line())?;
+            (self.write_line)(&Line::Schedule(ScheduleLine::from_view(&schedule)).json_line())?;
         }
         Ok(())
     }

@@ -6,10 +6,36 @@ use dsync_core::config::{NodeConfig, Store};
 use dsync_core::node::Role;
 use dsync_core::problem::{Explanation, Fix};
 
+use super::CannotStart;
 use crate::raft::storage::fs::Fs;
 use crate::raft::storage::log::holds_log;
 use crate::store::redis::LastUsed;
 use crate::telemetry::Recent;
+
+/// Stops a queue node that has used the other store, unless `STORE` says which one is meant. A
+/// stray or lost `REDIS_HOST` would otherwise hide all jobs of a node that looks healthy.
+pub(super) fn refuse_to_hide_jobs(config: &NodeConfig, fs: &dyn Fs) -> Result<(), CannotStart> {
+    if config.role != Role::Queue || config.is_store_explicit {
+        return Ok(());
+    }
+    let dir = &config.data_dir;
+    let (what, fix) = match config.store {
+        Store::Redis if has_log(config, fs) => (
+            format!(
+                "the settings name a Redis, but DATA_DIR {dir} has the jobs of an earlier run on Raft"
+            ),
+            "set STORE=raft to serve those jobs, or STORE=redis to leave them behind",
+        ),
+        Store::Raft if has_used_redis(config, fs) => (
+            format!(
+                "the settings name no Redis, but this node has kept its jobs in one before (DATA_DIR {dir})"
+            ),
+            "set REDIS_HOST and STORE=redis to serve those jobs, or STORE=raft to leave them behind",
+        ),
+        Store::Redis | Store::Raft => return Ok(()),
+    };
+    Err(CannotStart::config(Explanation::new(what).with_fix_in_message(Fix::start(fix))))
+}
 
 /// Warns if the STORE setting was changed or lost. The node is then healthy, but all its jobs or
 /// values seem to be gone.
@@ -26,10 +52,8 @@ fn explain_store_change(config: &NodeConfig, fs: &dyn Fs) -> Option<Explanation>
         Role::Queue => "jobs",
         Role::Cache => "values",
     };
-    let dir = Path::new(&config.data_dir);
-    // Read errors are ignored here; the code that needs the file reports them.
-    let has_log = holds_log(fs, &dir.join("log")).unwrap_or_default();
-    let dir = dir.display();
+    let has_log = has_log(config, fs);
+    let dir = &config.data_dir;
     match config.store {
         Store::Redis if has_log => Some(Explanation::new(format!(
             "this node keeps its {what} in Redis, but DATA_DIR {dir} still has {what} from an \
@@ -40,6 +64,11 @@ fn explain_store_change(config: &NodeConfig, fs: &dyn Fs) -> Option<Explanation>
              {dir}): the {what} in Redis are not copied")).with_fix_in_message(Fix::restart("set STORE=redis to use them"))),
         Store::Redis | Store::Raft => None,
     }
+}
+
+fn has_log(config: &NodeConfig, fs: &dyn Fs) -> bool {
+    // Read errors are ignored here; the code that needs the file reports them.
+    holds_log(fs, &Path::new(&config.data_dir).join("log")).unwrap_or_default()
 }
 
 fn has_used_redis(config: &NodeConfig, fs: &dyn Fs) -> bool {

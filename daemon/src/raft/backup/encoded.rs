@@ -23,6 +23,25 @@ pub(super) const PIECE: usize = 256 * 1024;
 /// Marks the trailer that records the memory usage of a state. Earlier versions ignore any bytes
 /// after the state.
 const MEMORY_TRAILER_MAGIC: [u8; 8] = *b"DSYNCMEM";
+/// Marks the trailer that records the memory limit of the nodes.
+const LIMIT_TRAILER_MAGIC: [u8; 8] = *b"DSYNCLIM";
+/// The size of all trailers: the limit, the cluster and the memory usage, in this order.
+pub(super) const TRAILERS_SIZE: usize = 48;
+
+/// Appends the memory limit of the nodes, so that equal nodes accept a state that exceeds it.
+pub(crate) fn with_limit_trailer(state: Encode, limit: u64) -> Encode {
+    Box::new(move |to| {
+        state(to)?;
+        to.write_all([LIMIT_TRAILER_MAGIC, limit.to_le_bytes()].as_flattened())
+    })
+}
+
+/// Returns the memory limit of the nodes that wrote a state, if its last bytes record it.
+pub(super) fn source_limit(end: Option<[u8; TRAILERS_SIZE]>) -> Option<u64> {
+    let end = end?;
+    let limit = end.rchunks(16).find_map(|trailer| trailer.strip_prefix(&LIMIT_TRAILER_MAGIC))?;
+    limit.try_into().ok().map(u64::from_le_bytes)
+}
 
 /// Appends the id of the cluster, so that `dsctl` does not replace the backup of one cluster with
 /// that of another.

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::ProposeError;
 use super::memory::Memory;
-use crate::raft::backup::{with_cluster_trailer, with_memory_trailer};
+use crate::raft::backup::{with_cluster_trailer, with_limit_trailer, with_memory_trailer};
 use crate::raft::engine::options::{EngineOptions, raft_config};
 use crate::raft::peers::network::PeerNetworkFactory;
 use crate::raft::peers::transport::Transport;
@@ -315,13 +315,14 @@ impl Core {
     pub(crate) fn backup(&self) -> (u64, u64, Encode) {
         let now_ms = self.leader_time().map_or(0, |(_, t)| t);
         let cluster = self.transport().cluster();
+        let limit = self.memory().limit;
         let replica = self.inner.shared.machine.lock();
         let machine = &replica.machine;
         (
             self.log_progress().applied,
             machine.now_ms(),
             with_memory_trailer(
-                with_cluster_trailer(machine.backup(now_ms), cluster),
+                with_cluster_trailer(with_limit_trailer(machine.backup(now_ms), limit), cluster),
                 machine.memory(),
             ),
         )

@@ -200,7 +200,7 @@ impl Server {
         if self.flush == Flush::Never {
             found.push(
                 "appendfsync is no: if its machine fails, half a minute of writes is lost; CONFIG \
-                 SET appendfsync everysec"
+                 SET appendfsync always"
                     .to_owned(),
             );
         }
@@ -223,7 +223,7 @@ impl Server {
         if self.flush == Flush::Never {
             return Some(
                 "it has appendfsync no, and cannot tell when a write is on its disk: CONFIG SET \
-                 appendfsync everysec"
+                 appendfsync always"
                     .to_owned(),
             );
         }

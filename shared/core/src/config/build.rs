@@ -142,6 +142,7 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
         absolute_names: absolute_node_host_names(values),
         data_dir,
         store,
+        is_store_explicit: values.get(Key::Store).is_some(),
         count_from,
         redis,
         timers,

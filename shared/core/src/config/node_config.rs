@@ -162,6 +162,8 @@ pub struct NodeConfig {
     pub data_dir: String,
     /// Where the role stores its state.
     pub store: Store,
+    /// Whether `STORE` is set. Otherwise the store follows from the settings of Redis.
+    pub is_store_explicit: bool,
     /// `COUNT_FROM`: the starting point of fencing tokens and versions, if this node founds a
     /// cluster.
     pub count_from: CountFrom,

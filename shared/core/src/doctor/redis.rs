@@ -267,7 +267,7 @@ fn check_eviction_and_persistence(redis: &RedisObservation) -> RedisFinding {
         let check = Check::warn("DS-REDIS-010", text).with_fix(suggest_redis_config_set(
             at,
             "appendfsync",
-            "everysec",
+            "always",
         ));
         return Some((check, "appendfsync no".to_owned()));
     }

@@ -186,6 +186,21 @@ impl Usage {
         self.used.saturating_add(more) <= self.limit.saturating_add(2 * self.margin())
     }
 
+    /// Returns how many bytes count against the hard limit for a backup that needs `bytes`, and is
+    /// from nodes whose limit was `source_limit`.
+    ///
+    /// Accepted work can take a state beyond the hard limit. What equal nodes have held, these can
+    /// hold too, so such a backup only requires that they are almost empty.
+    pub fn charge_for_backup(self, bytes: u64, source_limit: Option<u64>) -> u64 {
+        // Equal machines differ slightly in the memory that they report.
+        let slack = self.limit / 64;
+        if source_limit.is_some_and(|source| source <= self.limit.saturating_add(slack)) {
+            bytes.min(self.limit.saturating_add(2 * self.margin() - slack))
+        } else {
+            bytes
+        }
+    }
+
     /// Returns the memory limit for cache keys: `configured`, capped at the eviction threshold of
     /// the majority's limit.
     pub fn cache_key_limit(self, configured: u64) -> u64 {
@@ -266,6 +281,16 @@ mod tests {
     fn hard_limit_is_a_quarter_above_the_limit() {
         let usage = |used| Usage { used, own: 800, limit: 800 };
         assert!(usage(1_000).fits_hard_limit(0) && !usage(1).fits_hard_limit(1_000));
+    }
+
+    #[test]
+    fn an_overfull_backup_fits_only_empty_nodes_that_are_as_large_as_its_source() {
+        let fits = |used, source_limit| {
+            let usage = Usage { used, own: 6_400, limit: 6_400 };
+            usage.fits_hard_limit(usage.charge_for_backup(10_000, source_limit))
+        };
+        assert!(fits(100, Some(6_400)) && fits(0, Some(6_500)));
+        assert!(!fits(200, Some(6_400)) && !fits(0, Some(7_000)) && !fits(0, None));
     }
 
     #[test]

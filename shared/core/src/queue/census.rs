@@ -82,7 +82,8 @@ impl Queue {
         let mut jobs = Vec::new();
         let mut bytes = 0;
         for JobKey(key) in keys.iter().take(SCAN_PAGE) {
-            let job = id_from_key(key).and_then(|id| self.job(&id)).map(|job| {
+            let number = id_from_key(key).and_then(|id| self.order.find(&id));
+            let job = number.and_then(|no| Some((no, self.jobs.get(no)?))).map(|(number, job)| {
                 let standing = match job.extra.as_deref() {
                     Some(extra) if extra.has_begun => Standing::Begun,
                     Some(extra) if extra.place != Place::Outside => Standing::Joined,
@@ -93,7 +94,7 @@ impl Queue {
                 let has_default_attempts = job.max_attempts.is_default();
                 let retry_for_ms =
                     job.retry_until_ms().map_or(0, |at| at.saturating_sub(time.0).max(1));
-                Exported { details, standing, is_superseded, has_default_attempts, retry_for_ms }
+                Exported { details, standing, is_superseded, has_default_attempts, retry_for_ms, number }
             });
             bytes += job.as_ref().map_or(0, |job| job.details.size());
             jobs.push(job);

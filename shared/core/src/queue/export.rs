@@ -3,6 +3,9 @@
 //! Jobs move between states and positions, so iterating by state or position could miss some. A
 //! [`Census`] therefore lists the jobs by id and determines their order. Each job is then fetched
 //! in its current state, and converted to a push that recreates it.
+//!
+//! A dead letter moves to another id when its id is reused, and may then be missed. So if the queue
+//! has changed, a second census lists [the remainder](Census::remainder).
 
 mod order;
 
@@ -12,14 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{History, JobDetails, LONG_DELAY_MAX_MS, NewJob, Query, Standing, State};
 use crate::compat::record::Record;
-use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 
 /// Maximum number of keys that one `Fetch` reads.
 pub const FETCH_MAX: usize = super::lookup::SCAN_PAGE;
-
-/// Maximum number of passes of a census, which restarts if dead letters were redriven meanwhile.
-const PASSES_MAX: u32 = 5;
 
 /// A store-specific key that identifies a job.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -52,9 +51,6 @@ pub struct CensusPage {
     /// The next entries of the ready lists, each with its priority. If a job has several entries,
     /// the last one wins. Pops between two pages can cause entries to be skipped.
     pub ready: Vec<(u8, JobKey)>,
-    /// The queue's total number of redriven jobs, if the store lists dead letters separately. In
-    /// such a store, a concurrent redrive can cause a job to be missed.
-    pub redriven: u64,
     /// The cursor of the next page, or `None` on the last page.
     pub next: Option<Vec<u8>>,
 }
@@ -76,6 +72,9 @@ pub struct Exported {
     /// The remainder of [`NewJob::retry_for_ms`], at least 1, or 0 if that does not apply.
     #[record(tag = 2, since = 7)]
     pub retry_for_ms: u64,
+    /// The job's sequence number, which it keeps even if its id changes.
+    #[record(tag = 3, since = 7)]
+    pub number: u64,
 }
 
 /// The result of a `Fetch`.
@@ -99,9 +98,26 @@ pub struct Census {
     /// The jobs found so far, each with its position among the ready jobs if known.
     jobs: BTreeMap<JobKey, (Counted, Option<u64>)>,
     positions: u64,
-    /// The queue's redrive counter at the start of this pass.
-    redriven: Option<u64>,
-    passes: u32,
+    /// The sorted keys and sequence numbers of the jobs to leave out.
+    known: (Vec<JobKey>, Vec<u64>),
+}
+
+/// The order in which an import must push the jobs to restore the queue.
+#[derive(Debug, Default)]
+pub struct Order {
+    /// The keys of all jobs.
+    pub keys: Vec<JobKey>,
+    /// The ready jobs that are pushed early for the sake of their group, in the order of their moves.
+    pub moves: Vec<Move>,
+}
+
+/// A job that must move behind the other ready jobs during an import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Move {
+    /// The job's index in [`Order::keys`].
+    pub job: usize,
+    /// The number of keys that precede the move.
+    pub after: usize,
 }
 
 impl Census {
@@ -109,7 +125,15 @@ impl Census {
     pub fn new(queue: Name, with_dead: bool) -> Self {
         let cursor = Some(Vec::new());
         let jobs = BTreeMap::new();
-        Self { queue, with_dead, cursor, jobs, positions: 0, redriven: None, passes: 1 }
+        Self { queue, with_dead, cursor, jobs, positions: 0, known: Default::default() }
+    }
+
+    /// Creates a census of the jobs that an export has missed so far. It has asked for `keys`, and
+    /// received the jobs with `numbers`.
+    pub fn remainder(queue: Name, mut keys: Vec<JobKey>, mut numbers: Vec<u64>) -> Self {
+        keys.sort_unstable();
+        numbers.sort_unstable();
+        Self { known: (keys, numbers), ..Self::new(queue, true) }
     }
 
     /// Returns the query for the next page, or `None` once all pages have been read.
@@ -120,12 +144,13 @@ impl Census {
     }
 
     /// Adds the jobs of `page` to the census and advances the cursor.
-    ///
-    /// # Errors
-    /// Returns `Conflict` if dead letters were redriven during every pass.
-    pub fn add_page(&mut self, page: CensusPage) -> Result<(), Fault> {
+    pub fn add_page(&mut self, page: CensusPage) {
+        let (keys, numbers) = &self.known;
         for mut job in page.jobs {
-            self.jobs.insert(JobKey(std::mem::take(&mut job.key.0)), (job, None));
+            if keys.binary_search(&job.key).is_err() && numbers.binary_search(&job.number).is_err()
+            {
+                self.jobs.insert(JobKey(std::mem::take(&mut job.key.0)), (job, None));
+            }
         }
         for (priority, key) in page.ready {
             self.positions += 1;
@@ -135,23 +160,11 @@ impl Census {
                 *position = Some(self.positions);
             }
         }
-        let is_whole = *self.redriven.get_or_insert(page.redriven) == page.redriven;
         self.cursor = page.next;
-        if self.cursor.is_some() || is_whole || !self.with_dead {
-            return Ok(());
-        }
-        if self.passes == PASSES_MAX {
-            let text = "the export could miss jobs because dead letters are being redriven";
-            return Err(
-                Fault::new(Code::Conflict, text).hint("retry when the redrive has finished")
-            );
-        }
-        (self.cursor, self.redriven, self.passes) = (Some(Vec::new()), None, self.passes + 1);
-        Ok(())
     }
 
-    /// Returns the job keys in the order in which an import must push them to restore the queue.
-    pub fn keys(self) -> Vec<JobKey> {
+    /// Returns the jobs in the order of an import.
+    pub fn into_order(self) -> Order {
         order::sort_for_export(
             self.jobs.into_iter().map(|(key, (job, at))| (Counted { key, ..job }, at)).collect(),
         )

@@ -62,14 +62,11 @@ impl Export {
         self.part = match std::mem::replace(&mut self.part, Part::Over) {
             Part::Census(mut census) => match census.query().map(|query| site.ask(query)) {
                 Some(QueryResult::Census(page)) => {
-                    // An export is allowed to fail, but not to miss a job.
-                    if census.add_page(page).is_err() {
-                        return Ok(false);
-                    }
+                    census.add_page(page);
                     Part::Census(census)
                 }
                 Some(other) => panic!("{other:?} is no page"),
-                None => Part::Fetch(census.keys().into()),
+                None => Part::Fetch(census.into_order().keys.into()),
             },
             Part::Fetch(keys) => self.fetch(site, keys, ledger.settings.max_per_group > 0),
             Part::Scan(states, cursor) => self.scan(site, states, cursor),

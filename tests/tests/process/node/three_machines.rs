@@ -195,7 +195,7 @@ async fn a_node_configured_for_a_different_store_refuses_jobs() {
     let node = cluster.node(2);
     node.edit_env_file(
         "LOG_FORMAT=text",
-        &format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port()),
+        &format!("STORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port()),
     );
     node.spawn();
     let is_refused = async || {

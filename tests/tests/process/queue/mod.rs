@@ -1,6 +1,8 @@
 //! The queue service: commands, workers, backups and full stores.
 
 mod full;
+mod other_store;
+mod queue_backups;
 mod queue_cli;
 mod queue_export;
 mod queue_lines;

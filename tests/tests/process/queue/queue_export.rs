@@ -14,11 +14,11 @@ use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, Run, binaries, dsctl};
 use serde_json::{Value, json};
 
-async fn start_on_raft() -> Cluster {
+pub(super) async fn start_on_raft() -> Cluster {
     Cluster::start_plan(Plan { size: 1, role: Some(Role::Queue), ..Plan::default() }).await
 }
 
-async fn start_on_redis(redis: &Redis) -> Cluster {
+pub(super) async fn start_on_redis(redis: &Redis) -> Cluster {
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
     let plan = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
@@ -29,13 +29,13 @@ async fn start_on_redis(redis: &Redis) -> Cluster {
 }
 
 /// Runs `dsctl queue … -o json`. Within an argument, `~` stands for a space.
-async fn run_queue(cluster: &Cluster, line: &str) -> Run {
+pub(super) async fn run_queue(cluster: &Cluster, line: &str) -> Run {
     let words: Vec<_> = line.split(' ').map(|word| word.replace('~', " ")).collect();
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     cluster.dsctl(&[&["queue"], &words[..], &["-o", "json"]].concat()).await
 }
 
-fn file_path(cluster: &Cluster, name: &str) -> String {
+pub(super) fn file_path(cluster: &Cluster, name: &str) -> String {
     cluster.folder().join(name).to_str().unwrap().to_owned()
 }
 
@@ -73,7 +73,7 @@ async fn add_delivered_jobs(cluster: &Cluster) {
 }
 
 /// Fills the queue `q` with every kind of job, setting, limit and schedule.
-async fn populate_queue(cluster: &Cluster) {
+pub(super) async fn populate_queue(cluster: &Cluster) {
     let run = async |line: &str| run_queue(cluster, line).await.ok();
     run("create q --lease 2m --max-attempts 7 --backoff 3s --retention 2h").await;
     run("limit q --max-per-group 1 --dedup 5m --max-in-flight 50").await;
@@ -101,9 +101,9 @@ async fn populate_queue(cluster: &Cluster) {
 
 /// Exports `q`, and returns the file's path and lines. Remaining delays and TTLs are rounded up to
 /// hours, so that exports made at different times compare equal.
-async fn export(cluster: &Cluster, name: &str) -> (String, Vec<Value>) {
+pub(super) async fn export(cluster: &Cluster, name: &str) -> (String, Vec<Value>) {
     let path = file_path(cluster, name);
-    let summary = run_queue(cluster, &format!("export q {path} --dead")).await.ok();
+    let summary = run_queue(cluster, &format!("export q {path}")).await.ok();
     let told = ["jobs", "schedules", "changed"].map(|field| summary[field].clone());
     assert_eq!(told, [json!(2_411), json!(2), json!(false)]);
     let mut lines = parse_jsonl(&fs::read_to_string(&path).unwrap());
@@ -118,7 +118,7 @@ async fn export(cluster: &Cluster, name: &str) -> (String, Vec<Value>) {
 }
 
 /// Checks the lines against `populate_queue`, so that two incomplete exports cannot pass as equal.
-fn assert_export_is_complete(lines: &[Value]) {
+pub(super) fn assert_export_is_complete(lines: &[Value]) {
     let expected = [
         ("running", json!({"attempts": 0, "group": "h", "time_limit_ms": 3_600_000})),
         ("running", json!({"retention_ms": 86_400_000, "max_attempts": 7, "backoff_ms": 3_000})),
@@ -277,6 +277,43 @@ async fn export_includes_every_job_despite_concurrent_pops_and_releases() {
             lines.iter().filter_map(|line| line["id"].as_str()?.parse().ok()).collect();
         ids.sort_unstable();
         assert!(ids.iter().copied().eq(0..10_000), "{} jobs", ids.len());
+    }
+}
+
+#[tokio::test]
+async fn an_import_keeps_the_order_of_jobs_that_joined_their_group_late() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    for cluster in [start_on_raft().await, start_on_redis(&redis).await] {
+        let run = async |line: &str| run_queue(&cluster, line).await.ok();
+        run("push q x --id redriven --group g").await;
+        run(&format!("reject q {}", pop(&cluster, "redriven").await)).await;
+        run("push q x --id delayed --group g --delay 1h").await;
+        run("push q x --id first --group g").await;
+        run("push q x --id plain").await;
+        run("job reschedule q delayed --delay 0s").await;
+        run("dlq redrive q redriven").await;
+        run("push q x --id urgent --group g --priority 9").await;
+        run("push q x --id last").await;
+        let path = file_path(&cluster, "jobs");
+        run(&format!("export q {path} --dead")).await;
+
+        let delivered = async |queue: &str| {
+            let user = QueueTestClient::new(cluster.client("user"), queue);
+            let mut all = Vec::new();
+            while let [job] = &user.pop(1, Duration::from_secs(600), Duration::ZERO).await[..] {
+                all.push(job.receipt.id.to_string());
+                user.ack(vec![job.receipt.clone()]).await;
+            }
+            all.join(" ")
+        };
+        for queue in ["copy", "copy", "limited"] {
+            run(&format!("import {queue} {path}")).await;
+        }
+        assert_eq!(delivered("copy").await, "urgent first plain delayed redriven last");
+        // A limit of 1 runs the group in the order of its pushes, which must have survived too.
+        run("limit q --max-per-group 1").await;
+        run("limit limited --max-per-group 1").await;
+        assert_eq!(delivered("limited").await, delivered("q").await);
     }
 }
 

@@ -109,10 +109,10 @@ async fn backup_reports_the_roles_whose_data_is_in_redis() {
     let saved = cluster.dsctl(&["backup", &file, "-o", "json"]).await.ok();
     assert_eq!(
         (part_names(&saved), &saved["in_redis"]),
-        (vec!["lock"], &json!(["queue", "cache"]))
+        (vec!["lock", "queue"], &json!(["cache"]))
     );
     let told = cluster.dsctl(&["backup", &file]).await;
-    assert!(told.to_string().contains("queue and cache nodes keep their data in Redis"), "{told}");
+    assert!(told.to_string().contains("the cached values, which are in Redis"), "{told}");
 
     // Restoring changes nothing if the backup has roles that this cluster stores in Redis.
     let other = machines::start(1, "").await;

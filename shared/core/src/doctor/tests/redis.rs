@@ -151,7 +151,7 @@ fn redis_without_aof_fsync_is_a_warning() {
     let root = assert_root_cause_is(&observed, Verdict::Degraded, "DS-REDIS-010", Some("queue-1"))
         .root_cause
         .unwrap();
-    assert!(root.fix.contains("appendfsync everysec"), "{root:?}");
+    assert!(root.fix.contains("appendfsync always"), "{root:?}");
 }
 
 #[test]

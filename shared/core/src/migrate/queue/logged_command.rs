@@ -134,9 +134,13 @@ impl From<Logged> for Command {
             Logged::ClearFence(name) => Self::ClearFence { name },
             Logged::SwapSchedule(swap) => swap.into_command(0),
             Logged::SetClock(offset_ms) => Self::SetClock { offset_ms },
-            Logged::Enqueue(OldPush { jobs, is_basic, is_follow_up, trace }) => {
-                Self::Push(Push { jobs, is_follow_up, trace, is_format1: is_basic })
-            }
+            Logged::Enqueue(OldPush { jobs, is_basic, is_follow_up, trace }) => Self::Push(Push {
+                jobs,
+                is_follow_up,
+                trace,
+                is_format1: is_basic,
+                ..Push::default()
+            }),
             Logged::Finish(ack) => Self::Ack(ack),
             Logged::Adjust(change) => Self::Adjust(change),
             Logged::Postpone(postpone) => Self::Postpone(postpone),

@@ -24,6 +24,10 @@ pub struct Push {
     /// job that is being cancelled. Nodes refuse such a push from a client.
     #[record(tag = 3, since = 7)]
     pub(crate) is_format1: bool,
+    /// Whether the jobs are from a backup. Redis then accepts them beyond `maxmemory`, as it does when
+    /// it loads its own files, because accepted work may have taken it there before.
+    #[record(tag = 4, since = 7)]
+    pub is_restore: bool,
 }
 
 /// Requeues jobs with a delay, without counting the delivery as an attempt.
@@ -116,6 +120,17 @@ impl Command {
     #[doc(hidden)]
     pub fn is_push_from_running_job(&self) -> bool {
         matches!(self.plain(), Self::Push(push) if push.is_follow_up)
+    }
+
+    /// Builds a push of jobs from a backup, which only an admin may send.
+    #[doc(hidden)]
+    pub fn restoring_push(jobs: Vec<NewJob>) -> Self {
+        Self::Push(Push { jobs, is_follow_up: true, is_restore: true, ..Push::default() })
+    }
+
+    /// Returns whether this command is [a push of jobs from a backup](Push::is_restore).
+    pub(in crate::queue) fn is_restoring_push(&self) -> bool {
+        matches!(self.plain(), Self::Push(push) if push.is_restore)
     }
 
     /// Builds a command that pushes `jobs`.

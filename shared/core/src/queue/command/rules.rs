@@ -68,6 +68,9 @@ impl Command {
         let manage = |name| Spec::new(name, Admin, Manage, WITHIN_ONCE);
         let internal = |name| Spec::new(name, Admin, Manage, Idempotent).unaudited();
         match self {
+            Self::Push(push) if push.is_restore => {
+                Spec { since: push.since(), right: Admin, ..push_spec(push) }.unaudited()
+            }
             Self::Push(push) => Spec { since: push.since(), ..push_spec(push) },
             // A pop with a shorter lease is forgotten earlier, but its jobs have been requeued by
             // then.

@@ -2,12 +2,13 @@
 //!
 //! An import pushes the jobs in this order, which determines their order within each priority,
 //! among the dead letters, and within each group. These orders can conflict, for example when the
-//! later of two jobs has failed and returned to the head. The group's order then takes precedence.
+//! later of two jobs has failed and returned to the head, or the earlier one was delayed. The jobs
+//! are then pushed in the group's order, and a ready job is moved when its turn in the queue comes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Counted, JobKey};
+use super::{Counted, JobKey, Move, Order};
 use crate::protocol::name::Name;
 use crate::queue::State;
 
@@ -16,16 +17,16 @@ type Sequence = VecDeque<usize>;
 
 /// Returns the job keys in export order. Each input job is paired with its position among the ready
 /// jobs, if known.
-pub(super) fn sort_for_export(mut all: Vec<(Counted, Option<u64>)>) -> Vec<JobKey> {
+pub(super) fn sort_for_export(mut all: Vec<(Counted, Option<u64>)>) -> Order {
     // After this sort, a smaller index means an earlier push.
     all.sort_unstable_by_key(|(job, _)| job.number);
-    let order = Merge::new(&all).run(split_by_priority_and_state(&all));
+    let (order, moves) = Merge::new(&all).run(split_by_priority_and_state(&all));
     let mut take = |at| {
         Some(JobKey(std::mem::take(
             &mut all.get_mut(at).map(|(job, _): &mut (Counted, _)| job)?.key.0,
         )))
     };
-    order.into_iter().filter_map(&mut take).collect()
+    Order { keys: order.into_iter().filter_map(&mut take).collect(), moves }
 }
 
 /// Splits the jobs into ordered sequences: one per priority (highest first), one for the delayed
@@ -79,6 +80,8 @@ struct Merge<'a> {
     groups: BTreeMap<&'a Name, Members>,
     is_written: Vec<bool>,
     order: Vec<usize>,
+    /// The ready and leased jobs that were written before their turn, each with its index in `order`.
+    early: BTreeMap<usize, usize>,
 }
 
 impl<'a> Merge<'a> {
@@ -91,20 +94,23 @@ impl<'a> Merge<'a> {
                 members.bound.extend((job.state != State::Delayed).then_some(at));
             }
         }
-        Self { jobs, groups, is_written: vec![false; jobs.len()], order: Vec::new() }
+        let is_written = vec![false; jobs.len()];
+        Self { jobs, groups, is_written, order: Vec::new(), early: BTreeMap::new() }
     }
 
-    fn run(mut self, mut sequences: Vec<Sequence>) -> Vec<usize> {
+    fn run(mut self, mut sequences: Vec<Sequence>) -> (Vec<usize>, Vec<Move>) {
+        let mut moves = Vec::new();
         loop {
             for sequence in &mut sequences {
                 while sequence.front().is_some_and(|at| self.is_written.get(*at) == Some(&true)) {
-                    sequence.pop_front();
+                    let early = sequence.pop_front().and_then(|at| self.early.remove(&at));
+                    moves.extend(early.map(|job| Move { job, after: self.order.len() }));
                 }
             }
             let mut heads = sequences.iter().filter_map(|sequence| sequence.front().copied());
             let first = heads.clone().next();
             let Some(next) = heads.find(|at| self.can_export_job_next(*at)).or(first) else {
-                return self.order;
+                return (self.order, moves);
             };
             self.write(next);
         }
@@ -130,9 +136,13 @@ impl<'a> Merge<'a> {
         } else {
             self.order.push(at);
         }
-        for at in self.order.iter().skip(from) {
-            if let Some(is_written) = self.is_written.get_mut(*at) {
+        for (index, written) in self.order.iter().enumerate().skip(from) {
+            if let Some(is_written) = self.is_written.get_mut(*written) {
                 *is_written = true;
+            }
+            let state = self.jobs.get(*written).map(|(job, _)| job.state);
+            if *written != at && matches!(state, Some(State::Ready | State::Leased)) {
+                self.early.insert(*written, index);
             }
         }
     }
@@ -142,7 +152,8 @@ impl<'a> Merge<'a> {
 mod tests {
     use super::*;
 
-    /// Returns the export order of jobs given as (group and number, state, priority, position).
+    /// Returns the export order of jobs given as (group and number, state, priority, position). A
+    /// `>` marks a move.
     fn order(jobs: &[(&str, State, u8, Option<u64>)]) -> String {
         let job = |(text, state, priority, position): &(&str, State, u8, Option<u64>)| {
             let (group, number) = text.split_at(1);
@@ -153,8 +164,13 @@ mod tests {
             let priority = *priority;
             (Counted { key, number, state, priority, time_ms: 0, group }, *position)
         };
-        let keys = sort_for_export(jobs.iter().map(job).collect()).into_iter();
-        keys.map(|key| String::from_utf8(key.0).unwrap()).collect::<Vec<_>>().join(" ")
+        let Order { keys, moves } = sort_for_export(jobs.iter().map(job).collect());
+        let mut words: Vec<_> =
+            keys.into_iter().map(|key| String::from_utf8(key.0).unwrap()).collect();
+        for Move { job, after } in moves.into_iter().rev() {
+            words.insert(after, format!(">{}", words[job]));
+        }
+        words.join(" ")
     }
 
     #[test]
@@ -170,9 +186,10 @@ mod tests {
     }
 
     #[test]
-    fn group_order_wins_when_it_conflicts_with_delivery_order() {
-        let jobs = [("a1", State::Ready, 0, Some(2)), ("a2", State::Ready, 0, Some(1))];
-        assert_eq!(order(&jobs), "a1 a2");
+    fn a_job_that_is_pushed_early_for_its_group_is_moved_back() {
+        let ready = |text, position| (text, State::Ready, 0, Some(position));
+        let jobs = [ready("a2", 1), ready("_3", 2), ready("a1", 3), ready("_4", 4)];
+        assert_eq!(order(&jobs), "a1 a2 _3 >a1 _4");
     }
 
     #[test]

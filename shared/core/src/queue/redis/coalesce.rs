@@ -51,8 +51,12 @@ pub(super) fn group_into_runs(commands: &[Command]) -> Vec<Run> {
         };
         let more = command.size();
         let fits = size + items <= BATCH_MAX && bytes + more <= BATCH_BYTES_MAX;
+        // Only the jobs of a restore may ignore the memory limit.
+        let previous = all.last().and_then(|run| commands.get(*run.places.last()?));
+        let is_alike =
+            previous.map(Command::is_restoring_push) == Some(command.is_restoring_push());
         match all.last_mut() {
-            Some(run) if joins(run) && fits => {
+            Some(run) if joins(run) && fits && is_alike => {
                 (size, bytes) = (size + items, bytes + more);
                 run.places.push(place);
             }

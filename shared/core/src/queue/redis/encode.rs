@@ -36,6 +36,7 @@ pub(super) fn operation(command: &Command) -> Operation {
     let batched = |letter, kind| Operation { letter, kind, is_long: false };
     let single = |letter| batched(letter, Kind::Single);
     match command {
+        Command::Push(push) if push.is_restore => batched("I", Kind::Push),
         Command::Push(push) if push.is_follow_up => batched("Q", Kind::Push),
         Command::Push(_) => batched("P", Kind::Push),
         Command::Pop { .. } => batched("T", Kind::Pop),

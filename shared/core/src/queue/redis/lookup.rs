@@ -77,7 +77,7 @@ pub(super) fn decode_scan(answer: Reply, now: u64) -> Read<QueryResult> {
 }
 
 pub(super) fn decode_census(answer: Reply) -> Read<CensusPage> {
-    let [jobs, priority, ready, redriven, next] = answer.array()?;
+    let [jobs, priority, ready, next] = answer.array()?;
     let counted = |job: Reply| {
         let job = job.bytes()?;
         let mut bytes = Bytes(&job);
@@ -94,14 +94,13 @@ pub(super) fn decode_census(answer: Reply) -> Read<CensusPage> {
     Ok(CensusPage {
         jobs: jobs.list()?.into_iter().map(counted).collect::<Read<_>>()?,
         ready: ready.bytes()?.chunks(16).map(|id| (priority, JobKey(id.to_vec()))).collect(),
-        redriven: redriven.count()?,
         next: next.non_nil().map(Reply::bytes).transpose()?,
     })
 }
 
 pub(super) fn decode_exported_jobs(answer: Reply, now_ms: u64) -> Read<Fetched> {
     let exported = |job: Reply| {
-        let [found, standing, superseded, attempts, retry_for] = job.array()?;
+        let [found, standing, superseded, attempts, retry_for, number] = job.array()?;
         let standing = STANDINGS.get(usize::try_from(standing.count()?).unwrap_or(usize::MAX));
         let has_default_attempts = attempts.count()? == u64::from(AttemptLimit::DEFAULT.0);
         Ok(Exported {
@@ -110,6 +109,7 @@ pub(super) fn decode_exported_jobs(answer: Reply, now_ms: u64) -> Read<Fetched> 
             is_superseded: superseded.count()? > 0,
             has_default_attempts,
             retry_for_ms: if has_default_attempts { retry_for.count()? } else { 0 },
+            number: number.count()?,
         })
     };
     let jobs = answer.list()?.into_iter().map(|job| job.non_nil().map(exported).transpose());

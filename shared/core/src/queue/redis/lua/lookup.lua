@@ -67,12 +67,9 @@ local function awaited()
   return find_generation(ARGV[3]) or find_generation(ARGV[5])
 end
 
--- MEMBER, state1, time8 and group (1+) of some jobs of `b` or `d`, from that cursor of Redis; and the next one.
-local function count_jobs(key, cursor, bytes)
-  -- Redis hands over whole records.
-  local most = floor(READ_BYTES / 2 * call('HLEN', key) / max(bytes, 1))
-  local after, found = unpack(call('HSCAN', key, cursor, 'COUNT', max(1, min(most, SCAN_PAGE))))
-  local jobs = {}
+-- Adds MEMBER, state1, time8 and group (1+) of some jobs of `b` or `d` to `jobs`. Returns the next cursor of Redis.
+local function count_jobs(jobs, key, cursor, share)
+  local after, found = unpack(call('HSCAN', key, cursor, 'COUNT', max(1, floor(share * call('HLEN', key)))))
   for at = 1, #found, 2 do
     local id, record, state, time, _ = found[at], found[at + 1], 'x', 0, nil
     if key == D then time, _, _, record = open_dead(record) end
@@ -84,31 +81,44 @@ local function count_jobs(key, cursor, bytes)
     local group = value and cmsgpack.unpack(value).group or ''
     jobs[#jobs + 1] = member .. state .. pack('>I8', time) .. char(#group) .. group
   end
-  return jobs, after
+  return after
+end
+
+-- Returns the cursor of HSCAN that has advanced less. Cursors count with their bits reversed, and 0 is the end.
+local function earlier_cursor(one, other)
+  if one == '0' or other == '0' then return one == '0' and other or one end
+  local left, right = tonumber(one), tonumber(other)
+  while left ~= right and left % 2 == right % 2 do left, right = floor(left / 2), floor(right / 2) end
+  return left % 2 == 0 and one or other
 end
 
 -- A page of a census from the cursor ARGV[3], with the dead letters if ARGV[4] says so: jobs; a priority, and ids from
--- its list; the total of redrives; the next cursor, or false. A cursor is b, d or a priority, and a number.
+-- its list; the next cursor, or false. A cursor is b or a priority, and a number.
 local function census()
-  local part, at = string.match(ARGV[3], '^([bd%d])(%d+)$')
+  local part, at = string.match(ARGV[3], '^([b%d])(%d+)$')
   if not part then part, at = 'b', '0' end
   load_state(load_of(base) or string.rep('\0', 160))
-  if part == 'b' or part == 'd' then
-    local jobs, after = count_jobs(part == 'b' and B or D, at, part == 'b' and s.bytes or s.dead_bytes)
-    if after == '0' then part = part == 'b' and ARGV[4] == '1' and 'd' or '9' end
-    return { jobs, 0, '', s.redriven, part .. after }
+  if part == 'b' then
+    -- Redis hands over whole records, so their size limits a page too.
+    local count = call('HLEN', B) + call('HLEN', D)
+    local jobs, share = {}, min(SCAN_PAGE / max(count, 1), READ_BYTES / 2 / max(s.bytes + s.dead_bytes, 1))
+    -- A cursor is a position among the hash values of ids, whatever the size of the table. Both hashes are read from
+    -- the same position in one call, so a job is listed even if it keeps moving between them.
+    local after = count_jobs(jobs, B, at, share)
+    if ARGV[4] == '1' then after = earlier_cursor(after, count_jobs(jobs, D, at, share)) end
+    return { jobs, 0, '', (after == '0' and '9' or 'b') .. after }
   end
   at = min(tonumber(at), NEVER)
   for priority = tonumber(part), 0, -1 do
     local ids = call('LRANGE', base .. 'r' .. priority, integer(at), integer(at + CENSUS_PAGE - 1))
-    if #ids > 0 then return { {}, priority, concat(ids), s.redriven, priority .. integer(at + #ids) } end
+    if #ids > 0 then return { {}, priority, concat(ids), priority .. integer(at + #ids) } end
     at = 0
   end
-  return { {}, 0, '', s.redriven, false }
+  return { {}, 0, '', false }
 end
 
 -- The first jobs of the ids from ARGV[3] on, each with its standing, whether it is superseded, its stored limit of
--- attempts and the time that is left for its retries; false: it is gone.
+-- attempts, the time that is left for its retries, and its number; false: it is gone.
 local function fetch_jobs()
   local items, bytes = {}, 0
   is_whole = true
@@ -119,7 +129,8 @@ local function fetch_jobs()
       local answer, size, extra = details(found)
       local standing = (extra.begun and 2) or ((extra.admitted or extra.waiting) and 1) or 0
       local most, retry_for = unpackb('>I4', found[3], 26), extra.retry_until and max(extra.retry_until - now, 1) or 0
-      items[at - 2], bytes = { answer, standing, extra.superseded and 1 or 0, most, retry_for }, bytes + size
+      local number = unpackb('>I6', found[3])
+      items[at - 2], bytes = { answer, standing, extra.superseded and 1 or 0, most, retry_for, number }, bytes + size
     end
     if bytes >= SCAN_BYTES then break end
   end

@@ -41,6 +41,11 @@ local function run(letter, at)
     return run(ARGV[at + 3], at + 4)
   end
   if letter == 'A' then return ack(at) end
+  if letter == 'I' then
+    -- The jobs of a backup may exceed `maxmemory`.
+    full = false
+    return need('push').run(at)
+  end
   if letter == 'G' then return need('settle').give_back(at) end
   if PART[letter] == 'push' or letter == 'Y' then full = is_refused(letter, at) end
   local part = PART[letter]

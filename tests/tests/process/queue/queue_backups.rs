@@ -1,0 +1,177 @@
+//! The jobs in `dsctl backup` and `dsctl restore`: with Redis, under load, and with full memory.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Read as _;
+use std::process::Stdio;
+use std::time::Duration;
+
+use dsync_core::queue::{Command, IfExists, NewJob};
+use dsync_tests::jobs::QueueTestClient;
+use dsync_tests::jobs::test_client::{job, receipts};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use serde_json::{Value, json};
+
+use super::queue_export::{
+    assert_export_is_complete, export, file_path, populate_queue, run_queue, start_on_raft,
+    start_on_redis,
+};
+use crate::raft::memory::small_queue_plan;
+
+const LEASE: Duration = Duration::from_secs(600);
+
+async fn back_up(cluster: &Cluster) -> String {
+    let file = file_path(cluster, "dsync.backup");
+    cluster.dsctl(&["backup", &file]).await.expect(0);
+    file
+}
+
+/// Restores a backup, and returns the number of restored jobs.
+async fn restore(cluster: &Cluster, file: &str) -> Value {
+    let restored = cluster.dsctl(&["restore", file, "--yes", "-o", "json"]).await.ok();
+    restored["parts"][0]["restored"].clone()
+}
+
+/// Pushes follow-ups until they are refused, and returns their number.
+async fn fill_with_follow_ups(queue: &QueueTestClient) -> u64 {
+    let mut count = 0;
+    loop {
+        let jobs = (count..count + 50).map(|id| job(&id.to_string(), vec![b'x'; 4_000]));
+        let mut push = Command::push(jobs.collect());
+        push.mark_push_from_running_job();
+        if queue.try_execute(push, Duration::ZERO, None).await.is_err() {
+            return queue.counts().await.iter().sum();
+        }
+        count += 50;
+    }
+}
+
+#[tokio::test]
+async fn a_backup_with_redis_replaces_the_queues_of_either_store() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let on_redis = start_on_redis(&redis).await;
+    populate_queue(&on_redis).await;
+    run_queue(&on_redis, "push other x --id saved").await.ok();
+    let file = back_up(&on_redis).await;
+    let shown = on_redis.dsctl(&["restore", &file, "--dry-run", "-o", "json"]).await.ok();
+    assert!(shown["parts"][0]["part"] == "queue" && shown["parts"][0]["cluster"].is_string());
+
+    for cluster in [&on_redis, &start_on_raft().await] {
+        run_queue(cluster, "push later x").await.ok();
+        run_queue(cluster, "push other x --id later --priority 9").await.ok();
+        assert_eq!(restore(cluster, &file).await, 2_412);
+        assert_export_is_complete(&export(cluster, "restored").await.1);
+        run_queue(cluster, "show later").await.expect(66);
+        let other = QueueTestClient::new(cluster.client("user"), "other");
+        assert_eq!(other.counts().await, [1, 0, 0, 0]);
+        assert_eq!(other.pop_one(LEASE, Duration::ZERO).await.receipt.id.as_str(), "saved");
+    }
+
+    // After Redis has lost its data, the next backup must not replace the one that has the jobs.
+    let empty = Redis::start(RedisPlan::default()).await;
+    start_on_redis(&empty).await.dsctl(&["backup", &file]).await.expect(64);
+}
+
+#[tokio::test]
+async fn a_backup_has_every_job_although_all_keep_moving() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let cluster = start_on_redis(&redis).await;
+    let user = QueueTestClient::new(cluster.client("user"), "q");
+    run_queue(&cluster, "create q").await.ok();
+    run_queue(&cluster, "limit q --max-per-group 2").await.ok();
+    let numbered = |number: u32| NewJob {
+        group: number
+            .is_multiple_of(4)
+            .then(|| user.at(&format!("g{}", number % 400)).queue().clone()),
+        ..job(&number.to_string(), number.to_string())
+    };
+    for thousand in 0..3 {
+        user.create((0..1_000).map(|at| numbered(thousand * 1_000 + at))).await;
+    }
+    let is_over = Cell::new(false);
+    let backup = async {
+        let file = back_up(&cluster).await;
+        is_over.set(true);
+        file
+    };
+    let churn = async {
+        while !is_over.get() {
+            let mut rejected = receipts(&user.pop(900, LEASE, Duration::ZERO).await);
+            let retried = rejected.split_off(rejected.len() * 9 / 10);
+            user.settle(Command::release(retried, 1)).await;
+            user.execute_move(Command::Redrive { ids: Vec::new(), max: 1_000 }).await;
+            user.settle(Command::Reject { receipts: rejected, error: "no".to_owned() }).await;
+        }
+    };
+    let (file, ()) = tokio::join!(backup, churn);
+    let saved = String::from_utf8_lossy(&fs::read(&file).unwrap()).into_owned();
+    let jobs = saved.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let ids: BTreeSet<u32> = jobs.filter_map(|job| job["id"].as_str()?.parse().ok()).collect();
+    assert_eq!(ids.len(), 3_000);
+    assert_eq!(restore(&cluster, &file).await, 3_000);
+    assert_eq!(user.counts().await.iter().sum::<u64>(), 3_000);
+}
+
+#[tokio::test]
+async fn an_export_has_a_job_that_dies_and_loses_its_id_meanwhile() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    for cluster in [start_on_raft().await, start_on_redis(&redis).await] {
+        let user = QueueTestClient::new(cluster.client("user"), "q");
+        user.create([job("reused", "old")]).await;
+        let receipt = user.pop_one(LEASE, Duration::ZERO).await.receipt;
+        user.push([NewJob { if_exists: IfExists::Again, ..job("reused", "new") }]).await;
+        // This job is exported first, and fills both a page and the pipe.
+        user.create([NewJob { priority: 9, ..job("large", vec![b'x'; 400_000]) }]).await;
+        let mut export = dsctl::command(&cluster.endpoints(), &["queue", "export", "q"]);
+        let mut export = export.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut start = [0; 1_000];
+        export.stdout.as_mut().unwrap().read_exact(&mut start).unwrap();
+        user.settle(Command::Reject { receipts: vec![receipt], error: "no".to_owned() }).await;
+        let rest = String::from_utf8(export.wait_with_output().unwrap().stdout).unwrap();
+        let jobs = rest.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let payloads: Vec<_> = jobs.filter_map(|job| job.get("payload").cloned()).collect();
+        assert_eq!(payloads, [json!("new"), json!("old")]);
+    }
+}
+
+#[tokio::test]
+async fn a_redis_that_follow_ups_have_filled_is_restored_even_after_an_interruption() {
+    let args = ["--maxmemory", "6mb"].map(str::to_owned).to_vec();
+    let redis = Redis::start(RedisPlan { args, ..RedisPlan::default() }).await;
+    let cluster = start_on_redis(&redis).await;
+    run_queue(&cluster, "cron add q idle --every 300d tick").await.ok();
+    let queue = QueueTestClient::new(cluster.client("worker"), "q");
+    let count = fill_with_follow_ups(&queue).await;
+    let file = back_up(&cluster).await;
+
+    let mut restoring = dsctl::command(&cluster.endpoints(), &["restore", &file, "--yes"]);
+    let mut restoring = restoring.stdout(Stdio::null()).spawn().unwrap();
+    // The queue is paused while its jobs arrive.
+    while queue.try_stats().await.is_none_or(|stats| stats.paused.is_none())
+        && restoring.try_wait().unwrap().is_none()
+    {}
+    restoring.kill().unwrap();
+    restoring.wait().unwrap();
+    assert_eq!(restore(&cluster, &file).await, count);
+    let stats = queue.stats().await;
+    assert_eq!((stats.ready, stats.paused), (count, None));
+    assert_eq!(run_queue(&cluster, "cron list q").await.ok()["items"][0]["paused"], false);
+}
+
+#[tokio::test]
+async fn an_equal_node_restores_a_backlog_that_has_outgrown_the_limit() {
+    let mut full = Cluster::start_plan(small_queue_plan(1)).await;
+    let count = fill_with_follow_ups(&QueueTestClient::new(full.client("worker"), "q")).await;
+    // A lower limit puts the backlog as far beyond it as failures and remembered ids can.
+    let smaller = "MAX_MEMORY_BYTES=12MiB";
+    full.kill_all();
+    full.node(0).edit_env_file("MAX_MEMORY_BYTES=16MiB", smaller);
+    full.spawn_all().await;
+    full.wait_for_leader().await;
+    let file = back_up(&full).await;
+    let equal =
+        Cluster::start_plan(Plan { lines: smaller.to_owned(), ..small_queue_plan(1) }).await;
+    assert_eq!(restore(&equal, &file).await, count);
+}
