@@ -88,7 +88,7 @@ impl From<Error> for Failure {
             Some(Reason::TooLarge) => failure.with_exit_code(Exit::Data),
             // Keep the error name `wrong_role`.
             Some(Reason::NoRaftGroup) => failure,
-            Some(Reason::NotANumber | Reason::Overflow) => {
+            Some(Reason::NotANumber | Reason::Overflow | Reason::ResultNotKept) => {
                 Self { name, ..failure }.with_exit_code(Exit::Data)
             }
             Some(Reason::JobDead) => Self { name, ..failure }.with_exit_code(Exit::JobDead),

@@ -52,8 +52,8 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
     ("64", "usage: an argument, a flag or a variable is wrong"),
     (
         "65",
-        "bad data: a file or an answer cannot be read, a payload or a value is too large, a line \
-         is not a job, a key does not hold a number",
+        "bad data: a file or an answer cannot be read, a payload, a result or a value is too large, \
+         a line is not a job, a key does not hold a number",
     ),
     (
         "66",
@@ -73,14 +73,15 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
     ),
     (
         "75",
-        "timeout: not acquired in time, a job that has not ended in time, or no answer within --timeout",
+        "timeout: not acquired in time, a job that has not ended in time or awaits a retry after \
+         `queue work --drain`, or no answer within --timeout",
     ),
     ("76", "not a dsd, another protocol version, another cluster, or a node of another role"),
     ("77", "denied: the lock to release is someone else's, or your token does not allow it"),
     ("78", "configuration: an env file or the context file is wrong"),
     ("80", "the lock was lost while `lock run` or `lock acquire --keepalive` held it"),
     ("81", "deadlock, or wounded by an older request"),
-    ("82", "the job that was waited for is a dead letter"),
+    ("82", "the job that was waited for, or one that `queue work --drain` ran, is a dead letter"),
     ("83", "the job that was waited for was cancelled"),
     ("125", "`lock run` or `queue work` could not start the command"),
     ("126", "the command of `lock run` or `queue work` cannot be executed"),

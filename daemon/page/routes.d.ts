@@ -122,6 +122,7 @@ interface JobStatus extends Partial<Omit<Job, "id" | "state">> {
   ended_ms_ago?: number | null;
   result?: string | null;
   result_base64?: string | null;
+  result_error?: string | null;
 }
 
 interface Schedule {

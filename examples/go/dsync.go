@@ -31,7 +31,7 @@ const (
 	pollWait       = time.Second      // short, so that a failed node is noticed in time
 	waiterLease    = 10 * time.Second // how long a dead waiter can delay the others
 	maxWait        = 24 * time.Hour   // the most that a node allows for one request
-	defaultLease   = 30 * time.Second
+	defaultTTL     = 30 * time.Second
 	dedupWindow    = 2 * time.Minute // a later retry of a push could duplicate a finished job
 	maxIdle        = 256             // connections to each node that are kept for later requests
 
@@ -72,6 +72,16 @@ func (e *Error) Is(target error) bool {
 		return target == ErrDeadlock || target == ErrNotAcquired
 	}
 	return target == ErrNotAcquired && e.Status == http.StatusLocked && e.Code != "invalid_response"
+}
+
+// JobsFailedError means that a drain has ended, but some of its jobs have not succeeded.
+type JobsFailedError struct {
+	Dead     int // jobs that became dead letters
+	Retrying int // jobs that failed and await a retry
+}
+
+func (e *JobsFailedError) Error() string {
+	return fmt.Sprintf("dsync: jobs have failed: %d moved to dead letters, %d will be retried", e.Dead, e.Retrying)
 }
 
 // Config describes a cluster. With a Token or a CA, the client uses TLS.
@@ -149,7 +159,7 @@ func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 		}
 		chain += lock.id + ","
 	}
-	ttl, waitUntil := cmp.Or(options.TTL, defaultLease), time.Now().Add(options.Wait)
+	ttl, waitUntil := cmp.Or(options.TTL, defaultTTL), time.Now().Add(options.Wait)
 	for ctx.Err() == nil {
 		lock, wait := &heldLock{name: name, id: newID()}, max(0, time.Until(waitUntil))
 		token, err := detach(ctx, cleanupGrace, func() (uint64, error) {
@@ -302,8 +312,8 @@ type Handler func(ctx context.Context, job Job) error
 
 // WorkOptions are the options of Work.
 type WorkOptions struct {
-	Lease time.Duration   // how long a job outlives a dead worker; by default, 30 s
-	Drain bool            // return when no job is ready
+	Lease time.Duration   // how long a job outlives a dead worker; by default, the queue's lease
+	Drain bool            // return when no job is ready, with a JobsFailedError if jobs have failed
 	Stop  <-chan struct{} // close it to return after the running job
 }
 
@@ -311,14 +321,45 @@ type delivery struct {
 	Job
 	Text    string `json:"payload"` // replaces payload_base64 if the payload is UTF-8
 	Receipt string
+	LeaseMS int64 `json:"lease_ms"`
+}
+
+// fate is what became of a job at the end of one delivery.
+type fate int
+
+const (
+	done fate = iota
+	returned
+	retrying // it failed, or its outcome was not confirmed
+	dead
+)
+
+// failedJobs tracks the jobs of a drain that have failed, and have not succeeded since.
+type failedJobs struct {
+	dead     int
+	retrying map[string]bool
+}
+
+func (f *failedJobs) record(id string, end fate) {
+	if end == dead {
+		f.dead++
+	}
+	if end == retrying {
+		f.retrying[id] = true
+	} else if end != returned {
+		delete(f.retrying, id)
+	}
 }
 
 // Work runs the jobs of a queue one at a time, and waits out outages. Cancelling ctx interrupts
 // the running job, which returns to the queue without losing an attempt.
 func (c *Client) Work(ctx context.Context, queue string, options WorkOptions, handler Handler) error {
-	lease := cmp.Or(options.Lease, defaultLease)
+	failed := failedJobs{retrying: map[string]bool{}}
 	pop := Request{Route: "queue/pop", Name: queue, Key: newID(), Wait: pollWait}
-	pop.Params = Params{"owner": c.config.Owner, "lease_ms": lease.Milliseconds(), "wait_ms": pollWait.Milliseconds()}
+	pop.Params = Params{"owner": c.config.Owner, "wait_ms": pollWait.Milliseconds()}
+	if options.Lease != 0 {
+		pop.Params["lease_ms"] = options.Lease.Milliseconds()
+	}
 	stopped := func() bool { return isClosed(options.Stop) || ctx.Err() != nil }
 	for !stopped() {
 		// A pop is not interrupted, and keeps its key until it returns a job. Otherwise a job would
@@ -327,7 +368,7 @@ func (c *Client) Work(ctx context.Context, queue string, options WorkOptions, ha
 			var reply struct{ Items []delivery }
 			err := c.Do(context.WithoutCancel(ctx), pop, &reply)
 			if len(reply.Items) > 0 && stopped() {
-				c.process(ctx, queue, reply.Items[0], lease, true, handler)
+				c.process(ctx, queue, reply.Items[0], options.Lease, true, handler)
 				return nil, nil
 			}
 			return reply.Items, err
@@ -343,10 +384,15 @@ func (c *Client) Work(ctx context.Context, queue string, options WorkOptions, ha
 		}
 		if len(jobs) > 0 {
 			pop.Key = newID()
-			c.process(ctx, queue, jobs[0], lease, stopped(), handler)
+			if end := c.process(ctx, queue, jobs[0], options.Lease, stopped(), handler); options.Drain {
+				failed.record(jobs[0].ID, end)
+			}
 		} else if options.Drain && !stopped() && c.isDrained(ctx, queue) {
 			break
 		}
+	}
+	if ctx.Err() == nil && failed.dead+len(failed.retrying) > 0 {
+		return &JobsFailedError{Dead: failed.dead, Retrying: len(failed.retrying)}
 	}
 	return ctx.Err()
 }
@@ -366,8 +412,11 @@ func (c *Client) isDrained(ctx context.Context, queue string) bool {
 }
 
 func (c *Client) process(ctx context.Context, queue string, job delivery, lease time.Duration,
-	stopped bool, handler Handler) {
+	stopped bool, handler Handler) fate {
 	job.Payload = append(job.Payload, job.Text...)
+	// A repeated pop reports only the rest of the queue's lease, which may be too short to renew.
+	lease = cmp.Or(lease, max(time.Duration(job.LeaseMS)*time.Millisecond, time.Second))
+	end := returned
 	report := Request{Route: "queue/release", Name: queue, Params: Params{"receipt": job.Receipt}}
 	if !stopped {
 		renewal := Request{Route: "queue/extend", Name: queue}
@@ -385,16 +434,27 @@ func (c *Client) process(ctx context.Context, queue string, job delivery, lease 
 			return nil
 		})
 		if failure == nil {
-			report.Route = "queue/ack"
+			report.Route, end = "queue/ack", done
 		} else if started && ctx.Err() == nil || context.Cause(limited) == errTimeLimit {
 			report.Route, report.Params["error"] = "queue/nack", fmt.Sprintf("%.4096v", failure)
+			log.Printf("dsync: the job %s of %s has failed: %s", job.ID, queue, report.Params["error"])
+			end = retrying
 		}
 	}
 	report.persistUntil = time.Now().Add(max(lease, c.config.Timeout))
-	_, err := detach(ctx, reportGrace, func() (any, error) { return nil, c.Do(context.WithoutCancel(ctx), report, nil) })
+	isDead, err := detach(ctx, reportGrace, func() (bool, error) {
+		var reply struct{ Items []struct{ Result string } }
+		err := c.Do(context.WithoutCancel(ctx), report, &reply)
+		return len(reply.Items) > 0 && reply.Items[0].Result == "dead", err
+	})
 	if err != nil {
 		log.Printf("%v; the job %s may run again", err, job.ID)
+		return retrying
 	}
+	if isDead {
+		return dead
+	}
+	return end
 }
 
 // run uses a goroutine, so that runtime.Goexit ends only the handler.

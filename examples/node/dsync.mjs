@@ -16,7 +16,7 @@ const ATTEMPT_TIMEOUT = 2_000; // a frozen node accepts connections, but never r
 const POLL_WAIT = 1_000; // short, so that a failed node is noticed in time
 const WAITER_LEASE = 10_000; // how long a dead waiter can delay the others
 const MAX_WAIT = 86_400_000; // the most that a node allows for one request
-const DEFAULT_LEASE = 30_000;
+const DEFAULT_TTL = 30_000;
 const DEDUP_WINDOW = 120_000; // a later retry of a push could duplicate a finished job
 // An aborted call waits this long for its cleanup, because the program may be about to exit.
 const CLEANUP_GRACE = 250;
@@ -32,7 +32,7 @@ const BACKGROUND_LIMIT = 15_000; // for the rest of that cleanup, which keeps th
  *
  * @typedef {(job: Job, signal: AbortSignal) => unknown} Handler
  *
- * @typedef {Omit<Job, "payload"> & {receipt: string, payload?: string, payload_base64?: string}} Delivery
+ * @typedef {Omit<Job, "payload"> & {receipt: string, lease_ms: number, payload?: string, payload_base64?: string}} Delivery
  *
  * @typedef {object} Request A request to a route that takes its parameters as JSON: /v1/ROUTE/NAME.
  * @property {string} route
@@ -70,6 +70,22 @@ export class DsyncError extends Error {
     this.notAcquired = this.deadlock || (status === 423 && code !== "invalid_response");
     /** The lock or job was taken away, or could not be renewed in time. */
     this.lost = ["conflict", "session_expired", "stale_receipt"].includes(code);
+  }
+}
+
+/** A drain has ended, but some of its jobs have not succeeded. */
+export class JobsFailedError extends DsyncError {
+  name = "JobsFailedError";
+
+  /**
+   * @param {number} dead The number of jobs that became dead letters.
+   * @param {number} retrying The number of jobs that failed and await a retry.
+   */
+  constructor(dead, retrying) {
+    const detail = `jobs have failed: ${dead} moved to dead letters, ${retrying} will be retried`;
+    super({ detail, code: "jobs_failed", outcome: "done", retryable: false });
+    this.dead = dead;
+    this.retrying = retrying;
   }
 }
 
@@ -122,7 +138,7 @@ export class Client {
    * @param {(token: bigint, signal: AbortSignal) => T | Promise<T>} work
    * @returns {Promise<T>}
    */
-  async withLock(name, { ttl = DEFAULT_LEASE, wait = 0, signal }, work) {
+  async withLock(name, { ttl = DEFAULT_TTL, wait = 0, signal }, work) {
     if (typeof work !== "function") throw new TypeError("work is not a function");
     if (![ttl, wait].every((ms) => typeof ms === "number" && ms >= 0)) {
       throw new TypeError("ttl and wait are numbers of milliseconds");
@@ -287,17 +303,20 @@ export class Client {
    * or the job's time limit passes. Once the signal has aborted, the job is not acknowledged.
    * @param {string} queue
    * @param {object} options
-   * @param {number} [options.lease] How long a job outlives a dead worker.
-   * @param {boolean} [options.drain] Return when no job is ready.
+   * @param {number} [options.lease] How long a job outlives a dead worker; by default, the queue's lease.
+   * @param {boolean} [options.drain] Return when no job is ready. Rejects with a `JobsFailedError` if jobs have failed.
    * @param {AbortSignal} [options.stop] Return after the running job.
    * @param {AbortSignal} [options.signal] Also interrupt that job, and give it back without losing an attempt.
    * @param {Handler} handler
    */
-  async work(queue, { lease = DEFAULT_LEASE, drain = false, stop, signal }, handler) {
+  async work(queue, { lease, drain = false, stop, signal }, handler) {
     if (typeof handler !== "function") throw new TypeError("handler is not a function");
     const params = { owner: this.#owner, lease_ms: lease, wait_ms: POLL_WAIT };
     const stopped = () => stop?.aborted || signal?.aborted;
     let key = randomUUID();
+    let dead = 0;
+    /** The ids of the jobs of a drain that have failed, and have not succeeded since. */
+    const retrying = new Set();
     while (!stopped()) {
       try {
         // A pop is not interrupted, and keeps its key until it returns a job. Otherwise a job would
@@ -305,19 +324,24 @@ export class Client {
         const pop = { route: "queue/pop", name: queue, params, key, wait: POLL_WAIT };
         const job = await detach(signal, CLEANUP_GRACE, async (background) => {
           const [job] = (await this.request({ ...pop, signal: background })).items;
-          return job && stopped() ? this.#process(queue, job, lease, null, signal) : job;
+          if (!job || !stopped()) return job;
+          await this.#process(queue, job, lease, null, signal);
         });
         if (job) {
           key = randomUUID();
-          await this.#process(queue, job, lease, stopped() ? null : handler, signal);
-        } else if (drain && !stopped() && (await this.#isDrained(queue, signal))) return;
+          const fate = await this.#process(queue, job, lease, stopped() ? null : handler, signal);
+          if (drain && fate === "dead") dead++;
+          if (drain && fate === "retrying") retrying.add(job.id);
+          else if (fate !== "returned") retrying.delete(job.id);
+        } else if (drain && !stopped() && (await this.#isDrained(queue, signal))) break;
       } catch (error) {
-        if (signal?.aborted) return;
+        if (signal?.aborted) break;
         if (!(error instanceof DsyncError && error.retryable)) throw error;
         warn("retrying")(error);
         await sleep(1_000, signal);
       }
     }
+    if (dead + retrying.size > 0) throw new JobsFailedError(dead, retrying.size);
   }
 
   /**
@@ -338,11 +362,14 @@ export class Client {
   /**
    * @param {string} queue
    * @param {Delivery} delivery
-   * @param {number} lease
+   * @param {number | undefined} wantedLease
    * @param {Handler | null} handler Without one, the job is given back.
    * @param {AbortSignal} [signal]
+   * @returns {Promise<"done" | "returned" | "retrying" | "dead">} An outcome that was not confirmed is "retrying".
    */
-  async #process(queue, { id, headers, attempt, receipt, ...body }, lease, handler, signal) {
+  async #process(queue, { id, headers, attempt, receipt, lease_ms, ...body }, wantedLease, handler, signal) {
+    // A repeated pop reports only the rest of the queue's lease, which may be too short to renew.
+    const lease = wantedLease ?? Math.max(lease_ms, 1_000);
     const payload = Buffer.from(body.payload ?? body.payload_base64 ?? "", body.payload ? "utf8" : "base64");
     /** @type {Request} */
     const report = { route: "queue/release", name: queue, params: { receipt } };
@@ -351,6 +378,7 @@ export class Client {
         report.route = "queue/nack";
         // The round trip through UTF-8 replaces lone surrogates, which a node refuses.
         report.params = { receipt, error: Buffer.from(format(error).slice(0, 4096)).toString() };
+        console.warn("the job %s of %s has failed: %s", id, queue, report.params.error);
       };
       const limited = new AbortController();
       const stopForwarding = forwardAbort(signal, limited);
@@ -375,9 +403,12 @@ export class Client {
       stopForwarding();
     }
     const timeout = Math.max(lease, this.#timeout);
-    await detach(signal, REPORT_GRACE, (background) =>
+    const reply = await detach(signal, REPORT_GRACE, (background) =>
       this.request({ ...report, signal: background, persist: true, timeout }),
     ).catch(warn(`the job ${id} may run again`));
+    if (reply?.items[0].result === "dead") return "dead";
+    if (!reply || report.route === "queue/nack") return "retrying";
+    return report.route === "queue/ack" ? "done" : "returned";
   }
 
   /**

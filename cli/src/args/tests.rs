@@ -224,7 +224,6 @@ const INVALID_ARGUMENTS: &[&[&str]] = &[
     &["queue", "ack", "q"],
     &["queue", "ack", "q", "order-17"],
     &["queue", "nack", "q", "a:1", "--delay", "-1s"],
-    &["queue", "extend", "q", "a:1"],
     &["queue", "work", "q"],
     &["queue", "work", "q", "--concurrency", "0", "--", "true"],
     &["queue", "peek", "q", "--state", "lost"],

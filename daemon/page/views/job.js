@@ -131,6 +131,7 @@ function details(one, whole) {
     (one.cause || errors.length > 0) && card(one.cause ? "Why it died" : "Why it failed", why, order),
     card("Job", summary.children.length ? summary : note("Only the job's id is retained.")),
     content("Result", one.result, one.result_base64),
+    one.result_error && card("Result", h("p.bad", {}, `Not kept: ${one.result_error}`)),
     content("Payload, decoded", decoded(whole.payload)),
     content(whole.truncated ? "Beginning of the payload" : "Payload", whole.payload, whole.payload_base64),
     headers.length > 0 && card("Headers", facts(headers.map(([name, value]) => [name, code(value)]))),

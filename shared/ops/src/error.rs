@@ -55,6 +55,8 @@ pub enum Reason {
     JobDead,
     /// The job that was waited for was cancelled.
     JobCancelled,
+    /// The job that was waited for is done, but its result could not be stored.
+    ResultNotKept,
     /// The key does not meet the condition of a change.
     ConditionUnmet,
     /// The key or the queue has seen a larger fencing token.
@@ -85,6 +87,7 @@ impl Reason {
             Self::WrongState => "wrong_state",
             Self::JobDead => "job_dead",
             Self::JobCancelled => "job_cancelled",
+            Self::ResultNotKept => "result_not_kept",
             Self::ConditionUnmet => "condition_unmet",
             Self::StaleFence => "stale_fence",
             Self::Superseded => "superseded",

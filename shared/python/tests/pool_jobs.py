@@ -23,7 +23,7 @@ signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
 if os.path.exists(os.environ.get("BROKEN_IF", "")):
     raise ImportError("half of a release")
 
-RESULTS = {"text": "é", "bytes": b"\xff", "json": {"a": (1,)}, "zero": 0, "none": None, "odd": object(), "large": "x" * 70_000}
+RESULTS = {"text": "é", "bytes": b"\xff", "json": {"a": (1,)}, "zero": 0, "none": None, "odd": object(), "large": "x" * 600_000}
 _kept: list[bytes] = []
 
 
@@ -32,6 +32,8 @@ def handle(job: Job) -> object:
     os.write(1, f"{job.text} {os.getpid()}\n".encode())
     if job.text == "retry":
         raise Retry("later", delay=1e12)
+    if job.text == "flaky" and job.attempt == 1:
+        raise Retry("once")
     if job.text == "postpone":
         job.release(delay=0.2)
     if job.text == "reject":

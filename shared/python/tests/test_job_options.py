@@ -148,11 +148,6 @@ class Results(ById):
         self.assertRaises(dsync.JobCancelled, self.queue.result, cancelled)
         self.assertRaisesRegex(Error, "no job", self.queue.result, "unknown")
 
-    def test_a_result_that_is_too_large_fails_its_job(self) -> None:
-        self.queue.push("x", id="a", max_attempts=1)
-        self.queue.work(lambda job: job.ack(b"x" * 70_000), drain=True)
-        self.assertRaisesRegex(dsync.JobDead, "result", self.queue.result, "a", wait=0)
-
 
 class Stops(ById):
     def test_a_renewal_finds_it_cancelled(self) -> None:
@@ -209,7 +204,8 @@ class Stops(ById):
             await asyncio.sleep(0 if job.id == "c" else LEASE)
 
         self.queue.push_many([NewJob("x", id="a", time_limit=0.5, max_attempts=1), NewJob("x", id="b"), NewJob("x", id="c")])
-        aside(lambda: self.queue.work(handle, lease=6, drain=True)).result(LONG)
+        with self.assertRaises(dsync.JobsFailed):
+            aside(lambda: self.queue.work(handle, lease=6, drain=True)).result(LONG)
         self.assertEqual([self.status(id).state for id in "abc"], ["dead", "cancelled", "done"])
         self.assertIn("time limit", self.status().errors[0])
 

@@ -8,25 +8,34 @@ import signal
 
 from pool_case import PoolCase
 
-from dsync_client import NewJob
+from dsync_client import NewJob, ResultNotKept
 
 
 class Outcomes(PoolCase):
     def test_what_the_function_returns_is_the_result(self) -> None:
         kept = {"text": "é".encode(), "bytes": b"\xff", "json": b'{"a":[1]}', "zero": b"0", "none": None}
-        kept.update(odd=None, large=None)
-        for text in kept:
+        for text in (*kept, "odd", "large"):
             self.queue.push(text, id=text)
         self.start("--drain", "--threads", "2", "--processes", "2")
         self.assertEqual(self.ended().count("is not kept"), 2)
         self.assertEqual({text: self.queue.result(text, wait=0) for text in kept}, kept)
+        for text in ("odd", "large"):
+            self.assertRaises(ResultNotKept, self.queue.result, text, wait=0)
+
+    def test_a_drain_fails_only_while_a_job_awaits_a_retry(self) -> None:
+        self.queue.push_many([NewJob("flaky", backoff=0)] * 10)
+        self.start("--drain", "--processes", "2")
+        self.ended()
+        self.queue.push("retry")
+        self.start("--drain")
+        self.assertIn("jobs have failed: 1 will be retried", self.ended(75))
 
     def test_retry_and_reject_in_several_queues(self) -> None:
         other = self.client.queue(self.name + "-other")
         self.queue.push("retry", id="a")
         other.push("reject", id="a")
         self.start("--drain", "-q", other.name)
-        self.assertNotIn("Traceback", self.ended())
+        self.assertNotIn("Traceback", self.ended(82))
         again, never = self.queue.job("a"), other.job("a")
         assert again and never and again.due_in
         self.assertEqual((again.errors, again.due_in > 3000, never.state, never.errors), (("later",), True, "dead", ("never",)))
@@ -34,7 +43,8 @@ class Outcomes(PoolCase):
     def test_each_end_has_a_line_and_no_exception_of_a_job_stops_the_worker(self) -> None:
         self.queue.push_many([NewJob("interrupt", id="a", max_attempts=1), NewJob("text", id="b")])
         self.start("--drain")
-        self.assertEqual(re.findall(r"job (\w) of \w+ is ([\w ]+) after", self.ended()), [("a", "a dead letter"), ("b", "done")])
+        log = self.ended(82)
+        self.assertEqual(re.findall(r"job (\w) of \w+ is ([\w ]+) after", log), [("a", "a dead letter"), ("b", "done")])
 
     def test_a_drain_follows_jobs_from_queue_to_queue(self) -> None:
         other = self.name + "-other"

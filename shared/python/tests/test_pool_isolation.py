@@ -150,5 +150,5 @@ class Shutdowns(PoolCase):
     def test_a_job_that_signals_its_own_process_uses_an_attempt(self) -> None:
         self.queue.push("term-and-fail", max_attempts=1)
         self.start("--drain")
-        self.ended()
+        self.ended(82)
         self.assertEqual(self.counts(), {"dead": 1, "failed": 1})

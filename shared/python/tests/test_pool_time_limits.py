@@ -15,7 +15,7 @@ class Interruptions(PoolCase):
         self.start("--drain")
         # The output ends only when the programs that the job has started are gone too.
         output, log = self.pool.communicate(timeout=LONG)
-        self.assertEqual((self.pool.returncode, self.counts()), (0, {"dead": 1, "failed": 1, "acked": 1}), log)
+        self.assertEqual((self.pool.returncode, self.counts()), (82, {"dead": 1, "failed": 1, "acked": 1}), log)
         [error] = self.jobs("dead")[0]["errors"]
         self.assertTrue(error.startswith("the time limit of 500 ms was exceeded\n"), error)
         return [line.split()[0] for line in output.decode().splitlines()], error

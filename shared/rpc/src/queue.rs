@@ -51,6 +51,8 @@ mod call;
 mod consumer;
 mod dead_letters;
 mod error;
+#[doc(hidden)]
+pub mod failed_jobs;
 mod follow_up;
 mod gather;
 mod guard;

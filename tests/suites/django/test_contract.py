@@ -4,14 +4,14 @@ from pathlib import Path
 
 import pytest
 from django.tasks import default_task_backend
-from dsync_client import Client, JobTimedOut
+from dsync_client import Client, JobTimedOut, ResultNotKept
 from helpers import Drain, Signals, Start, Until, fresh, task
 
 
 def test_a_receiver_finds_the_result_that_the_signal_has(queue: str, drain: Drain, signals: Signals) -> None:
     calls = [("echo", 1), ("awaited", 1), ("fails", "x"), ("succeeds_at", 2), ("succeeds_at", 99)]
     ids = [task(name, queue).enqueue(argument).id for name, argument in calls]
-    log = drain()
+    log = drain(code=82)
     ends = ["SUCCESSFUL", "SUCCESSFUL", "FAILED", "SUCCESSFUL", "FAILED"]
     assert signals() == [{"id": id, "status": end, "differences": []} for id, end in zip(ids, ends, strict=True)]
     # Django's own receiver finds the exception.
@@ -31,7 +31,7 @@ def test_a_time_limit_cancels_a_coroutine(
 ) -> None:
     dsync.queue(queue).create(max_attempts=1)
     result = task("awaits_for_ever", queue).enqueue(str(tmp_path / "cleaned"), returns)
-    drain("--time-limit", "0.5")
+    drain("--time-limit", "0.5", code=82)
     assert (tmp_path / "cleaned").exists() and fresh(result).errors[0].exception_class is JobTimedOut
     assert signals() == [{"id": result.id, "status": "FAILED", "differences": []}]
 
@@ -39,14 +39,18 @@ def test_a_time_limit_cancels_a_coroutine(
 def test_work_whose_value_cannot_be_stored_is_done_without_it(queue: str, drain: Drain, signals: Signals) -> None:
     results = [task("gives", queue).enqueue(what) for what in ("nan", "inf", "name", "large")]
     assert drain().count("is not kept") == 4
-    assert [(fresh(one).return_value, fresh(one).args) for one in results] == [(None, one.args) for one in results]
+    for result in results:
+        assert (fresh(result).status, fresh(result).attempts, fresh(result).args) == ("SUCCESSFUL", 1, result.args)
+        result.refresh()
+        with pytest.raises(ResultNotKept, match="has no return value"):
+            _ = result.return_value
     assert [one["differences"] for one in signals()] == [[]] * 4
 
 
 def test_a_failure_has_its_times_and_they_stay(queue: str, drain: Drain) -> None:
     failed, retried = task("fails", queue).enqueue("x"), task("succeeds_at", queue).enqueue(99)
     third, waits = task("succeeds_at", queue).enqueue(3), task("succeeds_at", queue).enqueue(2, 600)
-    drain()
+    drain(code=82)
     failed, retried, third, waits = map(fresh, (failed, retried, third, waits))
     assert failed.enqueued_at <= failed.started_at == failed.last_attempted_at <= failed.finished_at
     for result in (retried, third):
@@ -58,7 +62,7 @@ def test_a_failure_has_its_times_and_they_stay(queue: str, drain: Drain) -> None
 
 def test_a_long_message_leaves_room_for_the_class_and_the_frames(queue: str, drain: Drain) -> None:
     result = task("fails", queue).enqueue("start" + "x" * 1500 + "end")
-    drain()
+    drain(code=82)
     traceback = fresh(result).errors[0].traceback
     assert "raise KeyError(text)\nKeyError: 'startx" in traceback and traceback.endswith("xend'\n")
 
@@ -68,7 +72,7 @@ def test_an_exit_is_a_failure_and_ctrl_c_ends_only_a_test(queue: str, drain: Dra
     with pytest.raises(KeyboardInterrupt):
         default_task_backend.drain(queue)
     assert [fresh(one).status for one in results] == ["FAILED", "READY"]
-    drain()
+    drain(code=82)
     assert [fresh(one).errors[0].exception_class for one in results] == [SystemExit, KeyboardInterrupt]
     assert fresh(results[0]).errors[0].traceback.endswith("SystemExit: at once\n")
 

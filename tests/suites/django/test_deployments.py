@@ -28,7 +28,7 @@ def test_after_an_hour_it_is_a_dead_letter(queue: str, drain: Drain, dsync: Clie
     result = task("added", queue).enqueue()
     reason = "waits since 2020-01-01T00:00:00.000000Z for a worker that knows it"
     dsync.ask("POST", f"/v1/queue/release/{queue}", {"receipt": dsync.queue(queue).pop()[0].receipt, "reason": reason})
-    assert "no worker has known it for an hour" in drain("RELEASE=1")
+    assert "no worker has known it for an hour" in drain("RELEASE=1", code=82)
     assert fresh(result).status == "FAILED"
 
 

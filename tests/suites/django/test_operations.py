@@ -4,8 +4,9 @@ import os
 import signal
 from pathlib import Path
 
+import pytest
 from django.tasks import default_task_backend
-from dsync_client import Client
+from dsync_client import Client, JobsFailed
 from helpers import LONG, Drain, Start, Until, dsctl, fresh, task
 
 
@@ -32,13 +33,14 @@ def test_a_task_that_stops_its_worker_runs_out_of_attempts(queue: str, start: St
 
 def test_a_task_can_use_an_alarm_in_the_default_worker(queue: str, drain: Drain) -> None:
     result = task("sets_an_alarm", queue).enqueue()
-    drain()
+    drain(code=82)
     assert fresh(result).errors[0].exception_class is TimeoutError
 
 
 def test_dsctl_accepts_result_ids(queue: str, dsync: Client) -> None:
     done, failed = task("echo", queue).enqueue(), task("fails", queue).enqueue("as ordered")
-    default_task_backend.drain(queue)
+    with pytest.raises(JobsFailed):
+        default_task_backend.drain(queue)
     assert [dsctl("queue", "job", "show", queue, result.id)["state"] for result in (done, failed)] == ["done", "dead"]
     dsctl("queue", "dlq", "redrive", queue, failed.id)
     assert fresh(failed).status == "READY"

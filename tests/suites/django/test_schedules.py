@@ -19,18 +19,26 @@ from helpers import LONG, Drain, Until, dsctl
 ENTRY = {"task": "probe.tasks.echo", "cron": "0 3 1 1 *", "args": [1]}
 
 
-def test_schedules_follow_the_settings(drain: Drain, dsync: Client) -> None:
+def test_workers_only_add_schedules(drain: Drain, dsync: Client) -> None:
     cron = dsync.queue("default").cron
     cron.add("by-hand", "x", every=86_400)
     drain(schedules={"old": ENTRY, "kept": ENTRY})
-    drain(schedules={"kept": ENTRY})
-    assert [(one.name, one.tz) for one in cron.list()] == [("by-hand", None), ("django/default/kept", "America/Chicago")]
+    log = drain(schedules={"kept": {**ENTRY, "tz": "UTC"}})
+    assert "would replace django/default/kept in default, delete django/default/old in default" in log
+    zones = [("by-hand", None), ("django/default/kept", "America/Chicago"), ("django/default/old", "America/Chicago")]
+    assert [(one.name, one.tz) for one in cron.list()] == zones
     for wrong in ({"cron": "often"}, {"task": "os.getpid"}, {"schedule": 30}, {"args": 17}):
         assert "CommandError: the schedule 'wrong'" in drain(schedules={"wrong": {**ENTRY, **wrong}}, code=1)
     drain(schedules={"other": ENTRY})
-    assert [one.name for one in cron.list()] == ["by-hand", "django/default/other"]
+    assert [one.name for one in cron.list()] == [*dict(zones), "django/default/other"]
     for one in cron.list():
         cron.delete(one.name)
+
+
+def test_a_worker_does_not_add_a_schedule_that_has_moved_to_another_queue(drain: Drain, queue: str, dsync: Client) -> None:
+    dsync.queue(queue).cron.add("django/default/moved", "x", every=86_400)
+    drain(f"QUEUES={queue} default", schedules={"moved": ENTRY})
+    assert "django/default/moved" not in [one.name for one in dsync.queue("default").cron.list()]
 
 
 def test_the_result_of_a_scheduled_task_has_a_short_id(drain: Drain, until: Until, dsync: Client) -> None:

@@ -42,7 +42,7 @@ def test_priorities_and_times_decide_the_order(queue: str, drain: Drain) -> None
 
 def test_a_task_that_raises_fails_once_and_keeps_its_error(queue: str, drain: Drain, dsync: Client) -> None:
     short, long = (task("fails", queue).enqueue(text) for text in ("no such order", "ü" * 5_000 + "end"))
-    log = drain()
+    log = drain(code=82)
     for result, end in ((fresh(short), "KeyError: 'no such order'"), (fresh(long), "üend'")):
         assert (result.status, result.attempts, bool(result.finished_at)) == ("FAILED", 1, True)
         assert result.errors[0].exception_class is KeyError and result.errors[0].traceback.strip().endswith(end)
@@ -52,7 +52,7 @@ def test_a_task_that_raises_fails_once_and_keeps_its_error(queue: str, drain: Dr
 
 def test_a_task_can_ask_to_be_tried_again(queue: str, drain: Drain, dsync: Client) -> None:
     third, never = (task("succeeds_at", queue).enqueue(attempt) for attempt in (3, 99))
-    log = drain()
+    log = drain(code=82)
     assert log.count("Retry: not yet") >= 22 and log.count("has no attempts left") == 1
     assert [job["cause"] for job in dsync.ask("GET", f"/v1/queue/dlq-list/{queue}").document["items"]] == ["failed 20 times"]
     third, never = fresh(third), fresh(never)
@@ -66,10 +66,10 @@ def test_what_cannot_be_stored_is_an_error_and_large_arguments_are_not(queue: st
     with pytest.raises(InvalidTask, match="40 characters"):
         task("echo", "q" * 41)
     no_json = task("gives", queue).enqueue("object")
-    with_large_arguments = task("echo", queue).enqueue("x" * 40_000)
-    drain()
+    with_large_arguments = task("echo", queue).enqueue("x" * 300_000)
+    drain(code=82)
     assert fresh(no_json).errors[0].exception_class is TypeError
-    assert fresh(with_large_arguments).return_value == [["x" * 40_000], {}]
+    assert fresh(with_large_arguments).return_value == [["x" * 300_000], {}]
 
 
 def test_only_declared_tasks_run(queue: str, drain: Drain, dsync: Client, tmp_path: Path) -> None:
@@ -79,7 +79,7 @@ def test_only_declared_tasks_run(queue: str, drain: Drain, dsync: Client, tmp_pa
     for payload in ("text", "[]", '{"task": "probe.tasks.echo", "args": 1}'):
         jobs.push(payload)
     jobs.push({"task": "probe.tasks.awaited", "args": [2]}, id="by:hand")
-    log = drain()
+    log = drain(code=82)
     assert not file.exists() and jobs.stats()["dead"] == 3
     assert log.count("there is no task") == 6 and log.count("no task of Django") == 3
     assert default_task_backend.get_result(f"by%3Ahand:{queue}").return_value == 4

@@ -16,7 +16,7 @@ import dsync_client
 import pytest
 from django.db import connections, transaction
 from django.db.backends.sqlite3.base import DatabaseWrapper
-from dsync_client import Client, Job, NewJob
+from dsync_client import Client, Job, JobsFailed, NewJob
 from dsync_client.aio import AsyncClient, AsyncJob
 from dsync_client.testing import DevCluster
 from helpers import LONG, Drain, task
@@ -109,11 +109,11 @@ def ancestry(spans: dict[str, dict[str, Any]], name: str, root: Span) -> list[st
     return kinds
 
 
-def run(*command: str | Path, **variables: str) -> str:
+def run(*command: str | Path, code: int = 0, **variables: str) -> str:
     ended = subprocess.run(
         command, cwd=Path(__file__).parent, env={**os.environ, **variables}, capture_output=True, text=True, timeout=LONG
     )
-    assert ended.returncode == 0, ended.stderr
+    assert ended.returncode == code, ended.stderr
     return ended.stdout
 
 
@@ -220,10 +220,11 @@ def test_a_handler_runs_in_a_consumer_span(
             await client.queue(queue).work(handle_later, concurrency=3, drain=True)
 
     with tracer.start_as_current_span("worker") as outer:
-        if worker == "asyncio":
-            asyncio.run(main())
-        else:
-            jobs.work(handle_later if worker == "coroutine" else handle, threads=3 if worker == "threads" else 1, drain=True)
+        with pytest.raises(JobsFailed):
+            if worker == "asyncio":
+                asyncio.run(main())
+            else:
+                jobs.work(handle_later if worker == "coroutine" else handle, threads=3 if worker == "threads" else 1, drain=True)
         assert trace.get_current_span() is outer
 
     spans = exported(exporter, queue)
@@ -240,7 +241,8 @@ def test_a_handler_runs_in_a_consumer_span(
 
 def test_a_handler_that_returns_too_late_has_failed(dsync: Client, queue: str, exporter: InMemorySpanExporter) -> None:
     dsync.queue(queue).push("", id="late", time_limit=0.5, max_attempts=1)
-    dsync.queue(queue).work(lambda job: job.lost.wait(LONG), drain=True)
+    with pytest.raises(JobsFailed):
+        dsync.queue(queue).work(lambda job: job.lost.wait(LONG), drain=True)
     assert exported(exporter, queue)["late"].attributes["error.type"] == "JobTimedOut"
 
 
@@ -289,8 +291,8 @@ def test_worker_processes_export_their_spans_before_they_end(dsync: Client, queu
             dsync.queue(f"{queue}-{name}").push("hang", id=name, time_limit=0.5, max_attempts=1)
     worker = sys.executable, "-m", "dsync_client", "work", "probe.traced:handle", "--drain"
     with ThreadPoolExecutor() as pool:
-        threaded = pool.submit(run, *worker, "-q", f"{queue}-thread", "--threads", "2")
-        run(*worker, "-q", queue, "-q", f"{queue}-main", NEXT_QUEUE=f"{queue}-next")
+        threaded = pool.submit(run, *worker, "-q", f"{queue}-thread", "--threads", "2", code=82)
+        run(*worker, "-q", queue, "-q", f"{queue}-main", code=82, NEXT_QUEUE=f"{queue}-next")
         threaded.result()
     spans = written(spans_file)
     for id in ("pushes", "crashes", "main", "thread"):

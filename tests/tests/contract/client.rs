@@ -130,7 +130,7 @@ impl Client {
         match (self, rule) {
             (Self::Redis, 1) => Some("its commands have no identity"),
             (Self::Redis, 7) => Some("its waiters only ask again, and have no lease"),
-            (Self::Redis, 10..=13) => Some("it has no jobs"),
+            (Self::Redis, 10..=13 | 16) => Some("it has no jobs"),
             (Self::Curl | Self::Redis, 14) => Some("its requests name no enclosing lock"),
             (Self::Curl | Self::Redis, 15) => Some("its user chooses TLS"),
             _ => None,

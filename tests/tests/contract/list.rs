@@ -195,6 +195,8 @@ fn job_scenarios() -> Vec<Scenario> {
         rule!(12, Queue, jobs::an_idle_worker_is_signalled).connected_via(BareHaproxy),
         rule!(12, Queue, jobs::the_grace_period_ends).needs(Feature::Grace),
         rule!(13, Queue, jobs::nothing_can_be_taken),
+        rule!(13, Queue, jobs::a_drain_reports_only_jobs_that_still_fail).include_in_sample(),
+        rule!(16, Queue, jobs::a_worker_takes_its_lease_from_the_queue).include_in_sample(),
     ];
     let on_both_stores = [
         rule!(10, Queue, jobs::handlers_end_badly).include_in_sample(),

@@ -12,7 +12,7 @@ use crate::scenario::Scenario;
 
 const PAGE: &str = "tests/tests/contract/README.md";
 const HEADING: &str = "| rule | ";
-const RULES: u8 = 15;
+const RULES: u8 = 16;
 
 pub(crate) fn check_readme_table() {
     let all = scenarios();

@@ -166,7 +166,7 @@ fn pushed() -> Pushed {
     Pushed { id: any::<JobId>(), status: any::<Status>(), durability: any::<Durability>() }
 }
 
-fn queue_error() -> [QueueError; 7] {
+fn queue_error() -> [QueueError; 9] {
     [
         QueueError::Full { queue: any::<Name>(), limit: any::<String>() },
         QueueError::Stale { receipt: any::<Receipt>() },
@@ -175,6 +175,12 @@ fn queue_error() -> [QueueError; 7] {
         QueueError::StaleFence { queue: any::<Name>(), largest: any::<u64>() },
         QueueError::NoSuchJob { queue: any::<Name>(), id: any::<JobId>() },
         QueueError::WrongState { queue: any::<Name>(), id: any::<JobId>(), state: any::<State>() },
+        QueueError::ResultNotKept {
+            queue: any::<Name>(),
+            id: any::<JobId>(),
+            reason: any::<String>(),
+        },
+        QueueError::JobsFailed { dead: any::<u64>(), retrying: any::<u64>() },
     ]
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use dsync::queue::{
     Delivered, Failure, Finished, IfExists, JobLookup, QueueError, State, StopReason,
 };
-use dsync_core::queue::RESULT_MAX;
+use dsync_core::queue::PAYLOAD_MAX;
 use dsync_tests::process::web::ask;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -59,15 +59,24 @@ pub(crate) async fn progress_and_results_reach_the_producer(place: &Deployment) 
         job.progress("half").await.unwrap();
         assert_eq!(it.details("sum").await.progress.as_deref(), Some("half"));
         assert_eq!(it.queue.wait("sum", Duration::from_millis(50)).await, Ok(None));
-        job.set_result(vec![0xff; RESULT_MAX]).unwrap();
-        job.set_result(vec![0; RESULT_MAX + 1]).unwrap_err();
+        job.set_result(vec![0xff; PAYLOAD_MAX]).unwrap();
         job.ack().await.unwrap();
+        for _ in 0..2 {
+            let job = it.consumer.next(SOON).await.unwrap().unwrap();
+            job.set_result(vec![0; PAYLOAD_MAX + 1]).unwrap();
+            job.ack().await.unwrap();
+        }
         it.pop_expecting("plain").await.ack().await.unwrap();
         it.pop_expecting("bad").await.reject("no such user").await.unwrap();
     };
     let asking = async {
         let ask = async |id| it.producer.push_and_wait(job(id, ""), SOON).await.unwrap().unwrap();
-        assert!(ask("sum").await == Finished::Done(Some(vec![0xff; RESULT_MAX])));
+        assert!(ask("sum").await == Finished::Done(Some(vec![0xff; PAYLOAD_MAX])));
+        let huge = it.producer.push_and_wait(job("huge", ""), SOON).await;
+        assert!(matches!(huge, Err(QueueError::ResultNotKept { .. })), "{huge:?}");
+        let push = ["queue", "push", place.queue, "x", "--wait", "60s"];
+        let run = place.cluster.dsctl(&push).await;
+        assert!(run.expect(65).stderr.contains("more than 524288 bytes"), "{run}");
         assert_eq!(ask("plain").await, Finished::Done(None));
         let cause = "rejected".to_owned();
         let errors = vec!["no such user".to_owned()];
@@ -108,7 +117,8 @@ pub(crate) async fn a_cancellation_and_a_time_limit_stop_the_handler(place: &Dep
         slow.lost().await;
         assert_eq!(slow.stop_reason(), Some(StopReason::TimeLimit(limit)));
     };
-    tokio::join!(worker.drain(handler), cancelling).0.unwrap();
+    let (drained, ()) = tokio::join!(worker.drain(handler), cancelling);
+    assert_eq!(drained, Err(QueueError::JobsFailed { dead: 1, retrying: 0 }));
     assert_eq!(it.queue.wait("endless", NONE).await, Ok(Some(Finished::Cancelled)));
     assert_eq!(it.details("slow").await.view.errors, ["the time limit of 300 ms was exceeded"; 2]);
     assert_eq!(place.at(0).stats().await.totals.expired, 0, "the worker has settled both");

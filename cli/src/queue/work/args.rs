@@ -48,7 +48,8 @@ pub(crate) struct Work {
     /// Exit after this many jobs
     #[arg(long, value_name = "N", value_parser = parse::positive_integer, allow_negative_numbers = true)]
     pub(crate) max_jobs: Option<u64>,
-    /// Exit when no job is available
+    /// Exit when no job is available; with 82 if a job became a dead letter, or else with 75 if
+    /// one failed and awaits a retry
     #[arg(long)]
     pub(crate) drain: bool,
     /// Name of this consumer, shown to others
@@ -69,7 +70,7 @@ pub(crate) struct Work {
     /// When a command exits, stop its background processes and daemons instead of waiting
     #[arg(long)]
     pub(crate) stop_leftovers: bool,
-    /// Keep the command's stdout, up to 64 KiB, as the result of the job instead of printing it
+    /// Keep the command's stdout, up to 512 KiB, as the result of the job instead of printing it
     #[arg(long)]
     pub(crate) result: bool,
     /// The command and its arguments

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use dsync::queue::failed_jobs::Fate;
 use dsync::queue::intake::Place;
 use dsync::queue::{Delivered, JobGuard, QueueError, StopReason};
 use dsync_core::Code;
@@ -65,6 +66,19 @@ pub(super) enum Ended {
     Unsettled,
     /// The worker cannot run any job, and has tried to return this job to the queue.
     WorkerFailed(Failure),
+}
+
+impl Ended {
+    pub(super) const fn fate(&self) -> Fate {
+        match self {
+            Self::Done | Self::DoneWithoutResult | Self::Cancelled => Fate::Finished,
+            Self::GivenBack | Self::WorkerFailed(_) => Fate::Returned,
+            Self::TooSlow { is_dead: false } | Self::Failed | Self::Lost | Self::Unsettled => {
+                Fate::Retrying
+            }
+            Self::TooSlow { is_dead: true } | Self::Dead => Fate::Dead,
+        }
+    }
 }
 
 /// How a command ended.
@@ -217,9 +231,8 @@ async fn settle(
 ) -> std::result::Result<Ended, QueueError> {
     match verdict {
         Verdict::Done => {
-            // Acknowledge the job even if its result is too large, because a retry would repeat the
-            // work.
-            let fits = result.is_none_or(|result| job.set_result(result).is_ok());
+            let fits = result.as_ref().is_none_or(|result| result.len() <= RESULT_MAX);
+            result.map_or(Ok(()), |result| job.set_result(result))?;
             job.ack().await?;
             Ok(if fits { Ended::Done } else { Ended::DoneWithoutResult })
         }

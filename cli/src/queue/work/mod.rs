@@ -10,11 +10,12 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use dsync::api::POP_WAIT_MAX_MS;
+use dsync::queue::failed_jobs::FailedJobs;
 use dsync::queue::intake::Intake;
-use dsync::queue::{Consumer, ConsumerOptions, JobGuard, QueueError};
+use dsync::queue::{Consumer, ConsumerOptions, Delivered, JobGuard, QueueError};
 use dsync_core::Code;
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -76,6 +77,8 @@ struct Worker<'a> {
     intake: Intake,
     stage: watch::Sender<Stage>,
     tally: Tally,
+    /// Stays empty without `--drain`.
+    failed: FailedJobs,
     /// The signal that stopped the running commands.
     signal: Option<Signal>,
     /// When `--stop-timeout` expires, and the running commands are stopped.
@@ -121,6 +124,7 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         intake: Intake::new(args.concurrency, args.prefetch),
         stage: watch::Sender::new(Stage::Take),
         tally: Tally::default(),
+        failed: FailedJobs::default(),
         signal: None,
         stops_at: None,
         failure: None,
@@ -149,7 +153,12 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         (None, Some(signal)) => Ok(exit_code_for_signal(signal)),
         // A stop by a signal counts as a success if the running commands were given their time to
         // finish.
-        (None, None) => Ok(Exit::Done),
+        (None, None) => Ok(match worker.failed.check() {
+            Ok(()) => Exit::Done,
+            // These are the codes of `job wait` for a dead letter, and for a job that has not ended.
+            Err(QueueError::JobsFailed { dead: 1.., .. }) => Exit::JobDead,
+            Err(_) => Exit::Timeout,
+        }),
     }
 }
 
@@ -164,7 +173,9 @@ impl Worker<'_> {
             }
             while let Some((job, place)) = self.intake.start() {
                 self.tally.taken += 1;
-                working.push(run_job(self.ctx, self.args, job, place, self.stage.subscribe()));
+                let delivered = job.delivered();
+                let running = run_job(self.ctx, self.args, job, place, self.stage.subscribe());
+                working.push(running.map(|ended| (delivered, ended)));
             }
             if taking.is_none() {
                 (taking, self.has_ended) = (self.next_pop(working.len()), false);
@@ -191,8 +202,8 @@ impl Worker<'_> {
                     self.stop_running_commands();
                     continue;
                 }
-                Some(ended) = working.next() => {
-                    self.record_outcome(ended);
+                Some((job, ended)) = working.next() => {
+                    self.record_outcome(&job, ended);
                     if *self.stage.borrow() != Stage::Take {
                         taking = None;
                     }
@@ -305,7 +316,10 @@ impl Worker<'_> {
         self.stops_at = None;
     }
 
-    fn record_outcome(&mut self, ended: Ended) {
+    fn record_outcome(&mut self, job: &Delivered, ended: Ended) {
+        if self.args.drain {
+            self.failed.record(job, ended.fate());
+        }
         (self.dry, self.has_ended) = (false, true);
         self.ends.send_replace(());
         let tally = &mut self.tally;

@@ -88,6 +88,7 @@ impl From<Error> for Problem {
             | Reason::WrongState
             | Reason::JobDead
             | Reason::JobCancelled
+            | Reason::ResultNotKept
             | Reason::DurabilityNotReached
             | Reason::NotANumber
             | Reason::Overflow

@@ -94,7 +94,14 @@ impl Queue {
                 let has_default_attempts = job.max_attempts.is_default();
                 let retry_for_ms =
                     job.retry_until_ms().map_or(0, |at| at.saturating_sub(time.0).max(1));
-                Exported { details, standing, is_superseded, has_default_attempts, retry_for_ms, number }
+                Exported {
+                    details,
+                    standing,
+                    is_superseded,
+                    has_default_attempts,
+                    retry_for_ms,
+                    number,
+                }
             });
             bytes += job.as_ref().map_or(0, |job| job.details.size());
             jobs.push(job);

@@ -157,6 +157,7 @@ pub(crate) mod groups;
 pub mod history;
 mod id;
 mod job;
+mod job_result;
 mod job_state;
 mod jobs;
 mod jobs_memory;
@@ -172,8 +173,8 @@ mod query;
 mod recent;
 pub mod redis;
 mod reply_cache;
-mod retries;
 mod reply_ledger;
+mod retries;
 mod ring;
 mod schedules;
 mod settings;
@@ -232,7 +233,7 @@ pub const LONG_DELAY_MAX_MS: u64 = 3_653 * DAY_MS;
 /// The latest allowed instant, in milliseconds since 1970: the end of the year 9999.
 pub const INSTANT_MAX_MS: u64 = 253_402_300_799_999;
 /// Maximum size of a result.
-pub const RESULT_MAX: usize = 64 * 1024;
+pub const RESULT_MAX: usize = PAYLOAD_MAX;
 /// Maximum size of a progress report.
 pub const PROGRESS_MAX: usize = 1_024;
 /// Maximum number of distinct fence names in a queue.

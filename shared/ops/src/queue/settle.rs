@@ -5,13 +5,15 @@ use std::time::Duration;
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{BATCH_MAX, Command, ERROR_MAX, JobResult, Outcome, Receipt, Settled};
+use dsync_core::queue::{
+    BATCH_MAX, Command, DEFAULT_LEASE_MS, ERROR_MAX, JobResult, Outcome, Receipt, Settled,
+};
 use dsync_core::text::abridged;
 use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::execute;
+use super::service::{execute, fetch_details};
 use crate::parameters::{Base64, Object};
 use crate::view::{Cell, Severity, Table, View};
 use crate::{
@@ -29,12 +31,16 @@ pub struct Ack {
     /// The deliveries.
     #[command(flatten)]
     of: Receipts,
-    /// Result for the producer, at most 64 KiB; only with one receipt
+    /// Result for the producer, who gets an error instead if it exceeds 512 KiB; only with one
+    /// receipt
     #[arg(long, value_name = "TEXT", allow_negative_numbers = true)]
     result: Option<String>,
     /// The result, in base64
     #[arg(skip)]
     result_base64: Option<Base64>,
+    /// Instead of a result: why it cannot be stored. The job is done, and its readers get this error
+    #[arg(skip)]
+    result_error: Option<String>,
 }
 
 impl Operation for Ack {
@@ -42,11 +48,19 @@ impl Operation for Ack {
     type Answer = QueueReceiptList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
-        if self.result.is_none() && self.result_base64.is_none() {
-            return self.of.settle(backend, "ack", &Command::ack).await;
-        }
-        let result =
-            JobResult(Base64::decode_or_use_text(self.result_base64, self.result, "result")?);
+        let has_result = self.result.is_some() || self.result_base64.is_some();
+        let result = match (has_result, self.result_error) {
+            (false, None) => return self.of.settle(backend, "ack", &Command::ack).await,
+            (false, Some(reason)) => JobResult::not_kept(&reason),
+            (true, None) => JobResult::within_limit(Base64::decode_or_use_text(
+                self.result_base64,
+                self.result,
+                "result",
+            )?),
+            (true, Some(_)) => {
+                return Err(Error::usage("a result and result_error are both given: use one"));
+            }
+        };
         let [receipt] = self.of.receipts.as_slice() else {
             return Err(Error::usage("a result belongs to one job: give one receipt"));
         };
@@ -174,10 +188,9 @@ pub struct Extend {
     /// The deliveries.
     #[command(flatten)]
     of: Receipts,
-    /// Length of the lease, counted from now: 100ms to 24h
+    /// Length of the lease, counted from now: 100ms to 24h [default: the queue's, or 30s]
     #[arg(long, value_name = "DURATION", value_parser = parse::lease, allow_hyphen_values = true)]
-    #[param(default = "30s")]
-    lease: Duration,
+    lease: Option<Duration>,
 }
 
 impl Operation for Extend {
@@ -185,7 +198,13 @@ impl Operation for Extend {
     type Answer = QueueReceiptList;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueReceiptList> {
-        let command = |receipts| Command::Extend { receipts, lease_ms: human::millis(self.lease) };
+        let lease_ms = if let Some(lease) = self.lease {
+            human::millis(lease)
+        } else {
+            let details = fetch_details(backend, &self.of.queue).await?;
+            details.and_then(|details| details.settings?.lease_ms).unwrap_or(DEFAULT_LEASE_MS)
+        };
+        let command = |receipts| Command::Extend { receipts, lease_ms };
         self.of.settle(backend, "extend", &command).await
     }
 }
@@ -235,7 +254,7 @@ impl Receipts {
 pub struct JobWithResult {
     /// Receipt of the job
     receipt: Receipt,
-    /// The result, at most 64 KiB, in base64
+    /// The result, at most 512 KiB, in base64
     result_base64: Base64,
 }
 
@@ -249,7 +268,7 @@ pub(super) async fn acknowledge(
 ) -> Option<Vec<QueueReceipt>> {
     let ack = |receipts, result_base64| {
         let of = Receipts { queue: queue.clone(), receipts };
-        Ack { of, result: None, result_base64 }.run(backend)
+        Ack { of, result: None, result_base64, result_error: None }.run(backend)
     };
     let plain = (!receipts.is_empty()).then(|| ack(receipts, None));
     let others =

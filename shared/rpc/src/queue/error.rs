@@ -66,6 +66,24 @@ pub enum QueueError {
         /// The job's current state.
         state: State,
     },
+    /// The job is done, but its result could not be stored, for example because it is too large.
+    #[error("{queue}: job {id} is done, but has no result: {reason}")]
+    ResultNotKept {
+        /// The queue.
+        queue: Name,
+        /// The job's id.
+        id: JobId,
+        /// Why the result was not stored.
+        reason: String,
+    },
+    /// A [drain](super::Consumer::drain) has ended, but some of its jobs have not succeeded.
+    #[error("jobs have failed: {dead} moved to dead letters, {retrying} will be retried")]
+    JobsFailed {
+        /// The number of jobs that became dead letters.
+        dead: u64,
+        /// The number of jobs that failed and await a retry.
+        retrying: u64,
+    },
 }
 
 /// An error from pushing several jobs, with the results that are known.
@@ -102,7 +120,9 @@ impl QueueError {
             | Self::Exists { .. }
             | Self::StaleFence { .. }
             | Self::NoSuchJob { .. }
-            | Self::WrongState { .. } => false,
+            | Self::WrongState { .. }
+            | Self::ResultNotKept { .. }
+            | Self::JobsFailed { .. } => false,
             // Also retry errors that an operator must fix.
             Self::Fault(fault) => fault.retryable || fault.code == Code::Unavailable,
         }

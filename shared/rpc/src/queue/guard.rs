@@ -271,10 +271,16 @@ impl Delivered {
 
     /// Sets the result, which is stored for the producer when the job is acknowledged.
     ///
+    /// A result above 512 KiB does not fail the job, because a retry would repeat its work. Those
+    /// who wait for the job get [`QueueError::ResultNotKept`] instead.
+    ///
     /// # Errors
-    /// Returns `LimitReached` if the result is larger than 64 KiB.
+    /// Returns a `Fault` if a node would refuse the acknowledgement.
     pub fn set_result(&self, result: impl Into<Vec<u8>>) -> Result<(), QueueError> {
-        let result = JobResult(result.into());
+        let result = JobResult::within_limit(result.into());
+        if let Some(reason) = result.error() {
+            tracing::warn!(receipt = %self.receipt(), "the result of a job is not kept: {reason}");
+        }
         check(&Command::ack_with_result(self.receipt().clone(), result.clone()))?;
         *self.0.result.lock() = Some(result);
         Ok(())

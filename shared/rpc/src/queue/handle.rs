@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Command, JobChange, JobEnd, JobId, JobLookup, Outcome, Query, QueryResult, Settings,
+    Command, JobChange, JobEnd, JobId, JobLookup, JobResult, Outcome, Query, QueryResult, Settings,
     SettingsChange, State, Stats,
 };
 use tokio::time::Instant;
@@ -183,7 +183,8 @@ impl Queue {
     ///
     /// # Errors
     /// Returns `NoSuchJob` if the job is unknown, or if its outcome or result is no longer retained
-    /// (see [`Job::retention`](super::Job::retention)). For other errors, see [`Queue`].
+    /// (see [`Job::retention`](super::Job::retention)), and `ResultNotKept` if its result could not
+    /// be stored. For other errors, see [`Queue`].
     pub async fn wait(&self, id: &str, wait: Duration) -> Result<Option<Finished>, QueueError> {
         self.wait_for_generation(JobId::parse(id)?, 0, wait).await
     }
@@ -206,7 +207,7 @@ impl Queue {
                 Ok(JobLookup::Unknown) => {
                     return Err(QueueError::NoSuchJob { queue: self.name.clone(), id });
                 }
-                Ok(JobLookup::Ended(end)) => return Ok(Some(convert_job_end(end))),
+                Ok(JobLookup::Ended(end)) => return self.convert_job_end(id, end).map(Some),
                 Ok(JobLookup::Present(job)) if job.view.state == State::Dead => {
                     let cause = job.view.cause.unwrap_or_default();
                     let errors = job.view.errors;
@@ -289,8 +290,13 @@ impl Queue {
             .await?
             .0)
     }
-}
 
-fn convert_job_end(end: JobEnd) -> Finished {
-    if end.is_cancelled { Finished::Cancelled } else { Finished::Done(end.result.map(|it| it.0)) }
+    fn convert_job_end(&self, id: JobId, end: JobEnd) -> Result<Finished, QueueError> {
+        if let Some(reason) = end.result.as_ref().and_then(JobResult::error) {
+            let (queue, reason) = (self.name.clone(), reason.to_owned());
+            return Err(QueueError::ResultNotKept { queue, id, reason });
+        }
+        let result = end.result.map(|result| result.0);
+        Ok(if end.is_cancelled { Finished::Cancelled } else { Finished::Done(result) })
+    }
 }

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::call::stats;
 use super::consumer::Consumer;
 use super::error::QueueError;
+use super::failed_jobs::{FailedJobs, Fate};
 use super::follow_up::run_in_job_scope;
 use super::guard::{Delivered, JobGuard};
 use super::intake::{Intake, Place};
@@ -182,7 +183,8 @@ impl Consumer {
     /// paused. It waits for jobs that a limit of the queue holds back, but not for delayed ones.
     ///
     /// # Errors
-    /// See [`Self::run`].
+    /// Returns [`QueueError::JobsFailed`] if one of its jobs became a dead letter, or failed and
+    /// awaits a retry. For other errors, see [`Self::run`].
     ///
     /// # Cancel safety
     /// See [`Self::run`].
@@ -205,6 +207,8 @@ impl Consumer {
         let mut working = JoinSet::new();
         let mut intake = Intake::new(self.options.concurrency, self.prefetch);
         let mut pops = Pops::new(self, when_empty);
+        // A worker that runs forever must not remember its failed jobs.
+        let mut failed = matches!(when_empty, WhenEmpty::End).then(FailedJobs::default);
         let mut stopped = std::pin::pin!(self.stop.cancelled());
         let result = loop {
             while !self.stop.is_cancelled()
@@ -215,7 +219,9 @@ impl Consumer {
                 // The call itself may panic before it returns a future.
                 let handling =
                     tokio::spawn(run_in_job_scope(async move { handler(delivered).await }));
-                working.spawn(supervise_job(job, place, handling, hurry.clone()));
+                let delivered = job.delivered();
+                let supervising = supervise_job(job, place, handling, hurry.clone());
+                working.spawn(supervising.map(|fate| (delivered, fate)));
             }
             if pops.is_drained() && working.is_empty() && intake.is_empty() {
                 break Ok(());
@@ -225,7 +231,7 @@ impl Consumer {
                 biased;
                 () = &mut stopped => break Ok(()),
                 Some(ended) = working.join_next() => {
-                    log_task_failure(ended);
+                    record_end(ended, &mut failed);
                     pops.has_changed = true;
                 }
                 has_returned = intake.changed() => pops.has_changed |= has_returned,
@@ -237,7 +243,7 @@ impl Consumer {
         };
         drop(pops);
         intake.give_back();
-        self.finish(working, &hurry).await;
+        self.finish(working, &hurry, &mut failed).await;
         drop(tokio::time::timeout(REQUEUE_TIMEOUT, intake.given_back()).await);
         // During an outage, an abandoned pop must not delay a worker that was told to stop now.
         let hurried = self.stop_now.cancelled().then(|()| tokio::time::sleep(FINAL_REPORT_TIMEOUT));
@@ -245,7 +251,7 @@ impl Consumer {
             _ = tokio::time::timeout(self.options.grace, self.given_back()) => {}
             () = hurried => {}
         }
-        result
+        result.and_then(|()| failed.as_ref().map_or(Ok(()), FailedJobs::check))
     }
 
     fn start_pop(&self, max: u32, when_empty: WhenEmpty) -> PopInFlight {
@@ -274,17 +280,22 @@ impl Consumer {
     }
 
     /// Waits for the running handlers to finish, and cancels those that outlast the grace period.
-    async fn finish(&self, mut working: JoinSet<()>, hurry: &CancellationToken) {
+    async fn finish(
+        &self,
+        mut working: JoinSet<(Delivered, Fate)>,
+        hurry: &CancellationToken,
+        failed: &mut Option<FailedJobs>,
+    ) {
         let all = async {
             while let Some(ended) = working.join_next().await {
-                log_task_failure(ended);
+                record_end(ended, failed);
             }
         };
         let in_grace = tokio::time::timeout(self.options.grace, all);
         if !matches!(self.stop_now.run_until_cancelled(in_grace).await, Some(Ok(()))) {
             hurry.cancel();
             while let Some(ended) = working.join_next().await {
-                log_task_failure(ended);
+                record_end(ended, failed);
             }
         }
     }
@@ -295,9 +306,11 @@ fn empty_pop_after(pause: Duration) -> PopInFlight {
     tokio::time::sleep(pause).map(|()| Ok(Some(Vec::new()))).boxed()
 }
 
-fn log_task_failure(ended: Result<(), JoinError>) {
-    if let Err(error) = ended {
-        tracing::error!(%error, "a worker's task failed");
+fn record_end(ended: Result<(Delivered, Fate), JoinError>, failed: &mut Option<FailedJobs>) {
+    match (ended, failed) {
+        (Ok((job, fate)), Some(failed)) => failed.record(&job, fate),
+        (Ok(_), None) => {}
+        (Err(error), _) => tracing::error!(%error, "a worker's task failed"),
     }
 }
 
@@ -307,7 +320,7 @@ async fn supervise_job(
     mut place: Place,
     handling: JoinHandle<Result<(), Failure>>,
     hurry: CancellationToken,
-) {
+) -> Fate {
     // Also stops the handler if this future is dropped.
     let mut handling = tokio_util::task::AbortOnDropHandle::new(handling);
     let receipt = job.receipt().clone();
@@ -317,7 +330,7 @@ async fn supervise_job(
         reason = job.0.wait_until_stopped() => {
             log_job_warning(&receipt, &format!("{reason}; stopping the handler"));
             if reason == StopReason::LeaseLost {
-                return;
+                return Fate::Retrying;
             }
             // Keep the lease until the handler has stopped, so that no other consumer gets the job
             // or its group's slot.
@@ -330,8 +343,11 @@ async fn supervise_job(
             handling.abort();
             drop(tokio::time::timeout(HANDLER_ABORT_TIMEOUT, handling).await);
             return match tokio::time::timeout(REQUEUE_TIMEOUT, job.release()).await {
-                Ok(released) => log_report_failure(&receipt, released),
-                Err(_) => log_job_warning(&receipt, "requeuing the job was not confirmed in time"),
+                Ok(released) => fate_after_report(&receipt, released.map(|()| Fate::Returned)),
+                Err(_) => {
+                    log_job_warning(&receipt, "requeuing the job was not confirmed in time");
+                    Fate::Retrying
+                }
             };
         }
     };
@@ -348,45 +364,61 @@ async fn supervise_job(
     // cancelled.
     let too_late = hurry.cancelled().then(|()| tokio::time::sleep(FINAL_REPORT_TIMEOUT));
     tokio::select! {
-        settled = report_handler_result(job, said) => log_report_failure(&receipt, settled),
-        () = too_late => log_job_warning(&receipt, "the result of a job was not confirmed in time"),
+        settled = report_handler_result(job, said) => fate_after_report(&receipt, settled),
+        () = too_late => {
+            log_job_warning(&receipt, "the result of a job was not confirmed in time");
+            Fate::Retrying
+        }
     }
 }
 
 async fn report_handler_result(
     job: JobGuard,
     said: Result<Result<(), Failure>, JoinError>,
-) -> Result<(), QueueError> {
+) -> Result<Fate, QueueError> {
     if !matches!(said, Ok(Ok(()))) {
         match job.stop_reason() {
-            Some(StopReason::Cancelled) => return job.release().await,
+            Some(StopReason::Cancelled) => return job.release().await.map(|()| Fate::Finished),
             Some(limit @ StopReason::TimeLimit(_)) => {
-                return job.nack(None, limit.to_string()).await.map(drop);
+                return fail_attempt(job, None, limit.to_string()).await;
             }
             Some(StopReason::LeaseLost) | None => {}
         }
     }
     match said {
-        Ok(Ok(())) => job.ack().await,
+        Ok(Ok(())) => job.ack().await.map(|()| Fate::Finished),
         Ok(Err(Failure::Retry { delay, error })) => {
             // A longer delay would be refused, and the job would come back at once.
             let delay = delay.map(|delay| delay.min(Duration::from_millis(DELAY_MAX_MS)));
-            job.nack(delay, error).await.map(drop)
+            fail_attempt(job, delay, error).await
         }
-        Ok(Err(Failure::Reject { error })) => job.reject(error).await,
-        Err(error) => job.nack(None, panic_text(error)).await.map(drop),
+        Ok(Err(Failure::Reject { error })) => {
+            log_job_warning(job.receipt(), &format!("the job is rejected: {error}"));
+            job.reject(error).await.map(|()| Fate::Dead)
+        }
+        Err(error) => fail_attempt(job, None, panic_text(error)).await,
     }
+}
+
+async fn fail_attempt(
+    job: JobGuard,
+    delay: Option<Duration>,
+    error: String,
+) -> Result<Fate, QueueError> {
+    log_job_warning(job.receipt(), &format!("the job has failed: {error}"));
+    Ok(if job.nack(delay, error).await? { Fate::Dead } else { Fate::Retrying })
 }
 
 fn log_job_warning(receipt: &super::Receipt, what: &str) {
     tracing::warn!(%receipt, "{what}");
 }
 
-fn log_report_failure(receipt: &super::Receipt, settled: Result<(), QueueError>) {
-    if let Err(error) = settled {
+fn fate_after_report(receipt: &super::Receipt, settled: Result<Fate, QueueError>) -> Fate {
+    settled.unwrap_or_else(|error| {
         let what = "the result of a job could not be reported; the job will be delivered again";
         tracing::warn!(%receipt, %error, "{what}");
-    }
+        Fate::Retrying
+    })
 }
 
 fn panic_text(error: JoinError) -> String {

@@ -32,7 +32,7 @@ def fails(text: str) -> None:
 
 @task
 def gives(what: str) -> object:
-    return {"nan": float("nan"), "inf": [float("inf")], "name": os.fsdecode(b"\xff"), "large": "x" * 70_000}.get(what, object())
+    return {"nan": float("nan"), "inf": [float("inf")], "name": os.fsdecode(b"\xff"), "large": "x" * 600_000}.get(what, object())
 
 
 @task

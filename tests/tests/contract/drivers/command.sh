@@ -40,6 +40,7 @@ case $payload in
     printf '\xff\xfe\0\n+&%%zz \xff é☃' >&2
     exit 1
     ;;
+  flaky) [[ -e flaky ]] || { touch flaky; exit 1; } ;;
   crash) kill -KILL $$ ;;
   quit) kill -TERM $$ ;;
 esac

@@ -47,6 +47,10 @@ case $1 in
       if call "${request[@]}"; then echo 'done'; else failed; fi
     done
     ;;
-  work) exec dsctl queue work "$2" --lease "$3s" -- "${command[@]}" job ;;
+  work)
+    lease=(--lease "$3s")
+    if [[ $3 == - ]]; then lease=(); fi
+    exec dsctl queue work "$2" "${lease[@]}" -- "${command[@]}" job
+    ;;
   drain) exec dsctl queue work "$2" --lease "$3s" --drain -- "${command[@]}" job ;;
 esac

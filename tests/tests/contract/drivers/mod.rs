@@ -15,6 +15,9 @@
 //! | `defer QUEUE LEASE` | `drain` with an asynchronous handler, which the client may refuse: `refused` |
 //! | `hurry QUEUE LEASE` | `work` with a grace period of a second |
 //!
+//! The lease `-` leaves it to the client. A drain exits with 82 if the client reports a dead letter,
+//! or else with 75 if it reports a job that awaits a retry.
+//!
 //! Any step can print `failed OUTCOME` instead. INT cancels `hold`, which prints `cancelled`, and
 //! TERM stops a worker. A driver keeps running after a failure or a cancellation if it can, so that
 //! its exit does not clean up on the client's behalf.
@@ -36,6 +39,7 @@
 //! | `gate` | waits for the file `gate` |
 //! | `fork` | has a child that ends in the usual way, prints `forked`, and waits for that file |
 //! | `fail` | fails with a long text that is not UTF-8, if the language allows that |
+//! | `flaky` | fails unless the file `flaky` exists, which it creates |
 //! | `crash`, `quit` | ends in the two most abrupt ways that the language has |
 //! | anything else | succeeds |
 //!

@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from dsync_client import Client, Deadlock, Error, Job, Lock, LockLost, NotAcquired, Queue
+from dsync_client import Client, Deadlock, Error, Job, JobsFailed, Lock, LockLost, NotAcquired, Queue
 
 
 def say(*words: object) -> None:
@@ -148,6 +148,9 @@ def handle(job: Job) -> None:
         time.sleep(0.05)
     if job.text == "fail":
         raise ValueError("é☃" * 100 + os.fsdecode(b"\xff\xfe\0\n+&%zz") + "é☃" * 2000)
+    if job.text == "flaky" and not os.path.exists("flaky"):
+        os.mkdir("flaky")
+        raise ValueError("flaky")
     if job.text == "crash":
         raise asyncio.CancelledError
     if job.text == "quit":
@@ -177,7 +180,11 @@ def main(step: str, name: str, *more: str) -> None:
     elif step == "hurry":
         queue.work(handle, lease=int(more[0]), grace=1)
     else:
-        queue.work(handle_later if step == "defer" else handle, lease=int(more[0]), drain=step != "work")
+        lease = None if more[0] == "-" else int(more[0])
+        queue.work(handle_later if step == "defer" else handle, lease=lease, drain=step != "work")
 
 
-main(*sys.argv[1:])
+try:
+    main(*sys.argv[1:])
+except JobsFailed as failed:
+    sys.exit(82 if failed.dead else 75)

@@ -13,7 +13,7 @@ import sys
 import threading
 from collections.abc import AsyncIterator
 
-from dsync_client import Deadlock, Error, LockLost, NotAcquired
+from dsync_client import Deadlock, Error, JobsFailed, LockLost, NotAcquired
 from dsync_client.aio import AsyncClient, AsyncJob, AsyncLock, AsyncQueue
 
 
@@ -150,6 +150,9 @@ async def handle(job: AsyncJob) -> None:
         await asyncio.sleep(0.05)
     if job.text == "fail":
         raise ValueError("é☃" * 100 + os.fsdecode(b"\xff\xfe\0\n+&%zz") + "é☃" * 2000)
+    if job.text == "flaky" and not os.path.exists("flaky"):
+        os.mkdir("flaky")
+        raise ValueError("flaky")
     if job.text == "crash":
         raise asyncio.CancelledError
     if job.text == "quit":
@@ -159,7 +162,8 @@ async def handle(job: AsyncJob) -> None:
 
 async def work(queue: AsyncQueue, step: str, lease: str) -> None:
     stop, grace = asyncio.Event(), 1 if step == "hurry" else None
-    task = asyncio.create_task(queue.work(handle, lease=int(lease), drain=step in ("drain", "defer"), stop=stop, grace=grace))
+    length = None if lease == "-" else int(lease)
+    task = asyncio.create_task(queue.work(handle, lease=length, drain=step in ("drain", "defer"), stop=stop, grace=grace))
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, lambda: task.cancel() if stop.is_set() else stop.set())
     with contextlib.suppress(asyncio.CancelledError):
         await task
@@ -184,4 +188,7 @@ async def main(step: str, name: str, *more: str) -> None:
             await work(client.queue(name), step, *more)
 
 
-asyncio.run(main(*sys.argv[1:]))
+try:
+    asyncio.run(main(*sys.argv[1:]))
+except JobsFailed as failed:
+    sys.exit(82 if failed.dead else 75)

@@ -58,7 +58,10 @@ pub(crate) async fn drive(step: &[&str]) {
         ["batch", queue, count] => batch(&client, queue, count.parse().unwrap()).await,
         [how, queue, lease] => {
             let grace = Duration::from_secs(if how == "hurry" { 1 } else { 600 });
-            let options = ConsumerOptions::new(owner).lease(seconds(lease)).grace(grace);
+            let mut options = ConsumerOptions::new(owner).grace(grace);
+            if lease != "-" {
+                options = options.lease(seconds(lease));
+            }
             work(Consumer::new(&client, queue, options).unwrap(), how).await;
         }
         _ => panic!("unknown step {step:?}"),
@@ -237,7 +240,13 @@ async fn work(consumer: Consumer, how: &str) {
         handle(job)
     };
     match how {
-        "drain" | "defer" => consumer.drain(handler).await.unwrap(),
+        "drain" | "defer" => match consumer.drain(handler).await {
+            #[expect(clippy::exit, reason = "the exit code is the driver's answer")]
+            Err(QueueError::JobsFailed { dead, .. }) => {
+                std::process::exit(if dead > 0 { 82 } else { 75 })
+            }
+            other => other.unwrap(),
+        },
         _ => consumer.run(handler).await.unwrap(),
     }
 }
@@ -246,6 +255,7 @@ async fn handle(job: Delivered) -> Result<(), Failure> {
     match job.payload() {
         b"gate" => await_gate().await,
         b"fail" => return Err(Failure::retry(format!("{}\0\n+&%zz broken", "é☃".repeat(2_000)))),
+        b"flaky" if std::fs::create_dir("flaky").is_ok() => return Err(Failure::retry("flaky")),
         b"crash" => panic!("in the future"),
         _ => tokio::task::yield_now().await,
     }

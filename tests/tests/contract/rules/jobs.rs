@@ -15,6 +15,10 @@ use crate::observer::string_or_empty;
 /// Time for a worker to notice a signal.
 const NOTICED: Duration = Duration::from_secs(1);
 
+/// The exit codes of a drain in which a job became a dead letter, or failed and awaits a retry.
+const DEAD: i32 = 82;
+const RETRYING: i32 = 75;
+
 async fn start_busy_worker(cell: &Cell<'_>, lease: &str) -> Driver {
     start_blocked_worker(cell, ["work", cell.name, lease], Options::default()).await
 }
@@ -27,7 +31,11 @@ async fn assert_job_returned_uncounted(cell: &Cell<'_>) {
 
 /// Drains the queue, and asserts that the worker exits with code 0.
 async fn drain(cell: &Cell<'_>) {
-    assert_eq!(cell.start(&["drain", cell.name, LONG]).await.exit_code().await, 0, "the exit code");
+    assert_eq!(exit_code_of_drain(cell).await, 0, "the exit code");
+}
+
+async fn exit_code_of_drain(cell: &Cell<'_>) -> i32 {
+    cell.start(&["drain", cell.name, LONG]).await.exit_code().await
 }
 
 pub(crate) async fn the_answer_of_a_pop_is_lost(cell: &Cell<'_>) {
@@ -49,7 +57,7 @@ pub(crate) async fn a_job_has_odd_texts(cell: &Cell<'_>) {
     let job = cell.observer.first_job_in_state(&queue, "ready").await;
     assert!(job["id"] == id && job["payload"] == "@ok +&\n☃", "{job}");
     cell.observer.push(&queue, "fail").await;
-    assert_eq!(cell.start(&["drain", &queue, LONG]).await.exit_code().await, 0, "the exit code");
+    assert_eq!(cell.start(&["drain", &queue, LONG]).await.exit_code().await, DEAD, "the exit code");
     cell.observer.expect_counts(&queue, &[("acked", 1), ("dead", 1)]).await;
     let error =
         string_or_empty(&cell.observer.first_job_in_state(&queue, "dead").await["errors"][0]);
@@ -60,8 +68,25 @@ pub(crate) async fn handlers_end_badly(cell: &Cell<'_>) {
     for payload in ["fail", "crash", "quit", "ok"] {
         cell.observer.push(cell.name, payload).await;
     }
-    drain(cell).await;
+    assert_eq!(exit_code_of_drain(cell).await, DEAD, "the exit code");
     cell.observer.expect_counts(cell.name, &[("dead", 3), ("acked", 1), ("delivered", 4)]).await;
+}
+
+pub(crate) async fn a_drain_reports_only_jobs_that_still_fail(cell: &Cell<'_>) {
+    cell.observer.push_with(cell.name, "flaky", "backoff=0s").await;
+    drain(cell).await;
+    cell.observer.expect_counts(cell.name, &[("failed", 1), ("acked", 1)]).await;
+    cell.observer.push_with(cell.name, "fail", "backoff=10m").await;
+    cell.observer.push(cell.name, "ok").await;
+    assert_eq!(exit_code_of_drain(cell).await, RETRYING, "the exit code");
+    cell.observer.expect_counts(cell.name, &[("delayed", 1), ("acked", 2)]).await;
+}
+
+pub(crate) async fn a_worker_takes_its_lease_from_the_queue(cell: &Cell<'_>) {
+    cell.observer.post("queue/defaults", cell.name, "lease=30m").await;
+    let _worker = start_busy_worker(cell, "-").await;
+    let job = cell.observer.first_job_in_state(cell.name, "leased").await;
+    assert!(job["expires_in_ms"].as_u64().unwrap() > 20 * 60_000, "{job}");
 }
 
 pub(crate) async fn a_handler_is_asynchronous(cell: &Cell<'_>) {

@@ -70,7 +70,7 @@ async fn the_exit_code_of_the_command_decides_the_outcome_of_the_job() {
                   exit \"$(echo \"$DSYNC_HEADERS\" | tr -dc 0-9)\"";
     let arguments = ["queue", "work", "q", "--drain", "--", "sh", "-c", script];
     let run = cluster.dsctl(&arguments).await;
-    run.expect(0);
+    run.expect(82);
     assert!(run.stdout.contains("q good 1 hello\n"), "{run}");
     assert!(run.stderr.contains("said by bad") && run.stderr.contains("1 done"), "{run}");
     for (id, error) in [

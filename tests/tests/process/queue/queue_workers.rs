@@ -101,15 +101,31 @@ async fn a_command_gets_job_variables_and_its_stdout_becomes_the_result() {
     queue.configure(Settings { lease_ms: Some(90_000), ..Settings::default() }).await.unwrap();
     let known = job("known").group("ada").unwrap().header("dsync-schedule", "night\0ly");
     producer.push_many(&[known.header("dsync-scheduled-at", "3"), job("huge")]).await.unwrap();
-    let script = "[ $DSYNC_JOB_ID = huge ] && exec head -c 500000 /dev/zero; \
+    let script = "[ $DSYNC_JOB_ID = huge ] && exec head -c 600000 /dev/zero; \
                   echo $DSYNC_GROUP $DSYNC_SCHEDULE $DSYNC_SCHEDULED_AT $DSYNC_LEASE_MS";
     let run = cluster.dsctl(&worker_arguments(&cluster, "q --drain --result", script)).await;
     assert_eq!(run.expect(0).stdout, "");
     assert!(run.stderr.contains("job huge: done, but without a result"), "{run}");
     assert!(run.stderr.contains("2 jobs: 1 done, 1 done without a result"), "{run}");
-    for (id, result) in [("known", Some(b"ada nightly 3 90000\n".to_vec())), ("huge", None)] {
-        assert_eq!(queue.wait(id, Duration::ZERO).await, Ok(Some(Finished::Done(result))));
-    }
+    let result = Some(b"ada nightly 3 90000\n".to_vec());
+    assert_eq!(queue.wait("known", Duration::ZERO).await, Ok(Some(Finished::Done(result))));
+    let run = cluster.dsctl(&["queue", "job", "wait", "q", "huge", "-o", "plain"]).await;
+    assert_eq!(run.expect(65).stdout, "");
+    assert!(run.stderr.contains("job huge is done, but has no result"), "{run}");
+}
+
+#[tokio::test]
+async fn no_default_of_a_verb_replaces_a_setting_of_the_queue() {
+    let (cluster, producer, queue) = start().await;
+    let (lease_ms, retention_ms) = (Some(1_800_000), Some(0));
+    queue.configure(Settings { lease_ms, retention_ms, ..Settings::default() }).await.unwrap();
+    let run = cluster.dsctl(&["queue", "push", "q", "x", "--wait", "1ms"]).await;
+    assert!(run.expect(64).stderr.contains("--retention"), "{run}");
+    producer.push(job("a")).await.unwrap();
+    let popped = cluster.dsctl(&["queue", "pop", "q", "--lease", "1m", "-o", "name"]).await;
+    cluster.dsctl(&["queue", "extend", "q", popped.expect(0).stdout.trim()]).await.expect(0);
+    let shown = cluster.dsctl(&["queue", "job", "show", "q", "a", "-o", "json"]).await.ok();
+    assert!(shown["expires_in_ms"].as_u64().unwrap() > 1_200_000, "{shown}");
 }
 
 #[tokio::test]
@@ -126,7 +142,7 @@ async fn a_cancellation_and_a_time_limit_stop_the_command() {
     let arguments = worker_arguments(&cluster, "q --drain --lease 4s", script);
     let (run, ()) = tokio::join!(cluster.dsctl(&arguments), cancelling);
     let summary = "2 jobs: 1 cancelled, 1 over the time limit, moved to dead letters";
-    assert!(run.expect(0).stderr.contains(summary), "{run}");
+    assert!(run.expect(82).stderr.contains(summary), "{run}");
     assert!(cluster.folder().join("ended-endless").exists(), "it got TERM");
     assert_eq!(queue.wait("endless", Duration::ZERO).await, Ok(Some(Finished::Cancelled)));
     let errors = vec!["the time limit of 500 ms was exceeded".to_owned()];

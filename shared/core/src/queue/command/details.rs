@@ -64,7 +64,7 @@ pub struct JobEnd {
 }
 
 /// The result that a consumer stores for the producer: arbitrary data of at most
-/// [`RESULT_MAX`](crate::queue::RESULT_MAX) bytes.
+/// [`RESULT_MAX`](crate::queue::RESULT_MAX) bytes. Check [`Self::error`] before using it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobResult(#[serde(with = "crate::queue::bytes")] pub Vec<u8>);
 

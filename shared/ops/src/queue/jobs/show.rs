@@ -61,8 +61,8 @@ impl Operation for Show {
 
 /// Wait until a job is done, dead or cancelled, and print its result
 ///
-/// The exit code is 82 if the job is a dead letter, 83 if it was cancelled, and 75 if it has not
-/// ended in time.
+/// The exit code is 82 if the job is a dead letter, 83 if it was cancelled, 75 if it has not
+/// ended in time, and 65 if it is done but its result could not be stored.
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl queue job wait reports march --wait 10m")]
 #[expect(clippy::struct_field_names, reason = "it is the name of the flag")]

@@ -70,6 +70,9 @@ struct End {
     /// The result in base64, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     result_base64: Option<String>,
+    /// Why the result could not be stored, for example because it was too large.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result_error: Option<String>,
     /// Time since the job ended; null if only its id is remembered.
     ended_ms_ago: Option<u64>,
     /// Remaining retention time; null if only the id of the job is remembered.
@@ -110,15 +113,23 @@ impl QueueJobStatus {
 
     /// Builds the status of a job that is done or cancelled.
     pub fn from_ended_job(queue: &Name, id: &JobId, end: JobEnd) -> Self {
-        let (result, result_base64) =
-            match end.result.as_ref().map(|all| text_or_base64(&all.0, false)) {
-                Some(Ok(text)) => (Some(text.to_owned()), None),
-                Some(Err(base64)) => (None, Some(base64)),
-                None => (None, None),
-            };
-        let bytes = end.result.map(|JobResult(bytes)| bytes).unwrap_or_default();
-        let ended =
-            End { result, result_base64, ended_ms_ago: end.ago_ms, kept_ms: end.kept_ms, bytes };
+        let result_error = end.result.as_ref().and_then(JobResult::error).map(str::to_owned);
+        let stored = end.result.filter(|_| result_error.is_none());
+        let (result, result_base64) = match stored.as_ref().map(|all| text_or_base64(&all.0, false))
+        {
+            Some(Ok(text)) => (Some(text.to_owned()), None),
+            Some(Err(base64)) => (None, Some(base64)),
+            None => (None, None),
+        };
+        let bytes = stored.map(|JobResult(bytes)| bytes).unwrap_or_default();
+        let ended = End {
+            result,
+            result_base64,
+            result_error,
+            ended_ms_ago: end.ago_ms,
+            kept_ms: end.kept_ms,
+            bytes,
+        };
         let state = if end.is_cancelled { "cancelled" } else { "done" };
         Self {
             queue: queue.to_string(),
@@ -140,12 +151,17 @@ impl QueueJobStatus {
     }
 
     /// Returns the error to report to a caller that waited for the job, or `None` if the job is
-    /// done.
+    /// done and no result is missing.
     pub fn why_not_done(&self) -> Option<Error> {
         let Self { queue, id, state, .. } = self;
         let error = |code, what: &str| Error::new(code, format!("{queue}: job {id} {what}"));
         Some(match (*state, &self.present) {
-            ("done", _) => return None,
+            ("done", _) => {
+                let why = self.ended.as_ref()?.result_error.as_ref()?;
+                error(Code::Conflict, &format!("is done, but has no result: {why}"))
+                    .with_reason(Reason::ResultNotKept)
+                    .hint("let the job store its output elsewhere, and return a reference to it")
+            }
             (_, None) => error(Code::Conflict, "was cancelled").with_reason(Reason::JobCancelled),
             ("dead", Some(job)) => error(
                 Code::Conflict,
@@ -183,6 +199,7 @@ impl End {
             ("ended ago", self.ended_ms_ago.map(Cell::Ms)),
             ("kept for", self.kept_ms.map(Cell::Ms)),
             ("result", Some(result)),
+            ("result error", self.result_error.as_ref().map(Cell::text)),
         ])
     }
 }

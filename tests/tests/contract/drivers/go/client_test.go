@@ -73,7 +73,7 @@ func interrupt(t *testing.T, ctx context.Context, node string, headers map[strin
 	}
 	push := dsync.Request{Route: "queue/push-batch", Name: t.Name(), Params: dsync.Params{"jobs": jobs}}
 	check(t, client.Do(ctx, push, nil))
-	options := dsync.WorkOptions{Lease: 3 * time.Second, Stop: stop, Drain: true}
+	options := dsync.WorkOptions{Lease: 3 * time.Second, Stop: stop}
 	if headers != nil {
 		options.Lease = time.Minute // so that no refused renewal ends the context
 	}

@@ -161,6 +161,10 @@ func handle(ctx context.Context, job dsync.Job) error {
 		}
 	case "fail":
 		return errors.New(strings.Repeat("é☃", 100) + "\xff\xfe\x00\n+&%zz" + strings.Repeat("é☃", 2000))
+	case "flaky":
+		if os.Mkdir("flaky", 0o700) == nil {
+			return errors.New("flaky")
+		}
 	case "crash":
 		panic("crash")
 	case "quit":
@@ -170,7 +174,7 @@ func handle(ctx context.Context, job dsync.Job) error {
 	return nil
 }
 
-func work(step, queue string, lease time.Duration) {
+func work(step, queue, lease string) {
 	ctx, cancel := context.WithCancel(background)
 	defer cancel()
 	stop, signals := make(chan struct{}), make(chan os.Signal, 2)
@@ -184,8 +188,17 @@ func work(step, queue string, lease time.Duration) {
 		<-signals
 		cancel()
 	}()
-	options := dsync.WorkOptions{Lease: lease, Drain: step == "drain", Stop: stop}
-	if err := client.Work(ctx, queue, options, handle); err != nil {
+	options := dsync.WorkOptions{Drain: step == "drain", Stop: stop}
+	if lease != "-" {
+		options.Lease = seconds(lease)
+	}
+	var failed *dsync.JobsFailedError
+	if err := client.Work(ctx, queue, options, handle); errors.As(err, &failed) {
+		if failed.Dead > 0 {
+			os.Exit(82)
+		}
+		os.Exit(75)
+	} else if err != nil {
 		log.Fatal(err)
 	}
 }
@@ -225,6 +238,6 @@ func main() {
 	case "reuse":
 		reuse(name, more[0])
 	default:
-		work(step, name, seconds(more[0]))
+		work(step, name, more[0])
 	}
 }

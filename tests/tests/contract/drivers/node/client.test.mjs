@@ -44,7 +44,7 @@ async function interrupt(name, { worker = client, lease, limit, signal, started 
   const jobs = [{ payload: "x", max_attempts: 1, time_limit_ms: limit }];
   await client.request({ route: "queue/push-batch", name, params: { jobs } });
   const stop = new AbortController();
-  await worker.work(name, { lease, signal, stop: stop.signal, drain: true }, async (_job, signal) => {
+  await worker.work(name, { lease, signal, stop: stop.signal }, async (_job, signal) => {
     stop.abort();
     started?.();
     await delay(10_000, undefined, { signal }).catch(() => {});

@@ -1,10 +1,10 @@
 // The driver of the Node client. ../mod.rs describes what it reads and prints.
 
-import { existsSync } from "node:fs";
+import { existsSync, mkdirSync } from "node:fs";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
-import { Client, DsyncError } from "../../../../../examples/node/dsync.mjs";
+import { Client, DsyncError, JobsFailedError } from "../../../../../examples/node/dsync.mjs";
 
 const { NODES = "", OWNER, TIMEOUT, DSCTL_TOKEN } = process.env;
 const timeout = TIMEOUT ? seconds(TIMEOUT) : undefined;
@@ -138,6 +138,10 @@ function handle(job, signal) {
   console.log("started");
   const payload = job.payload.toString();
   if (payload === "fail") throw new Error(`${"é☃".repeat(100)}\ud800\0\n+&%zz${"é☃".repeat(2000)}`);
+  if (payload === "flaky" && !existsSync("flaky")) {
+    mkdirSync("flaky");
+    throw new Error("flaky");
+  }
   if (payload === "crash") throw Object.create(null);
   if (payload === "quit") return Promise.reject();
   const finish = async () => {
@@ -150,7 +154,7 @@ function handle(job, signal) {
 /**
  * @param {string} step
  * @param {string} queue
- * @param {number} lease
+ * @param {number} [lease]
  */
 async function work(step, queue, lease) {
   const stop = new AbortController();
@@ -161,7 +165,10 @@ async function work(step, queue, lease) {
     if (step === "hurry") setTimeout(() => abort.abort(), 1000);
   });
   const drain = step === "drain" || step === "defer";
-  await client.work(queue, { lease, drain, stop: stop.signal, signal: abort.signal }, handle);
+  await client.work(queue, { lease, drain, stop: stop.signal, signal: abort.signal }, handle).catch((error) => {
+    if (!(error instanceof JobsFailedError)) throw error;
+    process.exitCode = error.dead > 0 ? 82 : 75;
+  });
 }
 
 const [step = "", name = "", first = "", second, third] = process.argv.slice(2);
@@ -172,6 +179,6 @@ else if (step === "nest") await nest(first, second ?? "", Number(third));
 else if (step === "push") await push(name, first, second);
 else if (step === "batch") await batch(name, Number(first));
 else if (step === "reuse") await reuse(name, first);
-else await work(step, name, seconds(first));
+else await work(step, name, first === "-" ? undefined : seconds(first));
 // The process must end by itself, which shows that the client leaves no timer or socket behind.
 process.stdin.destroy();

@@ -35,6 +35,7 @@ declare module "node:events" {
 
 declare module "node:fs" {
   export function existsSync(path: string): boolean;
+  export function mkdirSync(path: string): void;
 }
 
 declare module "node:http" {
@@ -88,6 +89,7 @@ declare module "node:process" {
   const process: {
     readonly pid: number;
     argv: string[];
+    exitCode?: number;
     env: Record<string, string | undefined>;
     stdin: { destroy(): void };
     on(signal: "SIGINT" | "SIGTERM", listener: () => void): void;
