@@ -2,7 +2,7 @@
 
 import sys
 
-from dsync_client import Client, Job, JobsFailed, Reject
+from dsync_client import Client, Job, Reject
 
 
 def send(job: Job) -> None:
@@ -17,8 +17,6 @@ invitations = Client(sys.argv[1:] or "127.0.0.1:9001").queue("invitations")
 for to in ("ann@example.org", "bob@example.org", "nobody"):
     invitations.push({"to": to}, max_attempts=3)
 
-try:
-    # Without `drain` it would wait for more.
-    invitations.work(send, drain=True)
-except JobsFailed as failed:
-    print(f"dead letters: {failed.dead}")
+# Without `drain` it would wait for more.
+invitations.work(send, drain=True)
+print(f"dead letters: {invitations.stats()['dead']}")

@@ -11,7 +11,7 @@ from typing import cast
 from proxy import Fault, once
 from support import LEASE, LONG, NODES, AsyncCase, awaited, eventually
 
-from dsync_client import JobCancelled, JobLost, JobsFailed, JobTimedOut, NewJob, QueueFull, Reject, Retry
+from dsync_client import JobCancelled, JobLost, JobTimedOut, NewJob, QueueFull, Reject, Retry
 from dsync_client.aio import AsyncClient, AsyncJob
 
 
@@ -98,8 +98,7 @@ class Workers(AsyncCase):
                 raise Retry(delay=LEASE) if job.text == "retry" else Reject("no")
             return {"rows": 2}
 
-        with self.assertRaises(JobsFailed):
-            await queue.work(handle, concurrency=5, drain=True, results=True)
+        await queue.work(handle, concurrency=5, drain=True, results=True)
         self.assertEqual(self.counts(), {"delayed": 1, "dead": 1, "acked": 2, "failed": 2})
         self.assertEqual(await queue.result("last"), b'{"rows":2}')
 

@@ -6,7 +6,7 @@ import json
 
 from support import LEASE, AsyncCase, Case, awaited
 
-from dsync_client import Job, JobsFailed, NewJob, ResultNotKept
+from dsync_client import FailedJobs, Job, NewJob, ResultNotKept
 from dsync_client.aio import AsyncJob
 
 LARGEST = 512 * 1024
@@ -21,11 +21,10 @@ def run(text: str, attempt: int) -> None:
 class Drains(AsyncCase):
     def test_threads_report_only_the_jobs_that_still_fail(self) -> None:
         self.queue.push_many(JOBS[:1] * 20)
-        self.queue.work(lambda job: run(job.text, job.attempt), drain=True, threads=4)
+        self.assertFalse(self.queue.work(lambda job: run(job.text, job.attempt), drain=True, threads=4))
         self.queue.push_many(JOBS)
-        with self.assertRaises(JobsFailed) as failed:
-            self.queue.work(lambda job: run(job.text, job.attempt), drain=True, threads=4)
-        self.assertEqual((failed.exception.dead, failed.exception.retrying, self.counts()["acked"]), (1, 1, 22))
+        failed = self.queue.work(lambda job: run(job.text, job.attempt), drain=True, threads=4)
+        self.assertEqual((failed, self.counts()["acked"]), (FailedJobs(dead=1, retrying=1), 22))
 
     @awaited
     async def test_tasks_report_only_the_jobs_that_still_fail(self) -> None:
@@ -33,9 +32,8 @@ class Drains(AsyncCase):
             run(job.text, job.attempt)
 
         self.queue.push_many(JOBS)
-        with self.assertRaises(JobsFailed) as failed:
-            await self.aio.queue(self.name).work(handle, drain=True, concurrency=4)
-        self.assertEqual((failed.exception.dead, failed.exception.retrying, self.counts()["acked"]), (1, 1, 2))
+        failed = await self.aio.queue(self.name).work(handle, drain=True, concurrency=4)
+        self.assertEqual((failed, self.counts()["acked"]), (FailedJobs(dead=1, retrying=1), 2))
 
 
 class Results(Case):

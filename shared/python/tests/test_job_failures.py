@@ -11,7 +11,7 @@ from collections.abc import Callable
 from proxy import Proxy
 from support import LEASE, LONG, AsyncCase, Case, aside, awaited
 
-from dsync_client import Client, Job, JobsFailed
+from dsync_client import Client, Job
 from dsync_client.aio import AsyncClient, AsyncJob
 
 
@@ -31,8 +31,7 @@ class Tracebacks(AsyncCase):
 
     def test_the_frames_follow_the_message(self) -> None:
         self.queue.push("no customer", max_attempts=1)
-        with self.assertRaises(JobsFailed):
-            self.queue.work(lambda job: fail(job.text), drain=True)
+        self.queue.work(lambda job: fail(job.text), drain=True)
         self.assertIn("in <lambda>", self.check_dead_letter("ValueError: no customer\n\n  File"))
 
     @awaited
@@ -41,15 +40,13 @@ class Tracebacks(AsyncCase):
             fail(job.text, depth=50)
 
         self.queue.push("☃" * 2000 + "end", max_attempts=1)
-        with self.assertRaises(JobsFailed):
-            await self.aio.queue(self.name).work(handle, drain=True)
+        await self.aio.queue(self.name).work(handle, drain=True)
         self.assertIn("☃end\n\n", self.check_dead_letter("ValueError: " + "☃" * 160))
 
     def test_dead_letters_are_grouped_by_the_message_alone(self) -> None:
         self.queue.push("0", max_attempts=1)
         self.queue.push("3", max_attempts=1)
-        with self.assertRaises(JobsFailed):
-            self.queue.work(lambda job: fail("no customer\nin this order", int(job.text)), drain=True)
+        self.queue.work(lambda job: fail("no customer\nin this order", int(job.text)), drain=True)
         [group] = self.client.ask("GET", f"/v1/queue/dlq-errors/{self.name}").document["items"]
         self.assertEqual(group["error"], "ValueError: no customer")
 

@@ -204,8 +204,7 @@ class Stops(ById):
             await asyncio.sleep(0 if job.id == "c" else LEASE)
 
         self.queue.push_many([NewJob("x", id="a", time_limit=0.5, max_attempts=1), NewJob("x", id="b"), NewJob("x", id="c")])
-        with self.assertRaises(dsync.JobsFailed):
-            aside(lambda: self.queue.work(handle, lease=6, drain=True)).result(LONG)
+        aside(lambda: self.queue.work(handle, lease=6, drain=True)).result(LONG)
         self.assertEqual([self.status(id).state for id in "abc"], ["dead", "cancelled", "done"])
         self.assertIn("time limit", self.status().errors[0])
 

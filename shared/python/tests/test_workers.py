@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Iterator
 
 from support import LEASE, LONG, Case, Program, aside
 
-from dsync_client import Client, Job, JobsFailed
+from dsync_client import Client, Job
 
 
 class Handlers(Case):
@@ -44,7 +44,7 @@ class Handlers(Case):
 
         for handler in (send, lambda job: send(job)):
             self.push(3)
-            self.assertRaises(JobsFailed, self.queue.work, handler, drain=True)
+            self.queue.work(handler, drain=True)
         self.assertEqual((len(loops), len(set(loops))), (6, 2))
         self.assertEqual((self.counts()["acked"], self.counts()["dead"]), (4, 2))
 
@@ -55,7 +55,7 @@ class Handlers(Case):
         with concurrent.futures.ThreadPoolExecutor(1) as pool, multiprocessing.pool.ThreadPool(1) as other:
             for handler in (lambda job: pool.submit(divide, job), lambda job: other.apply_async(divide, [job])):
                 self.push(2)
-                self.assertRaises(JobsFailed, self.queue.work, handler, drain=True)
+                self.queue.work(handler, drain=True)
         self.assertEqual(self.counts(), {"acked": 2, "dead": 2, "failed": 2})
 
     def test_a_coroutine_whose_job_has_failed_does_not_go_on(self) -> None:
@@ -71,7 +71,7 @@ class Handlers(Case):
             ended.append(job.text)
 
         self.push(2)
-        self.assertRaises(JobsFailed, self.queue.work, handle, drain=True)
+        self.queue.work(handle, drain=True)
         self.assertEqual((ended, self.counts()), (["1"], {"acked": 1, "dead": 1, "failed": 1}))
 
     def test_what_cannot_be_run_is_refused_and_costs_no_job(self) -> None:
@@ -110,7 +110,7 @@ class Handlers(Case):
         for threads in (1, 2):
             self.push(6)
             try:
-                self.assertRaises(JobsFailed, self.queue.work, handle, drain=True, threads=threads)
+                self.queue.work(handle, drain=True, threads=threads)
             except BaseException as error:
                 self.fail(f"the worker has ended with {type(error)}")
             self.assertEqual(self.counts(), {"dead": 5 * threads, "failed": 5 * threads, "acked": threads})

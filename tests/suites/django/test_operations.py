@@ -4,9 +4,8 @@ import os
 import signal
 from pathlib import Path
 
-import pytest
 from django.tasks import default_task_backend
-from dsync_client import Client, JobsFailed
+from dsync_client import Client
 from helpers import LONG, Drain, Start, Until, dsctl, fresh, task
 
 
@@ -39,8 +38,7 @@ def test_a_task_can_use_an_alarm_in_the_default_worker(queue: str, drain: Drain)
 
 def test_dsctl_accepts_result_ids(queue: str, dsync: Client) -> None:
     done, failed = task("echo", queue).enqueue(), task("fails", queue).enqueue("as ordered")
-    with pytest.raises(JobsFailed):
-        default_task_backend.drain(queue)
+    assert default_task_backend.drain(queue).dead == 1
     assert [dsctl("queue", "job", "show", queue, result.id)["state"] for result in (done, failed)] == ["done", "dead"]
     dsctl("queue", "dlq", "redrive", queue, failed.id)
     assert fresh(failed).status == "READY"

@@ -8,7 +8,7 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.tasks import Task, TaskResult, default_task_backend
 from django.test import override_settings
-from dsync_client import Client, JobsFailed, JobTimedOut, Reject
+from dsync_client import Client, JobTimedOut, Reject
 from dsync_client.django import TaskBackend, is_duplicate, task_options
 from helpers import Drain, Signals, Start, Until, fresh, task
 
@@ -26,8 +26,7 @@ def test_only_listed_exceptions_are_retried(queue: str, signals: Signals) -> Non
     with override_settings(TASKS={"default": {"BACKEND": "dsync_client.django.TaskBackend", "QUEUES": [], "OPTIONS": options}}):
         results = [with_options("flaky", queue).enqueue(error) for error in ("listed", "unlisted", "reject", "bad return value")]
         results.append(task("fails", queue).enqueue("with the options of the backend"))
-        with pytest.raises(JobsFailed):
-            default_task_backend.drain(queue)
+        default_task_backend.drain(queue)
     errors = [[error.exception_class for error in fresh(result).errors] for result in results]
     assert errors == [[ConnectionError] * 3, [KeyError], [Reject], [TypeError], [KeyError] * 2]
     assert [(one["status"], one["differences"]) for one in signals()] == [("FAILED", [])] * 5
@@ -65,8 +64,7 @@ def test_a_duplicate_returns_the_earlier_result(queue: str, dsync: Client) -> No
     results = [divides.enqueue(6, 2), divides.enqueue(by=2, number=6), divides.enqueue(6, 0)]
     assert [is_duplicate(result) for result in results] == [False, True, False]
     assert results[0].id == results[1].id and dsync.queue(queue).stats()["ready"] == 2
-    with pytest.raises(JobsFailed):
-        default_task_backend.drain(queue)
+    default_task_backend.drain(queue)
     results[1].refresh()
     assert pickle.loads(pickle.dumps(results[1])).return_value == 3
     done, failed = divides.enqueue(6, 2), divides.enqueue(6, 0)
@@ -125,8 +123,7 @@ def test_an_explicit_default_does_not_change_the_unique_key(queue: str) -> None:
 
 def test_a_failed_task_is_redriven_by_its_result_id(queue: str) -> None:
     result = with_options("flaky", queue).enqueue("reject")
-    with pytest.raises(JobsFailed):
-        default_task_backend.drain(queue)
+    default_task_backend.drain(queue)
     assert [default_task_backend.redrive(result.id) for _ in range(2)] == [True, False]
     assert fresh(result).status == "READY"
 

@@ -16,7 +16,7 @@ import dsync_client
 import pytest
 from django.db import connections, transaction
 from django.db.backends.sqlite3.base import DatabaseWrapper
-from dsync_client import Client, Job, JobsFailed, NewJob
+from dsync_client import Client, Job, NewJob
 from dsync_client.aio import AsyncClient, AsyncJob
 from dsync_client.testing import DevCluster
 from helpers import LONG, Drain, task
@@ -220,11 +220,10 @@ def test_a_handler_runs_in_a_consumer_span(
             await client.queue(queue).work(handle_later, concurrency=3, drain=True)
 
     with tracer.start_as_current_span("worker") as outer:
-        with pytest.raises(JobsFailed):
-            if worker == "asyncio":
-                asyncio.run(main())
-            else:
-                jobs.work(handle_later if worker == "coroutine" else handle, threads=3 if worker == "threads" else 1, drain=True)
+        if worker == "asyncio":
+            asyncio.run(main())
+        else:
+            jobs.work(handle_later if worker == "coroutine" else handle, threads=3 if worker == "threads" else 1, drain=True)
         assert trace.get_current_span() is outer
 
     spans = exported(exporter, queue)
@@ -241,8 +240,7 @@ def test_a_handler_runs_in_a_consumer_span(
 
 def test_a_handler_that_returns_too_late_has_failed(dsync: Client, queue: str, exporter: InMemorySpanExporter) -> None:
     dsync.queue(queue).push("", id="late", time_limit=0.5, max_attempts=1)
-    with pytest.raises(JobsFailed):
-        dsync.queue(queue).work(lambda job: job.lost.wait(LONG), drain=True)
+    dsync.queue(queue).work(lambda job: job.lost.wait(LONG), drain=True)
     assert exported(exporter, queue)["late"].attributes["error.type"] == "JobTimedOut"
 
 

@@ -3,10 +3,24 @@
 from __future__ import annotations
 
 import threading
+from dataclasses import dataclass
 from typing import Literal, NamedTuple, Optional
 
 from ._base_job import BaseJob
-from ._errors import JobCancelled, JobsFailed, local
+from ._errors import JobCancelled, log
+
+
+@dataclass(frozen=True)
+class FailedJobs:
+    """The jobs of a drain that have not succeeded. It is false if there are none."""
+
+    #: The number of jobs that became dead letters.
+    dead: int = 0
+    #: The number of jobs that failed and await a retry.
+    retrying: int = 0
+
+    def __bool__(self) -> bool:
+        return self.dead + self.retrying > 0
 
 
 class Outcome(NamedTuple):
@@ -47,16 +61,11 @@ class Failures:
             if int(token) >= self._latest.get(key, (0, False))[0]:
                 self._latest[key] = int(token), outcome.state == "retrying"
 
-    def error(self) -> Optional[JobsFailed]:
+    def report(self) -> FailedJobs:
+        """Returns the counts at the end of the drain, and logs them if a job has failed."""
         with self._guard:
-            dead, retrying = len(self._dead), sum(is_retrying for _, is_retrying in self._latest.values())
-        if not dead and not retrying:
-            return None
-        parts = (dead, "moved to dead letters"), (retrying, "will be retried")
-        detail = "jobs have failed: " + ", ".join(f"{count} {what}" for count, what in parts if count)
-        return JobsFailed(0, {**local("jobs_failed", detail), "outcome": "done", "dead": dead, "retrying": retrying})
-
-    def check(self) -> None:
-        """Raises `JobsFailed` if a job has become a dead letter or awaits a retry."""
-        if error := self.error():
-            raise error
+            failed = FailedJobs(len(self._dead), sum(is_retrying for _, is_retrying in self._latest.values()))
+        if failed:
+            parts = (failed.dead, "moved to dead letters"), (failed.retrying, "will be retried")
+            log.error("jobs have failed: %s", ", ".join(f"{count} {what}" for count, what in parts if count))
+        return failed

@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from dsync_client import Client, Deadlock, Error, Job, JobsFailed, Lock, LockLost, NotAcquired, Queue
+from dsync_client import Client, Deadlock, Error, Job, Lock, LockLost, NotAcquired, Queue
 
 
 def say(*words: object) -> None:
@@ -181,10 +181,8 @@ def main(step: str, name: str, *more: str) -> None:
         queue.work(handle, lease=int(more[0]), grace=1)
     else:
         lease = None if more[0] == "-" else int(more[0])
-        queue.work(handle_later if step == "defer" else handle, lease=lease, drain=step != "work")
+        if failed := queue.work(handle_later if step == "defer" else handle, lease=lease, drain=step != "work"):
+            sys.exit(82 if failed.dead else 75)
 
 
-try:
-    main(*sys.argv[1:])
-except JobsFailed as failed:
-    sys.exit(82 if failed.dead else 75)
+main(*sys.argv[1:])

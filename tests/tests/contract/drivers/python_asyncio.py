@@ -13,7 +13,7 @@ import sys
 import threading
 from collections.abc import AsyncIterator
 
-from dsync_client import Deadlock, Error, JobsFailed, LockLost, NotAcquired
+from dsync_client import Deadlock, Error, LockLost, NotAcquired
 from dsync_client.aio import AsyncClient, AsyncJob, AsyncLock, AsyncQueue
 
 
@@ -166,7 +166,8 @@ async def work(queue: AsyncQueue, step: str, lease: str) -> None:
     task = asyncio.create_task(queue.work(handle, lease=length, drain=step in ("drain", "defer"), stop=stop, grace=grace))
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, lambda: task.cancel() if stop.is_set() else stop.set())
     with contextlib.suppress(asyncio.CancelledError):
-        await task
+        if failed := await task:
+            sys.exit(82 if failed.dead else 75)
 
 
 async def main(step: str, name: str, *more: str) -> None:
@@ -188,7 +189,4 @@ async def main(step: str, name: str, *more: str) -> None:
             await work(client.queue(name), step, *more)
 
 
-try:
-    asyncio.run(main(*sys.argv[1:]))
-except JobsFailed as failed:
-    sys.exit(82 if failed.dead else 75)
+asyncio.run(main(*sys.argv[1:]))
