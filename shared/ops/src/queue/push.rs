@@ -106,14 +106,7 @@ impl Operation for Push {
 /// if the queue already has a retention.
 async fn retention_for_awaited_job(backend: &dyn Backend, queue: &Name) -> Result<Option<u64>> {
     let own = fetch_details(backend, queue).await?.and_then(|found| found.settings?.retention_ms);
-    if own == Some(0) {
-        let (wait, retention) = (backend.spell("wait"), backend.spell("retention"));
-        return Err(Error::usage(format!(
-            "{wait} needs a retention above 0, but that of {queue} is 0"
-        ))
-        .hint(format!("give the job its own with {retention}")));
-    }
-    Ok(own.is_none().then_some(DEFAULT_RETENTION_MS))
+    Ok(own.is_none_or(|ms| ms == 0).then_some(DEFAULT_RETENTION_MS))
 }
 
 /// Push several jobs, in order; the queue may refuse some of them

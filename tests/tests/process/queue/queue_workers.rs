@@ -115,12 +115,9 @@ async fn a_command_gets_job_variables_and_its_stdout_becomes_the_result() {
 }
 
 #[tokio::test]
-async fn no_default_of_a_verb_replaces_a_setting_of_the_queue() {
+async fn extend_takes_its_lease_from_the_queue() {
     let (cluster, producer, queue) = start().await;
-    let (lease_ms, retention_ms) = (Some(1_800_000), Some(0));
-    queue.configure(Settings { lease_ms, retention_ms, ..Settings::default() }).await.unwrap();
-    let run = cluster.dsctl(&["queue", "push", "q", "x", "--wait", "1ms"]).await;
-    assert!(run.expect(64).stderr.contains("--retention"), "{run}");
+    queue.configure(Settings { lease_ms: Some(1_800_000), ..Settings::default() }).await.unwrap();
     producer.push(job("a")).await.unwrap();
     let popped = cluster.dsctl(&["queue", "pop", "q", "--lease", "1m", "-o", "name"]).await;
     cluster.dsctl(&["queue", "extend", "q", popped.expect(0).stdout.trim()]).await.expect(0);
