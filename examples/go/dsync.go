@@ -32,8 +32,8 @@ const (
 	waiterLease    = 10 * time.Second // how long a dead waiter can delay the others
 	maxWait        = 24 * time.Hour   // the most that a node allows for one request
 	defaultTTL     = 30 * time.Second
-	dedupWindow    = 2 * time.Minute // a later retry of a push could duplicate a finished job
-	maxIdle        = 256             // connections to each node that are kept for later requests
+	pushLimit      = 108 * time.Second // a later retry of a push could duplicate a finished job
+	maxIdle        = 256               // connections to each node that are kept for later requests
 
 	// A cancelled call waits this long for its cleanup, because the program may be about to exit.
 	cleanupGrace = 250 * time.Millisecond
@@ -294,7 +294,7 @@ func (c *Client) Push(ctx context.Context, queue string, job Job) (string, error
 			fields[key] = value
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, dedupWindow)
+	ctx, cancel := context.WithTimeout(ctx, pushLimit)
 	defer cancel()
 	var reply struct{ Items []struct{ Note string } }
 	err := c.Do(ctx, Request{Route: "queue/push-batch", Name: queue, Params: params}, &reply)

@@ -17,7 +17,7 @@ const POLL_WAIT = 1_000; // short, so that a failed node is noticed in time
 const WAITER_LEASE = 10_000; // how long a dead waiter can delay the others
 const MAX_WAIT = 86_400_000; // the most that a node allows for one request
 const DEFAULT_TTL = 30_000;
-const DEDUP_WINDOW = 120_000; // a later retry of a push could duplicate a finished job
+const PUSH_LIMIT = 108_000; // a later retry of a push could duplicate a finished job
 // An aborted call waits this long for its cleanup, because the program may be about to exit.
 const CLEANUP_GRACE = 250;
 const REPORT_GRACE = 2_000; // longer, because a job whose result is lost runs again
@@ -282,7 +282,7 @@ export class Client {
     }
     const job = { ...options, id, payload_base64: Buffer.from(payload).toString("base64") };
     const params = { jobs: [job], fence, fence_name, durability };
-    const timeout = Math.min(this.#timeout, DEDUP_WINDOW);
+    const timeout = Math.min(this.#timeout, PUSH_LIMIT);
     const outcomeIfAborted = signal?.aborted ? "none" : "unknown";
     try {
       const reply = await this.request({ route: "queue/push-batch", name: queue, params, signal, timeout });

@@ -3,6 +3,7 @@
 mod backlog;
 mod dead_letter_ids;
 mod expired;
+mod late_copies;
 mod long_log;
 mod promises;
 mod raft;

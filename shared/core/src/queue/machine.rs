@@ -299,9 +299,11 @@ impl QueueMachine {
             (Some(known), _) => return known,
             (None, command) => self.execute_command(queue, command, entry),
         };
-        let cached = self.answers.memory();
-        self.answers.insert_if_effective(self.now_ms, *key, command, &outcome, self.format);
-        self.ledger.replies.add(queue, self.answers.memory().saturating_sub(cached));
+        if let Some((slice, bytes)) =
+            self.answers.insert_if_effective(self.now_ms, *key, command, &outcome, self.format)
+        {
+            self.ledger.replies.add(slice, queue, bytes);
+        }
         outcome
     }
 

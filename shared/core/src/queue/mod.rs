@@ -34,7 +34,8 @@
 //! - **Once**: the answers to a push, to a pop with `ack`, and to commands that set a state, or remove
 //!   or move many jobs, are stored for 8 to 16 s. A repetition with the same key changes nothing and
 //!   returns the same answer. Since format 7, they are stored until the last repetition has
-//!   [expired](crate::protocol::expiry), which is 20 to 28 s, unless job ids identify the request.
+//!   [expired](crate::protocol::expiry), which is 20 to 28 s, or 12 to 20 s if job ids identify
+//!   the request.
 //! - **Receipts**: `ack`, `nack`, `reject`, `release` and `extend` work only on a job that is
 //!   leased with the receipt's token; other receipts are stale. The last command that ended a lease
 //!   is stored with the job (after an ack with its id, for the dedup window): repeating the same

@@ -17,6 +17,11 @@ use crate::protocol::expiry::LIFETIME_MS;
 /// under a later slice: see [`Command::reply_extension_ms`].
 pub(super) const SLICE_MS: u64 = 8_192;
 
+/// Returns the first time slice whose replies have not expired at `now`.
+pub(super) const fn first_kept_slice(now: u64) -> u64 {
+    (now / SLICE_MS).saturating_sub(1)
+}
+
 /// Cached replies by time slice and request key, each with the time at which it was produced.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<u64, Slice>")]
@@ -59,7 +64,7 @@ impl ReplyCache {
     /// Removes and returns the expired time slices. In a busy cluster, they hold hundreds of
     /// thousands of replies.
     pub(super) fn remove_expired_slices(&mut self, now: u64) -> impl Iterator<Item = Slice> {
-        let first = (now / SLICE_MS).saturating_sub(1);
+        let first = first_kept_slice(now);
         self.memory.retain(|slice, _| *slice >= first);
         let kept = self.slices.split_off(&first);
         std::mem::replace(&mut self.slices, kept).into_values()
@@ -70,12 +75,14 @@ impl ReplyCache {
         self.memory.values().sum()
     }
 
-    fn insert(&mut self, key: u128, at: u64, extension_ms: u64, outcome: Outcome) {
+    /// Returns the time slice of the reply.
+    fn insert(&mut self, key: u128, at: u64, extension_ms: u64, outcome: Outcome) -> u64 {
         let slice = at.saturating_add(extension_ms) / SLICE_MS;
         let all = self.memory.entry(slice).or_default();
         *all += memory(&outcome);
         let before = self.slices.entry(slice).or_default().insert(key, (at, outcome));
         *all -= before.map_or(0, |(_, outcome)| memory(&outcome));
+        slice
     }
 
     /// Returns the cached reply to a request. The newest reply wins, because a retry may have added
@@ -90,6 +97,7 @@ impl ReplyCache {
     }
 
     /// Caches a reply if the command had an effect. Otherwise executing it again does no harm.
+    /// Returns the time slice and the size of a reply that was cached.
     pub(super) fn insert_if_effective(
         &mut self,
         now: u64,
@@ -97,7 +105,7 @@ impl ReplyCache {
         command: &Command,
         outcome: &Outcome,
         format: Format,
-    ) {
+    ) -> Option<(u64, u64)> {
         let has_effect = match outcome {
             Outcome::Pushed(jobs) => jobs.iter().any(Pushed::is_accepted),
             Outcome::Awaited { pushed, .. } => pushed.is_accepted(),
@@ -109,11 +117,11 @@ impl ReplyCache {
             | Outcome::Swapped(_) => true,
             Outcome::Invalid(_) | Outcome::LimitReached(_) => false,
         };
-        if has_effect {
+        has_effect.then(|| {
             let is_extended = format.has(Replay::RepliesOutliveRetries);
             let extension_ms = if is_extended { command.reply_extension_ms() } else { 0 };
-            self.insert(key, now, extension_ms, outcome.clone());
-        }
+            (self.insert(key, now, extension_ms, outcome.clone()), memory(outcome))
+        })
     }
 
     /// Shifts the timestamps of the cached replies, so that each keeps its age when the clock
@@ -122,7 +130,7 @@ impl ReplyCache {
         let all = std::mem::take(self).slices;
         for (slice, replies) in all {
             for (key, (at, outcome)) in replies {
-                // The extension is longer than a slice, so an extended reply is never in its own.
+                // The length of an extension is not stored, so assume the longest.
                 let extension_ms = if slice > at / SLICE_MS { LIFETIME_MS } else { 0 };
                 self.insert(key, moved(at), extension_ms, outcome);
             }

@@ -214,9 +214,6 @@ impl ServiceRequest for QueueRequest {
     /// that acknowledges them waits in slices instead, each of which renews its lifetime.
     fn lifetime(&self) -> Option<Duration> {
         self.changed_queue()?;
-        if std::path::Path::new("/tmp/w/expire/scratch/off").exists() {
-            return None;
-        } // TEMP
         let acknowledges =
             matches!(self, Self::Do { command: queue::Command::Pop { ack: true, .. }, .. });
         let wait = self.wait().min(Duration::from_millis(super::POP_WAIT_MAX_MS));

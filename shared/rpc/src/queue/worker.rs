@@ -342,13 +342,11 @@ async fn supervise_job(
             // The handler stops at its next `.await`; only then can another consumer start.
             handling.abort();
             drop(tokio::time::timeout(HANDLER_ABORT_TIMEOUT, handling).await);
-            return match tokio::time::timeout(REQUEUE_TIMEOUT, job.release()).await {
-                Ok(released) => fate_after_report(&receipt, released.map(|()| Fate::Returned)),
-                Err(_) => {
-                    log_job_warning(&receipt, "requeuing the job was not confirmed in time");
-                    Fate::Retrying
-                }
+            let Ok(released) = tokio::time::timeout(REQUEUE_TIMEOUT, job.release()).await else {
+                log_job_warning(&receipt, "requeuing the job was not confirmed in time");
+                return Fate::Retrying;
             };
+            return fate_after_report(&receipt, released.map(|()| Fate::Returned));
         }
     };
     // A handler that learned it must stop may have returned `Ok` with its work unfinished. Treat

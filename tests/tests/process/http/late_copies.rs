@@ -1,5 +1,5 @@
 //! A change to a queue takes effect at most once, however late a copy of its request arrives.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 
@@ -76,8 +76,8 @@ async fn freeze_with_http_requests(node: &Node) -> [Web; 3] {
 async fn check_frozen_node(store: Store) {
     let nodes = Nodes::start(Role::Queue, store, 3).await;
     let leader = if store == Store::Raft { nodes.cluster.wait_for_leader().await.at } else { 0 };
-    let healthy = &nodes.cluster.nodes.get(leader).unwrap().listen;
-    let frozen = nodes.cluster.nodes.get((leader + 1) % 3).unwrap();
+    let healthy = &nodes.cluster.nodes[leader].listen;
+    let frozen = &nodes.cluster.nodes[(leader + 1) % 3];
     let user = QueueTestClient::new(client_of(vec![healthy.clone()], "user"), "q");
     user.create(["first", "second", "reused"].map(|id| job(id, ""))).await;
     let id = JobId::parse("reused").unwrap();

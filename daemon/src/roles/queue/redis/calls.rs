@@ -49,9 +49,6 @@ pub(super) async fn execute_command(
     let mut confirmation = Confirmation::default();
     loop {
         calls.set_expiry(in_redis_time(expires));
-        if std::path::Path::new("/tmp/w/expire/scratch/off").exists() {
-            calls.set_expiry(None);
-        } // TEMP
         let sent_at = Instant::now();
         let mut sent = send(inner, &calls.call(None), wanted).await;
         if let Some(now_ms) = sent.as_ref().ok().and_then(|(reply, _)| Calls::expired_at(reply)) {

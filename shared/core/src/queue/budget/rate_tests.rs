@@ -97,7 +97,7 @@ fn only_the_queue_that_exhausts_the_share_is_refused_until_its_replies_expire() 
         assert!((0..100).all(|_| leader.push("quiet", 1, 20)));
         assert!(leader.machine.memory() < BUDGET.0 + BUDGET.0 * 5 / 8);
         assert!(BUDGET.needs_sweep(&leader.machine));
-        leader.now_ms += 17_000;
+        leader.now_ms += 29_000;
         leader.pop("quiet", false);
         assert!(leader.push("busy", 1, 20));
     }

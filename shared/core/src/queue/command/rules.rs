@@ -21,8 +21,9 @@ const WITHIN_ONCE: Idempotency = Idempotency::for_ms(SLICE_MS);
 /// for the dedup window, which is assumed to have its default length. Otherwise a retry is safe
 /// only while the reply is cached.
 fn push_spec(push: &Push) -> Spec {
-    let known =
-        if is_recognized_by_ids(push) { Idempotency::for_ms(DEDUP_MS) } else { WITHIN_ONCE };
+    // The last retry may take its whole lifetime to arrive.
+    let by_ids = Idempotency::for_ms(DEDUP_MS - LIFETIME_MS);
+    let known = if is_recognized_by_ids(push) { by_ids } else { WITHIN_ONCE };
     Spec::new("queue push", Right::Writer, RequestKind::Push, known).adds_data()
 }
 
@@ -298,10 +299,11 @@ impl Command {
     /// Returns how much longer than its retry window the reply to this command is cached, so that
     /// the last retry is recognized even if it is delayed until it expires.
     ///
-    /// Most replies belong to pushes that are recognized by their job ids, and need no extension.
+    /// Most replies belong to pushes whose retries are recognized by their job ids. Such a reply only
+    /// has to outlive the copies that were sent before it, whose jobs may have been cancelled since.
     pub(in crate::queue) fn reply_extension_ms(&self) -> u64 {
         let by_id = matches!(self.plain(), Self::Push(push) if is_recognized_by_ids(push));
-        if by_id { 0 } else { LIFETIME_MS }
+        if by_id { LIFETIME_MS - SLICE_MS } else { LIFETIME_MS }
     }
 
     /// Returns whether a client may retry the command automatically after a lost reply.

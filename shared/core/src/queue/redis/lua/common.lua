@@ -194,7 +194,7 @@ local SLICE_MS = 8192
 -- The memory that follows the rate of jobs: remembered ids, and stored replies, which hold the jobs of `pop --ack`.
 local function rate_bytes(slices)
   local bytes, present = remembered_id_bytes(slices), floor(now / SLICE_MS)
-  for slice = present - 2, present do
+  for slice = present - 2, present + 2 do
     bytes = bytes + (tonumber(redis.pcall('MEMORY', 'USAGE', base .. 'a' .. integer(slice), 'SAMPLES', 32)) or 0)
   end
   return bytes
