@@ -49,6 +49,8 @@ each_requirement() {
   # The package php would bring a web server.
   $visit "$rails" need_packages 'php-cli php-nrk-predis' php -r 'require "Predis/autoload.php";'
   $visit 'process http::(closed|quick)::java' need_program javac default-jdk-headless
+  $visit 'process http::page::the_page_shows_the_failure' need_program node nodejs
+  $visit 'process http::page::the_page_shows_the_failure' need_program php php-cli
   $visit 'process http::page::' need_program chromium-headless-shell 'chromium-headless-shell fonts-dejavu-core'
 }
 

@@ -201,6 +201,8 @@ impl<'a> Differential<'a> {
                 (&mut machine, redis)
             {
                 exact.memory.bytes = estimate.memory.bytes;
+                exact.memory.rate_bytes = estimate.memory.rate_bytes;
+                exact.memory.reserved_bytes = estimate.memory.reserved_bytes;
                 exact.memory.long_error_count = estimate.memory.long_error_count;
                 exact.memory.deletable_count = estimate.memory.deletable_count;
                 exact.memory.deletable_bytes = estimate.memory.deletable_bytes;

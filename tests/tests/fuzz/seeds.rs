@@ -81,7 +81,7 @@ fn name(text: &str) -> Name {
 fn messages() -> Vec<Seed> {
     let mut seeds = BTreeMap::new();
     // The request and reply headers, as they appear in the `services` snapshot.
-    let head = "ac0201010174";
+    let head = "ac020101017400";
     let answer = "016e03613a3100";
     let around = [
         ("lock_requests", format!("00{head}")),

@@ -38,7 +38,7 @@ async fn repeated_failures_to_acquire_or_release_a_lock_are_reported() {
 async fn doctor_warns_of_a_dead_letter_that_blocks_its_id_unless_the_check_is_skipped() {
     let shell = Shell::start();
     let push = "dsctl queue push q x --id daily --max-attempts 1";
-    let drain = format!("{push}; dsctl queue work q --drain -- false && {push}");
+    let drain = format!("{push}; dsctl queue work q --drain -- false; {push}");
     assert_prints(&shell, &drain, "1 moved to dead letters").await;
     let doctor = "dsctl doctor cluster health -o json";
     assert_prints(&shell, doctor, "queue q: dead letter daily has blocked 1 new job").await;

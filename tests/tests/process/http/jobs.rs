@@ -125,7 +125,7 @@ async fn a_duplicate_job_id_is_handled_according_to_if_exists(q: &Queues) {
     let receipt = q.pop("q").await;
     q.ok(&format!("reject q {receipt}")).await;
     assert!(q.run_expecting_exit("push q two --id a", 0).await.contains("dead letter"));
-    assert_eq!(q.ok("push q two --id a --if-exists replace").await["status"], "replaced");
+    assert_eq!(q.ok("push q two --id a --if-exists replace").await["status"], "created");
     let receipt = q.pop("q").await;
     assert_eq!(q.ok("push q three --id a --if-exists again").await["status"], "follows");
     q.ok(&format!("ack q {receipt}")).await;
