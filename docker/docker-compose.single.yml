@@ -110,6 +110,7 @@ services:
     ports: ["127.0.0.1:9001:9001"]
     volumes: ["queue_1:/var/lib/dsync", "secrets:/etc/dsync:ro"]
 
+  # It keeps the values in its volume, and needs Redis only at its first start, to import those of version 0.1.
   node_cache_1:
     <<: *node
     depends_on:

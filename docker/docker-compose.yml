@@ -1,5 +1,6 @@
 # The whole system: three lock nodes, three queue nodes (or more), three cache nodes, and the Redis that
-# stores jobs and cached values. Tested with docker-compose 1.29 and with Compose 2.
+# stores the jobs. Locks and cached values are in the volumes of their nodes, replicated with Raft.
+# Tested with docker-compose 1.29 and with Compose 2.
 #
 #   docker-compose -f docker/docker-compose.yml up -d
 #   docker-compose -f docker/docker-compose.yml up -d --scale node_queue_scalable=3
@@ -42,7 +43,7 @@ x-node: &node
 x-secret: &secret
   init: {condition: service_completed_successfully}
 
-# For nodes that store their data in Redis.
+# For nodes that need Redis.
 x-stored: &stored
   init: {condition: service_completed_successfully}
   redis: {condition: service_healthy}
@@ -200,6 +201,7 @@ services:
     ports: ["127.0.0.1:9003:9003"]
     volumes: ["queue_3:/var/lib/dsync", "secrets:/etc/dsync:ro"]
 
+  # The cache nodes need Redis only at their first start, to import the values that version 0.1 stored there.
   node_cache_1:
     <<: *node
     depends_on: *stored

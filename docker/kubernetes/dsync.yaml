@@ -102,7 +102,6 @@ spec:
             - {name: NODE_HOST, value: 0.0.0.0}
             - {name: NODE_PORT, value: "8001"}
             - {name: METRICS_ADDR, value: "0.0.0.0:9464"}
-            - {name: STORE, value: raft}
             # Not the root of the volume, which belongs to root and may have lost+found.
             - {name: DATA_DIR, value: /var/lib/dsync/data}
             - {name: CLUSTER_SECRET_FILE, value: /etc/dsync/cluster.secret}
@@ -256,7 +255,6 @@ spec:
             - {name: NODE_HOST, value: 0.0.0.0}
             - {name: NODE_PORT, value: "8001"}
             - {name: METRICS_ADDR, value: "0.0.0.0:9464"}
-            - {name: STORE, value: raft}
             # Not the root of the volume, which belongs to root and may have lost+found.
             - {name: DATA_DIR, value: /var/lib/dsync/data}
             - {name: CLUSTER_SECRET_FILE, value: /etc/dsync/cluster.secret}

@@ -292,7 +292,6 @@ fn is_about_one_node(request: &CacheRequest) -> bool {
     matches!(
         request,
         CacheRequest::Stats
-            | CacheRequest::Lost { .. }
             | CacheRequest::View
             | CacheRequest::Key(KeyRequest::Line { .. } | KeyRequest::Lookups)
     )

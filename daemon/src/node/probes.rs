@@ -22,7 +22,6 @@ use dsync_core::queue::{self, Backoff, JobId, NewJob, Pushed};
 use tokio::time::Instant;
 
 use super::RoleService;
-use crate::roles::cache::CacheRole;
 
 /// Maximum time of a probe.
 const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(5);
@@ -214,10 +213,7 @@ impl Probe<'_> {
             if let Ok(CacheReply::Done(all)) = &answer.result
                 && let Some(Err(fault)) = all.first()
             {
-                // A per-key error does not include its cause, so ask the cache role why its store
-                // failed.
-                let cause = self.node.parts.role.cache().and_then(CacheRole::store_failure);
-                answer.result = Err(CausedFault::join(fault.clone(), cause));
+                answer.result = Err(fault.clone().into());
             }
             answer
         };

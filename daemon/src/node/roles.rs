@@ -7,10 +7,10 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
     NodeInfo, QueueReply, QueueRequest, RequestHeader, TokenNews,
 };
-use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
+use dsync::peer::{CacheAnswer, CacheCall, Destination, RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::doctor::ExitReport;
-use dsync_core::node::{Hello, Role};
+use dsync_core::node::{ClusterId, Hello, Role};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::follow_ups::FollowUpNews;
 use futures::future::BoxFuture;
@@ -197,10 +197,10 @@ impl PeerHandler for RoleDispatcher {
     fn cache(
         &self,
         call: Call,
-        from: CacheSender,
+        from: ClusterId,
         request: CacheCall,
     ) -> impl Future<Output = Result<CacheAnswer, CausedFault>> {
-        PeerHandler::cache(self.service_for(call.caller.role), call, from, request)
+        PeerHandler::cache(self.service_for(call.caller.role), call, cluster, request)
     }
 
     fn tokens(&self, news: TokenNews) -> Result<TokenNews, CausedFault> {

@@ -44,6 +44,7 @@ impl RoleService {
         if let RunningRole::Queue(role) = &parts.role {
             problems.extend(role.write_refusal().as_ref().map(Problem::from_store_fault));
         }
+        problems.extend(parts.role.cache().into_iter().flat_map(CacheRole::problems));
         let mut ages = parts.problem_ages.0.lock();
         ages.retain(|check, _| problems.iter().any(|problem| problem.check == *check));
         for problem in &mut problems {

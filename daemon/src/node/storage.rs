@@ -44,7 +44,7 @@ impl Storage {
                 Code::WrongRole,
                 "this node keeps its state in Redis and has no Raft group",
             )
-            .hint("ask a lock node, or a node with STORE=raft")
+            .hint("ask a lock node, a cache node, or a queue node with STORE=raft")
         })
     }
 

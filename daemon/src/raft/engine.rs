@@ -25,6 +25,7 @@ pub(super) mod options;
 mod write;
 
 pub use self::core::{Core, Metrics, Progress};
+pub(crate) use self::format::stored_format;
 
 /// Why a proposal or a read was not executed here.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -27,6 +27,7 @@ pub mod storage;
 pub mod types;
 
 pub use engine::options::{COMMAND_MAX, EngineOptions};
+pub(crate) use engine::stored_format;
 pub use engine::{Core, Engine, Metrics, Progress, ProposeError};
 pub use group::RaftGroup;
 pub use leadership::election::Elections;

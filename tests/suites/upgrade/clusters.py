@@ -156,9 +156,18 @@ class Cluster(ExitStack):
         """Starts all nodes with empty data directories, and makes a cluster of them."""
         shutil.rmtree(self.folder / "data", ignore_errors=True)
         self.start(programs)
+        self._init(programs)
+        self.wait_for_all(programs)
+
+    def finish_upgrade(self, programs: Path) -> None:
+        """Founds the Raft group of a cache that was in Redis, and waits for all nodes."""
+        if self.redis:
+            self._init(programs)
+        self.wait_for_all(programs)
+
+    def _init(self, programs: Path) -> None:
         # An attempt that timed out may have founded the cluster, in which case the next one reports a conflict.
         until("the cluster is founded", lambda: self.run(programs, "cluster", "init").returncode in (0, 73))
-        self.wait_for_all(programs)
 
     def save_files(self) -> None:
         """Copies the data directories of the stopped nodes, and saves Redis."""

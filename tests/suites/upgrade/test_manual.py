@@ -16,6 +16,10 @@ from clusters import Cluster
 
 OLD, NEW = (Path(os.environ[name]).resolve() for name in ("OLD_PROGRAMS", "NEW_PROGRAMS"))
 
+# What the changelog names as removed.
+REMOVED_COMMAND = "cache lost"
+REMOVED_SETTINGS = {"WRITE_POLICY", "CACHE_MAX_DIRTY_MS", "CACHE_BYTES", "CACHE_ENTRIES", "CACHE_POLICY"}
+
 # They run in this order. {token} and {receipt} are those of the latest answer that has one.
 CALLS = """
 lock acquire deploy --ttl 1h --owner ann --note release
@@ -111,10 +115,19 @@ class Manual(unittest.TestCase):
 
     def test_commands_and_flags(self) -> None:
         for program, at_least in ("dsctl", 500), ("dsd", 20):
-            self.assert_kept(set(interface_of(OLD / program)), set(interface_of(NEW / program)), at_least)
+            old = {entry for entry in interface_of(OLD / program) if not entry.startswith(REMOVED_COMMAND)}
+            self.assert_kept(old, set(interface_of(NEW / program)), at_least)
 
     def test_settings(self) -> None:
-        self.assert_kept(settings_of(OLD), settings_of(NEW), at_least=40)
+        self.assert_kept(settings_of(OLD) - REMOVED_SETTINGS, settings_of(NEW), at_least=40)
+
+    def test_each_removed_setting_gives_one_warning(self) -> None:
+        with tempfile.TemporaryDirectory() as home:
+            variables = {"HOME": home, "NODE_TYPE": "all"} | dict.fromkeys(REMOVED_SETTINGS, "1")
+            command = [str(NEW / "dsd"), "--check-config"]
+            ended = subprocess.run(command, env=variables, cwd=home, capture_output=True, text=True, check=True)
+        for name in REMOVED_SETTINGS:
+            self.assertEqual(ended.stderr.count(f"{name} no longer has an effect"), 1, ended.stderr)
 
     def test_exit_codes_and_json_fields(self) -> None:
         self.assert_kept(set(answers_of(OLD)), set(answers_of(NEW)), at_least=300)

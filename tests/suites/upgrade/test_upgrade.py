@@ -54,7 +54,7 @@ class OnRaft(unittest.TestCase):
             cluster.save_files()
 
             cluster.start(NEW)
-            cluster.wait_for_all(NEW)
+            cluster.finish_upgrade(NEW)
             self.assert_kept(cluster, NEW, "before")
             self.write(cluster, NEW, "after")
             roles = cluster.ask(NEW, "cluster upgrade")["items"]
@@ -113,7 +113,7 @@ class OnRaft(unittest.TestCase):
             for number in 2, 3:
                 cluster.stop(number)
                 cluster.start(NEW, number)
-            cluster.wait_for_all(NEW)
+            cluster.finish_upgrade(NEW)
             self.assertNotIn("keeps being refused", cluster.run(NEW, "doctor", "cluster", "health").stdout)
 
     def test_an_empty_new_node_says_that_old_nodes_cannot_give_it_data(self) -> None:
@@ -134,7 +134,7 @@ class OnRaft(unittest.TestCase):
                 step = ("", "leader", "is upgraded to the new format")[attempt % 3]
                 self.kill_after(cluster, step, lines=1 + attempt // 3 % 3)
                 cluster.start(NEW)
-                cluster.wait_for_all(NEW)
+                cluster.finish_upgrade(NEW)
                 self.assert_kept(cluster, NEW, "before")
                 self.write(cluster, NEW, f"after-{attempt}")
                 cluster.stop(how=signal.SIGKILL)
@@ -154,17 +154,37 @@ class OnRaft(unittest.TestCase):
 class OnRedis(OnRaft):
     on_redis = True
 
-    def test_an_old_node_that_slept_through_the_upgrade_writes_nothing(self) -> None:
+    def test_locks_and_queues_serve_until_the_cache_is_founded(self) -> None:
+        with Cluster(3, self.on_redis) as cluster:
+            self.found(cluster)
+            cluster.stop()
+            cluster.start(NEW)
+            until("the log names the step", lambda: "it founds only the missing roles" in cluster.log(1))
+            cluster.ask(NEW, f"lock validate before --token {self.tokens['before']}")
+            cluster.ask(NEW, "queue push meanwhile job")
+            self.assertNotIn(cluster.run(NEW, "cache", "get", "before", timeout=2).returncode, (0, EXIT_NOT_FOUND))
+
+            cluster.finish_upgrade(NEW)
+            self.assert_kept(cluster, NEW, "before")
+
+    def test_an_old_node_that_slept_through_the_upgrade_loses_nothing(self) -> None:
         with Cluster(3, self.on_redis) as cluster:
             self.found(cluster)
             cluster.send(signal.SIGSTOP, 3)
             cluster.stop(1, 2)
             cluster.start(NEW, 1, 2)
-            self.write(cluster, NEW, "after", at=[1, 2])
+            cluster.ask(NEW, "queue push after job --id a", at=[1, 2])
 
             cluster.send(signal.SIGCONT, 3)
-            for words in ("queue", "push", "after", "late", "--id", "b"), ("cache", "set", "after", "late"):
-                self.assertNotEqual(cluster.run(OLD, *words, at=[3], timeout=2).returncode, 0, words)
+            late_push = cluster.run(OLD, "queue", "push", "after", "late", "--id", "b", at=[3], timeout=2)
+            self.assertNotEqual(late_push.returncode, 0)
             self.assertEqual(cluster.ask(NEW, "queue stats after", at=[1, 2])["ready"], 1)
-            for name in self.tokens:
-                self.assert_kept(cluster, NEW, name, at=[1, 2])
+            # The cache cannot be founded while this node is old, so the import must find what it still accepts.
+            late_set = cluster.run(OLD, "cache", "set", "after", "late", at=[3], timeout=2)
+
+            cluster.stop(3, how=signal.SIGKILL)
+            cluster.start(NEW, 3)
+            cluster.finish_upgrade(NEW)
+            self.assert_kept(cluster, NEW, "before")
+            if late_set.returncode == 0:
+                self.assertEqual(cluster.ask(NEW, "cache get after")["value"], "late")

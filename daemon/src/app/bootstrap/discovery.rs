@@ -21,8 +21,8 @@ pub(super) async fn run_discovery(service: RoleService, stop: CancellationToken)
     while !stop.is_cancelled() {
         let redis = service.parts().storage.redis().map(|link| (link, link.data_id()));
         service.run_discovery_round().await;
-        // A node that uses a different Redis server than its peers must find out before a cache
-        // lease expires.
+        // A node that uses a different Redis server than its peers must find out soon, because the
+        // jobs that it accepts are hidden from them.
         let in_doubt = async {
             let Some((link, compared)) = redis else { return std::future::pending().await };
             tokio::time::sleep(STORE_MISMATCH_INTERVAL).await;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use dsync::api::Setting;
 use dsync::net::Net;
-use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::config::{NodeConfig, Store};
 use dsync_core::limits::memory::Share;
 use dsync_core::node::Role;
@@ -45,6 +44,7 @@ use crate::telemetry::Telemetry;
 
 mod cache;
 mod discovery;
+mod old_cache_files;
 mod on_redis;
 mod other_store;
 mod running;
@@ -214,8 +214,7 @@ impl RaftBase {
         let count_from = config.count_from;
         let memory_bytes = Share::for_role(&config).state;
         let mut options = EngineOptions { command_max, memory_bytes, count_from, ..host.engine };
-        options.awaits_followers =
-            config.role == Role::Cache && config.cache.write == WritePolicy::Through;
+        options.awaits_followers = config.role == Role::Cache;
         let raft_id = transport.raft_id();
         let engine = Engine::open(machine, log, snapshots, transport, (config.timers, options))
             .await
@@ -342,7 +341,9 @@ async fn start_role(
         (Role::Queue, Store::Redis) => {
             on_redis::start_queue_role(config, telemetry, host, stop).await
         }
-        (Role::Cache, Store::Raft) => cache::start_on_raft(config, telemetry, host, stop).await,
-        (Role::Cache, Store::Redis) => cache::start_on_redis(config, host, stop).await,
+        (Role::Cache, _) => {
+            old_cache_files::prepare(&config, &*host.fs, &telemetry.recent)?;
+            cache::start(config, telemetry, host, stop).await
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Builds and starts the roles that store their state in Redis.
+//! Builds and starts a queue role that stores its jobs in Redis.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,39 +21,8 @@ use crate::roles::queue::{self, QueueRole, RedisQueues};
 use crate::store::redis::{LastUsed, Problems, RedisLink, RedisStore};
 use crate::telemetry::Telemetry;
 
-/// Parts of a node that stores its state in Redis.
-pub(super) struct Opened {
-    pub(super) common: Common,
-    pub(super) link: RedisLink,
-    /// A description of the Redis store, for messages.
-    pub(super) store: String,
-}
-
-/// Connects to Redis, and creates the parts that all roles need.
-pub(super) async fn open(
-    config: NodeConfig,
-    host: &Host,
-    stop: &CancellationToken,
-) -> Result<Opened, CannotStart> {
-    let Some(redis) = config.redis.clone() else {
-        return Err(CannotStart::config("STORE=redis, but REDIS_HOST is not set"));
-    };
-    let store = redis.describe_location();
-    let nodes = Nodes::new();
-    let own_hello = OwnHello::new(&config.node_id);
-    let net = Arc::clone(&host.net);
-    let known = Arc::clone(&nodes);
-    let forwarder = Arc::new(Forwarder::new(net, own_hello.clone(), &config, known));
-    let last_used = LastUsed::new(Arc::clone(&host.fs), &config.data_dir);
-    let link = RedisLink::open(redis, host.seed, Some(last_used), stop.child_token()).await;
-    let link = link.map_err(|error| CannotStart::config(error.explanation()))?;
-    let incarnation = host.started_ms;
-    let common = Common { config, nodes, own_hello, forwarder, incarnation, raft_id: 0 };
-    Ok(Opened { common, link, store })
-}
-
 /// Announces the node's supported format in Redis. Call this before the node's first heartbeat.
-pub(super) async fn announce_format(link: &RedisLink, config: &NodeConfig, incarnation: u64) {
+async fn announce_format(link: &RedisLink, config: &NodeConfig, incarnation: u64) {
     let me = Announcement {
         role: config.role,
         node: config.node_id.clone(),
@@ -74,11 +43,24 @@ pub(super) async fn start_queue_role(
     host: &Host,
     stop: &CancellationToken,
 ) -> Result<(Common, Started), CannotStart> {
-    let Opened { common, link, store } = open(config, host, stop).await?;
+    let Some(redis) = config.redis.clone() else {
+        return Err(CannotStart::config("STORE=redis, but REDIS_HOST is not set"));
+    };
+    let store = redis.describe_location();
+    let nodes = Nodes::new();
+    let own_hello = OwnHello::new(&config.node_id);
+    let net = Arc::clone(&host.net);
+    let known = Arc::clone(&nodes);
+    let forwarder = Arc::new(Forwarder::new(net, own_hello.clone(), &config, known));
+    let last_used = LastUsed::new(Arc::clone(&host.fs), &config.data_dir);
+    let link = RedisLink::open(redis, host.seed, Some(last_used), stop.child_token()).await;
+    let link = link.map_err(|error| CannotStart::config(error.explanation()))?;
+    let incarnation = host.started_ms;
+    let common = Common { config, nodes, own_hello, forwarder, incarnation, raft_id: 0 };
     let config = &common.config;
     let me = queue::NodeIdentity {
         node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid_config)?,
-        incarnation: host.started_ms,
+        incarnation,
         address: config.advertise.clone(),
     };
     announce_format(&link, config, me.incarnation).await;
@@ -110,7 +92,7 @@ pub(super) async fn start_queue_role(
 
 /// Returns what the node assumes about its peers' store at startup. A node with all roles that was
 /// a Raft member and restarts on Redis waits for a peer that has also switched to Redis.
-pub(super) fn initial_peer_store_agreement(config: &NodeConfig) -> Agreement {
+fn initial_peer_store_agreement(config: &NodeConfig) -> Agreement {
     let has_raft_data = || {
         Owner::read_from_dir(&RealFs, Path::new(&config.data_dir))
             .is_ok_and(|owner| owner.cluster.is_some())

@@ -1,4 +1,4 @@
-//! Detects that a node has switched between Raft and Redis, and no longer serves its old data.
+//! Detects that a queue node has switched between Raft and Redis, and no longer serves its jobs.
 
 use std::path::Path;
 
@@ -37,8 +37,8 @@ pub(super) fn refuse_to_hide_jobs(config: &NodeConfig, fs: &dyn Fs) -> Result<()
     Err(CannotStart::config(Explanation::new(what).with_fix_in_message(Fix::start(fix))))
 }
 
-/// Warns if the STORE setting was changed or lost. The node is then healthy, but all its jobs or
-/// values seem to be gone.
+/// Warns if the STORE setting was changed or lost. The node is then healthy, but all its jobs
+/// seem to be gone.
 pub(super) fn warn_if_store_changed(config: &NodeConfig, fs: &dyn Fs, recent: &Recent) {
     if let Some(why) = explain_store_change(config, fs) {
         tracing::warn!("{why}");
@@ -47,31 +47,29 @@ pub(super) fn warn_if_store_changed(config: &NodeConfig, fs: &dyn Fs, recent: &R
 }
 
 fn explain_store_change(config: &NodeConfig, fs: &dyn Fs) -> Option<Explanation> {
-    let what = match config.role {
-        Role::Lock => return None,
-        Role::Queue => "jobs",
-        Role::Cache => "values",
-    };
+    if config.role != Role::Queue {
+        return None;
+    }
     let has_log = has_log(config, fs);
     let dir = &config.data_dir;
     match config.store {
         Store::Redis if has_log => Some(Explanation::new(format!(
-            "this node keeps its {what} in Redis, but DATA_DIR {dir} still has {what} from an \
+            "this node keeps its jobs in Redis, but DATA_DIR {dir} still has jobs from an \
              earlier run with STORE=raft")).with_fix_in_message(Fix::restart("set STORE=raft to use them, or remove `identity`, `log` and `snapshots` there"))),
         // This matches only at the first start with Raft, because that start creates the log.
         Store::Raft if !has_log && has_used_redis(config, fs) => Some(Explanation::new(format!(
-            "this node keeps its {what} in Raft from now on, but it has used Redis before (DATA_DIR \
-             {dir}): the {what} in Redis are not copied")).with_fix_in_message(Fix::restart("set STORE=redis to use them"))),
+            "this node keeps its jobs in Raft from now on, but it has used Redis before (DATA_DIR \
+             {dir}): the jobs in Redis are not copied")).with_fix_in_message(Fix::restart("set STORE=redis to use them"))),
         Store::Redis | Store::Raft => None,
     }
 }
 
-fn has_log(config: &NodeConfig, fs: &dyn Fs) -> bool {
+pub(super) fn has_log(config: &NodeConfig, fs: &dyn Fs) -> bool {
     // Read errors are ignored here; the code that needs the file reports them.
     holds_log(fs, &Path::new(&config.data_dir).join("log")).unwrap_or_default()
 }
 
-fn has_used_redis(config: &NodeConfig, fs: &dyn Fs) -> bool {
+pub(super) fn has_used_redis(config: &NodeConfig, fs: &dyn Fs) -> bool {
     let names = fs.list(Path::new(&config.data_dir));
     names.is_ok_and(|names| names.iter().any(|name| name == LastUsed::FILE))
 }
@@ -99,13 +97,14 @@ mod tests {
         let redis = (node, LastUsed::FILE);
         let lost = told(Role::Queue, Store::Redis, &[redis, log]);
         assert!(lost.contains("its jobs in Redis") && lost.contains(node), "{lost}");
-        assert!(told(Role::Cache, Store::Raft, &[redis]).contains("its values in Raft"));
+        assert!(told(Role::Queue, Store::Raft, &[redis]).contains("its jobs in Raft"));
         for (role, store, files) in [
             (Role::Queue, Store::Redis, &[redis][..]),
             (Role::Queue, Store::Redis, &[]),
             (Role::Queue, Store::Raft, &[log, redis]),
             (Role::Queue, Store::Raft, &[]),
             (Role::Lock, Store::Raft, &[log]),
+            (Role::Cache, Store::Raft, &[redis]),
         ] {
             assert_eq!(told(role, store, files), "", "{role} {store:?} {files:?}");
         }

@@ -1,11 +1,18 @@
 //! The active format, and how it is raised.
 
+use std::io;
+use std::path::Path;
+
 use dsync_core::compat::format::Format;
+use dsync_core::node::ClusterId;
 use openraft::storage::RaftLogReader as _;
 
 use super::core::unexpected_response;
 use super::{Core, ProposeError};
-use crate::raft::state::replica::{Kind, Response, encode};
+use crate::raft::state::replica::{Kind, Response, encode, snapshot_format};
+use crate::raft::storage::fs::Fs;
+use crate::raft::storage::identity::Owner;
+use crate::raft::storage::{log, snapshot};
 use crate::raft::types::{Entry, EntryPayload};
 
 impl Core {
@@ -51,6 +58,26 @@ impl Core {
             Response::Command(_) | Response::Restore(_) => Err(unexpected_response()),
         }
     }
+}
+
+/// Returns the highest format in the data directory of a stopped node, including one that an
+/// uncommitted entry would activate. Changes no file. Blocks.
+///
+/// # Errors
+/// Fails if the snapshot or the log cannot be read.
+pub(crate) fn stored_format(fs: &dyn Fs, dir: &Path, owner: &Owner) -> io::Result<Format> {
+    let mut format = owner.cluster.map_or(Format::FIRST, ClusterId::format);
+    match snapshot::open_newest(fs, &dir.join("snapshots")) {
+        Ok(Some(newest)) => format = format.max(snapshot_format(newest.into_source())?),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
+        Ok(None) | Err(_) => {}
+    }
+    let folder = dir.join("log");
+    if log::holds_log(fs, &folder)? {
+        let (_, entries) = log::read_entries_offline(fs, &folder, owner.log)?;
+        format = entries.iter().filter_map(format_activated_by).fold(format, Format::max);
+    }
+    Ok(format)
 }
 
 /// Returns the format that an entry activates.

@@ -28,7 +28,7 @@ use crate::raft::types::{LogId, Membership};
 mod preface;
 mod restore;
 
-pub(crate) use self::preface::check_format;
+pub(crate) use self::preface::{check_format, snapshot_format};
 use self::preface::{preface, read_preface};
 pub use self::restore::Piece;
 use self::restore::{Backup, PieceRef, RANDOM_BITS, Restoring, is_piece};

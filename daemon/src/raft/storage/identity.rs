@@ -31,10 +31,18 @@ const FILE: &str = "identity";
 /// Names that can be in a data directory. Any other name means that it belongs to something else.
 const KNOWN_NAMES: [&str; 7] =
     ["identity", "identity.tmp", "lock", "log", "snapshots", "starts", "lost+found"];
-/// File names that may appear with any extension: the generated node name, a cache node's journal,
-/// the last used Redis and its servers, the clusters of other roles, and the access tokens.
-const KNOWN_STEMS: [&str; 6] =
-    ["node_id", "cache-dirty", "store", "redis-servers", "clusters", "stored-tokens"];
+/// File names that may appear with any extension: the generated node name, a cache node's old
+/// journal and old Raft files, the last used Redis and its servers, the clusters of other roles,
+/// and the access tokens.
+const KNOWN_STEMS: [&str; 7] = [
+    "node_id",
+    "cache-dirty",
+    "before-redis",
+    "store",
+    "redis-servers",
+    "clusters",
+    "stored-tokens",
+];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -62,13 +62,8 @@ impl Key {
             | Self::RaftElectionMaxMs
             | Self::LockDelayMs
             | Self::LockWoundGraceMs
-            | Self::CacheBytes
-            | Self::CacheEntries
-            | Self::CachePolicy
             | Self::CacheMemoryBytes
             | Self::CacheLeaseMs
-            | Self::WritePolicy
-            | Self::CacheMaxDirtyMs
             | Self::MaxClients
             | Self::MaxNodes
             | Self::MaxUngreeted
@@ -90,7 +85,8 @@ impl Key {
             Some(("REDIS", _)) => on_redis,
             Some(("RAFT", _)) => !on_redis,
             Some(("LOCK", _)) => role == Role::Lock,
-            Some(("CACHE", _) | ("WRITE", "POLICY")) => role == Role::Cache,
+            Some(("CACHE", _)) => role == Role::Cache,
+            _ if self == Self::Store => role == Role::Queue,
             _ => true,
         }
     }

@@ -154,14 +154,16 @@ mod tests {
     }
 
     #[test]
-    fn lock_role_uses_raft_even_if_redis_is_configured() {
+    fn only_the_queue_role_uses_redis() {
         let roles = resolve_on_m2("REDIS_HOST=redis DATA_DIR=/d").unwrap().roles();
         let found: Vec<_> = roles.iter().map(|it| (it.role, it.store, &*it.data_dir)).collect();
         let wanted = [
             (Role::Lock, Store::Raft, "/d/lock"),
             (Role::Queue, Store::Redis, "/d/queue"),
-            (Role::Cache, Store::Redis, "/d/cache"),
+            (Role::Cache, Store::Raft, "/d/cache"),
         ];
         assert_eq!(found, wanted);
+        let imports: Vec<_> = roles.iter().map(|it| it.imports_cache).collect();
+        assert_eq!(imports, [false, false, true]);
     }
 }

@@ -16,7 +16,7 @@ use super::tuning::{
     read_raft_timers, read_store,
 };
 use super::values::{Inputs, Setting, Values};
-use super::{Address, Key, NodeConfig};
+use super::{Address, Key, NodeConfig, Store};
 use crate::node::Role;
 
 /// The value of NODE_ID for a node that generates its own name.
@@ -114,9 +114,13 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
         values.unset_unreadable_secret(Key::RedisPasswordFile, Key::RedisUsername);
     }
     let redis = read_redis_config(values);
-    // With all roles, validate the store for the cache, which supports the fewest Redis setups.
-    let store =
-        read_store(values, if has_all_roles { Some(Role::Cache) } else { role }, redis.as_ref());
+    let store_role = if has_all_roles { Some(Role::Queue) } else { role };
+    let selected = read_store(values, store_role, redis.as_ref());
+    let store = if store_role == Some(Role::Queue) { selected } else { Store::Raft };
+    // No release could keep a cache in a Redis Cluster.
+    let imports_cache = (has_all_roles || role == Some(Role::Cache))
+        && selected == Store::Redis
+        && redis.as_ref().is_some_and(|redis| redis.cluster.is_empty());
     let count_from = read_count_from(values);
     let timers = read_raft_timers(values);
     let cache = read_cache_config(values);
@@ -143,6 +147,7 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
         data_dir,
         store,
         is_store_explicit: values.get(Key::Store).is_some(),
+        imports_cache,
         count_from,
         redis,
         timers,

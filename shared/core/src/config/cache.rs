@@ -2,11 +2,9 @@
 
 use super::Key;
 use super::problem::quote_value;
-use super::tuning::{parse_number, read_milliseconds};
+use super::tuning::read_milliseconds;
 use super::values::Values;
-use crate::cache::line_events::WritePolicy;
 use crate::cache::readers::DEFAULT_LEASE_MS;
-use crate::cache::store::Policy;
 use crate::text::scale_decimal;
 
 const MIB: u64 = 1024 * 1024;
@@ -14,70 +12,24 @@ const MIB: u64 = 1024 * 1024;
 /// Settings of the cache role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheConfig {
-    /// `CACHE_BYTES`: maximum size of the node's own copies.
-    pub bytes: u64,
-    /// `CACHE_ENTRIES`: maximum number of copies; 0: only the size is limited.
-    pub entries: u64,
-    /// `CACHE_POLICY`: the eviction policy.
-    pub policy: Policy,
-    /// `CACHE_MEMORY_BYTES`: the memory that all keys may take in the backing store.
+    /// `CACHE_MEMORY_BYTES`: the memory that all keys may take.
     pub memory_bytes: u64,
-    /// `CACHE_LEASE_MS`: how long a disconnected node may still read its copies.
+    /// `CACHE_LEASE_MS`: how long a disconnected node may still read its replica.
     pub lease_ms: u64,
-    /// How long a disconnected node may still read its replica. Also set by `CACHE_LEASE_MS`, but
-    /// has a shorter default.
-    pub replica_lease_ms: u64,
-    /// `WRITE_POLICY`: write-through or write-back.
-    pub write: WritePolicy,
-    /// `CACHE_MAX_DIRTY_MS`: maximum time until a change is written to the backing store.
-    pub max_dirty_ms: u64,
-    /// Keeps the directory in use on Raft. Only tests set this.
-    pub keeps_directory: bool,
 }
 
 impl Default for CacheConfig {
     fn default() -> Self {
-        Self {
-            bytes: 256 * MIB,
-            entries: 0,
-            policy: Policy::TinyLfu,
-            memory_bytes: 256 * MIB,
-            lease_ms: 2_000,
-            replica_lease_ms: DEFAULT_LEASE_MS,
-            write: WritePolicy::Through,
-            max_dirty_ms: 200,
-            keeps_directory: false,
-        }
+        Self { memory_bytes: 256 * MIB, lease_ms: DEFAULT_LEASE_MS }
     }
 }
 
 pub(super) fn read_cache_config(values: &mut Values) -> CacheConfig {
     let default = CacheConfig::default();
-    let policies = [("tinylfu", Policy::TinyLfu), ("lru", Policy::Lru)];
-    let policy = read_choice(values, Key::CachePolicy, policies);
-    let write = [("through", WritePolicy::Through), ("back", WritePolicy::Back)];
-    let write = read_choice(values, Key::WritePolicy, write);
-    let is_lease_set = values.get(Key::CacheLeaseMs).is_some();
-    let mut config = CacheConfig {
-        bytes: read_byte_size(values, Key::CacheBytes, default.bytes),
-        entries: read_entry_limit(values, Key::CacheEntries),
-        policy,
+    CacheConfig {
         memory_bytes: read_byte_size(values, Key::CacheMemoryBytes, default.memory_bytes),
         lease_ms: read_milliseconds(values, Key::CacheLeaseMs, default.lease_ms, 100, 60_000),
-        write,
-        max_dirty_ms: read_milliseconds(
-            values,
-            Key::CacheMaxDirtyMs,
-            default.max_dirty_ms,
-            10,
-            60_000,
-        ),
-        ..default
-    };
-    if is_lease_set {
-        config.replica_lease_ms = config.lease_ms;
     }
-    config
 }
 
 /// Reads a setting that has two possible values. The first one is the default.
@@ -127,13 +79,6 @@ pub(super) fn read_byte_size(values: &mut Values, key: Key, default: u64) -> u64
             Ok(bytes)
         }
     });
-    values.record_effective(key, value.to_string());
-    value
-}
-
-fn read_entry_limit(values: &mut Values, key: Key) -> u64 {
-    let fix = format!("{}=100000, or 0 to limit only the bytes", key.name());
-    let value = values.read(key, 0, &fix, |text| parse_number(text, 0, u64::from(u32::MAX)));
     values.record_effective(key, value.to_string());
     value
 }

@@ -22,7 +22,7 @@ pub enum Key {
     ClusterAddresses,
     /// Folder of the node's files.
     DataDir,
-    /// Where the role stores its state.
+    /// Where the queues store their jobs.
     Store,
     /// The starting point of a new cluster's counters, such as fencing tokens.
     CountFrom,
@@ -60,20 +60,10 @@ pub enum Key {
     LockDelayMs,
     /// Time for a wounded holder to release its lock.
     LockWoundGraceMs,
-    /// Cache: maximum size of a node's copies.
-    CacheBytes,
-    /// Cache: maximum number of a node's copies.
-    CacheEntries,
-    /// Cache: eviction policy for copies.
-    CachePolicy,
-    /// Cache: the memory that all keys may take in the backing store.
+    /// Cache: the memory that all keys may take.
     CacheMemoryBytes,
     /// The length of the cache's leases.
     CacheLeaseMs,
-    /// Cache: write-through or write-back.
-    WritePolicy,
-    /// Cache: maximum time until a change is written back.
-    CacheMaxDirtyMs,
     /// The secret of the cluster.
     ClusterSecret,
     /// The file that contains the cluster secret.
@@ -132,7 +122,7 @@ pub enum Key {
 
 impl Key {
     /// All keys.
-    pub const ALL: [Self; 62] = [
+    pub const ALL: [Self; 57] = [
         Self::NodeId,
         Self::NodeType,
         Self::NodeHost,
@@ -161,13 +151,8 @@ impl Key {
         Self::RaftElectionMaxMs,
         Self::LockDelayMs,
         Self::LockWoundGraceMs,
-        Self::CacheBytes,
-        Self::CacheEntries,
-        Self::CachePolicy,
         Self::CacheMemoryBytes,
         Self::CacheLeaseMs,
-        Self::WritePolicy,
-        Self::CacheMaxDirtyMs,
         Self::ClusterSecret,
         Self::ClusterSecretFile,
         Self::ClusterSecretPrevious,
@@ -228,13 +213,8 @@ impl Key {
             Self::RaftElectionMaxMs => "RAFT_ELECTION_MAX_MS",
             Self::LockDelayMs => "LOCK_DELAY_MS",
             Self::LockWoundGraceMs => "LOCK_WOUND_GRACE_MS",
-            Self::CacheBytes => "CACHE_BYTES",
-            Self::CacheEntries => "CACHE_ENTRIES",
-            Self::CachePolicy => "CACHE_POLICY",
             Self::CacheMemoryBytes => "CACHE_MEMORY_BYTES",
             Self::CacheLeaseMs => "CACHE_LEASE_MS",
-            Self::WritePolicy => "WRITE_POLICY",
-            Self::CacheMaxDirtyMs => "CACHE_MAX_DIRTY_MS",
             Self::ClusterSecret => "CLUSTER_SECRET",
             Self::ClusterSecretFile => "CLUSTER_SECRET_FILE",
             Self::ClusterSecretPrevious => "CLUSTER_SECRET_PREVIOUS",

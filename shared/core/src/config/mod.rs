@@ -23,6 +23,7 @@ mod limits;
 mod node_config;
 mod problem;
 mod redis;
+mod removed;
 mod security;
 mod tuning;
 mod values;
@@ -45,6 +46,7 @@ pub use node_config::{
     LogFormat, NodeConfig, Redis, Secret, Store, Timers, normalize_member_address,
 };
 pub use problem::{Problem, Refused, Warning};
+pub use removed::removed_settings;
 pub use security::{
     OLD_REDIS_PASSWORD, Security, TlsFiles, is_accessible_to_others, is_writable_by_others,
     secret_files,

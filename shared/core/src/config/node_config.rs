@@ -160,10 +160,13 @@ pub struct NodeConfig {
     pub absolute_names: Vec<String>,
     /// DATA_DIR: the directory for the node's files.
     pub data_dir: String,
-    /// Where the role stores its state.
+    /// Where the role stores its state. Only queues can use Redis.
     pub store: Store,
     /// Whether `STORE` is set. Otherwise the store follows from the settings of Redis.
     pub is_store_explicit: bool,
+    /// Whether an earlier release kept the cache in Redis with these settings. A new cache group
+    /// then imports its values from there.
+    pub imports_cache: bool,
     /// `COUNT_FROM`: the starting point of fencing tokens and versions, if this node founds a
     /// cluster.
     pub count_from: CountFrom,
@@ -199,7 +202,8 @@ impl NodeConfig {
         }
         let of = |role| Self {
             role,
-            store: if role == Role::Lock { Store::Raft } else { self.store },
+            store: if role == Role::Queue { self.store } else { Store::Raft },
+            imports_cache: role == Role::Cache && self.imports_cache,
             data_dir: format!("{}/{role}", self.data_dir.trim_end_matches('/')),
             ..self.clone()
         };

@@ -16,6 +16,8 @@ const TIMER_MAX_MS: u64 = 60_000;
 /// Maximum LOCK_DELAY_MS and `LOCK_WOUND_GRACE_MS`.
 const DELAY_MAX_MS: u64 = 60_000;
 
+/// Returns the store that the settings select. A cache node does not use that store, but imports
+/// from it.
 pub(super) fn read_store(values: &mut Values, role: Option<Role>, redis: Option<&Redis>) -> Store {
     const FIX: &str = "STORE=raft or STORE=redis";
     let default = match role {
@@ -35,19 +37,11 @@ pub(super) fn read_store(values: &mut Values, role: Option<Role>, redis: Option<
             "STORE=redis does not work for lock nodes: they always use Raft",
             "remove STORE",
         );
-    } else if store == Store::Redis && redis.is_none() {
+    } else if store == Store::Redis && redis.is_none() && role != Some(Role::Cache) {
         values.problem(&place, "STORE=redis, but REDIS_HOST is not set", "REDIS_HOST=localhost");
-    } else if store == Store::Redis
-        && role == Some(Role::Cache)
-        && redis.is_some_and(|redis| !redis.cluster.is_empty())
-    {
-        let place = values.location_of(Key::RedisCluster);
-        let message = "REDIS_CLUSTER does not work for cache nodes: a Redis Cluster node can \
-             silently lose writes when it restarts";
-        let fix = "REDIS_HOST=…, or REDIS_SENTINELS=… for failover; or STORE=raft";
-        values.problem(&place, message, fix);
     }
-    values.record_effective(Key::Store, store.as_str());
+    let used = if role == Some(Role::Cache) { Store::Raft } else { store };
+    values.record_effective(Key::Store, used.as_str());
     store
 }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::problem::{Problem, Warning, escape_to_one_line, quote_value};
 use super::variables::unexpanded_variable_problem;
-use super::{Key, Secret};
+use super::{Key, Secret, removed};
 use crate::collections::vec_map::{VecMap, VecSet};
 use crate::text::is_deceptive;
 
@@ -44,7 +44,8 @@ pub struct EnvFile {
 pub struct Inputs {
     /// Flags of the command line.
     pub flags: Vec<Flag>,
-    /// Environment variables, at least those in [`Key::ALL`], sorted.
+    /// Environment variables, at least those in [`Key::ALL`] and [`super::removed_settings`],
+    /// sorted.
     pub environment: Vec<(String, String)>,
     /// `.env` files; later ones override earlier ones.
     pub files: Vec<EnvFile>,
@@ -94,6 +95,8 @@ pub(super) struct Values {
     /// Secrets in files that the environment overrides with another value.
     hidden: Vec<(Key, SourcedValue)>,
     refused: VecSet<Key>,
+    /// The removed settings that have caused a warning.
+    removed: VecSet<String>,
     settings: VecMap<Key, Setting>,
     pub(super) problems: Vec<Problem>,
     pub(super) warnings: Vec<Warning>,
@@ -119,6 +122,9 @@ impl Values {
             values.add_file(file);
         }
         for (name, value) in inputs.environment {
+            if !value.is_empty() && values.warn_if_removed("environment", &name) {
+                continue;
+            }
             let Some(key) = Key::find(&name).filter(|_| !value.is_empty()) else { continue };
             if is_kubernetes_service_variable(key, &value) {
                 let text = "was set by Kubernetes for a service of that name; it is ignored";
@@ -141,7 +147,9 @@ impl Values {
         for line in &file.lines {
             let place = format!("{name}:{}", line.number);
             let Some(key) = Key::find(&line.key) else {
-                self.warn_about_unknown_key(&place, &line.key);
+                if !self.warn_if_removed(&place, &line.key) {
+                    self.warn_about_unknown_key(&place, &line.key);
+                }
                 continue;
             };
             match seen.insert(key, line) {
@@ -161,6 +169,15 @@ impl Values {
             }
             self.set_value(key, line.value.clone(), place);
         }
+    }
+
+    /// Returns whether `name` is a removed setting, and warns the first time that it is seen.
+    fn warn_if_removed(&mut self, place: &str, name: &str) -> bool {
+        let Some(message) = removed::warning_for(name) else { return false };
+        if self.removed.insert(name.to_owned()) {
+            self.warn(place, message);
+        }
+        true
     }
 
     fn warn_about_unknown_key(&mut self, place: &str, name: &str) {

@@ -4,8 +4,7 @@
 //! when data is removed, yet the node must accept work again at that point. State machines make no
 //! decisions based on these estimates, so they may change between versions.
 
-use crate::cache::line_events::WritePolicy;
-use crate::config::{CacheConfig, NodeConfig, Store};
+use crate::config::{CacheConfig, NodeConfig};
 use crate::node::Role;
 
 /// Memory reserved for the program itself, the tail of the log, and in-flight requests. The reserve
@@ -65,38 +64,14 @@ impl Share {
             Role::Lock => percent_of(all, 20),
             Role::Queue | Role::Cache => percent_of(all, 40),
         };
-        if config.role == Role::Cache {
-            Self::scale_cache_to_budget(own, config.cache, config.store)
-        } else {
-            Self { state: Some(own), cache: config.cache }
-        }
+        Self { state: Some(own), cache: fit_cache(config.cache, own) }
     }
+}
 
-    fn scale_cache_to_budget(budget: u64, configured: CacheConfig, store: Store) -> Self {
-        if store == Store::Raft && configured.write == WritePolicy::Through {
-            return Self::give_budget_to_keys(budget, configured);
-        }
-        let keys = if store == Store::Raft { configured.memory_bytes } else { 0 };
-        let wanted =
-            u128::from(configured.bytes) + u128::from(keys) * 100 / u128::from(EVICTION_PERCENT);
-        let fitted = |bytes: u64| {
-            let part = u128::from(bytes) * u128::from(budget) / wanted.max(1);
-            u64::try_from(part).map_or(bytes, |part| part.min(bytes)).max(1)
-        };
-        let memory_bytes = if keys > 0 { fitted(keys) } else { configured.memory_bytes };
-        let cache = CacheConfig { bytes: fitted(configured.bytes), memory_bytes, ..configured };
-        Self { state: Some(budget.saturating_sub(cache.bytes)), cache }
-    }
-
-    /// Assigns the budget to the keys, because a node that reads its replica needs no copies.
-    ///
-    /// Copies get the remainder, because the node uses the directory while another node uses
-    /// write-back.
-    fn give_budget_to_keys(budget: u64, configured: CacheConfig) -> Self {
-        let memory_bytes = configured.memory_bytes.min(percent_of(budget, EVICTION_PERCENT).max(1));
-        let bytes = configured.bytes.min(budget.saturating_sub(memory_bytes).max(1));
-        Self { state: Some(budget), cache: CacheConfig { bytes, memory_bytes, ..configured } }
-    }
+/// Limits the keys to the part of `budget` at which the cache evicts.
+fn fit_cache(configured: CacheConfig, budget: u64) -> CacheConfig {
+    let memory_bytes = configured.memory_bytes.min(percent_of(budget, EVICTION_PERCENT).max(1));
+    CacheConfig { memory_bytes, ..configured }
 }
 
 /// The size of a replicated state, which is the same on all members, and the limits that apply to
@@ -243,17 +218,10 @@ mod tests {
     #[test]
     fn cache_is_scaled_down_only_if_needed_and_evicts_before_a_warning() {
         let asked = CacheConfig::default();
-        assert_eq!(Share::scale_cache_to_budget(4_096 * MIB, asked, Store::Raft).cache, asked);
-        let with_write_back = CacheConfig { write: WritePolicy::Back, ..asked };
-        for (asked, mib) in [(asked, (39, 226)), (with_write_back, (122, 122))] {
-            let Share { state, cache } =
-                Share::scale_cache_to_budget(266 * MIB, asked, Store::Raft);
-            assert_eq!((cache.bytes / MIB, cache.memory_bytes / MIB), mib);
-            let full = Usage::new(cache.memory_bytes, state.unwrap(), std::iter::empty());
-            assert_eq!(full.shortage(), None);
-        }
-        let on_redis = Share::scale_cache_to_budget(100 * MIB, asked, Store::Redis).cache;
-        assert_eq!(on_redis, CacheConfig { bytes: 100 * MIB, ..asked });
+        assert_eq!(fit_cache(asked, 4_096 * MIB), asked);
+        let keys = fit_cache(asked, 266 * MIB).memory_bytes;
+        assert_eq!(keys / MIB, 226);
+        assert_eq!(Usage::new(keys, 266 * MIB, std::iter::empty()).shortage(), None);
     }
 
     #[test]

@@ -18,6 +18,11 @@ pub(crate) fn check_format(bytes: Bytes) -> io::Result<()> {
     format.check().map(drop).map_err(invalid_data_error)
 }
 
+/// Reads the format of a snapshot.
+pub(crate) fn snapshot_format(mut from: Source) -> io::Result<Format> {
+    read_preface(&mut from).map(|(format, _)| format)
+}
+
 /// A reserved restore id that marks the start of a preface.
 pub(super) const NO_RESTORE: u64 = u64::MAX;
 /// Padding, which every snapshot since format 2 has.

@@ -1,5 +1,8 @@
 use super::{file, problems, resolve_file, resolve_with_valid_node, setting, warnings};
-use crate::config::{Inputs, Key, LogFormat, Redis, Secret, Store, Timers, resolve};
+use crate::config::{
+    EnvFile, EnvLine, Inputs, Key, LogFormat, Redis, Secret, Store, Timers, removed_settings,
+    resolve,
+};
 use crate::node::Role;
 
 #[test]
@@ -253,14 +256,48 @@ fn store_is_derived_from_role_and_redis_settings() {
         let refused = store(&format!("NODE_TYPE=queue\n{lines}")).unwrap_err();
         assert_eq!(problems(&refused), [format!("node.env:5: {why}")]);
     }
-    let refused = store("NODE_TYPE=cache\nREDIS_CLUSTER=c:1").unwrap_err();
-    assert!(
-        problems(&refused)[0]
-            .starts_with("node.env:4: REDIS_CLUSTER does not work for cache nodes")
-    );
-    assert_eq!(store("NODE_TYPE=cache\nREDIS_CLUSTER=c:1\nSTORE=raft"), Ok(Store::Raft));
-    let refused = store("NODE_TYPE=cache\nSTORE=redis").unwrap_err();
+    let refused = store("NODE_TYPE=queue\nSTORE=redis").unwrap_err();
     assert_eq!(problems(&refused), ["node.env:4: STORE=redis, but REDIS_HOST is not set"]);
+}
+
+#[test]
+fn cache_uses_raft_and_imports_if_the_settings_select_redis() {
+    for (lines, imports) in [
+        ("", false),
+        ("REDIS_HOST=r", true),
+        ("REDIS_HOST=r\nSTORE=redis", true),
+        ("REDIS_SENTINELS=s:1,s:2", true),
+        ("REDIS_HOST=r\nSTORE=raft", false),
+        ("REDIS_CLUSTER=c:1", false),
+        ("STORE=redis", false),
+    ] {
+        let text = format!("NODE_ID=a\nNODE_PORT=1\nNODE_TYPE=cache\n{lines}");
+        let config = resolve_file(&text).unwrap().config;
+        assert_eq!((config.store, config.imports_cache), (Store::Raft, imports), "{lines}");
+    }
+}
+
+#[test]
+fn removed_setting_gives_one_warning_wherever_it_is_set() {
+    for name in removed_settings() {
+        let variable = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        let line = EnvLine { number: 1, key: name.to_owned(), value: "x".to_owned() };
+        let file = EnvFile { name: "node.env".to_owned(), lines: vec![line] };
+        for (in_file, in_environment) in [(true, false), (false, true), (true, true)] {
+            let mut environment = vec![
+                variable("NODE_ID", "a"),
+                variable("NODE_PORT", "1"),
+                variable("NODE_TYPE", "cache"),
+            ];
+            environment.extend(in_environment.then(|| variable(name, "x")));
+            let files = in_file.then(|| file.clone()).into_iter().collect();
+            let warnings =
+                resolve(Inputs { environment, files, ..Inputs::default() }).unwrap().warnings;
+            assert_eq!(warnings.len(), 1, "{warnings:?}");
+            let expected = format!("{name} no longer has an effect");
+            assert!(warnings[0].message.starts_with(&expected), "{warnings:?}");
+        }
+    }
 }
 
 #[test]
