@@ -18,7 +18,7 @@ interface Routes {
   "queue/dlq-errors": Scan<ErrorGroup>;
   "queue/job-show": JobStatus;
   "queue/cron-list": Page<Schedule>;
-  "cache/stats": { items: CacheStats[] };
+  "cache/stats": { items: CacheStats[]; usage: { keys: number; bytes: number; bytes_max: number } | null };
   "cache/keys": Page<CacheKey>;
   "cache/inspect": CacheInspection;
   "cluster/status": { items: NodeStatus[]; processes?: NodeProcess[] };
@@ -141,12 +141,10 @@ type CacheFigure =
   | "misses"
   | "stale"
   | "hit_percent"
-  | "found"
-  | "missing"
-  | "found_percent"
+  | "local"
+  | "forwarded"
+  | "local_percent"
   | "entries"
-  | "evictions"
-  | "dirty"
   | "bytes"
   | "bytes_max";
 type CacheKey = { key: string; bytes: number; ttl_ms: number | null; tags: string[] };
@@ -155,15 +153,12 @@ interface CacheStats extends Record<CacheFigure, number | null> {
   node: string | null;
   address: string;
   reachable: boolean;
-  memory: { keys: number; bytes: number; bytes_max: number } | null;
 }
 
 interface CacheLine {
   node: string;
   state: string | null;
   version: string | null;
-  lease_ms: number | null;
-  lapsed: boolean | null;
   error: string | null;
 }
 
@@ -172,8 +167,6 @@ interface CacheInspection {
   bytes: number | null;
   ttl_ms: number | null;
   tags: string[];
-  home: string | null;
-  waiting: number;
   lines: CacheLine[];
 }
 

@@ -80,7 +80,7 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "the Redis of {{ $labels.instance }} accepts no writes: jobs cannot be pushed, and values cannot be cached"
+          summary: "the Redis of {{ $labels.instance }} accepts no writes: jobs cannot be pushed"
           description: "dsctl doctor cluster redis (DS-REDIS-005, 008, 009)."
       - alert: DsyncCacheServesNothing
         expr: sum by (role) (dsync_cache_serving{role="cache"}) == 0
@@ -89,12 +89,6 @@ groups:
         annotations:
           summary: "no cache node serves"
           description: "dsctl cache view; dsctl doctor cluster health."
-      - alert: DsyncCacheLost
-        expr: increase(dsync_cache_lost_total[5m]) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "acknowledged changes of cached keys were lost (WRITE_POLICY=back)"
-          description: "dsctl cache lost lists the keys."
       - alert: DsyncRefusesConnections
         expr: sum by (instance) (rate(dsync_connections_refused_total[5m])) > 1
         for: 5m

@@ -61,6 +61,7 @@ pub(crate) struct Restore {
 /// Where a cluster keeps the state of a role.
 enum RoleStorage {
     Raft(NodeRoute),
+    /// Only queues can be in Redis.
     Redis,
     /// The cluster has no nodes with this role.
     Nowhere,
@@ -70,7 +71,9 @@ async fn find_role_storage(role: Role, ctx: &Ctx) -> Result<RoleStorage> {
     ctx.renew_time();
     let error = match group_route::route_for_role(Some(role), ctx).await {
         Ok(group) => return Ok(RoleStorage::Raft(group.route)),
-        Err(error) if error.fault.code == Code::WrongRole => return Ok(RoleStorage::Redis),
+        Err(error) if role == Role::Queue && error.fault.code == Code::WrongRole => {
+            return Ok(RoleStorage::Redis);
+        }
         Err(error) if matches!(error.fault.code, Code::Denied | Code::WrongCluster) => {
             return Err(error.into());
         }
@@ -120,7 +123,7 @@ pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
         let storage = find_role_storage(role, ctx).await?;
         if let RoleStorage::Raft(route) = &storage {
             origins.push(Origin::fetch(role, route, ctx).await?);
-        } else if role == Role::Queue && matches!(storage, RoleStorage::Redis) {
+        } else if matches!(storage, RoleStorage::Redis) {
             origins.push(Origin::of_redis_queues(fetch_cluster_id(ctx).await?));
         }
         roles.push((role, storage));
@@ -138,7 +141,7 @@ pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
 async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -> Result<View> {
     let failed = |error: io::Error| file_error("write", file, &error);
     let mut draft = Draft::create_next_to(file).map_err(failed)?;
-    let (mut in_redis, mut absent) = (Vec::new(), Vec::new());
+    let mut absent = Vec::new();
     for (role, storage) in roles {
         match storage {
             RoleStorage::Raft(_) => {
@@ -152,13 +155,12 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
                 .await?;
                 draft.finish_part(Kind::State(role)).map_err(failed)?;
             }
-            RoleStorage::Redis if role == Role::Queue => {
+            RoleStorage::Redis => {
                 let store = fetch_cluster_id(ctx).await?;
                 let mut write_line = |line: &str| draft.write(line.as_bytes()).map_err(failed);
                 queues::save(&mut write_line, store, ctx).await?;
                 draft.finish_part(Kind::Queues).map_err(failed)?;
             }
-            RoleStorage::Redis => in_redis.push(role.as_str()),
             RoleStorage::Nowhere => absent.push(role.as_str()),
         }
     }
@@ -171,7 +173,7 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
     let parts = draft.finish(file).map_err(failed)?;
     let item = |part: &Part| json!({"part": part.kind.as_str(), "bytes": part.size});
     let items: Vec<_> = parts.iter().map(item).collect();
-    let fields = json!({"file": file.display().to_string(), "parts": items, "in_redis": in_redis, "absent": absent});
+    let fields = json!({"file": file.display().to_string(), "parts": items, "absent": absent});
     let view = View::document("Backup", fields);
     let table = Table::from_documents(view.document.array_field("parts"), "PART:part,SIZE")
         .fill("SIZE", parts.iter().map(|part| Cell::text(human::bytes(part.size))));
@@ -179,11 +181,6 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
         .table(table)
         .with_name_field("file")
         .note(format!("{} was written and verified.", file.display()));
-    if !in_redis.is_empty() {
-        view = view.note(
-            "Not saved: the cached values, which are in Redis. `docker/redis-data save` backs them up.",
-        );
-    }
     if !absent.is_empty() {
         view = view.note(format!(
             "Not saved: no {} nodes were found through the endpoints.",

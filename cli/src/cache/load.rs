@@ -58,7 +58,7 @@ pub(super) async fn run(
             let (version, served_by) =
                 stored.map(|changed| (changed.version, changed.served_by)).unwrap_or_default();
             let value = Some(value);
-            let source = Source::Fetched;
+            let source = Source::Memory;
             let ttl = ttl.filter(|_| is_stored);
             let read = Read { value, tags, version, source, ttl, served_by };
             CacheValue::from_loaded_value(key, &read, is_stored)

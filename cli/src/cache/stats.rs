@@ -33,9 +33,7 @@ impl Execute for Stats {
         repeat(ctx, self.watch.interval, async || {
             let replies = cache::Stats::fetch(ctx).await?;
             let rates = previous.update_and_compute_rates(&replies, Instant::now());
-            let usage = cache::Stats::fetch_usage(ctx, &replies).await;
-            let list = CacheStatsList::from_replies(&replies, Some(&rates)).with_usage(usage);
-            Ok(list.with_lookups(&cache::Stats::fetch_lookup_counts(ctx, &replies).await).view())
+            Ok(CacheStatsList::from_replies(&replies, Some(&rates)).view())
         })
         .await
     }
@@ -58,7 +56,7 @@ impl PreviousSample {
     ) -> Rates {
         let passed = self.at.map_or(0.0, |before| at.duration_since(before).as_secs_f64());
         let answers = || now.iter().filter_map(|one| one.answer.as_ref().ok());
-        let totals = |stats: &CacheStats| (stats.hits + stats.misses + stats.stale, stats.writes);
+        let totals = |stats: &CacheStats| (stats.local + stats.forwarded + stats.stale, stats.writes);
         let rates = answers().filter_map(|stats| {
             let (reads, writes) = totals(stats);
             let (reads_before, writes_before) = self.totals.get(&stats.node)?;
@@ -89,10 +87,10 @@ mod tests {
 
     use super::*;
 
-    fn stats_reply(node: &str, hits: u64, writes: u64) -> NodeReply<CacheStats> {
+    fn stats_reply(node: &str, local: u64, writes: u64) -> NodeReply<CacheStats> {
         let address = "127.0.0.1:7001".to_owned();
         let known = NodeRef { node: Some(node.to_owned()), role: Some(Role::Cache), address };
-        let stats = CacheStats { node: node.to_owned(), hits, writes, ..CacheStats::default() };
+        let stats = CacheStats { node: node.to_owned(), local, writes, ..CacheStats::default() };
         NodeReply { known, answer: Ok(stats) }
     }
 

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use dsync::cache::{
-    Bytes, CacheStats, Inspected, LineView, LongKey as Key, LongKeyView as KeyView, LostKey, Read,
-    Selector, Source, Tag, ViewMember, ViewReport,
+    Bytes, CacheStats, Inspected, LineView, LongKey as Key, LongKeyView as KeyView, Read,
+    Selector, Source, Tag, Usage, ViewMember, ViewReport,
 };
 use dsync_core::Fault;
 use dsync_core::cache::command::Size;
 use dsync_core::node::Role;
 use dsync_ops::cache::{
-    CacheDeletionList, CacheInspection, CacheInvalidation, CacheKeyList, CacheLostList, CacheSet,
+    CacheDeletionList, CacheInspection, CacheInvalidation, CacheKeyList, CacheSet,
     CacheSetList, CacheStatsList, CacheSum, CacheValue, CacheValueList, CacheView, KeyResult, Rate,
     Rates,
 };
@@ -64,10 +64,10 @@ fn get_and_mget_output_matches_snapshots() {
     let keys = [key("user/17"), key("user/18"), key("logo"), key("long")];
     let long = "é".repeat(61);
     let all = [
-        read(Some(b"ada\n"), Source::Fetched),
+        read(Some(b"ada\n"), Source::Memory),
         read(None, Source::Memory),
         binary,
-        Read { ttl: None, ..read(Some(long.as_bytes()), Source::Exclusive) },
+        Read { ttl: None, ..read(Some(long.as_bytes()), Source::Shared) },
     ];
     assert_view_snapshot("cache-mget", &CacheValueList::from_reads(&keys, &all).view());
 }
@@ -130,26 +130,16 @@ fn key_list_output_matches_snapshots() {
     assert_view_snapshot("cache-keys-none", &CacheKeyList::from_page(&[], false).view());
 }
 
-fn line_view(state: &str, version: Option<u64>, lapsed: bool) -> LineView {
-    LineView { state: state.to_owned(), version, lease_ms: version.map(|_| 1_400), lapsed }
-}
-
 fn sample_inspection() -> Inspected {
+    let line = |version, lease_ms| Ok(LineView { version: Some(version), lease_ms });
     Inspected {
-        partition: 85,
-        epoch: 4,
-        home: Some("cache-node-2".to_owned()),
-        directory: "shared".to_owned(),
-        holders: vec!["cache-node-1".to_owned(), "cache-node-3".to_owned()],
-        waiting: 1,
         memory: Some((LARGE, 3)),
         ttl_ms: Some(59_000),
         tags: vec!["users".to_owned()],
         lines: vec![
-            ("cache-node-1".to_owned(), Ok(line_view("S", Some(LARGE), false))),
-            ("cache-node-2".to_owned(), Ok(line_view("I", None, false))),
-            ("cache-node-3".to_owned(), Ok(line_view("S", Some(7), true))),
-            ("cache-node-4".to_owned(), Err("connection refused".to_owned())),
+            ("cache-node-1".to_owned(), line(LARGE, Some(1_400))),
+            ("cache-node-2".to_owned(), line(7, None)),
+            ("cache-node-3".to_owned(), Err("connection refused".to_owned())),
         ],
     }
 }
@@ -160,17 +150,7 @@ fn inspect_output_matches_snapshots() {
         "cache-inspect",
         &CacheInspection::from_inspected(&key("user/17"), sample_inspection()).view(),
     );
-    let nowhere = Inspected {
-        home: None,
-        directory: "unknown".to_owned(),
-        holders: Vec::new(),
-        waiting: 0,
-        memory: None,
-        ttl_ms: None,
-        tags: Vec::new(),
-        lines: Vec::new(),
-        ..sample_inspection()
-    };
+    let nowhere = Inspected { memory: None, ttl_ms: None, tags: Vec::new(), lines: Vec::new() };
     assert_view_snapshot(
         "cache-inspect-nowhere",
         &CacheInspection::from_inspected(&key("user/17"), nowhere).view(),
@@ -180,32 +160,26 @@ fn inspect_output_matches_snapshots() {
 fn stats(number: u16) -> CacheStats {
     CacheStats {
         node: format!("cache-node-{number}"),
-        states: vec![("S".to_owned(), 40), ("E".to_owned(), 2)],
         entries: 42,
         bytes: 5_400,
         bytes_max: 268_435_456,
-        entries_max: 1_000_000,
-        policy: "tinylfu".to_owned(),
-        hits: 900,
-        misses: 99,
+        hits: 600,
+        misses: 400,
+        local: 900,
+        forwarded: 99,
         stale: 1,
         writes: 17,
-        executed: 3,
-        evictions: 5,
-        rejections: 6,
-        revoked: 8,
-        directory: 30,
-        partitions: 512,
-        dirty: 0,
-        lost: 0,
-        memory: Some(Size { keys: 50, bytes: 7_000, limit: 0 }),
-        store: "raft".to_owned(),
+        lease_ms: Some(1_400),
+        usage: Some(Usage {
+            size: Size { keys: 42, bytes: 5_400, limit: 268_435_456 },
+            ..Usage::default()
+        }),
     }
 }
 
 #[test]
 fn stats_output_matches_snapshots() {
-    let idle = CacheStats { hits: 0, misses: 0, stale: 0, memory: None, ..stats(2) };
+    let idle = CacheStats { node: "cache-node-2".to_owned(), ..CacheStats::default() };
     let all = [node_reply(1, Ok(stats(1))), node_reply(2, Ok(idle)), connection_refused_reply(3)];
     assert_view_snapshot("cache-stats", &CacheStatsList::from_replies(&all, None).view());
     let rate = Rate { reads: 12.34, writes: 0.0 };
@@ -217,63 +191,18 @@ fn stats_output_matches_snapshots() {
 }
 
 #[test]
-fn lost_keys_output_matches_snapshots() {
-    let one = |name: &str, at_ms, certain| LostKey {
-        key: key(name).shortened(),
-        version: LARGE,
-        at_ms,
-        node: "cache-node-3".to_owned(),
-        certain,
-    };
-    let a = one("user/17", 1_795_580_340_000, true);
-    let b = one("user/18", 1_795_580_330_000, false);
-    let less = LostKey { version: 7, certain: false, ..a.clone() };
-    let all = [
-        node_reply(1, Ok(vec![a.clone()])),
-        node_reply(2, Ok(vec![less, a, b])),
-        connection_refused_reply(3),
-    ];
-    assert_view_snapshot(
-        "cache-lost",
-        &CacheLostList::from_replies(&all, 1_795_580_345_000).view(),
-    );
-    assert_view_snapshot(
-        "cache-lost-none",
-        &CacheLostList::from_replies(&[node_reply(1, Ok(Vec::new()))], 0).view(),
-    );
-}
-
-#[test]
 fn membership_view_output_matches_snapshots() {
-    let member = |number: u16, live| ViewMember {
+    let member = |number: u16, live, lease_ms| ViewMember {
         node: format!("cache-node-{number}"),
         address: format!("127.0.0.1:700{number}"),
-        incarnation: LARGE,
-        partitions: 512,
         live,
+        lease_ms,
     };
-    let view = ViewReport {
-        epoch: 4,
-        members: vec![member(1, true), member(2, false)],
-        silent: vec!["cache-node-3".to_owned()],
-        store: "redis".to_owned(),
-        serving: true,
-        lease_ms: Some(1_400),
-    };
-    assert_view_snapshot("cache-view", &CacheView::from_report(view.clone()).view());
-    let none = ViewReport {
-        epoch: 0,
-        members: Vec::new(),
-        silent: Vec::new(),
-        store: "raft".to_owned(),
-        serving: false,
-        lease_ms: None,
-    };
+    let members = vec![member(1, true, Some(1_400)), member(2, true, None), member(3, false, None)];
+    let view = ViewReport { members, serving: true };
+    assert_view_snapshot("cache-view", &CacheView::from_report(view).view());
+    let none = ViewReport { members: Vec::new(), serving: false };
     assert_view_snapshot("cache-view-none", &CacheView::from_report(none).view());
-    assert_view_snapshot(
-        "cache-view-waits",
-        &CacheView::from_report(ViewReport { serving: false, ..view }).view(),
-    );
 }
 
 #[test]

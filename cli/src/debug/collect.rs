@@ -206,8 +206,7 @@ async fn collect_service_data(ctx: &Ctx, met: &[(NodeRef, NodeInfo)], to: &mut C
             join_all(nodes.map(|(known, _)| fetch_cache_stats(ctx, known)))
         );
         to.add_answer("cache.json", view, |document| document.complete_json());
-        let lookups = dsync_ops::cache::Stats::fetch_lookup_counts(ctx, &stats).await;
-        let stats = CacheStatsList::from_replies(&stats, None).with_lookups(&lookups);
+        let stats = CacheStatsList::from_replies(&stats, None);
         to.add_document("cache-stats.json", stats.document().complete_json());
     }
 }

@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsync::api::{CacheReply, CacheRequest, Ring};
-use dsync::cache::ViewReport;
+use dsync::api::Ring;
 use dsync_core::lock::LockView;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Assignment, Stats, partition_of};
 
 use dsync_ops::cluster::survey;
 use dsync_ops::lock::waiter_count;
-use dsync_ops::node::{NodeRef, NodeReply};
+use dsync_ops::node::NodeRef;
 use dsync_ops::queue::service::QueryReply;
 use dsync_ops::raft::group;
 use dsync_ops::{cache, lock, queue};
@@ -94,32 +93,9 @@ fn queue_owners(queues: &[Stats], ring: &Ring) -> BTreeMap<Name, String> {
     queues.iter().filter_map(|stats| owner(&stats.queue)).collect()
 }
 
-/// Fetches the statistics and the membership view of every cache node.
+/// Fetches the statistics of every cache node.
 pub(super) async fn fetch_caches(ctx: &Ctx) -> Result<Caches> {
-    let view = |reply| match reply {
-        CacheReply::View(view) => Some(view),
-        _ => None,
-    };
-    let (nodes, views) = tokio::join!(
-        cache::Stats::fetch(ctx),
-        cache::service::query_all_nodes(ctx, CacheRequest::View, view)
-    );
-    let nodes = nodes?;
-    let usage = cache::Stats::fetch_usage(ctx, &nodes).await;
-    let lookups = cache::Stats::fetch_lookup_counts(ctx, &nodes).await;
-    Ok(Caches {
-        nodes,
-        usage,
-        lookups,
-        views: view_reports_by_node(views?),
-        rates: BTreeMap::new(),
-    })
-}
-
-fn view_reports_by_node(views: Vec<NodeReply<ViewReport>>) -> BTreeMap<String, ViewReport> {
-    let answered =
-        |one: NodeReply<ViewReport>| Some((one.known.label().to_owned(), one.answer.ok()?));
-    views.into_iter().filter_map(answered).collect()
+    Ok(Caches { nodes: cache::Stats::fetch(ctx).await?, rates: BTreeMap::new() })
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsync::api::NodeInfo;
-use dsync::cache::{CacheStats, Usage, ViewReport};
+use dsync::cache::CacheStats;
 use dsync_core::lock::LockView;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::Stats;
@@ -91,12 +91,6 @@ pub(crate) struct Queues {
 #[derive(Debug)]
 pub(crate) struct Caches {
     pub(crate) nodes: Vec<NodeReply<CacheStats>>,
-    /// How full the backing store is.
-    pub(crate) usage: Option<Usage>,
-    /// How many reads of each node have found their key.
-    pub(crate) lookups: caches::Lookups,
-    /// The nodes that form the cache, as each node that answered reports them.
-    pub(crate) views: BTreeMap<String, ViewReport>,
     /// Rates since the previous sample; empty for the first one.
     pub(crate) rates: caches::Rates,
 }

@@ -69,8 +69,9 @@ function cacheTile(me) {
     "later",
   );
   return loaded(stats, (all) => {
-    const { hitPercent, store } = sums(all);
-    const small = store ? `${plural(store.keys, "key")}, ${bytes(store.bytes)}` : "its store does not answer";
+    const { hitPercent } = sums(all);
+    const { usage } = all;
+    const small = usage ? `${plural(usage.keys, "key")}, ${bytes(usage.bytes)}` : "its leader does not answer";
     return figures(percent(hitPercent), "hits", me.prefixes ? "across all cache clients" : small, line);
   });
 }

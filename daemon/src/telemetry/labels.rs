@@ -3,7 +3,6 @@
 use std::fmt::{self, Write as _};
 
 use dsync_core::Code;
-use dsync_core::cache::line_events::LineState;
 use dsync_core::protocol::spec::RequestKind;
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 
@@ -99,34 +98,12 @@ label! {
 label! {
     /// The source of a cache read.
     CacheRead {
-        /// The value came from this node's replica or one of its cache lines.
+        /// The node read its own replica.
         Line = "line",
-        /// The value came from the key's home node.
-        Home = "home",
-        /// The value came from the backing store.
+        /// The node asked the leader.
         Memory = "memory",
-        /// A copy that may be stale, as allowed by the reader.
+        /// A value that may be stale, as allowed by the reader.
         Stale = "stale",
-    }
-}
-
-label! {
-    /// The destination of a call of the cache role.
-    CallTo {
-        /// The backing store.
-        Memory = "memory",
-        /// Another node.
-        Node = "node",
-    }
-}
-
-/// The state of a cache line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct State(pub LineState);
-
-impl EncodeLabelValue for State {
-    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> Result<(), fmt::Error> {
-        encoder.write_str(self.0.as_str())
     }
 }
 

@@ -21,9 +21,9 @@ use std::sync::Arc;
 
 use dsync_core::node::Role;
 
-pub use cache::{CacheCounters, CacheMetrics};
+pub use cache::CacheMetrics;
 pub use http::{CannotListen, HttpServer};
-pub use labels::{CacheLookup, CacheRead, CallTo, State};
+pub use labels::{CacheLookup, CacheRead};
 pub use labels::{
     ElectionReason, Expired, HeldBack, JobEvent, Outcome, Plane, RaftState, ScheduleEvent,
     TurnedAway,

@@ -29,7 +29,6 @@ pub mod queue {
 pub mod cache {
     pub use crate::cache::command::{Selector, Size};
     pub use crate::cache::eviction::{Policy, Usage};
-    pub use crate::cache::losses::LostKey;
     pub use crate::cache::op::{
         Bytes, KEY_MAX, Key as LongKey, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,
     };

@@ -19,12 +19,12 @@ class MissingStore(Case):
         host, port = redis.split(":")
         return start_node(self, role, STORE="redis", REDIS_HOST=host, REDIS_PORT=port), f"Redis at {redis} cannot be reached"
 
-    def test_both_clients_name_the_cause_for_queues_and_the_cache(self) -> None:
-        node, cause = self.start_without_redis("all")
+    def test_both_clients_name_the_cause(self) -> None:
+        node, cause = self.start_without_redis("queue")
         with Client(node, self.nowhere(), timeout=2) as client:
             self.assertRaisesRegex(Unavailable, cause, client.queue("q").push, "x")
         with self.assertRaisesRegex(Unavailable, cause):
-            asyncio.run(AsyncClient(node, timeout=2).cache.get("key"))
+            asyncio.run(AsyncClient(node, timeout=2).queue("q").push("x"))
 
     def test_a_node_that_forwards_the_request_names_the_cause_too(self) -> None:
         queue_node, cause = self.start_without_redis("queue")

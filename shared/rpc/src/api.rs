@@ -24,7 +24,7 @@ mod tokens;
 pub use answer::{Answer, NodeAnswer, ReplyFields};
 pub use cache::{
     CacheReply, CacheRequest, CacheStats, Changed, GetResult, INVALIDATION_KNOWN, Inspected,
-    KEYS_MAX, KeyRequest, LineView, LoadTurn, LostKey, Source, ViewMember, ViewReport,
+    KEYS_MAX, KeyRequest, LineView, LoadTurn, Source, ViewMember, ViewReport,
 };
 #[doc(hidden)]
 pub use expiry::Expiry;

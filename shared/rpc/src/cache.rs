@@ -21,13 +21,11 @@
 //! ```
 //!
 //! # Guarantees and limits
-//! - **Each key is linearizable** with write-through, which is the default: a read at any node
-//!   returns the latest acknowledged value, even if the node answers from its own memory. This
-//!   holds during crashes, pauses and partitions, as long as the clocks of the nodes run at the
-//!   same rate to within 5 %, the backing store keeps what it has acknowledged, and nothing else
-//!   writes to it. A node that cannot determine the current value returns an error instead of a
-//!   stale value, unless [`CacheClient::get_stale`] allowed one; then the source is
-//!   [`Source::Stale`].
+//! - **Each key is linearizable**: a read at any node returns the latest acknowledged value, even
+//!   if the node answers from its own replica. This holds during crashes, pauses and partitions,
+//!   as long as the clocks of the nodes run at the same rate to within 5 %. A node that cannot
+//!   determine the current value returns an error instead of a stale value, unless
+//!   [`CacheClient::get_stale`] allowed one; then the source is [`Source::Stale`].
 //! - **A full cache evicts** the least used keys, unless its [`Policy`] says otherwise. Values of
 //!   at most 128 bytes that were set with [`if_absent`](Set::if_absent) and a time to live may be
 //!   locks, and are not evicted. Once such values fill half of the cache, new ones that live longer
@@ -35,8 +33,6 @@
 //! - **Operations on several keys are not atomic.** [`get_many`](CacheClient::get_many),
 //!   [`set_many`](CacheClient::set_many) and the invalidations save round trips, but they process
 //!   the keys one by one, and others can see intermediate states.
-//! - With write-back, a change is acknowledged before it is in the backing store. If the node dies,
-//!   the changes of the last 200 ms (by default) are lost; [`CacheClient::lost`] lists them.
 //! - **A change whose answer was lost is not retried automatically**, because another change may
 //!   have followed: the result is [`CacheError::Unknown`] with the request id. It is safe to repeat
 //!   the same change [under](CacheClient::under) that id as long as nobody else has changed the key
@@ -44,7 +40,7 @@
 //!   first.
 //!
 //! # Source
-//! Directory-based MESI with a home per key; leases as in Gray and Cheriton, *Leases* (1989).
+//! Every node is a Raft replica, with read leases as in Gray and Cheriton, *Leases* (1989).
 
 mod answer;
 #[doc(hidden)]
@@ -55,7 +51,7 @@ mod inspect;
 mod load;
 mod set;
 
-pub use crate::api::{CacheStats, Inspected, LineView, LostKey, Source, ViewMember, ViewReport};
+pub use crate::api::{CacheStats, Inspected, LineView, Source, ViewMember, ViewReport};
 pub use answer::{Changed, Deleted, IncrementResult, LongPage, Read};
 pub use client::CacheClient;
 pub use dsync_core::public_api::cache::{

@@ -134,11 +134,10 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def cluster(*names: str, closed: bool = False, write_policy: str = "through") -> Iterator[Cluster]:
+def cluster(*names: str, closed: bool = False) -> Iterator[Cluster]:
     """Runs these nodes for the time of a `with` block."""
     with tempfile.TemporaryDirectory() as folder:
         nodes = Cluster(Path(folder), names, closed=closed)
-        nodes.settings["WRITE_POLICY"] = write_policy
         try:
             for name in names:
                 nodes.start(name)

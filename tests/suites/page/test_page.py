@@ -66,25 +66,16 @@ class Views(PageTest):
         self.show(node, "queues/reports?state=schedules", "sales 0 6 * * * Europe/Berlin", "stock every 1 min")
         self.show(node, "cache", "hit rate", "local reads", "node-cache-3", "product/12")
         page.click("product/12")
-        page.sees("In the store", "catalog", "Replicas", "from its replica")
+        page.sees("In the cache", "catalog", "Replicas", "from its replica")
         self.show(node, "nodes", "Lock nodes", "Queue nodes", "Cache nodes", "leader", "checks passed", "Latest events")
 
     def test_a_hit_is_a_read_of_a_key_that_exists(self) -> None:
         node = self.enterContext(cluster("cache-1")).nodes["cache-1"]
-        # A new cluster may use the directory at first.
         self.show(node, "cache", "local reads")
         node.do("cache/set", "product", "tea")
         for key in ("product", "product", "product", "nothing"):
             node.ask("cache/get", key)
         self.page.sees("cache-1 75 % 3 1")
-
-    def test_the_copies_of_a_key_are_shown_with_the_directory(self) -> None:
-        node = self.enterContext(cluster("cache-1", write_policy="back")).nodes["cache-1"]
-        node.do("cache/set", "product", "tea")
-        assert node.ask("cache/get", "product")["value"] == "tea"
-        self.show(node, "cache", "Copies", "from its own copy")
-        self.show(node, "cache/product", "home node")
-        self.page.until("/exclusive|modified/.test(document.querySelector('table').innerText)")
 
     def test_empty_views_show_the_call_that_fills_them_and_follow_by_themselves(self) -> None:
         node = self.enterContext(dev())

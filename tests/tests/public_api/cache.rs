@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync::cache::{
     Bytes, CacheClient, CacheError, CacheStats, Changed, Deleted, IncrementResult, Inspected, Key,
-    LineView, LostKey, Read, Selector, Set, Size, Source, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,
+    LineView, Read, Selector, Set, Size, Source, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,
     ViewMember, ViewReport,
 };
 use dsync::cache::{
@@ -44,8 +44,7 @@ async fn inspect_cache(cache: &CacheClient) -> Result<(), CacheError> {
         (cache.inspect("user/17").await?, cache.line("user/17").await?);
     let cache = cache.clone().at("node-cache-1");
     let (stats, view): (CacheStats, ViewReport) = (cache.stats().await?, cache.view().await?);
-    let lost: Vec<LostKey> = cache.lost().await?;
-    drop((inspected, line, stats, view, lost));
+    drop((inspected, line, stats, view));
     Ok(())
 }
 
@@ -121,26 +120,17 @@ fn cache_error() -> [CacheError; 12] {
 fn cache_stats() -> CacheStats {
     CacheStats {
         node: any::<String>(),
-        states: any::<Vec<(String, u64)>>(),
         entries: any::<u64>(),
         bytes: any::<u64>(),
         bytes_max: any::<u64>(),
-        entries_max: any::<u64>(),
-        policy: any::<String>(),
         hits: any::<u64>(),
         misses: any::<u64>(),
+        local: any::<u64>(),
+        forwarded: any::<u64>(),
         stale: any::<u64>(),
         writes: any::<u64>(),
-        executed: any::<u64>(),
-        evictions: any::<u64>(),
-        rejections: any::<u64>(),
-        revoked: any::<u64>(),
-        directory: any::<u64>(),
-        partitions: any::<u32>(),
-        dirty: any::<u64>(),
-        lost: any::<u64>(),
-        memory: any::<Option<Size>>(),
-        store: any::<String>(),
+        lease_ms: any::<Option<u64>>(),
+        usage: any::<Option<Usage>>(),
     }
 }
 
@@ -154,12 +144,6 @@ fn deleted() -> Deleted {
 
 fn inspected() -> Inspected {
     Inspected {
-        partition: any::<u16>(),
-        epoch: any::<u64>(),
-        home: any::<Option<String>>(),
-        directory: any::<String>(),
-        holders: any::<Vec<String>>(),
-        waiting: any::<u32>(),
         memory: any::<Option<(u64, u64)>>(),
         ttl_ms: any::<Option<u64>>(),
         tags: any::<Vec<String>>(),
@@ -168,12 +152,7 @@ fn inspected() -> Inspected {
 }
 
 fn line_view() -> LineView {
-    LineView {
-        state: any::<String>(),
-        version: any::<Option<u64>>(),
-        lease_ms: any::<Option<u64>>(),
-        lapsed: any::<bool>(),
-    }
+    LineView { version: any::<Option<u64>>(), lease_ms: any::<Option<u64>>() }
 }
 
 fn read() -> Read {
@@ -187,15 +166,8 @@ fn read() -> Read {
     }
 }
 
-fn source() -> [Source; 6] {
-    [
-        Source::Shared,
-        Source::Exclusive,
-        Source::Modified,
-        Source::Fetched,
-        Source::Memory,
-        Source::Stale(any::<u64>()),
-    ]
+fn source() -> [Source; 3] {
+    [Source::Shared, Source::Memory, Source::Stale(any::<u64>())]
 }
 
 fn increment_result() -> IncrementResult {
@@ -206,21 +178,13 @@ fn view_member() -> ViewMember {
     ViewMember {
         node: any::<String>(),
         address: any::<String>(),
-        incarnation: any::<u64>(),
-        partitions: any::<u32>(),
         live: any::<bool>(),
+        lease_ms: any::<Option<u64>>(),
     }
 }
 
 fn view_report() -> ViewReport {
-    ViewReport {
-        epoch: any::<u64>(),
-        members: any::<Vec<ViewMember>>(),
-        silent: any::<Vec<String>>(),
-        store: any::<String>(),
-        serving: any::<bool>(),
-        lease_ms: any::<Option<u64>>(),
-    }
+    ViewReport { members: any::<Vec<ViewMember>>(), serving: any::<bool>() }
 }
 
 fn key_view() -> LongKeyView {
@@ -230,16 +194,6 @@ fn key_view() -> LongKeyView {
         bytes: any::<u64>(),
         ttl_ms: any::<Option<u64>>(),
         tags: any::<std::sync::Arc<[Tag]>>(),
-    }
-}
-
-fn lost_key() -> LostKey {
-    LostKey {
-        key: any::<Key>(),
-        version: any::<u64>(),
-        at_ms: any::<u64>(),
-        node: any::<String>(),
-        certain: any::<bool>(),
     }
 }
 

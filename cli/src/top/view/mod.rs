@@ -1,7 +1,6 @@
 //! The views of `dsctl top`, on the screen and with `top --once`.
 
 use dsync::api::NodeInfo;
-use dsync::cache::CacheStats;
 use dsync_core::queue::Stats;
 use dsync_ops::documents::{Document, merge_objects};
 use serde_json::{Value, json};
@@ -57,22 +56,10 @@ pub(crate) fn tab_content(sample: &Sample, tab: Tab) -> ViewContent {
             let (table, notes) = cluster::NodeProcess::table(&found.processes);
             ViewContent { table, notes }
         }
-        None if tab == Tab::Cache && reads_replicas(sample) => {
-            let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HIT %:found_percent,\
-                           LOCAL %:hit_percent,READS/S:reads_per_s,WRITES/S:writes_per_s";
-            ViewContent::from_fetched(sample.caches.as_ref(), columns, caches_content)
-        }
         None => tab_with_row_per_role(sample, tab),
     };
     content.notes.extend(cluster.and_then(|found| cluster::unreachable_node_advice(&found.nodes)));
     content
-}
-
-/// Returns whether the cache nodes read from their Raft replicas, in which case the columns about
-/// cached copies and home nodes do not apply.
-fn reads_replicas(sample: &Sample) -> bool {
-    let found = sample.caches.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
-    found.is_some_and(|found| !found.lookups.is_empty())
 }
 
 /// Returns the content of one tab, with a separate row for each role of a node, as scripts expect.
@@ -94,7 +81,7 @@ fn tab_with_row_per_role(sample: &Sample, tab: Tab) -> ViewContent {
         }
         Tab::Cache => {
             let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HIT %:hit_percent,\
-                           READS/S:reads_per_s,LINES,HOME OF:partitions,LEASE:lease_ms,EPOCH:epoch";
+                           LOCAL %:local_percent,READS/S:reads_per_s,WRITES/S:writes_per_s";
             ViewContent::from_fetched(sample.caches.as_ref(), columns, caches_content)
         }
     }
@@ -256,35 +243,12 @@ fn queues_document(found: &Queues) -> Document {
 }
 
 fn caches_content(found: &Caches, columns: &'static str) -> ViewContent {
-    let lines = |one: &NodeReply<CacheStats>| {
-        let states = one.answer.iter().flat_map(|stats| &stats.states);
-        let lines = states.filter(|(_, lines)| *lines > 0);
-        let lines: Vec<_> = lines.map(|(state, lines)| format!("{state}:{lines}")).collect();
-        Cell::from_option((!lines.is_empty()).then(|| lines.join(" ")), Cell::text)
-    };
     let table = Table::from_documents(caches_document(found).records(), columns)
         .fill("NODE", found.nodes.iter().map(|one| Cell::text(one.known.label())))
-        .fill("STATE", found.nodes.iter().map(|one| caches::up_cell(one.answer.is_ok())))
-        .fill("LINES", found.nodes.iter().map(lines));
-    let silent = caches::service::unreachable_nodes(&found.nodes)
-        .map(|(node, why)| format!("{node}: {why}"));
-    let store = found.usage.map(|usage| format!("backing store: {usage}"));
-    ViewContent { table, notes: store.into_iter().chain(silent).collect() }
+        .fill("STATE", found.nodes.iter().map(|one| caches::up_cell(one.answer.is_ok())));
+    ViewContent { table, notes: caches::CacheStatsList::notes(&found.nodes) }
 }
 
 fn caches_document(found: &Caches) -> Document {
-    let more = found.nodes.iter().map(|one| {
-        let view = found.views.get(one.known.label());
-        json!({
-            "lease_ms": view.and_then(|view| view.lease_ms),
-            "epoch": view.map(|view| format_u64(view.epoch)),
-        })
-    });
-    with_extra_fields(
-        caches::CacheStatsList::from_replies(&found.nodes, Some(&found.rates))
-            .with_usage(found.usage)
-            .with_lookups(&found.lookups)
-            .document(),
-        more,
-    )
+    caches::CacheStatsList::from_replies(&found.nodes, Some(&found.rates)).document()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dsync::api::{NodeInfo, RaftStatus};
-use dsync::cache::{CacheStats, ViewReport};
+use dsync::cache::{CacheStats, Policy, Size, Usage};
 use dsync_core::Fault;
 use dsync_core::lock::{Holder, LockView, Mode, SessionId, Token};
 use dsync_core::node::Role;
@@ -115,40 +115,31 @@ fn group(role: Role) -> Group {
 }
 
 fn caches() -> Caches {
+    let usage = Usage {
+        policy: Policy::Evict,
+        size: Size { keys: 120_000, bytes: 243 << 20, limit: 256 << 20 },
+        evicted: 5_300,
+        ..Usage::default()
+    };
     let stats = |number: u16| {
         let stats = CacheStats {
             node: format!("node-cache-{number}"),
-            states: vec![("S".to_owned(), 40), ("E".to_owned(), 2), ("M".to_owned(), 0)],
-            entries: 42,
-            bytes: 16_384,
+            entries: usage.size.keys,
+            bytes: usage.size.bytes,
+            bytes_max: usage.size.limit,
             hits: 900,
             misses: 100,
-            partitions: 128,
-            store: "raft".to_owned(),
-            policy: "tinylfu".to_owned(),
+            local: 990,
+            forwarded: 10,
+            lease_ms: Some(1_800),
+            usage: Some(usage),
             ..CacheStats::default()
         };
         reply(Role::Cache, number, stats)
     };
-    let view = ViewReport {
-        epoch: 4,
-        members: Vec::new(),
-        silent: Vec::new(),
-        store: "raft".to_owned(),
-        serving: true,
-        lease_ms: Some(1_800),
-    };
     let rate = caches::Rate { reads: 12.5, writes: 1.0 };
     Caches {
         nodes: (1..=3).map(stats).collect(),
-        lookups: caches::Lookups::new(),
-        usage: Some(dsync::cache::Usage {
-            policy: dsync::cache::Policy::Evict,
-            size: dsync::cache::Size { keys: 120_000, bytes: 243 << 20, limit: 256 << 20 },
-            evicted: 5_300,
-            ..Default::default()
-        }),
-        views: BTreeMap::from([("node-cache-1".to_owned(), view)]),
         rates: BTreeMap::from([("node-cache-1".to_owned(), rate)]),
     }
 }

@@ -101,8 +101,8 @@ pub(super) fn cache_request_scope(request: &CacheRequest) -> NameScope<'_> {
             Selector::Tag(_) => NameScope::All(""),
         },
         CacheRequest::Key(request) => key_request_scope(request),
-        CacheRequest::Lost { .. } | CacheRequest::SetPolicy(_) => NameScope::All(""),
-        CacheRequest::Stats | CacheRequest::View | CacheRequest::Usage => NameScope::Nothing,
+        CacheRequest::SetPolicy(_) | CacheRequest::SkipImport => NameScope::All(""),
+        CacheRequest::Stats | CacheRequest::View | CacheRequest::Usage | CacheRequest::Import => NameScope::Nothing,
     }
 }
 

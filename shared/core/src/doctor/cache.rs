@@ -1,6 +1,7 @@
-//! Checks that the cache has free space, or can evict keys to free some.
+//! Checks that the cache has a Raft group, and has free space or can evict keys to free some.
 
 use super::observations::Observations;
+use super::raft::INIT_FIX;
 use super::{Check, Subject};
 use crate::cache::eviction::{PINNED_PERCENT, PINNED_PERCENT_MAX, Policy, Usage};
 use crate::node::Role;
@@ -8,18 +9,36 @@ use crate::node::Role;
 /// A cache that cannot evict is reported once it reaches this percentage of its limit.
 const NEARLY_FULL_PERCENT: u64 = 90;
 const RAISE_LIMIT_FIX: &str = "raise CACHE_MEMORY_BYTES on all cache nodes";
+const INIT_CACHE_FIX: &str = "start every node in JOIN, and run dsctl cluster init: it founds the \
+    cache's group, and does not change locks or queues";
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let Some(usage) = &observed.cache else { return Vec::new() };
     let about_cache = |check: Check| check.with_subject(Subject::Group(Role::Cache));
-    [check_free_space(observed, usage)]
+    [check_free_space(usage)]
         .into_iter()
         .chain(check_legacy_policy(observed, usage))
         .map(about_cache)
         .collect()
 }
 
-fn check_free_space(observed: &Observations, usage: &Usage) -> Check {
+/// Replaces the advice to create a cluster if only the cache's group is missing, as it is after an
+/// upgrade from a cache in Redis. An operator would not dare to follow that advice in a cluster that
+/// has data.
+pub(super) fn explain_missing_group(observed: &Observations, checks: &mut [Check]) {
+    let others = observed.nodes.iter().filter(|node| node.role != Role::Cache);
+    if others.filter_map(|node| node.latest_raft_state()).all(|raft| raft.voters.is_empty()) {
+        return;
+    }
+    let general = Some(INIT_FIX.into());
+    for check in checks {
+        if check.subject == Subject::Group(Role::Cache) && check.fix == general {
+            check.fix = Some(INIT_CACHE_FIX.into());
+        }
+    }
+}
+
+fn check_free_space(usage: &Usage) -> Check {
     let evicts = usage.policy == Policy::Evict;
     let limit = usage.size.limit;
     let fixed = if evicts {
@@ -42,16 +61,6 @@ fn check_free_space(observed: &Observations, usage: &Usage) -> Check {
                 "dsctl cache set-policy evict; or delete keys, or {RAISE_LIMIT_FIX}"
             ))
         };
-    }
-    let caches = observed.nodes.iter().filter(|node| node.role == Role::Cache);
-    let most = caches.filter_map(|node| node.redis.as_ref()?.limit).find(|most| *most > 0);
-    if let Some(most) = most.filter(|most| evicts && *most <= limit) {
-        return warn("Redis will be full before the cache evicts, and then refuse writes")
-            .with_evidence(format!("maxmemory is {most} bytes, CACHE_MEMORY_BYTES {limit}"))
-            .with_fix(
-                "set CACHE_MEMORY_BYTES on all cache nodes well below maxmemory, or raise \
-                 maxmemory",
-            );
     }
     Check::pass("DS-WRITE-008", format!("the cache has {usage}"))
 }

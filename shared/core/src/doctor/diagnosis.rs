@@ -83,11 +83,12 @@ fn remove_symptoms_before_init(observed: &Observations, checks: &mut Vec<Check>)
 
 /// Derives the findings from the observations. If no node answers, only the network is checked.
 pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
-    let checks = if observed.has_all_roles() {
+    let mut checks = if observed.has_all_roles() {
         all_roles::checks(observed, run_rules)
     } else {
         run_rules(observed)
     };
+    super::cache::explain_missing_group(observed, &mut checks);
     let (mut shown, mut others): (Vec<Check>, Vec<Check>) =
         checks.into_iter().partition(|check| scope.includes_check(check));
     // Causes in another group are reported too: without a leader, no write succeeds.

@@ -12,7 +12,7 @@ use crate::node::Role;
 /// A leader that no majority has acknowledged for this long is not counted as the leader.
 const MAX_QUORUM_ACK_AGE_MS: u64 = 1_500;
 /// The fix for nodes with `JOIN` that have found no cluster.
-const INIT_FIX: &str = "if the cluster exists, start its nodes; to create it, start every node \
+pub(super) const INIT_FIX: &str = "if the cluster exists, start its nodes; to create it, start every node \
     in JOIN, and run dsctl cluster init";
 
 /// The Raft nodes that have the same role and belong to the same cluster.

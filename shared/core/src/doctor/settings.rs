@@ -160,10 +160,7 @@ fn with_data_caveat(check: Check) -> Check {
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let all: Vec<Settings<'_>> = observed.nodes.iter().map(Settings::of).collect();
     let mut found = check_settings_agree(&all);
-    for check in [Role::Queue, Role::Cache]
-        .into_iter()
-        .flat_map(|role| check_same_redis_server(observed, role))
-    {
+    for check in check_same_redis_server(observed) {
         super::add_or_merge_check(&mut found, check);
     }
     found.extend(check_versions(&observed.nodes));
@@ -178,12 +175,12 @@ fn format_node_names(nodes: &[&NodeObservation]) -> String {
     format_list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
 }
 
-/// Checks that the nodes of a role use the same Redis. Compares run ids, because different
+/// Checks that the queue nodes use the same Redis. Compares run ids, because different
 /// addresses may refer to the same server.
-fn check_same_redis_server(observed: &Observations, role: Role) -> Vec<Check> {
+fn check_same_redis_server(observed: &Observations) -> Vec<Check> {
     let run = |node: &NodeObservation| {
         let run = node.redis.as_ref()?.run_id.clone();
-        run.filter(|run| node.role == role && !run.is_empty())
+        run.filter(|run| node.role == Role::Queue && !run.is_empty())
     };
     let Some((odd, usual)) = find_outliers(&observed.nodes, run, |_| false) else {
         return Vec::new();

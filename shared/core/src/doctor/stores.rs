@@ -6,9 +6,8 @@ use crate::collections::vec_map::{VecMap, VecSet};
 use crate::node::Role;
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
-    let of = |role: Role| observed.nodes.iter().filter(move |node| node.role == role).collect();
-    let roles: [Vec<&NodeObservation>; 2] = [of(Role::Queue), of(Role::Cache)];
-    roles.iter().flat_map(|nodes| check_shared_databases(nodes)).collect()
+    let queues: Vec<_> = observed.nodes.iter().filter(|node| node.role == Role::Queue).collect();
+    check_shared_databases(&queues)
 }
 
 fn format_node_names(nodes: &[&NodeObservation]) -> String {

@@ -45,10 +45,6 @@ events! {
     SnapshotRestored = "snapshot-restored",
     /// The set of queue nodes changed.
     RingChanged = "ring-changed",
-    /// The set of cache nodes changed.
-    ViewChanged = "view-changed",
-    /// Acknowledged changes of the cache may be lost.
-    ChangesLost = "changes-lost",
     /// Redis can be used.
     RedisConnected = "redis-connected",
     /// Redis cannot be used.

@@ -24,8 +24,8 @@ const TOTAL_BYTES_MAX: usize = 8 << 20;
 ///
 /// The value is current, whichever node is asked. With -o plain it is printed byte for byte; in
 /// JSON it is `value`, or `value_base64` if it is not UTF-8. `state` tells where the node got
-/// it from: its own copy (shared, exclusive or modified), the key's home node (fetched), or the
-/// backing store (memory). Exit code 66 if the key does not exist.
+/// it from: its own replica (shared), or the leader (memory). Exit code 66 if the key does not
+/// exist.
 #[derive(Debug, Args, Parameters)]
 #[command(
     before_help = "Example:\n  dsctl cache get user/17\n  dsctl cache get logo -o plain > logo.png\n  dsctl cache get rates --or-load --ttl 1m -- curl -fsS localhost:3000/rates"
@@ -185,13 +185,7 @@ impl CacheValue {
     }
 }
 
-const SOURCE_LABELS: &[(&str, &str)] = &[
-    ("shared", "own copy"),
-    ("exclusive", "own copy"),
-    ("modified", "own copy"),
-    ("fetched", "home node"),
-    ("memory", "store"),
-];
+const SOURCE_LABELS: &[(&str, &str)] = &[("shared", "own replica"), ("memory", "leader")];
 
 impl Answer for CacheValue {
     const KIND: &'static str = "CacheValue";

@@ -7,13 +7,12 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::send_request;
-use crate::view::{Cell, Look, Section, Severity, Table, View, join_with_commas};
+use crate::view::{Cell, Look, Severity, Table, View, join_with_commas};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
 /// Show a key's version, and which nodes can read it by themselves
 ///
-/// With Redis or write-back, this also shows the key's home and its directory entry. Nodes are
-/// asked one after the other, so this is not a consistent snapshot. `-o name` prints the home.
+/// The nodes answer at different times, so this is not a consistent snapshot.
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl cache inspect user/17")]
 pub struct Inspect {
@@ -36,42 +35,29 @@ impl Operation for Inspect {
     }
 }
 
-/// The home node and the copies of a key. A key that does not exist also has a home node.
+/// A key at the leader and at each node.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct CacheInspection {
     key: String,
-    /// The version of the key in the backing store.
+    /// The version of the key at the leader.
     version: Option<Long>,
-    /// Size of the value in the backing store.
+    /// Size of the value.
     bytes: Option<u64>,
     /// Time until the key expires.
     ttl_ms: Option<u64>,
     tags: Vec<String>,
-    /// The home node, which tracks the copies of the key.
-    home: Option<String>,
-    partition: u16,
-    /// The version of the cache membership.
-    epoch: Long,
-    /// The state of the key at its home.
-    directory: String,
-    /// The nodes that have a copy.
-    holders: Vec<String>,
-    /// Number of requests that wait for the key at its home.
-    waiting: u32,
     lines: Vec<CacheLine>,
 }
 
-/// The copy at one node.
+/// The key in the replica of one node.
 #[derive(Debug, Serialize, JsonSchema)]
 struct CacheLine {
     node: String,
-    /// `S`: shared, `E`: exclusive, `M`: modified, `I`: no copy.
-    state: Option<String>,
+    /// `S` if the node has a lease to read its replica, `I` if it reads at the leader.
+    state: Option<&'static str>,
     version: Option<Long>,
-    /// How much longer the node may serve reads from this copy.
+    /// How much longer the node may serve reads from its replica.
     lease_ms: Option<u64>,
-    /// Whether the lease of the copy has expired.
-    lapsed: Option<bool>,
     /// Why the node did not answer.
     error: Option<String>,
 }
@@ -84,18 +70,16 @@ impl CacheLine {
             node,
             version: line.as_ref().and_then(|line| line.version).map(Long),
             lease_ms: line.as_ref().and_then(|line| line.lease_ms),
-            lapsed: line.as_ref().map(|line| line.lapsed),
-            state: line.map(|line| line.state),
+            state: line.map(|line| if line.lease_ms.is_some() { "S" } else { "I" }),
             error,
         }
     }
 
     fn state_cell(&self) -> Cell {
-        match (&self.error, self.lapsed, self.state.as_deref().unwrap_or_default()) {
-            (Some(why), ..) => Cell::State(format!("down: {why}"), Severity::Bad),
-            (None, Some(true), state) => Cell::State(format!("{state}, expired"), Severity::Bad),
-            (None, _, state @ ("S" | "E" | "M")) => Cell::State(state.to_owned(), Severity::Good),
-            (None, _, state) => Cell::text(state),
+        match (&self.error, self.state.unwrap_or_default()) {
+            (Some(why), _) => Cell::State(format!("down: {why}"), Severity::Bad),
+            (None, state @ "S") => Cell::State(state.to_owned(), Severity::Good),
+            (None, state) => Cell::text(state),
         }
     }
 }
@@ -109,12 +93,6 @@ impl CacheInspection {
             bytes: found.memory.map(|(_, bytes)| bytes),
             ttl_ms: found.ttl_ms,
             tags: found.tags,
-            home: found.home,
-            partition: found.partition,
-            epoch: Long(found.epoch),
-            directory: found.directory,
-            holders: found.holders,
-            waiting: found.waiting,
             lines: found.lines.into_iter().map(CacheLine::from_report).collect(),
         }
     }
@@ -132,66 +110,20 @@ impl CacheInspection {
         };
         format!("{key}: version {version}, {}{ttl}{tags}", human::bytes(bytes))
     }
-
-    /// Returns whether nodes read the key from their own replicas.
-    ///
-    /// With the directory, a node has a lease only if the key's home node tracks its copy, so a
-    /// lease without a directory entry implies replicas.
-    fn is_read_from_replicas(&self) -> bool {
-        self.directory == "unused" && self.lines.iter().any(|line| line.lease_ms.is_some())
-    }
-
-    fn describe_home(&self) -> String {
-        let place = format!("partition {}, epoch {}", self.partition, self.epoch.0);
-        let Some(home) = &self.home else { return format!("the key has no home node ({place})") };
-        let holders = match self.holders.as_slice() {
-            [] => String::new(),
-            holders => format!(" at {}", holders.join(",")),
-        };
-        let waiting = match self.waiting {
-            0 => String::new(),
-            1 => ", 1 waiting request".to_owned(),
-            some => format!(", {some} waiting requests"),
-        };
-        format!("home {home} ({place}), directory: {}{holders}{waiting}", self.directory)
-    }
 }
 
-const STATE_LABELS: &[(&str, &str)] = &[
-    ("S", "shared"),
-    ("E", "exclusive"),
-    ("M", "modified"),
-    ("I", "none"),
-    ("S, expired", "shared, expired"),
-    ("E, expired", "exclusive, expired"),
-    ("M, expired", "modified, expired"),
-];
+const STATE_LABELS: &[(&str, &str)] = &[("S", "own replica"), ("I", "leader")];
 
 impl Answer for CacheInspection {
     const KIND: &'static str = "CacheInspection";
 
     fn view(&self) -> View {
-        let part = |line: &CacheLine| {
-            if self.home.as_ref() == Some(&line.node) { Cell::text("home") } else { Cell::None }
-        };
         let document = self.document();
-        let columns = "NODE:node,PART,STATE,VERSION:version,LEASE:lease_ms";
+        let columns = "NODE:node,STATE,VERSION:version,LEASE:lease_ms";
         let table = Table::from_documents(document.array_field("lines"), columns)
-            .fill("PART", self.lines.iter().map(part))
             .fill("STATE", self.lines.iter().map(CacheLine::state_cell))
-            .style_columns("PART", Look::Headed("HOME"))
-            .style_columns("PART", Look::Worded(&[("home", "yes")]))
-            .style_columns("STATE", Look::Headed("COPY"))
+            .style_columns("STATE", Look::Headed("READS FROM"))
             .style_columns("STATE", Look::Worded(STATE_LABELS));
-        let view = View::from(document).note(self.describe_stored_value()).names(self.home.clone());
-        let view = view.note(self.describe_home()).table(table.clone());
-        if !self.is_read_from_replicas() {
-            return view;
-        }
-        view.with_terminal_sections(vec![
-            Section::Note(self.describe_stored_value()),
-            Section::Note("every node with a lease reads the key from its own replica".to_owned()),
-            Section::Table(table.style_columns("PART", Look::Hidden)),
-        ])
+        View::from(document).note(self.describe_stored_value()).table(table).with_name_field("key")
     }
 }

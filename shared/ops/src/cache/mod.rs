@@ -4,12 +4,12 @@ mod delete;
 mod expiry;
 mod fence;
 mod get;
+mod import;
 mod increment;
 mod inspect;
 mod invalidate;
 mod keys;
 mod load;
-mod lost;
 mod policy;
 mod results;
 pub mod service;
@@ -21,16 +21,16 @@ pub use delete::{CacheDeletion, CacheDeletionList, Del, DeleteKey};
 pub use expiry::{Expire, Persist, Touch};
 pub use fence::{CacheFence, ClearFence};
 pub use get::{CacheValue, CacheValueList, Get, Mget};
+pub use import::{CacheImport, Import, SkipImport};
 pub use increment::{CacheSum, Incr};
 pub use inspect::{CacheInspection, Inspect};
 pub use invalidate::{CacheInvalidation, Invalidate};
 pub use keys::{CacheKeyList, Keys};
 pub use load::{CacheLoad, Load, RenewLoad};
-pub use lost::{CacheLostList, Lost};
 pub use policy::{CacheUsage, Policy, SetPolicy};
 pub use results::{KeyResult, KeyResults};
 pub use set::{CacheSet, CacheSetList, Fence, Mset, Set, SetCondition, ValueFields};
-pub use stats::{CacheStatsList, Lookups, Rate, Rates, Stats, up_cell};
+pub use stats::{CacheStatsList, Rate, Rates, Stats, up_cell};
 pub use view::{CacheView, View};
 
 /// The verbs of `cache`, in the order of `--help`: see the [crate's documentation](crate).
@@ -56,9 +56,10 @@ macro_rules! cache_verbs {
             Stats      own      derived  Reads     Unnamed;
             Policy     derived  derived  Reads     Unnamed;
             SetPolicy  derived  derived  Changes   Unnamed;
+            Import     derived  derived  Changes   Unnamed;
+            SkipImport none     derived  Changes   Unnamed;
             ClearFence derived  derived  Changes   Free;
             Keys       own      derived  Reads     Unnamed;
-            Lost       derived  derived  Reads     Unnamed;
             View       derived  derived  Reads     Unnamed;
         }
     };

@@ -18,14 +18,14 @@ use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route};
 pub struct Policy;
 
 impl Policy {
-    /// Fetches the usage of the backing store from a cache node.
+    /// Fetches the usage of the cache from a cache node.
     pub async fn fetch(backend: &dyn Backend) -> Result<Usage> {
         Ok(send_request(backend, CacheRequest::Usage, extract_usage).await?.reply)
     }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is a reader for `request`")]
-pub(super) fn extract_usage(reply: CacheReply) -> Option<Usage> {
+fn extract_usage(reply: CacheReply) -> Option<Usage> {
     if let CacheReply::Usage(usage) = reply { Some(usage) } else { None }
 }
 
@@ -88,15 +88,14 @@ impl Operation for SetPolicy {
     }
 }
 
-/// How full the backing store is.
+/// How full the cache is.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "CacheStoreUsage")]
 pub struct CacheUsage {
     /// `evict`, `refuse`, or `legacy` in a cluster that was upgraded.
     policy: &'static str,
     keys: u64,
-    /// Bytes that count against the limit. With `legacy` on Redis, this is all memory that the
-    /// server uses.
+    /// Bytes that count against the limit.
     bytes: u64,
     /// The size limit in bytes; 0: no limit.
     bytes_max: u64,

@@ -154,7 +154,7 @@ fn unmet_condition_message(key: &str, version: Option<u64>, condition: Condition
 
 /// Sends a request to all cache nodes concurrently. The result is sorted by node name, and includes
 /// the nodes that did not answer.
-pub async fn query_all_nodes<T>(
+pub(super) async fn query_all_nodes<T>(
     backend: &dyn Backend,
     request: CacheRequest,
     read: fn(CacheReply) -> Option<T>,
@@ -177,7 +177,7 @@ pub(super) fn no_cache_node_error() -> Error {
 }
 
 /// Sends a request to one node.
-pub(super) async fn send_request_to_node<T>(
+async fn send_request_to_node<T>(
     backend: &dyn Backend,
     node: &NodeRef,
     request: CacheRequest,
@@ -188,7 +188,7 @@ pub(super) async fn send_request_to_node<T>(
 }
 
 /// Returns the name and error message of each node that did not answer.
-pub fn unreachable_nodes<T>(replies: &[NodeReply<T>]) -> impl Iterator<Item = (&str, String)> {
+pub(super) fn unreachable_nodes<T>(replies: &[NodeReply<T>]) -> impl Iterator<Item = (&str, String)> {
     replies.iter().filter_map(|one| Some((one.known.label(), one.error()?)))
 }
 

@@ -19,8 +19,7 @@ use crate::{Backend, Error, Operation, Parameters, Result, Route, Served};
 /// Selects the nodes of an upgrade.
 #[derive(Debug, Args, Parameters)]
 struct OnlyRole {
-    /// Only nodes of this role: lock, queue or cache; roles that share a Redis are upgraded
-    /// together
+    /// Only nodes of this role: lock, queue or cache
     #[arg(long, value_name = "ROLE", value_parser = parse_role)]
     role: Option<Role>,
 }

@@ -147,8 +147,8 @@ impl Answer for NodeEventList {
     }
 }
 
-/// Filters out admin actions, leader changes and cache view changes that another node logged less
-/// than two seconds earlier.
+/// Filters out admin actions and leader changes that another node logged less than two seconds
+/// earlier.
 fn deduplicate_events(events: &[Logged]) -> impl Iterator<Item = &Logged> {
     const SAME_EVENT_MS: u64 = 2_000;
     let is_duplicate = |one: &Logged, earlier: &Logged| {
@@ -159,7 +159,7 @@ fn deduplicate_events(events: &[Logged]) -> impl Iterator<Item = &Logged> {
         one.node != earlier.node
             && one.line.message == earlier.line.message
             && own.eq(others)
-            && matches!(one.line.event(), Some("admin-action" | "leader-changed" | "view-changed"))
+            && matches!(one.line.event(), Some("admin-action" | "leader-changed"))
     };
     events.iter().enumerate().filter_map(move |(at, one)| {
         let mut recent = events.iter().take(at).rev().take_while(|earlier| {

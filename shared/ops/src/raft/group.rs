@@ -1,5 +1,4 @@
-//! The Raft groups: the lock nodes form one; the queue nodes and the cache nodes form others unless
-//! their store is Redis.
+//! The Raft groups: the nodes of each role form one, except for queue nodes whose store is Redis.
 
 use dsync::api::{AdminReply, AdminRequest, RaftStatus};
 use dsync_core::Code;
@@ -57,15 +56,14 @@ impl Group {
 fn no_raft_error(role: Role) -> Error {
     Error::new(Code::WrongRole, no_raft_text(role))
         .with_reason(Reason::NoRaftGroup)
-        .hint("lock nodes have a Raft group, and so do queue and cache nodes with STORE=raft")
+        .hint("lock and cache nodes have a Raft group, and so do queue nodes with STORE=raft")
 }
 
 /// Returns the message that says that the nodes of `role` have no Raft group.
 pub fn no_raft_text(role: Role) -> String {
     match role {
         Role::Queue => "the queue nodes keep jobs in Redis and have no Raft group".to_owned(),
-        Role::Cache => "the cache nodes keep values in Redis and have no Raft group".to_owned(),
-        Role::Lock => format!("the {role} nodes keep their state in Redis and have no Raft group"),
+        Role::Lock | Role::Cache => format!("the {role} nodes have no Raft group"),
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) enum RoleArg {
     Lock,
     /// The queue nodes with `STORE=raft`.
     Queue,
-    /// The cache nodes with `STORE=raft`.
+    /// The cache nodes.
     Cache,
 }
 

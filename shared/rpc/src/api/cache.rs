@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::cache::op::{Outcome, Value};
-pub use dsync_core::public_api::cache::LostKey;
-use dsync_core::public_api::cache::{LongKeyView, Policy, Selector, Size, Usage};
+use dsync_core::public_api::cache::{LongKeyView, Policy, Selector, Usage};
 use serde::{Deserialize, Serialize};
 
 mod keys;
@@ -28,21 +27,22 @@ pub enum CacheRequest {
     },
     /// Returns statistics of the node that answers. The reply is [`CacheReply::Stats`].
     Stats,
-    /// Returns acknowledged changes that were or may have been lost before they reached the backing
-    /// store, as far as the node that answers knows. The reply is [`CacheReply::Lost`].
-    Lost {
-        /// Number of entries to skip.
-        from: u64,
-    },
     /// Returns the nodes that form the cache. The reply is [`CacheReply::View`].
     View,
     /// A request about keys.
     Key(KeyRequest),
-    /// Returns how full the backing store is. The reply is [`CacheReply::Usage`].
+    /// Returns how full the cache is. The reply is [`CacheReply::Usage`].
     Usage,
-    /// Sets the policy that applies when the backing store is full. The reply is
+    /// Sets the policy that applies when the cache is full. The reply is
     /// [`CacheReply::Usage`].
     SetPolicy(Policy),
+    /// Returns the progress of the import from Redis. The reply is `CacheReply::Import`.
+    #[doc(hidden)]
+    Import,
+    /// Abandons the import from Redis, so that the cache starts empty. The reply is
+    /// [`CacheReply::Found`].
+    #[doc(hidden)]
+    SkipImport,
 }
 
 /// Replies of the cache service.
@@ -61,13 +61,6 @@ pub enum CacheReply {
     Line(LineView),
     /// Reply to `Stats`.
     Stats(Box<CacheStats>),
-    /// Reply to `Lost`.
-    Lost {
-        /// One page, with certain losses first.
-        items: Vec<LostKey>,
-        /// Whether more pages follow.
-        more: bool,
-    },
     /// Reply to `View`.
     View(ViewReport),
     /// Reply to [`KeyRequest::Keys`].
@@ -80,18 +73,20 @@ pub enum CacheReply {
     /// Reply to [`KeyRequest::Load`].
     Load(LoadTurn),
     /// Reply to [`KeyRequest::RenewLoad`] and [`KeyRequest::ClearFence`]: whether the load or the
-    /// fence existed.
+    /// fence existed. Reply to `SkipImport`: whether an import was in progress.
     Found(bool),
     /// Reply to `Usage` and `SetPolicy`.
     Usage(Usage),
-    /// Reply to `KeyRequest::Run`: the results of the first commands. The others were not executed.
-    /// It is empty if the cache uses the directory.
+    /// Reply to `KeyRequest::Run`: the results of the commands. If one of them was too large, the
+    /// list ends there, and the later ones were not executed.
     #[doc(hidden)]
     Ran(#[doc(hidden)] Vec<dsync_core::cache::stream::WriteResult>),
     /// Reply to `KeyRequest::Lookups`: how many reads have found their key, and how many have not.
-    /// `None` if the cache uses the directory.
     #[doc(hidden)]
-    Lookups(#[doc(hidden)] Option<(u64, u64)>),
+    Lookups(#[doc(hidden)] (u64, u64)),
+    /// Reply to `Import`; `None` if the cache has never imported from Redis.
+    #[doc(hidden)]
+    Import(#[doc(hidden)] Option<dsync_core::cache::import::Status>),
 }
 
 /// The result of a read.
@@ -110,18 +105,11 @@ pub struct GetResult {
 /// Where a value came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Source {
-    /// The value came from the node's own cache line, which other nodes share.
+    /// The node read its own replica.
     Shared,
-    /// The value came from the node's own cache line, which no other node has.
-    Exclusive,
-    /// The value came from the node's own cache line, and is not in the backing store yet
-    /// (write-back only).
-    Modified,
-    /// Fetched from the home node for this request.
-    Fetched,
-    /// The value was read from the backing store, without using a cache line.
+    /// The node asked the leader.
     Memory,
-    /// A copy that was current this many milliseconds ago.
+    /// The node read its own replica, which was current this many milliseconds ago.
     Stale(u64),
 }
 
@@ -130,9 +118,6 @@ impl Source {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Shared => "shared",
-            Self::Exclusive => "exclusive",
-            Self::Modified => "modified",
-            Self::Fetched => "fetched",
             Self::Memory => "memory",
             Self::Stale(_) => "stale",
         }
@@ -151,40 +136,23 @@ pub struct Changed {
 /// The state of a key in the whole cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspected {
-    /// The key's partition.
-    pub partition: u16,
-    /// Epoch of the cache view.
-    pub epoch: u64,
-    /// NODE_ID of the key's home node, if it has one.
-    pub home: Option<String>,
-    /// The directory entry at the home node: `unused`, `shared` or `exclusive`, with `busy` before
-    /// it while a request is processed; `unknown` if the home node did not answer.
-    pub directory: String,
-    /// The `NODE_ID`s of the nodes that have a copy, according to the home node.
-    pub holders: Vec<String>,
-    /// Number of requests for the key that wait at its home node.
-    pub waiting: u32,
-    /// The version and size in the backing store; `None` if the key does not exist there.
+    /// The version and size at the leader; `None` if the key does not exist.
     pub memory: Option<(u64, u64)>,
     /// Time until the key expires.
     pub ttl_ms: Option<u64>,
     /// The key's tags.
     pub tags: Vec<String>,
-    /// The cache line at every node, or why the node did not answer.
+    /// The key at every node, or why the node did not answer.
     pub lines: Vec<(String, Result<LineView, String>)>,
 }
 
-/// The cache line of a key at one node.
+/// A key in the replica of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LineView {
-    /// The coherence state of the line: `I`, `S`, `E`, `M`, `IS_D`, `IM_D`, `SM_D`, `E_W` or `M_F`.
-    pub state: String,
-    /// Version of the cached value.
+    /// The version of the key; `None` if the replica does not have it.
     pub version: Option<u64>,
-    /// Time until the lease that allows reading it ends.
+    /// Time until the node's read lease ends; `None` if it may not read its replica.
     pub lease_ms: Option<u64>,
-    /// Whether the lease has expired, so that the line must not be read.
-    pub lapsed: bool,
 }
 
 /// Statistics of one node since its start.
@@ -192,76 +160,49 @@ pub struct LineView {
 pub struct CacheStats {
     /// The node's `NODE_ID`.
     pub node: String,
-    /// Number of cache lines in each state, in the order of [`LineView::state`].
-    pub states: Vec<(String, u64)>,
-    /// Number of entries in the local store.
+    /// Number of keys in the node's replica.
     pub entries: u64,
-    /// Size of the local store in bytes.
+    /// Size of the replica in bytes.
     pub bytes: u64,
-    /// Maximum size in bytes.
+    /// Maximum size in bytes; 0 if there is no limit.
     pub bytes_max: u64,
-    /// Maximum number of entries.
-    pub entries_max: u64,
-    /// The eviction policy of the local store: `lru` or `tinylfu`.
-    pub policy: String,
-    /// Reads that were answered from the local store.
+    /// Reads that found their key.
     pub hits: u64,
-    /// Reads that needed another node or the backing store.
+    /// Reads that did not find their key.
     pub misses: u64,
-    /// Reads that were answered with a copy that may be stale.
+    /// Reads that the node answered from its replica, under a lease.
+    pub local: u64,
+    /// Reads that the node sent to the leader.
+    pub forwarded: u64,
+    /// Reads that were answered with a value that may be stale.
     pub stale: u64,
     /// Changes requested at this node.
     pub writes: u64,
-    /// Changes that home nodes executed.
-    pub executed: u64,
-    /// Entries that were evicted to make room.
-    pub evictions: u64,
-    /// Entries that were not admitted.
-    pub rejections: u64,
-    /// Cache lines that home nodes revoked.
-    pub revoked: u64,
-    /// Number of entries in this node's directory.
-    pub directory: u64,
-    /// Number of partitions that this node is the home of.
-    pub partitions: u32,
-    /// Number of dirty cache lines.
-    pub dirty: u64,
-    /// Number of lost changes.
-    pub lost: u64,
-    /// Size of the backing store.
-    pub memory: Option<Size>,
-    /// The kind of backing store: `raft` or `redis`.
-    pub store: String,
+    /// Time until the node's read lease ends; `None` if it may not read its replica.
+    pub lease_ms: Option<u64>,
+    /// How full the cache is; `None` if the leader did not answer.
+    pub usage: Option<Usage>,
 }
 
 /// The nodes that form the cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewReport {
-    /// The epoch; 0 if there is no view yet.
-    pub epoch: u64,
-    /// The members.
+    /// The members of the cache's Raft group, sorted by name; empty until the group is founded.
     pub members: Vec<ViewMember>,
-    /// The `NODE_ID`s of excluded nodes whose leases have not expired yet.
-    pub silent: Vec<String>,
-    /// The kind of backing store: `raft` or `redis`.
-    pub store: String,
-    /// Whether this node may serve as a home node in this epoch.
+    /// Whether the node that answered can serve keys.
     pub serving: bool,
-    /// Time until this node's own lease ends.
-    pub lease_ms: Option<u64>,
 }
 
-/// A member of the cache view.
+/// A member of the cache's Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewMember {
     /// The member's `NODE_ID`.
     pub node: String,
     /// The address at which other nodes reach this node.
     pub address: String,
-    /// Identifies the current run of the node's process.
-    pub incarnation: u64,
-    /// The number of partitions, out of 1 024, for which the node is the home.
-    pub partitions: u32,
-    /// Whether the answering node has recently seen a heartbeat of this member.
+    /// Whether the member answered the node that made the report.
     pub live: bool,
+    /// Time until the member's read lease ends; `None` if it may not read its replica, or did not
+    /// answer.
+    pub lease_ms: Option<u64>,
 }

@@ -314,11 +314,12 @@ impl ServiceRequest for CacheRequest {
                 Spec::new(name, right, Kind::Invalidate, Deduplicated(INVALIDATION_KNOWN)).slow()
             }
             Self::Stats => read_only_spec("cache stats", Kind::LookAtCache),
-            Self::Lost { .. } => read_only_spec("cache lost", Kind::LookAtCache),
             Self::View => read_only_spec("cache view", Kind::LookAtCache),
             Self::Key(request) => key_request_spec(request),
             Self::Usage => read_only_spec("cache policy", Kind::LookAtCache),
             Self::SetPolicy(_) => Spec::new("cache set-policy", Admin, Kind::Change, Idempotent),
+            Self::Import => read_only_spec("cache import", Kind::LookAtCache),
+            Self::SkipImport => Spec::new("cache import --skip", Admin, Kind::Change, Idempotent),
         }
     }
 

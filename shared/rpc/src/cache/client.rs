@@ -70,7 +70,7 @@ impl CacheClient {
     }
 
     /// Sends requests only to this node, given by NODE_ID or `host:port`. Only for [`Self::stats`],
-    /// [`Self::lost`], [`Self::line`] and [`Self::view`]; the node refuses other requests.
+    /// [`Self::line`] and [`Self::view`]; the node refuses other requests.
     #[must_use]
     pub fn at(mut self, node: &str) -> Self {
         self.options.target = Some(node.to_owned());

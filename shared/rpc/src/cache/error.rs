@@ -27,7 +27,7 @@ pub enum CacheError {
         /// The key.
         key: Key,
     },
-    /// The backing store is full, and does not evict. Nothing was changed.
+    /// The cache is full, and does not evict. Nothing was changed.
     #[error("{key}: {}", cache_full_message(*used, *limit))]
     Full {
         /// The key.
@@ -40,7 +40,7 @@ pub enum CacheError {
     /// The request is too large, and was not sent. The message states the limit.
     #[error(transparent)]
     TooLarge(Fault),
-    /// No node, home or backing store could be reached. Nothing was changed; a retry may succeed.
+    /// No node could be reached, or the cache has no leader. Nothing was changed; a retry may succeed.
     #[error(transparent)]
     Unavailable(Fault),
     /// The change may have been made, or may still be made. It is safe to repeat it

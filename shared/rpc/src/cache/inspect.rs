@@ -1,4 +1,4 @@
-//! Queries for operators: the location of a key, statistics, members.
+//! Queries for operators: the state of a key, statistics, members.
 
 use dsync_core::public_api::cache::{LongKey, Policy, Selector, Usage};
 
@@ -6,12 +6,12 @@ use super::answer::LongPage;
 use super::client::{CacheClient, unexpected_reply};
 use super::error::CacheError;
 use crate::api::{
-    CacheReply, CacheRequest, CacheStats, Inspected, KeyRequest, LineView, LostKey, ViewReport,
+    CacheReply, CacheRequest, CacheStats, Inspected, KeyRequest, LineView, ViewReport,
 };
 
 impl CacheClient {
-    /// Returns a key's home node, its directory entry, and the copy at each node. The result is not
-    /// a consistent snapshot.
+    /// Returns the state of a key at the leader and at each node. The result is not a consistent
+    /// snapshot.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -27,7 +27,7 @@ impl CacheClient {
         Ok(inspected)
     }
 
-    /// Returns the cache line of a key at one node, selected by [`Self::at`].
+    /// Returns the state of a key at one node, selected by [`Self::at`].
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -83,7 +83,7 @@ impl CacheClient {
         Ok(LongPage { items, more })
     }
 
-    /// Returns how full the backing store is, and its eviction policy.
+    /// Returns how full the cache is, and its eviction policy.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -94,7 +94,7 @@ impl CacheClient {
         self.request_usage(CacheRequest::Usage).await
     }
 
-    /// Sets the policy that applies when the backing store is full. Requires admin rights.
+    /// Sets the policy that applies when the cache is full. Requires admin rights.
     ///
     /// # Errors
     /// See [`CacheClient`].
@@ -137,32 +137,6 @@ impl CacheClient {
         let (reply, served_by) = self.send_request(CacheRequest::Stats).await?;
         let CacheReply::Stats(stats) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(*stats)
-    }
-
-    /// Returns acknowledged changes that never reached the backing store (only with write-back), as
-    /// known to one node, selected by [`Self::at`].
-    ///
-    /// # Errors
-    /// See [`CacheClient`].
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub async fn lost(&self) -> Result<Vec<LostKey>, CacheError> {
-        let mut all = Vec::new();
-        let mut of = self.clone();
-        loop {
-            let from = u64::try_from(all.len()).unwrap_or(u64::MAX);
-            let (reply, served_by) = of.send_request(CacheRequest::Lost { from }).await?;
-            let CacheReply::Lost { items, more } = reply else {
-                return Err(unexpected_reply(&served_by));
-            };
-            all.extend(items);
-            if !more {
-                return Ok(all);
-            }
-            // The next pages must come from the same node.
-            of = of.at(&served_by);
-        }
     }
 
     /// Returns the cache's membership as seen by one node, selected by [`Self::at`].

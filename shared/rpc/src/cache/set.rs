@@ -29,7 +29,7 @@ impl Set {
         Self { bytes, condition: Condition::Always, expiry: Expiry::Never, tags: Vec::new() }
     }
 
-    /// Sets the time to live, by the clock of the backing store: 1 ms to ten years.
+    /// Sets the time to live, by the cluster's clock: 1 ms to ten years.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.expiry = Expiry::After(millis(ttl));

@@ -31,9 +31,7 @@ fn wrong_values(key: Key) -> Vec<&'static str> {
         Key::Http => "false",
         Key::RaftHeartbeatMs => "50",
         Key::RaftElectionMinMs => "400",
-        Key::CachePolicy => "lru",
-        Key::WritePolicy => "back",
-        Key::CacheBytes | Key::CacheMemoryBytes | Key::MaxArrivingBytes => "33554433",
+        Key::CacheMemoryBytes | Key::MaxArrivingBytes => "33554433",
         Key::MaxNodes | Key::MaxInFlight | Key::MaxUngreetedPerAddress => "99",
         _ => "2500",
     };

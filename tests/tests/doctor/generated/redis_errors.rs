@@ -47,13 +47,14 @@ fn provoke_redis_error(redis: &Redis, commands: &str) -> redis::Connection {
     to
 }
 
-async fn check_redis_errors(role: Role, every: usize) {
+#[tokio::test]
+async fn redis_errors_are_diagnosed_on_queue_nodes() {
     let mut failures = Vec::new();
     let mut ports = Ports::claim();
-    for (args, commands, word) in sample_cases(CASES, every) {
+    for (args, commands, word) in sample_cases(CASES, 4) {
         let args = args.replace("FREE", &ports.take().to_string());
         let redis = redis(&args.split_whitespace().collect::<Vec<_>>()).await;
-        let mut cluster = prepare_nodes(role, Some(&redis));
+        let mut cluster = prepare_nodes(Role::Queue, Some(&redis));
         let _open = if commands.is_empty() {
             cluster.spawn_all().await;
             None
@@ -67,16 +68,6 @@ async fn check_redis_errors(role: Role, every: usize) {
         );
     }
     assert_no_failures(&failures);
-}
-
-#[tokio::test]
-async fn redis_errors_are_diagnosed_on_queue_nodes() {
-    check_redis_errors(Role::Queue, 4).await;
-}
-
-#[tokio::test]
-async fn redis_errors_are_diagnosed_on_cache_nodes() {
-    check_redis_errors(Role::Cache, 7).await;
 }
 
 #[tokio::test]

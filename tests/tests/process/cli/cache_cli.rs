@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::node::http_get;
 use dsync_tests::process::shape::{self, Is};
 use dsync_tests::process::{Cluster, Plan, Run, dsctl};
 use serde_json::Value;
@@ -199,62 +200,33 @@ async fn invalid_arguments_exit_64_and_the_error_names_the_value() {
 }
 
 #[tokio::test]
-async fn inspect_view_and_stats_report_copies_and_nodes_in_directory_mode() {
-    let mut nodes = Nodes::start(true, false, "").await;
+async fn inspect_view_and_stats_report_a_key_and_the_nodes() {
+    let mut nodes = start_nodes().await;
     let set = run_cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
-    for node in 0..3 {
-        run_cache_at(&nodes, node, &["get", "k"]).await.ok();
-    }
-    assert_eq!(run_cache_at(&nodes, 1, &["get", "k"]).await.ok()["state"], "shared");
-    let seen = run_cache(&nodes, &["inspect", "k"]).await.ok();
+    let everywhere = async || {
+        let seen = run_cache(&nodes, &["inspect", "k"]).await.ok();
+        let has_key = |line: &&Value| line["state"] == "S" && line["version"] == set["version"];
+        let count = seen["lines"].as_array().unwrap().iter().filter(has_key).count();
+        (count == 3).then_some(seen)
+    };
+    let seen = nodes.cluster.wait_until("every replica to have the key", everywhere).await;
     let fields = [
         ("/key", Is::Text),
         ("/version", Is::Id),
-        ("/home", Is::Text),
-        ("/directory", Is::Text),
-        ("/epoch", Is::Id),
-        ("/partition", Is::Number),
         ("/lines/0/node", Is::Text),
-        ("/lines/0/state", Is::Text),
-        ("/lines/0/version", Is::Id),
         ("/lines/0/lease_ms", Is::MsOrNull),
     ];
     shape::assert_document(&seen, "CacheInspection", &fields);
-    assert_eq!((version(&seen), &seen["directory"]), (version(&set), &"shared".into()));
-    let lines = seen["lines"].as_array().unwrap();
-    assert!(lines.len() == 3 && lines.iter().all(|line| line["state"] == "S"), "{seen}");
-    // A key that does not exist also has a home node.
-    let absent = run_cache(&nodes, &["inspect", "absent"]).await.ok();
-    shape::assert_document(&absent, "CacheInspection", &[("/home", Is::Text)]);
-    assert_eq!(absent["version"], Value::Null);
-
-    let view = run_cache(&nodes, &["view"]).await.ok();
-    let fields = [
-        ("/epoch", Is::Id),
-        ("/store", Is::Text),
-        ("/serving", Is::Bool),
-        ("/silent", Is::List),
-        ("/items/0/node", Is::Text),
-        ("/items/0/incarnation", Is::Id),
-        ("/items/0/partitions", Is::Number),
-    ];
-    shape::assert_document(&view, "CacheView", &fields);
-    let homes: u64 = items(&view).iter().map(|one| one["partitions"].as_u64().unwrap()).sum();
-    assert_eq!((items(&view).len(), homes), (3, 1_024));
-    let lost = run_cache(&nodes, &["lost"]).await.ok();
-    shape::assert_document(&lost, "CacheLostList", &[("/unreachable", Is::List)]);
-    assert!(items(&lost).is_empty(), "{lost}");
-    check_dead_node_is_reported(&mut nodes).await;
-}
-
-#[tokio::test]
-async fn inspect_and_stats_report_a_key_and_the_nodes() {
-    let mut nodes = start_nodes().await;
-    let set = run_cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
-    let seen = run_cache(&nodes, &["inspect", "k"]).await.ok();
-    let fields = [("/home", Is::Text), ("/directory", Is::Text), ("/lines/2/state", Is::Text)];
-    shape::assert_document(&seen, "CacheInspection", &fields);
     assert_eq!(version(&seen), version(&set));
+    assert_eq!(run_cache(&nodes, &["inspect", "absent"]).await.ok()["version"], Value::Null);
+
+    let leased = async || {
+        let view = run_cache(&nodes, &["view"]).await.ok();
+        items(&view).iter().all(|one| one["lease_ms"].is_u64()).then_some(view)
+    };
+    let view = nodes.cluster.wait_until("every member to have a lease", leased).await;
+    let fields = [("/serving", Is::Bool), ("/items/2/node", Is::Text), ("/items/2/live", Is::Bool)];
+    shape::assert_document(&view, "CacheView", &fields);
     check_dead_node_is_reported(&mut nodes).await;
 }
 
@@ -263,11 +235,9 @@ async fn check_dead_node_is_reported(nodes: &mut Nodes) {
     let fields = [
         ("/items/0/node", Is::Text),
         ("/items/0/reachable", Is::Bool),
-        ("/items/0/states", Is::Object),
         ("/items/0/entries", Is::Number),
         ("/items/0/hits", Is::Number),
-        ("/items/0/partitions", Is::Number),
-        ("/items/0/memory/keys", Is::Number),
+        ("/usage/keys", Is::Number),
     ];
     shape::assert_document(&stats, "CacheStatsList", &fields);
     assert_eq!(items(&stats).len(), 3);
@@ -278,13 +248,11 @@ async fn check_dead_node_is_reported(nodes: &mut Nodes) {
     assert_eq!((rows.len(), dead.len()), (3, 1), "{stats}");
     assert_eq!((&dead[0]["node"], &dead[0]["entries"]), (&"node-cache-3".into(), &Value::Null));
     assert!(dead[0]["error"].is_string(), "{stats}");
-    // `cache lost` fails, because the dead node may know of further lost writes.
-    let run = run_cache(nodes, &["lost"]).await;
-    let lost = run.expect(69).json();
-    assert_eq!(lost["unreachable"][0]["node"], "node-cache-3", "{lost}");
-    // The remaining nodes serve the keys of the dead node.
     nodes.wait_until_serving(2).await;
     assert_eq!(run_cache(nodes, &["get", "k"]).await.ok()["value"], "one");
+    let view = run_cache(nodes, &["view"]).await.ok();
+    let live: Vec<Value> = items(&view).iter().map(|one| one["live"].clone()).collect();
+    assert_eq!(live, [true, true, false], "a dead node remains a member: {view}");
 }
 
 #[tokio::test]
@@ -424,18 +392,29 @@ async fn bench_cache_reports_results_and_leaves_no_keys() {
 }
 
 #[tokio::test]
-async fn piped_tables_keep_their_released_columns_when_nodes_read_replicas() {
+async fn a_hit_is_a_read_that_found_its_key_in_a_pipe_in_json_and_in_the_metrics() {
     let nodes = start_nodes().await;
-    run_cache(&nodes, &["set", "k", "x"]).await.ok();
-    let stats = "NODE STATE ENTRIES BYTES HITS MISSES HIT % WRITES EVICTED REJECTED REVOKED \
-                 HOME OF UNSAVED LOST STORE";
-    for (command, headings) in [
-        (&["cache", "stats"][..], stats),
-        (&["cache", "view"], "NODE ADDRESS INCARNATION HOME OF LIVE"),
-        (&["cache", "inspect", "k"], "NODE HOME COPY VERSION LEASE"),
-    ] {
-        let run = nodes.cluster.dsctl(command).await;
-        let has_headings = |line: &str| line.split_whitespace().eq(headings.split_whitespace());
-        assert!(run.expect(0).stdout.lines().any(has_headings), "{run}");
+    run_cache_at(&nodes, 0, &["set", "k", "x"]).await.ok();
+    for (key, code) in [("k", 0), ("none", 66), ("none", 66), ("other", 66)] {
+        run_cache_at(&nodes, 0, &["get", key]).await.expect(code);
     }
+    let piped = nodes.cluster.dsctl(&["cache", "stats", "-o", "plain"]).await;
+    let row = piped.expect(0).stdout.lines().find(|row| row.starts_with("node-cache-1")).unwrap();
+    let counts: Vec<f64> = row.split('\t').skip(4).take(3).map(|it| it.parse().unwrap()).collect();
+    assert_eq!(counts, [1.0, 3.0, 25.0], "hits, misses and their share: {piped}");
+    let table = nodes.cluster.dsctl(&["cache", "stats"]).await;
+    let words = table.expect(0).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(words.contains("HITS MISSES HIT %") && words.contains(" 1 3 25"), "{table}");
+
+    let stats = run_cache(&nodes, &["stats"]).await.ok();
+    for names in [["hits", "misses", "hit_percent"], ["found", "missing", "found_percent"]] {
+        let counts = names.map(|name| stats["items"][0][name].as_f64());
+        assert_eq!(counts, [1.0, 3.0, 25.0].map(Some), "{stats}");
+    }
+    let counted = async || {
+        let page = http_get(&nodes.cluster.nodes[0].metrics, "/metrics").await;
+        let has = |end| page.contains(&format!("dsync_cache_lookups_total{{result={end}\n"));
+        (has("\"found\"} 1") && has("\"missing\"} 3")).then_some(())
+    };
+    nodes.cluster.wait_until("the metrics to count the reads", counted).await;
 }

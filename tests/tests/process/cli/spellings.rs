@@ -41,7 +41,7 @@ async fn settings_take_the_spellings_of_other_programs() {
     for (key, given, meant) in [
         ("MAX_MEMORY_BYTES", "2g", "2147483648"),
         ("CACHE_MEMORY_BYTES", "512Mi", "536870912"),
-        ("CACHE_BYTES", "1.5 GB", "1610612736"),
+        ("CACHE_MEMORY_BYTES", "1.5 GB", "1610612736"),
         ("MAX_ARRIVING_BYTES", "32MiB", "33554432"),
         ("LOG_LEVEL", "WARNING,dsd=critical", "warn,dsd=error"),
         ("METRICS_ADDR", ":9100", "127.0.0.1:9100"),
@@ -51,7 +51,7 @@ async fn settings_take_the_spellings_of_other_programs() {
         let is_setting = |line: &str| line.split_whitespace().take(2).eq([key, meant]);
         assert!(run.expect(0).stdout.lines().any(is_setting), "{key}: {}", run.stdout);
     }
-    for line in ["CACHE_BYTES=1,5GB", "CACHE_BYTES=99999999999t", "MAX_ARRIVING_BYTES=2g"] {
+    for line in ["CACHE_MEMORY_BYTES=1,5GB", "CACHE_MEMORY_BYTES=99999999999t", "MAX_ARRIVING_BYTES=2g"] {
         shell.run(&print_config(line)).await.expect(78);
     }
     let run = shell.run("LOG_LEVEL=loud timeout 20 dsd dev --free-ports").await;

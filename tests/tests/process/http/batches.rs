@@ -51,16 +51,14 @@ async fn a_queue_batch_fails_only_if_every_item_fails() {
 
 #[tokio::test]
 async fn a_cache_batch_fails_if_every_item_fails() {
-    let mut nodes = Nodes::start(Role::Cache, Store::Redis, 1).await;
+    let nodes = Nodes::start(Role::Cache, Store::Raft, 1).await;
     let node = &nodes.addresses()[0];
     let items = json!({"items": [{"key": "a", "value": "1"}, {"key": "b", "value": "2"}]});
     let done = post(node, "cache/mset", &items).await.expect(200);
     assert_eq!(summarize_batch(&done, "result"), json!([0, ["set", "set"]]));
-    nodes.redis.as_mut().unwrap().kill9();
-    let keys = json!({"keys": ["a", "b"]});
-    let answers = tokio::join!(post(node, "cache/mset", &items), post(node, "cache/del", &keys));
-    for answer in <[Answer; 2]>::from(answers) {
-        assert!([503, 504].contains(&answer.status), "{}", answer.text());
-        assert_eq!(answer.json()["failed"], 2, "{}", answer.text());
+    for key in ["a", "b"] {
+        ask(node, &format!("PUT /v1/cache/key/{key}?fence=7"), b"3").await.expect(200);
     }
+    let refused = post(node, "cache/del?fence=6", &json!({"keys": ["a", "b"]})).await.expect(409);
+    assert_eq!(summarize_batch(&refused, "result"), json!([2, ["failed", "failed"]]));
 }

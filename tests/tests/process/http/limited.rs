@@ -264,23 +264,26 @@ async fn no_route_changes_or_reveals_anything_outside_the_prefix() {
     assert_eq!(fetch_pages(&limited, "queue/list", "queue").await, json!([["web/q", "www/q"]]));
 }
 
-/// Kills the Redis of a node with `role`, and checks that errors reveal its address only to a token
+/// Kills the Redis of a queue node, and checks that errors reveal its address only to a token
 /// without a prefix.
-async fn check_redis_address_is_hidden(role: Role, works: &str, requests: &[&str]) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn errors_hide_the_redis_address_from_prefix_tokens() {
+    let push = "POST /v1/queue/push/web/q < job";
+    let requests = [push, "GET /v1/queue/list", "GET /v1/queue/overview"];
     let folder = TempDir::new().unwrap();
     let (tokens, token) = create_token(&folder).await;
     let mut redis = Redis::start(RedisPlan::default()).await;
     let port = redis.port();
     let lines =
         format!("TOKENS_FILE={tokens}\nSTORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={port}");
-    let mut node = Cluster::prepare(Plan { size: 1, role: Some(role), ..closed_plan(&lines) });
+    let mut node = Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), ..closed_plan(&lines) });
     node.spawn_all().await;
     let limited = Caller { node: node.endpoints(), token };
     let admin =
         Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
     wait_until("the node to serve", async || {
         tokio::net::TcpStream::connect(&limited.node).await.ok()?;
-        (limited.ask(works).await.status < 300).then_some(())
+        (limited.ask(push).await.status < 300).then_some(())
     })
     .await;
     redis.kill9();
@@ -295,16 +298,4 @@ async fn check_redis_address_is_hidden(role: Role, works: &str, requests: &[&str
         .await;
     };
     futures::future::join_all(requests.iter().map(hides)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_hide_the_redis_address_from_prefix_tokens() {
-    let push = "POST /v1/queue/push/web/q < job";
-    let set = "PUT /v1/cache/key/web/k < value";
-    let of_queues = [push, "GET /v1/queue/list", "GET /v1/queue/overview"];
-    let of_keys = [set];
-    tokio::join!(
-        check_redis_address_is_hidden(Role::Queue, push, &of_queues),
-        check_redis_address_is_hidden(Role::Cache, set, &of_keys)
-    );
 }

@@ -44,11 +44,8 @@ async fn any_node_reports_the_status_of_all_nodes() {
 async fn unreachable_nodes_are_listed_and_a_role_without_nodes_returns_no_items() {
     let mut cluster = Cluster::start(3).await;
     let address = cluster.nodes[0].listen.clone();
-    for route in ["GET /v1/cache/stats", "GET /v1/cache/lost"] {
-        assert_eq!(ask(&address, route, b"").await.expect(200)["items"], json!([]), "{route}");
-    }
+    assert_eq!(ask(&address, "GET /v1/cache/stats", b"").await.expect(200)["items"], json!([]));
     cluster.dsctl(&["cache", "stats"]).await.expect(69);
-    cluster.dsctl(&["cache", "lost"]).await.expect(69);
     cluster.node(2).kill();
     for route in ["GET /v1/logs", "GET /v1/events"] {
         let lines = ask(&address, route, b"").await.expect(200);

@@ -14,11 +14,10 @@ use std::time::Duration;
 use dsd::raft::EngineOptions;
 use dsd::raft::storage::fs::{Fs, SimFs};
 use dsync_core::node::Role;
-use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::local::Local;
 use dsync_tests::process::node::{Node, http_get};
 use dsync_tests::process::rules::{STEP, Watch};
-use dsync_tests::process::{Cluster, Plan, Redis, dsctl, machines};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl, machines};
 use dsync_tests::source::root;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -65,8 +64,7 @@ fn every_alert_rule_is_covered_by_a_test() {
     let names: Vec<&str> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(names.len() > 5, "{names:?}");
-    // `DsyncCacheLost` is exempt because it uses the same counter as `dsctl cache lost`.
-    for name in names.into_iter().filter(|name| *name != "DsyncCacheLost") {
+    for name in names {
         let tests = [include_str!("alerts.rs"), include_str!("../raft/replicas.rs")];
         assert!(tests.iter().any(|test| test.contains(&format!("\"{name}\""))), "{name}");
     }
@@ -150,8 +148,7 @@ fn run_redis_command(redis: &Redis, words: &[&str]) {
 
 #[tokio::test]
 async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
-    let mut cache = Nodes::start(true, false, "").await;
-    let redis = cache.redis.as_ref().unwrap();
+    let mut redis = Redis::start(RedisPlan::default()).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
     let plan = Plan { size: 2, role: Some(Role::Queue), lines, ..Plan::default() };
     let mut queue = Cluster::prepare(plan);
@@ -161,62 +158,73 @@ async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
     let pushed = async || (ask(&["queue", "push", "q", "first"]).await.code == 0).then_some(());
     queue.wait_until("the first push", pushed).await;
     let mut watch = Watch::default();
-    let look = async |watch: &mut Watch, queue: &Cluster, cache: &Nodes| {
+    let look = async |watch: &mut Watch, queue: &Cluster| {
         // Some metrics are only updated once a second.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
-        watch.scrape(&queue.nodes.iter().chain(&cache.cluster.nodes).collect::<Vec<_>>()).await;
+        watch.scrape(&nodes(queue)).await;
     };
-    look(&mut watch, &queue, &cache).await;
-    look(&mut watch, &queue, &cache).await;
+    look(&mut watch, &queue).await;
+    look(&mut watch, &queue).await;
     // A job that expires unclaimed must not raise an alert, because that is the purpose of a TTL.
     ask(&["queue", "push", "short", "x", "--ttl", "100ms"]).await.expect(0);
-    cache.at(0).set("k", "v").await.unwrap();
-    assert_eq!(cache.at(1).get("k").await.unwrap().as_deref(), Some("v"));
     let died = async || {
         let stats = ask(&["queue", "stats", "short", "-o", "json"]).await.ok();
         (stats["dead"] == 1).then_some(())
     };
     queue.wait_until("the job to outlive its time", died).await;
-    look(&mut watch, &queue, &cache).await;
+    look(&mut watch, &queue).await;
     assert_alerts(&watch, &NONE);
 
     ask(&["queue", "push", "bad", "x", "--max-attempts", "1"]).await.expect(0);
     ask(&["queue", "work", "bad", "--drain", "--", "false"]).await;
-    look(&mut watch, &queue, &cache).await;
+    look(&mut watch, &queue).await;
     assert_alerts(&watch, &["DsyncDeadJobs"]);
 
-    // Redis alerts must also fire when only cache nodes are scraped.
-    let mut alone = Watch::default();
-    alone.scrape(&nodes(&cache.cluster)).await;
-    run_redis_command(redis, &["CONFIG", "SET", "maxmemory", "900kb"]);
-    let first = &cache.cluster.nodes[0];
+    // A new watch has not seen the job die.
+    let mut watch = Watch::default();
+    look(&mut watch, &queue).await;
+    run_redis_command(&redis, &["CONFIG", "SET", "maxmemory", "900kb"]);
+    let first = &queue.nodes[0];
     let told = async || {
         let ready = http_get(&first.metrics, "/readyz").await;
         ready.contains("its Redis accepts no writes").then_some(ready)
     };
-    let ready = cache.cluster.wait_until("a cache node to tell", told).await;
+    let ready = queue.wait_until("a node to tell", told).await;
     assert!(ready.starts_with("HTTP/1.1 200"), "what it has can be read: {ready}");
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    alone.scrape(&nodes(&cache.cluster)).await;
-    alone.scrape(&nodes(&cache.cluster)).await;
-    assert_alerts(&alone, &["DsyncRedisTakesNoWrites"]);
-    run_redis_command(redis, &["CONFIG", "SET", "maxmemory", "0"]);
+    look(&mut watch, &queue).await;
+    look(&mut watch, &queue).await;
+    assert_alerts(&watch, &["DsyncRedisTakesNoWrites"]);
+    run_redis_command(&redis, &["CONFIG", "SET", "maxmemory", "0"]);
     let well = async || http_get(&first.metrics, "/readyz").await.ends_with("ok\n").then_some(());
-    cache.cluster.wait_until("there to be room again", well).await;
+    queue.wait_until("there to be room again", well).await;
 
-    cache.redis.as_mut().unwrap().kill9();
-    let serving = async || {
-        let mut sum = 0.0;
-        for node in &cache.cluster.nodes {
-            sum += metric(node, "dsync_cache_serving").await
-                + metric(node, "dsync_queue_redis_up").await;
+    redis.kill9();
+    let is_down = async || (metric(first, "dsync_queue_redis_up").await == 0.0).then_some(());
+    queue.wait_until("a node to miss its Redis", is_down).await;
+    let mut watch = Watch::default();
+    look(&mut watch, &queue).await;
+    look(&mut watch, &queue).await;
+    assert_alerts(&watch, &["DsyncRedisDown"]);
+}
+
+#[tokio::test]
+async fn a_cache_without_a_majority_raises_an_alert() {
+    let mut cluster = Cluster::start_plan(Plan { role: Some(Role::Cache), ..Plan::default() }).await;
+    for (is_broken, serving) in [(false, 1.0), (true, 0.0)] {
+        if is_broken {
+            cluster.node(1).kill();
+            cluster.node(2).kill();
         }
-        (sum == 0.0).then_some(())
-    };
-    cache.cluster.wait_until("the cache to serve nothing", serving).await;
-    alone.scrape(&nodes(&cache.cluster)).await;
-    alone.scrape(&nodes(&cache.cluster)).await;
-    assert_alerts(&alone, &["DsyncCacheServesNothing", "DsyncRedisDown"]);
+        let first = &cluster.nodes[0];
+        let has_settled =
+            async || ((metric(first, "dsync_cache_serving").await - serving).abs() < 0.5).then_some(());
+        cluster.wait_until("the metric to follow", has_settled).await;
+        let mut watch = Watch::default();
+        for _ in 0..3 {
+            watch.scrape(&[first]).await;
+        }
+        assert_eq!(watch.alerts().contains("DsyncCacheServesNothing"), is_broken);
+    }
 }
 
 #[tokio::test]

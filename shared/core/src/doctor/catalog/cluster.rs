@@ -381,7 +381,7 @@ pub(super) const CHECKS: &[Entry] = &[
         71,
         "Redis requires a password if the nodes require a token",
         "Clients of the nodes need a token, but Redis needs no password: anyone who can reach \
-         Redis can read and change jobs and cached values.",
+         Redis can read and change jobs.",
     ),
     define_check(
         "DS-SEC-007",
@@ -417,7 +417,7 @@ pub(super) const CHECKS: &[Entry] = &[
         75,
         "the password of Redis is derived from the current secret",
         "The secret was changed, but the users of Redis were not: anyone who has the old secret \
-         can still read and change jobs and cached values. docs/operate/secrets.md has the steps to \
+         can still read and change jobs. docs/operate/secrets.md has the steps to \
          change both.",
     ),
 ];

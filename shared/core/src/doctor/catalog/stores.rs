@@ -63,7 +63,7 @@ pub(super) const CHECKS: &[Entry] = &[
         26,
         "Redis has free memory",
         "At maxmemory, Redis refuses writes. Raise maxmemory, or remove unneeded data: see `dsctl \
-         queue stats` and `dsctl cache stats`.",
+         queue stats`.",
     ),
     define_check(
         "DS-REDIS-009",
@@ -78,8 +78,7 @@ pub(super) const CHECKS: &[Entry] = &[
         Redis,
         80,
         "Redis keeps an append-only file",
-        "Without it, if Redis is killed, all jobs and cache changes since its last snapshot are \
-         lost.",
+        "Without it, if Redis is killed, all changes of jobs since its last snapshot are lost.",
     ),
     define_check(
         "DS-REDIS-011",
@@ -199,16 +198,16 @@ pub(super) const CHECKS: &[Entry] = &[
         57,
         "the cache has free space or can evict keys",
         "The cache is nearly full and cannot evict: its policy is to refuse writes, or pinned \
-         keys (small values set with NX and a TTL) and fences use half of it, or the maxmemory of its Redis is below \
-         CACHE_MEMORY_BYTES. `dsctl cache policy` shows the figures.",
+         keys (small values set with NX and a TTL) and fences use half of it. \
+         `dsctl cache policy` shows the figures.",
     ),
     define_check(
         "DS-WRITE-009",
         Write,
         90,
         "an upgraded cache has been given a policy",
-        "A cache from before format 3 refuses writes when it is full, counts less memory than it \
-         uses, and has no limit of its own in Redis, until `dsctl cache set-policy` is run.",
+        "A cache from before format 3 refuses writes when it is full, and counts less memory than \
+         it uses, until `dsctl cache set-policy` is run.",
     ),
     define_check(
         "DS-QUEUE-001",

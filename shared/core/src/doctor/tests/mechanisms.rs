@@ -88,9 +88,9 @@ fn outlier_setting_is_reported_with_both_values_and_its_source() {
     for node in &mut observed.nodes {
         node.settings.insert("LOCK_DELAY_MS".to_owned(), "1000".to_owned());
     }
-    // `LOG_LEVEL` may differ between nodes, and lock nodes do not use `CACHE_BYTES`.
+    // `LOG_LEVEL` may differ between nodes, and lock nodes do not use `CACHE_MEMORY_BYTES`.
     set(&mut observed.nodes[0], "LOG_LEVEL", "debug");
-    set(&mut observed.nodes[0], "CACHE_BYTES", "1");
+    set(&mut observed.nodes[0], "CACHE_MEMORY_BYTES", "1");
     assert!(diagnose_and_validate(&observed).is_healthy());
     set(&mut observed.nodes[0], "LOCK_DELAY_MS", "0");
     for count in [3, 2] {

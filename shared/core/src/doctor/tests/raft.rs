@@ -15,6 +15,28 @@ fn stopped_peers_explain_why_no_cluster_has_formed() {
 }
 
 #[test]
+fn a_cluster_that_lacks_only_the_group_of_the_cache_is_told_to_run_init() {
+    let mut observed = healthy_cluster();
+    let mut caches = healthy_cluster();
+    remove_leader(&mut caches);
+    for node in &mut caches.nodes {
+        (node.role, node.cluster) = (Role::Cache, None);
+        for raft in &mut node.raft {
+            raft.state = "forming".to_owned();
+            raft.voters.clear();
+        }
+    }
+    observed.nodes.extend(caches.nodes);
+    for node in &mut observed.nodes {
+        set(node, "NODE_TYPE", "all");
+        set(node, "JOIN", "h:8001,h:8002,h:8003");
+    }
+    let root = diagnose(&observed, Scope::Cluster).root_cause.unwrap();
+    assert_eq!(root.id, "DS-RAFT-004", "{root:?}");
+    assert!(root.fix.contains("dsctl cluster init: it founds the cache's group"), "{root:?}");
+}
+
+#[test]
 fn differing_member_lists_are_reported_as_an_unformed_cluster() {
     let mut observed = healthy_cluster();
     remove_leader(&mut observed);

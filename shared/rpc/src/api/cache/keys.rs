@@ -24,13 +24,13 @@ pub enum KeyRequest {
         /// The keys and their changes, at most [`KEYS_MAX`](super::KEYS_MAX).
         changes: Vec<(LongKey, Action)>,
     },
-    /// Returns the state of a key at its home node and at every other node. The reply is
+    /// Returns the state of a key at the leader and at every node. The reply is
     /// [`CacheReply::Inspected`].
     Inspect {
         /// The key.
         key: LongKey,
     },
-    /// Returns the cache line of a key at the node that answers. The reply is [`CacheReply::Line`].
+    /// Returns the state of a key at the node that answers. The reply is [`CacheReply::Line`].
     Line {
         /// The key.
         key: LongKey,
