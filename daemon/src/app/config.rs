@@ -222,7 +222,7 @@ pub(super) fn log_level() -> Option<String> {
 
 fn gather_inputs(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {
     let mut inputs = Inputs { flags, host_name: host_name(), ..Inputs::default() };
-    for name in Key::ALL.map(Key::name).into_iter().chain(dsync_core::config::removed_settings()) {
+    for name in Key::ALL.map(Key::name).into_iter().chain(config::removed_settings()) {
         match std::env::var(name) {
             Ok(value) => inputs.environment.push((name.to_owned(), value)),
             Err(std::env::VarError::NotPresent) => {}

@@ -197,7 +197,7 @@ impl PeerHandler for RoleDispatcher {
     fn cache(
         &self,
         call: Call,
-        from: ClusterId,
+        cluster: ClusterId,
         request: CacheCall,
     ) -> impl Future<Output = Result<CacheAnswer, CausedFault>> {
         PeerHandler::cache(self.service_for(call.caller.role), call, cluster, request)
