@@ -135,13 +135,6 @@ pub(super) struct CheckedConnection {
     pub(super) format: Format,
 }
 
-impl CheckedConnection {
-    /// Returns the id of the server run, which ends when the server restarts or becomes a replica.
-    pub(super) fn run_id(&self) -> String {
-        format!("{}{}", self.home, self.promotion)
-    }
-}
-
 /// The store as this node last knew it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LastKnownStore {

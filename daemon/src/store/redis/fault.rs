@@ -21,10 +21,8 @@ pub(super) struct ErrorClass {
 }
 
 /// Error codes that mean that the connection leads to the wrong server, or is unusable.
-const BREAKING: [&str; 11] = [
+const BREAKING: [&str; 9] = [
     "READONLY",
-    "REPLACED",
-    "ROLLEDBACK",
     "DSYNCFORMAT",
     "MASTERDOWN",
     "CLUSTERDOWN",

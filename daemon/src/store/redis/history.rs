@@ -9,23 +9,6 @@ use redis::RedisResult;
 
 use super::connect::RedisConnection;
 
-/// Lua prefix that fails a script if the server is a replica, or was promoted since the caller
-/// connected.
-///
-/// The script's last argument is the replication id that the caller knows. Only a check within the
-/// script can prevent a write to replaced data. If a server hides `INFO` from scripts, only the
-/// nodes check it, every few seconds.
-pub(super) const GUARD: &str = "do \
-    local known, info = table.remove(ARGV), redis.pcall('INFO', 'replication') \
-    if type(info) == 'string' then \
-      local now = string.find(info, 'second_repl_offset:%d') \
-        and string.match(info, 'master_replid:(%x+)') or '' \
-      if now ~= known or string.find(info, 'role:slave', 1, true) then \
-        return redis.error_reply('REPLACED it is or was a replica since this node connected') \
-      end \
-    end \
-  end ";
-
 /// Returns the replication id of a server that was promoted. Returns an empty string for any other
 /// server, and for a Redis Cluster.
 pub(super) async fn query_promotion_id(connection: &mut RedisConnection) -> RedisResult<String> {

@@ -22,9 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::connect::{self, CannotConnect, CheckedConnection, LastKnownStore, RedisConnection};
 use super::failover::Failovers;
-use super::fault::{
-    ErrorClass, classify, out_of_memory_fault, server_restarted_fault, unavailable_fault,
-};
+use super::fault::{ErrorClass, classify, out_of_memory_fault, unavailable_fault};
 use super::inspect;
 use super::reply::convert_script_reply;
 use super::script::Script;
@@ -182,17 +180,6 @@ impl RedisLink {
         self.current_connection().err()
     }
 
-    /// Returns the server settings that can cause data loss, or an empty list while disconnected.
-    pub fn unsafe_settings(&self) -> Vec<CausedFault> {
-        let Ok(up) = self.current_connection() else { return Vec::new() };
-        let found = up.server.lock().unsafe_settings().into_iter();
-        found
-            .map(|(kind, text)| {
-                CausedFault::unavailable(text).because(kind.at(&up.checked.address))
-            })
-            .collect()
-    }
-
     /// Sets the cause of `fault` to a failure of the given kind on this Redis server.
     pub fn attach_cause(&self, kind: KnownError, fault: CausedFault) -> CausedFault {
         let address = self.current_connection().map(|up| up.checked.address.clone());
@@ -326,42 +313,6 @@ impl RedisLink {
         self.route_and_call_script((&up, &up.broken), &mut connection, script, call)
             .await
             .map(convert_script_reply)
-    }
-
-    /// Calls a [guarded](Script::with_promotion_guard) script, but only on the `wanted` server run if one is
-    /// given.
-    ///
-    /// Also returns the id of the run. A run ends when the server is restarted or becomes a
-    /// replica.
-    ///
-    /// # Errors
-    /// See [`run`](Self::run). Also returns `Unavailable` with effect `None` if the run differs
-    /// from `wanted`, or if Redis is a cluster.
-    ///
-    /// # Cancel safety
-    /// See [`run`](Self::run).
-    pub async fn run_on_server_run(
-        &self,
-        wanted: Option<&str>,
-        script: &Script,
-        call: &Call,
-    ) -> Result<(Reply, String), CausedFault> {
-        let up = self.current_connection()?;
-        let CheckedConnection { home, promotion, .. } = &up.checked;
-        let run = up.checked.run_id();
-        if self.is_cluster() || home.is_empty() || wanted.is_some_and(|wanted| wanted != run) {
-            return Err(server_restarted_fault(&up.checked.address));
-        }
-        let mut connection = up.checked.wire.clone();
-        let mut command = script.evalsha_command(&call.keys, &call.args);
-        command.arg(promotion);
-        let value = self.execute((&up, &up.broken), &mut connection, script, &command).await?;
-        Ok((convert_script_reply(value), run))
-    }
-
-    /// Returns the id of the server run that [`run_on_server_run`](Self::run_on_server_run) currently reaches.
-    pub fn current_run_id(&self) -> Option<String> {
-        self.current_connection().ok().map(|up| up.checked.run_id())
     }
 
     /// Returns whether the store is a Redis Cluster.

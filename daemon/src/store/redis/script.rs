@@ -7,8 +7,6 @@ use std::sync::Arc;
 
 use redis::Cmd;
 
-use super::history::GUARD;
-
 /// A Lua script, called by its hash.
 #[derive(Debug, Clone)]
 pub struct Script {
@@ -20,12 +18,6 @@ impl Script {
     /// Creates a script.
     pub fn new(text: &str) -> Self {
         Self { text: text.into(), hash: redis::Script::new(text).get_hash().to_owned() }
-    }
-
-    /// Creates a script for [`run_on_server_run`](super::RedisLink::run_on_server_run) that fails if the server's data
-    /// may have been replaced by replication.
-    pub fn with_promotion_guard(text: &str) -> Self {
-        Self::new(&format!("{GUARD}{text}"))
     }
 
     /// Returns the `EVALSHA` command that calls this script.

@@ -39,8 +39,8 @@ pub fn calls(format: Format) -> Vec<Call> {
             args: std::iter::once(format.to_string().into_bytes()).chain(names).collect(),
         }
     };
-    let state = cache::redis::KEY.as_bytes();
-    let signs = cache::redis::HEARTBEAT_KEYS.as_bytes();
+    let state = cache::import::layout::STATE_KEY.as_bytes();
+    let signs = cache::import::layout::HEARTBEAT_KEY.as_bytes();
     let nodes = [
         call(&[(queue::redis::HEARTBEAT_KEYS.as_bytes(), "beats")]),
         call(&[(state, "state"), (signs, "beats")]),
@@ -61,7 +61,6 @@ mod tests {
         assert!(check.contains(UNFENCED));
         let of_queue =
             [queue::redis::COMMANDS.as_str(), queue::redis::READS, queue::redis::MEMBERS];
-        let of_cache = [cache::redis::COMMANDS.as_str(), cache::redis::READS];
-        assert!(of_queue.iter().chain(&of_cache).all(|script| script.starts_with(check)));
+        assert!(of_queue.iter().all(|script| script.starts_with(check)));
     }
 }

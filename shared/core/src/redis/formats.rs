@@ -27,7 +27,7 @@ pub const HEARTBEAT_KEYS: [HeartbeatKeys; 2] = [
     },
     HeartbeatKeys {
         role: Role::Cache,
-        unfenced: cache::redis::HEARTBEAT_KEYS,
+        unfenced: cache::import::layout::HEARTBEAT_KEY,
         fenced: "dsync:{dsync-cache}:beats",
         format: "dsync:{dsync-cache}:format",
     },
@@ -153,7 +153,7 @@ impl Heartbeat {
     }
 
     fn of_cache_node(value: Vec<u8>) -> Option<Self> {
-        let member = cache::redis::decode_heartbeat_member(&value)?;
+        let member = cache::import::layout::heartbeat_member(&value)?;
         Some(Self {
             role: Role::Cache,
             node: member.node.to_string(),

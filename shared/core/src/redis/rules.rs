@@ -46,9 +46,7 @@ mod tests {
             queue::redis::COMMANDS.as_str(),
             queue::redis::READS,
             queue::redis::MEMBERS,
-            cache::redis::COMMANDS.as_str(),
-            cache::redis::READS,
-            cache::redis::ROLLBACK,
+            cache::import::layout::SCRIPT,
             FENCE,
         ];
         for line in scripts.into_iter().flat_map(str::lines) {

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::NodeProcess;
 use super::upgrade_progress::RoleUpgrade;
 use super::{formats, survey};
+use crate::cache::CacheImport;
 use crate::node::{NodeReply, count_nodes};
 use crate::view::{Cell, Section, Severity, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
@@ -33,6 +34,7 @@ impl Operation for Status {
         let splits = join_all(replies.iter().map(|one| reports_two_clusters(backend, one))).await;
         Ok(ClusterStatus {
             processes: NodeProcess::fetch(backend, &replies).await,
+            cache_import: CacheImport::fetch_running(backend, &replies).await,
             is_split: splits.contains(&true),
             ..ClusterStatus::from_replies(&replies, &upgrades)
         })
@@ -76,6 +78,9 @@ pub struct ClusterStatus {
     /// The roles whose upgrade is not finished, if there are any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unfinished_upgrades: Vec<RoleUpgrade>,
+    /// The progress of the cache's import from Redis, while it is running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cache_import: Option<CacheImport>,
     #[serde(skip)]
     labels: Vec<String>,
     #[serde(skip)]
@@ -127,6 +132,7 @@ impl ClusterStatus {
             unfinished_upgrades: open.map(|one| RoleUpgrade::from_upgrade(one, None)).collect(),
             labels: replies.iter().map(|one| one.known.label().to_owned()).collect(),
             summary: summary(replies),
+            cache_import: None,
             is_split: false,
             advice: unreachable_node_advice(replies),
             processes: Vec::new(),
@@ -152,7 +158,10 @@ impl Answer for ClusterStatus {
         let notes = problems.into_iter().chain(self.advice.clone()).map(Section::Note);
         let sections = [Section::Table(terminal_table)].into_iter().chain(notes).collect();
         let view = View::from(document).table(table).with_terminal_sections(sections);
-        let view = view.note(&self.summary).names(self.labels.clone());
+        let mut view = view.note(&self.summary).names(self.labels.clone());
+        if let Some(import) = &self.cache_import {
+            view = view.note(import.summary());
+        }
         if self.unfinished_upgrades.is_empty() {
             return view;
         }

@@ -12,7 +12,6 @@ use dsync_core::redis::errors::KnownError;
 use super::{RedisLink, Up};
 use crate::raft::storage::fs::{Fs, read_all, replace_file_atomically};
 use crate::store::redis::connect::CheckedConnection;
-use crate::store::redis::fault::{classify, unavailable_fault};
 use crate::store::redis::losses;
 use crate::store::redis::server::Server;
 
@@ -187,34 +186,6 @@ impl RedisLink {
     /// Returns an error for each server that has lost its data and has not been restarted since.
     pub fn data_loss_faults(&self) -> Vec<CausedFault> {
         self.shared.losses.lock().values().cloned().collect()
-    }
-
-    /// Returns whether the nodes know that this store has lost earlier data.
-    ///
-    /// # Errors
-    /// `Unavailable`: Redis does not answer, or is a different store now.
-    pub async fn was_emptied(&self) -> Result<bool, CausedFault> {
-        let up = self.current_connection()?;
-        let mut wire = up.checked.wire.clone();
-        let asked = async {
-            // The store may have been emptied since the last periodic check.
-            let number =
-                losses::get_or_create_store_id(&mut wire, Some(up.checked.store), up.checked.store)
-                    .await?;
-            redis::RedisResult::Ok((number, !losses::lost_run_ids(&mut wire).await?.is_empty()))
-        };
-        let (number, lost) =
-            asked.await.map_err(|error| classify(&up.checked.address, &error).fault)?;
-        if number != up.checked.store.to_string() {
-            let failure = KnownError::Silent.at(&up.checked.address);
-            return Err(unavailable_fault(
-                failure,
-                "now has a different store id: its data was lost or replaced",
-            ));
-        }
-        let place = self.shared.redis.describe_location();
-        let last_used = self.shared.last_used.as_ref();
-        Ok(lost || last_used.is_some_and(|last| last.store_id_history(&place).len() > 1))
     }
 }
 

@@ -29,11 +29,6 @@ pub(super) struct Durable {
 }
 
 impl RedisLink {
-    /// True if written data survives a restart, except perhaps the last second.
-    pub fn has_aof(&self) -> bool {
-        self.server().is_some_and(|server| server.aof)
-    }
-
     /// Returns the durability that a write reaches without waiting for a confirmation.
     pub fn unconfirmed_durability(&self) -> Durability {
         let always = self.server().as_ref().is_some_and(Server::syncs_every_write);

@@ -1,6 +1,7 @@
 //! The format of the store behind a link, and the announcements of its nodes.
 
 use dsync_core::compat::format::Format;
+use dsync_core::node::Role;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::formats::{Announcement, FORMATS, HEARTBEAT_KEYS, Users};
 use redis::RedisResult;
@@ -79,7 +80,8 @@ impl RedisLink {
         let read = async {
             let announced = format::read_hash(&mut connection, FORMATS).await?;
             let mut heartbeats = Vec::new();
-            for keys in &HEARTBEAT_KEYS {
+            // The heartbeats of cache nodes are leftovers of an earlier version.
+            for keys in HEARTBEAT_KEYS.iter().filter(|keys| keys.role == Role::Queue) {
                 heartbeats.extend(format::read_heartbeats(&mut connection, keys).await?);
             }
             RedisResult::Ok(Users::read(announced, heartbeats))
