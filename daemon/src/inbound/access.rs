@@ -122,7 +122,7 @@ pub(crate) trait Authenticator: Send + Sync {
 
 /// Direct access to the cache of this node. The defaults are those of a node without a cache.
 pub trait LocalCache: Send + Sync {
-    /// Reads a key if this node has a current copy. That is not counted as a request. No rights are
+    /// Reads a key if this node's replica is current. That is not counted as a request. No rights are
     /// checked here, so the gateway must check the key against the token's prefixes.
     fn hit(&self, _key: &str) -> Option<Hit> {
         None

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once, OnceLock};
 
 use dsync::api::{
-    AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
-    NodeAnswer, QueueReply, QueueRequest, RequestHeader,
+    AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
+    QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::node::Role;
@@ -25,21 +25,7 @@ use crate::inbound::memory::Accounts;
 use crate::inbound::{
     Authenticator, AuthorizedHandler, Caller, Counters, Identity, increment_counter,
 };
-use crate::roles::cache::TOGETHER;
 use crate::security::{Admission, Security};
-
-/// Estimates the extra memory needed to process the keys of `request` concurrently.
-fn estimate_multi_key_memory(request: &CacheRequest) -> usize {
-    const EACH: usize = 4 * 1024;
-    let keys = if let CacheRequest::Key(KeyRequest::Get { keys, .. }) = request {
-        keys.len()
-    } else if let CacheRequest::Key(KeyRequest::Do { changes }) = request {
-        changes.len()
-    } else {
-        0
-    };
-    keys.min(TOGETHER).saturating_sub(1) * EACH
-}
 
 impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
     fn caller(&self) -> &Caller {
@@ -54,7 +40,7 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
     ) -> BoxFuture<'_, NodeAnswer<LockReply>> {
         let call = self.scope.new_call_context(until);
         let handle = |head, request| self.handler.lock(call, head, request);
-        Box::pin(self.scope.answer(Some(Role::Lock), 0, head, request, handle))
+        Box::pin(self.scope.answer(Some(Role::Lock), head, request, handle))
     }
 
     fn queue(
@@ -65,7 +51,7 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
     ) -> BoxFuture<'_, NodeAnswer<QueueReply>> {
         let call = self.scope.new_call_context(until);
         let handle = |head, request| self.handler.queue(call, head, request);
-        Box::pin(self.scope.answer(Some(Role::Queue), 0, head, request, handle))
+        Box::pin(self.scope.answer(Some(Role::Queue), head, request, handle))
     }
 
     fn cache(
@@ -76,13 +62,7 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
     ) -> BoxFuture<'_, NodeAnswer<CacheReply>> {
         let call = self.scope.new_call_context(until);
         let handle = |head, request| self.handler.cache(call, head, request);
-        Box::pin(self.scope.answer(
-            Some(Role::Cache),
-            estimate_multi_key_memory(&request),
-            head,
-            request,
-            handle,
-        ))
+        Box::pin(self.scope.answer(Some(Role::Cache), head, request, handle))
     }
 
     fn admin(
@@ -93,7 +73,7 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
     ) -> BoxFuture<'_, NodeAnswer<AdminReply>> {
         let call = self.scope.new_call_context(until);
         let handle = |head, request| self.handler.admin(call, head, request);
-        Box::pin(self.scope.answer(None, 0, head, request, handle))
+        Box::pin(self.scope.answer(None, head, request, handle))
     }
 
     fn audit(&self, action: &str) {

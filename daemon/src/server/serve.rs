@@ -122,20 +122,16 @@ impl Scope {
         }
     }
 
-    /// Reserves memory for a client's request plus `work` extra bytes, tripled to allow for copies.
+    /// Reserves memory for a client's request, tripled to allow for copies.
     /// Returns `None` for small or forwarded requests, which are not charged.
-    fn reserve_memory(
-        &self,
-        request: &impl Serialize,
-        work: usize,
-    ) -> Result<Option<Share>, CausedFault> {
+    fn reserve_memory(&self, request: &impl Serialize) -> Result<Option<Share>, CausedFault> {
         // A forwarded request was already charged by the node that first received it.
         if self.caller.plane != Plane::Client {
             return Ok(None);
         }
         let size = Size::of(request);
         // The bytes of a long message stay charged to `MAX_ARRIVING_BYTES` until it is answered.
-        let bytes = work + if size.bytes > LONG { size.overhead } else { size.memory_bytes() };
+        let bytes = if size.bytes > LONG { size.overhead } else { size.memory_bytes() };
         if bytes <= UNCOUNTED_BYTES_MAX {
             return Ok(None);
         }
@@ -176,15 +172,13 @@ impl Scope {
         })
     }
 
-    /// Checks the caller's rights, and passes a client request to its handler. `work` is the extra
-    /// memory, in bytes, that the handler needs.
+    /// Checks the caller's rights, and passes a client request to its handler.
     pub(super) async fn answer<
         R: ServiceRequest<Reply: Mistake> + Named + Serialize,
         F: Future<Output = NodeAnswer<R::Reply>>,
     >(
         &self,
         role: Option<Role>,
-        work: usize,
         head: RequestHeader,
         request: R,
         handle: impl FnOnce(RequestHeader, R) -> F,
@@ -194,7 +188,7 @@ impl Scope {
         let name = name.as_ref().map(AsRef::as_ref);
         let _memory = match self
             .authorize_and_audit(&head, &request)
-            .and_then(|()| self.reserve_memory(&request, work))
+            .and_then(|()| self.reserve_memory(&request))
         {
             Ok(memory) => memory,
             Err(fault) => return self.record_if_refused::<R>(spec.name, name, self.refuse(fault)),
@@ -403,8 +397,8 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
                 ))
                 .into()
             }),
-            PeerRequest::Cache { from, call: request } => Box::pin(async move {
-                let handled = pin!(handler.cache(call, from, request));
+            PeerRequest::Cache { cluster, call: request } => Box::pin(async move {
+                let handled = pin!(handler.cache(call, cluster, request));
                 Box::new(PeerResponse::Cache(
                     scope.run_handler_catching_panics("cache", None, handled, Err).await,
                 ))

@@ -221,18 +221,13 @@ fn redis_protocol_scenarios() -> Vec<Scenario> {
         rule!(9, Cache, redis::a_holder_is_paused),
         rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with_fault(Follower, CutOff),
         rule!(9, Cache, redis::the_node_of_a_holder_is_cut_off).with_fault(Leader, CutOff),
-    ];
-    let on_both_stores = [
         rule!(2, Cache, redis::changes_are_in_doubt).with_fault(Follower, Deaf).include_in_sample(),
         rule!(3, Cache, redis::the_cache_is_full).include_in_sample(),
         rule!(6, Cache, redis::keys_have_odd_names).include_in_sample(),
         rule!(8, Cache, redis::a_release_comes_late).include_in_sample(),
     ];
-    all.extend(on_both_stores.into_iter().flat_map(for_both_stores));
     for fault in [Stopped, Killed, Frozen, CutOff] {
         let fails = |victim| rule!(5, Cache, redis::a_node_fails).with_fault(victim, fault);
-        // A node that still reaches Redis stays the home of its keys.
-        all.extend((fault != CutOff).then(|| fails(Follower).on_redis()));
         for victim in [Leader, Follower] {
             for way in [Addresses, Haproxy] {
                 let in_sample = (victim, fault, way) == (Leader, Killed, Addresses);

@@ -109,7 +109,7 @@ impl Observer {
         poll_until(&what, async || self.waiters(lock).await, |waiters| waiters == owners).await;
     }
 
-    /// Waits until the observer's node is serving in a view of three cache nodes.
+    /// Waits until the observer's node is serving in a group of three cache nodes.
     pub(crate) async fn await_whole_cache(&self) {
         let view = async || self.ask("GET cache/view", "", "", "").await.json();
         let is_whole = |view: &Value| view["serving"] == true && view["items"][2].is_object();

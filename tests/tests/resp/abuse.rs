@@ -96,10 +96,10 @@ async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
     nodes.cluster.nodes[0].signal(Signal::STOP);
     first.send(&frame(["SET", "k", "old"])).await;
     first.half_close().await;
-    let without = async || {
-        nodes.at(1).view().await.ok().filter(|view| view.serving && view.members.len() == 2)
-    };
-    nodes.cluster.wait_until("a view without the node", without).await;
+    let write = async || nodes.at(1).set("probe", "x").await.ok();
+    nodes.cluster.wait_until("a write without the paused node", write).await;
+    // The node must be paused for long enough to notice that it has lost contact with the leader.
+    tokio::time::sleep(Duration::from_secs(3)).await;
     second.expect(&[("SET k new", "+OK")]).await;
     nodes.cluster.nodes[0].signal(Signal::CONT);
     assert_eq!(first.reply().await, "");
@@ -115,10 +115,11 @@ async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
 }
 
 #[tokio::test]
-async fn a_flush_is_answered_while_redis_is_down() {
-    let mut nodes = Nodes::start(true, false, "").await;
+async fn a_flush_is_answered_while_the_cache_has_no_majority() {
+    let mut nodes = Nodes::start(false, false, "").await;
     let mut client = connect(&nodes, 0).await;
-    nodes.redis.as_mut().unwrap().kill9();
+    nodes.cluster.node(1).kill();
+    nodes.cluster.node(2).kill();
     let reply = client.ask("FLUSHDB").await;
     assert!(reply.starts_with('-'), "{reply:?}");
 }

@@ -91,56 +91,45 @@ async fn non_atomic_commands_are_refused(client: &mut Resp) {
         .await;
 }
 
-async fn changes_are_atomic(on_redis: bool) {
-    let nodes = Nodes::start(on_redis, false, "").await;
+#[tokio::test]
+async fn changes_are_atomic() {
+    let nodes = Nodes::start(false, false, "").await;
     no_change_is_lost(&nodes).await;
     transaction_writes_become_visible_in_order(&nodes).await;
     non_atomic_commands_are_refused(&mut connect(&nodes, 2).await).await;
 }
 
+/// The transactions are too large for one log entry, and compete with each other.
 #[tokio::test]
-async fn changes_are_atomic_on_raft() {
-    changes_are_atomic(false).await;
+async fn an_oversized_transaction_on_one_key_is_atomic() {
+    const STEPS: usize = 5_000;
+    let nodes = Nodes::start(false, false, "").await;
+    let transaction = [vec!["MULTI"], vec!["INCR sum"; STEPS], vec!["EXEC"]].concat();
+    join_all((0..3).map(async |node| {
+        let mut client = connect(&nodes, node).await;
+        for _ in 0..2 {
+            let done = client.pipeline(&transaction).await.pop().unwrap();
+            assert!(done.starts_with("*5000 :"), "{done:.80}");
+            let sums: Vec<usize> = done.split(" :").skip(1).map(parse_number).collect();
+            assert!(sums[0] % STEPS == 1 && sums[STEPS - 1] == sums[0] + STEPS - 1, "{done:.80}");
+        }
+    }))
+    .await;
+    let (mut client, mut rival) = (connect(&nodes, 0).await, connect(&nodes, 1).await);
+    client.expect(&[("GET sum", "$5 30000"), ("WATCH sum", "+OK")]).await;
+    rival.expect(&[("SET sum 0", "+OK")]).await;
+    assert_eq!(client.pipeline(&transaction).await.pop().unwrap(), "*-1");
+    client.expect(&[("GET sum", "$1 0"), ("WATCH sum", "+OK")]).await;
+    assert!(client.pipeline(&transaction).await.pop().unwrap().ends_with(" :5000"));
 }
 
 #[tokio::test]
-async fn changes_are_atomic_on_redis() {
-    changes_are_atomic(true).await;
-}
-
-#[tokio::test]
-async fn writes_to_redis_are_batched_without_bypassing_its_memory_limit() {
-    let nodes = Nodes::start(true, false, "").await;
-    let redis = nodes.redis.as_ref().unwrap();
-    let calls = || -> usize {
-        let stats: String =
-            redis::cmd("INFO").arg("commandstats").query(&mut redis.connection()).unwrap();
-        stats
-            .split("cmdstat_evalsha:calls=")
-            .nth(1)
-            .unwrap()
-            .split(',')
-            .next()
-            .unwrap()
-            .parse()
-            .unwrap()
-    };
+async fn a_command_with_two_large_arguments_is_conditional() {
+    let nodes = Nodes::start(false, false, "").await;
     let mut client = connect(&nodes, 0).await;
-    let before = calls();
-    let sets: Vec<String> = (0..2_000).map(|n| format!("SET k{n} {n}")).collect();
-    assert!(client.pipeline(&sets).await.iter().all(|reply| reply == "+OK"));
-    assert!(calls() - before < 1_000, "{} calls", calls() - before);
-    let keys = (0..2_000).map(|n| format!("k{n}"));
-    let values = connect(&nodes, 1).await.call(["MGET".to_owned()].into_iter().chain(keys)).await;
-    assert!(values.split(' ').skip(2).step_by(2).eq((0..2_000).map(|n| n.to_string())));
-
-    // Redis checks its memory limit only at the first write of a script call. A delete would pass
-    // that check for any sets batched behind it.
-    redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1"]).exec(&mut redis.connection()).unwrap();
-    let deletes: Vec<String> = (0..200).map(|n| format!("DEL k{n}")).collect();
-    let sets: Vec<String> = (0..200).map(|n| format!("SET new{n} v")).collect();
-    let mut other = connect(&nodes, 0).await;
-    let (deleted, set) = tokio::join!(client.pipeline(&deletes), other.pipeline(&sets));
-    assert!(deleted.iter().all(|reply| reply == ":1"), "{deleted:?}");
-    assert!(set.iter().all(|reply| reply.starts_with("-OOM")), "{set:?}");
+    let [old, new] = ["o", "n"].map(|letter| letter.repeat(500_000));
+    assert_eq!(client.call(["SET", "k", &old]).await, "+OK");
+    assert_eq!(client.call(["SET", "k", &new, "IFEQ", &new]).await, "$-1");
+    assert_eq!(client.call(["SET", "k", &new, "IFEQ", &old]).await, "+OK");
+    client.expect(&[("GETRANGE k 0 0", "$1 n")]).await;
 }

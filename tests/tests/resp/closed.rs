@@ -61,8 +61,8 @@ async fn token_rights_prefixes_and_revocation_are_enforced() {
     let [reader, writer] = [Right::Reader, Right::Writer].map(|right| secret.token(right));
 
     let mut client = connect_with_token(writer.expose(), address).await;
-    // Read twice, so that the node has a cached copy which it could leak to other clients.
-    client.expect(&[("SET pay 9", "+OK"), ("GET pay", "$1 9"), ("GET pay", "$1 9")]).await;
+    // The node answers `GET` from its replica, and could leak the value to other clients that way.
+    client.expect(&[("SET pay 9", "+OK"), ("GET pay", "$1 9")]).await;
     assert!(client.ask("FLUSHDB").await.starts_with("-NOPERM"));
     let no_set = "-NOPERM this user has no permissions to run the 'set' command";
     connect_with_token(reader.expose(), address)

@@ -15,7 +15,7 @@ const KEYS: usize = 11_500;
 
 #[tokio::test]
 async fn a_scan_skips_no_key_while_keys_are_deleted() {
-    let nodes = Nodes::start(true, false, "").await;
+    let nodes = Nodes::start(false, false, "").await;
     let mut client = connect(&nodes, 0).await;
     let all: BTreeSet<String> = (0..KEYS).map(|n| format!("k{n}")).collect();
     let pairs = all.iter().flat_map(|key| [key.as_str(), "v"]);
@@ -61,7 +61,8 @@ async fn redis_clients_and_native_clients_share_the_same_keys() {
     assert_eq!(client.call(["SET", &long[1..], "v"]).await, "+OK");
     let refusal = "-ERR the key is too long: at most 65536 bytes are allowed";
     assert_eq!(client.call(["MSET", "first", "v", &long, "v"]).await, refusal);
-    assert!(client.ask("SET dsync:doctor/x v").await.contains("reserved"));
+    let replies = client.pipeline(&["INCR n", "SET dsync:doctor/x v", "INCR n"]).await;
+    assert!(replies[1].contains("reserved") && [&replies[0], &replies[2]] == [":1", ":2"]);
     let moment = [("SET m v PXAT 99999999999123", "+OK"), ("PEXPIRETIME m", ":99999999999123")];
     client.expect(&moment).await;
     let years =
@@ -86,16 +87,14 @@ async fn a_node_exits_if_its_redis_address_points_to_a_dsync_node() {
             Cluster::start_plan(Plan { size: 1, lines: lines.to_owned(), ..Plan::default() }).await;
         let (host, port) = target.nodes[0].listen.split_once(':').unwrap();
         let lines = format!("REDIS_HOST={host}\nREDIS_PORT={port}\nREDIS_ALLOW_UNSAFE=true");
-        for role in [Role::Cache, Role::Queue] {
-            let plan = Plan { size: 1, role: Some(role), lines: lines.clone(), ..Plan::default() };
-            let mut misled = Cluster::prepare(plan);
-            misled.spawn_all().await;
-            assert_ne!(misled.node(0).exit_code(std::time::Duration::from_secs(30)).await, 0);
-            let said = misled.nodes[0].logged();
-            assert!(
-                said.contains("is the port of a dsync node") && said.contains("node-lock-1"),
-                "{said}"
-            );
-        }
+        let plan = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
+        let mut misled = Cluster::prepare(plan);
+        misled.spawn_all().await;
+        assert_ne!(misled.node(0).exit_code(std::time::Duration::from_secs(30)).await, 0);
+        let said = misled.nodes[0].logged();
+        assert!(
+            said.contains("is the port of a dsync node") && said.contains("node-lock-1"),
+            "{said}"
+        );
     }
 }

@@ -68,14 +68,14 @@ fn php(program: &str) -> Command {
     interpreter_command(Path::new("php"), program)
 }
 
-async fn every_library_works(on_redis: bool) {
+#[tokio::test]
+async fn the_libraries_of_python_and_node_work() {
     let programs = PROGRAMS.map(|(libraries, program)| python(libraries, program));
-    assert_programs_succeed(programs.into_iter().chain([node_js("with_node_redis.js")]), on_redis)
-        .await;
+    assert_programs_succeed(programs.into_iter().chain([node_js("with_node_redis.js")])).await;
 }
 
-async fn assert_programs_succeed(programs: impl IntoIterator<Item = Command>, on_redis: bool) {
-    let nodes = Nodes::start(on_redis, false, "").await;
+async fn assert_programs_succeed(programs: impl IntoIterator<Item = Command>) {
+    let nodes = Nodes::start(false, false, "").await;
     let mut failures = Vec::new();
     // Run the programs sequentially, because each one flushes the cache.
     for (mut program, node) in programs.into_iter().zip(nodes.cluster.nodes.iter().cycle()) {
@@ -88,23 +88,8 @@ async fn assert_programs_succeed(programs: impl IntoIterator<Item = Command>, on
 }
 
 #[tokio::test]
-async fn the_libraries_of_python_and_node_work_on_raft() {
-    every_library_works(false).await;
-}
-
-#[tokio::test]
-async fn the_libraries_of_python_and_node_work_on_redis() {
-    every_library_works(true).await;
-}
-
-#[tokio::test]
-async fn rails_and_predis_work_on_raft() {
-    assert_programs_succeed([ruby("with_rails.rb"), php("with_predis.php")], false).await;
-}
-
-#[tokio::test]
-async fn rails_and_predis_work_on_redis() {
-    assert_programs_succeed([ruby("with_rails.rb"), php("with_predis.php")], true).await;
+async fn rails_and_predis_work() {
+    assert_programs_succeed([ruby("with_rails.rb"), php("with_predis.php")]).await;
 }
 
 #[tokio::test]
@@ -202,9 +187,10 @@ impl Drop for Project {
     }
 }
 
-async fn run_django_while_killing_each_node(on_redis: bool) {
+#[tokio::test]
+async fn django_by_sentinel_is_never_stale_while_each_node_is_killed() {
     let program = python("redis-clients", "django_by_sentinel.py");
-    let mut nodes = Nodes::start(on_redis, false, "").await;
+    let mut nodes = Nodes::start(false, false, "").await;
     let mut project = Project::start(program, &nodes);
     project.assert_progress("at the start");
     for at in 0..3 {
@@ -217,24 +203,12 @@ async fn run_django_while_killing_each_node(on_redis: bool) {
 }
 
 #[tokio::test]
-async fn django_by_sentinel_is_never_stale_while_each_node_is_killed_on_raft() {
-    run_django_while_killing_each_node(false).await;
-}
-
-#[tokio::test]
-async fn django_by_sentinel_is_never_stale_while_each_node_is_killed_on_redis() {
-    run_django_while_killing_each_node(true).await;
-}
-
-#[tokio::test]
 async fn the_django_recipes_work_with_threads_and_large_pages() {
     let mut program = python("redis-clients", "django_recipes.py");
     let nodes = Nodes::start(false, false, "").await;
     nodes.cluster.nodes[0].signal(rustix::process::Signal::STOP);
-    let is_excluded = async || {
-        nodes.at(1).view().await.ok().filter(|view| view.serving && view.members.len() == 2)
-    };
-    nodes.cluster.wait_until("the others to exclude the paused node", is_excluded).await;
+    let write = async || nodes.at(1).set("probe", "x").await.ok();
+    nodes.cluster.wait_until("a write without the paused node", write).await;
     program.args(nodes.cluster.nodes.iter().map(|node| &node.listen));
     assert!(program.status().unwrap().success(), "see above");
 }

@@ -87,14 +87,14 @@ async fn normalized_replies(server: &mut Resp, commands: &[Words]) -> Vec<String
     all
 }
 
-async fn assert_replies_match_redis(on_redis: bool, hello: &str) {
+async fn assert_replies_match_redis(seed: u64, hello: &str) {
     let (nodes, redis) =
-        tokio::join!(Nodes::start(on_redis, false, ""), Redis::start(RedisPlan::default()));
+        tokio::join!(Nodes::start(false, false, ""), Redis::start(RedisPlan::default()));
     let mut theirs = Resp::open(&format!("127.0.0.1:{}", redis.port())).await;
     let mut ours = connect(&nodes, 0).await;
     theirs.ask(hello).await;
     ours.ask(hello).await;
-    let mut rng = StdRng::seed_from_u64(u64::from(on_redis));
+    let mut rng = StdRng::seed_from_u64(seed);
     let mut history = Vec::new();
     for _ in 0..800 {
         let commands = random_pipeline(&mut rng);
@@ -109,11 +109,11 @@ async fn assert_replies_match_redis(on_redis: bool, hello: &str) {
 }
 
 #[tokio::test]
-async fn random_commands_match_real_redis_on_raft_with_resp2() {
-    assert_replies_match_redis(false, "HELLO 2").await;
+async fn random_commands_match_real_redis_with_resp2() {
+    assert_replies_match_redis(0, "HELLO 2").await;
 }
 
 #[tokio::test]
-async fn random_commands_match_real_redis_on_redis_with_resp3() {
-    assert_replies_match_redis(true, "HELLO 3").await;
+async fn random_commands_match_real_redis_with_resp3() {
+    assert_replies_match_redis(1, "HELLO 3").await;
 }

@@ -74,22 +74,13 @@ async fn long_commands_leave_no_old_value(nodes: &Nodes) {
     client.expect(&[("EXISTS a b c", ":0")]).await;
 }
 
-async fn oversized_writes_leave_no_stale_value(on_redis: bool) {
-    let nodes = Nodes::start(on_redis, false, "").await;
+#[tokio::test]
+async fn oversized_writes_leave_no_stale_value() {
+    let nodes = Nodes::start(false, false, "").await;
     for bytes in [600_000, 1_100_000] {
         a_value_that_is_too_long_evicts_the_old_one(&nodes, bytes).await;
     }
     unevictable_keys_survive_an_oversized_write(&nodes).await;
     long_keys_are_cached_and_scanned(&nodes).await;
     long_commands_leave_no_old_value(&nodes).await;
-}
-
-#[tokio::test]
-async fn oversized_writes_leave_no_stale_value_on_raft() {
-    oversized_writes_leave_no_stale_value(false).await;
-}
-
-#[tokio::test]
-async fn oversized_writes_leave_no_stale_value_on_redis() {
-    oversized_writes_leave_no_stale_value(true).await;
 }

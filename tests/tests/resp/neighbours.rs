@@ -59,8 +59,9 @@ async fn a_long_transaction_is_applied_completely(client: &mut Resp) {
     client.expect(&[("MGET bulk0 bulk299", "*2 $3 300 $3 599")]).await;
 }
 
-async fn check_feature_interactions(on_redis: bool) {
-    let nodes = Nodes::start(on_redis, false, "").await;
+#[tokio::test]
+async fn commands_respect_loads_pins_and_transaction_limits() {
+    let nodes = Nodes::start(false, false, "").await;
     let mut client = connect(&nodes, 0).await;
     every_kind_of_delete_invalidates_a_running_load(&nodes, &mut client).await;
     only_lock_style_writes_pin_their_key(&nodes, &mut client).await;
@@ -70,14 +71,4 @@ async fn check_feature_interactions(on_redis: bool) {
     let metrics =
         dsync_tests::process::node::http_get(&nodes.cluster.nodes[0].metrics, "/metrics").await;
     assert!(metrics.contains("outcome=\"invalid_argument\"} 1"), "a refused command is counted");
-}
-
-#[tokio::test]
-async fn commands_respect_loads_pins_and_transaction_limits_on_raft() {
-    check_feature_interactions(false).await;
-}
-
-#[tokio::test]
-async fn commands_respect_loads_pins_and_transaction_limits_on_redis() {
-    check_feature_interactions(true).await;
 }

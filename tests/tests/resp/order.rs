@@ -1,11 +1,10 @@
-//! Writes on Raft run in order, once and atomically, while nodes are killed or change their mode.
+//! Writes run in order, once and atomically, while nodes are killed.
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dsync::api::Source;
 use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;
@@ -14,7 +13,6 @@ use dsync_tests::released::releases;
 use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::connect;
@@ -181,54 +179,11 @@ async fn an_mget_never_sees_half_of_an_mset_from_a_node_without_the_cache_role()
 }
 
 #[tokio::test]
-async fn write_back_can_be_turned_on_and_off_under_load() {
-    let mut nodes = Nodes::start(false, false, "WRITE_POLICY=through\n").await;
-    let mut client = connect(&nodes, 0).await;
-    let is_over = Cell::new(false);
-    let count = async {
-        let (mut acknowledged, mut unknown) = (0, 0);
-        while !is_over.get() {
-            let reply = client.ask("INCR counter").await;
-            assert!(!reply.is_empty(), "the connection has ended");
-            acknowledged += usize::from(reply.starts_with(':'));
-            unknown += usize::from(reply.contains("unknown"));
-        }
-        acknowledged..=acknowledged + unknown
-    };
-    let switch = async {
-        for (from, to, source) in
-            [("through", "back", Source::Modified), ("back", "through", Source::Shared)]
-        {
-            let node = nodes.cluster.node(2);
-            node.signal(Signal::TERM);
-            assert_eq!(node.exit_code(Duration::from_secs(20)).await, 0);
-            node.edit_env_file(&format!("WRITE_POLICY={from}"), &format!("WRITE_POLICY={to}"));
-            nodes.cluster.spawn_all().await;
-            nodes.wait_until_serving(3).await;
-            let has_effect = async || {
-                nodes.at(2).set("own", "value").await.ok()?;
-                let got = nodes.at(2).get_with_version("own", None).await.ok()?;
-                (got.from == source).then_some(())
-            };
-            nodes.cluster.wait_until("the effect of the write policy", has_effect).await;
-        }
-        is_over.set(true);
-    };
-    let (expected, ()) = tokio::join!(count, switch);
-    let counter = nodes.at(1).get("counter").await.unwrap().unwrap();
-    assert!(expected.contains(&counter.parse().unwrap()), "{counter} is not in {expected:?}");
-}
-
-#[tokio::test]
-async fn a_log_that_ends_with_the_directory_switches_to_ordered_writes_at_startup() {
+async fn a_log_that_ends_with_the_directory_accepts_writes_after_startup() {
     let release = releases().into_iter().find(|folder| folder.ends_with("f438843")).unwrap();
     let nodes = Opened::start(&release, Role::Cache, false).await;
-    // Only nodes that read their replicas count the keys that they find.
-    let is_switched = async || {
-        let stats = nodes.dsctl_json(&["cache", "stats"]).await;
-        stats["items"][0]["found"].is_u64().then_some(())
-    };
-    nodes.cluster.wait_until("the switch", is_switched).await;
-    let mut client = Resp::open(&nodes.cluster.nodes[0].listen).await;
-    assert_eq!(client.ask("INCR counter0").await, ":1");
+    let address = &nodes.cluster.nodes[0].listen;
+    let is_open = async || (Resp::open(address).await.ask("PING").await == "+PONG").then_some(());
+    nodes.cluster.wait_until("the store to open", is_open).await;
+    assert_eq!(Resp::open(address).await.ask("INCR counter0").await, ":1");
 }

@@ -38,7 +38,7 @@ async fn wait_for_reply(nodes: &Nodes, command: &str, reply: &str) {
 
 /// Deletes each key in one of several ways while the third node is failing. Some keys are then set
 /// again or given a TTL.
-async fn delete_in_all_ways(nodes: &Nodes, keys: &[String], homes: &[usize]) {
+async fn delete_in_all_ways(nodes: &Nodes, keys: &[String]) {
     let delete = async |(way, key): (usize, &String)| {
         let del = format!("DEL {key}");
         let stalls = (0..20).map(|n| format!("SET stalls{n} x"));
@@ -54,9 +54,7 @@ async fn delete_in_all_ways(nodes: &Nodes, keys: &[String], homes: &[usize]) {
                 send_and_forget(nodes, &[del]).await;
                 connect(nodes, 1).await.ask(&format!("EXPIRE {key} 600")).await;
             }
-            // Skip keys whose home is the failing node: an abandoned write that is on its way there
-            // may take effect at any time.
-            4 if homes[way] != 2 => {
+            4 => {
                 let set = [format!("SET {key} earlier")];
                 drop(timeout(SECOND / 2, send_and_forget(nodes, &set)).await);
                 send_and_forget(nodes, &[del]).await;
@@ -70,14 +68,13 @@ async fn delete_in_all_ways(nodes: &Nodes, keys: &[String], homes: &[usize]) {
     join_all(keys.iter().enumerate().map(delete)).await;
 }
 
-async fn check_abandoned_deletes(on_redis: bool) {
-    let mut nodes = Nodes::start(on_redis, true, "").await;
+#[tokio::test]
+async fn abandoned_deletes_complete_and_spare_later_writes() {
+    let mut nodes = Nodes::start(false, true, "").await;
     let names: Vec<String> = nodes.cluster.nodes.iter().map(|node| node.name.clone()).collect();
     for fault in ["kill", "pause", "cut"] {
         let keys = fill_keys(&nodes, fault, 60).await;
-        let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
-        connect(&nodes, 2).await.ask(&format!("MGET {}", keys[..30].join(" "))).await;
-        if !on_redis && fault == "kill" {
+        if fault == "kill" {
             nodes.make_leader(2).await;
         }
         match fault {
@@ -92,7 +89,7 @@ async fn check_abandoned_deletes(on_redis: bool) {
                 nodes.cluster.nodes[2].signal(Signal::CONT);
             }
         };
-        tokio::join!(delete_in_all_ways(&nodes, &keys, &homes), ends);
+        tokio::join!(delete_in_all_ways(&nodes, &keys), ends);
         nodes.cluster.spawn_all().await;
         nodes.wait_until_serving(3).await;
         let wanted = format!("*60{}", " $-1 $-1 $-1 $-1 $-1 $3 new".repeat(10));
@@ -101,20 +98,9 @@ async fn check_abandoned_deletes(on_redis: bool) {
 }
 
 #[tokio::test]
-async fn abandoned_deletes_complete_and_spare_later_writes_on_raft() {
-    check_abandoned_deletes(false).await;
-}
-
-#[tokio::test]
-async fn abandoned_deletes_complete_and_spare_later_writes_on_redis() {
-    check_abandoned_deletes(true).await;
-}
-
-async fn check_abandoned_writes(on_redis: bool) {
-    let mut nodes = Nodes::start(on_redis, false, "").await;
-    if !on_redis {
-        nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
-    }
+async fn no_old_value_stays_after_a_write_has_timed_out() {
+    let mut nodes = Nodes::start(false, false, "").await;
+    nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
     let keys = fill_keys(&nodes, "k", 30).await;
     let pinned: Vec<_> = (0..15).map(|n| format!("pinned{n}")).collect();
     let adds: Vec<_> = pinned.iter().map(|key| format!("SET {key} 7 NX EX 600")).collect();
@@ -132,25 +118,13 @@ async fn check_abandoned_writes(on_redis: bool) {
     wait_for_reply(&nodes, &format!("EXISTS {}", pinned.join(" ")), ":0").await;
 }
 
-#[tokio::test]
-async fn no_old_value_stays_after_a_write_has_timed_out_on_raft() {
-    check_abandoned_writes(false).await;
-}
-
-#[tokio::test]
-async fn no_old_value_stays_after_a_write_has_timed_out_on_redis() {
-    check_abandoned_writes(true).await;
-}
-
 /// A client times out while saving a session, and a concurrent request extends the session's TTL.
-async fn a_timed_out_save_survives_a_concurrent_expire(on_redis: bool) {
-    let mut nodes = Nodes::start(on_redis, false, "").await;
-    if !on_redis {
-        nodes.make_leader(2).await;
-    }
+#[tokio::test]
+async fn a_timed_out_save_survives_a_concurrent_expire() {
+    let mut nodes = Nodes::start(false, false, "").await;
+    nodes.make_leader(2).await;
     let keys = fill_keys(&nodes, "session", 36).await;
     let read = format!("MGET {}", keys.join(" "));
-    connect(&nodes, 2).await.ask(&read).await;
     nodes.cluster.node(2).kill();
     let save_and_renew = async |key| {
         let save = [format!("SET {key} new EX 600")];
@@ -166,17 +140,7 @@ async fn a_timed_out_save_survives_a_concurrent_expire(on_redis: bool) {
 }
 
 #[tokio::test]
-async fn a_timed_out_save_survives_a_concurrent_expire_on_raft() {
-    a_timed_out_save_survives_a_concurrent_expire(false).await;
-}
-
-#[tokio::test]
-async fn a_timed_out_save_survives_a_concurrent_expire_with_the_directory() {
-    a_timed_out_save_survives_a_concurrent_expire(true).await;
-}
-
-#[tokio::test]
-async fn timed_out_conditional_writes_and_pipelines_apply_values_and_ttls_on_raft() {
+async fn timed_out_conditional_writes_and_pipelines_apply_values_and_ttls() {
     let mut nodes = Nodes::start(false, false, "").await;
     nodes.make_leader(2).await;
     let keys = fill_keys(&nodes, "k", 18).await;
@@ -210,7 +174,7 @@ async fn timed_out_conditional_writes_and_pipelines_apply_values_and_ttls_on_raf
 }
 
 #[tokio::test]
-async fn a_session_survives_two_saves_that_time_out_on_raft() {
+async fn a_session_survives_two_saves_that_time_out() {
     let mut nodes = Nodes::start(false, false, "").await;
     nodes.make_leader(2).await;
     let keys = fill_keys(&nodes, "session", 10).await;
@@ -232,7 +196,7 @@ async fn a_session_survives_two_saves_that_time_out_on_raft() {
 }
 
 #[tokio::test]
-async fn expire_commands_that_time_out_in_an_outage_still_take_effect_on_raft() {
+async fn expire_commands_that_time_out_in_an_outage_still_take_effect() {
     let nodes = Nodes::start(false, false, "").await;
     nodes.make_leader(2).await;
     let keys = fill_keys(&nodes, "k", 600).await;
@@ -255,7 +219,7 @@ async fn expire_commands_that_time_out_in_an_outage_still_take_effect_on_raft() 
 }
 
 #[tokio::test]
-async fn an_abandoned_write_spares_a_later_write_at_the_same_node_on_raft() {
+async fn an_abandoned_write_spares_a_later_write_at_the_same_node() {
     let mut nodes = Nodes::start(false, false, "").await;
     nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
     let keys = fill_keys(&nodes, "k", 30).await;
@@ -271,68 +235,65 @@ async fn an_abandoned_write_spares_a_later_write_at_the_same_node_on_raft() {
     wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
 }
 
+/// Pauses both other nodes while `work` runs, so that no write at the first node can finish.
+async fn without_majority(nodes: &Nodes, work: impl Future) {
+    let others = &nodes.cluster.nodes[1..];
+    others.iter().for_each(|node| node.signal(Signal::STOP));
+    work.await;
+    // The node gives up a command only some time after its client has closed the connection.
+    tokio::time::sleep(SECOND).await;
+    others.iter().for_each(|node| node.signal(Signal::CONT));
+}
+
 #[tokio::test]
-async fn an_abandoned_delete_removes_an_earlier_write_that_was_still_in_flight_on_redis() {
-    let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
+async fn an_abandoned_delete_removes_an_earlier_write_that_was_still_in_flight() {
+    let nodes = Nodes::start(false, false, "").await;
     let keys = fill_keys(&nodes, "k", 12).await;
-    connect(&nodes, 0).await.ask(&format!("MGET {}", keys.join(" "))).await;
-    let redis = nodes.redis.as_ref().unwrap();
-    redis.suspend();
     let set_then_delete = async |key| {
         for command in [format!("SET {key} late"), format!("DEL {key}")] {
-            drop(timeout(SECOND * 7 / 20, send_and_forget(&nodes, &[command])).await);
+            drop(timeout(SECOND / 5, send_and_forget(&nodes, &[command])).await);
         }
     };
-    join_all(keys.iter().map(set_then_delete)).await;
-    tokio::time::sleep(SECOND * 7 / 20).await;
-    redis.resume();
+    without_majority(&nodes, join_all(keys.iter().map(set_then_delete))).await;
     wait_for_reply(&nodes, &format!("EXISTS {}", keys.join(" ")), ":0").await;
 }
 
-/// Checks that the delete at the end of an abandoned pipeline runs while an earlier write is
-/// stalled. The long lease keeps that write stalled until the test ends.
+/// Checks that the delete at the end of an abandoned pipeline takes effect, although the node had
+/// not parsed it when the client left.
 async fn check_delete_behind_stalled_write(has_rival: bool) {
-    let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
-    let mut keys = fill_keys(&nodes, "k", 30).await.into_iter();
-    let (stalls, mut last) = (keys.next().unwrap(), keys.next().unwrap());
-    while nodes.home_of(&last).await == 2 {
-        last = keys.next().unwrap();
-    }
-    nodes.at(2).get(&stalls).await.unwrap();
-    nodes.cluster.nodes[2].signal(Signal::STOP);
-    let set = format!("SET {stalls} x");
+    let nodes = Nodes::start(false, false, "").await;
+    fill_keys(&nodes, "k", 2).await;
+    let set = "SET k0 x".to_owned();
     let mut rival = connect(&nodes, 0).await;
     let mut commands: Vec<String> = if has_rival {
-        drop(timeout(SECOND / 2, rival.pipeline(&[set.as_str(), "ECHO x"].repeat(3))).await);
         (0..100).flat_map(|_| [set.clone(), "ECHO x".to_owned()]).collect()
     } else {
         vec![set, format!("ECHO {}", "x".repeat(200_000))]
     };
-    commands.push(format!("DEL {last} {last}"));
-    send_and_forget(&nodes, &commands).await;
-    wait_for_reply(&nodes, &format!("GET {last}"), "$-1").await;
-    let mut stored = redis::cmd("HGET");
-    stored.arg(format!("dsync:{{dsync-cache}}:k:{stalls}")).arg("v");
-    assert_eq!(
-        stored.query(&mut nodes.redis.as_ref().unwrap().connection()),
-        Ok(7),
-        "it still stalls"
-    );
+    commands.push("DEL k1 k1".to_owned());
+    let abandon = async {
+        if has_rival {
+            assert!(rival.send(&frame(["SET", "k0", "rival"])).await);
+        }
+        send_and_forget(&nodes, &commands).await;
+    };
+    without_majority(&nodes, abandon).await;
+    wait_for_reply(&nodes, "GET k1", "$-1").await;
 }
 
 #[tokio::test]
-async fn the_end_of_an_abandoned_pipeline_runs_while_its_start_is_stalled_on_redis() {
+async fn the_end_of_an_abandoned_pipeline_runs_although_its_start_is_stalled() {
     check_delete_behind_stalled_write(false).await;
 }
 
 #[tokio::test]
-async fn an_abandoned_pipeline_does_not_wait_for_other_clients_on_redis() {
+async fn the_end_of_an_abandoned_pipeline_runs_behind_the_write_of_another_client() {
     check_delete_behind_stalled_write(true).await;
 }
 
 #[tokio::test]
-async fn an_abandoned_pipeline_does_not_wait_for_reply_memory_on_redis() {
-    let nodes = Nodes::start(true, false, "WRITE_STALL_MS=60000\n").await;
+async fn an_abandoned_pipeline_does_not_wait_for_reply_memory() {
+    let nodes = Nodes::start(false, false, "WRITE_STALL_MS=60000\n").await;
     let keys = fill_keys(&nodes, "k", 21).await;
     let value = "x".repeat(500_000);
     for key in &keys[1..] {
@@ -352,40 +313,35 @@ async fn an_abandoned_pipeline_does_not_wait_for_reply_memory_on_redis() {
 }
 
 async fn check_abandoned_delete_of_pinned_key(is_passed_on: bool) {
-    let mut nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
+    let mut nodes = Nodes::start(false, false, "CACHE_LEASE_MS=4000\n").await;
+    nodes.make_leader(0).await;
     let other = nodes.start_lock_node().await;
-    let keys = fill_keys(&nodes, "k", 30).await;
-    let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
-    let keys: Vec<_> = keys.iter().zip(homes).filter(|it| it.1 != 2).map(|it| it.0).collect();
-    let stalls = keys[0];
-    let lock = keys[1];
-    let value = keys[2];
+    let [stalls, lock, value] = <[String; 3]>::try_from(fill_keys(&nodes, "k", 3).await).unwrap();
     let take = [format!("DEL {lock}"), format!("SET {lock} mine NX EX 600")];
     assert_eq!(connect(&nodes, 1).await.pipeline(&take).await, [":1", "+OK"]);
-    nodes.at(2).get(stalls).await.unwrap();
-    nodes.cluster.node(2).kill();
-
-    let (cluster, between) =
-        if is_passed_on { (&other, "ECHO x") } else { (&nodes.cluster, "FLUSHDB") };
-    let address = &cluster.nodes[0].listen;
+    let address = if is_passed_on { &other } else { &nodes.cluster }.nodes[0].listen.clone();
+    let between = if is_passed_on { "ECHO x" } else { "FLUSHDB" };
     let read = format!("GET {value}");
-    let serves = async || (Resp::open(address).await.ask(&read).await == "$1 7").then_some(());
-    cluster.wait_until("a way to the cache", serves).await;
+    let serves = async || (Resp::open(&address).await.ask(&read).await == "$1 7").then_some(());
+    other.wait_until("a way to the cache", serves).await;
+    // Writes wait for the dead node's lease, which outlasts the client's timeout.
+    nodes.wait_for_read_leases(2_000).await;
+    nodes.cluster.node(2).kill();
     let set = format!("SET {stalls} x");
     let del = format!("DEL {lock} {value}");
     let commands = [set.as_str(), "SELECT 1", between, "SELECT 0", del.as_str()];
-    drop(timeout(SECOND, Resp::open(address).await.pipeline(&commands)).await);
+    drop(timeout(SECOND, Resp::open(&address).await.pipeline(&commands)).await);
     wait_for_reply(&nodes, &read, "$-1").await;
     wait_for_reply(&nodes, &format!("GET {lock}"), "$-1").await;
 }
 
 #[tokio::test]
-async fn an_abandoned_delete_completes_when_forwarded_by_another_node_on_redis() {
+async fn an_abandoned_delete_completes_when_forwarded_by_another_node() {
     check_abandoned_delete_of_pinned_key(true).await;
 }
 
 #[tokio::test]
-async fn an_abandoned_delete_completes_when_queued_behind_a_flush_on_redis() {
+async fn an_abandoned_delete_completes_when_queued_behind_a_flush() {
     check_abandoned_delete_of_pinned_key(false).await;
 }
 
@@ -396,8 +352,9 @@ async fn wait_for_key_count(nodes: &Nodes, keys: u64) {
     nodes.cluster.wait_until("the end of the flush", has).await;
 }
 
-async fn check_abandoned_flushes(on_redis: bool) {
-    let mut nodes = Nodes::start(on_redis, false, "").await;
+#[tokio::test]
+async fn a_flush_completes_after_its_client_or_node_is_gone() {
+    let mut nodes = Nodes::start(false, false, "").await;
     fill_keys(&nodes, "k", 5_000).await;
     connect(&nodes, 0).await.send(&frame(["FLUSHDB"])).await;
     wait_for_key_count(&nodes, 0).await;
@@ -415,23 +372,4 @@ async fn check_abandoned_flushes(on_redis: bool) {
     wait_for_key_count(&nodes, 3).await;
     wait_for_reply(&nodes, "MGET z1 z2", "*2 $1 1 $3 new").await;
     assert_eq!(nodes.at(1).get("~1:k").await.unwrap().as_deref(), Some("1"));
-}
-
-#[tokio::test]
-async fn a_flush_completes_after_its_client_or_node_is_gone_on_raft() {
-    check_abandoned_flushes(false).await;
-}
-
-#[tokio::test]
-async fn a_flush_completes_after_its_client_or_node_is_gone_on_redis() {
-    check_abandoned_flushes(true).await;
-}
-
-#[tokio::test]
-async fn a_flush_is_answered_before_its_keys_are_deleted_with_the_directory() {
-    let nodes = Nodes::start(true, false, "").await;
-    fill_keys(&nodes, "k", 10_000).await;
-    connect(&nodes, 0).await.expect(&[("FLUSHDB", "+OK")]).await;
-    assert!(nodes.at(1).usage().await.unwrap().size.keys > 0);
-    connect(&nodes, 1).await.expect(&[("GET k9999", "$-1"), ("DBSIZE", ":0")]).await;
 }

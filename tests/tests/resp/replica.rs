@@ -1,4 +1,4 @@
-//! Nodes on Raft read their own replicas: never a stale value, and without waiting for other nodes.
+//! Nodes read their own replicas: never a stale value, and without waiting for other nodes.
 //!
 //! Most tests set a long lease. Waiting for it then shows as a failed request, and not as a delay
 //! that a busy machine could cause too.
@@ -111,8 +111,8 @@ async fn statistics_count_local_reads_and_found_and_missing_keys() {
     let stats = nodes.cluster.dsctl(&["cache", "stats", "-o", "json"]).await.ok();
     let count =
         |field: &str| stats.pointer(&format!("/items/1/{field}")).unwrap().as_u64().unwrap();
-    assert_eq!(["found", "missing", "entries", "revoked"].map(count), [3, 2, 2, 0], "{stats}");
-    assert_eq!(count("hits") + count("misses"), 5, "{stats}");
+    assert_eq!(["hits", "misses", "entries"].map(count), [3, 2, 2], "{stats}");
+    assert_eq!(count("local") + count("forwarded"), 5, "{stats}");
 }
 
 #[tokio::test]

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;
 use dsync_tests::process::{Node, machines};
 
@@ -37,11 +36,6 @@ async fn scan_across_nodes(nodes: &[Node]) {
 }
 
 #[tokio::test]
-async fn any_node_continues_a_scan_on_raft() {
+async fn any_node_continues_a_scan() {
     scan_across_nodes(&machines::start(3, "").await.nodes).await;
-}
-
-#[tokio::test]
-async fn any_node_continues_a_scan_on_redis() {
-    scan_across_nodes(&Nodes::start(true, false, "").await.cluster.nodes).await;
 }

@@ -26,6 +26,8 @@ async fn a_node_reports_itself_as_master_only_while_it_can_serve() {
     assert!(connect(&nodes, 0).await.ask("PSUBSCRIBE *").await.ends_with(":1"));
     let subscribed = "*3 $9 subscribe $14 +switch-master :1";
     listener.expect(&[("SUBSCRIBE +switch-master", subscribed), ("PING", "*2 $4 pong $0 ")]).await;
+    // The node looks at the members twice a second, and must first see them all answer.
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
 
     nodes.cluster.node(1).kill();
     let message = listener.reply().await;

@@ -7,8 +7,9 @@ use dsync_tests::cache::nodes::Nodes;
 
 use super::connect;
 
-async fn keys_expire_while_all_nodes_are_down(on_redis: bool) {
-    let mut nodes = Nodes::start(on_redis, false, "").await;
+#[tokio::test]
+async fn keys_with_a_deadline_expire_while_all_nodes_are_down() {
+    let mut nodes = Nodes::start(false, false, "").await;
     let mut client = connect(&nodes, 0).await;
     let soon = wall_ms() + 8_000;
     let commands = [
@@ -38,14 +39,4 @@ async fn keys_expire_while_all_nodes_are_down(on_redis: bool) {
         lines.iter().all(|line| info.contains(line)).then_some(())
     };
     nodes.cluster.wait_until("the figures of INFO", has_all).await;
-}
-
-#[tokio::test]
-async fn keys_with_a_deadline_expire_while_all_nodes_are_down_on_raft() {
-    keys_expire_while_all_nodes_are_down(false).await;
-}
-
-#[tokio::test]
-async fn keys_with_a_deadline_expire_while_all_nodes_are_down_on_redis() {
-    keys_expire_while_all_nodes_are_down(true).await;
 }

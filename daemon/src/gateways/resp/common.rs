@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync_core::cache::op::Key;
-use dsync_core::cache::view::partition_of;
 use dsync_core::resp::request::LoadedScripts;
 use dsync_core::resp::script::Script;
 use parking_lot::Mutex;
@@ -15,20 +14,14 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::write_coalescing::Overwrites;
-
 /// Memory shared by all connections for read-ahead pipelines and queued transactions.
 const BACKLOG_BYTES: usize = 128 * 1024 * 1024;
 /// Maximum backlog memory of one connection, separately for its pipeline and its transaction.
 pub(super) const BACKLOG_PER_CONNECTION: usize = 32 * 1024 * 1024;
-/// Maximum number of scripts, of cursors, and of absolute expiry times that are kept.
+/// Maximum number of scripts, and of cursors, that are kept.
 const KEPT_MAX: usize = 4_096;
 /// How long a cursor of `SCAN` is valid.
 const CURSOR_LIFE: Duration = Duration::from_secs(600);
-/// How long a node without the cache role assumes that the cache still uses the directory.
-const DIRECTORY_ASSUMED: Duration = Duration::from_secs(2);
-/// Number of locks that contended keys share.
-const TURNS: usize = 256;
 
 /// Two counters for `INFO`.
 #[derive(Debug, Default)]
@@ -51,7 +44,6 @@ impl CounterPair {
 /// The state shared by all Redis connections of a node.
 #[derive(Debug)]
 pub(crate) struct Common {
-    pub(super) overwrites: Overwrites,
     pub(super) started: Instant,
     /// The number of reads that found a value, and the number that did not.
     pub(super) lookups: CounterPair,
@@ -62,27 +54,17 @@ pub(crate) struct Common {
     /// The `SCAN` cursors, oldest first, each with its creation time and the last key that it
     /// passed.
     cursors: Mutex<VecDeque<(u64, Instant, Key)>>,
-    /// Absolute expiry times set by clients, indexed by key version. A read returns only the
-    /// remaining TTL, and an expiry time computed from that would be off by a few milliseconds.
-    moments: Mutex<BTreeMap<u64, (Key, i64)>>,
-    turns: [tokio::sync::Mutex<()>; TURNS],
-    /// When a cache node last answered that it uses the directory.
-    met_directory: Mutex<Option<Instant>>,
 }
 
 impl Default for Common {
     fn default() -> Self {
         Self {
             backlog: Arc::new(Semaphore::new(BACKLOG_BYTES)),
-            overwrites: Overwrites::default(),
             started: Instant::now(),
             lookups: CounterPair::default(),
             traffic: CounterPair::default(),
             scripts: Mutex::default(),
             cursors: Mutex::default(),
-            moments: Mutex::default(),
-            turns: std::array::from_fn(|_| tokio::sync::Mutex::default()),
-            met_directory: Mutex::default(),
         }
     }
 }
@@ -115,16 +97,6 @@ impl Backlog {
 }
 
 impl Common {
-    /// Records that a cache node has answered that it uses the directory.
-    pub(super) fn record_directory_mode(&self) {
-        *self.met_directory.lock() = Some(Instant::now());
-    }
-
-    /// Returns whether a cache node has recently answered that it uses the directory.
-    pub(super) fn has_recently_seen_directory_mode(&self) -> bool {
-        self.met_directory.lock().is_some_and(|at| at.elapsed() < DIRECTORY_ASSUMED)
-    }
-
     /// Creates a cursor for a `SCAN` that continues after this key.
     pub(super) fn new_cursor(&self, after: Key) -> u64 {
         // Stay below 2^53, the limit of exact integers in JavaScript.
@@ -142,29 +114,6 @@ impl Common {
         let cursors = self.cursors.lock();
         let (_, since, after) = cursors.iter().rfind(|(number, ..)| *number == cursor)?;
         (since.elapsed() < CURSOR_LIFE).then(|| after.clone())
-    }
-
-    /// Remembers when this version of a key expires.
-    pub(super) fn record_expiry_time(&self, key: &Key, version: u64, moment: i64) {
-        let mut moments = self.moments.lock();
-        if moments.len() >= KEPT_MAX {
-            moments.pop_first();
-        }
-        moments.insert(version, (key.clone(), moment));
-    }
-
-    /// Returns when this version of a key expires, if that was recorded.
-    pub(super) fn recorded_expiry_time(&self, key: &Key, version: u64) -> Option<i64> {
-        self.moments.lock().get(&version).filter(|(of, _)| of == key).map(|(_, moment)| *moment)
-    }
-
-    /// Takes the lock that serializes contended changes to this key. Without it, all but one
-    /// connection would lose the race repeatedly.
-    pub(super) async fn lock_contended_key(
-        &self,
-        key: &Key,
-    ) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        Some(self.turns.get(usize::from(partition_of(key)) % TURNS)?.lock().await)
     }
 }
 

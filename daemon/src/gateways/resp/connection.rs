@@ -163,7 +163,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Answers a `GET` from a copy at this node; false if that is not possible.
+    /// Answers a `GET` from this node's replica; false if that is not possible.
     fn try_answer_get_locally(&mut self, length: usize) -> bool {
         let key = self.decoder.arguments(&self.wire.input).key_of_get();
         let Some(hit) = key
@@ -269,7 +269,7 @@ impl Connection {
         length: usize,
         memory: Option<Share>,
     ) -> io::Result<()> {
-        if !matches!(&request, Request::Keys(command) if self.joins_batch(command)) {
+        if !(matches!(request, Request::Keys(_)) && self.batch_has_room()) {
             self.run_batch().await?;
             self.drain_pipeline_after_late_write().await?;
         }
@@ -293,12 +293,9 @@ impl Connection {
         self.drain_buffered_input_after_late_write().await
     }
 
-    /// Returns whether a command need not wait for the results of the batch.
-    fn joins_batch(&self, command: &KeyCommand) -> bool {
-        let Some(last) = self.batch.last() else { return true };
+    fn batch_has_room(&self) -> bool {
         self.batch_steps < self.session.state.limits.in_flight_client
             && self.batch_bytes < BATCH_BYTES
-            && (last.class() == command.class() || !self.session.uses_directory())
     }
 
     /// Ends the connection if a write has an unknown outcome, and passes the rest of its pipeline

@@ -119,7 +119,7 @@ impl Store<'_> {
             let mut served = Instant::now();
             while served.elapsed() < ANSWER_TIMEOUT {
                 sleep(OUTAGE_CHECK_INTERVAL).await;
-                if self.members().await.is_ok() {
+                if self.check_serving().await.is_ok() {
                     served = Instant::now();
                 }
             }
@@ -128,7 +128,7 @@ impl Store<'_> {
             biased;
             reply = self.send_cache_request(request, INVALIDATION_TIMEOUT) => reply,
             () = Box::pin(outage) => {
-                Err(Failure::Unknown("the backing store does not answer".to_owned()))
+                Err(Failure::Unknown("the cache does not answer".to_owned()))
             }
         }
     }

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 
 use dsync::api::KeyRequest;
 use dsync_core::cache::command::{PAGE_MAX, Selector};
-use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::op::Key;
+use dsync_core::resp::batch::{Gather, KeyCommand};
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::{Listing, scan_reply};
+use dsync_core::resp::step::{Step, When};
 use dsync_core::resp::{glob, keys};
-use futures::StreamExt as _;
 
 use super::store::{Store, unexpected_reply_failure};
 use crate::gateways::node::ANSWER_TIMEOUT;
@@ -103,15 +103,17 @@ impl<'a> Walk<'a> {
     }
 
     pub(super) async fn delete(mut self) -> Result<(), Failure> {
-        let store = self.store;
         while let Some(page) = self.next().await.map_err(Failure::mark_partially_applied)? {
-            let mut deletions = futures::stream::iter(page)
-                .map(
-                    |(key, _)| async move { store.change(&key, Edit::new(EditKind::Delete)).await },
-                )
-                .buffer_unordered(store.together);
-            while let Some(done) = deletions.next().await {
-                done.map_err(Failure::mark_partially_applied)?;
+            if page.is_empty() {
+                continue;
+            }
+            let steps = page.into_iter().map(|(key, _)| (key, Step::Delete(When::Always)));
+            let command = KeyCommand { steps: steps.collect(), gather: Gather::Sum };
+            // The results are not sent to the client, so their memory is released after each page.
+            let memory = self.store.reply_memory.account().new_reservation();
+            let store = Store { reply_memory: &memory, ..self.store };
+            for result in store.run_pipeline(vec![command]).await {
+                result.map_err(Failure::mark_partially_applied)?;
             }
         }
         Ok(())

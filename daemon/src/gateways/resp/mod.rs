@@ -1,15 +1,14 @@
 //! The Redis protocol, on the port that all nodes have.
 //!
 //! `dsync_core::resp` decides what commands mean; this module reads, writes and asks the cache. Rules:
-//! - A `GET` that a copy at this node answers is parsed, looked up and written in the connection's own loop.
+//! - A `GET` that this node's replica answers is parsed, looked up and written in the connection's own loop.
 //! - All else passes [`super::node`], like the requests of HTTP: rights, prefixes, retries, metrics.
-//! - Commands are answered in their order. With ordered writes they also take effect in that order;
-//!   with the directory, [`dsync_core::resp::batch`] says which run side by side.
+//! - Commands take effect and are answered in their order.
 //! - The pending writes of a disconnected client are passed to the cache, which finishes them.
 //!
 //! ```text
 //! wire ──▶ connection ──┬─ hit ─────────────────────────────────▶ wire
-//!                       └─ session: token, transaction ──▶ ordered, store, listing, sentinel
+//!                       └─ session: token, transaction ──▶ ordered, oversized, listing, sentinel
 //! ```
 
 mod common;
@@ -17,13 +16,13 @@ mod connection;
 mod flush;
 mod listing;
 mod ordered;
+mod oversized;
 mod refusals;
 mod sentinel;
 mod session;
 mod store;
 mod transaction;
 mod wire;
-mod write_coalescing;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,16 +1,13 @@
-//! Sends commands to a cache with [ordered writes](dsync_core::cache::stream), which executes them
-//! itself. If the cache uses the directory instead, [`Store::run`] executes them key by key.
+//! Sends commands to the cache, which [executes them in order](dsync_core::cache::stream).
 
 use std::collections::VecDeque;
 
-use dsync::api::{CacheReply, CacheRequest, KeyRequest, RequestHeader};
-use dsync_core::Code;
+use dsync::api::{CacheReply, KeyRequest};
 use dsync_core::cache::op::{Condition, Key};
 use dsync_core::cache::stream::{TRANSACTION_BYTES, TRANSACTION_STEPS, Transaction, WriteResult};
-use dsync_core::resp::batch::{Batch, Class, Gather, KeyCommand, Pending};
+use dsync_core::resp::batch::{KeyCommand, Pending};
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::step::Step;
-use tokio::time::Instant;
 
 use super::store::{
     Caller, QUICK_TIMEOUT, Store, abandoned_failure, try_grow, unexpected_reply_failure,
@@ -18,7 +15,7 @@ use super::store::{
 use crate::gateways::node::ANSWER_TIMEOUT;
 
 /// The result of a command or a step.
-type Answer = Result<Reply, Failure>;
+pub(super) type Answer = Result<Reply, Failure>;
 
 /// The outcome of an attempt to run a transaction atomically.
 pub(super) enum Executed {
@@ -26,8 +23,8 @@ pub(super) enum Executed {
     Commands(Vec<Answer>),
     /// The watched key has changed.
     WatchFailed,
-    /// The transaction was not executed, because it is too large or the cache uses the directory.
-    NotAtomically,
+    /// The transaction was not executed, because it is too large for a log entry or a reply.
+    TooLarge,
 }
 
 /// How the commands of a pipeline are grouped into requests.
@@ -37,41 +34,31 @@ enum Grouping {
     Mixed,
     /// Reads have their own requests, because their replies are too long to share a few entries.
     ReadsApart,
-    /// The cache uses the directory.
-    Directory,
+    /// Each command has its own request, so that an invalid command fails alone.
+    Single,
 }
 
 impl Grouping {
     /// Returns how many of the first commands go into one request, or 0 if the first is too large.
     fn next_request_len(self, commands: &VecDeque<KeyCommand>) -> usize {
-        let starts_with_read = commands.front().is_some_and(|first| first.class() == Class::Read);
+        let fitting = count_for_one_request(commands);
         match self {
-            Self::Directory => count_same_class(commands),
-            Self::ReadsApart if starts_with_read => {
-                count_for_one_request(commands).min(count_same_class(commands))
+            Self::Single => fitting.min(1),
+            Self::ReadsApart if commands.front().is_some_and(KeyCommand::is_read) => {
+                commands.iter().take(fitting).take_while(|command| command.is_read()).count()
             }
-            Self::Mixed | Self::ReadsApart => count_for_one_request(commands),
+            Self::Mixed | Self::ReadsApart => fitting,
         }
     }
 }
 
 impl Store<'_> {
-    /// Returns whether the cache is known to use the directory.
-    pub(super) fn uses_directory(self) -> bool {
-        let state = self.node.access.local_cache().state();
-        state.map_or_else(
-            || self.common.has_recently_seen_directory_mode(),
-            |state| state.uses_directory,
-        )
-    }
-
-    /// Executes commands, and returns the result of each. With ordered writes, each command is
-    /// atomic unless it is too large, and the commands take effect in their order.
+    /// Executes commands in order, and returns the result of each. A command is atomic unless it
+    /// is too large.
     pub(super) async fn run_pipeline(mut self, commands: Vec<KeyCommand>) -> Vec<Answer> {
         let mut rest = VecDeque::from(commands);
         let mut answers = Vec::new();
-        let mut grouping =
-            if self.uses_directory() { Grouping::Directory } else { Grouping::Mixed };
+        let mut grouping = Grouping::Mixed;
         let mut down = None::<Failure>;
         while !rest.is_empty() {
             let count = grouping.next_request_len(&rest);
@@ -103,9 +90,6 @@ impl Store<'_> {
         count: usize,
         grouping: &mut Grouping,
     ) -> Vec<Answer> {
-        if *grouping == Grouping::Directory {
-            return self.run(rest.drain(..count).collect(), false).await;
-        }
         let transactions: Vec<_> = rest
             .iter()
             .take(count)
@@ -113,32 +97,25 @@ impl Store<'_> {
             .collect();
         let results = match self.submit(transactions).await {
             Ok(results) => results,
+            // Nothing was done, for example because one key has a reserved name.
+            Err(Failure::Refused(_)) if count > 1 => {
+                *grouping = Grouping::Single;
+                return Vec::new();
+            }
             Err(failure) => {
                 return rest.drain(..count).map(|it| it.result_for_failure(&failure)).collect();
             }
         };
-        if results.first().map_or(count == 0, |first| *first == WriteResult::TooLarge) {
+        if results.first().is_none_or(|first| *first == WriteResult::TooLarge) {
             let Some(command) = rest.pop_front() else { return Vec::new() };
-            return Box::pin(self.run_in_parts(command)).await;
+            return Box::pin(self.run_oversized_command(command)).await;
         }
-        match results.last() {
-            None => *grouping = Grouping::Directory,
-            Some(WriteResult::TooLarge) => *grouping = Grouping::ReadsApart,
-            Some(_) => {}
+        if results.last() == Some(&WriteResult::TooLarge) {
+            *grouping = Grouping::ReadsApart;
         }
         let results = results.into_iter().take_while(|result| *result != WriteResult::TooLarge);
         let answer = |result| Some(self.split_transaction_result(vec![rest.pop_front()?], result));
         results.map_while(answer).flatten().collect()
-    }
-
-    /// Executes a command that is too large to be atomic, one key after the other.
-    async fn run_in_parts(self, command: KeyCommand) -> Vec<Answer> {
-        if command.steps.len() == 1 {
-            return self.run(Batch::from_iter([command]), false).await;
-        }
-        let (steps, pending) = Pending::split([command]);
-        let part = |step| KeyCommand { steps: vec![step], gather: Gather::Only };
-        pending.results(self.run_pipeline(steps.into_iter().map(part).collect()).await)
     }
 
     /// Executes the commands of a transaction as one atomic change, if that is possible.
@@ -150,12 +127,12 @@ impl Store<'_> {
         let steps = commands.iter().flat_map(|command| command.steps.iter().cloned()).collect();
         let transaction = Transaction { steps, watched };
         if !transaction.fits() {
-            return Ok(Executed::NotAtomically);
+            return Ok(Executed::TooLarge);
         }
         let is_read = transaction.is_read_only();
         let results = self.submit(vec![transaction]).await;
         match results.map_err(|it| if is_read { it.for_read_command() } else { it })?.pop() {
-            None | Some(WriteResult::TooLarge) => Ok(Executed::NotAtomically),
+            None | Some(WriteResult::TooLarge) => Ok(Executed::TooLarge),
             Some(WriteResult::WatchFailed) => Ok(Executed::WatchFailed),
             Some(WriteResult::Changed(..)) => Err(Failure::Full),
             Some(result) => Ok(Executed::Commands(self.split_transaction_result(commands, result))),
@@ -183,19 +160,24 @@ impl Store<'_> {
     }
 
     /// Sends transactions to the cache, and reserves the memory for their results. Returns the
-    /// results of the first ones, or none if the cache cannot run them.
-    async fn submit(self, transactions: Vec<Transaction>) -> Result<Vec<WriteResult>, Failure> {
+    /// result of each, up to the first that is too large.
+    pub(super) async fn submit(
+        self,
+        transactions: Vec<Transaction>,
+    ) -> Result<Vec<WriteResult>, Failure> {
         if transactions.is_empty() {
             return Ok(Vec::new());
         }
         let is_read = transactions.iter().all(Transaction::is_read_only);
         if self.caller.is_gone() {
-            let handing_over = self.send(transactions, Some(self.known_version));
-            let is_refused = !is_read && handing_over.await?.is_empty();
-            return if is_refused { Ok(Vec::new()) } else { Err(abandoned_failure()) };
+            if !is_read {
+                let handing_over = Self { caller: Caller::Ignored, ..self };
+                handing_over.send(transactions, Some(self.known_version)).await?;
+            }
+            return Err(abandoned_failure());
         }
         let again = is_read.then(|| transactions.clone());
-        let results = self.caller.wait_for(self.send(transactions, None)).await??;
+        let results = self.send(transactions, None).await?;
         let bytes = results.iter().map(WriteResult::size).sum();
         if try_grow(self.reply_memory, bytes) {
             return Ok(results);
@@ -207,7 +189,7 @@ impl Store<'_> {
         };
         drop(results);
         self.reserve_reply_memory(bytes).await?;
-        self.caller.wait_for(self.send(transactions, None)).await?
+        self.send(transactions, None).await
     }
 
     async fn send(
@@ -215,20 +197,14 @@ impl Store<'_> {
         transactions: Vec<Transaction>,
         late: Option<u64>,
     ) -> Result<Vec<WriteResult>, Failure> {
-        let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
-        let request = CacheRequest::Key(KeyRequest::Run { transactions, late });
-        let until = Instant::now() + if late.is_some() { QUICK_TIMEOUT } else { ANSWER_TIMEOUT };
-        let results = match self.node.ask(request, &head, until).await.map(|served| served.reply) {
-            Ok(CacheReply::Ran(results)) => results,
-            Ok(_) => return Err(unexpected_reply_failure()),
-            // One key has a reserved name. Run the commands key by key, so that only that one fails.
-            Err(fault) if fault.code == Code::InvalidArgument => return Ok(Vec::new()),
-            Err(fault) => return Err(fault.into()),
-        };
-        if results.is_empty() {
-            self.common.record_directory_mode();
+        let within = if late.is_some() { QUICK_TIMEOUT } else { ANSWER_TIMEOUT };
+        let reply = self.send_cache_request(KeyRequest::Run { transactions, late }, within).await?;
+        if let CacheReply::Ran(results) = reply
+            && !results.is_empty()
+        {
+            return Ok(results);
         }
-        Ok(results)
+        Err(unexpected_reply_failure())
     }
 }
 
@@ -248,10 +224,4 @@ fn count_for_one_request(commands: &VecDeque<KeyCommand>) -> usize {
         }
     };
     commands.iter().take_while(fits).count()
-}
-
-/// Returns how many of the first commands are of the same class.
-fn count_same_class(commands: &VecDeque<KeyCommand>) -> usize {
-    let class = commands.front().map(KeyCommand::class);
-    commands.iter().take_while(|command| Some(command.class()) == class).count()
 }

@@ -11,8 +11,8 @@ use super::RespState;
 #[derive(Default)]
 pub(super) struct Sentinel {
     pub(super) subscriptions: Subscriptions,
-    /// The cache nodes when this node last served, each with its incarnation.
-    members: Vec<(String, u64)>,
+    /// The addresses of the cache nodes that answered when this node last served.
+    members: Vec<String>,
 }
 
 fn master_at(address: &str) -> Master {
@@ -44,34 +44,30 @@ fn own_master_address(state: &RespState) -> Master {
 }
 
 impl Sentinel {
-    pub(super) fn answer(
-        state: &RespState,
-        question: Question,
-        members: &[(String, u64)],
-    ) -> Reply {
+    pub(super) fn answer(state: &RespState, question: Question, members: &[String]) -> Reply {
         // Some clients replace their list of Sentinels with this reply. Omit the peers for a client
         // behind a NAT, which could not reach their addresses.
         let are_reachable = public_address(state).is_none();
         let peers =
-            members.iter().filter(|(address, _)| are_reachable && *address != state.node.address);
-        let peers: Vec<_> = peers.map(|(address, _)| master_at(address)).collect();
+            members.iter().filter(|address| are_reachable && **address != state.node.address);
+        let peers: Vec<_> = peers.map(|address| master_at(address)).collect();
         own_master_address(state).answer(question, members.len(), &peers)
     }
 
-    /// Returns the failover events for the current cache nodes `now`, which is `None` if this node
+    /// Returns the failover events for the cache nodes that answer `now`, which is `None` if this node
     /// cannot serve.
     ///
     /// This node does not know which node the client uses, so it announces itself as the master
-    /// whenever any node has left.
+    /// whenever any node stops answering.
     pub(super) fn failover_events(
         &mut self,
         state: &RespState,
-        now: Option<Vec<(String, u64)>>,
+        now: Option<Vec<String>>,
     ) -> Vec<Reply> {
         let Some(now) = now else { return Vec::new() };
         let before = std::mem::replace(&mut self.members, now);
         let gone = before.iter().find(|member| !self.members.contains(member));
-        gone.map(|(address, _)| {
+        gone.map(|address| {
             self.subscriptions
                 .switch_master_messages(&master_at(address), &own_master_address(state))
         })

@@ -115,7 +115,7 @@ impl Session {
             .is_some()
     }
 
-    /// Reads a key from this node's replica or cached copy, if that is possible without a request.
+    /// Reads a key from this node's replica, if that is possible without a request.
     pub(super) fn read_from_local_cache(&self, key: &[u8]) -> Option<Hit> {
         if self.transaction.is_open() || !self.is_authenticated_non_subscriber() {
             return None;
@@ -259,19 +259,13 @@ impl Session {
         let node =
             self.node.as_ref().ok_or_else(|| Failure::Refused("not authenticated".to_owned()))?;
         let common = &*self.state.common;
-        let together = self.state.limits.in_flight_client;
         Ok(Store {
             node,
             common,
             reply_memory: &self.reply_memory,
-            together,
             caller: Caller::Waits(&self.gone),
             known_version: self.known_version,
         })
-    }
-
-    pub(super) fn uses_directory(&self) -> bool {
-        self.store().is_ok_and(Store::uses_directory)
     }
 
     /// Prepares the session for commands on keys, and returns whether the node cannot serve. Such a
@@ -304,7 +298,7 @@ impl Session {
             self.ends |= failure.is_outage()
                 && !self.gone.is_cancelled()
                 && (!is_cache || self.local_cache_cannot_serve());
-            self.has_late_write |= matches!(failure, Failure::Unknown(_)) && !self.uses_directory();
+            self.has_late_write |= matches!(failure, Failure::Unknown(_));
             self.transaction.has_failed_reservation |= failure == Failure::OutOfMemory;
             failure.reply()
         })
@@ -386,7 +380,7 @@ impl Session {
             return store.list(db, listing).await;
         }
         if let Request::Sentinel(question) = request {
-            return Ok(Sentinel::answer(&self.state, question, &store.members().await?));
+            return Ok(Sentinel::answer(&self.state, question, &store.member_addresses().await?));
         }
         if let Request::Config(patterns) = &request {
             let usage = store.fetch_usage_if_wanted(info::config_needs_usage(patterns)).await;
@@ -423,7 +417,7 @@ impl Session {
     /// new master to a client that subscribes to Sentinel events.
     pub(super) async fn poll_sentinel_events(&mut self) -> Vec<Reply> {
         let Ok(store) = self.store() else { return Vec::new() };
-        let members = store.members().await.ok();
+        let members = store.live_member_addresses().await.ok();
         self.sentinel.failover_events(&self.state, members)
     }
 

@@ -1,34 +1,27 @@
-//! Executes the per-key steps of Redis commands by sending requests to the cache.
+//! A client's handle to the cache: sends its requests, and reserves memory for its replies.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, Changed, KeyRequest, RequestHeader};
-use dsync_core::cache::abandoned;
-use dsync_core::cache::edit::Edit;
+use dsync::api::{CacheReply, CacheRequest, KeyRequest, RequestHeader, ViewMember};
 use dsync_core::cache::eviction::Usage;
-use dsync_core::cache::op::{Condition, Key, Outcome};
-use dsync_core::resp::batch::{Batch, KeySteps};
-use dsync_core::resp::plan::{self, Held, Plan};
+use dsync_core::cache::op::Key;
+use dsync_core::resp::plan::Held;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::step::Step;
-use futures::StreamExt as _;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::common::Common;
-use super::now_us;
 use crate::gateways::node::{ANSWER_TIMEOUT, ScopedClient};
 use crate::inbound::memory::{PATIENCE, REPLIES_MAX, Share};
 use crate::roles::cache::CacheState;
 
-/// Maximum number of read-modify-write attempts on a contended key.
-const ATTEMPTS_MAX: u64 = 64;
 /// Timeout for queries about the cache's state. It is short because clients send them while they
 /// connect.
 pub(super) const QUICK_TIMEOUT: Duration = Duration::from_millis(500);
-/// A batch with more steps than this yields to other tasks while it checks for local hits.
-const LONG_BATCH: usize = 1_024;
+/// How long a cache node waits for the other members when only their addresses are needed. Clients
+/// give a Sentinel little time, so a frozen member must not delay the reply.
+const ADDRESSES_TIMEOUT: Duration = Duration::from_millis(40);
 /// Replies of at most this many bytes skip the memory reservation.
 const UNTRACKED_BYTES_MAX: usize = 128;
 
@@ -37,8 +30,7 @@ const UNTRACKED_BYTES_MAX: usize = 128;
 pub(super) enum Caller<'a> {
     /// The client waits for the results until the cancellation token fires.
     Waits(&'a CancellationToken),
-    /// No client is waiting. Deletes are passed to the cache, which finishes them, and
-    /// unconditional writes evict their keys. Other steps fail.
+    /// No client is waiting. Writes are passed to the cache, which finishes them as late writes.
     Gone,
     /// The operation runs to completion even if the client disconnects.
     Ignored,
@@ -76,8 +68,6 @@ pub(super) struct Store<'a> {
     pub(super) common: &'a Common,
     /// The memory reserved for the replies produced so far.
     pub(super) reply_memory: &'a Share,
-    /// Maximum number of keys that are processed concurrently.
-    pub(super) together: usize,
     pub(super) caller: Caller<'a>,
     /// A cache version that was observed while the client was still connected.
     pub(super) known_version: u64,
@@ -97,26 +87,30 @@ pub(super) fn try_grow(share: &Share, bytes: usize) -> bool {
         || (share.account().reserved_bytes() + bytes <= REPLIES_MAX && share.try_grow(bytes))
 }
 
-/// Reserves `bytes` for replies, waiting for memory to become available if necessary.
-async fn grow(share: &Share, bytes: usize, caller: Caller<'_>) -> Result<(), Failure> {
-    if try_grow(share, bytes) || caller.wait_for(share.grow(bytes, REPLIES_MAX, PATIENCE)).await? {
-        return Ok(());
-    }
-    let is_too_long = share.account().reserved_bytes() + bytes > REPLIES_MAX;
-    Err(if is_too_long { Failure::TooLong(REPLIES_MAX) } else { Failure::OutOfMemory })
-}
-
 impl Store<'_> {
-    /// Reserves `bytes` of additional memory for this client's replies.
+    /// Reserves `bytes` of additional memory for this client's replies, and waits for it if
+    /// necessary.
     pub(super) async fn reserve_reply_memory(self, bytes: usize) -> Result<(), Failure> {
-        grow(self.reply_memory, bytes, self.caller).await
+        let share = self.reply_memory;
+        if try_grow(share, bytes)
+            || self.caller.wait_for(share.grow(bytes, REPLIES_MAX, PATIENCE)).await?
+        {
+            return Ok(());
+        }
+        let is_too_long = share.account().reserved_bytes() + bytes > REPLIES_MAX;
+        Err(if is_too_long { Failure::TooLong(REPLIES_MAX) } else { Failure::OutOfMemory })
     }
 
+    /// Sends a request. If this node cannot serve, a waiting client is refused at once, so that it
+    /// can try another node.
     pub(super) async fn send_cache_request(
         self,
         request: impl Into<CacheRequest>,
         within: Duration,
     ) -> Result<CacheReply, Failure> {
+        if matches!(self.caller, Caller::Waits(_)) {
+            self.local_cache_state()?;
+        }
         let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
         let asking = std::pin::pin!(self.node.ask(request.into(), &head, Instant::now() + within));
         Ok(self.caller.wait_for(asking).await??.reply)
@@ -130,21 +124,34 @@ impl Store<'_> {
         if let Ok(CacheReply::Usage(usage)) = reply { Some(usage) } else { None }
     }
 
-    /// Returns the address and incarnation of each cache node. Fails if this node cannot serve.
-    pub(super) async fn members(self) -> Result<Vec<(String, u64)>, Failure> {
+    /// Returns the addresses of all cache nodes. Fails if this node cannot serve.
+    pub(super) async fn member_addresses(self) -> Result<Vec<String>, Failure> {
+        let is_cache = self.local_cache_state()?.is_some();
+        let members =
+            self.members(if is_cache { ADDRESSES_TIMEOUT } else { QUICK_TIMEOUT }).await?;
+        Ok(members.into_iter().map(|member| member.address).collect())
+    }
+
+    /// Returns the addresses of the cache nodes that answer. Fails if this node cannot serve.
+    pub(super) async fn live_member_addresses(self) -> Result<Vec<String>, Failure> {
+        let members = self.members(2 * QUICK_TIMEOUT).await?;
+        Ok(members.into_iter().filter(|member| member.live).map(|member| member.address).collect())
+    }
+
+    async fn members(self, within: Duration) -> Result<Vec<ViewMember>, Failure> {
         let reply = self
-            .send_cache_request(CacheRequest::View, QUICK_TIMEOUT)
+            .send_cache_request(CacheRequest::View, within)
             .await
             .map_err(Failure::for_read_command)?;
         let CacheReply::View(view) = reply else { return Err(unexpected_reply_failure()) };
-        if self.local_cache_state()?.is_none() && view.lease_ms.is_none() {
-            // The cache node that answered has no lease, but may only be stopping. Check with a
-            // request that a stopping node forwards, as it would forward a command.
+        if self.local_cache_state()?.is_none() && !view.serving {
+            // The cache node that answered may only be stopping. Check with a request that needs
+            // the leader, as a command does.
             self.send_cache_request(CacheRequest::Usage, 2 * QUICK_TIMEOUT)
                 .await
                 .map_err(Failure::for_read_command)?;
         }
-        Ok(view.members.into_iter().map(|member| (member.address, member.incarnation)).collect())
+        Ok(view.members)
     }
 
     fn local_cache_state(self) -> Result<Option<CacheState>, Failure> {
@@ -158,7 +165,7 @@ impl Store<'_> {
     pub(super) async fn check_serving(self) -> Result<Option<CacheState>, Failure> {
         let state = self.local_cache_state()?;
         if state.is_none()
-            && let Err(failure @ Failure::Unavailable(_)) = self.members().await
+            && let Err(failure @ Failure::Unavailable(_)) = self.members(QUICK_TIMEOUT).await
         {
             return Err(failure);
         }
@@ -173,99 +180,7 @@ impl Store<'_> {
             .map_err(Failure::for_read_command)?;
         let CacheReply::Read(mut all) = reply else { return Err(unexpected_reply_failure()) };
         let got = all.pop().ok_or_else(unexpected_reply_failure)?;
-        let moment = got.ttl_ms.and_then(|_| self.common.recorded_expiry_time(key, got.version));
-        Ok(Held { value: got.value, version: got.version, ttl_ms: got.ttl_ms, moment })
-    }
-
-    pub(super) async fn change(mut self, key: &Key, mut edit: Edit) -> Result<Changed, Failure> {
-        let mut within = ANSWER_TIMEOUT;
-        let mut is_write_dropped = false;
-        if abandoned::should_finish_without_caller(&edit) && self.caller.is_gone() {
-            // The cache finishes this change without its caller, so only allow time for forwarding
-            // it to a cache node.
-            let is_cache = self.node.access.local_cache().state().is_some();
-            within = if is_cache { Duration::ZERO } else { QUICK_TIMEOUT };
-            self.caller = Caller::Ignored;
-            is_write_dropped = !edit.deletes();
-            edit = abandoned::replacement_for_abandoned_edit(edit);
-        }
-        let request = KeyRequest::Do { changes: vec![(key.clone(), edit.into())] };
-        let CacheReply::Done(mut all) = self.send_cache_request(request, within).await? else {
-            return Err(unexpected_reply_failure());
-        };
-        if is_write_dropped {
-            return Err(abandoned_failure());
-        }
-        Ok(all.pop().ok_or_else(unexpected_reply_failure)??)
-    }
-
-    /// Executes a plan, and returns the replies to its steps. Returns `None` if nothing was done
-    /// and the key must be read first.
-    async fn execute_plan(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
-        let Some(edit) = plan.edit.take() else { return plan.replies(None) };
-        let changed = if let Some(moment) = plan.moment {
-            Some(Box::pin(self.apply_edit_expiring_at(key, edit, moment)).await)
-        } else if plan::is_full_overwrite(&edit) && !self.caller.is_gone() {
-            let took_effect =
-                |it: &Result<Changed, _>| matches!(it, Ok(it) if it.outcome == Outcome::Set);
-            self.common.overwrites.set(key, Box::pin(self.change(key, edit)), took_effect).await
-        } else {
-            Some(Box::pin(self.change(key, edit)).await)
-        };
-        plan.replies(Some(changed.transpose()?.map_or(Outcome::Set, |changed| changed.outcome)))
-    }
-
-    /// Applies `edit` so that the key expires at `moment`, in milliseconds since the Unix epoch.
-    async fn apply_edit_expiring_at(
-        self,
-        key: &Key,
-        edit: Edit,
-        moment: i64,
-    ) -> Result<Changed, Failure> {
-        let edit = plan::with_absolute_expiry(&edit, moment).unwrap_or(edit);
-        let changed = self.change(key, edit).await?;
-        if changed.outcome == Outcome::Set {
-            self.common.record_expiry_time(key, changed.version, moment);
-        }
-        Ok(changed)
-    }
-
-    /// Executes the steps on a key as one change. Returns `None` if the key does not meet the
-    /// condition of a `WATCH`.
-    pub(super) async fn apply_steps_atomically(
-        self,
-        key: &Key,
-        steps: &[Step],
-        watched: Condition,
-    ) -> Result<Option<Vec<Reply>>, Failure> {
-        let memory = self.reply_memory.account().new_reservation();
-        let replies = self.apply_steps_with_retries(key, steps, watched, &memory).await;
-        if let Some(edit) = plan::stale_value_cleanup(steps, replies.as_ref().err())
-            && (watched == Condition::Always || matches!(replies, Ok(Some(_))))
-        {
-            // The client gets an error whether or not the cleanup succeeds, so during an outage do
-            // not make it wait for a second timeout.
-            let caller = if replies.as_ref().is_err_and(Failure::is_outage) {
-                Caller::Gone
-            } else {
-                self.caller
-            };
-            let cleaned = Box::pin(Self { caller, ..self }.change(key, edit)).await;
-            if let (Err(Failure::Unavailable(_)), Err(unknown @ Failure::Unknown(_))) =
-                (&replies, cleaned)
-            {
-                // The delete continues, so the client must not be told that nothing was done.
-                return Err(unknown);
-            }
-        }
-        let replies = replies?;
-        steps
-            .iter()
-            .zip(replies.iter().flatten())
-            .for_each(|(step, reply)| self.record_step_stats(step, reply));
-        memory.shrink_to(Reply::deduplicated_bytes(replies.as_deref().unwrap_or_default()));
-        self.reply_memory.join(&memory);
-        Ok(replies)
+        Ok(Held { value: got.value, version: got.version, ttl_ms: got.ttl_ms, moment: None })
     }
 
     pub(super) fn record_step_stats(self, step: &Step, reply: &Reply) {
@@ -283,166 +198,5 @@ impl Store<'_> {
                 super::refusals::VALUE_SIZE_FIX,
             );
         }
-    }
-
-    /// Reads a key, plans the steps, and reserves the plan's memory in `memory`. If it must wait
-    /// for memory, it drops the value and reads the key again afterwards.
-    async fn read_key_and_plan_steps(
-        self,
-        key: &Key,
-        steps: &[Step],
-        watched: Condition,
-        memory: &Share,
-    ) -> Result<Option<Plan>, Failure> {
-        loop {
-            let held = self.read(key).await?;
-            if watched != Condition::Always && held.unchanged_condition() != watched {
-                return Ok(None);
-            }
-            let planner = if watched == Condition::Always {
-                plan::plan_for_unwatched_key
-            } else {
-                plan::plan_after_read
-            };
-            let plan = planner(steps, held, now_us() / 1_000);
-            let bytes = plan.bytes();
-            if try_grow(memory, bytes.saturating_sub(memory.bytes())) {
-                return Ok(Some(plan));
-            }
-            drop(plan);
-            memory.shrink_to(0);
-            Box::pin(grow(memory, bytes, self.caller)).await?;
-        }
-    }
-
-    async fn apply_steps_with_retries(
-        self,
-        key: &Key,
-        steps: &[Step],
-        watched: Condition,
-        memory: &Share,
-    ) -> Result<Option<Vec<Reply>>, Failure> {
-        if watched == Condition::Always
-            && let Some(plan) = plan::plan_without_read(steps, now_us() / 1_000)
-            && try_grow(memory, plan.bytes())
-            && let Some(replies) = self.execute_plan(key, plan).await?
-        {
-            return Ok(Some(replies));
-        }
-        let mut turn = None;
-        for attempt in 0..ATTEMPTS_MAX {
-            if attempt > 0 && turn.is_none() {
-                let waiting =
-                    tokio::time::timeout(ANSWER_TIMEOUT, self.common.lock_contended_key(key));
-                turn = self.caller.wait_for(waiting).await?.map_err(|_| Failure::Contended)?;
-            } else if attempt > 2 {
-                // The competing writers are on other nodes, so back off for a random time.
-                tokio::time::sleep(Duration::from_micros(rand::random_range(0..attempt * 500)))
-                    .await;
-            }
-            let Some(plan) = self.read_key_and_plan_steps(key, steps, watched, memory).await?
-            else {
-                return Ok(None);
-            };
-            if let Some(replies) = self.execute_plan(key, plan).await? {
-                return Ok(Some(replies));
-            }
-        }
-        Err(Failure::Contended)
-    }
-
-    /// Executes a batch, and returns the result of each command. If `is_atomic` is set, all steps
-    /// on one key form one change.
-    pub(super) async fn run(self, batch: Batch, is_atomic: bool) -> Vec<Result<Reply, Failure>> {
-        let mut results = vec![Ok(Reply::Nil); batch.step_count()];
-        let is_long = batch.step_count() > LONG_BATCH;
-        let (keys, pending) = batch.split();
-        let mut enter = |done: Vec<(usize, Result<Reply, Failure>)>| {
-            for (place, result) in done {
-                if let Some(entry) = results.get_mut(place) {
-                    *entry = result;
-                }
-            }
-        };
-        let down = OnceLock::new();
-        let mut work = Vec::new();
-        for (key, steps) in keys {
-            match self.try_read_locally(&key, &steps) {
-                Some(done) => enter(done),
-                None => work.push((key, steps)),
-            }
-            if is_long {
-                tokio::task::coop::consume_budget().await;
-            }
-        }
-        // Most commands have one key, so skip the overhead of running keys concurrently.
-        if let [_] = work[..]
-            && let Some((key, steps)) = work.pop()
-        {
-            enter(self.run_steps_on_key(key, steps, is_atomic, &down).await);
-            return pending.results(results);
-        }
-        let mut work = futures::stream::iter(work)
-            .map(|(key, steps)| self.run_steps_on_key(key, steps, is_atomic, &down))
-            .buffer_unordered(self.together);
-        while let Some(done) = work.next().await {
-            enter(done);
-        }
-        pending.results(results)
-    }
-
-    /// Answers the reads of an `MGET` from a copy at this node. The prefixes of the token were checked with the command.
-    fn try_read_locally(
-        self,
-        key: &Key,
-        of_key: &KeySteps,
-    ) -> Option<Vec<(usize, Result<Reply, Failure>)>> {
-        if !of_key.steps.iter().all(|step| *step == Step::Get) {
-            return None;
-        }
-        let reply = Reply::value(self.node.access.local_cache().hit(key.as_str())?.0);
-        try_grow(self.reply_memory, reply.bytes()).then_some(())?;
-        self.node.access.count_hits(1);
-        self.record_step_stats(&Step::Get, &reply);
-        Some(of_key.places.iter().map(|place| (*place, Ok(reply.clone()))).collect())
-    }
-
-    /// Executes the steps on one key. Once `down` records an outage or a lack of memory, further
-    /// steps fail early instead of each waiting for its full timeout. Deletes, and the
-    /// unconditional writes of a disconnected client, are still passed to the cache.
-    async fn run_steps_on_key(
-        self,
-        key: Key,
-        of_key: KeySteps,
-        is_atomic: bool,
-        down: &OnceLock<Failure>,
-    ) -> Vec<(usize, Result<Reply, Failure>)> {
-        let each =
-            if is_atomic || of_key.should_merge_into_one_change() { of_key.steps.len() } else { 1 };
-        let mut results = Vec::with_capacity(of_key.steps.len());
-        for steps in of_key.steps.chunks(each.max(1)) {
-            let store = match down.get() {
-                None => Ok(self),
-                Some(_) if self.caller.is_gone() || steps.iter().any(Step::is_removal) => {
-                    Ok(Self { caller: Caller::Gone, ..self })
-                }
-                Some(failure) => Err(failure.clone()),
-            };
-            let done =
-                async { store?.apply_steps_atomically(&key, steps, Condition::Always).await }.await;
-            match done.and_then(|replies| replies.ok_or_else(unexpected_reply_failure)) {
-                Ok(replies) => results.extend(replies.into_iter().map(Ok)),
-                Err(failure) => {
-                    if failure.is_outage() {
-                        let why = "skipped because the cache was unavailable for another key";
-                        down.get_or_init(|| Failure::Unavailable(why.to_owned()));
-                    } else if matches!(failure, Failure::OutOfMemory | Failure::TooLong(_)) {
-                        down.get_or_init(|| failure.clone());
-                    }
-                    results.extend(steps.iter().map(|_| Err(failure.clone())));
-                }
-            }
-        }
-        of_key.places.into_iter().zip(results).collect()
     }
 }

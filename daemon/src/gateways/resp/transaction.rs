@@ -1,16 +1,14 @@
 //! `MULTI`, `EXEC` and `WATCH`.
 //!
-//! With ordered writes, a transaction is one atomic change unless it is too large. With the
-//! directory, that holds only for a transaction on one key. Any other transaction runs command by
-//! command. Libraries also wrap every pipeline in a transaction, so with the directory a long one
-//! runs like a pipeline, except that its last command never overtakes earlier changes.
+//! A transaction is one atomic change, unless it lists keys, or is too large and has several keys.
+//! It then runs command by command.
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::vec;
 
 use dsync_core::cache::op::{Condition, Key};
-use dsync_core::resp::batch::{Batch, Class, Gather, KeyCommand};
+use dsync_core::resp::batch::{Gather, KeyCommand};
 use dsync_core::resp::client::ClientCommand;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::{Listing, Request};
@@ -25,8 +23,6 @@ use crate::inbound::memory::PATIENCE;
 
 /// Memory of a queued command for each of its keys, besides its bytes.
 const STEP_BYTES: usize = 256;
-/// With the directory, a transaction of at most this many commands takes effect in order.
-const IN_ORDER_MAX: usize = 100;
 /// Memory overhead of each key in [`Queue::stale_keys`], excluding the key's bytes.
 const KEY_BYTES: usize = 48;
 const TOO_LONG: &str = "command not executed: the replies are too long";
@@ -210,7 +206,7 @@ impl Session {
         if key.is_some() && only_key.is_none() {
             return Reply::Error(OTHER_THAN_WATCHED.to_owned());
         }
-        if !(keys.is_empty() || lists || self.uses_directory()) {
+        if !(keys.is_empty() || lists) {
             let commands = queue.requests.iter().filter_map(as_key_command).cloned().collect();
             let watched = key.map(|key| (key, unchanged));
             match async { self.store()?.run_atomically(commands, watched).await }.await {
@@ -218,7 +214,7 @@ impl Session {
                     return self.reply_to_all(queue.requests, results).await;
                 }
                 Ok(Executed::WatchFailed) => return Reply::NilArray,
-                Ok(Executed::NotAtomically) => {}
+                Ok(Executed::TooLarge) => {}
                 Err(failure) => return self.reply_for(Err(failure)),
             }
         }
@@ -230,7 +226,7 @@ impl Session {
 
     async fn evict(&self, keys: &[Key]) {
         let Ok(store) = self.store() else { return };
-        for keys in keys.chunks(store.together) {
+        for keys in keys.chunks(self.state.limits.in_flight_client) {
             let steps = keys.iter().map(|key| (key.clone(), Step::TooLong(0))).collect();
             store.run_pipeline(vec![KeyCommand { steps, gather: Gather::Status }]).await;
             self.reply_memory.shrink_to(0);
@@ -238,23 +234,12 @@ impl Session {
     }
 
     async fn exec_on_key(&mut self, key: &Key, unchanged: Condition, all: Vec<Request>) -> Reply {
-        let mut batch = Batch::default();
-        for command in all.iter().filter_map(as_key_command) {
-            tokio::task::coop::consume_budget().await;
-            batch.push(command.clone());
+        let commands = all.iter().filter_map(as_key_command).cloned().collect();
+        match async { self.store()?.run_on_one_key(key, commands, unchanged).await }.await {
+            Ok(Some(results)) => self.reply_to_all(all, results).await,
+            Ok(None) => Reply::NilArray,
+            Err(failure) => self.reply_for(Err(failure)),
         }
-        let (mut keys, pending) = batch.split();
-        let steps = keys.remove(key).unwrap_or_default().steps;
-        let of_steps = match async {
-            self.store()?.apply_steps_atomically(key, &steps, unchanged).await
-        }
-        .await
-        {
-            Ok(Some(replies)) => replies,
-            Ok(None) => return Reply::NilArray,
-            Err(failure) => return self.reply_for(Err(failure)),
-        };
-        self.reply_to_all(all, pending.results(of_steps.into_iter().map(Ok))).await
     }
 
     /// Executes the commands that are not on keys, given the results of those that are.
@@ -308,12 +293,6 @@ impl Session {
         let mut replies = Vec::with_capacity(all.len());
         let mut is_down = false;
         let together = self.state.limits.in_flight_client;
-        let is_long = all.len() > IN_ORDER_MAX;
-        // The last command is often the TTL of a marker, whose value must not be written early.
-        let last_key = match all.last() {
-            Some(Request::Keys(command)) => command.keys().next().cloned(),
-            Some(_) | None => None,
-        };
         let mut all = all.into_iter().peekable();
         while let Some(request) = all.next() {
             tokio::task::coop::consume_budget().await;
@@ -343,14 +322,7 @@ impl Session {
             let results = match self.store() {
                 Ok(mut store) => {
                     store.caller = if is_down { Caller::Gone } else { store.caller };
-                    if store.uses_directory() {
-                        let together = if is_long { together } else { 0 };
-                        store
-                            .run(take_batch(first, &mut all, together, last_key.as_ref()), true)
-                            .await
-                    } else {
-                        store.run_pipeline(take_pipeline(first, &mut all, together)).await
-                    }
+                    store.run_pipeline(take_pipeline(first, &mut all, together)).await
                 }
                 Err(failure) => return failure.reply(),
             };
@@ -368,31 +340,12 @@ const fn as_key_command(request: &Request) -> Option<&KeyCommand> {
     if let Request::Keys(command) = request { Some(command) } else { None }
 }
 
-/// Returns `first` and the next commands that the directory executes together with it. While the
-/// batch has fewer than `together` steps, commands on different keys may overtake each other,
-/// except for those on the key `marker`.
-fn take_batch(first: KeyCommand, rest: &mut Rest, together: usize, marker: Option<&Key>) -> Batch {
-    let mut batch = Batch::from_iter([first]);
-    loop {
-        let may_overtake = rest.len() > 1 && batch.step_count() < together;
-        let joins = |next: &Request| {
-            as_key_command(next).is_some_and(|next| {
-                let is_marker = next.keys().any(|key| Some(key) == marker);
-                batch.admits_in_order(next) || (may_overtake && !is_marker && batch.admits(next))
-            })
-        };
-        let Some(Request::Keys(next)) = rest.next_if(joins) else { return batch };
-        batch.push(next);
-    }
-}
-
 /// Returns `first` and the next reads, or the next writes, up to about `together` steps.
 fn take_pipeline(first: KeyCommand, rest: &mut Rest, together: usize) -> Vec<KeyCommand> {
-    let is_read = |command: &KeyCommand| command.class() == Class::Read;
-    let reads = is_read(&first);
+    let reads = first.is_read();
     let mut steps = first.steps.len();
     let mut commands = vec![first];
-    let joins = |next: &Request| as_key_command(next).is_some_and(|next| is_read(next) == reads);
+    let joins = |next: &Request| as_key_command(next).is_some_and(|next| next.is_read() == reads);
     while steps < together
         && let Some(Request::Keys(next)) = rest.next_if(joins)
     {

@@ -1,15 +1,7 @@
-//! Commands on keys, and the batches in which the directory executes them concurrently.
-//!
-//! Each change takes a round trip to the store, so a pipeline would be slow if every command waited
-//! for the previous one. However, a client may rely on the order, for example when it takes a lock
-//! and then reads, or writes and then releases. So only adjacent commands of the same [`Class`]
-//! form a batch. Within a batch, the steps on one key keep their order.
+//! Commands on keys, and how the results of their steps are combined into replies.
 
-use std::collections::BTreeMap;
-
-use super::plan::is_blind_write;
 use super::reply::{Failure, Reply};
-use super::step::{SetReply, Step, When};
+use super::step::Step;
 use crate::cache::op::Key;
 
 /// How the replies for the individual keys are combined into the reply to a command.
@@ -36,50 +28,10 @@ pub struct KeyCommand {
     pub gather: Gather,
 }
 
-/// A class of steps. In a pipeline, steps of different classes never overtake each other.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Class {
-    /// The step changes nothing.
-    Read,
-    /// The step stores a value or an expiry time, without a condition on the value.
-    Write,
-    /// The step deletes the key.
-    Delete,
-    /// A conditional `SET`, such as taking a lock, or a write that returns the previous value.
-    Conditional,
-    /// A script, which may release a lock.
-    Script,
-}
-
-impl Class {
-    fn from_step(step: &Step) -> Self {
-        match step {
-            Step::Get
-            | Step::Exists
-            | Step::Length
-            | Step::Type
-            | Step::Range(..)
-            | Step::TimeLeft(_)
-            | Step::EndTime(_) => Self::Read,
-            Step::Set(_, When::Always, _, SetReply::Status)
-            | Step::TooLong(_)
-            | Step::Add(_)
-            | Step::AddFloat(_)
-            | Step::Append(_)
-            | Step::Overwrite(..)
-            | Step::Expire(..)
-            | Step::Persist => Self::Write,
-            Step::Delete(_) | Step::Take => Self::Delete,
-            Step::Set(..) | Step::GetAndExpire(_) => Self::Conditional,
-            Step::Script(_) => Self::Script,
-        }
-    }
-}
-
 impl KeyCommand {
-    /// Returns the class of the command's first step.
-    pub fn class(&self) -> Class {
-        self.steps.first().map_or(Class::Read, |(_, step)| Class::from_step(step))
+    /// Returns whether the command changes no key. Its steps are all reads, or all writes.
+    pub fn is_read(&self) -> bool {
+        self.steps.first().is_none_or(|(_, step)| step.is_read())
     }
 
     /// Returns whether the command removes a value unconditionally.
@@ -94,7 +46,7 @@ impl KeyCommand {
     /// Always.
     pub fn result_for_failure(&self, failure: &Failure) -> Result<Reply, Failure> {
         let failure = failure.clone();
-        Err(if self.class() == Class::Read { failure.for_read_command() } else { failure })
+        Err(if self.is_read() { failure.for_read_command() } else { failure })
     }
 
     /// Returns the keys of the command.
@@ -103,95 +55,15 @@ impl KeyCommand {
     }
 }
 
-/// The steps of a batch on one key.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KeySteps {
-    /// The steps, in their order.
-    pub steps: Vec<Step>,
-    /// The index of each step among all steps of the batch.
-    pub places: Vec<usize>,
-}
-
-impl KeySteps {
-    /// Returns whether the steps should be merged into one change, because that is cheaper and
-    /// cannot conflict with a concurrent write.
-    pub fn should_merge_into_one_change(&self) -> bool {
-        let is_plain = |step: &Step| is_blind_write(step) || matches!(step, Step::Expire(..));
-        (self.steps.first().is_some_and(is_blind_write) && self.steps.iter().all(is_plain))
-            || self.steps.iter().all(|step| Class::from_step(step) == Class::Read)
-    }
-}
-
-/// Commands that are executed concurrently.
-#[derive(Debug, Default)]
-pub struct Batch {
-    keys: BTreeMap<Key, KeySteps>,
-    commands: Vec<(Gather, Class, usize)>,
-    steps: usize,
-    has_changes: bool,
-}
-
-/// The commands of a batch, waiting for the results of their steps.
+/// Commands that wait for the results of their steps.
 #[derive(Debug)]
-pub struct Pending(Vec<(Gather, Class, usize)>);
+pub struct Pending(Vec<Shape>);
 
-impl Batch {
-    /// Returns whether the batch has no commands.
-    pub fn is_empty(&self) -> bool {
-        self.commands.is_empty()
-    }
-
-    /// Returns the number of steps in the batch.
-    pub const fn step_count(&self) -> usize {
-        self.steps
-    }
-
-    /// Returns whether a pipelined command can join the batch instead of waiting for it.
-    pub fn admits(&self, command: &KeyCommand) -> bool {
-        self.commands.last().is_none_or(|(_, class, _)| *class == command.class())
-    }
-
-    /// Returns whether a command of a transaction can join the batch, given that changes must be
-    /// applied in order.
-    ///
-    /// An `EXPIRE` always joins the write of its key. Otherwise a failure between the two would
-    /// leave a key that never expires.
-    pub fn admits_in_order(&self, command: &KeyCommand) -> bool {
-        let joins = |(key, step): &(Key, Step)| {
-            self.keys.contains_key(key)
-                && (self.keys.len() == 1 || matches!(step, Step::Expire(..)))
-        };
-        self.is_empty()
-            || command.steps.iter().all(joins)
-            || (command.class() == Class::Read && !self.has_changes)
-    }
-
-    /// Adds a command.
-    pub fn push(&mut self, command: KeyCommand) {
-        self.has_changes |= command.class() != Class::Read;
-        self.commands.push((command.gather, command.class(), command.steps.len()));
-        for (key, step) in command.steps {
-            // Most keys have one step, but an empty `Vec` would allocate capacity for four.
-            let new = || KeySteps { steps: Vec::with_capacity(1), places: Vec::with_capacity(1) };
-            let of_key = self.keys.entry(key).or_insert_with(new);
-            of_key.steps.push(step);
-            of_key.places.push(self.steps);
-            self.steps += 1;
-        }
-    }
-
-    /// Splits the batch into the steps for each key, and the commands that wait for their results.
-    pub fn split(self) -> (BTreeMap<Key, KeySteps>, Pending) {
-        (self.keys, Pending(self.commands))
-    }
-}
-
-impl FromIterator<KeyCommand> for Batch {
-    fn from_iter<I: IntoIterator<Item = KeyCommand>>(commands: I) -> Self {
-        let mut batch = Self::default();
-        commands.into_iter().for_each(|command| batch.push(command));
-        batch
-    }
+#[derive(Debug, Clone, Copy)]
+struct Shape {
+    gather: Gather,
+    is_read: bool,
+    steps: usize,
 }
 
 impl Pending {
@@ -199,7 +71,8 @@ impl Pending {
     pub fn split(commands: impl IntoIterator<Item = KeyCommand>) -> (Vec<(Key, Step)>, Self) {
         let (mut steps, mut shapes) = (Vec::new(), Vec::new());
         for command in commands {
-            shapes.push((command.gather, command.class(), command.steps.len()));
+            let (gather, is_read) = (command.gather, command.is_read());
+            shapes.push(Shape { gather, is_read, steps: command.steps.len() });
             steps.extend(command.steps);
         }
         (steps, Self(shapes))
@@ -211,16 +84,13 @@ impl Pending {
         steps: impl IntoIterator<Item = Result<Reply, Failure>>,
     ) -> Vec<Result<Reply, Failure>> {
         let mut steps = steps.into_iter();
-        let of = |(gather, class, count)| {
-            combine_step_results(gather, class, steps.by_ref().take(count))
-        };
+        let of = |shape: Shape| combine_step_results(shape, steps.by_ref().take(shape.steps));
         self.0.into_iter().map(of).collect()
     }
 }
 
 fn combine_step_results(
-    gather: Gather,
-    class: Class,
+    Shape { gather, is_read, .. }: Shape,
     steps: impl Iterator<Item = Result<Reply, Failure>>,
 ) -> Result<Reply, Failure> {
     let mut replies = Vec::new();
@@ -236,7 +106,7 @@ fn combine_step_results(
         }
     }
     if let Some(failure) = failed {
-        let is_untouched = class == Class::Read || replies.is_empty();
+        let is_untouched = is_read || replies.is_empty();
         return Err(if is_untouched { failure } else { failure.mark_partially_applied() });
     }
     let ones = replies.iter().filter(|reply| **reply == Reply::Integer(1)).count();

@@ -4,14 +4,13 @@
 //! bytes ── frame ──▶ arguments ── request ──▶ steps on keys ── plan ──▶ an edit of each key ──▶ reply
 //! ```
 //! All that a command, a transaction or a script does to one key is a list of [`step::Step`]s, and
-//! [`plan`] turns the list into one edit. With [ordered writes](crate::cache::stream), the state
-//! machine does that for all keys at once. With the directory, the node reads the key and sends the
-//! edit on condition of the version that it has read.
+//! [`plan`] turns the list into one edit. The state machine does that for all keys of a
+//! [transaction](crate::cache::stream::Transaction) at once.
 //!
 //! - [`frame`]: commands in the stream of bytes; [`reply`]: replies, and the errors for faults.
 //! - [`table`]: the commands; [`request`], `key_commands`, [`client`]: their arguments.
 //! - [`keys`]: Redis keys as keys of the cache; [`glob`]: patterns.
-//! - [`step`], [`plan`]: one key; [`batch`]: which keys are changed concurrently.
+//! - [`step`], [`plan`]: one key; [`batch`]: commands on several keys.
 //! - [`script`]: the scripts that are known; [`sentinel`], [`info`]: how a node describes itself.
 
 pub mod batch;

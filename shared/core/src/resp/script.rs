@@ -11,7 +11,6 @@ mod words;
 use serde::{Deserialize, Serialize};
 
 pub use self::counter::Counter;
-pub(super) use self::counter::Increment;
 pub use self::known::{find_by_digest, recognise};
 use super::key_commands::parse_step;
 use super::number::{parse_integer_argument, saturating_i64};

@@ -37,7 +37,7 @@ impl End {
     }
 
     /// Returns the absolute expiry time, if the client has given one.
-    pub(super) const fn absolute_expiry_ms(self) -> Option<i64> {
+    const fn absolute_expiry_ms(self) -> Option<i64> {
         if let Self::At(at) = self { Some(at) } else { None }
     }
 }
@@ -225,7 +225,7 @@ impl Step {
 }
 
 impl SetReply {
-    pub(super) fn into_reply(self, is_set: bool, previous: Option<Bytes>) -> Reply {
+    fn into_reply(self, is_set: bool, previous: Option<Bytes>) -> Reply {
         match self {
             Self::Status if is_set => Reply::OK,
             Self::Status => Reply::Nil,

@@ -3,14 +3,14 @@
 
 use proptest::prelude::*;
 
-use super::batch::{Batch, KeyCommand};
+use super::batch::{KeyCommand, Pending};
 use super::frame::{ARGUMENT_MAX, Decoder, Frame};
 use super::key_commands::parse_key_command;
-use super::plan::{Held, plan_after_read, plan_without_read};
+use super::plan::{Held, plan_after_read, plan_for_unwatched_key, stale_value_cleanup};
 use super::reply::{Failure, Reply};
 use super::script::{Meaning, Script, ScriptCall, Word, recognise};
 use super::sentinel::is_neighbour;
-use super::step::Step;
+use super::step::{Step, When};
 use super::table::is_redis;
 use super::{glob, keys, number};
 use crate::cache::edit::EditKind;
@@ -23,38 +23,41 @@ fn command(line: &str) -> KeyCommand {
     parse_key_command(words[0], &arguments, 0, 0).unwrap()
 }
 
-fn batch(lines: &[&str]) -> Batch {
-    let mut batch = Batch::default();
-    for line in lines {
-        batch.push(command(line));
-    }
-    batch
+fn steps(lines: &[&str]) -> Vec<Step> {
+    lines.iter().flat_map(|line| command(line).steps).map(|(_, step)| step).collect()
 }
 
 #[test]
-fn pipeline_batch_admits_only_commands_of_the_same_class() {
-    assert!(batch(&["set a 1"]).admits(&command("incr b")));
-    for (first, then) in [("set lock 1 nx", "get a"), ("set a 1", "del lock"), ("get a", "set b 1")]
-    {
-        assert!(!batch(&[first]).admits(&command(then)), "{first}, {then}");
-    }
-}
-
-#[test]
-fn transaction_sets_a_value_and_its_ttl_in_one_write() {
-    assert!(!batch(&["set a 1"]).admits_in_order(&command("set b 1")));
-    assert!(!batch(&["mset a 1 b 1"]).admits_in_order(&command("set a 2")));
-    assert!(batch(&["mset a 1 b 1"]).admits_in_order(&command("expire a 5")));
-    let (mut keys, _) = batch(&["mset a 1 b 1", "expire a 5"]).split();
-    let edit = plan_without_read(&keys.pop_first().unwrap().1.steps, 0).unwrap().edit.unwrap();
+fn plan_depends_on_the_version_unless_it_begins_by_overwriting_an_unwatched_key() {
+    let held = || Held { value: Some(Value::default()), version: 7, ..Held::default() };
+    let overwrite = steps(&["set a 1", "expire a 5"]);
+    let edit = plan_for_unwatched_key(&overwrite, held(), 0).edit.unwrap();
     assert_eq!((edit.condition, edit.expiry), (Condition::Always, Expiry::After(5_000)));
+    let watched = plan_after_read(&overwrite, held(), 0).edit.unwrap();
+    assert_eq!(watched.condition, Condition::Version(7));
+    let append = steps(&["append a 1", "pexpireat a 900"]);
+    let edit = plan_for_unwatched_key(&append, held(), 100).edit.unwrap();
+    assert_eq!((edit.condition, edit.expiry), (Condition::Version(7), Expiry::At(900)));
+}
+
+#[test]
+fn failed_steps_remove_only_a_value_that_they_have_outdated() {
+    let down = Failure::Unavailable("why".to_owned());
+    let cleanup = |lines: &[&str], failure| stale_value_cleanup(&steps(lines), failure);
+    assert_eq!(cleanup(&["set a 1"], None), None);
+    assert_eq!(cleanup(&["append a 1"], Some(&down)), None);
+    assert_eq!(cleanup(&["set a 1"], Some(&Failure::Contended)), None);
+    assert_eq!(cleanup(&["set a 1"], Some(&Failure::Full)), Some(Step::TooLong(0)));
+    assert_eq!(cleanup(&["del a", "set a 1"], Some(&down)), Some(Step::TooLong(0)));
+    assert_eq!(cleanup(&["set a 1", "del a"], Some(&down)), Some(Step::Delete(When::Always)));
 }
 
 #[test]
 fn partly_applied_command_reports_an_unknown_outcome() {
     let down = || Err(Failure::Unavailable("why".to_owned()));
-    let result =
-        |line, steps: [_; 2]| batch(&[line]).split().1.results(steps).remove(0).unwrap_err();
+    let result = |line, steps: [_; 2]| {
+        Pending::split([command(line)]).1.results(steps).remove(0).unwrap_err()
+    };
     assert!(matches!(result("mset a 1 b 1", [down(), Ok(Reply::OK)]), Failure::Unknown(_)));
     assert!(matches!(result("mset a 1 b 1", [down(), down()]), Failure::Unavailable(_)));
     assert!(matches!(result("mget a b", [Ok(Reply::Nil), down()]), Failure::Unavailable(_)));

@@ -83,25 +83,19 @@ pub(crate) async fn the_cache_is_full(cell: &Cell<'_>) {
     }
     driver.send_step(&format!("MSET first small c {large}"));
     driver.expect("failed").await;
-    refuse_transaction(cell, &driver, &format!("multi SET second small ; SET c {large}")).await;
+    refuse_transaction(&driver, &format!("multi SET second small ; SET c {large}")).await;
     assert_eq!(run_command(&driver, "MGET second a").await, "small nil");
     assert_eq!(cell.observer.value("b").await.map(|value| value.len()), Some(400_000));
 }
 
 /// Sends writes that do not fit, and then the same writes together with a delete that makes room.
-async fn refuse_transaction(cell: &Cell<'_>, driver: &Driver, writes: &str) {
+async fn refuse_transaction(driver: &Driver, writes: &str) {
     let with_delete = format!("{writes} ; DEL a");
-    if cell.scenario.on_redis {
-        // A transaction is atomic for one key only, and reports what became of each.
-        assert_eq!(run_command(driver, &with_delete).await, "True failed:none 1");
-        assert_eq!(run_command(driver, "MGET c d").await, "nil nil");
-    } else {
-        // A transaction is refused as a whole, and it may use the room that it frees.
-        driver.send_step(writes);
-        driver.expect("failed none OutOfMemoryError").await;
-        assert_eq!(run_command(driver, "MGET first second c d").await, "nil nil nil nil");
-        assert_eq!(run_command(driver, &with_delete).await, "True True 1");
-    }
+    // A transaction is refused as a whole, and it may use the room that it frees.
+    driver.send_step(writes);
+    driver.expect("failed none OutOfMemoryError").await;
+    assert_eq!(run_command(driver, "MGET first second c d").await, "nil nil nil nil");
+    assert_eq!(run_command(driver, &with_delete).await, "True True 1");
 }
 
 pub(crate) async fn all_nodes_refuse(cell: &Cell<'_>) {
@@ -143,7 +137,7 @@ pub(crate) async fn a_node_fails(cell: &Cell<'_>) {
     let waiters = waiters.await;
     let callers = for_each_node(async |at| {
         let driver = start_command_driver(cell, options_with_first_node(at)).await;
-        // Make the driver's node cache copies of the keys, which must later be revoked.
+        // Read the keys first, so that a node that kept these results would be caught below.
         run_command(&driver, &format!("burst {KEYS} GET {}-#", name("call", (at + 1) % 3))).await;
         driver
     });
@@ -253,7 +247,7 @@ pub(crate) async fn a_holder_is_paused(cell: &Cell<'_>) {
     driver.expect("lost").await;
 }
 
-/// The holder's node has a cached copy of the token, and does not learn of the next holder.
+/// The holder's node has the token in its replica, and does not learn of the next holder.
 pub(crate) async fn the_node_of_a_holder_is_cut_off(cell: &Cell<'_>) {
     let driver = cell.start_with(&["hold", cell.name, LONG, "0"], ONCE).await;
     driver.expect("held").await;

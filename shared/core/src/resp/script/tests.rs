@@ -1,9 +1,9 @@
 use super::counter::{Counter, Start};
 use super::{Meaning, Script, ScriptCall, recognise};
-use crate::cache::edit::{Edit, EditKind};
+use crate::cache::edit::EditKind;
 use crate::cache::item::Expiry;
-use crate::cache::op::{Condition, Outcome, Value};
-use crate::resp::plan::{Held, Plan, plan_after_read, plan_for_unwatched_key, plan_without_read};
+use crate::cache::op::{Condition, Value};
+use crate::resp::plan::{Held, Plan, plan_after_read};
 use crate::resp::reply::Reply;
 use crate::resp::step::Step;
 
@@ -25,12 +25,8 @@ fn existing_key(text: &str, ttl_ms: Option<u64>) -> Held {
     Held { value: Some(value(text)), version: 7, ttl_ms, ..Held::default() }
 }
 
-fn increment(by: i64, expiry: Expiry) -> Edit {
-    Edit { expiry, ..Edit::new(EditKind::Increment(by)) }
-}
-
-fn reply(plan: Plan, outcome: Outcome) -> Reply {
-    plan.replies(Some(outcome)).unwrap().unwrap().remove(0)
+fn reply(plan: Plan) -> Reply {
+    plan.replies().unwrap().remove(0)
 }
 
 fn pair(sum: i64, left: i64) -> Reply {
@@ -38,49 +34,35 @@ fn pair(sum: i64, left: i64) -> Reply {
 }
 
 #[test]
-fn a_counter_that_returns_its_sum_needs_no_read() {
-    for (counter, arguments, edit) in [
-        (Counter::LIMITS, "60 2", increment(2, Expiry::AfterIfNone(60_000))),
-        (Counter::CASHEWS, "1 60", increment(1, Expiry::AfterIfNone(60))),
-        (Counter::CASHEWS, "2 60", increment(2, Expiry::Kept)),
+fn counter_starts_its_window_only_when_its_script_does() {
+    let cashews = Meaning::Count(Counter::CASHEWS);
+    let running = || existing_key("4", Some(500));
+    for (meaning, arguments, read, expiry, answer) in [
+        (LIMITS, "60 2", Held::default(), Expiry::After(60_000), Reply::Integer(2)),
+        (LIMITS, "60 2", running(), Expiry::Kept, Reply::Integer(6)),
+        (cashews, "1 60", Held::default(), Expiry::After(60), Reply::Integer(1)),
+        (cashews, "2 60", Held::default(), Expiry::Never, Reply::Integer(2)),
+        (FLEXIBLE, "2 60", Held::default(), Expiry::After(60_000), pair(2, 60_000)),
+        (FLEXIBLE, "2 60", running(), Expiry::Kept, pair(6, 500)),
+        (EXPRESS, "1 900", running(), Expiry::After(900), pair(5, 900)),
     ] {
-        let plan = plan_without_read(&call(Meaning::Count(counter), arguments), 0).unwrap();
-        assert_eq!(plan.edit, Some(edit));
-        assert_eq!(reply(plan.clone(), Outcome::NotANumber), Reply::not_an_integer());
-        assert_eq!(reply(plan, Outcome::Number(9)), Reply::Integer(9));
-    }
-    for arguments in ["0 1", "-1 1", "soon 1", "60 one", "60", "9223372036854775807 1"] {
-        assert_eq!(plan_without_read(&call(LIMITS, arguments), 0), None, "{arguments}");
+        let plan = plan_after_read(&call(meaning, arguments), read, 0);
+        let changed = plan.edit.as_ref().map(|edit| edit.expiry);
+        assert_eq!((changed, reply(plan)), (Some(expiry), answer), "{meaning:?} {arguments}");
     }
 }
 
 #[test]
-fn counter_that_returns_its_ttl_is_incremented_without_a_version_check() {
-    let steps = call(FLEXIBLE, "2 60");
-    assert_eq!(plan_without_read(&steps, 0), None);
-    for (read, sum, left) in [
-        (Held::default(), 8, 60_000),
-        (existing_key("4", Some(500)), 8, 500),
-        (existing_key("4", Some(500)), 2, 60_000),
-        (existing_key("0", Some(500)), 2, 500),
-    ] {
-        let plan = plan_for_unwatched_key(&steps, read, 0);
-        assert_eq!(plan.edit, Some(increment(2, Expiry::AfterIfNone(60_000))));
-        assert_eq!(reply(plan, Outcome::Number(sum)), pair(sum, left));
+fn counter_with_an_invalid_argument_changes_nothing() {
+    for arguments in ["soon 1", "60 one", "60", "9223372036854775807 1"] {
+        let plan = plan_after_read(&call(LIMITS, arguments), Held::default(), 0);
+        assert_eq!(plan.edit, None, "{arguments}");
+        assert!(matches!(reply(plan), Reply::Error(_)), "{arguments}");
     }
-    let renewed = plan_for_unwatched_key(&call(EXPRESS, "1 900"), existing_key("4", Some(500)), 0);
-    assert_eq!(renewed.edit, Some(increment(1, Expiry::After(900))));
-    assert_eq!(reply(renewed, Outcome::Number(5)), pair(5, 900));
-
-    let endless =
-        plan_for_unwatched_key(&[Step::Add(2), Step::TimeLeft(1)], existing_key("4", None), 0);
-    assert_eq!(endless.edit, Some(increment(2, Expiry::Kept)));
-    let replies = endless.replies(Some(Outcome::Number(8))).unwrap().unwrap();
-    assert_eq!(Reply::Array(replies), pair(8, -1));
 }
 
 #[test]
-fn watched_counter_keeps_its_version_check_and_is_not_stored_as_a_lock() {
+fn counter_keeps_its_version_check_and_is_not_stored_as_a_lock() {
     for steps in [call(FLEXIBLE, "1 60"), call(EXPRESS, "0 60000"), call(LIMITS, "60 1")] {
         let edit = plan_after_read(&steps, existing_key("4", Some(500)), 0).edit.unwrap();
         assert_eq!((edit.condition, edit.expiry), (Condition::Version(7), Expiry::Kept));
@@ -92,8 +74,8 @@ fn watched_counter_keeps_its_version_check_and_is_not_stored_as_a_lock() {
 #[test]
 fn counter_without_a_ttl_is_reset_only_by_scripts_that_do_so() {
     for (steps, sum) in [(call(EXPRESS, "0 60000"), 1), (call(FLEXIBLE, "1 60"), 0)] {
-        let plan = plan_for_unwatched_key(&steps, existing_key("-1", None), 0);
-        assert_eq!(reply(plan, Outcome::Set), pair(sum, 60_000));
+        let plan = plan_after_read(&steps, existing_key("-1", None), 0);
+        assert_eq!(reply(plan), pair(sum, 60_000));
     }
 }
 
@@ -103,20 +85,20 @@ fn redis_manual_counter_is_recognised_with_any_name_and_window() {
                 if n == 1 then redis.call('EXPIRE', KEYS[1], 30) end return n";
     let run = |text: String| {
         let Script::OnKey(meaning) = recognise(text.as_bytes())? else { return None };
-        let plan = plan_without_read(&call(meaning, "5"), 0).unwrap();
-        Some((plan.edit.clone().unwrap().expiry, reply(plan, Outcome::Number(3))))
+        let plan = plan_after_read(&call(meaning, "5"), Held::default(), 0);
+        Some((plan.edit.clone().unwrap().expiry, reply(plan)))
     };
     for (from, to, ms, reply) in [
-        ("local n", "local n n", 30_000, Reply::Integer(3)),
-        ("if n", "if tonumber(n)", 30_000, Reply::Integer(3)),
-        ("30", "ARGV[1]", 5_000, Reply::Integer(3)),
-        ("EXPIRE", "PEXPIRE", 30, Reply::Integer(3)),
+        ("local n", "local n n", 30_000, Reply::Integer(1)),
+        ("if n", "if tonumber(n)", 30_000, Reply::Integer(1)),
+        ("30", "ARGV[1]", 5_000, Reply::Integer(1)),
+        ("EXPIRE", "PEXPIRE", 30, Reply::Integer(1)),
         ("return n", "", 30_000, Reply::Nil),
     ] {
-        assert_eq!(run(text.replace(from, to)), Some((Expiry::AfterIfNone(ms), reply)), "{to}");
+        assert_eq!(run(text.replace(from, to)), Some((Expiry::After(ms), reply)), "{to}");
     }
     let always = text.replace("if n == 1 then", "").replace("end", "");
-    assert_eq!(run(always), Some((Expiry::After(30_000), Reply::Integer(3))));
+    assert_eq!(run(always), Some((Expiry::After(30_000), Reply::Integer(1))));
     for (from, to) in [
         ("== 1", "== 2"),
         ("if n", "if m"),
@@ -153,6 +135,6 @@ fn a_lock_is_taken_if_missing_and_renewed_only_by_its_owner() {
     ] {
         let plan = plan_after_read(&call(meaning, arguments), read, 0);
         let edit = plan.edit.clone().map(|edit| (edit.kind, edit.expiry));
-        assert_eq!((edit, reply(plan, Outcome::Set)), (change, answer), "{meaning:?} {arguments}");
+        assert_eq!((edit, reply(plan)), (change, answer), "{meaning:?} {arguments}");
     }
 }
