@@ -14,7 +14,7 @@ use crate::scenario::Fault;
 /// than the time for which a node tries a command.
 const ONCE: Options = Options { timeout: Some(25), first: 0, alone: true, secret: None };
 
-/// Number of keys, enough that each node is the home of some.
+/// Number of keys that a driver writes concurrently.
 const KEYS: usize = 12;
 
 async fn start_command_driver(cell: &Cell<'_>, options: Options) -> Driver {
@@ -48,7 +48,7 @@ async fn check_and_release(cell: &Cell<'_>, driver: &Driver, lock: &str, token: 
 pub(crate) async fn changes_are_in_doubt(cell: &Cell<'_>) {
     let driver = start_command_driver(cell, ONCE).await;
     // These first writes open the client's connections, and the connections from its node to the
-    // keys' home nodes.
+    // leader.
     let mut replies = set_many(&driver, "before").await;
     cell.at_barrier(async |world| world.inject_fault()).await;
     replies.extend(set_many(&driver, "early").await);
