@@ -30,13 +30,9 @@ async fn main() -> ExitCode {
     println!("|---|---|---|---|---|---|---|");
     let mut faults = 0;
     let mut memory = Vec::new();
-    for (role, on_redis) in [
-        (Role::Lock, false),
-        (Role::Queue, false),
-        (Role::Queue, true),
-        (Role::Cache, false),
-        (Role::Cache, true),
-    ] {
+    for (role, on_redis) in
+        [(Role::Lock, false), (Role::Queue, false), (Role::Queue, true), (Role::Cache, false)]
+    {
         if only.is_some_and(|only| only != role) {
             continue;
         }

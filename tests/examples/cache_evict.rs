@@ -24,21 +24,15 @@ const CLIENTS: u32 = 64;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    for on_redis in [false, true] {
-        match std::env::args().nth(1).as_deref() {
-            Some("hits") => {
-                measure_hit_rate(on_redis, 0.8).await;
-                measure_hit_rate(on_redis, 1.0).await;
-            }
-            Some("churn") => measure_churn(on_redis).await,
-            Some("tags") => measure_tag_memory(on_redis).await,
-            _ => panic!("usage: cache_evict hits | churn | tags"),
+    match std::env::args().nth(1).as_deref() {
+        Some("hits") => {
+            measure_hit_rate(0.8).await;
+            measure_hit_rate(1.0).await;
         }
+        Some("churn") => measure_churn().await,
+        Some("tags") => measure_tag_memory().await,
+        _ => panic!("usage: cache_evict hits | churn | tags"),
     }
-}
-
-const fn store_name(on_redis: bool) -> &'static str {
-    if on_redis { "redis" } else { "raft" }
 }
 
 fn to_f64(count: impl TryInto<u32>) -> f64 {
@@ -66,9 +60,8 @@ fn generate_trace(skew: f64) -> Vec<String> {
 
 /// Compares the cache-aside hit rate of three nodes with that of an `allkeys-lfu` Redis that holds
 /// the same number of keys.
-async fn measure_hit_rate(on_redis: bool, skew: f64) {
-    let limit = if on_redis { "5MiB" } else { "2500KiB" };
-    let nodes = Nodes::start(on_redis, false, &format!("CACHE_MEMORY_BYTES={limit}\n")).await;
+async fn measure_hit_rate(skew: f64) {
+    let nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=2500KiB\n").await;
     let caches = [0, 1, 2].map(|node| nodes.client(node));
     let trace = generate_trace(skew);
     let mut hits = 0;
@@ -88,8 +81,7 @@ async fn measure_hit_rate(on_redis: bool, skew: f64) {
     let (peer_hits, peer_keys) = replay_on_redis_lfu(&trace, keys).await;
     let percent = |hits: usize| to_f64(hits) * 200.0 / to_f64(READS);
     println!(
-        "hits     {:5} Zipf {skew:.1} with scans: dsync {:.1} % with {keys:.0} keys, Redis allkeys-lfu {:.1} % with {peer_keys:.0}",
-        store_name(on_redis),
+        "hits     Zipf {skew:.1} with scans: dsync {:.1} % with {keys:.0} keys, Redis allkeys-lfu {:.1} % with {peer_keys:.0}",
         percent(hits),
         percent(peer_hits)
     );
@@ -133,17 +125,8 @@ fn peak_mib(pid: u32) -> f64 {
     line.trim().trim_end_matches(" kB").parse::<f64>().expect("a number") / 1_024.0
 }
 
-/// Returns the peak resident memory of the store in MiB: that of Redis if it is used, otherwise
-/// that of the largest node.
+/// Returns the peak resident memory of the largest node, in MiB.
 fn store_mib(nodes: &Nodes) -> f64 {
-    let Some(redis) = &nodes.redis else { return nodes_mib(nodes) };
-    let mut info = redis::cmd("INFO");
-    let info: String = info.arg("server").query(&mut redis.connection()).expect("it is there");
-    let pid = info.lines().find_map(|line| line.strip_prefix("process_id:")?.parse().ok());
-    peak_mib(pid.expect("it is told"))
-}
-
-fn nodes_mib(nodes: &Nodes) -> f64 {
     let pids = nodes.cluster.nodes.iter().map(|node| node.pid().expect("it runs"));
     pids.map(peak_mib).fold(0.0, f64::max)
 }
@@ -168,10 +151,10 @@ async fn write_keys(
 }
 
 /// Measures the write rate and memory growth while ten times the store's capacity is written.
-async fn measure_churn(on_redis: bool) {
+async fn measure_churn() {
     const MIB: u32 = 64;
     let lines = format!("CACHE_MEMORY_BYTES={MIB}MiB\n");
-    let nodes = Nodes::start(on_redis, false, &lines).await;
+    let nodes = Nodes::start(false, false, &lines).await;
     let idle = store_mib(&nodes);
     let next = AtomicU32::new(0);
     let value = |_| Set::new(vec![0; 2_000]);
@@ -181,7 +164,7 @@ async fn measure_churn(on_redis: bool) {
     write_keys(&nodes, (&next, fit), value).await;
     // Alternate with a baseline store of the same capacity in which keys are only overwritten. It
     // evicts nothing, but has a similar log and similar snapshots.
-    let roomy = Nodes::start(on_redis, false, &lines).await;
+    let roomy = Nodes::start(false, false, &lines).await;
     let replace = async || write_keys(&roomy, (&AtomicU32::new(0), fit * 8 / 10), value).await;
     replace().await;
     let (mut full, mut with_room) = (Vec::new(), Vec::new());
@@ -195,18 +178,16 @@ async fn measure_churn(on_redis: bool) {
     });
     let grown = store_mib(&nodes) - idle;
     println!(
-        "churn    {:5} sets when full {:.2}x of those with room ({full:.0} and {with_room:.0}/s); the store has grown by {grown:.0} MiB at most, {:.2}x of its limit",
-        store_name(on_redis),
+        "churn    sets when full {:.2}x of those with room ({full:.0} and {with_room:.0}/s); the store has grown by {grown:.0} MiB at most, {:.2}x of its limit",
         full / with_room,
         grown / f64::from(MIB)
     );
 }
 
-/// Compares accounted and resident memory for keys that each have 16 unique tags. With Redis, also
-/// measures the nodes' copies after each node has read all keys.
-async fn measure_tag_memory(on_redis: bool) {
+/// Compares accounted and resident memory for keys that each have 16 unique tags.
+async fn measure_tag_memory() {
     const COUNT: u32 = 50_000;
-    let nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1GiB\nCACHE_BYTES=1GiB\n").await;
+    let nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=1GiB\n").await;
     let idle = store_mib(&nodes);
     let tagged = |number| {
         let tag = |set: Set, tag| set.tag(&format!("{number}-{tag}")).expect("a good tag");
@@ -217,17 +198,5 @@ async fn measure_tag_memory(on_redis: bool) {
     let counted =
         mib(nodes.test_client_for_any_node().usage().await.expect("it has a usage").size.bytes);
     let grown = store_mib(&nodes) - idle;
-    println!(
-        "tags     {:5} store: {counted:.0} MiB counted, {grown:.0} MiB resident",
-        store_name(on_redis)
-    );
-    if on_redis {
-        let keys: Vec<String> = (0..COUNT).map(|number| format!("user:{number:08}")).collect();
-        let idle = nodes_mib(&nodes);
-        for node in 0..3 {
-            nodes.client(node).get_many(&keys).await.expect("they are read");
-        }
-        let counted = mib(nodes.client(0).stats().await.expect("it has statistics").bytes);
-        println!("copies   {counted:.0} MiB counted, {:.0} MiB resident", nodes_mib(&nodes) - idle);
-    }
+    println!("tags     store: {counted:.0} MiB counted, {grown:.0} MiB resident",);
 }

@@ -16,7 +16,7 @@ simulate() {
 
 losses() {
   nextest --release --workspace --test small_disks
-  DSYNC_QUEUE_SEEDS=960 DSYNC_DIRTY_KEYS=20000 system_tests -E 'test(/^redis_model::however_few/) | test(/^losses::planned_stops/)'
+  DSYNC_QUEUE_SEEDS=960 system_tests -E 'test(/^redis_model::however_few/)'
   BENCH_PROFILE=release tests/bench served
 }
 
@@ -125,7 +125,7 @@ part() {
   case $1 in
     api) tests/suites/api; tests/suites/packaging/installed --whole ;;
     promises) DSYNC_QUEUE_SEEDS=1000 system_tests -E 'binary(=queue) & test(/^promises::/)' ;;
-    seldom) system_tests --lib -E "($seldom) | $large_models" ;;
+    seldom) system_tests -E "$seldom" ;;
     mutants) tests/suites/mutants/run ;;
     redis7 | valkey | redis8) with_server "$1" ;;
     releases) suite upgrade/releases --all ;;

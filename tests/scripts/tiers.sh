@@ -13,10 +13,7 @@ mapfile -t system_programs < <(programs_in tests/tests | grep -Evx 'sim|docker_.
 unit_targets=(--lib --bin dsctl "${core_programs[@]/#/--test=}")
 
 # Exhaustive searches, which take longer than all other unit tests together.
-models='package(dsync-core) & test(/^(cache::(model|membership|readers::model|stream::model)_tests|ratios|speed)::/)'
-# These have the most states, and are for --long alone.
-large_models='test(/::recent_items_with_(a_view_change|an_expired_owner)/)
-  | test(/::two_homes::(a_home_that_crashes_with_its_lines|leases_that_end_and_come_back)$/)'
+models='package(dsync-core) & test(/^(cache::(readers|stream)::model_tests|speed)::/)'
 
 # The basic tier, by test program. Its tests must need neither root nor anything in requirements.sh.
 declare -A basic_tests=(
@@ -27,7 +24,7 @@ declare -A basic_tests=(
   [process]='test(/^(cli::(scripting|cache_cli|user_text)|queue::queue_cli|http::(cache|queues))::/)
     | test(/^(node::all_roles::one_port|raft::restart::five_hundred|http::locks::a_lock_is_held|security::closed::strangers)/)'
   [queue_conformance]='test(/::(one_id_is_one_job|a_dead_consumers_job|priorities_and|dead_after_the_last_attempt|all_bytes)/)'
-  [cache]='test(/^nodes::a_(home_ends|value_goes)/)'
+  [cache]='test(/^nodes::a_(leader_ends|value_goes)/)'
   [resp]='test(/^scans::/)'
   [doctor]='test(/^(habits::|lock::(nothing_runs|stopped_nodes|a_wrong_port)|redis::a_redis_with_a_password)/)'
 )
@@ -39,16 +36,17 @@ for program in "${!basic_tests[@]}"; do
 done
 
 # The tests of the Redis store: standalone, with Sentinel and as a Cluster. The slow ones are for --long alone.
-store='binary(/^(cache|doctor|process|queue|queue_conformance)$/) & test(/redis/) - test(/^generated::/)'
-slow='binary(=process) | (test(/^(chaos|losses|redis|redis_model)::/) - binary(=doctor))'
+store='binary(/^(cache|doctor|process|queue|queue_conformance)$/) & test(/redis|^import::/) - test(/^generated::|::seldom_/)'
+slow='binary(=process) | (test(/^(redis|redis_model)::/) - binary(=doctor))'
 
 # Slow tests that have a quicker sibling in --rest. They are for --long alone. Each is a pattern for the start of a name.
 seldom_tests=(
   '(admission::floods::seldom|node::busy|http::quick|redis_topologies)::'
+  'import::(.*::)?seldom_'
   'admission::floods::values_by_the_redis_protocol'
   '.*::a_prefix_token_sees_only_its_own_skipped'
   # The same test runs on Raft.
-  '(http::(sqs|frozen)|libraries|chaos|eviction|losses|removals|stalls|times|work)::.*_on_redis$'
+  '(http::(sqs|frozen)|work)::.*_on_redis$'
   'queue::full::.*::on_redis$'
   'raft::released::.*_in_redis_'
   'promises::a_full_redis_recovers'
@@ -56,7 +54,6 @@ seldom_tests=(
   'redis_model::(random_commands_|however_few)'
   'chaos::with_evictions'
   'redis::(nodes_and_redis_die_in_turn|three_nodes_become_six)'
-  'lost_answers::(a_node_with_write_back_resends|a_short_lived_write)'
   'raft::replicas::a_(cache|queue)_node_with_another_state'
   'raft::slow_disks::(a_slow_follower_|holders_keep|nobody_competes|a_token_is_created|a_leader_is_replaced_although_all)'
   'rule_05::.*::(haproxy|cutting_nginx)$'
@@ -69,5 +66,5 @@ seldom_tests=(
 seldom="package(dsync-tests) & test(/^($(IFS='|' && echo "${seldom_tests[*]}"))/)"
 
 # The simulations of --rest: the usual faults of each role. --long has all of them.
-simulations='test(/^(deployment|queue|recovery_time)::/) | test(::members_change_) | test(/^lock::(the_first_seeds|with_bad_links)/)
-  | test(/^cache::(three_nodes|with_a_store|with_hang_ups|with_write_back_planned)/)'
+simulations='test(/^(cut_link|deployment|queue|recovery_time)::/) | test(::members_change_) | test(/^lock::(the_first_seeds|with_bad_links)/)
+  | test(/^cache::(three_nodes|with_a_store|with_hang_ups|with_planned_stops)/)'

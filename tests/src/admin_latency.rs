@@ -72,10 +72,9 @@ const QUEUE: [&str; 13] = [
     "queue purge big --confirm big",
     "queue delete big --confirm big",
 ];
-const CACHE: [&str; 8] = [
+const CACHE: [&str; 7] = [
     "cache stats",
     "cache view",
-    "cache lost",
     "cache inspect big/0/0",
     "cache keys -n 100000",
     "cache keys --tag none",
@@ -131,8 +130,7 @@ impl LatencyRig {
             cluster.wait_for_leader().await;
         }
         let served = Self { role, cluster, redis, lasts, sessions: Vec::new() };
-        // Warm up, so that opening connections and files and forming the first cache view are not
-        // measured.
+        // Warm up, so that opening connections and files is not measured.
         let first = async || served.measure_during(None).await.refused.is_empty().then_some(());
         served.cluster.wait_until("small writes", first).await;
         served

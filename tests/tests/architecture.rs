@@ -92,8 +92,7 @@ const OWNERS: [Owner; 10] = [
             "cli/src/output",
             "daemon/src/app/report.rs",
             "daemon/src/telemetry/logging.rs",
-            // These do not ship. They print what the model checker explored, and benchmark results.
-            "shared/core/src/cache/model_tests",
+            // These do not ship. They print benchmark results.
             "shared/core/examples",
         ],
     },
@@ -147,8 +146,6 @@ const OWNERS: [Owner; 10] = [
             "daemon/src/raft/storage/snapshot",
             "daemon/src/raft/storage/identity",
             "daemon/src/raft/storage/fs",
-            // The journal of a cache node's changes that are not in the backing store yet.
-            "daemon/src/roles/cache/directory/local/journal",
             // The generated name for NODE_ID=auto, and the files of a dev cluster.
             "daemon/src/app/config.rs",
             "daemon/src/app/dev.rs",

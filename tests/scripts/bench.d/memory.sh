@@ -34,7 +34,7 @@ memory_of_an_empty_queue() {
 
 memory_of_a_full_cache() {
   local kinds=() empty
-  CACHE_MEMORY_BYTES=64MiB CACHE_BYTES=1MiB start_kind full cache 1890
+  CACHE_MEMORY_BYTES=64MiB start_kind full cache 1890
   until_ok "$target/dsctl" cache set warm up
   empty=$(of_node status VmRSS)
   "$target/dsctl" bench cache --reads 0 --size 2000 --keys 300000 --duration "$((seconds * 2))s" >/dev/null

@@ -25,7 +25,7 @@ resp_fill() {
   resp_key_names | sed "s/\$/ $(printf "%0${resp_value_bytes}d" 0)/" | xargs -n 200 redis-cli -p "$1" mset >/dev/null
 }
 
-# redis-benchmark would count misses as well. Reading the keys also gives a node its lines.
+# redis-benchmark would count misses as well.
 resp_all_hit() {
   local port found
   for port in "$@"; do
@@ -123,19 +123,19 @@ resp_hits() {
 section_resp() {
   need redis-server redis-server
   need redis-benchmark redis-tools
-  # start_cache sees these, so that the nodes of the section `cache` keep their own files and their own Redis.
-  local work=$work/resp peer_port=$peer_port cache_raft cache_redis
+  # start_cache sees these, so that the nodes of the section `cache` keep their own files.
+  local work=$work/resp cache_nodes
   local earlier=${#pids[@]} first raft_nodes kinds
   local -A ports processes
   mkdir "$work"
   first=$(resp_ports)
   resp_start_redis "$first"
   ports[redis]=$first processes[redis]=${pids[-1]}
-  start_cache raft $((first / 10))
+  start_cache $((first / 10))
   raft_nodes=("${pids[@]: -3}")
   ports[node]=$((first + 1)) processes[node]=${raft_nodes[0]}
-  # A set is the work of all nodes and of their store.
-  ports[on-raft]=${ports[node]} processes[on-raft]=${raft_nodes[*]}
+  # A set is the work of all nodes.
+  ports[all-nodes]=${ports[node]} processes[all-nodes]=${raft_nodes[*]}
 
   resp_fill "$first"
   resp_fill "${ports[node]}"
@@ -143,14 +143,9 @@ section_resp() {
   resp_hits
   resp_all_hit $(seq "$first" $((first + 3)))
 
-  first=$(resp_ports)
-  peer_port=$first
-  resp_start_redis "$peer_port"
-  start_cache redis $((first / 10))
-  ports[on-redis]=$((first + 1)) processes[on-redis]=${pids[*]: -4}
-  resp_compare 'on-raft on-redis' "${seconds}s" -t set -r 100000 -c 64
-  resp_compare 'on-raft on-redis' "${seconds}s" -t incr -c 64
-  resp_compare 'on-raft on-redis' "${seconds}s" -r 1000000000 -c 64 get absent:__rand_int__
+  resp_compare all-nodes "${seconds}s" -t set -r 100000 -c 64
+  resp_compare all-nodes "${seconds}s" -t incr -c 64
+  resp_compare all-nodes "${seconds}s" -r 1000000000 -c 64 get absent:__rand_int__
   kinds=("${pids[@]:earlier}")
   stop_kinds
   pids=("${pids[@]:0:earlier}")

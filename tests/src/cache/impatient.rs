@@ -1,5 +1,4 @@
-//! A cache test client that disconnects early, invalidates keys, and sends bursts of writes that a
-//! node merges.
+//! A cache test client that disconnects early, invalidates keys, and sends bursts of writes.
 
 use std::time::Duration;
 

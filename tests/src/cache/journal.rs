@@ -250,14 +250,7 @@ impl Journal {
 
     /// Returns all linearizability violations.
     pub fn violations(&self) -> Vec<String> {
-        self.violations_of(|_| true)
-    }
-
-    /// Returns the linearizability violations of the keys that satisfy `of`.
-    pub fn violations_of(&self, of: impl Fn(&str) -> bool) -> Vec<String> {
-        let keys = self.keys.lock();
-        let keys = keys.iter().filter(|(key, _)| of(key));
-        keys.flat_map(|(key, entries)| violations(key, entries)).collect()
+        self.keys.lock().iter().flat_map(|(key, entries)| violations(key, entries)).collect()
     }
 }
 

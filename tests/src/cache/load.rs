@@ -33,7 +33,7 @@ pub struct Mix {
     /// Whether the store evicts. Keys may then disappear at any time, except for counters, which
     /// are created as locks to pin them.
     pub evicts: bool,
-    /// Clients also hang up, invalidate keys, and send bursts of changes that a node merges.
+    /// Clients also hang up, invalidate keys, and send bursts of changes.
     pub impatient: bool,
 }
 
@@ -51,7 +51,7 @@ pub struct Work {
     pub journal: Journal,
     /// Set to make the clients stop.
     pub stop: AtomicBool,
-    /// Number of reads that a node answered from its local copy.
+    /// Number of reads that a node answered from its own replica.
     pub local: AtomicU64,
 }
 
@@ -137,7 +137,7 @@ pub async fn read_at_one_node(
 
 async fn read(user: &CacheTestClient, name: &str, work: &Work) -> Option<Observed> {
     let got = user.get_with_version(name, None).await.ok()?;
-    if matches!(got.from, Source::Shared | Source::Exclusive | Source::Modified) {
+    if got.from == Source::Shared {
         work.local.fetch_add(1, Ordering::Relaxed);
     }
     Some(read_observation(&got))

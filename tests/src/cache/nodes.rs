@@ -1,34 +1,42 @@
-//! A cluster of three cache nodes whose backing store is Raft or Redis.
+//! A cluster of three cache nodes.
+
+use std::time::Duration;
 
 use dsync_core::node::Role;
+use futures::future::join_all;
 
 use super::test_client::CacheTestClient;
 use crate::process::cluster::client_of;
 use crate::process::local::wait_until_ready;
 use crate::process::{Cluster, Plan, Redis, RedisPlan};
 
-/// A cluster of cache nodes, with its Redis server if Redis is the backing store.
+/// How long a node has to say that it serves. A frozen node never answers, and the others wait for
+/// it before they report.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A cluster of cache nodes, with the Redis server that they import from, if any.
 #[derive(Debug)]
 pub struct Nodes {
     /// The nodes.
     pub cluster: Cluster,
-    /// The Redis server, or `None` if the store is Raft.
+    /// The Redis server in the settings of the nodes.
     pub redis: Option<Redis>,
 }
 
 impl Nodes {
     /// Starts three nodes and waits until all of them serve. `lines` is appended to their settings.
+    /// With `on_redis`, their settings name an empty Redis.
     pub async fn start(on_redis: bool, proxied: bool, lines: &str) -> Self {
         let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
         let redis = if on_redis { Some(Redis::start(plan).await) } else { None };
         Self::start_on(redis, proxied, lines).await
     }
 
-    /// Like `start`, but uses the given Redis server, or Raft if there is none.
+    /// Like `start`, but the nodes import from the given Redis server, if there is one.
     pub async fn start_on(redis: Option<Redis>, proxied: bool, lines: &str) -> Self {
         let store = match &redis {
             Some(redis) => format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port()),
-            None => "STORE=raft\n".to_owned(),
+            None => String::new(),
         };
         let lines = format!("{store}{lines}");
         let role = Some(Role::Cache);
@@ -47,7 +55,7 @@ impl Nodes {
             .await
     }
 
-    /// Makes this node the leader of a cache on Raft.
+    /// Makes this node the leader.
     pub async fn make_leader(&self, node: usize) {
         let name = &self.cluster.nodes.get(node).expect("a node of that place").name;
         let transfer = async || {
@@ -57,36 +65,18 @@ impl Nodes {
         self.cluster.wait_until("the node to lead", transfer).await;
     }
 
-    /// Waits until `count` nodes serve in the same view.
+    /// Waits until at least `count` nodes serve and reach a leader.
     pub async fn wait_until_serving(&self, count: usize) {
+        let client = |at| self.at(at).with_timeout(PROBE_TIMEOUT);
+        let clients: Vec<_> = (0..self.cluster.nodes.len()).map(client).collect();
         wait_until_ready("the cache nodes to serve", async || {
-            let mut epochs = Vec::new();
-            for at in 0..self.cluster.nodes.len() {
-                let view = self.at(at).view().await;
-                if let Ok(view) = view
-                    && view.serving
-                    && view.members.len() == count
-                {
-                    epochs.push(view.epoch);
-                }
-            }
-            epochs.dedup();
-            let serving = epochs.len() == 1;
-            let all = self.count_serving_nodes().await == count;
-            (serving && all).then_some(())
+            let all = join_all(clients.iter().map(CacheTestClient::is_serving)).await;
+            (all.into_iter().filter(|serves| *serves).count() >= count).then_some(())
         })
         .await;
     }
 
-    async fn count_serving_nodes(&self) -> usize {
-        let mut count = 0;
-        for at in 0..self.cluster.nodes.len() {
-            count += usize::from(self.at(at).view().await.is_ok_and(|view| view.serving));
-        }
-        count
-    }
-
-    /// Waits until every node on Raft may read its replica for more than `left_ms`.
+    /// Waits until every node may read its replica for more than `left_ms`.
     pub async fn wait_for_read_leases(&self, left_ms: u64) {
         let have_leases = async || {
             let lines = self.at(0).inspect("any").await.ok()?.lines;
@@ -113,14 +103,5 @@ impl Nodes {
     /// Returns a test client that may use any node.
     pub fn test_client_for_any_node(&self) -> CacheTestClient {
         CacheTestClient::new(self.cluster.client("hand"))
-    }
-
-    /// Returns the index of the key's home node.
-    pub async fn home_of(&self, name: &str) -> usize {
-        let home =
-            self.test_client_for_any_node().inspect(name).await.expect("it is inspected").home;
-        let home = home.expect("there is a view");
-        let place = self.cluster.nodes.iter().position(|node| node.name == home);
-        place.expect("a home is a node")
     }
 }

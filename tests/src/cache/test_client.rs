@@ -148,7 +148,13 @@ impl CacheTestClient {
         }
     }
 
-    /// Returns the cache view, which lists the participating nodes.
+    /// Returns whether the node serves and reaches a leader. The node's own report is not enough,
+    /// because it takes a moment to notice that the leader has died.
+    pub async fn is_serving(&self) -> bool {
+        self.view().await.is_ok_and(|view| view.serving) && self.usage().await.is_ok()
+    }
+
+    /// Returns the members of the cache, as this node knows them.
     ///
     /// # Errors
     /// See [`Self::ask`].

@@ -2,7 +2,7 @@
 
 use dsync_core::cache::op::{VALUE_MAX, Value, check_stored};
 use dsync_core::resp::frame::{COMMAND_MAX, Decoder, Frame};
-use dsync_core::resp::plan::{Held, plan_after_read, plan_without_read};
+use dsync_core::resp::plan::{Held, plan_after_read, plan_for_unwatched_key};
 use dsync_core::resp::reply::{Reply, Version};
 use dsync_core::resp::request::{Context, LoadedScripts, Request, parse};
 use dsync_core::resp::script::Script;
@@ -100,9 +100,8 @@ fn parse_and_plan_command(words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
         let value = Value { bytes: last.into(), ..Value::default() };
         let held = Held { value: Some(value), ttl_ms: Some(5), ..Held::default() };
         let plans = [held, Held::default()].map(|held| plan_after_read(&steps, held, 1 << 40));
-        for edit in
-            plans.into_iter().chain(plan_without_read(&steps, 1 << 40)).filter_map(|it| it.edit)
-        {
+        let unwatched = plan_for_unwatched_key(&steps, Held::default(), 1 << 40);
+        for edit in plans.into_iter().chain([unwatched]).filter_map(|it| it.edit) {
             let is_valid = check_stored(&edit.into()).is_ok();
             assert!(is_valid || last.len() > VALUE_MAX, "{steps:?}");
         }

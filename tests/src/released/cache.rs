@@ -1,31 +1,29 @@
-//! Generates the commands that cache nodes send to their backing store.
+//! Generates the commands that cache nodes send to their store.
 
 mod ordered;
 mod pins;
 
-use dsync_core::cache::command::{
-    Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, WritePayload, Writer,
-};
+use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult};
+use dsync_core::cache::eviction::Policy;
+use dsync_core::cache::import::{Change, Phase, Step};
 use dsync_core::cache::machine::{BackingMachine, Batch};
-use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
+use dsync_core::cache::op::{Action, Condition, Key, Outcome};
+use dsync_core::cache::stream::{BatchResult, Write, WriteResult};
 use dsync_core::compat::format::Format;
+use dsync_core::migrate::cache::{View, WritePayload, Writer};
 
-use super::covered::{Covered, EPOCH_MS, FOURTH, SIXTH, THIRD, variants};
+use super::covered::{Covered, EPOCH_MS, SEVENTH, variants};
 use super::record::Source;
 use super::script::Script;
 use crate::cache::Random;
-use crate::cache::random::Now;
 
+// The variants after `never` occur only in the logs of formats 1 to 6, which are recorded already.
 variants! {
-    Command { Write Fence Replace TakeOver, since 3: Evict SetPolicy Claim RenewLoad Invalidating ClearFence, since 4: BeginRemoval EndRemoval SetClock, since 6: Batch RecordLease }
-    CommandResult { Written Fenced Full Is, since 3: NoRoom Evicted Claimed, since 6: Batch }
-    Writer { Holder Home }
-    WritePayload { Apply Put, since 4: Merged }
-    Action { Set Delete Increment, since 3: Edit }
-    Condition { Always Absent Present Version }
-    // A node derives `Full` and `NoRoom` from a `CommandResult`, so the state machine never returns
-    // them.
-    Outcome { Set Deleted Number Unmet NotANumber Overflow, since 3: StaleFence Superseded, since 4: BeingRemoved PinsFull; never: Full NoRoom }
+    Command { , since 7: SetPolicy Claim RenewLoad ClearFence SetClock Batch RecordLease Open EvictKeys Import; never: Write Fence Replace TakeOver Evict Invalidating BeginRemoval EndRemoval }
+    CommandResult { , since 7: Fenced Full Is NoRoom Evicted Claimed Batch; never: Written }
+    Action { , since 7: Set Delete Increment Edit }
+    Condition { , since 7: Always Absent Present Version }
+    Outcome { , since 7: Set Deleted Number Unmet NotANumber Overflow Full NoRoom StaleFence Superseded PinsFull; never: BeingRemoved }
 }
 
 /// A generator of cache commands, which tracks the variants that it has covered.
@@ -50,26 +48,11 @@ impl Source for Values {
     }
 
     fn batch(&mut self, machine: &BackingMachine) -> Batch {
-        let now = Now { epoch: machine.view().epoch, serving: machine.serving_epoch() };
-        let mut commands = Vec::new();
-        while self.random.chance(60) {
-            let version = |key: &Key| version(machine, key);
-            let request = if self.format >= FOURTH && self.random.chance(2) {
-                StoreRequest::Do(Command::SetClock(EPOCH_MS + self.random.below(2_000)))
-            } else if self.format >= FOURTH && self.random.chance(15) {
-                self.random.format4_request(now, EPOCH_MS + machine.now_ms(), version)
-            } else if self.format >= THIRD && self.random.chance(50) {
-                self.random.format3_request(now, version)
-            } else {
-                self.random.next_request(now, version)
-            };
-            if let StoreRequest::Do(command) = request {
-                commands.push(command);
-            }
-        }
-        if self.format >= SIXTH && self.random.chance(40) {
-            commands.extend(self.sender.commands(&mut self.random, machine));
-        }
+        let commands = if self.format >= SEVENTH {
+            self.commands(machine)
+        } else {
+            self.old_commands(machine)
+        };
         // The memory limit is usually generous, but sometimes fits only a few small values.
         let limit = if self.random.chance(10) { 700 } else { 1 << 20 };
         Batch { commands, limit }
@@ -79,16 +62,12 @@ impl Source for Values {
         for (command, done) in batch.commands.iter().zip(done) {
             self.covered.count_variant(command);
             self.covered.count_variant(done);
-            self.random
-                .record_reply(&StoreRequest::Do(command.clone()), &StoreReply::Done(done.clone()));
-            if let CommandResult::Written { outcome: Some(outcome), .. } = done {
-                self.covered.count_variant(outcome);
-            }
-            if let Command::Write { by, write, .. } = command {
-                self.covered.count_variant(by);
-                self.covered.count_variant(write);
-                if let WritePayload::Apply(Op { action, .. }) = write {
-                    self.count_action_variants(action);
+            self.random.record_result(command, done);
+            changes(done).for_each(|outcome| self.covered.count_variant(&outcome));
+            let Command::Batch(batch) = command else { continue };
+            for write in batch.requests.iter().flat_map(|request| &request.writes) {
+                if let Write::Change(_, op) = write {
+                    self.count_action_variants(&op.action);
                 }
             }
         }
@@ -103,8 +82,6 @@ impl Source for Values {
         [
             covered.missing::<Command>(self.format),
             covered.missing::<CommandResult>(self.format),
-            covered.missing::<Writer>(self.format),
-            covered.missing::<WritePayload>(self.format),
             covered.missing::<Action>(self.format),
             covered.missing::<Condition>(self.format),
             covered.missing::<Outcome>(self.format),
@@ -114,12 +91,84 @@ impl Source for Values {
 }
 
 impl Values {
+    fn commands(&mut self, machine: &BackingMachine) -> Vec<Command> {
+        let mut commands = Vec::new();
+        if self.random.chance(15) {
+            commands.push(self.import_step(machine));
+        }
+        // A store that is opened first never imports.
+        if machine.import().status.phase != Phase::NotBegun && self.random.chance(5) {
+            commands.push(Command::Open);
+        }
+        if self.random.chance(2) {
+            commands.push(Command::SetClock(EPOCH_MS + self.random.below(2_000)));
+        }
+        while self.random.chance(30) {
+            commands.push(self.random.command(|key| version(machine, key)));
+        }
+        if self.random.chance(70) {
+            commands.extend(self.sender.commands(&mut self.random, machine));
+        }
+        commands
+    }
+
+    /// Returns the next step of an import from a Redis that has only a fence.
+    fn import_step(&mut self, machine: &BackingMachine) -> Command {
+        let progress = machine.import();
+        let change = match progress.status.phase {
+            Phase::NotBegun => Change::Begin,
+            Phase::Checking => {
+                let policy = Some(Policy::Evict);
+                Change::State { policy, version: 50, unstored_versions: 5, keys: 0 }
+            }
+            Phase::Keys => Change::Keys { entries: Vec::new(), cursor: None },
+            Phase::Fences if machine.memory_bytes() == 0 => {
+                Change::Fences(vec![(self.random.key(), 9)])
+            }
+            Phase::Fences => Change::Finish,
+            Phase::Imported | Phase::Skipped => Change::Release,
+        };
+        Command::Import(Step { position: progress.position, change })
+    }
+
+    /// Returns the commands of a cluster of format 1 to 6, whose backups the recorded one restores.
+    fn old_commands(&mut self, machine: &BackingMachine) -> Vec<Command> {
+        if machine.directory().serving == 0 {
+            let view = View { epoch: 1, run: "raft".to_owned(), ..View::default() };
+            return vec![
+                Command::Replace { epoch: 0, view },
+                Command::TakeOver { epoch: 1, skip: 0 },
+            ];
+        }
+        let key = self.random.key();
+        let action = self.random.action(version(machine, &key));
+        let op = self.random.op(action);
+        vec![Command::Write {
+            key,
+            by: Writer::Home(1),
+            id: op.request,
+            write: WritePayload::Apply(op),
+        }]
+    }
+
     fn count_action_variants(&mut self, action: &Action) {
         self.covered.count_variant(action);
         if let Action::Set { condition, .. } | Action::Delete { condition } = action {
             self.covered.count_variant(condition);
         }
     }
+}
+
+/// Returns the outcomes of the changes in a batch.
+fn changes(result: &CommandResult) -> impl Iterator<Item = Outcome> {
+    let results = if let CommandResult::Batch(BatchResult::Done { results, .. }) = result {
+        &results[..]
+    } else {
+        &[]
+    };
+    results.iter().flatten().filter_map(|result| {
+        if let WriteResult::Changed(outcome, _) = result { Some(*outcome) } else { None }
+    })
 }
 
 fn version(machine: &BackingMachine, key: &Key) -> u64 {

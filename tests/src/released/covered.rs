@@ -13,6 +13,8 @@ pub(super) const FOURTH: Format = Format(4);
 pub(super) const FIFTH: Format = Format(5);
 /// Format 6.
 pub(super) const SIXTH: Format = Format(6);
+/// Format 7.
+pub(super) const SEVENTH: Format = Format(7);
 /// The approximate Unix time at which cluster time is zero.
 pub(super) const EPOCH_MS: u64 = 1_800_000_000_000;
 

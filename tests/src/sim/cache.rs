@@ -1,7 +1,7 @@
-//! Simulates cache nodes on Raft under a schedule of faults, and checks what their clients observe.
+//! Simulates cache nodes under a schedule of faults, and checks what their clients observe.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,8 +11,6 @@ use dsd::app::bootstrap::RunningNode;
 use dsd::raft::Leadership;
 use dsd::raft::runtime::seed_this_thread;
 use dsync::Client;
-use dsync::api::{CacheReply, CacheRequest, ViewReport};
-use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::config::CacheConfig;
 use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_core::node::Role;
@@ -24,7 +22,7 @@ use tokio::sync::watch;
 
 use super::backups::{restore, save_with_retries};
 use super::faults::{
-    Fault, cache_schedule, late_schedule, links_schedule, moves_schedule, stops_schedule,
+    Fault, cache_schedule, late_schedule, links_schedule, rejoins_schedule, stops_schedule,
 };
 use super::hosts::{CLIENTS, Hosts, NodeSettings, node_name, simulation, spawn_clients};
 use super::invariants::ask_and_compare;
@@ -35,14 +33,14 @@ use crate::cache::test_client::{CacheTestClient, set, text};
 
 /// The request timeout of read-only clients. A node that has the key locally answers sooner.
 const READ_ONLY_TIMEOUT: Duration = Duration::from_millis(120);
-/// The time within which all nodes must serve in one view after the last fault has ended.
+/// The time within which all nodes must serve after the last fault has ended.
 const RECOVERY: Duration = Duration::from_secs(20);
 /// The minimum time for which clients keep working after the last fault. An election takes time,
 /// however short leases are.
 const PEACE_MS: u64 = 3_000;
 /// A store capacity, in bytes, that holds about five keys.
 const FEW_KEYS: u64 = 2_200;
-/// The interval at which the nodes' views are polled.
+/// The interval at which the nodes are asked whether they serve.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The parameters of a cache simulation.
@@ -59,12 +57,8 @@ pub struct CacheSetup {
     /// The timeout of one request. After it, a client may write through another node while the
     /// first still serves reads.
     pub patience_ms: u64,
-    /// `CACHE_LEASE_MS` of all nodes.
+    /// The longest `CACHE_LEASE_MS` that a seed may draw. The faults are timed by it.
     pub lease_ms: u64,
-    /// `WRITE_POLICY` of all nodes.
-    pub write: WritePolicy,
-    /// Whether write-through nodes use the directory, as during an upgrade.
-    pub keeps_directory: bool,
     /// The kind of faults to inject.
     pub faults: Faults,
     /// The time until which faults are injected. The clients keep working a little longer.
@@ -76,15 +70,11 @@ pub struct CacheSetup {
 /// The kinds of fault schedules for a cache simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Faults {
-    /// No faults.
-    None,
-    /// Nodes are partitioned and delayed, but never killed.
-    Cuts,
     /// All kinds of faults.
     All,
-    /// Keys move to a new home while their old home is partitioned.
-    Moves,
-    /// Sessions end while their writes are still in flight.
+    /// A dead node returns just as another is cut off.
+    Rejoins,
+    /// Leases end while writes are still in flight.
     Late,
     /// Nodes shut down gracefully and restart.
     Stops,
@@ -94,49 +84,19 @@ pub enum Faults {
     Members(Founding),
 }
 
-impl Faults {
-    fn includes(self, fault: Fault) -> bool {
-        let dies = matches!(
-            fault,
-            Fault::Kill(_)
-                | Fault::PowerCut(..)
-                | Fault::Stop(_)
-                | Fault::Restart(_)
-                | Fault::Full(..)
-                | Fault::Damage(..)
-                | Fault::Rot(..)
-                | Fault::Start(_)
-                | Fault::KillLeader
-                | Fault::KillFollower
-                | Fault::StartAll
-        );
-        self != Self::None && (self != Self::Cuts || !dies)
-    }
-}
-
 impl CacheSetup {
     fn fault_schedule(&self) -> Vec<(u64, Fault)> {
         let seed = self.seed;
         let until = self.until_ms;
         let lease = self.lease_ms;
-        let mut plan = match self.faults {
-            Faults::None | Faults::All => cache_schedule(seed, self.nodes, until, lease),
-            Faults::Cuts => {
-                // Random faults rarely isolate a node for long enough to lose its unwritten values.
-                let start = until - 3 * lease;
-                let mut plan = cache_schedule(seed, self.nodes, start, lease);
-                plan.extend([(start, Fault::Isolate(0)), (start + 2 * lease, Fault::Heal)]);
-                plan.sort_by_key(|(at, _)| *at);
-                plan
-            }
-            Faults::Moves => moves_schedule(seed, until, lease),
+        match self.faults {
+            Faults::All => cache_schedule(seed, self.nodes, until, lease),
+            Faults::Rejoins => rejoins_schedule(seed, until, lease),
             Faults::Late => late_schedule(seed, until, lease),
             Faults::Stops => stops_schedule(seed, self.nodes, until),
             Faults::Members(_) => members_schedule(seed),
             Faults::Links => links_schedule(seed, self.nodes, until),
-        };
-        plan.retain(|(_, fault)| self.faults.includes(*fault));
-        plan
+        }
     }
 
     /// Returns the parameters of a longer run in which the membership changes.
@@ -167,8 +127,6 @@ impl CacheSetup {
             look_ms: 30,
             patience_ms: 500,
             lease_ms: 2_000,
-            write: WritePolicy::Through,
-            keeps_directory: false,
             faults: Faults::All,
             until_ms: 20_000,
             mix,
@@ -196,12 +154,10 @@ pub struct CacheRunStats {
     pub simulated: Duration,
     /// Counts of the clients' requests by outcome.
     pub seen: Summary,
-    /// Reads that nodes answered from their local copies.
+    /// Reads that nodes answered from their own replicas.
     pub local: u64,
-    /// Number of distinct views that were observed.
-    pub views: usize,
-    /// Number of keys for which nodes reported lost changes.
-    pub lost: usize,
+    /// Number of Raft terms after the first.
+    pub elections: u64,
     /// Keys that were evicted.
     pub evicted: u64,
     /// Faults by kind.
@@ -215,8 +171,7 @@ impl CacheRunStats {
         self.simulated += other.simulated;
         self.seen += other.seen;
         self.local += other.local;
-        self.views += other.views;
-        self.lost += other.lost;
+        self.elections += other.elections;
         self.evicted += other.evicted;
         for (kind, count) in other.faults {
             *self.faults.entry(kind).or_insert(0) += count;
@@ -235,29 +190,10 @@ fn leader(leaders: &Leaders, sim: &mut turmoil::Sim<'_>) -> Option<usize> {
     says.filter(|(mine, ..)| *mine).max().map(|(_, _, at)| at)
 }
 
-/// The members of each observed view by epoch, and any conflicts between nodes.
-#[derive(Debug, Default)]
-struct Views {
-    members: BTreeMap<u64, Vec<(String, u64)>>,
-    found: Vec<String>,
-}
-
-impl Views {
-    fn record_view(&mut self, view: &ViewReport) {
-        let members = view.members.iter().map(|one| (one.node.clone(), one.incarnation)).collect();
-        let first = self.members.entry(view.epoch).or_insert_with(|| Vec::clone(&members));
-        if *first != members {
-            self.found.push(format!("epoch {} is {first:?} and {members:?}", view.epoch));
-        }
-    }
-}
-
 /// The results of the final checks of a run.
 #[derive(Debug, Default)]
 struct End {
     found: Vec<String>,
-    /// The keys for which nodes report lost changes.
-    lost: BTreeSet<String>,
     evicted: u64,
 }
 
@@ -276,9 +212,8 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     });
     let shared = Arc::new(Work { journal, ..Work::default() });
     let mut sim = simulation(setup.seed, setup.until_ms + 200_000);
-    let CacheSetup { lease_ms, write, keeps_directory, .. } = setup;
-    let mut cache = CacheConfig { lease_ms, write, keeps_directory, ..CacheConfig::default() };
-    cache.replica_lease_ms = if setup.seed % 4 == 2 { lease_ms } else { lease_ms.min(500) };
+    let lease_ms = if setup.seed % 4 == 2 { setup.lease_ms } else { setup.lease_ms.min(500) };
+    let mut cache = CacheConfig { lease_ms, ..CacheConfig::default() };
     if setup.mix.evicts {
         cache.memory_bytes = FEW_KEYS;
     }
@@ -302,7 +237,6 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
         CLIENTS,
         clients.chain(read_only_clients(&hosts, setup, &shared)).collect(),
     );
-    let views = watch_views(&mut sim, &hosts, &shared);
     let changes = add_outsiders(&mut sim, &hosts, setup.seed);
     let mut figures = CacheRunStats { seeds: 1, ..CacheRunStats::default() };
     let mut plan = setup.fault_schedule().into_iter().peekable();
@@ -325,15 +259,13 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     }
     count_faults(&mut figures, changes.accepted());
     let end = run_final_checks(&mut sim, &hosts, &shared, setup.seed);
-    let views = std::mem::take(&mut *views.lock());
     figures.simulated = sim.elapsed();
     figures.seen = shared.journal.summary();
     figures.local = shared.local.load(Ordering::Relaxed);
-    figures.views = views.members.len();
-    (figures.lost, figures.evicted) = (end.lost.len(), end.evicted);
-    // Keys with reported losses are exempt. All other keys must be linearizable.
-    let mut violations = shared.journal.violations_of(|key| !end.lost.contains(key));
-    violations.extend(views.found);
+    let last_term = leaders.borrow().values().map(|node| node.borrow().term).max();
+    figures.elections = last_term.unwrap_or(0).saturating_sub(1);
+    figures.evicted = end.evicted;
+    let mut violations = shared.journal.violations();
     violations.extend(end.found);
     CacheRun { violations, figures, trace: hosts.trace().lines() }
 }
@@ -366,31 +298,7 @@ fn test_clients(hosts: &Hosts, name: &str, patience: Duration) -> Vec<CacheTestC
     all.map(|client| CacheTestClient::new(client).with_timeout(patience)).collect()
 }
 
-/// Polls the views of all nodes until the workload stops.
-fn watch_views(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>) -> Arc<Mutex<Views>> {
-    let views = Arc::new(Mutex::new(Views::default()));
-    let watchers = (0..hosts.nodes()).map(|at| {
-        let user = CacheTestClient::new(hosts.client_at(&format!("watcher-{at}"), at));
-        let user = user.with_timeout(Duration::from_millis(500));
-        let views = Arc::clone(&views);
-        let shared = Arc::clone(shared);
-        let watching = async move {
-            while !shared.stop.load(Ordering::Relaxed) {
-                if let Ok(view) = user.view().await {
-                    views.lock().record_view(&view);
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        watching.boxed_local()
-    });
-    // The watchers have their own host, so that no fault separates them from a node.
-    spawn_clients(sim, "watchers", watchers.collect());
-    views
-}
-
-/// Runs the final checks: all nodes must serve in one view, agree on every key, and have the same
-/// Raft state.
+/// Runs the final checks: all nodes must serve, agree on every key, and have the same Raft state.
 fn run_final_checks(
     sim: &mut turmoil::Sim<'_>,
     hosts: &Hosts,
@@ -401,36 +309,23 @@ fn run_final_checks(
     let hands = test_clients(hosts, "asker", RECOVERY);
     let any = hosts.client("asker");
     let nodes = hosts.nodes();
-    let back = hosts.write_back();
     let shared = Arc::clone(shared);
     let into = Arc::clone(&end);
     let trace = hosts.trace().clone();
     sim.client("asker", async move {
         let hands = hands.get(..nodes).unwrap_or_default();
         let mut found = Vec::new();
-        if !wait_for_one_view(hands).await {
-            found.push("not all nodes serve in one view at the end".to_owned());
+        if !wait_until_all_serve(hands).await {
+            found.push("not all nodes serve at the end".to_owned());
         }
         found.extend(read_all(hands, &shared.journal).await);
-        // With write-back, a node may hold a newer value than the restored one.
-        if !back {
-            found.extend(check_backup_restore(hands, &any).await);
-        }
-        let mut lost = BTreeSet::new();
-        for user in hands {
-            match user.ask(CacheRequest::Lost { from: 0 }).await {
-                Ok(CacheReply::Lost { items: keys, more: false }) => {
-                    lost.extend(keys.iter().map(|one| one.key.to_string()));
-                }
-                other => found.push(format!("of what was lost a node says {other:?}")),
-            }
-        }
+        found.extend(check_backup_restore(hands, &any).await);
         let said = ask_and_compare(&any, nodes, &trace, seed).await;
         if said.len() != nodes {
             found.push(format!("{} of {nodes} nodes tell their Raft status", said.len()));
         }
         let usage = CacheTestClient::new(any).usage().await;
-        *into.lock() = End { found, lost, evicted: usage.map_or(0, |usage| usage.evicted) };
+        *into.lock() = End { found, evicted: usage.map_or(0, |usage| usage.evicted) };
         Ok(())
     });
     sim.run().unwrap_or_else(|e| panic!("seed {seed}: {e}"));
@@ -482,21 +377,14 @@ async fn check_backup_restore(hands: &[CacheTestClient], any: &Client) -> Vec<St
     found
 }
 
-async fn wait_for_one_view(hands: &[CacheTestClient]) -> bool {
+async fn wait_until_all_serve(hands: &[CacheTestClient]) -> bool {
     let begun = tokio::time::Instant::now();
     while begun.elapsed() < RECOVERY {
-        let mut epochs = Vec::new();
+        let mut serving = 0;
         for user in hands {
-            if let Ok(view) = user.view().await
-                && view.serving
-                && view.members.len() == hands.len()
-            {
-                epochs.push(view.epoch);
-            }
+            serving += usize::from(user.is_serving().await);
         }
-        let count = epochs.len();
-        epochs.dedup();
-        if count == hands.len() && epochs.len() == 1 {
+        if serving == hands.len() {
             return true;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -504,8 +392,8 @@ async fn wait_for_one_view(hands: &[CacheTestClient]) -> bool {
     false
 }
 
-/// Reads every key twice at every node, because the second read may come from the node's local
-/// copy.
+/// Reads every key twice at every node, because the second read may come from the node's own
+/// replica.
 async fn read_all(hands: &[CacheTestClient], journal: &Journal) -> Vec<String> {
     let mut found = Vec::new();
     for key in journal.keys() {

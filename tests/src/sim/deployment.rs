@@ -32,7 +32,7 @@ const HUNG_MS: u64 = 3_600_000;
 const LOG_BYTES: usize = 8 << 20;
 /// The most bytes that may be queued for the disk by one role.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
-/// Time for an election and a new cache view, at one second for each sync.
+/// Time for an election and new read leases, at one second for each sync.
 const RECOVERY: Duration = Duration::from_secs(20);
 
 /// The fault scenario of a run.

@@ -239,11 +239,11 @@ fn disk_faults(seed: u64, nodes: usize) -> Vec<(u64, Fault)> {
     }
 }
 
-/// Returns a fault schedule for cache nodes with the given lease. Some faults end before a node is
-/// removed from the view, some outlast the leases, and some overlap.
+/// Returns a fault schedule for cache nodes with the given lease. Some faults end before a lease
+/// does, some outlast the leases, and some overlap.
 ///
-/// The most important case is a view change while a node that cannot learn of it still has a lease.
-/// So one node restarts just as another is cut off, or the nodes restart one after the other, too
+/// The most important case is a write while a node that cannot learn of it still has a lease. So
+/// one node restarts just as another is cut off, or the nodes restart one after the other, too
 /// quickly to be missed.
 pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0xcac4e);
@@ -282,8 +282,8 @@ pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> 
             7 | 8 => heal(Fault::Hold(node)),
             9 => heal(Fault::HoldBetween(node, other)),
             10 if two => {
-                // A third node, which was removed from the view, returns just then. It becomes the
-                // home of keys for which the two partitioned nodes have leases.
+                // A third node returns just then, and completes a majority while the two
+                // partitioned nodes still have leases.
                 let third = (0..nodes).find(|n| *n != node && *n != other).unwrap_or(0);
                 let cut = at + 2 * lease_ms;
                 vec![
@@ -293,8 +293,8 @@ pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> 
                     (at + lasts, Fault::Heal),
                 ]
             }
-            // The leader learns of the restarted follower at once, while the partitioned follower
-            // misses the new view.
+            // The restarted follower completes a majority, while the partitioned one still has a
+            // lease.
             12 | 13 => vec![
                 (at, Fault::CutOffFollower),
                 (at + 10, Fault::KillFollower),
@@ -320,8 +320,8 @@ pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> 
     }
 }
 
-/// Returns faults in which a node that was removed from the view returns, and takes over keys from
-/// a node that has just been cut off.
+/// Returns faults in which a dead node returns, and completes a majority without a node that has
+/// just been cut off.
 fn rejoin_during_partition(at: u64, repaired: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let cut = at + lease_ms * 8 / 5;
     vec![
@@ -332,9 +332,9 @@ fn rejoin_during_partition(at: u64, repaired: u64, lease_ms: u64) -> Vec<(u64, F
     ]
 }
 
-/// Returns a schedule in which a removed node repeatedly returns just as another is cut off. It
-/// takes over keys whose home the partitioned node still believes itself to be.
-pub fn moves_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
+/// Returns a schedule in which a dead node repeatedly returns just as another is cut off. Writes
+/// resume while the partitioned node may still read its replica.
+pub fn rejoins_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x0e5);
     let mut plan = Vec::new();
     let mut at = 3_000;
@@ -346,8 +346,8 @@ pub fn moves_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Faul
     plan
 }
 
-/// Returns a schedule in which sessions repeatedly end while their writes are in flight. A node is
-/// cut off from the key's home. Both still reach the backing store, one of them with a delay.
+/// Returns a schedule in which leases repeatedly end while writes are in flight. A follower is cut
+/// off from the other one, and its messages to the leader are delayed.
 pub fn late_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x1a7e);
     let mut plan = Vec::new();
@@ -496,7 +496,7 @@ mod tests {
         assert_eq!(check_schedule(3, |seed| stops_schedule(seed, 3, 40_000)), 2);
         assert_eq!(check_schedule(3, |seed| cache_schedule(seed, 3, 40_000, 2_000)), 14);
         assert_eq!(check_schedule(3, |seed| links_schedule(seed, 3, 40_000)), 3);
-        assert_eq!(check_schedule(3, |seed| moves_schedule(seed, 40_000, 2_000)), 2);
+        assert_eq!(check_schedule(3, |seed| rejoins_schedule(seed, 40_000, 2_000)), 2);
         assert_eq!(check_schedule(3, |seed| late_schedule(seed, 40_000, 2_000)), 2);
         assert_eq!(check_schedule(5, |seed| cache_schedule(seed, 5, 40_000, 2_000)), 15);
     }

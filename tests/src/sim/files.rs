@@ -121,6 +121,7 @@ impl Files {
         NodeConfig {
             has_all_roles: self.told.role.is_none(),
             is_store_explicit: false,
+            imports_cache: false,
             node_id: node_name(at),
             role: self.told.role.unwrap_or(Role::Lock),
             host: "0.0.0.0".to_owned(),

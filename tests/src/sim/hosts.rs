@@ -13,7 +13,6 @@ use dsync::api::{AdminReply, AdminRequest, RaftStatus};
 use dsync::net::Net;
 use dsync::{CallOptions, Client, ClientConfig};
 use dsync_core::Fault as Refusal;
-use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::limits::tunable_limit::TunableLimit;
 use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
@@ -151,10 +150,6 @@ impl Hosts {
 
     pub(super) fn files(&self) -> &Arc<Files> {
         &self.files
-    }
-
-    pub(super) fn write_back(&self) -> bool {
-        self.files.told.cache.write == WritePolicy::Back
     }
 
     pub(super) fn nodes(&self) -> usize {

@@ -7,6 +7,7 @@
 mod backups;
 mod cache;
 mod cluster;
+mod cut_link;
 mod deployment;
 mod disks;
 mod faults;
@@ -24,9 +25,10 @@ mod user_timeout;
 
 pub use cache::{CacheRun, CacheRunStats, CacheSetup, Faults, run_cache};
 pub use cluster::{Run, Setup, run};
+pub use cut_link::measure_cache_over_cut_link;
 pub use deployment::{Scenario, run_deployment};
 pub use faults::{
-    Fault, Names, cache_schedule, late_schedule, links_schedule, moves_schedule, schedule,
+    Fault, Names, cache_schedule, late_schedule, links_schedule, rejoins_schedule, schedule,
     stops_schedule,
 };
 pub use invariants::{CheckCounts, Invariants, NodeObservation};

@@ -11,7 +11,7 @@ use dsync::api::{
     NodeAnswer, QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::net::{Listener, Net, Network, TcpNetwork};
-use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
+use dsync::peer::{CacheAnswer, CacheCall, Destination, RaftCall, RaftReply};
 use dsync::preamble::{ClientHello, Plane};
 use dsync_core::doctor::ExitReport;
 use dsync_core::lock::{LockView, Lookup, Outcome, Request, RequestKey, SessionId};
@@ -202,12 +202,7 @@ impl PeerHandler for Service {
         Ok(())
     }
 
-    async fn cache(
-        &self,
-        _: Call,
-        _: CacheSender,
-        _: CacheCall,
-    ) -> Result<CacheAnswer, CausedFault> {
+    async fn cache(&self, _: Call, _: ClusterId, _: CacheCall) -> Result<CacheAnswer, CausedFault> {
         Err(CausedFault::new(Code::InvalidArgument, "not in this test"))
     }
 }

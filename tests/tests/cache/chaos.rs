@@ -89,12 +89,12 @@ async fn fill_with_locks(nodes: &Nodes, counter: &str) -> Vec<String> {
     locks
 }
 
-async fn check_linearizability(on_redis: bool, evicts: bool, seed: u64) {
+async fn check_linearizability(evicts: bool, seed: u64) {
     let (lines, lasts) =
         if evicts { ("CACHE_MEMORY_BYTES=1MiB\n", RUN_DURATION / 2) } else { ("", RUN_DURATION) };
     let asked = std::env::var("DSYNC_CHAOS_SEED").ok().and_then(|text| text.parse().ok());
     let seed = asked.unwrap_or(seed);
-    let mut nodes = Nodes::start(on_redis, true, lines).await;
+    let mut nodes = Nodes::start(false, true, lines).await;
     let shared = Arc::new(Work::default());
     let mix = Mix {
         keys: 49,
@@ -149,21 +149,11 @@ async fn check_linearizability(on_redis: bool, evicts: bool, seed: u64) {
 }
 
 #[tokio::test]
-async fn histories_are_linearizable_under_faults_on_raft() {
-    check_linearizability(false, false, 11).await;
+async fn histories_are_linearizable_under_faults() {
+    check_linearizability(false, 11).await;
 }
 
 #[tokio::test]
-async fn histories_are_linearizable_under_faults_on_redis() {
-    check_linearizability(true, false, 12).await;
-}
-
-#[tokio::test]
-async fn with_evictions_histories_are_linearizable_on_raft() {
-    check_linearizability(false, true, 11).await;
-}
-
-#[tokio::test]
-async fn with_evictions_histories_are_linearizable_on_redis() {
-    check_linearizability(true, true, 12).await;
+async fn with_evictions_histories_are_linearizable() {
+    check_linearizability(true, 11).await;
 }

@@ -1,4 +1,4 @@
-//! Tests eviction from a full store, with the same scenarios on Raft and on Redis.
+//! Tests eviction from a full store.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -8,7 +8,6 @@ use dsync::lock::Token;
 use dsync_core::cache::op::Action;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::node::http_get;
-use dsync_tests::process::{Redis, RedisPlan};
 use futures::future::join_all;
 
 const LIMIT: u64 = 1 << 20;
@@ -79,9 +78,8 @@ async fn check_eviction_metrics(nodes: &Nodes) {
     nodes.client(0).invalidate_prefix("").await.unwrap();
 }
 
-/// An invalidation finds only keys that are in the store, so eviction must also drop the nodes'
-/// copies.
-async fn check_eviction_drops_cached_copies(nodes: &Nodes) {
+/// An invalidation finds only keys that were not evicted, so eviction must reach every replica.
+async fn check_eviction_reaches_every_replica(nodes: &Nodes) {
     let writer = nodes.client(0);
     let keys = numbered_keys("read", 600);
     for some in keys.chunks(50) {
@@ -162,29 +160,21 @@ async fn check_refuse_policy(nodes: &mut Nodes) {
     assert_eq!(page.items.len(), 2);
 }
 
-async fn run_full_store_checks(on_redis: bool) {
-    let mut nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+#[tokio::test]
+async fn a_full_store_evicts_keys_according_to_its_policy() {
+    let mut nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
     check_hot_keys_and_locks_are_kept(&nodes).await;
     check_fence_survives_eviction(&nodes).await;
     check_eviction_metrics(&nodes).await;
-    check_eviction_drops_cached_copies(&nodes).await;
+    check_eviction_reaches_every_replica(&nodes).await;
     check_django_sessions_are_not_pinned(&nodes).await;
     locks_get_three_quarters_of_the_store(&nodes).await;
     check_refuse_policy(&mut nodes).await;
 }
 
 #[tokio::test]
-async fn a_full_store_evicts_keys_according_to_its_policy_on_raft() {
-    run_full_store_checks(false).await;
-}
-
-#[tokio::test]
-async fn a_full_store_evicts_keys_according_to_its_policy_on_redis() {
-    run_full_store_checks(true).await;
-}
-
-async fn counters_and_locks_survive_ordinary_caching(on_redis: bool) {
-    let nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+async fn counters_and_locks_survive_ordinary_caching() {
+    let nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
     let cache = nodes.client(0);
     let counters = numbered_keys("limit", 10);
     cache.usage().await.unwrap();
@@ -218,65 +208,4 @@ async fn counters_and_locks_survive_ordinary_caching(on_redis: bool) {
         (1_500..2_700).contains(&count.parse::<u32>().ok()?).then_some(())
     };
     nodes.cluster.wait_until("the count of unpinned keys", is_counted).await;
-}
-
-#[tokio::test]
-async fn counters_and_locks_survive_ordinary_caching_on_raft() {
-    counters_and_locks_survive_ordinary_caching(false).await;
-}
-
-#[tokio::test]
-async fn counters_and_locks_survive_ordinary_caching_on_redis() {
-    counters_and_locks_survive_ordinary_caching(true).await;
-}
-
-fn used_memory(connection: &mut redis::Connection) -> u64 {
-    let info: String = redis::cmd("INFO").arg("memory").query(connection).unwrap();
-    info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse().ok()).unwrap()
-}
-
-/// Other data in the same Redis, such as jobs, is not counted.
-#[tokio::test]
-async fn redis_memory_use_is_close_to_the_accounted_size() {
-    let nodes = Nodes::start_on(Some(Redis::start(RedisPlan::default()).await), false, "").await;
-    let cache = nodes.client(0);
-    let mut raw = nodes.redis.as_ref().unwrap().connection();
-    redis::cmd("SETRANGE").arg("other").arg(4 << 20).arg("x").exec(&mut raw).unwrap();
-    assert_eq!(cache.usage().await.unwrap().size.bytes, 0);
-    let tagged = (0..16).fold(Set::new("x"), |set, n| set.tag(&format!("tag-{n}")).unwrap());
-    let long = "k".repeat(900);
-    for (kind, set) in [
-        ("small", Set::new("x")),
-        ("usual", Set::new(vec![0; 100]).ttl(HOUR)),
-        ("large", Set::new(vec![0; 5_000])),
-        ("tagged", tagged),
-        (&long, Set::new("x").ttl(HOUR)),
-    ] {
-        let before = (used_memory(&mut raw), cache.usage().await.unwrap().size.bytes);
-        set_all(&cache, &numbered_keys(kind, 4_000), &set).await;
-        let used = used_memory(&mut raw) - before.0;
-        let counted = cache.usage().await.unwrap().size.bytes - before.1;
-        let told = format!("{kind:.9}: {used} used, {counted} counted");
-        println!("{told}");
-        assert!(used < counted * 11 / 10 && counted < used * 3, "{told}");
-    }
-}
-
-#[tokio::test]
-async fn the_eviction_policy_is_restored_after_redis_is_flushed() {
-    let nodes = Nodes::start(true, false, "").await;
-    let mut raw = nodes.redis.as_ref().unwrap().connection();
-    for _ in 0..2 {
-        // Only node 0 knows of the new policy when Redis is flushed.
-        nodes.client(0).set_policy(Policy::Refuse).await.unwrap();
-        redis::cmd("FLUSHALL").exec(&mut raw).unwrap();
-        let is_back = async || {
-            nodes.at(1).set("k", "x").await.ok()?;
-            nodes.at(1).usage().await.ok().filter(|usage| usage.policy == Policy::Refuse)
-        };
-        nodes.cluster.wait_until("the policy", is_back).await;
-        let changed = nodes.client(2).set_policy(Policy::Evict).await.unwrap();
-        assert_eq!(changed.policy, Policy::Evict, "what is chosen is no guess");
-        assert_eq!(nodes.at(0).usage().await.unwrap().policy, Policy::Evict);
-    }
 }

@@ -1,4 +1,4 @@
-//! Get-or-load, times to live, fences and long keys, with the same scenarios on both stores.
+//! Get-or-load, times to live, fences and long keys.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -151,8 +151,9 @@ async fn check_long_keys(nodes: &Nodes) {
     assert!(other.get_many(&long).await.unwrap().iter().all(|read| read.value.is_none()));
 }
 
-async fn run_all_checks(on_redis: bool, lines: &str) {
-    let nodes = Nodes::start(on_redis, false, lines).await;
+#[tokio::test]
+async fn loads_ttls_fences_and_long_keys_work() {
+    let nodes = Nodes::start(false, false, "").await;
     check_concurrent_loads_run_one_loader(&nodes).await;
     check_concurrent_change_supersedes_load(&nodes).await;
     a_loader_that_fails_or_dies_is_replaced(&nodes).await;
@@ -160,19 +161,4 @@ async fn run_all_checks(on_redis: bool, lines: &str) {
     check_ttl_operations(&nodes).await;
     check_fenced_writes(&nodes).await;
     check_long_keys(&nodes).await;
-}
-
-#[tokio::test]
-async fn loads_ttls_fences_and_long_keys_work_on_raft() {
-    Box::pin(run_all_checks(false, "")).await;
-}
-
-#[tokio::test]
-async fn loads_ttls_fences_and_long_keys_work_on_redis() {
-    Box::pin(run_all_checks(true, "")).await;
-}
-
-#[tokio::test]
-async fn loads_ttls_fences_and_long_keys_work_on_redis_with_write_back() {
-    Box::pin(run_all_checks(true, "WRITE_POLICY=back\n")).await;
 }

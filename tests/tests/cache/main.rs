@@ -1,19 +1,12 @@
-//! Tests of the coherent cache: its backing stores, its nodes, and their behavior under faults.
+//! Tests of the cache: its nodes, their behavior under faults, and the import from Redis.
 #![recursion_limit = "256"]
 
-mod backlog;
 mod batches;
-mod capacity;
 mod chaos;
 mod errors;
 mod eviction;
-mod histories;
+mod expiry;
+mod import;
 mod loads;
-mod losses;
-mod lost_answers;
 mod nodes;
-mod raft_backing;
-mod redis_backing;
-mod redis_model;
-mod redis_work;
 mod restarts;

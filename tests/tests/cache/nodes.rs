@@ -1,4 +1,4 @@
-//! Tests three cache nodes on both backing stores: ordinary use, and node failures.
+//! Tests three cache nodes: ordinary use, and node failures.
 #![expect(
     clippy::panic,
     clippy::unwrap_used,
@@ -6,7 +6,6 @@
     reason = "a test fails by panicking"
 )]
 #![expect(clippy::cognitive_complexity, reason = "a story of many steps")]
-#![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use std::time::Duration;
 
@@ -19,14 +18,14 @@ use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{key, set_if, text};
 use dsync_tests::timeouts::assert_within;
 use rustix::process::Signal;
-use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-/// The lease duration of the cache nodes in these tests.
+/// A lease that is long enough to tell a wait for it from other delays.
 const LEASE: Duration = Duration::from_secs(2);
 
-async fn check_writes_are_visible_at_all_nodes(on_redis: bool) {
-    let nodes = Nodes::start(on_redis, false, "").await;
+#[tokio::test]
+async fn a_value_goes_from_node_to_node() {
+    let nodes = Nodes::start(false, false, "").await;
     let [a, b, c] = [nodes.at(0), nodes.at(1), nodes.at(2)];
     assert_eq!(a.get("k").await.unwrap(), None);
     let first = b.set("k", "one").await.unwrap();
@@ -48,13 +47,10 @@ async fn check_writes_are_visible_at_all_nodes(on_redis: bool) {
     let seen = a.inspect("k").await.unwrap();
     assert_eq!(seen.memory, Some((second, 3)));
     assert_eq!(seen.lines.len(), 3);
-    // On Raft, a node that has lagged is without a lease for a moment, and then shows no version.
-    let is_current = |line: &dsync::api::LineView| {
-        line.version == Some(second) || (!on_redis && line.lease_ms.is_none())
-    };
+    // A node that has lagged is without a lease for a moment, and then shows no version.
+    let is_current =
+        |line: &dsync::api::LineView| line.version == Some(second) || line.lease_ms.is_none();
     assert!(seen.lines.iter().all(|(_, line)| is_current(line.as_ref().unwrap())), "{seen:?}");
-    assert_eq!(seen.directory.contains("shared"), on_redis, "{seen:?}");
-    assert_eq!(seen.holders.len(), if on_redis { 3 } else { 0 });
     check_conditions_increments_and_ttls(&nodes).await;
     check_batches_and_invalidation(&nodes).await;
     check_repeated_key_in_one_batch(&nodes).await;
@@ -180,197 +176,93 @@ fn unconditional_set(text: &str) -> Action {
     Action::Set { value, condition: Condition::Always, ttl_ms: None }
 }
 
-#[tokio::test]
-async fn a_value_goes_from_node_to_node_on_raft() {
-    check_writes_are_visible_at_all_nodes(false).await;
+/// Starts nodes whose lease is `LEASE`, and returns them with the leader and the two followers.
+async fn start_with_long_lease() -> (Nodes, [usize; 3]) {
+    let lines = format!("CACHE_LEASE_MS={}\n", LEASE.as_millis());
+    let nodes = Nodes::start(false, false, &lines).await;
+    nodes.wait_for_read_leases(0).await;
+    let leader = nodes.cluster.wait_for_leader().await.at;
+    (nodes, [0, 1, 2].map(|offset| (leader + offset) % 3))
 }
 
 #[tokio::test]
-async fn a_value_goes_from_node_to_node_on_redis() {
-    check_writes_are_visible_at_all_nodes(true).await;
-}
-
-/// C7: a node that has a copy of a key and is killed or frozen delays a writer for no longer than
-/// its lease.
-async fn check_unresponsive_reader_delay(on_redis: bool) {
-    let mut nodes = Nodes::start(on_redis, false, "").await;
-    let home = nodes.home_of("k").await;
-    let writer = (home + 1) % 3;
-    let sharer = (home + 2) % 3;
+async fn an_unresponsive_reader_delays_writes_for_at_most_its_lease() {
+    let (mut nodes, [leader, writer, reader]) = start_with_long_lease().await;
     nodes.at(writer).set("k", "one").await.unwrap();
-    for at in [home, writer, sharer] {
+    for at in [leader, writer, reader] {
         assert_eq!(nodes.at(at).get("k").await.unwrap().as_deref(), Some("one"));
     }
-    nodes.cluster.nodes[sharer].signal(Signal::STOP);
+    nodes.cluster.nodes[reader].signal(Signal::STOP);
     let begun = Instant::now();
     nodes.at(writer).set("k", "two").await.unwrap();
     let took = begun.elapsed();
     println!("a writer was held up for {took:?} by a node that stands still");
-    nodes.cluster.nodes[sharer].signal(Signal::CONT);
-    let read = nodes.at(sharer).get("k").await.unwrap();
+    nodes.cluster.nodes[reader].signal(Signal::CONT);
+    let read = nodes.at(reader).get("k").await.unwrap();
     assert_eq!(read.as_deref(), Some("two"), "what it had is over");
     assert_within(took, LEASE.mul_f64(1.1) + Duration::from_secs(1));
     nodes.wait_until_serving(3).await;
-    assert_eq!(nodes.at(sharer).get("k").await.unwrap().as_deref(), Some("two"));
-    nodes.cluster.node(sharer).kill();
+    assert_eq!(nodes.at(reader).get("k").await.unwrap().as_deref(), Some("two"));
+    nodes.cluster.node(reader).kill();
     nodes.at(writer).set("k", "three").await.unwrap();
-    nodes.wait_until_serving(2).await;
     nodes.cluster.spawn_all().await;
     nodes.wait_until_serving(3).await;
-    assert_eq!(nodes.at(sharer).get("k").await.unwrap().as_deref(), Some("three"));
+    assert_eq!(nodes.at(reader).get("k").await.unwrap().as_deref(), Some("three"));
 }
 
+/// A killed leader is replaced, and one that stops gracefully is replaced without waiting for its
+/// lease.
 #[tokio::test]
-async fn an_unresponsive_reader_delays_writes_for_at_most_its_lease_on_raft() {
-    check_unresponsive_reader_delay(false).await;
-}
-
-#[tokio::test]
-async fn an_unresponsive_reader_delays_writes_for_at_most_its_lease_on_redis() {
-    check_unresponsive_reader_delay(true).await;
-}
-
-/// Checks that a killed home node is replaced, and that one that stops gracefully is replaced
-/// without waiting for its lease.
-async fn check_home_node_is_replaced(on_redis: bool) {
-    let mut nodes = Nodes::start(on_redis, false, "").await;
-    let home = nodes.home_of("k").await;
-    let other = (home + 1) % 3;
-    nodes.at(home).set("k", "one").await.unwrap();
-    nodes.cluster.node(home).kill();
+async fn a_leader_ends_and_another_node_serves_its_keys() {
+    let (mut nodes, [leader, other, _]) = start_with_long_lease().await;
+    nodes.at(leader).set("k", "one").await.unwrap();
+    nodes.cluster.node(leader).kill();
     let begun = Instant::now();
-    let read = nodes.at(other).with_timeout(Duration::from_secs(9)).get("k").await.unwrap();
-    println!("a read after the home was killed: {:?}", begun.elapsed());
-    assert_eq!(read.as_deref(), Some("one"));
-    nodes.at(other).with_timeout(Duration::from_secs(9)).set("k", "two").await.unwrap();
-    println!("a write after the home was killed: {:?}", begun.elapsed());
-    nodes.wait_until_serving(2).await;
+    let patient = nodes.at(other).with_timeout(Duration::from_secs(15));
+    assert_eq!(patient.get("k").await.unwrap().as_deref(), Some("one"));
+    println!("a read after the leader was killed: {:?}", begun.elapsed());
+    patient.set("k", "two").await.unwrap();
+    println!("a write after the leader was killed: {:?}", begun.elapsed());
     nodes.cluster.spawn_all().await;
     nodes.wait_until_serving(3).await;
-    let home = nodes.home_of("k").await;
-    let other = (home + 1) % 3;
+    nodes.wait_for_read_leases(0).await;
+    let leader = nodes.cluster.wait_for_leader().await.at;
+    let other = (leader + 1) % 3;
     assert_eq!(nodes.at(other).get("k").await.unwrap().as_deref(), Some("two"));
-    nodes.cluster.nodes[home].signal(Signal::TERM);
-    let code = nodes.cluster.node(home).exit_code(Duration::from_secs(8)).await;
-    assert_eq!(code, 0);
+    nodes.cluster.nodes[leader].signal(Signal::TERM);
+    assert_eq!(nodes.cluster.node(leader).exit_code(Duration::from_secs(8)).await, 0);
     let begun = Instant::now();
     nodes.at(other).set("k", "three").await.unwrap();
     let took = begun.elapsed();
-    println!("a write after the home stopped: {took:?}");
+    println!("a write after the leader stopped: {took:?}");
     // The lease of a node that has left must not delay the write.
     assert_within(took, LEASE);
 }
 
 #[tokio::test]
-async fn a_home_ends_and_another_node_takes_over_its_keys_on_raft() {
-    check_home_node_is_replaced(false).await;
-}
-
-#[tokio::test]
-async fn a_home_ends_and_another_node_takes_over_its_keys_on_redis() {
-    check_home_node_is_replaced(true).await;
-}
-
-/// Without its backing store, a node returns errors. It returns a stale copy only to callers that
-/// allow stale reads.
-#[tokio::test]
-async fn redis_outage_fails_requests_unless_stale_reads_are_allowed() {
-    let mut nodes = Nodes::start(true, false, "").await;
-    let [a, b] = [nodes.at(0), nodes.at(1)];
-    a.set("k", "one").await.unwrap();
-    assert_eq!(b.get("k").await.unwrap().as_deref(), Some("one"));
-    nodes.redis.as_mut().unwrap().kill9();
-    sleep(LEASE + Duration::from_millis(500)).await;
-    let short = |client: &dsync_tests::cache::CacheTestClient| {
-        client.clone().with_timeout(Duration::from_secs(2))
+async fn without_a_majority_requests_fail_unless_stale_reads_are_allowed() {
+    let (mut nodes, [leader, follower, survivor]) = start_with_long_lease().await;
+    nodes.at(leader).set("k", "one").await.unwrap();
+    let client = nodes.at(survivor).with_timeout(Duration::from_secs(2));
+    let is_local = async || {
+        (client.get_with_version("k", None).await.ok()?.from == Source::Shared).then_some(())
     };
-    let fault = short(&b).get("k").await.unwrap_err();
+    nodes.cluster.wait_until("a read at the node itself", is_local).await;
+    nodes.cluster.node(leader).kill();
+    nodes.cluster.node(follower).kill();
+    sleep(LEASE + Duration::from_millis(500)).await;
+    let fault = client.get("k").await.unwrap_err();
     assert_eq!(fault.code, Code::Unavailable, "{fault:?}");
-    let stale = short(&b).get_with_version("k", Some(60_000)).await.unwrap();
+    let stale = client.get_with_version("k", Some(60_000)).await.unwrap();
     assert!(matches!(stale.from, Source::Stale(age) if age < 10_000), "{stale:?}");
     assert_eq!(text(stale.value.as_ref().unwrap()), "one");
-    let fault = short(&b).get_with_version("k", Some(1)).await.unwrap_err();
+    let fault = client.get_with_version("k", Some(1)).await.unwrap_err();
     assert_eq!(fault.code, Code::Unavailable, "older than that: {fault:?}");
-    let fault = short(&a).set("k", "two").await.unwrap_err();
+    let fault = client.set("other", "x").await.unwrap_err();
     assert_eq!(fault.code, Code::Unavailable, "{fault:?}");
-    let before = a.view().await.unwrap().epoch;
-    nodes.redis.as_mut().unwrap().restart().await;
-    nodes.wait_until_serving(3).await;
-    assert!(a.view().await.unwrap().epoch > before, "another run of Redis is another epoch");
-    assert_eq!(b.get("k").await.unwrap().as_deref(), Some("one"));
-    a.set("k", "two").await.unwrap();
-    assert_eq!(b.get("k").await.unwrap().as_deref(), Some("two"));
-}
-
-/// If a version were reused, `--if-version` could change a value that its caller has never seen.
-#[tokio::test]
-async fn versions_are_not_reused_after_redis_is_flushed() {
-    let mut nodes = Nodes::start(true, false, "").await;
-    let first = nodes.at(0).set("k", "one").await.unwrap();
-    let redis = nodes.redis.as_mut().unwrap();
-    redis::cmd("FLUSHALL").exec(&mut redis.connection()).unwrap();
-    let again = async || nodes.at(0).set("k", "two").await.ok();
-    let second = nodes.cluster.wait_until("a new view", again).await;
-    assert!(second > first, "{first} and then {second}");
-    // After a restart, the nodes learn from their own disks that the store was in use before.
-    nodes.cluster.kill_all();
-    nodes.redis.as_mut().unwrap().restart_in(TempDir::new().unwrap()).await;
     nodes.cluster.spawn_all().await;
     nodes.wait_until_serving(3).await;
-    let third = nodes.at(0).set("k", "three").await.unwrap();
-    assert!(third > second, "{second} and then {third}");
-}
-
-/// C4: the copies cached at a node stay within its memory limit, whatever is read and written.
-async fn check_cached_copies_stay_within_limit(policy: &str) {
-    let lines = format!("CACHE_BYTES=1MiB\nCACHE_POLICY={policy}\n");
-    let nodes = Nodes::start(true, false, &lines).await;
-    let [a, b] = [nodes.at(0), nodes.at(1)];
-    // One large value needs the space of thousands of small ones.
-    for part in 0..12 {
-        let names: Vec<_> = (0..250).map(|n| key(&format!("s/{part}/{n}"))).collect();
-        let small = |name: &Key| (name.clone(), unconditional_set("x"));
-        let changes = names.iter().map(small).collect();
-        a.ask(CacheRequest::Key(KeyRequest::Do { changes })).await.unwrap();
-        a.ask(CacheRequest::Key(KeyRequest::Get { keys: names, max_stale_ms: None }))
-            .await
-            .unwrap();
-    }
-    let sizes = [500_000, 10, 900, 20_000, 60_000];
-    for number in 0..120_usize {
-        let size = sizes[number % sizes.len()];
-        let text = number.to_string().repeat(size / 3);
-        let name = format!("k/{number}");
-        b.set(&name, &text).await.unwrap();
-        for client in [&a, &b] {
-            assert_eq!(client.get(&name).await.unwrap().map(|held| held.len()), Some(text.len()));
-        }
-        let old = format!("k/{}", number / 2);
-        assert!(a.get(&old).await.unwrap().is_some());
-        if number < 3 || number % 10 == 9 {
-            for client in [&a, &b] {
-                let CacheReply::Stats(stats) = client.ask(CacheRequest::Stats).await.unwrap()
-                else {
-                    panic!("another answer")
-                };
-                assert_eq!(stats.bytes_max, 1024 * 1024);
-                assert!(stats.bytes <= stats.bytes_max * 105 / 100, "{stats:?}");
-            }
-        }
-    }
-    let CacheReply::Stats(stats) = a.ask(CacheRequest::Stats).await.unwrap() else {
-        panic!("another answer")
-    };
-    assert!(stats.entries > 0 && stats.evictions + stats.rejections > 0, "{stats:?}");
-    assert_eq!(stats.policy, policy);
-}
-
-#[tokio::test]
-async fn copies_stay_within_their_limit_with_tinylfu() {
-    check_cached_copies_stay_within_limit("tinylfu").await;
-}
-
-#[tokio::test]
-async fn copies_stay_within_their_limit_with_lru() {
-    check_cached_copies_stay_within_limit("lru").await;
+    assert_eq!(nodes.at(survivor).get("k").await.unwrap().as_deref(), Some("one"));
+    nodes.at(leader).set("k", "two").await.unwrap();
+    assert_eq!(nodes.at(survivor).get("k").await.unwrap().as_deref(), Some("two"));
 }

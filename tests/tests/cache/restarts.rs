@@ -1,17 +1,18 @@
-//! Tests the result of a write while the home node of its key restarts or hangs.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+//! Tests that writes succeed and values survive while nodes restart.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync::cache::{CacheClient, CacheError};
+use dsync::cache::CacheClient;
+use dsync_core::cache::op::VALUE_MAX;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::cluster::client_of;
 use futures::future::join_all;
 use rustix::process::Signal;
 
-async fn check_writes_during_graceful_restarts(on_redis: bool) {
-    let mut nodes = Nodes::start(on_redis, false, "").await;
+#[tokio::test]
+async fn graceful_restarts_fail_no_write() {
+    let mut nodes = Nodes::start(false, false, "").await;
     let cache = CacheClient::new(&nodes.cluster.client("writer")).timeout(Duration::from_secs(20));
     let is_over = AtomicBool::new(false);
     let count = async |key: String| {
@@ -52,24 +53,24 @@ async fn check_writes_during_graceful_restarts(on_redis: bool) {
 }
 
 #[tokio::test]
-async fn graceful_restarts_fail_no_write_on_raft() {
-    check_writes_during_graceful_restarts(false).await;
-}
+async fn values_and_versions_survive_a_kill_of_all_nodes() {
+    let mut nodes = Nodes::start(false, false, "").await;
+    let writer = nodes.at(0);
+    let keys: Vec<String> = (0..200).map(|number| format!("k{number}")).collect();
+    let versions = join_all(keys.iter().map(|key| writer.set(key, key))).await;
+    let large = "x".repeat(VALUE_MAX);
+    let last = writer.set("large", &large).await.unwrap();
+    let before = writer.usage().await.unwrap().size;
 
-#[tokio::test]
-async fn graceful_restarts_fail_no_write_on_redis() {
-    check_writes_during_graceful_restarts(true).await;
-}
-
-#[tokio::test]
-async fn a_write_error_names_the_frozen_home_node() {
-    let mut nodes = Nodes::start(true, false, "").await;
-    let home = nodes.home_of("k").await;
-    let cache = nodes.client((home + 1) % 3).timeout(Duration::from_secs(10));
-    cache.set("k", "before").await.unwrap();
-    nodes.cluster.node(home).signal(Signal::STOP);
-    let error = cache.set("k", "after").await.unwrap_err();
-    let named = format!("the key's home node {} did not answer", nodes.cluster.node(home).name);
-    assert!(matches!(error, CacheError::Unknown { .. }), "{error:?}");
-    assert!(error.to_string().contains(&named), "{error}");
+    nodes.cluster.kill_all();
+    nodes.cluster.spawn_all().await;
+    nodes.wait_until_serving(3).await;
+    let reader = nodes.at(1);
+    assert_eq!(reader.usage().await.unwrap().size, before);
+    for (key, version) in keys.iter().zip(versions) {
+        assert_eq!(reader.get(key).await.unwrap().as_ref(), Some(key));
+        assert_eq!(reader.get_with_version(key, None).await.unwrap().version, version.unwrap());
+    }
+    assert!(reader.get("large").await.unwrap() == Some(large));
+    assert_eq!(reader.set("next", "x").await.unwrap(), last + 1, "no version is skipped or reused");
 }

@@ -7,10 +7,9 @@ use bytes::Bytes;
 use dsync::api::{NodeRequest, NodeResponse, QueueRequest, RequestHeader};
 use dsync::peer::{Entry, LogId, Member, Membership, Payload, PeerRequest, PeerResponse, Vote};
 use dsync_core::access::Right;
-use dsync_core::cache::command::{Command as Memory, WritePayload, Writer};
-use dsync_core::cache::item::Session;
+use dsync_core::cache::command::Command as Cache;
 use dsync_core::cache::op::{Action, Condition, Op, Value};
-use dsync_core::cache::view::View;
+use dsync_core::cache::stream::{Request, SenderId, Write, WriteBatch};
 use dsync_core::lock::{
     Acquire, Command as Lock, LockSpec, Mode, Policy, Request as LockRequest, RequestKey,
     Requester, SessionId, Token,
@@ -93,7 +92,7 @@ fn messages() -> Vec<Seed> {
         ("cache__replies", format!("03{answer}")),
         ("services", String::new()),
         ("raft_calls", "01010203".to_owned()),
-        ("calls_between_nodes", "02016e0709ac02".to_owned()),
+        ("calls_between_nodes", "0209".to_owned()),
     ];
     let folder = root().join("tests/tests/wire/snapshots");
     for file in fs::read_dir(folder).unwrap() {
@@ -252,21 +251,21 @@ fn queue_entries() -> Vec<u8> {
         .collect()
 }
 
-/// Returns cache log entries in which a home node takes over and writes.
+/// Returns cache log entries that open the store and write.
 fn cache_entries() -> Vec<u8> {
-    let write = |key, id, action| {
-        let write = WritePayload::Apply(Op { request: id, action });
-        Memory::Write { key: name(key).into(), by: Writer::Home(1), id, write }
+    let write = |key, number: u64, action| {
+        let writes = vec![Write::Change(name(key).into(), Op { request: number.into(), action })];
+        let requests = vec![Request { age_ms: 0, late: None, reply_bytes: 0, writes }];
+        let sender = SenderId { node: 1, incarnation: 1 };
+        Cache::Batch(WriteBatch { sender, number, received_ms: 0, requests })
     };
     let value = Value { bytes: vec![b'7'].into(), tags: vec![name("t")].into() };
     let set = Action::Set { value, condition: Condition::Absent, ttl_ms: Some(1_000) };
-    let session = Session { epoch: 1, generation: 1 };
-    let view = View { epoch: 1, run: "raft".to_owned(), ..View::default() };
     let entries = [
-        (0, vec![Memory::Replace { epoch: 0, view }, Memory::TakeOver { epoch: 1, skip: 0 }]),
+        (0, vec![Cache::Open]),
         (5, vec![write("a", 1, set), write("a", 2, Action::Increment { by: -1 })]),
         (5, vec![write("b", 3, Action::Increment { by: i64::MAX })]),
-        (5, vec![Memory::Fence { partition: 1, node: name("n"), session, skip: 1 }]),
+        (5, vec![Cache::EvictKeys(vec![(name("a").into(), 2)])]),
         (2_000, vec![write("b", 4, Action::Delete { condition: Condition::Present })]),
     ];
     entries.iter().flat_map(|entry: &(u32, _)| bytes(entry)).collect()

@@ -44,6 +44,56 @@ fn the_store_module_uses_only_file_operations_from_raft() {
     }
 }
 
+/// The modules of the cache role, from the top layer down. `mod.rs` is above all of them.
+const CACHE_LAYERS: [&[&str]; 4] =
+    [&["api"], &["replica", "import", "opening"], &["eviction"], &["backing"]];
+
+/// A module may use only itself and the layers below its own, and nothing that `mod.rs` defines or
+/// re-exports.
+#[test]
+fn no_module_of_the_cache_depends_on_a_module_that_calls_it() {
+    let layer_of = |module: &str| CACHE_LAYERS.iter().position(|layer| layer.contains(&module));
+    let mut found = Vec::new();
+    let mut imports = 0;
+    for file in sources() {
+        let Some(path) = file.path.strip_prefix("daemon/src/roles/cache/") else { continue };
+        let path = path.trim_end_matches(".rs").trim_end_matches("/mod");
+        let own = path.split('/').next().unwrap();
+        if own == "mod" {
+            continue;
+        }
+        assert!(layer_of(own).is_some(), "{} belongs to no layer", file.path);
+        for used in cache_items_in(&file.product, path.split('/').count()) {
+            imports += 1;
+            if used != own && layer_of(&used) <= layer_of(own) {
+                found.push(format!("{} uses roles::cache::{used}", file.path));
+            }
+        }
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+    assert!(imports > 0, "imports were found");
+}
+
+/// Returns the items of `roles::cache` that `code` uses. Its module is `depth` levels below that.
+fn cache_items_in(code: &str, depth: usize) -> Vec<String> {
+    let up = "super::".repeat(depth);
+    let paths = crate_paths_in(&code.replace(&up, "crate::roles::cache::"));
+    let first = |path: &String| {
+        let rest = path.strip_prefix("roles::cache::")?;
+        // `pub(in crate::roles::cache)` and a trailing comma name no item.
+        rest.split([':', ' ']).next().filter(|item| !item.is_empty()).map(str::to_owned)
+    };
+    paths.iter().filter_map(first).collect()
+}
+
+#[test]
+fn imports_of_the_cache_are_found_in_every_form() {
+    assert_eq!(cache_items_in("use super::{api::Cache, Parts};", 1), ["api", "Parts"]);
+    assert_eq!(cache_items_in("use super::state::State; use super::super::api;", 2), ["api"]);
+    let code = "pub(in crate::roles::cache) fn f(_: crate::roles::cache::replica::Replica) {}";
+    assert_eq!(cache_items_in(code, 2), ["replica"]);
+}
+
 #[test]
 fn imports_are_found_in_every_form() {
     assert!(uses_item("use crate::store;", "store"));

@@ -9,13 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync_core::Effect;
-use dsync_core::node::Role;
 use dsync_core::queue::{Command, Outcome, Settled, partition_of};
-use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job};
+use dsync_tests::process::Cluster;
 use dsync_tests::process::redis_sets::{Shards, Watched};
-use dsync_tests::process::{Cluster, Plan};
 use tokio::time::sleep;
 
 use super::redis_losses::wait_for_saved_servers;
@@ -76,24 +74,6 @@ async fn push_and_pop_until_done(hand: &QueueTestClient, done: &AtomicBool) {
     assert_eq!(taken.len(), different.len(), "jobs were delivered twice");
 }
 
-/// Sets new cache keys until `done`, and then checks that every acknowledged key exists.
-async fn set_keys_until_done(nodes: &Nodes, done: &AtomicBool) {
-    let hand = nodes.test_client_for_any_node();
-    let mut set = Vec::new();
-    for key in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
-        if hand.set(&key.to_string(), "v").await.is_ok() {
-            set.push(key.to_string());
-        }
-        sleep(PAUSE * 2).await;
-    }
-    nodes.wait_until_serving(1).await;
-    println!("{} keys set", set.len());
-    assert!(!set.is_empty());
-    for key in &set {
-        assert_eq!(hand.get(key).await.unwrap().as_deref(), Some("v"), "{key} of {}", set.len());
-    }
-}
-
 /// The queue nodes know only one of the three sentinels, and the sentinels take turns to lead a
 /// failover. Valkey also gets a `COORDINATED` failover, which only it supports.
 #[tokio::test]
@@ -102,14 +82,13 @@ async fn planned_failovers_by_sentinel_lose_nothing() {
     let version = Program::new(server).arg("--version").output().unwrap().stdout;
     let watched = Watched::start().await;
     let cluster = start(2, watched.lines_with_one_sentinel()).await;
-    let plan =
-        Plan { role: Some(Role::Cache), size: 1, lines: watched.env_lines(), ..Plan::default() };
-    let mut cache = Nodes { cluster: Cluster::prepare(plan), redis: None };
-    cache.cluster.spawn_all().await;
     let done = AtomicBool::new(false);
     let operate = async {
         for round in 0..failovers() {
-            cache.wait_until_serving(1).await;
+            cluster
+                .dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "60s"])
+                .await
+                .expect(0);
             watched.fail_over((round + 1) % 3, &[]).await;
         }
         if version.starts_with(b"Valkey") {
@@ -118,11 +97,7 @@ async fn planned_failovers_by_sentinel_lose_nothing() {
         done.store(true, Ordering::Relaxed);
     };
     let hand = queue_client(&cluster, "q");
-    tokio::join!(
-        operate,
-        push_and_pop_until_done(&hand, &done),
-        set_keys_until_done(&cache, &done)
-    );
+    tokio::join!(operate, push_and_pop_until_done(&hand, &done));
     for node in &cluster.nodes {
         let log = node.logged();
         // Valkey closes its client connections in a coordinated failover.

@@ -1,18 +1,16 @@
 //! Tests how nodes raise a Redis store of formats 1 to 6 to the format that they serve.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use dsync_core::cache::command::{HeartbeatRequest, StoreRequest};
-use dsync_core::cache::view::Member;
 use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
+use dsync_core::queue;
 use dsync_core::queue::redis::{MEMBERS, encode_heartbeat};
 use dsync_core::redis::fence::{self, FENCE, FENCED};
 use dsync_core::redis::formats::{LAYOUT, layout};
 use dsync_core::redis::{Call, Reply};
-use dsync_core::{cache, queue};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::process::node::http_get;
@@ -22,6 +20,8 @@ use dsync_tests::queue::scripts::convert_redis_value;
 
 const LEASE: Duration = Duration::from_secs(600);
 const QUEUES: usize = 8;
+const OLD_ADDRESS: &str = "127.0.0.1:1";
+const CACHE_HEARTBEATS: &str = "dsync:{dsync-cache}:beats";
 
 /// Takes the arguments of the fence, and leaves the hash tag as formats 1 and 2 stored it.
 const UNDO_FENCE: &str = "
@@ -85,8 +85,9 @@ fn settings(redis: &Redis) -> String {
     format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port())
 }
 
-async fn start(role: Role, size: usize, lines: String) -> Cluster {
-    let mut cluster = Cluster::prepare(Plan { role: Some(role), size, lines, ..Plan::default() });
+async fn start(size: usize, lines: String) -> Cluster {
+    let mut cluster =
+        Cluster::prepare(Plan { role: Some(Role::Queue), size, lines, ..Plan::default() });
     cluster.spawn_all().await;
     cluster
 }
@@ -125,7 +126,7 @@ async fn assert_jobs_are_kept(cluster: &Cluster, held: Vec<Vec<queue::Receipt>>)
 }
 
 async fn upgrade_keeps_all_jobs(servers: &[Redis], lines: String, format: Format) {
-    let mut cluster = start(Role::Queue, 2, lines).await;
+    let mut cluster = start(2, lines).await;
     let held = fill_queues(&cluster).await;
     // Killed nodes leave their heartbeats behind.
     cluster.kill_all();
@@ -154,7 +155,7 @@ async fn an_old_redis_cluster_is_raised_at_startup_and_keeps_all_jobs() {
 #[tokio::test]
 async fn a_store_that_is_restored_or_emptied_under_a_running_node_is_raised_again() {
     let servers = [Redis::start(RedisPlan::default()).await];
-    let cluster = start(Role::Queue, 1, settings(&servers[0])).await;
+    let cluster = start(1, settings(&servers[0])).await;
     let held = fill_queues(&cluster).await;
     cluster.nodes[0].signal(rustix::process::Signal::STOP);
     downgrade(&servers, Format(2), 1);
@@ -171,27 +172,35 @@ async fn a_store_that_is_restored_or_emptied_under_a_running_node_is_raised_agai
 #[tokio::test]
 async fn keys_are_fenced_again_although_the_fence_is_recorded_as_complete() {
     let servers = [Redis::start(RedisPlan::default()).await];
-    let cluster = start(Role::Queue, 1, settings(&servers[0])).await;
+    let cluster = start(1, settings(&servers[0])).await;
     wait_until_up(&cluster).await;
     send::<()>(&servers, redis::cmd("DEL").arg("dsync:{p063}:format"));
     cluster.dsctl(&["queue", "push", "mail", "x"]).await.expect(0);
 }
 
-/// Sends the heartbeats of the queue node `old-queue` and the cache node `old-cache` of format 6.
-fn send_old_heartbeat(servers: &[Redis], role: Role, count: u64, leaves: bool) {
-    let node = Name::parse("node", &format!("old-{role}")).unwrap();
-    let address = "127.0.0.1:1".to_owned();
-    let (script, call) = if role == Role::Queue {
-        (MEMBERS, encode_heartbeat(&node, 1, &address, leaves))
-    } else {
-        // The long lease keeps a slow test from being mistaken for a dead node.
-        let member =
-            Member { node, incarnation: 1, address, lease_ms: 600_000, writes_back: false };
-        let request = StoreRequest::Live(HeartbeatRequest { member, count, leaves });
-        (cache::redis::COMMANDS.as_str(), cache::redis::encode(&request, 0))
-    };
+/// Sends a heartbeat of the queue node `old-queue` of format 6.
+fn send_old_queue_heartbeat(servers: &[Redis]) {
+    let node = Name::parse("node", "old-queue").unwrap();
+    let call = encode_heartbeat(&node, 1, OLD_ADDRESS, false);
     let minimum = format!("FORMAT_MIN = {}", Format::OLDEST_SERVED);
-    eval(servers, &script.replace(&minimum, "FORMAT_MIN = 6"), &call);
+    eval(servers, &MEMBERS.replace(&minimum, "FORMAT_MIN = 6"), &call);
+}
+
+/// Stores a heartbeat as the cache node `old-cache` of format 6 did.
+fn store_old_cache_heartbeat(servers: &[Redis]) {
+    let text =
+        |text: &str| [&u16::try_from(text.len()).unwrap().to_be_bytes(), text.as_bytes()].concat();
+    let time_and_count = format!("{} 1 ", UNIX_EPOCH.elapsed().unwrap().as_millis()).into_bytes();
+    let incarnation = 1_u64.to_be_bytes().to_vec();
+    // The long lease keeps a slow test from being mistaken for a dead node.
+    let lease_ms = 600_000_u64.to_be_bytes().to_vec();
+    let writes_back = vec![0];
+    let value =
+        [time_and_count, text("old-cache"), incarnation, text(OLD_ADDRESS), lease_ms, writes_back];
+    send::<()>(
+        servers,
+        redis::cmd("HSET").arg(CACHE_HEARTBEATS).arg("old-cache").arg(value.concat()),
+    );
 }
 
 /// Returns the names of all keys, with the content of those that are strings, and the number of
@@ -208,15 +217,17 @@ fn describe_store(servers: &[Redis]) -> Reply {
     eval(servers, script, &Call { keys: Vec::new(), args: Vec::new() })
 }
 
-async fn waits_for_old_nodes(role: Role, request: &[&str]) {
+#[tokio::test]
+async fn a_queue_node_waits_for_old_nodes_of_both_roles_and_writes_nothing() {
+    let request: &[&str] = &["queue", "push", "mail", "x"];
     let servers = [Redis::start(RedisPlan::default()).await];
     query(&servers, &["SET", "dsync:store", "7"]);
     downgrade(&servers, Format(6), 1);
-    send_old_heartbeat(&servers, Role::Cache, 1, false);
-    send_old_heartbeat(&servers, Role::Queue, 1, false);
+    store_old_cache_heartbeat(&servers);
+    send_old_queue_heartbeat(&servers);
     let before = describe_store(&servers);
 
-    let cluster = start(role, 1, settings(&servers[0])).await;
+    let cluster = start(1, settings(&servers[0])).await;
     let node = &cluster.nodes[0];
     let both = "stopped: old-cache (cache node at 127.0.0.1:1), old-queue (queue node at";
     node.wait_until_logged(both).await;
@@ -235,18 +246,8 @@ async fn waits_for_old_nodes(role: Role, request: &[&str]) {
     assert_eq!(logged.lines().filter(|line| line.contains("redis-lost")).count(), 2, "{logged}");
     assert_eq!(describe_store(&servers), before);
 
-    send_old_heartbeat(&servers, Role::Cache, 2, true);
+    send::<()>(&servers, redis::cmd("HDEL").arg(CACHE_HEARTBEATS).arg("old-cache"));
     wait_until_raised(&cluster, &servers).await;
     wait_until_up(&cluster).await;
     cluster.dsctl(request).await.expect(0);
-}
-
-#[tokio::test]
-async fn a_queue_node_waits_for_old_nodes_of_both_roles_and_writes_nothing() {
-    waits_for_old_nodes(Role::Queue, &["queue", "push", "mail", "x"]).await;
-}
-
-#[tokio::test]
-async fn a_cache_node_waits_for_old_nodes_of_both_roles_and_writes_nothing() {
-    waits_for_old_nodes(Role::Cache, &["cache", "set", "key", "x"]).await;
 }

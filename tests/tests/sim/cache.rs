@@ -3,7 +3,6 @@
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
-use dsync_core::cache::line_events::WritePolicy;
 use dsync_tests::cache::load::Mix;
 use dsync_tests::sim::{CacheRunStats, CacheSetup, Faults, run_cache};
 
@@ -22,26 +21,20 @@ const MIN_FAULT_KINDS: usize = 10;
 /// fault, so the usual number is far lower.
 const MAX_CONNECTS: usize = 1_000;
 
-/// Returns the setup named `kind` for a seed. Odd seeds use the directory, and even ones use
-/// ordered writes.
+/// Returns the setup named `kind` for a seed.
 fn setup(kind: &str, seed: u64) -> CacheSetup {
-    CacheSetup { keeps_directory: seed % 2 == 1, ..setup_of_kind(kind, seed) }
-}
-
-fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
     let usual = CacheSetup::new(seed);
     match kind {
         "three" => usual,
         "five" => CacheSetup { nodes: 5, clients: 5, until_ms: 26_000, ..usual },
         // The leases are so short that even a brief partition or delay makes them expire.
         "short" => CacheSetup { lease_ms: 300, until_ms: 12_000, ..usual },
-        "moves" => {
+        "rejoins" => {
             let lease_ms = 1_500;
             let until_ms = 28_000;
-            let faults = Faults::Moves;
+            let faults = Faults::Rejoins;
             CacheSetup { lease_ms, until_ms, faults, clients: 4, ..usual }
         }
-        // Each key is owned exclusively for a while by the node that writes it.
         "late" => {
             let mix =
                 Mix { keys: 11, pause_ms: 20, reads: 45, deletes: false, ttl_ms: 0, ..usual.mix };
@@ -57,27 +50,9 @@ fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
             let mix = Mix { keys: 16, evicts: true, ..usual.mix };
             CacheSetup { lease_ms: 700, until_ms: 12_000, mix, ..usual }
         }
-        "back-evict" => {
-            let mix = Mix { keys: 16, evicts: true, ..usual.mix };
-            let faults = Faults::None;
-            CacheSetup { write: WritePolicy::Back, faults, until_ms: 6_000, mix, ..usual }
-        }
-        "back" => {
-            let faults = Faults::None;
-            CacheSetup { write: WritePolicy::Back, faults, until_ms: 8_000, ..usual }
-        }
         // The run is long enough for each node to stop a few times and to leave cleanly.
-        "back-stops" => {
-            let faults = Faults::Stops;
-            CacheSetup { write: WritePolicy::Back, faults, until_ms: 40_000, ..usual }
-        }
+        "stops" => CacheSetup { faults: Faults::Stops, until_ms: 40_000, ..usual },
         "links" => CacheSetup { faults: Faults::Links, until_ms: 30_000, ..usual },
-        "back-cut" => {
-            let mix = Mix { keys: 20, counters: 4, pause_ms: 15, ..usual.mix };
-            let faults = Faults::Cuts;
-            let until_ms = 12_000 + 3 * usual.lease_ms;
-            CacheSetup { write: WritePolicy::Back, faults, until_ms, mix, ..usual }
-        }
         other => CacheSetup::with_members(
             seed,
             founding_for(other).unwrap_or_else(|| panic!("there is no setup {other}")),
@@ -128,64 +103,55 @@ fn check_seeds(kind: &str, wanted: u64, enough: fn(&CacheRunStats) -> bool) -> C
     total
 }
 
-/// Returns whether the seeds together covered enough fault kinds and view changes.
-fn covers_faults_and_view_changes(total: &CacheRunStats) -> bool {
-    total.faults.len() >= MIN_FAULT_KINDS && total.views > 2
-}
-
-/// Checks that no write is lost in write-through mode, whatever the faults.
-fn check_write_through(kind: &str, seeds: u64) {
-    assert_eq!(check_seeds(kind, seeds, covers_faults_and_view_changes).lost, 0);
+/// Returns whether the seeds together covered enough fault kinds and elections.
+fn covers_faults_and_elections(total: &CacheRunStats) -> bool {
+    total.faults.len() >= MIN_FAULT_KINDS && total.elections > 0
 }
 
 #[test]
 fn three_nodes_are_linearizable() {
-    check_write_through("three", 25);
+    check_seeds("three", 25, covers_faults_and_elections);
 }
 
 #[test]
-fn with_hang_ups_invalidations_and_merged_writes_the_cache_is_linearizable() {
-    check_seeds("impatient", 10, |total| total.seen.unknown > 10 && total.lost == 0);
+fn with_hang_ups_invalidations_and_bursts_the_cache_is_linearizable() {
+    check_seeds("impatient", 10, |total| total.seen.unknown > 10);
 }
 
 #[test]
 fn five_nodes_are_linearizable() {
-    check_write_through("five", 8);
+    check_seeds("five", 8, covers_faults_and_elections);
 }
 
 #[test]
 fn members_change_with_peer_addresses() {
-    assert_members_changed(
-        &check_seeds("members", MEMBERSHIP_SEEDS, |total| total.lost == 0).faults,
-    );
+    assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS, |_| true).faults);
 }
 
 #[test]
 fn members_change_with_join() {
-    assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS, |total| total.lost == 0).faults);
+    assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS, |_| true).faults);
 }
 
 #[test]
 fn with_short_leases_the_cache_is_linearizable() {
-    check_write_through("short", 25);
+    check_seeds("short", 25, covers_faults_and_elections);
 }
 
 #[test]
 fn with_a_store_that_evicts_the_cache_is_linearizable_and_loses_no_lock() {
     let is_small = |total: &CacheRunStats| total.evicted > 50 * total.seeds;
     check_seeds("evict", 10, is_small);
-    assert_eq!(check_seeds("back-evict", 2, is_small).lost, 0);
 }
 
 #[test]
-fn while_keys_move_between_nodes_the_cache_is_linearizable() {
-    check_seeds("moves", 10, |total| total.views > 20);
+fn while_nodes_rejoin_during_partitions_the_cache_is_linearizable() {
+    check_seeds("rejoins", 10, |total| total.faults.len() == 2);
 }
 
 #[test]
 fn with_bad_links_the_cache_is_linearizable() {
-    let total = check_seeds("links", 3, |total| total.faults.len() == 3);
-    assert_eq!(total.lost, 0);
+    check_seeds("links", 3, |total| total.faults.len() == 3);
 }
 
 #[test]
@@ -194,22 +160,8 @@ fn with_delayed_writes_the_cache_is_linearizable() {
 }
 
 #[test]
-fn without_faults_write_back_is_linearizable() {
-    let total = check_seeds("back", 10, |_| true);
-    assert_eq!(total.lost, 0, "nothing was lost: {total:?}");
-}
-
-#[test]
-fn with_write_back_planned_stops_lose_nothing() {
-    let total = check_seeds("back-stops", 3, |total| total.faults.contains_key("stop"));
-    assert_eq!(total.lost, 0, "a node that is told to stop has time to write: {total:?}");
-}
-
-/// No node crashes, so each can report the writes that it acknowledged but could not store. No
-/// other key may lose a write.
-#[test]
-fn with_write_back_every_key_that_loses_a_write_is_reported() {
-    check_seeds("back-cut", 20, |total| total.lost > 0);
+fn with_planned_stops_the_cache_is_linearizable() {
+    check_seeds("stops", 3, |total| total.faults.contains_key("stop"));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Simulations of whole clusters in virtual time. A seed determines each run.
 
 mod cache;
+mod cut_link;
 mod deployment;
 mod lock;
 mod queue;

@@ -92,13 +92,8 @@ async fn queues_survive_the_soak_on_redis() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_cache_survives_the_soak_on_raft() {
+async fn the_cache_survives_the_soak() {
     soak(Group::with_role(Role::Cache, false, seed())).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_cache_survives_the_soak_on_redis() {
-    soak(Group::with_role(Role::Cache, true, seed())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,23 +5,19 @@
 use std::sync::Arc;
 
 use dsync::api::*;
-use dsync::peer::{
-    CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, PeerRequest, PeerResponse,
-    RevokeReply,
-};
+use dsync::peer::{CacheAnswer, CacheCall, PeerRequest, PeerResponse};
 use dsync_core::cache::command::*;
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::{Candidate, Policy, Usage};
-use dsync_core::cache::item::{Expiry, GrantId, Item, RevokeKind, Right, Session};
-use dsync_core::cache::line_events::Revocation;
-use dsync_core::cache::merge::Merged;
+use dsync_core::cache::import::{Change, Obstacle, Phase, Status, Step};
+use dsync_core::cache::item::{Expiry, Item};
 use dsync_core::cache::op::{Action, Condition, Op, Outcome, Value};
-use dsync_core::cache::removal::{Removal, Scope};
+use dsync_core::cache::removal::Scope;
 use dsync_core::cache::stream::BatchResult;
-use dsync_core::cache::view::{HeartbeatReply, Member, MemberHeartbeat, News, View};
+use dsync_core::migrate::cache::{Member, Merged, Session, View, WritePayload, Writer};
 use dsync_core::node::ClusterId;
 use dsync_core::protocol::name::Name;
-use dsync_core::{Code, Effect, Fault};
+use dsync_core::{Code, Fault};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};
 
@@ -59,10 +55,6 @@ fn session() -> Session {
     Session { epoch: 3, generation: 400 }
 }
 
-fn grant_id() -> GrantId {
-    GrantId { epoch: 3, seq: 500 }
-}
-
 fn fault() -> Fault {
     Fault::new(Code::Conflict, "f")
 }
@@ -92,11 +84,6 @@ fn key_view() -> KeyView {
 
 fn scope() -> Scope {
     Scope::new(vec![prefix()], Some("~".into()))
-}
-
-fn news() -> News {
-    let removals = vec![Removal { id: 300, by: name("n"), scope: scope(), up_to: 400 }];
-    News { versions: 500, removals, stamps: vec![(name("n"), 7)], expiring: 1, expired: 2 }
 }
 
 fn size() -> Size {
@@ -199,15 +186,16 @@ fn actions_and_outcomes() {
 
 /// Returns a sample of each variant, with every field set.
 pub(super) fn all_requests() -> Vec<CacheRequest> {
-    let first = [
-        CacheRequest::Invalidate { of: prefix() },
-        CacheRequest::Stats,
-        CacheRequest::Lost { from: 1 },
-        CacheRequest::View,
-    ];
+    let first =
+        [CacheRequest::Invalidate { of: prefix() }, CacheRequest::Stats, CacheRequest::View];
     let keys = key_requests().into_iter().map(CacheRequest::Key);
-    let policy = [CacheRequest::Usage, CacheRequest::SetPolicy(Policy::Evict)];
-    first.into_iter().chain(keys).chain(policy).collect()
+    let rest = [
+        CacheRequest::Usage,
+        CacheRequest::SetPolicy(Policy::Evict),
+        CacheRequest::Import,
+        CacheRequest::SkipImport,
+    ];
+    first.into_iter().chain(keys).chain(rest).collect()
 }
 
 #[test]
@@ -215,7 +203,7 @@ fn requests() {
     let requests = all_requests();
     insta::assert_snapshot!(golden(
         &requests,
-        variants!(CacheRequest: Invalidate Stats Lost View Key Usage SetPolicy)
+        variants!(CacheRequest: Invalidate Stats View Key Usage SetPolicy Import SkipImport)
     ));
 }
 
@@ -225,16 +213,8 @@ fn get_result() -> GetResult {
 
 #[test]
 fn replies() {
-    let sources = [
-        Source::Shared,
-        Source::Exclusive,
-        Source::Modified,
-        Source::Fetched,
-        Source::Memory,
-        Source::Stale(300),
-    ];
+    let sources = [Source::Shared, Source::Memory, Source::Stale(300)];
     let changed = Changed { outcome: Outcome::Set, version: 300 };
-    let lost = LostKey { key: key(), version: 300, at_ms: 400, node: "n".into(), certain: true };
     let replies = [
         CacheReply::Read(vec![get_result()]),
         CacheReply::Done(vec![Ok(changed), Err(fault())]),
@@ -242,20 +222,20 @@ fn replies() {
         CacheReply::Inspected(sample_inspection()),
         CacheReply::Line(sample_line_view()),
         CacheReply::Stats(Box::new(stats())),
-        CacheReply::Lost { items: vec![lost], more: true },
         CacheReply::View(report()),
         CacheReply::Keys { items: vec![key_view()], more: true },
         CacheReply::Load(LoadTurn::Busy),
         CacheReply::Found(true),
         CacheReply::Usage(usage()),
         CacheReply::Ran(ordered::results()),
-        CacheReply::Lookups(Some((300, 400))),
+        CacheReply::Lookups((300, 400)),
+        CacheReply::Import(Some(import_status())),
     ];
     let text = [
-        golden(&sources, variants!(Source: Shared Exclusive Modified Fetched Memory Stale)),
+        golden(&sources, variants!(Source: Shared Memory Stale)),
         golden(
             &replies,
-            variants!(CacheReply: Read Done Invalidated Inspected Line Stats Lost View Keys Load Found Usage Ran Lookups),
+            variants!(CacheReply: Read Done Invalidated Inspected Line Stats View Keys Load Found Usage Ran Lookups Import),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -287,6 +267,9 @@ fn what_the_memory_is_asked() {
         Command::SetClock(300),
         Command::Batch(ordered::batch()),
         Command::RecordLease { holder: ordered::batch().sender, lease_ms: 600 },
+        Command::Open,
+        Command::EvictKeys(vec![(key(), 300)]),
+        Command::Import(Step { position: 300, change: Change::Begin }),
     ];
     let queries = [
         Query::Get(key()),
@@ -295,15 +278,12 @@ fn what_the_memory_is_asked() {
         Query::Usage,
         Query::Sample(vec![(300, 16)]),
         Query::Loading(key()),
-        Query::KeysAndExpired { of: prefix(), after: Some(key()) },
-        Query::ValueVersion(key()),
         Query::Items(vec![key()]),
         Query::Removal(300),
     ];
     let asks = [
-        StoreRequest::Do(Command::TakeOver { epoch: 3, skip: 300 }),
+        StoreRequest::Do(Command::Open),
         StoreRequest::Look(Query::Size),
-        StoreRequest::Live(HeartbeatRequest { member: member(), count: 300, leaves: true }),
         StoreRequest::Report(ordered::report()),
     ];
     let text = [
@@ -311,13 +291,42 @@ fn what_the_memory_is_asked() {
         golden(&written, variants!(WritePayload: Apply Put Merged)),
         golden(
             &commands,
-            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch RecordLease),
+            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch RecordLease Open EvictKeys Import),
         ),
-        golden(
-            &queries,
-            variants!(Query: Get Keys Size Usage Sample Loading KeysAndExpired ValueVersion Items Removal),
-        ),
-        golden(&asks, variants!(StoreRequest: Do Look Live Report)),
+        golden(&queries, variants!(Query: Get Keys Size Usage Sample Loading Items Removal)),
+        golden(&asks, variants!(StoreRequest: Do Look Report)),
+    ];
+    insta::assert_snapshot!(text.concat());
+}
+
+fn import_status() -> Status {
+    let obstacle = Some(Obstacle::new("r", "f"));
+    Status { phase: Phase::Keys, keys: 300, copied: 2, left_out: 1, obstacle, is_released: true }
+}
+
+#[test]
+fn steps_of_the_import() {
+    let changes = [
+        Change::Begin,
+        Change::Block(Obstacle::new("r", "f")),
+        Change::State { policy: Some(Policy::Evict), version: 300, unstored_versions: 2, keys: 3 },
+        Change::Keys { entries: Vec::new(), cursor: Some(key()) },
+        Change::Fences(vec![(key(), 300)]),
+        Change::Finish,
+        Change::Skip,
+        Change::Release,
+    ];
+    let phases = [
+        Phase::NotBegun,
+        Phase::Checking,
+        Phase::Keys,
+        Phase::Fences,
+        Phase::Imported,
+        Phase::Skipped,
+    ];
+    let text = [
+        golden(&changes, variants!(Change: Begin Block State Keys Fences Finish Skip Release)),
+        golden(&phases, variants!(Phase: NotBegun Checking Keys Fences Imported Skipped)),
     ];
     insta::assert_snapshot!(text.concat());
 }
@@ -341,21 +350,12 @@ fn what_the_memory_tells() {
         QueryResult::Usage(usage()),
         QueryResult::Sample(vec![Candidate { key: key(), version: 300, bytes: 400 }]),
         QueryResult::Loading { is_claimed: true, expired: Some((item(), 400)) },
-        QueryResult::ValueVersion(Some(300)),
-        QueryResult::Items(Some(vec![ordered::held()])),
+        QueryResult::Items(vec![ordered::held()]),
         QueryResult::Removal(300, true),
     ];
-    let heartbeat_reply = HeartbeatReply {
-        view: view(),
-        serving: 3,
-        run: "r".into(),
-        beats: vec![MemberHeartbeat { member: member(), count: 300 }],
-        news: Some(news()),
-    };
     let reply = [
         StoreReply::Done(CommandResult::Fenced),
         StoreReply::Found(QueryResult::Size(size())),
-        StoreReply::Seen(heartbeat_reply),
         StoreReply::Reported(ordered::report_reply()),
         StoreReply::Executed(BatchResult::Closed, 1),
     ];
@@ -364,95 +364,23 @@ fn what_the_memory_tells() {
             &done,
             variants!(CommandResult: Written Fenced Full Is NoRoom Evicted Claimed Batch),
         ),
-        golden(
-            &found,
-            variants!(QueryResult: Item Keys Size Usage Sample Loading ValueVersion Items Removal),
-        ),
-        golden(&reply, variants!(StoreReply: Done Found Seen Reported Executed)),
+        golden(&found, variants!(QueryResult: Item Keys Size Usage Sample Loading Items Removal)),
+        golden(&reply, variants!(StoreReply: Done Found Reported Executed)),
     ];
     insta::assert_snapshot!(text.concat());
 }
 
 #[test]
 fn calls_between_nodes() {
-    let revocation = |take| Revocation { id: 300, session: session(), upto: grant_id(), take };
     let calls = [
-        CacheCall::Memory(StoreRequest::Look(Query::Size)),
-        CacheCall::Prepare(view()),
-        CacheCall::Open { epoch: 3, number: 5 },
-        CacheCall::Renew { session: session(), evicted: vec![(key(), grant_id())] },
-        CacheCall::Revoke { key: key(), revocation: revocation(RevokeKind::Downgrade) },
-        CacheCall::Revoke { key: key(), revocation: revocation(RevokeKind::Invalidate) },
-        CacheCall::Directory { key: key() },
-        CacheCall::PassOn(StoreRequest::Look(Query::Size)),
+        CacheCall::Store { request: StoreRequest::Look(Query::Size), hops: 1 },
         CacheCall::Reads(vec![key()]),
-        CacheCall::Evict { epoch: 3, keys: vec![(key(), 300)] },
-        CacheCall::Batch { epoch: 3, calls: vec![HomeCall::Line(key(), session(), Right::Shared)] },
-        CacheCall::Rest(300),
-        CacheCall::MemoryBatch(vec![StoreRequest::Look(Query::Get(key()))]),
-        CacheCall::Refresh,
-        CacheCall::RevokeBatch(vec![(key(), revocation(RevokeKind::Downgrade))]),
     ];
-    let answers = [
-        CacheAnswer::Memory(StoreReply::Done(CommandResult::Fenced)),
-        CacheAnswer::View(view()),
-        CacheAnswer::Opened(session()),
-        CacheAnswer::Wait(300),
-        CacheAnswer::Renewed,
-        CacheAnswer::Over,
-        CacheAnswer::NotNow("w".into()),
-        CacheAnswer::Granted {
-            right: Right::Shared,
-            item: item(),
-            gid: grant_id(),
-            ttl_ms: Some(400),
-            after: 300,
-        },
-        CacheAnswer::Executed { outcome: Outcome::Number(-2), version: 300 },
-        CacheAnswer::Full(300, 400),
-        CacheAnswer::Unknown,
-        CacheAnswer::Acknowledged { kept: true },
-        CacheAnswer::Directory("shared".into(), vec![name("n")], 1),
-        CacheAnswer::Reads(vec![15]),
-        CacheAnswer::Evicted,
-        CacheAnswer::Answers { answers: vec![(2, HomeAnswer::Unknown)], rest: Some(300) },
-        CacheAnswer::MemoryBatch(vec![
-            Ok(StoreReply::Done(CommandResult::Fenced)),
-            Err(Effect::Unknown),
-        ]),
-        CacheAnswer::RevokeBatch(revoke_replies()),
-    ];
+    let answers =
+        [CacheAnswer::Store(StoreReply::Done(CommandResult::Fenced)), CacheAnswer::Reads(vec![15])];
     let text = [
-        golden(
-            &calls,
-            variants!(CacheCall: Memory Prepare Open Renew Revoke Directory PassOn Reads Evict Batch Rest MemoryBatch Refresh RevokeBatch),
-        ),
-        golden(
-            &answers,
-            variants!(CacheAnswer: Memory View Opened Wait Renewed Over NotNow Granted Executed Full Unknown Acknowledged Directory Reads Evicted Answers MemoryBatch RevokeBatch),
-        ),
-    ];
-    insta::assert_snapshot!(text.concat());
-}
-
-#[test]
-fn parts_of_batches() {
-    let calls = [
-        HomeCall::Line(key(), session(), Right::Exclusive),
-        HomeCall::Execute(key(), Merged { op: op(), earlier: 300 }),
-    ];
-    let right = Right::Shared;
-    let item = item();
-    let gid = grant_id();
-    let answers = [
-        HomeAnswer::NotNow("w".into()),
-        HomeAnswer::Granted { right, item, gid, ttl_ms: Some(400), after: 300 },
-        HomeAnswer::Executed(Outcome::Number(-2), 300),
-        HomeAnswer::Unknown,
-    ];
-    let text = [
-        golden(&calls, variants!(HomeCall: Line Execute)),
-        golden(&answers, variants!(HomeAnswer: NotNow Granted Executed Unknown)),
+        golden(&calls, variants!(CacheCall: Store Reads)),
+        golden(&answers, variants!(CacheAnswer: Store Reads)),
     ];
     insta::assert_snapshot!(text.concat());
 }
@@ -468,18 +396,12 @@ fn services() {
     let request = NodeRequest::Cache { head, request: CacheRequest::Stats };
     let result = Ok(CacheReply::Invalidated(300));
     let answer = Answer { served_by: "n".into(), address: "a:1".into(), result };
-    let from = CacheSender { node: name("n"), incarnation: 7, store: ClusterId(9), to: 300 };
-    let call = PeerRequest::Cache { from, call: CacheCall::Open { epoch: 3, number: 5 } };
+    let call = PeerRequest::Cache { cluster: ClusterId(9), call: CacheCall::Reads(vec![key()]) };
     let lines = [
         hex(&postcard::to_stdvec(&request).unwrap()),
         hex(&postcard::to_stdvec(&NodeResponse::Cache(answer.into())).unwrap()),
         hex(&postcard::to_stdvec(&call).unwrap()),
-        hex(&postcard::to_stdvec(&PeerResponse::Cache(Ok(CacheAnswer::Renewed))).unwrap()),
+        hex(&postcard::to_stdvec(&PeerResponse::Cache(Ok(CacheAnswer::Reads(vec![15])))).unwrap()),
     ];
     insta::assert_snapshot!(lines.join("\n"));
-}
-
-fn revoke_replies() -> Vec<RevokeReply> {
-    let kept = RevokeReply::Kept(Some((item(), Some(400))));
-    vec![RevokeReply::Dropped, kept, RevokeReply::Over, RevokeReply::Busy]
 }

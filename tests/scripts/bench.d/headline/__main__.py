@@ -73,7 +73,7 @@ def main() -> None:
     builds = {"dsync": args.programs, **{str(folder): folder for folder in args.beside}}
     ours: dict[str, Start] = {
         f"{name} on {store}": partial(systems.dsync, builds[name].resolve(), store)
-        for store in ("Raft", "Redis")
+        for store in (("Raft",) if args.cache else ("Raft", "Redis"))
         for name in builds
     }
     peers = CACHE_PEERS if args.cache else PEERS

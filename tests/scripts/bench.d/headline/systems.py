@@ -91,8 +91,10 @@ def dsync(programs: Path, store: str, stage: Stage) -> Loads:
 
         return measure
 
-    loads = {**cache_loads(stage, ports), "jobs": bench("queue", "--size", 100, "--connections", CLIENTS)}
+    loads = {"jobs": bench("queue", "--size", 100, "--connections", CLIENTS)}
+    # Only jobs can be in Redis.
     if store == "Raft":
+        loads = {**cache_loads(stage, ports), **loads}
         loads["SET"] = with_entries(loads["SET"], "cache", 1)
         loads["INCR"] = with_entries(loads["INCR"], "cache", 1)
         loads["jobs"] = with_entries(loads["jobs"], "queue", 3)

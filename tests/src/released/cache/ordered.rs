@@ -1,15 +1,16 @@
 //! Random batches of ordered writes.
 
-use dsync_core::cache::command::{Command, Selector};
+use dsync_core::cache::command::Command;
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::op::{Action, Op};
 use dsync_core::cache::removal::Scope;
 use dsync_core::cache::stream::{Late, Request, SenderId, Transaction, Write, WriteBatch};
-use dsync_core::cache::view::{ORDERED_RUN, View};
 use dsync_core::protocol::name::Name;
 use dsync_core::resp::step::Step;
 
+use super::version;
 use crate::cache::{Random, steps};
+use crate::released::covered::EPOCH_MS;
 
 /// A node that sends batches, some of them twice or too late.
 #[derive(Debug)]
@@ -25,19 +26,13 @@ impl Default for Sender {
 }
 
 impl Sender {
-    /// Returns a batch, usually after the commands that switch to the ordered mode.
+    /// Returns a batch, sometimes after a change of a lease.
     pub(super) fn commands(
         &mut self,
         random: &mut Random,
         machine: &BackingMachine,
     ) -> Vec<Command> {
         let mut commands = Vec::new();
-        let epoch = machine.view().epoch;
-        if !machine.is_ordered() && random.chance(50) {
-            let view = View { epoch: epoch + 1, run: ORDERED_RUN.to_owned(), ..View::default() };
-            commands.push(Command::Replace { epoch, view });
-            commands.push(Command::TakeOver { epoch: epoch + 1, skip: 0 });
-        }
         if random.chance(20) {
             let holder = SenderId { node: 1 + random.below(2), incarnation: random.below(3) };
             commands.push(Command::RecordLease { holder, lease_ms: random.below(2_000) });
@@ -50,7 +45,7 @@ impl Sender {
                 is_in_order: random.chance(50),
             }),
             reply_bytes: 0,
-            writes: (0..=random.below(3)).map(|_| self.random_write(random)).collect(),
+            writes: (0..=random.below(3)).map(|_| self.random_write(random, machine)).collect(),
         };
         let requests = (0..2).map(request).collect();
         commands.push(Command::Batch(WriteBatch {
@@ -62,15 +57,22 @@ impl Sender {
         commands
     }
 
-    fn random_write(&self, random: &mut Random) -> Write {
+    fn random_write(&self, random: &mut Random, machine: &BackingMachine) -> Write {
         match random.below(20) {
             0 => {
-                let scope = Scope::new(vec![Selector::Prefix(random.key().to_string())], None);
+                let scope =
+                    Scope::new(vec![random.selector()], random.chance(30).then(|| "a".to_owned()));
                 let by = Name::parse("node", "n").expect("a valid name");
                 Write::Remove { id: random.below(1_000), by, scope, is_counted: random.chance(50) }
             }
             1 => Write::Refused(vec![random.key()]),
-            2..=4 => {
+            2..=12 => {
+                let wall_ms = EPOCH_MS + machine.now_ms();
+                let (key, op) = random.change(wall_ms, |key| version(machine, key));
+                Write::Change(key, op)
+            }
+            // These few request ids repeat, as those of retries do.
+            13 | 14 => {
                 let op =
                     Op { request: random.below(5).into(), action: Action::Increment { by: 1 } };
                 Write::Change(random.key(), op)

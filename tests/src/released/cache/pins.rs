@@ -1,12 +1,13 @@
 //! Exercises `Replay::PinReserve` and `Replay::EvictOutdatedPins` by filling a cache with lock keys.
 
-use dsync_core::cache::command::{Command, CommandResult, WritePayload, Writer};
+use dsync_core::cache::command::Command;
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::{PINNED_PERCENT, Policy};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Outcome, Value, normalize_tags};
+use dsync_core::cache::stream::{Request, SenderId, Write, WriteBatch};
 
-use super::version;
+use super::{changes, version};
 use crate::released::script::Script;
 
 /// The longest time to live with which a lock key may use the reserve.
@@ -57,11 +58,16 @@ fn lock(ttl_ms: u64) -> Action {
 
 fn write(script: &mut Script<'_, BackingMachine>, key: Key, action: Action) -> Option<Outcome> {
     let machine = script.machine();
-    let by = Writer::Home(machine.serving_epoch());
-    let id = u128::from(machine.index());
-    let write = WritePayload::Apply(Op { request: id, action });
-    let batch =
-        Batch { commands: vec![Command::Write { key, by, id, write }], limit: machine.limit() };
+    let number = machine.index();
+    let writes = vec![Write::Change(key, Op { request: number.into(), action })];
+    let command = Command::Batch(WriteBatch {
+        // The random clients use other nodes, whose batches have numbers of their own.
+        sender: SenderId { node: 9, incarnation: 1 },
+        number,
+        received_ms: machine.now_ms(),
+        requests: vec![Request { age_ms: 0, late: None, reply_bytes: 0, writes }],
+    });
+    let batch = Batch { commands: vec![command], limit: machine.limit() };
     let result = script.apply(&batch).pop()?;
-    if let CommandResult::Written { outcome, .. } = result { outcome } else { None }
+    changes(&result).next()
 }

@@ -150,7 +150,7 @@ impl Workload {
 
     pub(super) fn check(&self) {
         self.locks.history().assert();
-        let violations = self.cache.journal.violations_of(|_| true);
+        let violations = self.cache.journal.violations();
         assert!(violations.is_empty(), "{violations:#?}");
     }
 }

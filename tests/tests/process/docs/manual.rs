@@ -353,13 +353,10 @@ async fn redis_is_restored_from_a_backup_after_losing_its_disk() {
         "REDIS_HOST=127.0.0.1\nREDIS_PORT={}\nREDIS_USERNAME=dsync\nREDIS_PASSWORD_FILE={password}\n",
         redis.port()
     );
-    let of = |role, size| Plan { role: Some(role), size, lines: lines.clone(), ..Plan::default() };
-    let mut queue = Cluster::prepare(of(Role::Queue, 2));
-    let mut cache = Cluster::prepare(of(Role::Cache, 1));
+    let mut queue =
+        Cluster::prepare(Plan { role: Some(Role::Queue), size: 2, lines, ..Plan::default() });
     queue.spawn_all().await;
-    cache.spawn_all().await;
     write_sample(&queue, Role::Queue).await;
-    write_sample(&cache, Role::Cache).await;
     let backup = queue.folder().to_owned();
     fs::copy(password, backup.join("redis.password")).unwrap();
     run_redis_procedure(&mut redis, &backup, REDIS_SAVED).await;
@@ -375,7 +372,7 @@ async fn redis_is_restored_from_a_backup_after_losing_its_disk() {
     queue.node(1).kill();
     redis.restart().await;
     queue.spawn_all().await;
-    for node in queue.nodes.iter().chain(&cache.nodes) {
+    for node in &queue.nodes {
         let told = async || node.logged().contains("redis-emptied").then_some(());
         queue.wait_until("it to miss everything", told).await;
     }
@@ -387,7 +384,6 @@ async fn redis_is_restored_from_a_backup_after_losing_its_disk() {
 
     run_redis_procedure(&mut redis, &backup, REDIS_RESTORED).await;
     queue.wait_until("the job", async || find_sample(&queue, Role::Queue).await).await;
-    cache.wait_until("the value", async || find_sample(&cache, Role::Cache).await).await;
     queue.wait_until("nobody to miss it", async || (!problems().await).then_some(())).await;
 }
 

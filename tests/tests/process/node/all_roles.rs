@@ -238,7 +238,7 @@ async fn all_roles_and_tokens_are_restored_from_the_last_surviving_disk() {
 }
 
 #[tokio::test]
-async fn only_locks_use_raft_when_redis_is_configured() {
+async fn only_jobs_are_in_redis_when_it_is_configured() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
     let mut cluster = machines::prepare(4, 3, &lines);
@@ -248,6 +248,7 @@ async fn only_locks_use_raft_when_redis_is_configured() {
     let keys: u64 = redis::cmd("DBSIZE").query(&mut redis.connection()).unwrap();
     assert!(keys > 0);
     cluster.dsctl(&["raft", "leader", "--role", "queue"]).await.expect(76);
+    cluster.dsctl(&["raft", "leader", "--role", "cache"]).await.expect(0);
 
     cluster.nodes.push(newcomer);
     cluster.spawn_all().await;

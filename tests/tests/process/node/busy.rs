@@ -40,8 +40,3 @@ async fn queues_on_redis_are_served_during_admin_commands() {
 async fn the_cache_is_served_during_admin_commands() {
     assert_writes_succeed_during_admin_commands(Role::Cache, false).await;
 }
-
-#[tokio::test]
-async fn the_cache_on_redis_is_served_during_admin_commands() {
-    assert_writes_succeed_during_admin_commands(Role::Cache, true).await;
-}

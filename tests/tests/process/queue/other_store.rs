@@ -50,11 +50,12 @@ async fn a_queue_node_changes_its_store_only_if_told_to() {
 }
 
 #[tokio::test]
-async fn a_cache_node_starts_beside_the_values_of_the_other_store() {
+async fn a_cache_node_keeps_its_values_when_it_is_given_a_redis() {
     let redis = Redis::start(RedisPlan::default()).await;
     let mut cluster = start(Role::Cache, "").await;
     wait_for_success(&cluster, &["cache", "set", "a", "a"]).await;
     let on_redis = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n{ANCHOR}", redis.port());
     restart_with(&mut cluster, ANCHOR, &on_redis);
-    wait_for_success(&cluster, &["cache", "set", "a", "b"]).await;
+    wait_for_success(&cluster, &["cache", "get", "a"]).await;
+    cluster.dsctl(&["cache", "set", "a", "b"]).await.expect(0);
 }

@@ -101,20 +101,15 @@ async fn backup_succeeds_and_lists_roles_that_the_cluster_lacks() {
 }
 
 #[tokio::test]
-async fn backup_reports_the_roles_whose_data_is_in_redis() {
+async fn backup_has_all_roles_although_the_jobs_are_in_redis() {
     let redis = Redis::start(RedisPlan::default()).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
     let cluster = machines::start(1, &lines).await;
     let file = backup_path(&cluster);
     let saved = cluster.dsctl(&["backup", &file, "-o", "json"]).await.ok();
-    assert_eq!(
-        (part_names(&saved), &saved["in_redis"]),
-        (vec!["lock", "queue"], &json!(["cache"]))
-    );
-    let told = cluster.dsctl(&["backup", &file]).await;
-    assert!(told.to_string().contains("the cached values, which are in Redis"), "{told}");
+    assert_eq!(part_names(&saved), ["lock", "queue", "cache"]);
 
-    // Restoring changes nothing if the backup has roles that this cluster stores in Redis.
+    // Restoring changes nothing if the backup has jobs from Raft, which this cluster keeps in Redis.
     let other = machines::start(1, "").await;
     put(&other, "a").await;
     other.dsctl(&["backup", &file, "--yes"]).await.expect(0);

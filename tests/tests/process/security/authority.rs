@@ -309,7 +309,7 @@ async fn redis_over_tls_works_only_with_the_right_ca() {
         cluster.spawn_all().await;
         let client = cluster.client("good");
         let call = async || well_behaved::call(&client, role, "good").await.ok();
-        cluster.wait_until("a call that Redis keeps", call).await;
+        cluster.wait_until("a call, which needs Redis at least once", call).await;
     }
     let mut cluster = prepare_node_on_tls_redis(Role::Queue, port, &other.file("ca.pem"));
     cluster.spawn_all().await;
@@ -320,7 +320,7 @@ async fn redis_over_tls_works_only_with_the_right_ca() {
                 .then_some(())
         })
         .await;
-    let mut cluster = prepare_node_on_tls_redis(Role::Cache, port, &other.file("none.pem"));
+    let mut cluster = prepare_node_on_tls_redis(Role::Queue, port, &other.file("none.pem"));
     cluster.spawn_all().await;
     let node = cluster.node(0);
     node.exit_code(Duration::from_secs(20)).await;

@@ -2,20 +2,14 @@
 
 use dsync::api::{CacheStats, Inspected, LineView, ViewMember, ViewReport};
 
-use super::size;
+use super::usage;
 
 pub(super) fn sample_line_view() -> LineView {
-    LineView { state: "S".into(), version: Some(300), lease_ms: Some(400), lapsed: true }
+    LineView { version: Some(300), lease_ms: Some(400) }
 }
 
 pub(super) fn sample_inspection() -> Inspected {
     Inspected {
-        partition: 1_023,
-        epoch: 3,
-        home: Some("n".into()),
-        directory: "shared".into(),
-        holders: vec!["n".into()],
-        waiting: 1,
         memory: Some((300, 2)),
         ttl_ms: Some(400),
         tags: vec!["t".into()],
@@ -26,43 +20,22 @@ pub(super) fn sample_inspection() -> Inspected {
 pub(super) fn stats() -> CacheStats {
     CacheStats {
         node: "n".into(),
-        states: vec![("S".into(), 1)],
         entries: 2,
         bytes: 3,
         bytes_max: 4,
-        entries_max: 5,
-        policy: "lru".into(),
-        hits: 6,
-        misses: 7,
-        stale: 8,
-        writes: 9,
-        executed: 10,
-        evictions: 11,
-        rejections: 12,
-        revoked: 13,
-        directory: 14,
-        partitions: 15,
-        dirty: 16,
-        lost: 17,
-        memory: Some(size()),
-        store: "raft".into(),
+        hits: 5,
+        misses: 6,
+        local: 7,
+        forwarded: 8,
+        stale: 9,
+        writes: 10,
+        lease_ms: Some(400),
+        usage: Some(usage()),
     }
 }
 
 pub(super) fn report() -> ViewReport {
-    let member = ViewMember {
-        node: "n".into(),
-        address: "a:1".into(),
-        incarnation: 7,
-        partitions: 512,
-        live: true,
-    };
-    ViewReport {
-        epoch: 3,
-        members: vec![member],
-        silent: vec!["m".into()],
-        store: "redis".into(),
-        serving: true,
-        lease_ms: Some(400),
-    }
+    let member =
+        ViewMember { node: "n".into(), address: "a:1".into(), live: true, lease_ms: Some(400) };
+    ViewReport { members: vec![member], serving: true }
 }

@@ -48,8 +48,8 @@ async fn every_request_takes_effect_once_when_sent_twice() {
     for store in [None, Some(redis.port())] {
         let cluster = start_node(Role::Queue, store).await;
         check_queue_commands(QueueTarget::Node(cluster.client("once"))).await;
-        check_cache_requests(&start_node(Role::Cache, store).await.client("once")).await;
     }
+    check_cache_requests(&start_node(Role::Cache, None).await.client("once")).await;
     check_lock_requests(&start_node(Role::Lock, None).await.client("once")).await;
     let mut machine = Box::<QueueMachine>::default();
     machine.set_format(Format::LATEST);
@@ -423,9 +423,8 @@ fn cache_cases(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotenc
             let delete = Action::Delete { condition: Condition::Always };
             [set_action(), Action::Increment { by: 1 }, delete, fenced.into()].map(change).to_vec()
         }
-        // Load, fence and policy requests change no value, and are repeated by `cache/loads.rs` and
-        // the stores' random histories. `Flush` and `Run` do change values, but
-        // are never retried.
+        // Load, fence, policy and import requests change no value of an open store. `Flush` and
+        // `Run` do change values, but are never retried.
         CacheRequest::Key(
             KeyRequest::Load { .. }
             | KeyRequest::RenewLoad { .. }
@@ -433,11 +432,12 @@ fn cache_cases(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotenc
             | KeyRequest::Flush { .. }
             | KeyRequest::Run { .. },
         )
-        | CacheRequest::SetPolicy(_) => Vec::new(),
+        | CacheRequest::SetPolicy(_)
+        | CacheRequest::SkipImport => Vec::new(),
         CacheRequest::Key(_)
         | CacheRequest::Usage
         | CacheRequest::Stats
-        | CacheRequest::Lost { .. }
+        | CacheRequest::Import
         | CacheRequest::View => {
             assert_eq!(kind.rules().idempotency, Idempotency::ReadOnly, "{kind:?}");
             Vec::new()
