@@ -56,7 +56,8 @@ impl PreviousSample {
     ) -> Rates {
         let passed = self.at.map_or(0.0, |before| at.duration_since(before).as_secs_f64());
         let answers = || now.iter().filter_map(|one| one.answer.as_ref().ok());
-        let totals = |stats: &CacheStats| (stats.local + stats.forwarded + stats.stale, stats.writes);
+        let totals =
+            |stats: &CacheStats| (stats.local + stats.forwarded + stats.stale, stats.writes);
         let rates = answers().filter_map(|stats| {
             let (reads, writes) = totals(stats);
             let (reads_before, writes_before) = self.totals.get(&stats.node)?;

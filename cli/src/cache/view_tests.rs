@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use dsync::cache::{
-    Bytes, CacheStats, Inspected, LineView, LongKey as Key, LongKeyView as KeyView, Read,
-    Selector, Source, Tag, Usage, ViewMember, ViewReport,
+    Bytes, CacheStats, Inspected, LineView, LongKey as Key, LongKeyView as KeyView, Read, Selector,
+    Source, Tag, Usage, ViewMember, ViewReport,
 };
 use dsync_core::Fault;
 use dsync_core::cache::command::Size;
 use dsync_core::node::Role;
 use dsync_ops::cache::{
-    CacheDeletionList, CacheInspection, CacheInvalidation, CacheKeyList, CacheSet,
-    CacheSetList, CacheStatsList, CacheSum, CacheValue, CacheValueList, CacheView, KeyResult, Rate,
-    Rates,
+    CacheDeletionList, CacheInspection, CacheInvalidation, CacheKeyList, CacheSet, CacheSetList,
+    CacheStatsList, CacheSum, CacheValue, CacheValueList, CacheView, KeyResult, Rate, Rates,
 };
 use dsync_ops::node::{NodeRef, NodeReply};
 use dsync_ops::{Answer as _, Long};

@@ -16,8 +16,9 @@ impl RoleService {
     pub(super) fn discovered_addresses(&self) -> BTreeSet<String> {
         let mut all = match &self.parts().role {
             RunningRole::Queue(QueueRole::Redis(queues)) => queues.addresses(),
-            RunningRole::Cache(role) => role.addresses(),
-            RunningRole::Lock(_) | RunningRole::Queue(QueueRole::Raft(_)) => BTreeSet::new(),
+            RunningRole::Lock(_)
+            | RunningRole::Cache(_)
+            | RunningRole::Queue(QueueRole::Raft(_)) => BTreeSet::new(),
         };
         all.extend(self.addresses_with_other_versions());
         all

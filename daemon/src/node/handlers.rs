@@ -4,11 +4,11 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
     NodeAnswer, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
-use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
+use dsync::peer::{CacheAnswer, CacheCall, Destination, RaftCall, RaftReply};
 use dsync_core::cache::op::Key;
 use dsync_core::cache::stream::{StepCounts, WriteResult};
 use dsync_core::doctor::ExitReport;
-use dsync_core::node::{Hello, Role};
+use dsync_core::node::{ClusterId, Hello, Role};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::spec::RequestKind;
 use dsync_core::{Code, Effect, queue};
@@ -317,15 +317,17 @@ impl PeerHandler for RoleService {
     async fn cache(
         &self,
         call: Call,
-        from: CacheSender,
+        cluster: ClusterId,
         request: CacheCall,
     ) -> Result<CacheAnswer, CausedFault> {
-        check_certificate_identity(&call, from.node.as_str(), Role::Cache)?;
+        check_certificate_identity(&call, &call.caller.id, Role::Cache)?;
         if let RunningRole::Cache(role) = &self.parts.role {
-            return Box::pin(role.handle_peer_request(from, request, call.deadline)).await;
+            return Box::pin(role.handle_peer_request(cluster, request, call.deadline)).await;
         }
-        let text =
-            format!("{} is not a cache node, but {} thinks it is", self.parts.me.name, from.node);
+        let text = format!(
+            "{} is not a cache node, but {} thinks it is",
+            self.parts.me.name, call.caller.id
+        );
         Err(CausedFault::new(Code::WrongRole, text))
     }
 }

@@ -13,9 +13,9 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
     QueueReply, QueueRequest, RequestHeader, TokenNews,
 };
-use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
+use dsync::peer::{CacheAnswer, CacheCall, Destination, RaftCall, RaftReply};
 use dsync_core::doctor::ExitReport;
-use dsync_core::node::Hello;
+use dsync_core::node::{ClusterId, Hello};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::follow_ups::FollowUpNews;
 use futures::future::BoxFuture;
@@ -120,7 +120,7 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
     fn cache(
         &self,
         call: Call,
-        from: CacheSender,
+        cluster: ClusterId,
         request: CacheCall,
     ) -> impl Future<Output = Result<CacheAnswer, CausedFault>> + Send;
 

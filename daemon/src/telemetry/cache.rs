@@ -60,11 +60,7 @@ impl StoreMetrics {
         ] {
             registry.register(name, help, level.clone());
         }
-        registry.register(
-            "evictions",
-            "Keys evicted from the cache",
-            self.evictions.clone(),
-        );
+        registry.register("evictions", "Keys evicted from the cache", self.evictions.clone());
     }
 
     fn update_from_usage(&self, usage: &Usage) {
@@ -113,7 +109,9 @@ impl CacheMetrics {
         ] {
             raise_counter_to(&self.reads.get_or_create(&ByRead { from }), count);
         }
-        for (result, count) in [(CacheLookup::Found, stats.hits), (CacheLookup::Missing, stats.misses)] {
+        for (result, count) in
+            [(CacheLookup::Found, stats.hits), (CacheLookup::Missing, stats.misses)]
+        {
             raise_counter_to(&self.lookups.get_or_create(&ByResult { result }), count);
         }
         self.bytes.set(stats.bytes);

@@ -22,7 +22,7 @@ use crate::api::TokenNews;
 
 mod cache;
 
-pub use cache::{CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, RevokeReply};
+pub use cache::{CacheAnswer, CacheCall};
 
 /// Requests between nodes.
 #[tarpc::service]
@@ -32,7 +32,7 @@ pub trait Peer {
     /// A Raft call for one particular node.
     async fn raft(to: Destination, call: RaftCall) -> Result<RaftReply, CausedFault>;
     /// A call between cache nodes.
-    async fn cache(from: CacheSender, call: CacheCall) -> Result<CacheAnswer, CausedFault>;
+    async fn cache(cluster: ClusterId, call: CacheCall) -> Result<CacheAnswer, CausedFault>;
     /// Reports why a node stops or cannot start.
     async fn exits(exit: ExitReport) -> Result<(), CausedFault>;
     /// Compares the cluster's access token list with the peer's copy.

@@ -71,7 +71,8 @@ async fn wait_for_end(cluster: &Cluster, state: &str) -> Value {
 
 /// Waits until the import reports a problem that contains `text`, and checks that the cache is closed.
 async fn wait_for_problem(cluster: &Cluster, text: &str) -> Value {
-    let has_problem = |status: &Value| status["problem"].as_str().is_some_and(|it| it.contains(text));
+    let has_problem =
+        |status: &Value| status["problem"].as_str().is_some_and(|it| it.contains(text));
     let found = cluster.wait_until(text, async || status(cluster).await.filter(has_problem)).await;
     assert!(found["fix"].as_str().unwrap().contains("dsctl cache import --skip"), "{found:#}");
     assert_closed(cluster).await;
@@ -113,7 +114,10 @@ async fn assert_complete(cluster: &Cluster, keys: u64) {
     for number in [1, keys / 2, keys] {
         let found = json(cluster, &["cache", "get", &format!("key/{number}")]).await;
         assert_eq!(found["value"], format!("value {number}"));
-        assert_eq!((&found["version"], &found["tags"][0]), (&number.to_string().into(), &"all".into()));
+        assert_eq!(
+            (&found["version"], &found["tags"][0]),
+            (&number.to_string().into(), &"all".into())
+        );
     }
     assert_pin_and_fences_hold(cluster).await;
     let set = json(cluster, &["cache", "set", "new", "value"]).await;
@@ -130,7 +134,9 @@ async fn every_release_is_imported_and_then_served_without_redis() {
 
         let facts = nodes.facts["cache"]["redis"].as_object().unwrap();
         // The keys with a time to live may have expired since the recording.
-        for (key, fact) in facts.iter().filter(|(key, _)| nodes.facts["ends_after_ms"][key].is_null()) {
+        for (key, fact) in
+            facts.iter().filter(|(key, _)| nodes.facts["ends_after_ms"][key].is_null())
+        {
             let found = nodes.dsctl_json(&["cache", "get", key]).await;
             assert_eq!((&found["value"], &found["version"]), (&fact[0], &fact[1]), "{found:#}");
         }
@@ -327,7 +333,8 @@ async fn seldom_a_million_keys_take_under_two_minutes_within_the_memory_budget()
     let (keys, budget_kib) = (1_000_000, 1_536 * 1_024);
     let redis = Redis::start(RedisPlan::default()).await;
     OldCache::of(&redis).fill(keys, "refuse");
-    let memory = format!("CACHE_MEMORY_BYTES={}\nMAX_MEMORY_BYTES={}\n", 600 << 20, budget_kib * 1_024);
+    let memory =
+        format!("CACHE_MEMORY_BYTES={}\nMAX_MEMORY_BYTES={}\n", 600 << 20, budget_kib * 1_024);
     let begun = Instant::now();
     let cluster = start(3, redis_lines(redis.port()) + &memory).await;
     while status(&cluster).await.is_none_or(|status| status["state"] != "imported") {
@@ -336,7 +343,8 @@ async fn seldom_a_million_keys_take_under_two_minutes_within_the_memory_budget()
     }
     assert_complete(&cluster, keys).await;
     for node in &cluster.nodes {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
         let peak_kib: u64 = peak.trim_end_matches("kB").trim().parse().unwrap();
         assert!(peak_kib < budget_kib, "{} has used {peak_kib} KiB", node.name);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dsync::cache::{
     Bytes, CacheClient, CacheError, CacheStats, Changed, Deleted, IncrementResult, Inspected, Key,
-    LineView, Read, Selector, Set, Size, Source, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX,
-    ViewMember, ViewReport,
+    LineView, Read, Selector, Set, Size, Source, TAGS_MAX, TTL_MAX_MS, Tag, VALUE_MAX, ViewMember,
+    ViewReport,
 };
 use dsync::cache::{
     KEY_MAX, Load, LoadError, Loaded, LongKey, LongKeyView, LongPage, Policy, Usage,

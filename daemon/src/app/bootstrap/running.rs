@@ -33,8 +33,8 @@ use crate::telemetry::{ADMIN, Recent, Telemetry};
 
 /// Timeout for transferring leadership during a stop.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for writing the cache's dirty keys during a stop. All steps of a stop together have 10 s.
-const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time for finishing the cache writes whose callers have gone.
+const LATE_WRITES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running node.
 #[derive(Debug)]
@@ -388,8 +388,8 @@ impl StartedRole {
                 drop(tokio::time::timeout(HANDOVER_TIMEOUT, role.leave()).await);
             }
             RunningRole::Cache(role) => {
-                drop(tokio::time::timeout(WRITE_BACK_TIMEOUT, role.flush_before_leaving()).await);
-                drop(tokio::time::timeout(HANDOVER_TIMEOUT, role.leave()).await);
+                drop(tokio::time::timeout(LATE_WRITES_TIMEOUT, role.finish_late_writes()).await);
+                role.leave();
             }
         }
         if let Some(raft) = self.raft() {

@@ -102,7 +102,9 @@ pub(super) fn cache_request_scope(request: &CacheRequest) -> NameScope<'_> {
         },
         CacheRequest::Key(request) => key_request_scope(request),
         CacheRequest::SetPolicy(_) | CacheRequest::SkipImport => NameScope::All(""),
-        CacheRequest::Stats | CacheRequest::View | CacheRequest::Usage | CacheRequest::Import => NameScope::Nothing,
+        CacheRequest::Stats | CacheRequest::View | CacheRequest::Usage | CacheRequest::Import => {
+            NameScope::Nothing
+        }
     }
 }
 

@@ -101,16 +101,11 @@ impl Store<'_> {
         Err(if is_too_long { Failure::TooLong(REPLIES_MAX) } else { Failure::OutOfMemory })
     }
 
-    /// Sends a request. If this node cannot serve, a waiting client is refused at once, so that it
-    /// can try another node.
     pub(super) async fn send_cache_request(
         self,
         request: impl Into<CacheRequest>,
         within: Duration,
     ) -> Result<CacheReply, Failure> {
-        if matches!(self.caller, Caller::Waits(_)) {
-            self.local_cache_state()?;
-        }
         let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
         let asking = std::pin::pin!(self.node.ask(request.into(), &head, Instant::now() + within));
         Ok(self.caller.wait_for(asking).await??.reply)

@@ -1,85 +1,116 @@
-//! Makes room in the backing store. [`dsync_core::cache::eviction`] chooses the keys.
+//! Makes room in the store. [`dsync_core::cache::eviction`] chooses the keys.
 //!
 //! Every node does this for the writes that pass through it, so there is no evictor that could
 //! fail. A node checks the store's usage whenever it has written a hundredth of the limit, and at
 //! once if a write finds no room.
 
+mod uses;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
-use dsync_core::cache::command::{Command, Query, QueryResult, Writer};
+use dsync_core::cache::command::{Command, Query, QueryResult};
 use dsync_core::cache::eviction::{
     Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, choose_sample_ranges,
-    is_unpinned_lock_write, victims,
+    victims,
 };
-use dsync_core::cache::op::{Action, Key, Outcome};
-use dsync_core::cache::store::hash_of;
-use dsync_core::cache::view::Member;
+use dsync_core::cache::op::Key;
+use dsync_core::cache::uses::hash_of;
+use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::work::Turnover;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 
-use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, increment_counter, unexpected_reply};
+use self::uses::UseCounts;
+use super::backing::{RaftBacking, unexpected_reply};
+use crate::task::spawn;
 
 /// Interval at which the store's usage is checked while this node writes little.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum time for one request to the backing store.
+/// Maximum time for one request to the store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for eviction requests to other nodes. A missing answer only makes the choice of keys
-/// less accurate, or causes other keys to be evicted.
+/// Timeout for the use counts of another node. A missing answer only makes the choice of keys less
+/// accurate.
 const NODE_TIMEOUT: Duration = Duration::from_millis(300);
-/// An upper bound on the bytes that any store needs for a key, apart from its name and value.
+/// For how long a node that did not answer is left out, so that it does not delay every round.
+const SILENT_FOR: Duration = Duration::from_secs(5);
+/// The initial and the maximum pause after a round that has evicted nothing.
+const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// An upper bound on the bytes that a key needs, apart from its name and value.
 const OVERHEAD: u64 = 1_024;
 
 /// The number of bytes that a write needs, and the channel that tells it when they are free.
 type Waiter = (u64, oneshot::Sender<Result<(), CausedFault>>);
 
-/// This node's record of the backing store's usage, and the writes that wait for space.
-#[derive(Debug, Default)]
-pub(crate) struct Room {
+/// Evicts keys for this node's writes.
+#[derive(Debug)]
+pub(crate) struct Evictor {
+    backing: RaftBacking,
+    /// The configured size of the cache.
+    budget: u64,
+    seed: u64,
+    pub(crate) uses: UseCounts,
     waiters: Mutex<Vec<Waiter>>,
     wanted: Notify,
     /// Approximate number of bytes that this node has written since they last triggered a usage
     /// check.
     written: AtomicU64,
     usage: Mutex<Option<Usage>>,
-    pub(crate) turnover: Mutex<Turnover>,
+    turnover: Mutex<Turnover>,
+    /// When to ask again each node that did not answer, by address.
+    silent: Mutex<BTreeMap<String, Instant>>,
 }
 
-impl Room {
-    /// Asks the node to make room for this many bytes. The receiver completes when they are free,
-    /// or with an error if they never can be.
-    pub(crate) fn request_free_bytes(
-        &self,
-        bytes: u64,
-    ) -> oneshot::Receiver<Result<(), CausedFault>> {
-        let (sender, made) = oneshot::channel();
-        self.waiters.lock().push((bytes, sender));
-        self.wanted.notify_one();
-        made
+impl Evictor {
+    /// Starts the task that keeps the store below its limit, until `stop` is cancelled.
+    pub(crate) fn start(
+        backing: RaftBacking,
+        budget: u64,
+        seed: u64,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
+        let evictor = Arc::new(Self {
+            backing,
+            budget,
+            seed,
+            uses: UseCounts::new(seed),
+            waiters: Mutex::default(),
+            wanted: Notify::new(),
+            written: AtomicU64::new(0),
+            usage: Mutex::default(),
+            turnover: Mutex::default(),
+            silent: Mutex::default(),
+        });
+        spawn(stop.clone().run_until_cancelled_owned(Box::pin(Arc::clone(&evictor).run())));
+        evictor
     }
-}
 
-impl Cache {
     /// Returns the result of the last usage query, if the store answered it.
     pub(crate) fn last_usage(&self) -> Option<Usage> {
-        *self.shared.room.usage.lock()
+        *self.usage.lock()
     }
 
-    /// Queries the usage of the backing store.
-    pub(crate) async fn query_store_usage(&self, until: Instant) -> Result<Usage, CausedFault> {
-        let QueryResult::Usage(usage) = self.query_store(Query::Usage, until).await? else {
+    /// Returns a problem if the cache is evicting values before they are read.
+    pub(crate) fn early_eviction_problem(&self) -> Option<Problem> {
+        self.turnover.lock().problem(self.backing.now_ms())
+    }
+
+    pub(crate) async fn query_usage(&self, until: Instant) -> Result<Usage, CausedFault> {
+        let QueryResult::Usage(usage) = self.backing.query(Query::Usage, until).await? else {
             return Err(unexpected_reply());
         };
-        *self.shared.room.usage.lock() = Some(usage);
+        *self.usage.lock() = Some(usage);
         if usage.policy == Policy::Evict {
-            self.shared.table.enable_use_counting(usage.size.keys);
+            self.uses.ensure_capacity(usage.size.keys);
         }
         Ok(usage)
     }
@@ -87,24 +118,10 @@ impl Cache {
     /// Counts the size of a write, and triggers a usage check once the total reaches 1% of the
     /// limit.
     pub(crate) fn record_write_size(&self, key: &Key, value_bytes: usize) {
-        let room = &self.shared.room;
         let bytes = u64::try_from(key.as_str().len() + value_bytes).unwrap_or(0) + OVERHEAD;
-        if room.written.fetch_add(bytes, Ordering::Relaxed) + bytes
-            >= self.shared.config.memory_bytes / 100
-        {
-            room.written.store(0, Ordering::Relaxed);
-            room.wanted.notify_one();
-        }
-    }
-
-    /// Increments the `unpinned` counter if this write stored a lock-like key (a small value set
-    /// with NX and a TTL) without protection from eviction. The store does not report that, so it
-    /// is inferred from the last known usage.
-    pub(crate) fn count_unpinned_lock_write(&self, key: &Key, action: &Action, outcome: Outcome) {
-        if outcome == Outcome::Set
-            && self.last_usage().is_some_and(|usage| is_unpinned_lock_write(&usage, key, action))
-        {
-            increment_counter(&self.shared.counters.unpinned);
+        if self.written.fetch_add(bytes, Ordering::Relaxed) + bytes >= self.budget / 100 {
+            self.written.store(0, Ordering::Relaxed);
+            self.wanted.notify_one();
         }
     }
 
@@ -118,23 +135,19 @@ impl Cache {
         bytes: u64,
         until: Instant,
     ) -> Result<(), CausedFault> {
-        let made = self.shared.room.request_free_bytes(bytes);
-        let late = || self.unavailable("the cache is full, and no key could be evicted in time");
-        tokio::time::timeout_at(until, made).await.map_err(|_| late())?.map_err(|_| late())?
+        let (sender, made) = oneshot::channel();
+        self.waiters.lock().push((bytes, sender));
+        self.wanted.notify_one();
+        let late =
+            || CausedFault::unavailable("the cache is full, and no key could be evicted in time");
+        timeout_at(until, made).await.map_err(|_| late())?.map_err(|_| late())?
     }
 
-    /// Keeps the store below its limit, as long as the node runs.
-    pub(crate) async fn run_eviction_loop(self) {
-        let shared = &*self.shared;
+    async fn run(self: Arc<Self>) {
         let mut rounds = 0_u64;
         loop {
-            drop(tokio::time::timeout(CHECK_INTERVAL, shared.room.wanted.notified()).await);
-            if self.replica_if_ordered().is_some() {
-                shared.table.clear_idle_shards();
-            }
-            if !self.is_leaving() {
-                self.make_room(&mut rounds).await;
-            }
+            drop(timeout(CHECK_INTERVAL, self.wanted.notified()).await);
+            self.make_room(&mut rounds).await;
         }
     }
 
@@ -145,12 +158,12 @@ impl Cache {
         let mut pause = PAUSE;
         let mut evicted = None;
         loop {
-            let Ok(usage) = self.query_store_usage(Instant::now() + STORE_TIMEOUT).await else {
-                *self.shared.room.usage.lock() = None;
+            let Ok(usage) = self.query_usage(Instant::now() + STORE_TIMEOUT).await else {
+                *self.usage.lock() = None;
                 if self.answer_waiters(None) == 0 {
                     return;
                 }
-                tokio::time::sleep(PAUSE_MAX).await;
+                sleep(PAUSE_MAX).await;
                 continue;
             };
             let needed = self.answer_waiters(Some(&usage));
@@ -159,37 +172,38 @@ impl Cache {
                 return;
             }
             if is_stuck {
-                // The keys have copies at a node that does not answer, or their home is down.
-                tokio::time::sleep(pause).await;
+                sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
             }
             (mark, *rounds) = (LOW_PERCENT, *rounds + 1);
-            // Evict only this node's share, because the other nodes may be evicting too.
-            let nodes = u64::try_from(self.shared.active.read().view.members.len()).unwrap_or(1);
-            let share = usage.above(LOW_PERCENT).div_ceil(nodes.max(1));
-            let lacking = usage.size.bytes.saturating_add(needed).saturating_sub(usage.size.limit);
-            let bytes = share.max(lacking);
-            let random = hash_of(self.shared.me.incarnation, &(&self.shared.me.node, *rounds));
-            let runs = choose_sample_ranges(&usage, bytes, needed > 0, random);
-            let until = Instant::now() + STORE_TIMEOUT;
-            if let Ok(QueryResult::Sample(found)) =
-                self.query_store(Query::Sample(runs), until).await
-            {
-                let counted = self.add_use_counts(found).await;
-                let reads: Vec<u32> = counted.iter().map(|(_, reads)| *reads).collect();
-                let victims = victims(counted, bytes);
-                let freed = victims.iter().map(|one| one.bytes).sum();
-                let own = usage.size.limit / nodes.max(1);
-                self.shared.room.turnover.lock().record_eviction(self.now(), &reads, freed, own);
-                self.evict(victims).await;
-            }
+            self.evict(&usage, needed, hash_of(self.seed, rounds)).await;
         }
+    }
+
+    /// Evicts only this node's share of the excess, because the other nodes may be evicting too.
+    async fn evict(&self, usage: &Usage, needed: u64, random: u64) {
+        let others = self.other_addresses();
+        let nodes = u64::try_from(others.len()).unwrap_or(0) + 1;
+        let lacking = usage.size.bytes.saturating_add(needed).saturating_sub(usage.size.limit);
+        let bytes = usage.above(LOW_PERCENT).div_ceil(nodes).max(lacking);
+        let sample = Query::Sample(choose_sample_ranges(usage, bytes, needed > 0, random));
+        let found = self.backing.query(sample, Instant::now() + STORE_TIMEOUT).await;
+        let Ok(QueryResult::Sample(found)) = found else { return };
+        let counted = self.add_use_counts(found, others).await;
+        let reads: Vec<u32> = counted.iter().map(|(_, reads)| *reads).collect();
+        let victims = victims(counted, bytes);
+        let freed = victims.iter().map(|one| one.bytes).sum();
+        let own = usage.size.limit / nodes;
+        self.turnover.lock().record_eviction(self.backing.now_ms(), &reads, freed, own);
+        let keys = victims.into_iter().map(|one| (one.key, one.version)).collect();
+        // The next usage check shows whether the eviction has succeeded.
+        drop(self.backing.execute(Command::EvictKeys(keys), Instant::now() + STORE_TIMEOUT).await);
     }
 
     /// Answers the writes that need not wait any longer. Returns the largest number of bytes that a
     /// remaining write needs, or 0.
     fn answer_waiters(&self, usage: Option<&Usage>) -> u64 {
-        let mut waiters = self.shared.room.waiters.lock();
+        let mut waiters = self.waiters.lock();
         for (bytes, to) in std::mem::take(&mut *waiters) {
             let answer = usage.and_then(|usage| {
                 if usage.policy != Policy::Evict || usage.has_room(bytes) {
@@ -206,15 +220,25 @@ impl Cache {
         waiters.iter().map(|(bytes, _)| *bytes).max().unwrap_or(0)
     }
 
-    /// Pairs each eviction candidate with its number of recent uses, summed over the nodes that
-    /// respond.
-    async fn add_use_counts(&self, found: Vec<Candidate>) -> Vec<(Candidate, u32)> {
+    /// Returns the addresses of the other members, except those that did not answer lately.
+    fn other_addresses(&self) -> Vec<String> {
+        let me = self.backing.leader_client().forwarder().node();
+        let others = self.backing.members().into_iter().filter(|(node, _)| node != me);
+        let mut silent = self.silent.lock();
+        silent.retain(|_, until| *until > Instant::now());
+        others.map(|(_, address)| address).filter(|address| !silent.contains_key(address)).collect()
+    }
+
+    /// Pairs each candidate with its number of recent uses, summed over the nodes that respond.
+    async fn add_use_counts(
+        &self,
+        found: Vec<Candidate>,
+        others: Vec<String>,
+    ) -> Vec<(Candidate, u32)> {
         let keys: Vec<Key> = found.iter().map(|one| one.key.clone()).collect();
-        let members = self.shared.active.read().view.members.clone();
-        let asked: Vec<_> =
-            members.iter().map(|member| self.fetch_use_counts(member, &keys)).collect();
+        let asked = others.into_iter().map(|address| self.fetch_use_counts(address, keys.clone()));
         let mut all: Vec<_> = found.into_iter().map(|one| (one, 0)).collect();
-        for counts in join_all(asked).await {
+        for counts in join_all(asked).await.into_iter().chain([self.uses.counts(&keys)]) {
             for ((_, sum), count) in all.iter_mut().zip(counts) {
                 *sum += u32::from(count);
             }
@@ -222,48 +246,15 @@ impl Cache {
         all
     }
 
-    async fn fetch_use_counts(&self, member: &Member, keys: &[Key]) -> Vec<u8> {
-        if *member == self.shared.me || keys.is_empty() {
-            return self.shared.table.use_counts(keys);
-        }
-        let answer = self.call_with_short_timeout(member, CacheCall::Reads(keys.to_vec())).await;
-        if let Some(CacheAnswer::Reads(counts)) = answer { counts } else { Vec::new() }
-    }
-
-    /// Evicts keys. With the directory, their homes do that, because they must revoke all copies.
-    async fn evict(&self, victims: Vec<Candidate>) {
-        if self.replica_if_ordered().is_some() {
-            let by = Writer::Home(self.shared.active.read().view.epoch);
-            let keys = victims.into_iter().map(|one| (one.key, one.version)).collect();
-            // The next usage check shows whether the eviction has succeeded.
-            drop(self.run(Command::Evict { by, keys }, Instant::now() + STORE_TIMEOUT).await);
-            return;
-        }
-        let mut of_homes: BTreeMap<(Member, u64), Vec<(Key, u64)>> = BTreeMap::new();
-        for Candidate { key, version, .. } in victims {
-            if let Some(home) = self.home_of(&key) {
-                of_homes.entry(home).or_default().push((key, version));
-            }
-        }
-        let asked = of_homes.into_iter().map(|((home, epoch), keys)| async move {
-            if home == self.shared.me {
-                self.evict_here(epoch, keys).await;
-            } else {
-                self.call_with_short_timeout(&home, CacheCall::Evict { epoch, keys }).await;
-            }
-        });
-        join_all(asked).await;
-    }
-
-    pub(crate) async fn call_with_short_timeout(
-        &self,
-        member: &Member,
-        call: CacheCall,
-    ) -> Option<CacheAnswer> {
+    async fn fetch_use_counts(&self, address: String, keys: Vec<Key>) -> Vec<u8> {
         // A call that runs into its own deadline would close the connection that leases depend on.
-        let until = Instant::now() + Duration::from_millis(member.lease_ms) + STORE_TIMEOUT;
-        let asking = self.shared.peers.call(&member.address, member.incarnation, call, until);
-        tokio::time::timeout(NODE_TIMEOUT, Box::pin(asking)).await.ok()?.ok()
+        let until = Instant::now() + NODE_TIMEOUT + STORE_TIMEOUT;
+        let asking = Box::pin(self.backing.peers.call(&address, CacheCall::Reads(keys), until));
+        if let Ok(Ok(CacheAnswer::Reads(counts))) = timeout(NODE_TIMEOUT, asking).await {
+            return counts;
+        }
+        self.silent.lock().insert(address, Instant::now() + SILENT_FOR);
+        Vec::new()
     }
 }
 

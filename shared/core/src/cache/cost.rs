@@ -32,7 +32,7 @@ pub fn value_bytes(value: &Value) -> u64 {
     allocation_size(SHARED + value.bytes.as_slice().len().max(NUMBER)) + tags.sum::<u64>()
 }
 
-/// Returns the total memory used by a key in the backing store.
+/// Returns the total memory used by a key in the store.
 pub(super) fn record_bytes(key: &Key, value: &Value, expires: bool) -> u64 {
     RECORD + key_bytes(key) + value_bytes(value) + if expires { EXPIRY } else { 0 }
 }

@@ -8,7 +8,6 @@ use super::item::{Changed, Expiry, Item};
 use super::op::{
     Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, TTL_STORED_MAX_MS, VALUE_MAX, Value,
 };
-use crate::collections::priority_queue::Priority;
 use crate::{Code, Fault};
 
 /// A change of a key in its most general form. Every [`Action`] can be expressed as an `Edit`.
@@ -77,7 +76,7 @@ impl Edit {
     }
 
     /// Returns whether this is an unconditional write, whose value does not depend on the old one.
-    pub(super) fn is_unconditional_write(&self) -> bool {
+    pub(crate) fn is_unconditional_write(&self) -> bool {
         matches!(self.kind, EditKind::Set(_) | EditKind::Store(_))
             && self.condition == Condition::Always
     }
@@ -88,9 +87,9 @@ impl Edit {
         matches!(self.kind, EditKind::Delete | EditKind::Remove { .. })
     }
 
-    /// Returns the edit's effect on `item` and its outcome. The backing store checks fences,
+    /// Returns the edit's effect on `item` and its outcome. The store checks fences,
     /// tickets and the limits of `Remove` separately.
-    pub(super) fn apply(&self, item: &Item<Value>) -> (Changed<Value>, Outcome) {
+    pub fn apply(&self, item: &Item<Value>) -> (Changed<Value>, Outcome) {
         if !self.condition.holds(item) {
             return (Changed::Not, Outcome::Unmet(item.value.is_some().then_some(item.version)));
         }
@@ -124,17 +123,6 @@ impl Action {
             }
             Self::Increment { by } => Edit::new(EditKind::Increment(*by)),
             Self::Edit(edit) => Edit::clone(edit),
-        }
-    }
-
-    /// Returns the scheduling priority. Touches and deletes have their own, because Redis clients
-    /// renew a lock by setting its TTL and release it by deleting the key.
-    pub(super) fn priority(&self) -> Priority {
-        match self {
-            Self::Edit(edit) if edit.kind == EditKind::Touch => Priority::Renewal,
-            Self::Edit(edit) if edit.deletes() => Priority::Release,
-            Self::Delete { .. } => Priority::Release,
-            Self::Set { .. } | Self::Increment { .. } | Self::Edit(_) => Priority::Work,
         }
     }
 

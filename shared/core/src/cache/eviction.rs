@@ -59,7 +59,7 @@ const YOUNG_DIVISOR: u64 = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum Policy {
     /// Refuses writes, as before format 3. With Raft, the counted size is lower than the memory in
-    /// use. With Redis, only the server's own limit applies.
+    /// use.
     #[default]
     Legacy,
     /// Evicts the least used keys.
@@ -82,7 +82,7 @@ impl Policy {
     }
 }
 
-/// How full the backing store is.
+/// How full the store is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Usage {
     /// What the store does when it is full.

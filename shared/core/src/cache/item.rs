@@ -1,28 +1,6 @@
-//! Types that all parts of the protocol use.
+//! The state of a key, and the effects of a change on it.
 
 use serde::{Deserialize, Serialize};
-
-/// Number of a grant. A home assigns them in increasing order, and those of a later epoch are
-/// larger.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-pub struct GrantId {
-    /// Epoch of the cache view in which it was assigned.
-    pub epoch: u64,
-    /// Sequence number among the grants of this home in this epoch, from 1.
-    pub seq: u64,
-}
-
-/// A lease of a node at a home. Each newly opened session has a new generation; a new epoch ends
-/// all sessions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Session {
-    /// Epoch of the cache view.
-    pub epoch: u64,
-    /// Sequence number of the session in this epoch, from 1.
-    pub generation: u64,
-}
 
 /// The state of a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -31,24 +9,6 @@ pub struct Item<V> {
     pub version: u64,
     /// The value, or `None` if the key does not exist.
     pub value: Option<V>,
-}
-
-/// The right that a cache line gives.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Right {
-    /// The node may read the key, and other nodes may have copies too.
-    Shared,
-    /// The node may read and write the key, and no other node has a copy.
-    Exclusive,
-}
-
-/// The right that remains after a revocation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum RevokeKind {
-    /// Only the right to write is revoked, so the node keeps read access.
-    Downgrade,
-    /// The line is revoked completely, so the node keeps no access.
-    Invalidate,
 }
 
 /// The effect of a change on a key.
@@ -64,7 +24,7 @@ pub enum Changed<V> {
 
 impl<V> Changed<V> {
     /// Returns the item after the change, with this version, or `None` if nothing changed.
-    pub(super) fn resulting_item(self, version: u64) -> Option<Item<V>> {
+    pub(crate) fn resulting_item(self, version: u64) -> Option<Item<V>> {
         let value = match self {
             Self::Not => return None,
             Self::To(value) => Some(value),
@@ -104,27 +64,5 @@ impl Expiry {
             Self::After(ms) => after(ms),
             Self::AfterIfNone(ms) => before.or_else(|| after(ms)),
         }
-    }
-}
-
-/// A change of one key. It is evaluated where the key is written.
-pub trait Operation: Clone {
-    /// The value of a key.
-    type Value: Clone;
-    /// The result for the caller.
-    type Outcome: Clone;
-
-    /// Evaluates the change: its effect on the key, and the result.
-    fn apply(&self, item: &Item<Self::Value>) -> (Changed<Self::Value>, Self::Outcome);
-
-    /// Returns false if the change must go to the backing store immediately, even with write-back,
-    /// for example because it sets a time to live.
-    fn may_wait(&self, _: &Item<Self::Value>) -> bool {
-        true
-    }
-
-    /// Returns the effect on the time to live, if the change is made.
-    fn expiry(&self) -> Expiry {
-        Expiry::Kept
     }
 }

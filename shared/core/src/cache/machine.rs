@@ -1,27 +1,27 @@
-//! The backing store in the nodes themselves (`STORE=raft`): applies batches and returns answers.
+//! The cache's state machine: applies batches of commands, and answers queries.
 //!
 //! # Consistency
-//! Deterministic: nodes that apply the same log have the same state, byte by byte. It behaves like
-//! the scripts of [`redis`](super::redis), except for the differences described there.
+//! Deterministic: nodes that apply the same log have the same state, byte by byte. All keys share one
+//! version counter, so a key that is deleted and created again never gets an old version.
 
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use super::backing::WriteFence;
-use super::command::{Command, CommandResult, PAGE_MAX, Query, QueryResult, Selector, Size};
+use super::command::{Command, CommandResult, Query, QueryResult, Selector, Size};
 use super::eviction::{Policy, Usage};
+use super::import::Progress;
 use super::item::Item;
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::{Key, Value};
-use super::records::{Record, Records};
+use super::records::Records;
 use super::removal::{REMOVALS_MAX, Removal, Scope};
 use super::stream::REPLY_BYTES;
-use super::view::{News, View};
 use crate::compat::format::Format;
 use crate::doctor::{PROBE_NAME, is_probe_name};
 use crate::limits::tunable_limit::TunableLimit;
 use crate::migrate::Replay;
+use crate::migrate::cache::Directory;
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
@@ -29,11 +29,13 @@ use crate::resp::plan::Held;
 
 mod batches;
 mod hidden;
+mod import;
 mod replica;
 mod transaction;
 mod write;
 
 pub(super) use self::batches::Streams;
+pub(crate) use self::write::Acceptance;
 
 /// Maximum number of expired keys, and of deleted keys, that one log entry removes.
 pub static SWEEP_MAX: TunableLimit = TunableLimit::new("cache: sweep", 1, 256);
@@ -41,7 +43,7 @@ pub static SWEEP_MAX: TunableLimit = TunableLimit::new("cache: sweep", 1, 256);
 /// How far the store's wall clock may drift from the leader's before it is corrected.
 const CLOCK_TOLERANCE_MS: u64 = 10;
 
-/// One log entry of the backing store.
+/// One log entry of the store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Batch {
     /// Commands, in the order of execution.
@@ -50,17 +52,19 @@ pub struct Batch {
     pub limit: u64,
 }
 
-/// The view, the fences and all keys.
+/// All keys, with their fences and loads.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BackingMachine {
-    pub(super) view: View,
-    pub(super) gate: WriteFence<u16, Name>,
-    pub(super) records: Records,
+    pub(crate) directory: Directory,
+    /// The version of the last change, which is also the version of every absent key.
+    pub(super) version: u64,
+    pub(crate) records: Records,
     pub(super) marks: Marks,
     pub(super) invalidations: Invalidations,
     /// The pending removals, sorted by id.
-    pub(super) removals: Vec<Removal>,
+    pub(crate) removals: Vec<Removal>,
     pub(super) streams: Streams,
+    pub(super) import: Progress,
     /// The eviction policy. `None` until the cluster has an origin, which shows whether the cluster
     /// is new.
     pub(super) policy: Option<Policy>,
@@ -92,7 +96,7 @@ impl BackingMachine {
     /// Raises the version counter to the origin's base, and makes `Evict` the default policy of a
     /// new cluster. Repeating this changes nothing.
     pub fn apply_origin(&mut self, origin: Origin) {
-        self.gate.record_write(origin.base);
+        self.record_version(origin.base);
         let is_new = origin.cluster.format().has(Replay::Eviction);
         self.policy.get_or_insert(if is_new { Policy::Evict } else { Policy::Legacy });
     }
@@ -146,35 +150,54 @@ impl BackingMachine {
         self.index
     }
 
-    /// Returns the current view.
-    pub fn view(&self) -> &View {
-        &self.view
+    /// Returns what the log's directory has left, until the store is opened.
+    pub fn directory(&self) -> &Directory {
+        &self.directory
     }
 
-    /// Returns the epoch in which writes are accepted, or 0 if there is none.
-    pub fn serving_epoch(&self) -> u64 {
-        self.gate.serving_epoch()
-    }
-
-    /// Returns whether the store accepts [ordered writes](super::stream).
-    pub fn is_ordered(&self) -> bool {
+    /// Returns whether the store accepts reads and writes.
+    pub fn is_open(&self) -> bool {
         self.streams.is_open
+    }
+
+    /// Returns whether the store has never served a client.
+    pub fn is_new(&self) -> bool {
+        self.streams.leases.is_none() && self.directory.view.epoch == 0
     }
 
     /// Returns the version of the last change.
     pub fn latest_version(&self) -> u64 {
-        self.gate.latest_version()
+        self.version
     }
 
-    /// Builds the store's status for a heartbeat reply, including the leader's `stamps`.
-    pub fn heartbeat_status(&self, stamps: Vec<(Name, u64)>) -> News {
-        News {
-            versions: self.gate.latest_version(),
-            removals: self.removals.clone(),
-            stamps,
-            expiring: self.records.expiring_count(),
-            expired: self.records.expired,
+    /// Records that a key or a load has this version.
+    pub(super) fn record_version(&mut self, version: u64) {
+        self.version = self.version.max(version);
+    }
+
+    pub(crate) fn skip_versions(&mut self, count: u64) {
+        self.version = self.version.saturating_add(count);
+    }
+
+    /// Keeps every load that has begun so far from storing its value.
+    pub(crate) fn cancel_all_loads(&mut self) {
+        self.invalidations.invalidate_tickets_up_to(self.version);
+    }
+
+    /// Returns the number of keys that will expire, and of those that have expired so far.
+    pub fn expiry_counts(&self) -> (u64, u64) {
+        (self.records.expiring_count(), self.records.expired)
+    }
+
+    /// Makes the store accept reads and writes. If write-back has lost changes, their versions are
+    /// not used again, and no load overwrites what they outdated.
+    fn open(&mut self) {
+        let lost = std::mem::take(&mut self.directory).unstored_versions();
+        if lost > 0 {
+            self.skip_versions(lost);
+            self.cancel_all_loads();
         }
+        self.set_open(true);
     }
 
     /// Returns a `SetClock` command if the store's clock has drifted from Unix time `wall_ms` at
@@ -246,15 +269,11 @@ impl BackingMachine {
         Ok(match query {
             Query::Get(key) => {
                 let (item, ttl_ms) = self.item_with_ttl(now, key);
-                QueryResult::Item { item, ttl_ms, versions: self.gate.latest_version() }
+                QueryResult::Item { item, ttl_ms, versions: self.version }
             }
             Query::Keys { of, after, limit } => {
                 let rest = |last| Query::Keys { of: of.clone(), after: Some(last), limit: *limit };
-                self.list_keys_page(now, of, false, after.as_ref(), *limit).map_err(rest)?
-            }
-            Query::KeysAndExpired { of, after } => {
-                let rest = |last| Query::KeysAndExpired { of: of.clone(), after: Some(last) };
-                self.list_keys_page(now, of, true, after.as_ref(), PAGE_MAX).map_err(rest)?
+                self.list_keys_page(now, of, after.as_ref(), *limit).map_err(rest)?
             }
             Query::Size => QueryResult::Size(self.size(now)),
             Query::Usage => QueryResult::Usage(self.usage(now)),
@@ -263,12 +282,7 @@ impl BackingMachine {
                 is_claimed: self.marks.get(now, key).load.is_some(),
                 expired: self.expired_item(now, key),
             },
-            Query::ValueVersion(key) => {
-                QueryResult::ValueVersion(self.visible_record(now, key).map(Record::value_version))
-            }
-            Query::Items(keys) => {
-                QueryResult::Items(self.is_ordered().then(|| self.items(now, keys)))
-            }
+            Query::Items(keys) => QueryResult::Items(self.items(now, keys)),
             Query::Removal(id) => {
                 let (deleted, is_finished) = self.removal_progress(*id);
                 QueryResult::Removal(deleted, is_finished)
@@ -297,13 +311,12 @@ impl BackingMachine {
         &self,
         now: u64,
         of: &Selector,
-        with_expired: bool,
         after: Option<&Key>,
         limit: u32,
     ) -> Result<QueryResult, Key> {
         let records = self.records.matching(of, after);
         let hiding = self.hiding_removals();
-        let (keys, more) = self.records.page(now, records, hiding, with_expired, limit)?;
+        let (keys, more) = self.records.page(now, records, hiding, limit)?;
         Ok(QueryResult::Keys { keys, more })
     }
 
@@ -323,9 +336,9 @@ impl BackingMachine {
         }
     }
 
-    fn item_with_ttl(&self, now: u64, key: &Key) -> (Item<Value>, Option<u64>) {
+    pub(crate) fn item_with_ttl(&self, now: u64, key: &Key) -> (Item<Value>, Option<u64>) {
         let Some(record) = self.visible_record(now, key) else {
-            return (Item { version: self.gate.latest_version(), value: None }, None);
+            return (Item { version: self.version, value: None }, None);
         };
         (
             Item { version: record.version, value: Some(record.value.clone()) },
@@ -335,31 +348,21 @@ impl BackingMachine {
 
     fn execute_command(&mut self, term: u64, command: &Command) -> CommandResult {
         match command {
-            Command::Write { key, by, id, write } => self.write(key, by, *id, write),
+            Command::Write { key, by, id, write } => self.replay_write(key, by, *id, write),
             Command::Fence { partition, node, session, skip } => {
-                CommandResult::Is(self.gate.fence(partition, node, *session, *skip))
+                self.replay_fence(*partition, node, *session, *skip)
             }
-            Command::Replace { epoch, view } => {
-                let is_next = self.view.epoch == *epoch && view.epoch > *epoch;
-                if is_next {
-                    self.view = view.clone();
+            Command::Replace { epoch, view } => self.replay_view(*epoch, view),
+            Command::TakeOver { epoch, skip } => self.replay_takeover(*epoch, *skip),
+            Command::Evict { by, keys } => self.replay_eviction(by, keys),
+            Command::Open => {
+                if !self.import.is_running() {
+                    self.open();
                 }
-                CommandResult::Is(is_next)
+                CommandResult::Is(self.is_open())
             }
-            Command::TakeOver { epoch, skip } => {
-                let before = self.gate.latest_version();
-                let serves = *epoch == self.view.epoch && self.gate.take_over(*epoch, *skip);
-                if self.gate.latest_version() > before && self.format.has(Replay::CacheLoads) {
-                    self.invalidations.invalidate_tickets_up_to(self.gate.latest_version());
-                }
-                if serves {
-                    self.set_ordered(
-                        self.view.is_ordered() && self.format.has(Replay::OrderedWrites),
-                    );
-                }
-                CommandResult::Is(serves)
-            }
-            Command::Evict { by, keys } => self.evict(by, keys),
+            Command::EvictKeys(keys) => self.evict(keys),
+            Command::Import(step) => self.execute_import(step),
             Command::SetPolicy { policy, if_none } => {
                 let is_set = !if_none || self.policy.is_none();
                 if is_set {
@@ -372,7 +375,7 @@ impl BackingMachine {
                 CommandResult::Is(self.renew_load(key, *ticket, *lease_ms))
             }
             Command::Invalidating(of) => {
-                self.invalidations.record(self.gate.latest_version(), of);
+                self.invalidations.record(self.version, of);
                 CommandResult::Is(true)
             }
             Command::ClearFence(key) => {
@@ -382,9 +385,8 @@ impl BackingMachine {
             }
             Command::BeginRemoval { id, by, scope } => self.begin_removal(*id, by, scope),
             Command::EndRemoval(id) => {
-                // A node that began the removal with the directory no longer sees the hidden keys,
-                // and takes it for finished. In the ordered mode, only the sweep ends a removal.
-                if !self.is_ordered() {
+                // Only the directory ended its removals by a command.
+                if !self.is_open() {
                     self.end_removal(*id);
                 }
                 CommandResult::Is(true)
@@ -408,8 +410,8 @@ impl BackingMachine {
         if self.removals.len() >= REMOVALS_MAX {
             return CommandResult::Is(false);
         }
-        let up_to = self.gate.latest_version();
-        self.records.touched.is_all |= self.is_ordered();
+        let up_to = self.version;
+        self.records.touched.is_all |= self.is_open();
         scope.covering_selectors().iter().for_each(|of| self.invalidations.record(up_to, of));
         self.removals.push(Removal { id, by: by.clone(), scope: scope.clone(), up_to });
         self.removals.sort_by_key(|removal| removal.id);

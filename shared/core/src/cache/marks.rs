@@ -1,4 +1,4 @@
-//! The marks that the backing store keeps for a key besides its value: its fence, and the load in
+//! The marks that the store keeps for a key besides its value: its fence, and the load in
 //! progress.
 //!
 //! Both outlive the value, so they are kept apart from it, and are never evicted.

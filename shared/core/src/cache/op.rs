@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::edit::{Edit, add};
+use super::edit::Edit;
 pub use super::edit::{check, check_stored};
-use super::item::{Changed, Expiry, Item, Operation};
+use super::item::Item;
 pub use super::key::{KEY_MAX, Key};
 use crate::protocol::name::Name;
 
@@ -17,8 +17,6 @@ pub type Tag = Name;
 
 /// Maximum size of a value in bytes.
 pub const VALUE_MAX: usize = 512 * 1024;
-/// Maximum size of a value that a node may keep dirty.
-pub const WAIT_BYTES_MAX: usize = 8 * 1024;
 /// Maximum number of tags per key.
 pub const TAGS_MAX: usize = 16;
 /// Maximum time to live: ten years, in milliseconds.
@@ -198,7 +196,7 @@ pub enum Outcome {
     NotANumber,
     /// The sum does not fit in 64 bits; nothing was changed.
     Overflow,
-    /// The backing store is full; nothing was changed.
+    /// The store is full; nothing was changed.
     Full {
         /// Bytes in use.
         used: u64,
@@ -233,40 +231,6 @@ pub fn cache_full_message(used: u64, limit: u64) -> String {
     format!("the cache is full: {used} of {limit} bytes are in use")
 }
 
-impl Operation for Op {
-    type Value = Value;
-    type Outcome = Outcome;
-
-    fn apply(&self, item: &Item<Value>) -> (Changed<Value>, Outcome) {
-        self.action.edit().apply(item)
-    }
-
-    /// Returns whether the change may stay dirty. It must keep the key with its tags and time to
-    /// live, and need no more space in the backing store than before.
-    ///
-    /// The value must also be small, because a node must be able to write back all dirty values
-    /// within its lease.
-    fn may_wait(&self, item: &Item<Value>) -> bool {
-        let fits = |value: &Value, now: &Value| {
-            let bytes = value.bytes.as_slice().len();
-            bytes <= now.bytes.as_slice().len().min(WAIT_BYTES_MAX)
-        };
-        match (&self.action, &item.value) {
-            (Action::Set { value, ttl_ms: None, .. }, Some(now)) => {
-                value.tags == now.tags && fits(value, now)
-            }
-            (Action::Increment { by }, Some(now)) => {
-                matches!(add(Some(now), *by), (Changed::To(sum), _) if fits(&sum, now))
-            }
-            _ => false,
-        }
-    }
-
-    fn expiry(&self) -> Expiry {
-        self.action.edit().expiry
-    }
-}
-
 /// Sorts tags and removes duplicates.
 pub fn normalize_tags(mut tags: Vec<Tag>) -> Arc<[Tag]> {
     tags.sort();
@@ -277,6 +241,7 @@ pub fn normalize_tags(mut tags: Vec<Tag>) -> Arc<[Tag]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cache::item::Changed;
 
     fn item_with_value(text: &str) -> Item<Value> {
         let bytes = Bytes::from(text.as_bytes());
@@ -288,7 +253,7 @@ mod tests {
     }
 
     fn apply_action(action: Action, item: &Item<Value>) -> (Option<String>, Outcome) {
-        let (changed, outcome) = Op { request: 1, action }.apply(item);
+        let (changed, outcome) = action.edit().apply(item);
         let text = |value: Value| String::from_utf8(value.bytes.as_slice().to_vec()).unwrap();
         let after = match changed {
             Changed::Not => None,
@@ -352,27 +317,5 @@ mod tests {
             assert_eq!(add(1, &item_with_value(text)), (None, Outcome::NotANumber), "{text:?}");
         }
         assert_eq!(add(1, &item_with_value("9223372036854775807")), (None, Outcome::Overflow));
-    }
-
-    #[test]
-    fn only_small_in_place_changes_may_be_written_back() {
-        let op = |action| Op { request: 1, action };
-        assert!(op(set(Condition::Always)).may_wait(&item_with_value("old")));
-        assert!(!op(set(Condition::Always)).may_wait(&item_with_value("x")), "it needs more room");
-        assert!(!op(Action::Increment { by: 1 }).may_wait(&item_with_value("9")), "and so does 10");
-        assert!(!op(set(Condition::Always)).may_wait(&absent()));
-        assert!(
-            !op(Action::Delete { condition: Condition::Always }).may_wait(&item_with_value("x"))
-        );
-        assert!(op(Action::Increment { by: 1 }).may_wait(&item_with_value("1")));
-        let long = |bytes| Value { bytes: vec![b'x'; bytes].into(), ..Value::default() };
-        let set_to = |value| Action::Set { value, condition: Condition::Always, ttl_ms: None };
-        let there = Item { version: 1, value: Some(long(VALUE_MAX)) };
-        assert!(op(set_to(long(WAIT_BYTES_MAX))).may_wait(&there));
-        assert!(!op(set_to(long(WAIT_BYTES_MAX + 1))).may_wait(&there), "it is too much to owe");
-        let tags = normalize_tags(vec![Name::parse("tag", "t").unwrap()]);
-        let tagged = Value { tags, ..Value::default() };
-        let tagged = Action::Set { value: tagged, condition: Condition::Always, ttl_ms: None };
-        assert!(!op(tagged).may_wait(&item_with_value("x")), "its tags change");
     }
 }

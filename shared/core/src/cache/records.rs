@@ -1,14 +1,12 @@
-//! All keys of the backing store in the nodes, sorted by name.
+//! All keys of the store in the nodes, sorted by name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::backing::KeyState;
 use super::command::WriteId;
 use super::cost;
 use super::eviction::{self, Candidate, LOCK_BYTES_MAX, Run, SAMPLE_MAX};
-use super::item::Item;
 use super::op::{Key, Outcome, Tag, Value};
 use super::readers::Touched;
 use crate::collections::rank_map::RankMap;
@@ -27,16 +25,16 @@ pub(super) static GONE_MAX: tunable_limit::TunableLimit =
     tunable_limit::TunableLimit::new("cache: deleted keys", 1, 65_536);
 
 /// The last write of a key, with its outcome.
-pub(super) type LastWrite = (WriteId, Option<Outcome>);
+pub(crate) type LastWrite = (WriteId, Option<Outcome>);
 
 /// Record of an existing key.
 #[derive(
     Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, crate::compat::record::Record,
 )]
 #[record(stored)]
-pub(super) struct Record {
-    pub(super) value: Value,
-    pub(super) version: u64,
+pub(crate) struct Record {
+    pub(crate) value: Value,
+    pub(crate) version: u64,
     /// When the key expires, in Unix time if `is_moment` is set and in cluster time otherwise.
     pub(super) until: Option<u64>,
     pub(super) last: LastWrite,
@@ -94,7 +92,7 @@ pub(super) struct Tombstone {
 
 /// All keys. The indexes made by [`rebuild`](Self::rebuild) are not stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Records {
+pub(crate) struct Records {
     pub(super) by_key: Tree<Key, Record>,
     pub(super) gone: Tree<Key, Tombstone>,
     /// The traits of each key whose traits are not the default.
@@ -272,23 +270,14 @@ impl Records {
     }
 
     /// Returns the record of an existing key.
-    pub(super) fn get(&self, now: u64, key: &Key) -> Option<&Record> {
+    pub(crate) fn get(&self, now: u64, key: &Key) -> Option<&Record> {
         self.by_key.get(key).filter(|record| !self.has_expired(now, record))
     }
 
-    /// Returns the item and the last write of a key. An absent key gets the version `versions`.
-    pub(super) fn key_state(
-        &self,
-        now: u64,
-        versions: u64,
-        key: &Key,
-    ) -> KeyState<WriteId, Value, Outcome> {
-        if let Some(record) = self.get(now, key) {
-            let item = Item { version: record.version, value: Some(record.value.clone()) };
-            return KeyState { item, last: Some(record.last) };
-        }
-        let gone = self.gone.get(key).filter(|gone| gone.until > now);
-        KeyState { item: Item { version: versions, value: None }, last: gone.map(|gone| gone.last) }
+    /// Returns the last write of a key, even if that has deleted it.
+    pub(crate) fn last_write(&self, now: u64, key: &Key) -> Option<LastWrite> {
+        let gone = || self.gone.get(key).filter(|gone| gone.until > now).map(|gone| gone.last);
+        self.get(now, key).map(|record| record.last).or_else(gone)
     }
 
     /// Returns the number of existing keys, including expired keys whose value is still kept.

@@ -1,18 +1,16 @@
-//! Bulk removals of keys. The backing store records each removal until it is finished, so that it
+//! Bulk removals of keys. The store records each removal until it is finished, so that it
 //! survives the loss of its caller or its node.
 //!
-//! A removal covers the values in its scope up to the version at which it was recorded. One node
-//! deletes them one by one. Meanwhile the store refuses changes that depend on such a value, and
-//! nodes that know of the removal do not serve it. In both cases the node deletes the value first.
+//! A removal covers the values in its scope up to the version at which it was recorded. The store
+//! hides them at once, and deletes some of them with each log entry.
 
 use serde::{Deserialize, Serialize};
 
 use super::command::Selector;
 use super::op::{KEY_MAX, Tag};
-use super::view::View;
 use crate::protocol::name::Name;
 
-/// Maximum number of pending removals. It is small because every heartbeat reply lists them all.
+/// Maximum number of pending removals. It is small because every read checks them all.
 pub const REMOVALS_MAX: usize = 64;
 
 /// The set of keys that a removal applies to.
@@ -67,14 +65,6 @@ pub struct Removal {
     pub scope: Scope,
     /// The highest version that the removal covers.
     pub up_to: u64,
-}
-
-impl Removal {
-    /// Returns the node that executes the removal: the one that started it if it is still a member,
-    /// and otherwise the first member of the view.
-    pub fn responsible_node<'a>(&self, view: &'a View) -> Option<&'a Name> {
-        view.member(&self.by).or(view.members.first()).map(|member| &member.node)
-    }
 }
 
 /// Returns whether any of `removals` covers this version of `key`.

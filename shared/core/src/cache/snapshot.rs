@@ -1,4 +1,4 @@
-//! Snapshots of the backing store in canonical form: equal states give equal bytes.
+//! Snapshots of the store in canonical form: equal states give equal bytes.
 
 use std::fmt;
 
@@ -6,26 +6,26 @@ use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::{self, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::backing::WriteFence;
 use super::eviction::Policy;
+use super::import::Progress;
 use super::machine::{BackingMachine, Batch, Streams};
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
 use super::records::{Record, Records, Tombstone, Traits};
 use super::removal::Removal;
-use super::view::{Member, ORDERED_RUN, View};
 use crate::collections::tree::Tree;
-use crate::collections::vec_map::VecSet;
 use crate::compat::format::Format;
 use crate::compat::record::Appendix;
 use crate::migrate::Replay;
+use crate::migrate::cache::Directory;
 use crate::protocol::fault::{Code, Fault};
-use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Restore;
 use crate::raft::{LogPosition, timestamp_shifter};
 
-/// The latest snapshot version. It adds the state of [ordered writes](super::stream).
-pub const SNAPSHOT_VERSION: u32 = 5;
+/// The latest snapshot version. It adds the progress of an [import](super::import).
+pub const SNAPSHOT_VERSION: u32 = 6;
+/// The first snapshot version with the state of [ordered writes](super::stream).
+const STREAMS_VERSION: u32 = 5;
 /// The first snapshot version with pending removals, the clock offset, the count of expired keys,
 /// and the optional fields of key records.
 const APPENDIX_VERSION: u32 = 4;
@@ -39,8 +39,6 @@ pub const RESTORE_GAP: u64 = 1_000_000_000;
 /// Upper bound for the counters in a snapshot. No cluster reaches larger values, and they would
 /// leave too little room before overflow.
 const COUNTED_MAX: u64 = u64::MAX / 2;
-/// The run id of a backing store in the nodes, which never loses acknowledged data.
-pub const RAFT_RUN: &str = "raft";
 
 /// A frozen copy of the state. It shares its data with the machine, so it is cheap.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +47,7 @@ pub struct Snapshot {
     tail: Option<Tail>,
     end: End,
     streams: Option<Streams>,
+    import: Progress,
 }
 
 /// The fields that format 4 stores after the appendix of a snapshot.
@@ -66,8 +65,8 @@ struct Head {
     index: u64,
     now_ms: u64,
     limit: u64,
-    view: View,
-    gate: WriteFence<u16, Name>,
+    directory: Directory,
+    last_version: u64,
     records: Tree<Key, Record>,
     gone: Tree<Key, Tombstone>,
 }
@@ -85,7 +84,8 @@ struct Tail {
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let has_appendix = self.head.version >= APPENDIX_VERSION;
-        let optional = [self.tail.is_some(), has_appendix, self.streams.is_some()];
+        let has_import = self.head.version == SNAPSHOT_VERSION;
+        let optional = [self.tail.is_some(), has_appendix, self.streams.is_some(), has_import];
         let mut parts = to.serialize_tuple(1 + optional.into_iter().filter(|has| *has).count())?;
         parts.serialize_element(&self.head)?;
         if let Some(tail) = &self.tail {
@@ -97,6 +97,9 @@ impl Serialize for Snapshot {
         }
         if let Some(streams) = &self.streams {
             parts.serialize_element(streams)?;
+        }
+        if has_import {
+            parts.serialize_element(&self.import)?;
         }
         parts.end()
     }
@@ -116,17 +119,20 @@ impl<'de> Deserialize<'de> for Snapshot {
                 let has_tail = (TAIL_VERSION..=SNAPSHOT_VERSION).contains(&head.version);
                 let tail = if has_tail { parts.next_element()? } else { None };
                 if !(APPENDIX_VERSION..=SNAPSHOT_VERSION).contains(&head.version) {
-                    return Ok(Snapshot { head, tail, end: End::default(), streams: None });
+                    let (end, import) = Default::default();
+                    return Ok(Snapshot { head, tail, end, streams: None, import });
                 }
                 let (appendix, end): (Appendix, End) =
                     parts.next_element()?.ok_or_else(|| missing(2))?;
                 appendix.restore_into(head.records.values_mut()).map_err(de::Error::custom)?;
-                let has_streams = head.version == SNAPSHOT_VERSION;
+                let has_streams = head.version >= STREAMS_VERSION;
                 let streams = if has_streams { parts.next_element()? } else { None };
-                Ok(Snapshot { head, tail, end, streams })
+                let has_import = head.version == SNAPSHOT_VERSION;
+                let import = if has_import { parts.next_element()? } else { None };
+                Ok(Snapshot { head, tail, end, streams, import: import.unwrap_or_default() })
             }
         }
-        from.deserialize_tuple(4, Parts)
+        from.deserialize_tuple(5, Parts)
     }
 }
 
@@ -145,21 +151,22 @@ impl BackingMachine {
             index: self.index,
             now_ms: self.now_ms,
             limit: self.limit,
-            view: self.view.clone(),
-            gate: self.gate.clone(),
+            directory: self.directory.clone(),
+            last_version: self.version,
             records: self.records.by_key.clone(),
             gone: self.records.gone.clone(),
         };
         let Records { clock, expired, .. } = self.records;
         let end = End { removals: self.removals.clone(), clock, expired };
         let streams = self.format.has(Replay::OrderedWrites).then(|| self.streams.clone());
-        Snapshot { head, tail, end, streams }
+        Snapshot { head, tail, end, streams, import: self.import.clone() }
     }
 
     /// Returns the snapshot version that the active format uses.
     fn snapshot_version(&self) -> u32 {
         match self.format {
-            format if format.has(Replay::OrderedWrites) => SNAPSHOT_VERSION,
+            format if format.has(Replay::OneCache) => SNAPSHOT_VERSION,
+            format if format.has(Replay::OrderedWrites) => STREAMS_VERSION,
             format if format.has(Replay::Records) => APPENDIX_VERSION,
             format if format.has(Replay::CacheEdits) => TAIL_VERSION,
             _ => FIRST_VERSION,
@@ -181,7 +188,8 @@ impl BackingMachine {
     /// # Errors
     /// `Incompatible`: a version that this program does not support.
     pub fn restore(snapshot: Snapshot) -> Result<Self, Fault> {
-        let Head { version, index, now_ms, limit, view, gate, records, gone } = snapshot.head;
+        let Head { version, index, now_ms, limit, directory, last_version, records, gone } =
+            snapshot.head;
         if version != FIRST_VERSION && !(TAIL_VERSION..=SNAPSHOT_VERSION).contains(&version) {
             let text = format!(
                 "the cache snapshot has version {version}, this program supports {FIRST_VERSION} \
@@ -197,8 +205,9 @@ impl BackingMachine {
         let marks = Marks::rebuild(marks, |at| at);
         let format = Format::default();
         Ok(Self {
-            view,
-            gate,
+            directory,
+            version: last_version,
+            import: snapshot.import,
             records,
             marks,
             invalidations,
@@ -218,8 +227,8 @@ impl BackingMachine {
     #[must_use]
     pub fn clone_without_keys(&self) -> Self {
         Self {
-            view: self.view.clone(),
-            gate: self.gate.clone(),
+            directory: self.directory.clone(),
+            import: self.import.clone(),
             records: Records::default(),
             marks: Marks::default(),
             invalidations: Invalidations::default(),
@@ -239,9 +248,8 @@ impl BackingMachine {
 
     /// Creates a machine from a backup, to replace this one.
     ///
-    /// Time continues, no version is used twice, and the directory cannot write until a home of a
-    /// later epoch takes over, which first waits for all leases that may still be valid. Versions
-    /// are also not below `floor`, which increases with time, because another cluster may have been
+    /// Time continues, and no version is used twice. Versions are
+    /// also not below `floor`, which increases with time, because another cluster may have been
     /// restored from the same backup and then been lost.
     ///
     /// # Errors
@@ -252,37 +260,30 @@ impl BackingMachine {
             let text = "the backup needs the latest format: finish the upgrade of the cache nodes";
             return Err(Fault::new(Code::Incompatible, text));
         }
+        if self.import.is_running() || backup.import.is_running() {
+            let text = "the cache, or the backup, has only a part of the values that are imported from Redis";
+            return Err(Fault::new(Code::Conflict, text));
+        }
         let mut machine = Self::restore(backup)?;
+        machine.import = self.import.clone();
         if self.format.has(Replay::Eviction) {
             // A backup without a policy gets `Legacy`, so that its keys remain safe from eviction.
             machine.policy.get_or_insert_default();
         }
         machine.evicted = self.evicted;
         machine.check_counters()?;
-        let here = &self.view;
-        let there = &machine.view;
-        let known = [&here.members, &here.silent, &there.members, &there.silent];
-        let silent: VecSet<Member> = known.into_iter().flatten().cloned().collect();
-        let view = View {
-            epoch: here.epoch.max(there.epoch).saturating_add(1),
-            run: if here.run == ORDERED_RUN { ORDERED_RUN } else { RAFT_RUN }.to_owned(),
-            members: here.members.clone(),
-            silent: silent.into_iter().collect(),
-            back: here.back || there.back,
+        machine.directory = if self.format.has(Replay::OneCache) && self.is_open() {
+            Directory::default()
+        } else {
+            self.directory.after_restore(&machine.directory)
         };
-        machine.view = view;
         let clock = if self.format.has(Replay::RestoreVersionFloor) { floor } else { 0 };
         let restore = Restore { format: self.format, clock, gap: RESTORE_GAP };
-        machine.gate.refuse_all_writes(
-            restore.counter_after_live_restore(
-                machine.gate.latest_version(),
-                self.gate.latest_version(),
-            ),
-        );
+        machine.version = restore.counter_after_live_restore(machine.version, self.version);
         if self.format.has(Replay::CacheLoads) {
-            machine.invalidations.invalidate_tickets_up_to(machine.gate.latest_version());
+            machine.cancel_all_loads();
         }
-        machine.streams = self.streams.after_restore(machine.gate.latest_version());
+        machine.streams = self.streams.after_restore(machine.version);
         machine.index = self.index;
         if self.format.has(Replay::RestoreKeepsTimeLeft) {
             // Remaining times stay the same, even if this cluster has been running for a different
@@ -301,8 +302,8 @@ impl BackingMachine {
 impl BackingMachine {
     fn check_counters(&self) -> Result<(), Fault> {
         let counters = [
-            ("epoch", self.view.epoch),
-            ("version", self.gate.latest_version()),
+            ("epoch", self.directory.view.epoch),
+            ("version", self.version),
             ("number", self.records.last_tombstone_number()),
         ];
         let Some((what, count)) = counters.into_iter().find(|(_, count)| *count > COUNTED_MAX)

@@ -4,6 +4,7 @@
 //! replay it to the state that its clients saw. So the old commands, algorithms and decoders are
 //! kept here, and the state machines reach them through one-line tests of a [`Replay`] rule.
 
+pub mod cache;
 pub mod lock;
 pub mod queue;
 mod replay;

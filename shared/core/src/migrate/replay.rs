@@ -221,5 +221,7 @@ rules! {
         HashedIds,
         /// A queue keeps a reply until every retry of its request has expired.
         RepliesOutliveRetries,
+        /// The cache has no directory, and its snapshot has the progress of an import.
+        OneCache,
     }
 }

@@ -1,11 +1,9 @@
 //! A test harness that drives the backing store's machine with a manual clock.
 
-use dsync_core::cache::command::{
-    Command, CommandResult, Query, QueryResult, WritePayload, Writer,
-};
+use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Value, normalize_tags};
-use dsync_core::cache::view::View;
+use dsync_core::migrate::cache::{View, WritePayload, Writer};
 use dsync_core::raft::LogPosition;
 
 pub(crate) fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {

@@ -1,7 +1,7 @@
 //! Tests of fences, loads and locks over time and across snapshots. Other tests compare their
 //! remaining rules with Redis, using random histories.
 
-use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Selector, Writer};
+use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Selector};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::item::Expiry;
@@ -9,6 +9,7 @@ use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::marks::{FENCE_MS, INVALIDATIONS_MAX};
 use dsync_core::cache::op::{Condition, Outcome};
 use dsync_core::compat::format::Format;
+use dsync_core::migrate::cache::Writer;
 
 use crate::bench::{Bench, name, value, write_command};
 

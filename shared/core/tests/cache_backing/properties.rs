@@ -1,11 +1,8 @@
 //! Compares the machine with the reference implementation on random histories.
 
-use dsync_core::cache::command::{
-    Command, CommandResult, Query, QueryResult, Selector, WritePayload, Writer,
-};
-use dsync_core::cache::item::Session;
+use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Selector};
 use dsync_core::cache::op::{Action, Condition, Op};
-use dsync_core::cache::view::{View, partition_of};
+use dsync_core::migrate::cache::{Session, View, WritePayload, Writer, partition_of};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 

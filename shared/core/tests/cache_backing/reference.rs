@@ -2,12 +2,11 @@
 //! keeps the last write of every key in a list, and derives all results from that list.
 
 use dsync_core::cache::command::{
-    Command, CommandResult, KeyView, Query, QueryResult, Selector, Size, WriteId, WritePayload,
-    Writer,
+    Command, CommandResult, KeyView, Query, QueryResult, Selector, Size, WriteId,
 };
-use dsync_core::cache::item::{Changed, Expiry, Item, Operation};
+use dsync_core::cache::item::{Changed, Expiry, Item};
 use dsync_core::cache::op::{Key, Outcome, Value};
-use dsync_core::cache::view::{View, partition_of};
+use dsync_core::migrate::cache::{View, WritePayload, Writer, partition_of};
 use dsync_core::protocol::name::Name;
 
 /// The last write of a key, which is kept even if the key was deleted or has expired.
@@ -123,9 +122,9 @@ impl Reference {
             WritePayload::Put { value, version } => (Some(value.clone()), *version, None, None),
             WritePayload::Merged(_) => panic!("it is compared with single writes instead"),
             WritePayload::Apply(op) => {
-                let (changed, outcome) = op.apply(&item);
+                let (changed, outcome) = op.action.edit().apply(&item);
                 let kept = ttl.map(|ms| now + ms);
-                let until = match op.expiry() {
+                let until = match op.action.edit().expiry {
                     Expiry::Kept => kept,
                     Expiry::Never => None,
                     Expiry::At(_) => panic!("it is compared with Redis instead"),

@@ -1,14 +1,15 @@
 //! Tests of what format 4 adds: version-bounded deletes, bulk removals, absolute expiry times and
 //! unpinning.
 
-use dsync_core::cache::abandoned::{WriteStep, next_write_step, outdated_value_removal};
-use dsync_core::cache::command::{Command, CommandResult, Selector, Writer};
+use dsync_core::cache::abandoned::outdated_value_removal;
+use dsync_core::cache::command::{Command, CommandResult, Selector};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
-use dsync_core::cache::item::{Expiry, Item};
+use dsync_core::cache::item::Expiry;
 use dsync_core::cache::op::{Action, Condition, Op, Outcome};
 use dsync_core::cache::removal::Scope;
 use dsync_core::compat::format::Format;
+use dsync_core::migrate::cache::Writer;
 
 use crate::bench::{Bench, name, set, value, write_command};
 
@@ -126,22 +127,4 @@ fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts(
             "{action:?}, {format}, {policy:?}, {fence:?}, {bound}"
         );
     }
-}
-
-#[test]
-fn an_abandoned_write_replaces_only_a_value_that_is_certainly_older() {
-    let write = Op { request: 1, action: unconditional_set() };
-    let step = |version, text: Option<&str>| {
-        next_write_step(
-            &write,
-            &Item { version, value: text.map(|text| value(text, &[])) },
-            version,
-            5,
-        )
-    };
-    let action = set(value("1", &[]), Condition::Version(5), Some(9_000));
-    assert_eq!(step(5, Some("old")), WriteStep::Replace(Op { request: 1, action }));
-    assert_eq!(step(6, Some("1")), WriteStep::Done);
-    assert_eq!(step(6, Some("perhaps newer")), WriteStep::Evict);
-    assert_eq!(step(5, None), WriteStep::Evict);
 }

@@ -1,9 +1,9 @@
 //! Tests of individual rules of the backing store.
 
-use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Selector, Writer};
+use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Selector};
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::op::{Action, Condition, Outcome};
-use dsync_core::cache::view::{Member, View};
+use dsync_core::migrate::cache::{Member, View, Writer};
 
 use crate::bench::{Bench, name, set, value, write_command};
 
@@ -207,11 +207,11 @@ fn restored_store_refuses_writes_from_earlier_epochs() {
     bench.run(write_command("a", Writer::Home(5), 2, action()));
     let backup = postcard::from_bytes(&bytes).unwrap();
     bench.machine = bench.machine.restore_backup(backup, 0).unwrap();
-    let view = bench.machine.view().clone();
+    let view = bench.machine.directory().view.clone();
     assert_eq!((view.epoch, view.run.as_str(), &view.members), (6, "raft", &members));
     assert_eq!(view.silent, [member("n1", 1), member("n2", 1), member("n3", 1)]);
     assert!(view.back, "as before");
-    assert_eq!(bench.machine.serving_epoch(), 0);
+    assert_eq!(bench.machine.directory().serving, 0);
     assert_eq!(bench.run(write_command("a", Writer::Home(5), 3, action())), CommandResult::Fenced);
     assert_eq!(bench.run(Command::TakeOver { epoch: 5, skip: 0 }), CommandResult::Is(false));
     assert_eq!(bench.run(Command::TakeOver { epoch: 6, skip: 0 }), CommandResult::Is(true));
@@ -234,7 +234,7 @@ fn a_backup_that_is_restored_in_two_clusters_gives_no_version_twice() {
         let mut cluster = Bench::with_writable_epoch(1);
         let backup = postcard::from_bytes(&bytes).unwrap();
         cluster.machine = cluster.machine.restore_backup(backup, floor).unwrap();
-        let epoch = cluster.machine.view().epoch;
+        let epoch = cluster.machine.directory().view.epoch;
         cluster.run(Command::TakeOver { epoch, skip: 0 });
         let action = set(value("new", &[]), Condition::Always, None);
         let done = cluster.run(write_command("a", Writer::Home(epoch), 2, action));

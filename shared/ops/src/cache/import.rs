@@ -116,7 +116,8 @@ impl Answer for CacheImport {
     const KIND: &'static str = "CacheImport";
 
     fn view(&self) -> View {
-        let columns = "STATE:state,KEYS:keys,COPIED:copied,LEFT OUT:left_out,NEEDS REDIS:needs_redis";
+        let columns =
+            "STATE:state,KEYS:keys,COPIED:copied,LEFT OUT:left_out,NEEDS REDIS:needs_redis";
         let view = View::from(self.document()).with_column_table(columns).with_name_field("state");
         match &self.fix {
             Some(fix) => view.note(&self.summary).note(format!("hint: {fix}")),

@@ -188,7 +188,9 @@ async fn send_request_to_node<T>(
 }
 
 /// Returns the name and error message of each node that did not answer.
-pub(super) fn unreachable_nodes<T>(replies: &[NodeReply<T>]) -> impl Iterator<Item = (&str, String)> {
+pub(super) fn unreachable_nodes<T>(
+    replies: &[NodeReply<T>],
+) -> impl Iterator<Item = (&str, String)> {
     replies.iter().filter_map(|one| Some((one.known.label(), one.error()?)))
 }
 

@@ -8,9 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::policy::CacheUsage;
-use super::service::{
-    no_cache_node_error, query_all_nodes, unreachable_nodes,
-};
+use super::service::{no_cache_node_error, query_all_nodes, unreachable_nodes};
 use crate::documents::round_to_tenths;
 use crate::node::NodeReply;
 use crate::view::{Cell, Look, Severity, Table, View};
@@ -131,8 +129,9 @@ impl NodeStats {
             local: count(|stats| stats.local),
             forwarded: count(|stats| stats.forwarded),
             stale: count(|stats| stats.stale),
-            local_percent: stats
-                .and_then(|stats| percent(stats.local, stats.forwarded.saturating_add(stats.stale))),
+            local_percent: stats.and_then(|stats| {
+                percent(stats.local, stats.forwarded.saturating_add(stats.stale))
+            }),
             writes: count(|stats| stats.writes),
             lease_ms: stats.and_then(|stats| stats.lease_ms),
             rate: rates.map(|rates| rate(rates.get(one.known.label()))),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
-use dsync_core::node::Hello;
+use dsync_core::node::{ClusterId, Hello};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::follow_ups::FollowUpNews;
 use futures::FutureExt as _;
@@ -15,8 +15,7 @@ use crate::api::TokenNews;
 use crate::dial::{ConnectError, dial};
 use crate::net::Net;
 use crate::peer::{
-    CacheAnswer, CacheCall, CacheSender, Destination, PeerClient, PeerRequest, PeerResponse,
-    RaftCall, RaftReply,
+    CacheAnswer, CacheCall, Destination, PeerClient, PeerRequest, PeerResponse, RaftCall, RaftReply,
 };
 use crate::preamble::ClientHello;
 
@@ -106,11 +105,11 @@ impl PeerConnection {
     #[doc(hidden)]
     pub async fn cache(
         &self,
-        from: CacheSender,
+        cluster: ClusterId,
         call: CacheCall,
         limit: Duration,
     ) -> Result<Result<CacheAnswer, CausedFault>, CallError> {
-        let response = self.send_request(PeerRequest::Cache { from, call }, limit).await?;
+        let response = self.send_request(PeerRequest::Cache { cluster, call }, limit).await?;
         if let PeerResponse::Cache(reply) = response {
             Ok(reply)
         } else {

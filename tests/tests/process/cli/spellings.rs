@@ -51,7 +51,9 @@ async fn settings_take_the_spellings_of_other_programs() {
         let is_setting = |line: &str| line.split_whitespace().take(2).eq([key, meant]);
         assert!(run.expect(0).stdout.lines().any(is_setting), "{key}: {}", run.stdout);
     }
-    for line in ["CACHE_MEMORY_BYTES=1,5GB", "CACHE_MEMORY_BYTES=99999999999t", "MAX_ARRIVING_BYTES=2g"] {
+    for line in
+        ["CACHE_MEMORY_BYTES=1,5GB", "CACHE_MEMORY_BYTES=99999999999t", "MAX_ARRIVING_BYTES=2g"]
+    {
         shell.run(&print_config(line)).await.expect(78);
     }
     let run = shell.run("LOG_LEVEL=loud timeout 20 dsd dev --free-ports").await;

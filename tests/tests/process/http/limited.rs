@@ -276,7 +276,8 @@ async fn errors_hide_the_redis_address_from_prefix_tokens() {
     let port = redis.port();
     let lines =
         format!("TOKENS_FILE={tokens}\nSTORE=redis\nREDIS_HOST=127.0.0.1\nREDIS_PORT={port}");
-    let mut node = Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), ..closed_plan(&lines) });
+    let mut node =
+        Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), ..closed_plan(&lines) });
     node.spawn_all().await;
     let limited = Caller { node: node.endpoints(), token };
     let admin =

@@ -209,15 +209,17 @@ async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
 
 #[tokio::test]
 async fn a_cache_without_a_majority_raises_an_alert() {
-    let mut cluster = Cluster::start_plan(Plan { role: Some(Role::Cache), ..Plan::default() }).await;
+    let mut cluster =
+        Cluster::start_plan(Plan { role: Some(Role::Cache), ..Plan::default() }).await;
     for (is_broken, serving) in [(false, 1.0), (true, 0.0)] {
         if is_broken {
             cluster.node(1).kill();
             cluster.node(2).kill();
         }
         let first = &cluster.nodes[0];
-        let has_settled =
-            async || ((metric(first, "dsync_cache_serving").await - serving).abs() < 0.5).then_some(());
+        let has_settled = async || {
+            ((metric(first, "dsync_cache_serving").await - serving).abs() < 0.5).then_some(())
+        };
         cluster.wait_until("the metric to follow", has_settled).await;
         let mut watch = Watch::default();
         for _ in 0..3 {

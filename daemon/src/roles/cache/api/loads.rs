@@ -1,4 +1,4 @@
-//! Get-or-load: waits for the loader of a key, or makes the caller the loader. The backing store
+//! Get-or-load: waits for the loader of a key, or makes the caller the loader. The store
 //! records the current loader ([`dsync_core::cache::marks`]), so a load outlives any node.
 
 use std::collections::HashMap;
@@ -14,8 +14,8 @@ use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::roles::cache::directory::invalidation::removals::is_removed;
-use crate::roles::cache::shared::{Cache, increment_counter, unexpected_reply};
+use super::{Cache, increment_counter};
+use crate::roles::cache::backing::unexpected_reply;
 use crate::roles::leader::node_stopping_fault;
 
 /// The initial and the maximum pause between polls of a load in progress.
@@ -24,7 +24,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// A mutex for each key that requests are waiting for, so that only one of them polls the store.
 #[derive(Debug, Default)]
-pub(crate) struct Watchers(Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>);
+pub(super) struct Watchers(Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>);
 
 /// A request's registration as a waiter for a key. The last one to be dropped removes the mutex.
 struct Watcher<'a> {
@@ -56,17 +56,17 @@ impl Drop for Watcher<'_> {
 
 /// A request to load a key.
 #[derive(Debug)]
-pub(crate) struct LoadRequest {
-    pub(crate) id: u128,
-    pub(crate) key: Key,
-    pub(crate) lease_ms: u64,
-    pub(crate) stale_ms: u64,
+pub(super) struct LoadRequest {
+    pub(super) id: u128,
+    pub(super) key: Key,
+    pub(super) lease_ms: u64,
+    pub(super) stale_ms: u64,
     /// When the request stops waiting for another loader.
-    pub(crate) waits_until: Instant,
+    pub(super) waits_until: Instant,
 }
 
 /// Refuses the result of a load that got no ticket, because the cache was full.
-pub(crate) fn check_ticket(op: &Op) -> Result<(), CausedFault> {
+pub(super) fn check_ticket(op: &Op) -> Result<(), CausedFault> {
     let Action::Edit(edit) = &op.action else { return Ok(()) };
     if !matches!(edit.kind, EditKind::Fill { ticket: 0, .. }) {
         return Ok(());
@@ -81,7 +81,7 @@ impl Cache {
     ///
     /// # Errors
     /// `Unavailable`; the request can be repeated.
-    pub(crate) async fn load(
+    pub(super) async fn load(
         &self,
         load: &LoadRequest,
         until: Instant,
@@ -89,13 +89,13 @@ impl Cache {
         if let Some(turn) = self.try_load(load, until).await? {
             return Ok(turn);
         }
-        let watcher = self.shared.watchers.join(&load.key);
+        let watcher = self.watchers.join(&load.key);
         let Ok(_turn) = tokio::time::timeout_at(load.waits_until, watcher.turn.lock()).await else {
             return Ok(LoadTurn::Busy);
         };
         let mut pause = PAUSE;
         while Instant::now() < load.waits_until {
-            if self.is_leaving() {
+            if self.leaving.is_cancelled() {
                 return Err(node_stopping_fault());
             }
             if let Some(turn) = self.try_load(load, until).await? {
@@ -116,23 +116,18 @@ impl Cache {
         let LoadRequest { id, key, lease_ms, stale_ms, .. } = load;
         let mut has_lost = false;
         loop {
-            let got = self.get(key, None, until).await?;
-            if got.value.is_some() {
+            let got = self.read(std::slice::from_ref(key), None, until).await?.pop();
+            if let Some(got) = got.filter(|got| got.value.is_some()) {
                 return Ok(Some(LoadTurn::Value(got)));
             }
-            let news = self.last_store_state();
-            let loading = self.query_store(Query::Loading(key.clone()), until).await?;
+            let loading = self.backing.query(Query::Loading(key.clone()), until).await?;
             let QueryResult::Loading { is_claimed, expired } = loading else {
                 return Err(unexpected_reply());
             };
             if is_claimed {
-                let expired = expired.filter(|(item, age)| {
-                    *stale_ms > 0
-                        && age <= stale_ms
-                        && !is_removed(&news, key.as_str(), item.value.as_ref(), item.version)
-                });
+                let expired = expired.filter(|(_, age)| *stale_ms > 0 && age <= stale_ms);
                 return Ok(expired.map(|(item, age)| {
-                    increment_counter(&self.shared.counters.stale);
+                    increment_counter(&self.counters.stale);
                     let value = item.value;
                     let version = item.version;
                     let from = Source::Stale(age);
@@ -144,25 +139,27 @@ impl Cache {
                 tokio::time::sleep(PAUSE).await;
             }
             let claim = Command::Claim { key: key.clone(), id: *id, lease_ms: *lease_ms };
-            match self.run(claim, until).await? {
+            match self.backing.execute(claim, until).await? {
                 CommandResult::Claimed(ticket) => return Ok(Some(LoadTurn::Yours(ticket))),
                 CommandResult::Is(_) => has_lost = true,
-                CommandResult::NoRoom(bytes) => match self.wait_for_room(bytes, until).await {
-                    Err(fault) if fault.code == Code::LimitReached => break,
-                    made => made?,
-                },
+                CommandResult::NoRoom(bytes) => {
+                    match self.evictor.wait_for_room(bytes, until).await {
+                        Err(fault) if fault.code == Code::LimitReached => break,
+                        made => made?,
+                    }
+                }
                 CommandResult::Full { .. } => break,
-                CommandResult::Fenced => return Err(self.unavailable("the cache view is changing")),
-                CommandResult::Written { .. }
+                CommandResult::Fenced
+                | CommandResult::Written { .. }
                 | CommandResult::Evicted(_)
                 | CommandResult::Batch(_) => {
                     return Err(unexpected_reply());
                 }
             }
             if Instant::now() >= until {
-                return Err(
-                    self.unavailable("timed out acquiring the right to load the missing key")
-                );
+                return Err(CausedFault::unavailable(
+                    "timed out acquiring the right to load the missing key",
+                ));
             }
         }
         // The cache is full. Let the caller load the value anyway, without a ticket to store it.

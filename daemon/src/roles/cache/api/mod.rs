@@ -1,6 +1,90 @@
 //! Handles the requests of clients: reads, changes, loads and reports.
 
-pub(super) mod loads;
-pub(super) mod ordered;
-pub(super) mod report;
-pub(super) mod requests;
+mod keys;
+mod loads;
+mod report;
+mod requests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
+use tokio_util::sync::CancellationToken;
+
+pub(super) use self::keys::to_get_result;
+use self::loads::Watchers;
+use super::backing::RaftBacking;
+use super::eviction::Evictor;
+use super::import::Importer;
+use super::replica::Replica;
+use crate::roles::leader::node_stopping_fault;
+
+const IMPORTING: &str = "the cache is importing its values from Redis";
+
+/// The parts of a cache node that serve requests.
+#[derive(Debug)]
+pub(super) struct Cache {
+    pub(super) node: Name,
+    pub(super) backing: RaftBacking,
+    pub(super) replica: Replica,
+    pub(super) evictor: Arc<Evictor>,
+    pub(super) importer: Importer,
+    /// Cancelled when the node begins to stop.
+    pub(super) leaving: CancellationToken,
+    /// Cancelled when the node has stopped.
+    stop: CancellationToken,
+    watchers: Watchers,
+    counters: Counters,
+}
+
+/// Event counts since the node started.
+#[derive(Debug, Default)]
+struct Counters {
+    /// Keys that were read from the node's replica.
+    local: AtomicU64,
+    /// Keys that were read at the leader.
+    forwarded: AtomicU64,
+    /// Reads that found their key, and those that did not.
+    found: AtomicU64,
+    missing: AtomicU64,
+    stale: AtomicU64,
+    writes: AtomicU64,
+    unpinned: AtomicU64,
+}
+
+fn increment_counter(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+impl Cache {
+    pub(super) fn new(
+        node: Name,
+        backing: RaftBacking,
+        replica: Replica,
+        evictor: Arc<Evictor>,
+        importer: Importer,
+        stop: CancellationToken,
+    ) -> Self {
+        let (leaving, watchers, counters) = Default::default();
+        Self { node, backing, replica, evictor, importer, leaving, stop, watchers, counters }
+    }
+
+    /// Returns the reason why clients should use another node, or `None` if this node can serve.
+    pub(super) fn unavailable_reason(&self) -> Option<&'static str> {
+        if self.leaving.is_cancelled() {
+            Some("this node is stopping")
+        } else if self.replica.hears_leader() {
+            None
+        } else if self.backing.published.is_importing() {
+            Some(IMPORTING)
+        } else {
+            Some("this node does not reach a leader of the cache nodes")
+        }
+    }
+
+    /// Returns the error for a request that the leader has not answered in time.
+    fn no_answer_fault(&self) -> CausedFault {
+        if self.leaving.is_cancelled() { node_stopping_fault() } else { self.replica.delay_fault() }
+    }
+}

@@ -45,8 +45,10 @@ impl Cache {
         until: Instant,
     ) -> Result<Inspected, CausedFault> {
         let by = until.min(Instant::now() + NODE_TIMEOUT);
-        let (stored, members) =
-            tokio::join!(self.backing.query(Query::Get(key.clone()), by), self.ask_members(key, by));
+        let (stored, members) = tokio::join!(
+            self.backing.query(Query::Get(key.clone()), by),
+            self.ask_members(key, by)
+        );
         let QueryResult::Item { item, ttl_ms, .. } = stored? else {
             return Err(CausedFault::new(Code::Incompatible, UNEXPECTED_REPLY));
         };

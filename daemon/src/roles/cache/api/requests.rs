@@ -2,73 +2,78 @@
 
 use std::time::Duration;
 
-use dsync::api::{
-    CacheReply, CacheRequest, Changed, GetResult, KEYS_MAX, KeyRequest, RequestHeader,
-    ServiceRequest as _,
-};
-use dsync_core::Code;
-use dsync_core::cache::command::{
-    Command, CommandResult, KeyView, PAGE_MAX, Query, QueryResult, Selector,
-};
+use dsync::api::{CacheReply, CacheRequest, KEYS_MAX, KeyRequest, ServiceRequest as _};
+use dsync_core::cache::command::{Command, CommandResult, PAGE_MAX, Query, QueryResult, Selector};
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
-use dsync_core::cache::removal::{Scope, covers};
-use dsync_core::cache::stream::{REPLY_BYTES, Transaction};
+use dsync_core::cache::removal::Scope;
+use dsync_core::cache::stream::Transaction;
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
 use super::loads::LoadRequest;
-use crate::roles::cache::shared::{Cache, unexpected_reply};
-use crate::roles::cache::{CacheRole, can_retry_on_another_node};
-use crate::roles::leader::node_stopping_fault;
+use super::{Cache, IMPORTING};
+use crate::roles::cache::backing::unexpected_reply;
+use crate::roles::leader::{node_stopping_fault, reply_deadline};
 
-/// Bytes allowed for the metadata of each value in a reply.
-const VALUE_OVERHEAD: usize = 64;
+/// Maximum time for a request.
+const BUDGET: Duration = Duration::from_secs(10);
+/// Maximum time that a request waits for a loader, in addition to `BUDGET`.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+/// Maximum time for deleting all keys with a prefix or a tag.
+const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long before its deadline a request stops waiting for a loader.
 const LOAD_WAIT_MARGIN: Duration = Duration::from_millis(500);
-/// Maximum total size of the prefixes in one flush. It is small because every heartbeat reply
-/// includes the prefixes of all pending removals.
+/// Maximum total size of the prefixes in one flush. It is small because every read checks the
+/// prefixes of all pending removals.
 const PREFIXES_BYTES: usize = 4 * 1024;
 
-impl CacheRole {
-    /// Answers a request at this node.
-    pub(crate) async fn serve_locally(
+impl Cache {
+    /// Answers the request with this id.
+    pub(in crate::roles::cache) async fn serve(
         &self,
-        head: &RequestHeader,
+        id: u128,
         request: CacheRequest,
-        until: Instant,
+        within: Duration,
     ) -> Result<CacheReply, CausedFault> {
-        self.cache.check_format(request.spec().since)?;
+        validate_request(&request)?;
+        let is_bulk_removal = matches!(
+            request,
+            CacheRequest::Invalidate { .. } | CacheRequest::Key(KeyRequest::Flush { .. })
+        );
+        let budget = if is_bulk_removal {
+            INVALIDATION_TIMEOUT
+        } else {
+            BUDGET + request.wait().min(WAIT_MAX)
+        };
+        let until = reply_deadline(Instant::now() + within.min(budget));
         match request {
-            CacheRequest::Key(request) => {
-                self.handle_key_request(head.request_id, request, until).await
-            }
-            CacheRequest::Invalidate { of } => {
-                let id = head.request_id;
-                let scope = Scope::new(vec![of.clone()], None);
-                let deleted =
-                    match Box::pin(self.cache.remove_ordered(id, &scope, false, until)).await? {
-                        Some(deleted) => deleted,
-                        None => self.invalidate_once(id, of, until).await?,
-                    };
-                Ok(CacheReply::Invalidated(deleted))
-            }
             CacheRequest::Stats => {
                 Ok(CacheReply::Stats(Box::new(Box::pin(self.stats(until)).await)))
             }
-            CacheRequest::Lost { from } => {
-                let from = usize::try_from(from).unwrap_or(usize::MAX);
-                let (items, more) = self.cache.shared.journal.page(from, REPLY_BYTES / 2);
-                Ok(CacheReply::Lost { items, more })
+            CacheRequest::View => Ok(CacheReply::View(Box::pin(self.view(until)).await)),
+            CacheRequest::Import => Ok(CacheReply::Import(self.importer.status())),
+            CacheRequest::SkipImport => {
+                Box::pin(self.importer.skip(until)).await.map(CacheReply::Found)
             }
-            CacheRequest::View => Ok(CacheReply::View(self.view())),
-            CacheRequest::Usage => self.cache.query_store_usage(until).await.map(CacheReply::Usage),
+            // An import can take minutes, so the caller should not wait for its deadline.
+            _ if self.backing.published.is_importing() && !self.replica.hears_leader() => {
+                Err(CausedFault::unavailable(IMPORTING)
+                    .hint("`dsctl cache import` shows its progress"))
+            }
+            CacheRequest::Key(request) => self.serve_key_request(id, request, until).await,
+            CacheRequest::Invalidate { of } => {
+                let scope = Scope::new(vec![of], None);
+                Box::pin(self.remove(id, &scope, false, until)).await.map(CacheReply::Invalidated)
+            }
+            CacheRequest::Usage => self.evictor.query_usage(until).await.map(CacheReply::Usage),
             CacheRequest::SetPolicy(policy) => Box::pin(self.set_policy(policy, until)).await,
         }
     }
 
-    async fn handle_key_request(
+    async fn serve_key_request(
         &self,
         id: u128,
         request: KeyRequest,
@@ -76,30 +81,21 @@ impl CacheRole {
     ) -> Result<CacheReply, CausedFault> {
         let command = match request {
             KeyRequest::Get { keys, max_stale_ms } => {
-                return self.read(&keys, max_stale_ms, until).await;
+                return self.read(&keys, max_stale_ms, until).await.map(CacheReply::Read);
             }
-            KeyRequest::Do { changes } => {
-                let made = self.change(id, changes, until).await;
-                if self.cache.is_leaving()
-                    && made.iter().all(|one| can_retry_on_another_node(one.as_ref().err()))
-                {
-                    // No change had an effect, so the client can retry the whole request at another
-                    // node.
-                    return Err(node_stopping_fault());
-                }
-                let made = made.into_iter().map(|one| one.map_err(Into::into));
-                return Ok(CacheReply::Done(made.collect()));
-            }
+            KeyRequest::Do { changes } => return self.serve_changes(id, changes, until).await,
             KeyRequest::Inspect { key } => {
                 return Box::pin(self.inspect(&key, until)).await.map(CacheReply::Inspected);
             }
             KeyRequest::Line { key } => return Ok(CacheReply::Line(self.cache_line_view(&key))),
             KeyRequest::Lookups => return Ok(CacheReply::Lookups(self.hit_and_miss_counts())),
             KeyRequest::Keys { of, after, limit } => {
-                let (items, more) = self
-                    .list_keys_excluding_removed(&of, after, limit.clamp(1, PAGE_MAX), until)
-                    .await?;
-                return Ok(CacheReply::Keys { items, more });
+                let page = Query::Keys { of, after, limit: limit.clamp(1, PAGE_MAX) };
+                let QueryResult::Keys { keys, more } = self.backing.query(page, until).await?
+                else {
+                    return Err(unexpected_reply());
+                };
+                return Ok(CacheReply::Keys { items: keys, more });
             }
             KeyRequest::Load { key, lease_ms, wait_ms, stale_ms } => {
                 let left = until.saturating_duration_since(Instant::now());
@@ -107,7 +103,7 @@ impl CacheRole {
                     Duration::from_millis(wait_ms).min(left.saturating_sub(LOAD_WAIT_MARGIN));
                 let load =
                     LoadRequest { id, key, lease_ms, stale_ms, waits_until: Instant::now() + wait };
-                return Box::pin(self.cache.load(&load, until)).await.map(CacheReply::Load);
+                return Box::pin(self.load(&load, until)).await.map(CacheReply::Load);
             }
             KeyRequest::RenewLoad { key, ticket, lease_ms } => {
                 Command::RenewLoad { key, ticket, lease_ms }
@@ -115,124 +111,49 @@ impl CacheRole {
             KeyRequest::Flush { prefixes, outside, is_async } => {
                 let scope =
                     Scope::new(prefixes.into_iter().map(Selector::Prefix).collect(), outside);
-                return Box::pin(self.remove_all(scope, is_async, until)).await;
+                let removing = Box::pin(self.remove(rand::random(), &scope, is_async, until));
+                return removing.await.map(CacheReply::Invalidated);
             }
             KeyRequest::Run { transactions, late } => {
-                let running = self.cache.run_transactions(transactions, late, until);
-                return running.await.map(CacheReply::Ran);
+                return self.run_transactions(transactions, late, until).await.map(CacheReply::Ran);
             }
             KeyRequest::ClearFence { key } => Command::ClearFence(key),
         };
-        Ok(CacheReply::Found(self.cache.run(command, until).await? == CommandResult::Is(true)))
-    }
-
-    async fn remove_all(
-        &self,
-        scope: Scope,
-        is_async: bool,
-        until: Instant,
-    ) -> Result<CacheReply, CausedFault> {
-        let deleted =
-            match self.cache.remove_ordered(rand::random(), &scope, is_async, until).await? {
-                Some(deleted) => deleted,
-                None => self.flush(scope, is_async, until).await?,
-            };
-        Ok(CacheReply::Invalidated(deleted))
+        Ok(CacheReply::Found(
+            self.backing.execute(command, until).await? == CommandResult::Is(true),
+        ))
     }
 
     async fn set_policy(&self, policy: Policy, until: Instant) -> Result<CacheReply, CausedFault> {
-        self.cache.run(Command::SetPolicy { policy, if_none: false }, until).await?;
+        self.backing.execute(Command::SetPolicy { policy, if_none: false }, until).await?;
         tracing::info!(policy = policy.as_str(), "the policy of the cache was set");
-        self.cache.query_store_usage(until).await.map(CacheReply::Usage)
+        self.evictor.query_usage(until).await.map(CacheReply::Usage)
     }
 
-    async fn read(
-        &self,
-        keys: &[Key],
-        max_stale_ms: Option<u64>,
-        until: Instant,
-    ) -> Result<CacheReply, CausedFault> {
-        if let Some(read) = self.cache.read_ordered(keys, max_stale_ms, until).await? {
-            return Ok(CacheReply::Read(read));
-        }
-        if let [only] = keys {
-            return Ok(CacheReply::Read(vec![self.cache.get(only, max_stale_ms, until).await?]));
-        }
-        Box::pin(self.read_many(keys, max_stale_ms, until)).await
-    }
-
-    /// Executes changes, and returns a result for each.
-    async fn change(
+    async fn serve_changes(
         &self,
         request: u128,
         changes: Vec<(Key, Action)>,
         until: Instant,
-    ) -> Vec<Result<Changed, CausedFault>> {
+    ) -> Result<CacheReply, CausedFault> {
         let with_id = |((key, action), place)| {
             (key, Op::with_derived_id(request.wrapping_add(place), action))
         };
-        let mut changes: Vec<_> = changes.into_iter().zip(0..).map(with_id).collect();
-        let mut results = self.cache.change_ordered(&changes, until).await;
-        changes.drain(..results.len());
-        if !changes.is_empty() {
-            results.extend(self.change_many(changes, until).await);
+        let changes: Vec<_> = changes.into_iter().zip(0..).map(with_id).collect();
+        let made = self.change(&changes, until).await;
+        let is_undone =
+            |fault: &CausedFault| fault.effect == Effect::None && fault.code == Code::Unavailable;
+        if self.leaving.is_cancelled() && made.iter().all(|one| one.as_ref().is_err_and(is_undone))
+        {
+            // No change had an effect, so the client can retry the whole request at another node.
+            return Err(node_stopping_fault());
         }
-        results
+        Ok(CacheReply::Done(made.into_iter().map(|one| one.map_err(Into::into)).collect()))
     }
-
-    /// Returns a page of keys, excluding those that are being removed, and whether more follow.
-    /// Only the last page can be empty.
-    async fn list_keys_excluding_removed(
-        &self,
-        of: &Selector,
-        mut after: Option<Key>,
-        most: u32,
-        until: Instant,
-    ) -> Result<(Vec<KeyView>, bool), CausedFault> {
-        let news = self.cache.last_store_state();
-        let mut limit = most;
-        loop {
-            let (mut page, more) = self
-                .cache
-                .query_key_page(Query::Keys { of: of.clone(), after, limit }, until)
-                .await?;
-            after = page.last().map(|view| view.key.clone());
-            page.retain(|it| !covers(&news.removals, it.key.as_str(), &it.tags, it.version));
-            if !page.is_empty() || !more || after.is_none() {
-                let rest =
-                    page.split_off(page.len().min(usize::try_from(most).unwrap_or(usize::MAX)));
-                return Ok((page, more || !rest.is_empty()));
-            }
-            limit = PAGE_MAX;
-        }
-    }
-}
-
-impl Cache {
-    /// Returns a page of keys, and whether more follow.
-    pub(crate) async fn query_key_page(
-        &self,
-        query: Query,
-        until: Instant,
-    ) -> Result<(Vec<KeyView>, bool), CausedFault> {
-        let QueryResult::Keys { keys, more } = self.query_store(query, until).await? else {
-            return Err(unexpected_reply());
-        };
-        Ok((keys, more))
-    }
-}
-
-/// Returns the approximate size of a value in a reply, in bytes.
-pub(crate) fn reply_size(got: &GetResult) -> usize {
-    let value = got.value.as_ref().map_or(0, |value| {
-        let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 4).sum();
-        value.bytes.as_slice().len() + tags
-    });
-    value + VALUE_OVERHEAD
 }
 
 /// Refuses invalid requests.
-pub(crate) fn validate_request(request: &CacheRequest) -> Result<(), CausedFault> {
+fn validate_request(request: &CacheRequest) -> Result<(), CausedFault> {
     let CacheRequest::Key(request) = request else { return Ok(()) };
     let count = match request {
         KeyRequest::Get { keys, .. } => keys.len(),

@@ -8,7 +8,7 @@ use dsync_core::node::{RaftId, Role};
 use dsync_core::protocol::error::CausedFault;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::raft::RaftBacking;
+use super::RaftBacking;
 use super::state::BackingState;
 use crate::roles::leader::{no_leader_fault, read_fault};
 
@@ -161,7 +161,7 @@ impl RaftBacking {
         }
         let unchanged_ms = self.now_ms().saturating_sub(leases.members_changed_at());
         let (allowed, command) = self.engine().peek(|state| {
-            let lengths = state.machine.lease_lengths().filter(|_| state.machine.is_ordered())?;
+            let lengths = state.machine.lease_lengths().filter(|_| state.machine.is_open())?;
             let update = lengths.command_to_record_length(report.sender, requested_ms);
             let command = update
                 .or_else(|| lengths.command_to_forget_removed_node(&leases.members, unchanged_ms));

@@ -1,148 +1,224 @@
-//! The backing store: the values of all keys, and the members of the cache. It is the nodes' own
-//! Raft log, or Redis.
+//! The store: the cache's state machine in the nodes' Raft log, and the route to its leader.
 //!
 //! # Consistency
-//! Both are linearizable: a write takes effect at one moment between request and answer, and a read
-//! sees every write that was answered before it. Redis may be restarted and lose data. It then gets
-//! no requests of the old epoch, until the nodes have formed a view for the new server process (its
-//! *run*).
+//! It is linearizable: a write takes effect at one moment between request and answer, and a read
+//! sees every write that was answered before it.
 
-mod gather;
-mod heartbeats;
 mod leases;
-mod raft;
-mod raft_batch;
-mod redis;
+mod peers;
+mod published;
+mod serve;
 mod stable;
 mod state;
 
-use dsync_core::cache::command::{BatchReply, StoreReply, StoreRequest};
-use dsync_core::compat::format::Format;
-use dsync_core::config::Store as StoreKind;
-use dsync_core::problem::Problem;
-use dsync_core::protocol::error::{Cause, CausedFault};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use dsync::api::{HOPS_MAX, NodeAnswer};
+use dsync::peer::{CacheAnswer, CacheCall};
+use dsync_core::cache::command::{
+    Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
+};
+use dsync_core::node::Role;
+use dsync_core::protocol::error::CausedFault;
+use dsync_ops::human::millis;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::leases::Leases;
 pub(crate) use self::leases::NOT_STABLE;
-pub use self::raft::RaftBacking;
-pub use self::redis::RedisBacking;
+pub(crate) use self::peers::Peers;
+use self::published::Published;
+use self::stable::StableIndex;
+use self::state::KeyLimit;
 pub use self::state::{BackingState, noop};
+use crate::raft::{Core, Engine};
+use crate::roles::leader::{LeaderCall, LeaderClient, no_leader_fault};
+use crate::roles::proposer::Proposer;
+use crate::task::spawn;
+use crate::telemetry::Metrics;
 
-/// The backing store. Cheap to clone.
+/// One node's access to the store. Cheap to clone.
 #[derive(Debug, Clone)]
-pub enum BackingStore {
-    /// The data is in the nodes' own Raft log.
-    Raft(RaftBacking),
-    /// The data is in Redis.
-    Redis(RedisBacking),
+pub struct RaftBacking {
+    to_leader: LeaderClient<BackingState>,
+    proposer: Proposer<BackingState>,
+    limit: KeyLimit,
+    /// The last term in which this node was the leader and had applied all earlier entries.
+    caught_up_term: Arc<AtomicU64>,
+    leases: Arc<Mutex<Leases>>,
+    pub(crate) peers: Peers,
+    pub(crate) published: Arc<Published>,
+    pub(crate) stable: Arc<StableIndex>,
 }
 
-impl BackingStore {
-    /// Sends a request, and retries it until shortly before `until` if the error is retryable.
+impl RaftBacking {
+    /// Starts the store on a running engine. `budget` applies while this node is the leader, capped
+    /// by the available memory.
+    pub(crate) fn start(
+        to_leader: LeaderClient<BackingState>,
+        peers: Peers,
+        budget: u64,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        let engine = to_leader.engine().clone();
+        let limit = KeyLimit { budget, engine: Core::clone(&engine) };
+        let (published, stable) =
+            engine.peek(|state| (Arc::clone(&state.published), Arc::clone(&state.stable)));
+        let proposer = Proposer::start(engine, to_leader.leadership(), limit.clone(), metrics);
+        let backing = Self {
+            to_leader,
+            proposer,
+            limit,
+            caught_up_term: Arc::default(),
+            leases: Arc::default(),
+            peers,
+            published,
+            stable,
+        };
+        spawn(backing.clone().track_stable_index());
+        backing
+    }
+
+    /// Returns the Raft engine.
+    pub fn engine(&self) -> &Engine<BackingState> {
+        self.to_leader.engine()
+    }
+
+    /// Returns the client that routes calls to the leader.
+    pub(crate) fn leader_client(&self) -> &LeaderClient<BackingState> {
+        &self.to_leader
+    }
+
+    /// Returns the limit on the size of all keys that applies while this node is the leader.
+    pub(crate) fn key_limit(&self) -> u64 {
+        self.limit.bytes()
+    }
+
+    /// Returns the node's clock in milliseconds. It keeps running while the process is paused.
+    pub(crate) fn now_ms(&self) -> u64 {
+        millis(self.peers.net().boot_time())
+    }
+
+    /// Returns the names and addresses of the members, sorted by name.
+    pub(crate) fn members(&self) -> Vec<(String, String)> {
+        let forwarder = self.to_leader.forwarder();
+        let applied = self.engine().watch_applied();
+        let nodes: Vec<_> = applied.borrow().membership.nodes().map(|(_, it)| it.clone()).collect();
+        let mut all: Vec<_> =
+            nodes.iter().map(|it| (it.node.clone(), forwarder.address_of(it))).collect();
+        all.sort();
+        all
+    }
+
+    /// Sends a request to the leader, and retries it until shortly before `until`.
     ///
     /// # Errors
-    /// Effect `None`: nothing was done. Effect `Unknown`, only for `Do`: it may have been done, or
-    /// may still be. A `Write` can then be repeated with the same id, and takes effect once.
-    /// `Fence` and `TakeOver` can be repeated without a further effect. A repeated `Replace`
-    /// returns `false` if the first one succeeded; the next `Live` shows the view. After
-    /// `Unavailable`, try again shortly.
+    /// `Unavailable`. With effect `Unknown`, a `Do` may have been done, or may still be.
     ///
     /// # Cancel safety
     /// If the future is dropped, a `Do` may or may not take effect.
-    pub async fn ask(
+    pub async fn ask(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, CausedFault> {
+        self.route(ask, 0, until).await
+    }
+
+    /// Like [`Self::ask`], for a request that has passed `hops` nodes.
+    pub(crate) async fn route(
         &self,
-        request: &StoreRequest,
+        ask: &StoreRequest,
+        hops: u8,
         until: Instant,
     ) -> Result<StoreReply, CausedFault> {
-        // Boxed, because these futures are large and the callers' futures contain them.
-        match self {
-            Self::Raft(backing) => Box::pin(backing.ask(request, until)).await,
-            Self::Redis(backing) => Box::pin(backing.ask(request, until)).await,
-        }
+        // Boxed, because this future is large and the callers' futures contain it.
+        Box::pin(self.to_leader.call(&StoreCall { backing: self, ask, hops }, until)).await.result
     }
 
-    /// Sends a batch of writes, or a batch of `Get`s, once. Replies to writes may omit the value.
-    ///
-    /// # Cancel safety
-    /// Like [`ask`](Self::ask).
-    pub async fn send_request_batch(
+    /// Like [`Self::ask`], for a query.
+    pub(crate) async fn query(
         &self,
-        requests: &[StoreRequest],
+        query: Query,
         until: Instant,
-    ) -> Vec<BatchReply> {
-        match self {
-            Self::Raft(backing) => Box::pin(backing.send_request_batch(requests, until)).await,
-            Self::Redis(backing) => Box::pin(backing.send_request_batch(requests, until)).await,
-        }
+    ) -> Result<QueryResult, CausedFault> {
+        let reply = self.ask(&StoreRequest::Look(query), until).await?;
+        if let StoreReply::Found(found) = reply { Ok(found) } else { Err(unexpected_reply()) }
     }
 
-    /// Answers a request of another node, if this node is the leader.
-    ///
-    /// # Errors
-    /// Same as [`ask`](Self::ask); `Unavailable` with effect `None` if this node is not the
-    /// leader.
-    ///
-    /// # Cancel safety
-    /// Like [`ask`](Self::ask).
-    pub async fn serve(
+    /// Like [`Self::ask`], for a command that is safe to repeat.
+    pub(crate) async fn execute(
         &self,
+        command: Command,
+        until: Instant,
+    ) -> Result<CommandResult, CausedFault> {
+        let reply = self.ask(&StoreRequest::Do(command), until).await?;
+        if let StoreReply::Done(done) = reply { Ok(done) } else { Err(unexpected_reply()) }
+    }
+
+    /// Sends a request that has passed `hops` nodes once to `address`, which may be a follower that
+    /// reaches the leader when this node does not.
+    pub(crate) async fn send_to(
+        &self,
+        address: &str,
         request: StoreRequest,
+        hops: u8,
         until: Instant,
     ) -> Result<StoreReply, CausedFault> {
-        match self {
-            Self::Raft(backing) => Box::pin(backing.serve(request, until)).await,
-            Self::Redis(_) => Err(CausedFault::unavailable(
-                "cannot serve a Raft store request: this cache uses Redis",
-            )),
+        if hops >= HOPS_MAX {
+            return Err(no_leader_fault(Role::Cache));
         }
+        let call = CacheCall::Store { request, hops: hops + 1 };
+        let CacheAnswer::Store(reply) = self.peers.call(address, call, until).await? else {
+            return Err(CausedFault::unknown(format!("{address} sent an unexpected reply")));
+        };
+        Ok(reply)
+    }
+}
+
+/// Returns the error for a reply that does not match its request.
+pub(crate) fn unexpected_reply() -> CausedFault {
+    CausedFault::unavailable("the leader of the cache nodes sent an unexpected reply")
+}
+
+/// Returns the error for a request that comes before the store is open.
+pub(crate) fn closed_fault() -> CausedFault {
+    CausedFault::unavailable("the cache is not open yet")
+        .hint("`dsctl cluster status` shows whether it is importing its values from Redis")
+}
+
+/// A store request that is being routed to the leader.
+struct StoreCall<'a> {
+    backing: &'a RaftBacking,
+    ask: &'a StoreRequest,
+    hops: u8,
+}
+
+impl LeaderCall for StoreCall<'_> {
+    type Reply = StoreReply;
+
+    fn is_long_poll(&self) -> bool {
+        false
     }
 
-    /// Returns the extra time to add to a timeout that covers a Raft commit. It grows with the
-    /// duration of the last commit, and is zero with Redis.
-    pub fn extra_commit_timeout(&self) -> std::time::Duration {
-        match self {
-            Self::Raft(backing) => backing.engine().extra_commit_timeout(),
-            Self::Redis(_) => std::time::Duration::ZERO,
-        }
+    fn was_forwarded(&self) -> bool {
+        self.hops > 0
     }
 
-    /// Returns whether the store is Raft or Redis.
-    pub fn store_kind(&self) -> StoreKind {
-        match self {
-            Self::Raft(_) => StoreKind::Raft,
-            Self::Redis(_) => StoreKind::Redis,
-        }
+    /// Only its sender resends a batch, because each copy records which callers have gone.
+    fn known_for(&self) -> Duration {
+        let is_batch = matches!(self.ask, StoreRequest::Do(Command::Batch(_)));
+        if is_batch { Duration::ZERO } else { Duration::MAX }
     }
 
-    /// Returns the active format of the store's data.
-    pub fn format(&self) -> Format {
-        match self {
-            Self::Raft(backing) => backing.engine().format(),
-            Self::Redis(backing) => backing.format(),
-        }
+    async fn serve_locally(&self, until: Instant) -> Result<StoreReply, CausedFault> {
+        self.backing.serve_locally(self.ask, until).await
     }
 
-    /// Returns the store's name for error messages.
-    pub fn name(&self) -> String {
-        match self {
-            Self::Raft(_) => "the quorum of the cache nodes".to_owned(),
-            Self::Redis(backing) => backing.name(),
-        }
-    }
-
-    /// Returns the current problems with Redis. A Raft store reports problems in its Raft status.
-    pub fn problems(&self) -> Vec<Problem> {
-        match self {
-            Self::Raft(_) => Vec::new(),
-            Self::Redis(backing) => {
-                backing.problems().iter().map(Problem::from_store_fault).collect()
-            }
-        }
-    }
-
-    /// Returns why Redis is unusable or why the last command failed. Always `None` with Raft.
-    pub fn failure(&self) -> Option<Box<Cause>> {
-        let Self::Redis(backing) = self else { return None };
-        backing.failure()
+    async fn forward_to(
+        &self,
+        address: &str,
+        until: Instant,
+    ) -> Result<NodeAnswer<StoreReply>, CausedFault> {
+        let reply = self.backing.send_to(address, self.ask.clone(), self.hops, until).await?;
+        Ok(self.backing.to_leader.forwarder().wrap_local_result(Ok(reply)))
     }
 }

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use dsync_core::cache::command::{Command, CommandResult};
 use dsync_core::cache::machine::{BackingMachine, Batch};
@@ -14,6 +13,7 @@ use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
 use tokio::sync::watch;
 
+use super::published::Published;
 use super::stable::StableIndex;
 use crate::raft::{Core, Count, Encode, Machine, Read, Source, encode_later};
 use crate::roles::proposer::Batched;
@@ -25,8 +25,7 @@ pub struct BackingState {
     pub(super) machine: BackingMachine,
     /// Cluster time at which an empty entry would have an effect.
     deadline: watch::Sender<Option<u64>>,
-    /// The version of the last change, for readers who must not wait for the machine's lock.
-    pub(super) version: Arc<AtomicU64>,
+    pub(super) published: Arc<Published>,
     changes: Changes,
     pub(super) stable: Arc<StableIndex>,
 }
@@ -43,7 +42,7 @@ impl BackingState {
         Self {
             machine: BackingMachine::new(),
             deadline: watch::Sender::new(None),
-            version: Arc::default(),
+            published: Arc::default(),
             changes: Changes::default(),
             stable: Arc::default(),
         }
@@ -60,7 +59,7 @@ impl BackingState {
     }
 
     fn publish(&self) {
-        self.version.store(self.machine.latest_version(), Ordering::Relaxed);
+        self.published.update(&self.machine);
         let deadline = self.machine.next_deadline();
         self.deadline.send_if_modified(|known| std::mem::replace(known, deadline) != deadline);
     }
@@ -163,8 +162,8 @@ impl Batched for BackingState {
         command.priority_and_order_key()
     }
 
-    fn is_new_work(command: &Command) -> bool {
-        command.op().is_some()
+    fn is_new_work(_: &Command) -> bool {
+        false
     }
 
     fn entry(commands: Vec<Command>, limit: &KeyLimit, _: Format) -> Batch {

@@ -30,7 +30,11 @@ pub(crate) struct Importer {
 
 impl Importer {
     /// Starts the task that advances the import whenever this node is the leader.
-    pub(crate) fn start(backing: RaftBacking, source: Option<Source>, stop: &CancellationToken) -> Self {
+    pub(crate) fn start(
+        backing: RaftBacking,
+        source: Option<Source>,
+        stop: &CancellationToken,
+    ) -> Self {
         spawn(stop.clone().run_until_cancelled_owned(run(backing.clone(), source)));
         Self { backing }
     }

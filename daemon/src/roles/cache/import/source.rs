@@ -26,7 +26,8 @@ impl Source {
     /// Returns the source that the settings name, without connecting to it. A Redis Cluster is no
     /// source, because the cache has never run on one.
     pub fn from_config(config: &NodeConfig) -> Option<Self> {
-        let redis = config.redis.clone().filter(|it| config.imports_cache && it.cluster.is_empty())?;
+        let redis =
+            config.redis.clone().filter(|it| config.imports_cache && it.cluster.is_empty())?;
         let has_peers = !config.peers.is_empty() || config.has_join_addresses();
         let lone_node = (!has_peers).then(|| (config.node_id.clone(), config.advertise.clone()));
         Some(Self { redis, lone_node })

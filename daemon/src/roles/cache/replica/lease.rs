@@ -1,6 +1,7 @@
 //! Renews this node's read lease, and asks the leader for the stable index.
 //! [`dsync_core::cache::readers`] specifies the protocol, and its [`Reader`] decides.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::api::NodeAnswer;
@@ -11,7 +12,6 @@ use dsync_core::cache::readers::{
 use dsync_core::cache::stream::SenderId;
 use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +24,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// nothing.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// For how long a node counts as available after a reply of the leader. It outlasts an election.
+const HEARD_FOR_MS: u64 = 2_000;
+
 /// The node's lease for reading from its replica.
 #[derive(Debug)]
 pub(super) struct Lease {
@@ -31,8 +34,8 @@ pub(super) struct Lease {
     pub(super) reader: Mutex<Reader>,
     holder: SenderId,
     length_ms: u64,
-    /// Wakes the renewal task when the node switches to the ordered mode.
-    pub(super) activated: Notify,
+    /// Until when the leader's last reply counts as recent, by the node's clock.
+    heard_until_ms: AtomicU64,
     /// Cancelled when the node gives up its lease for good.
     pub(super) renewals: CancellationToken,
 }
@@ -40,12 +43,11 @@ pub(super) struct Lease {
 impl Lease {
     pub(super) fn new(sender: SenderId, lease_ms: u64, stop: &CancellationToken) -> Self {
         let reader = Mutex::new(Reader::new(sender));
-        let activated = Notify::new();
         Self {
             reader,
             holder: sender,
             length_ms: lease_ms,
-            activated,
+            heard_until_ms: AtomicU64::new(0),
             renewals: stop.child_token(),
         }
     }
@@ -57,12 +59,17 @@ impl Replica {
         self.0.lease.reader.lock().lease_left(self.0.backing.now_ms())
     }
 
+    /// Returns whether the leader of an open store has answered this node recently.
+    pub(crate) fn hears_leader(&self) -> bool {
+        self.0.backing.now_ms() < self.0.lease.heard_until_ms.load(Ordering::Relaxed)
+    }
+
     /// Gives up the lease for good, so that writes do not wait for this node after it has stopped.
     pub(crate) async fn give_up_lease(&self) {
         let lease = &self.0.lease;
         let until = Instant::now() + RELEASE_TIMEOUT;
         lease.renewals.cancel();
-        if !self.is_active() {
+        if !self.0.backing.published.is_open() {
             return;
         }
         let is_released = matches!(timeout_at(until, self.release(until)).await, Ok(Ok(())));
@@ -77,30 +84,16 @@ impl Replica {
     pub(super) async fn renew_lease(self) {
         let interval = Duration::from_millis(renewal_interval_ms(self.0.lease.length_ms));
         let mut had_lease = true;
-        while self.wait_for_ordered_mode().await {
+        loop {
             let next = Instant::now() + interval;
-            if let Ok(has_lease) = self.request_lease(next).await
-                && std::mem::replace(&mut had_lease, has_lease) != has_lease
-            {
+            let Ok(has_lease) = self.request_lease(next).await else {
+                sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            if std::mem::replace(&mut had_lease, has_lease) != has_lease {
                 log_lease_change(has_lease);
             }
             sleep_until(next).await;
-        }
-    }
-
-    /// Waits until both the node and its replica are in the ordered mode, so that the first lease
-    /// follows the switch at once. Returns false if the engine has stopped.
-    async fn wait_for_ordered_mode(&self) -> bool {
-        let engine = self.0.backing.engine();
-        let mut applied = engine.watch_applied();
-        loop {
-            if !self.is_active() {
-                self.0.lease.activated.notified().await;
-            } else if engine.peek(|state| state.machine().is_ordered()) {
-                return true;
-            } else if applied.changed().await.is_err() {
-                return false;
-            }
         }
     }
 
@@ -109,11 +102,16 @@ impl Replica {
         let lease = &self.0.lease;
         let backing = &self.0.backing;
         let until = Instant::now() + CALL_TIMEOUT;
+        let sent_ms = AtomicU64::new(0);
         let request = |reader: &mut Reader, applied| {
-            let (report, sent) = reader.request_lease(applied, lease.length_ms, backing.now_ms());
+            let now_ms = backing.now_ms();
+            sent_ms.store(now_ms, Ordering::Relaxed);
+            let (report, sent) = reader.request_lease(applied, lease.length_ms, now_ms);
             Some((report, Some(sent)))
         };
         let reply = self.send_report(request, until).await?;
+        let heard_until_ms = sent_ms.into_inner() + lease.length_ms.max(HEARD_FOR_MS);
+        lease.heard_until_ms.store(heard_until_ms, Ordering::Relaxed);
         let Some(grant) = reply.and_then(|(_, reply)| reply.grant) else {
             // Release the lease, because the leader waits for this node as long as it may hold one.
             drop(self.release(until).await);
@@ -230,7 +228,10 @@ impl<B: Build> LeaderCall for ReportCall<'_, B> {
     }
 
     async fn serve_locally(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
-        self.send(|request| self.replica.0.backing.serve(request, until)).await
+        self.send(
+            |request| async move { self.replica.0.backing.serve_locally(&request, until).await },
+        )
+        .await
     }
 
     async fn forward_to(
@@ -239,7 +240,7 @@ impl<B: Build> LeaderCall for ReportCall<'_, B> {
         until: Instant,
     ) -> Result<NodeAnswer<Self::Reply>, CausedFault> {
         let backing = &self.replica.0.backing;
-        let result = self.send(|request| backing.send_to(address, request, true, until)).await?;
+        let result = self.send(|request| backing.send_to(address, request, 0, until)).await?;
         Ok(backing.leader_client().forwarder().wrap_local_result(Ok(result)))
     }
 }

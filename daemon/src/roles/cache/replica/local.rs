@@ -57,7 +57,7 @@ impl Replica {
         let staleness = self.0.lease.reader.lock().staleness(backing.now_ms());
         let (age_ms, time) = staleness.filter(|(age_ms, _)| *age_ms <= max_age_ms)?;
         let read = |state: &mut BackingState| {
-            let machine = Some(state.machine()).filter(|machine| machine.is_ordered())?;
+            let machine = Some(state.machine()).filter(|machine| machine.is_open())?;
             // A key that may have expired counts as missing, so that none outlives its time to live.
             let missing = || Held { version: machine.latest_version(), ..Held::default() };
             Some(machine.read_unexpired(time, key.as_str()).unwrap_or_else(missing))

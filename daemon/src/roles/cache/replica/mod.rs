@@ -2,7 +2,7 @@
 //! and [`dsync_core::cache::readers`] its reads.
 //!
 //! This module sends one node's writes to the leader, and answers its reads from the node's replica
-//! or at the leader. It has its own state, and knows nothing of the directory.
+//! or at the leader.
 
 mod lease;
 mod local;
@@ -10,7 +10,6 @@ mod reads;
 mod writes;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync_core::cache::eviction::Usage;
@@ -26,7 +25,7 @@ use self::reads::Reads;
 pub(crate) use self::writes::Unfinished;
 use self::writes::Writes;
 use super::backing::{NOT_STABLE, RaftBacking};
-use super::eviction::Room;
+use super::eviction::Evictor;
 use crate::task::spawn;
 
 /// The pause before a failed or refused call to the leader is repeated.
@@ -39,9 +38,7 @@ pub(crate) struct Replica(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     backing: RaftBacking,
-    /// Whether the node's view is [ordered](dsync_core::cache::view::View::is_ordered).
-    is_active: AtomicBool,
-    room: Arc<Room>,
+    evictor: Arc<Evictor>,
     writes: Writes,
     reads: Reads,
     lease: Lease,
@@ -54,7 +51,7 @@ impl Replica {
     /// Starts the tasks that send writes, reads and reports. They run until `stop` is cancelled.
     pub(crate) fn start(
         backing: RaftBacking,
-        room: Arc<Room>,
+        evictor: Arc<Evictor>,
         incarnation: u64,
         lease_ms: u64,
         stop: &CancellationToken,
@@ -62,8 +59,7 @@ impl Replica {
         let sender = SenderId { node: backing.engine().transport().raft_id(), incarnation };
         let replica = Self(Arc::new(Inner {
             backing,
-            is_active: AtomicBool::new(false),
-            room,
+            evictor,
             writes: Writes::new(sender),
             reads: Reads::default(),
             lease: Lease::new(sender, lease_ms, stop),
@@ -78,33 +74,24 @@ impl Replica {
         replica
     }
 
-    /// Returns whether the node sends its requests through the replica, and not through the
-    /// directory.
-    pub(crate) fn is_active(&self) -> bool {
-        self.0.is_active.load(Ordering::Relaxed)
-    }
-
-    /// Records the mode of the view that the node has adopted.
-    pub(crate) fn set_active(&self, is_active: bool) {
-        self.0.is_active.store(is_active, Ordering::Relaxed);
-        self.0.lease.activated.notify_one();
-    }
-
     /// Returns how full the node's own replica is.
     pub(crate) fn usage(&self) -> Usage {
         self.0.backing.engine().peek(|state| state.machine().usage(0))
     }
 
-    /// Returns why a request has not been answered so far.
-    pub(crate) fn delay_reason(&self) -> String {
-        let failure = self.0.last_failure.lock();
+    /// Returns why a request has not been answered so far, as an error without effect.
+    pub(crate) fn delay_fault(&self) -> CausedFault {
+        if let Some(failure) = self.0.last_failure.lock().clone() {
+            let fault = CausedFault::unavailable(failure.message);
+            return CausedFault { hint: failure.hint, cause: failure.cause, ..fault };
+        }
         let stable = &self.0.backing.stable;
-        let late = if stable.awaited() > stable.known() && self.lease_left_ms().is_some() {
+        let is_held = stable.awaited() > stable.known() && self.lease_left_ms().is_some();
+        CausedFault::unavailable(if is_held {
             NOT_STABLE
         } else {
             "the leader of the cache nodes did not answer in time"
-        };
-        failure.as_ref().map_or(late, |fault| &fault.message).to_owned()
+        })
     }
 
     /// Waits for the result of a read or a write. No result can arrive once the node has stopped.
@@ -123,11 +110,5 @@ impl Replica {
         let stable = self.0.backing.wait_until_stable(index, until);
         index <= self.0.backing.stable.known()
             || matches!(self.0.stop.run_until_cancelled(stable).await, Some(Ok(())))
-    }
-
-    /// Records that the store has refused a request because it has not switched its mode yet.
-    fn record_mode_mismatch(&self) {
-        let fault = CausedFault::unavailable("the cache view is changing");
-        *self.0.last_failure.lock() = Some(fault);
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::{RETRY_PAUSE, Replica};
+use crate::roles::cache::backing::unexpected_reply;
 use crate::task::spawn;
 
 /// Number of keys at which a batched read call to the leader is full.
@@ -33,7 +34,7 @@ pub(super) struct Reads {
 #[derive(Debug)]
 struct Read {
     keys: Vec<Key>,
-    caller: oneshot::Sender<Option<Vec<Held>>>,
+    caller: oneshot::Sender<Vec<Held>>,
 }
 
 /// A read was not answered in time.
@@ -42,7 +43,7 @@ pub(crate) struct TimedOut;
 
 impl Replica {
     /// Reads keys from one state of the cache. Returns as many of the first keys as fit into a
-    /// reply, but at least one; or `None` if the cache uses the directory.
+    /// reply, but at least one.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -50,7 +51,7 @@ impl Replica {
         &self,
         keys: Vec<Key>,
         until: Instant,
-    ) -> Result<Option<Vec<Held>>, TimedOut> {
+    ) -> Result<Vec<Held>, TimedOut> {
         let (caller, mut result) = oneshot::channel();
         self.0.reads.waiting.lock().push_back(Read { keys, caller });
         self.0.reads.submitted.notify_one();
@@ -102,18 +103,12 @@ impl Replica {
         let request = StoreRequest::Look(Query::Items(keys));
         let until = Instant::now() + CALL_TIMEOUT + backing.engine().extra_commit_timeout();
         match backing.ask(&request, until).await {
-            Ok(StoreReply::Found(QueryResult::Items(Some(items)))) => {
+            Ok(StoreReply::Found(QueryResult::Items(items))) => {
                 *self.0.last_failure.lock() = None;
                 return distribute_items_to_reads(reads, items);
             }
-            Ok(_) => self.record_mode_mismatch(),
+            Ok(_) => *self.0.last_failure.lock() = Some(unexpected_reply()),
             Err(fault) => *self.0.last_failure.lock() = Some(fault),
-        }
-        if !self.is_active() {
-            for read in reads {
-                drop(read.caller.send(None));
-            }
-            return Vec::new();
         }
         sleep(RETRY_PAUSE).await;
         reads
@@ -126,7 +121,7 @@ fn distribute_items_to_reads(reads: Vec<Read>, items: Vec<Held>) -> Vec<Read> {
     let mut reads = reads.into_iter().enumerate().peekable();
     let mut items = items.into_iter();
     while let Some((_, read)) = reads.next_if(|(at, it)| *at == 0 || it.keys.len() <= items.len()) {
-        drop(read.caller.send(Some(items.by_ref().take(read.keys.len()).collect())));
+        drop(read.caller.send(items.by_ref().take(read.keys.len()).collect()));
     }
     reads.map(|(_, read)| read).collect()
 }

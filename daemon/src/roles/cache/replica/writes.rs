@@ -14,6 +14,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{RETRY_PAUSE, Replica};
+use crate::roles::cache::backing::closed_fault;
 use crate::roles::leader::LeaderCall;
 
 /// How long the leader has to answer a batch before it is resent. The time doubles with each copy,
@@ -107,7 +108,7 @@ impl Drop for Submitted<'_> {
 impl Replica {
     /// Returns a version that the store has certainly reached.
     pub(crate) fn known_version(&self) -> u64 {
-        self.0.writes.version.load(Ordering::Relaxed).max(self.0.backing.applied_version())
+        self.0.writes.version.load(Ordering::Relaxed).max(self.0.backing.published.version())
     }
 
     /// Returns whether the node has unfinished writes whose callers have gone.
@@ -116,7 +117,7 @@ impl Replica {
     }
 
     /// Executes writes in order, and returns their results. If there are fewer results than writes,
-    /// the others were not executed, because one was too large or the cache uses the directory.
+    /// the others were not executed, because one was too large.
     ///
     /// # Errors
     /// The results did not arrive before `until`, or before the node stopped.
@@ -197,7 +198,6 @@ impl Replica {
             if is_executed {
                 self.wait_for_batch_to_fill(callers, begun.elapsed().min(GATHER_MAX)).await;
             } else {
-                self.return_queued_writes_if_inactive();
                 sleep(RETRY_PAUSE).await;
             }
             let dropped = self.0.writes.state.lock().outbox.take_dropped();
@@ -232,9 +232,7 @@ impl Replica {
                 .filter(|bytes| *bytes > room)
         };
         if let Some(bytes) = bytes {
-            drop(
-                tokio::time::timeout(EVICTION_TIMEOUT, self.0.room.request_free_bytes(bytes)).await,
-            );
+            drop(self.0.evictor.wait_for_room(bytes, Instant::now() + EVICTION_TIMEOUT).await);
         }
     }
 
@@ -251,7 +249,7 @@ impl Replica {
             }
             BatchResult::Closed => {
                 state.outbox.handle_batch_results(&[]);
-                self.record_mode_mismatch();
+                *self.0.last_failure.lock() = Some(closed_fault());
             }
             BatchResult::Outdated => {
                 let text = "the cache has seen later writes from this node's data folder: \
@@ -263,14 +261,6 @@ impl Replica {
             }
         }
         matches!(result, BatchResult::Done { .. })
-    }
-
-    fn return_queued_writes_if_inactive(&self) {
-        if !self.is_active() {
-            let mut state = self.0.writes.state.lock();
-            let requests = state.outbox.drain_requests();
-            state.finish(requests);
-        }
     }
 }
 
@@ -315,7 +305,8 @@ impl LeaderCall for CurrentBatch<'_> {
     }
 
     async fn serve_locally(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
-        self.send(|request| self.0.0.backing.serve(request, until)).await
+        self.send(|request| async move { self.0.0.backing.serve_locally(&request, until).await })
+            .await
     }
 
     async fn forward_to(
@@ -324,7 +315,7 @@ impl LeaderCall for CurrentBatch<'_> {
         until: Instant,
     ) -> Result<NodeAnswer<Self::Reply>, CausedFault> {
         let backing = &self.0.0.backing;
-        let result = self.send(|request| backing.send_to(address, request, true, until)).await?;
+        let result = self.send(|request| backing.send_to(address, request, 0, until)).await?;
         Ok(backing.leader_client().forwarder().wrap_local_result(Ok(result)))
     }
 }

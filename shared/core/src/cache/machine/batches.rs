@@ -10,7 +10,6 @@ use crate::cache::command::{CommandResult, WriteId};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::eviction::Policy;
 use crate::cache::item::Expiry;
-use crate::cache::merge::merged_write_ends_with;
 use crate::cache::op::{Key, Op, Outcome};
 use crate::cache::readers::LeaseLengths;
 use crate::cache::stream::late::{self, Age, Position};
@@ -19,6 +18,7 @@ use crate::cache::stream::{
 };
 use crate::collections::vec_map::VecMap;
 use crate::limits::tunable_limit::TunableLimit;
+use crate::migrate::cache::merged_write_ends_with;
 use crate::node::RaftId;
 
 /// How long the result of a node's last batch is kept. It is longer than a node resends a batch.
@@ -28,10 +28,10 @@ static BATCH_VALUE_BYTES: TunableLimit = TunableLimit::new("cache: values of a b
 /// A batch ends once it has evicted or swept this many keys.
 static BATCH_REMOVALS: TunableLimit = TunableLimit::new("cache: removals of a batch", 1, 4_096);
 
-/// The state of the ordered mode.
+/// The state of the batches, removals and leases.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(in crate::cache) struct Streams {
-    /// Whether the store accepts batches, and not the writes of the directory.
+    /// Whether the store accepts batches.
     pub(in crate::cache) is_open: bool,
     senders: VecMap<RaftId, LastBatch>,
     /// The term of the last batch.
@@ -39,7 +39,7 @@ pub(in crate::cache) struct Streams {
     /// The version before the first batch of that term.
     term_start: u64,
     pub(super) sweeps: Sweeps,
-    /// Set from the first time that the store was in the ordered mode.
+    /// Set from the first time that the store was open.
     pub(super) leases: Option<LeaseLengths>,
 }
 
@@ -113,7 +113,7 @@ impl BackingMachine {
         let streams = &mut self.streams;
         let is_new_term = std::mem::replace(&mut streams.term, term) != term;
         if is_new_term {
-            streams.term_start = self.gate.latest_version();
+            streams.term_start = self.version;
         }
         for last in streams.senders.values_mut() {
             if is_new_term {
@@ -160,7 +160,7 @@ impl BackingMachine {
         }
         let evicts = self.policy == Some(Policy::Evict) && self.limit > 0;
         let room = evicts.then(|| self.limit.saturating_sub(self.used_bytes()));
-        let versions = self.gate.latest_version();
+        let versions = self.version;
         let index = self.index;
         BatchResult::Done { results: results.into(), versions, room, index }
     }
@@ -173,7 +173,7 @@ impl BackingMachine {
         results: &mut Vec<WriteResult>,
     ) -> Result<(), Interrupted> {
         let term_start = self.streams.term_start;
-        let request_start = self.gate.latest_version();
+        let request_start = self.version;
         let late = request.late.map(|Late { known, is_in_order }| {
             let in_order_at = is_in_order.then_some(sender);
             Position { known, in_order_at, accepted_ms, term_start, request_start }
@@ -230,7 +230,7 @@ impl BackingMachine {
         context: &mut Context<'_>,
     ) -> Result<Outcome, Interrupted> {
         self.drop_if_hidden(key);
-        let last = self.records.key_state(self.now_ms, 0, key).last;
+        let last = self.records.last_write(self.now_ms, key);
         if let Some((id, Some(outcome))) = last
             && (id == op.request || merged_write_ends_with(id, op.request))
         {
@@ -306,8 +306,7 @@ impl BackingMachine {
         let acceptance =
             Acceptance { sender: context.sender, at_ms: context.accepted_ms, overwrites };
         loop {
-            let changed =
-                changed.clone().resulting_item(self.gate.latest_version().saturating_add(1));
+            let changed = changed.clone().resulting_item(self.version.saturating_add(1));
             let refusal =
                 match self.store_edit_result(key, edit, changed, (id, Some(outcome)), acceptance) {
                     Ok(taken) => return Ok(taken.unwrap_or(outcome)),

@@ -1,4 +1,4 @@
-//! Flushes and invalidations in the ordered mode. The machine hides the values that a
+//! Flushes and invalidations. The machine hides the values that a
 //! [removal](crate::cache::removal) covers at once, and deletes some of them with each log entry.
 
 use std::collections::VecDeque;
@@ -51,7 +51,7 @@ struct Finished {
 }
 
 impl BackingMachine {
-    /// Returns the removals whose values are hidden. With the directory, the nodes hide them.
+    /// Returns the removals whose values are hidden. The directory of old logs hid them itself.
     pub(super) fn hiding_removals(&self) -> &[Removal] {
         if self.streams.is_open { &self.removals } else { &[] }
     }
@@ -186,7 +186,7 @@ impl BackingMachine {
             self.streams.sweeps.pending.get_or_default(id).deleted += 1;
             // Like any delete, this consumes a version, by which a replica can tell that it is
             // current.
-            self.gate.record_write(self.gate.latest_version().saturating_add(1));
+            self.record_version(self.version.saturating_add(1));
         }
         self.remove_key(key);
     }

@@ -7,14 +7,14 @@ use crate::resp::plan::Held;
 
 impl BackingMachine {
     /// Reads a key, given an upper bound of the leader's time. Returns `None` if only the leader
-    /// can answer, because the key may have expired or the cache uses the directory.
+    /// can answer, because the key may have expired or the store is not open.
     pub fn read_unexpired(&self, time: Time, key: &str) -> Option<Held> {
-        if !self.is_ordered() {
+        if !self.is_open() {
             return None;
         }
         let found = self.records.by_key.get_key_value(key);
         let Some((_, record)) = found.filter(|(key, record)| !self.is_hidden(key, record)) else {
-            return Some(Held { version: self.gate.latest_version(), ..Held::default() });
+            return Some(Held { version: self.version, ..Held::default() });
         };
         // Use the wall clock for absolute expiry times, because the logged offset between cluster
         // time and wall-clock time is outdated after a period without a leader.
@@ -42,11 +42,10 @@ impl BackingMachine {
         record.is_some_and(|record| self.records.ttl_ms(self.now_ms, record) == Some(0))
     }
 
-    /// Switches between the ordered mode and the directory.
-    pub(super) fn set_ordered(&mut self, is_ordered: bool) {
-        self.records.touched.is_all |= self.streams.is_open != is_ordered;
-        self.streams.is_open = is_ordered;
-        if is_ordered {
+    pub(crate) fn set_open(&mut self, is_open: bool) {
+        self.records.touched.is_all |= self.streams.is_open != is_open;
+        self.streams.is_open = is_open;
+        if is_open {
             self.streams.leases.get_or_insert_default();
         }
     }

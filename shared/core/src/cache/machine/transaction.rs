@@ -84,7 +84,7 @@ impl BackingMachine {
     /// Returns a key as the steps of Redis commands see it.
     pub(super) fn held(&self, now: u64, key: &Key) -> Held {
         let Some(record) = self.visible_record(now, key) else {
-            return Held { version: self.gate.latest_version(), ..Held::default() };
+            return Held { version: self.version, ..Held::default() };
         };
         self.held_item_for_record(now, record)
     }

@@ -1,27 +1,21 @@
 //! The commands that use or free space in the store: writes, loads and evictions.
 
 use super::BackingMachine;
-use crate::cache::backing::WriteDecision;
-use crate::cache::command::{CommandResult, EVICTING, WriteId, WritePayload, Writer};
+use crate::cache::command::{CommandResult, WriteId};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::eviction::{
     PINNED_PERCENT, PINNED_PERCENT_MAX, Policy, SESSION_NAME, SESSION_TTL_MIN_MS, SHORT_TTL_MAX_MS,
 };
 use crate::cache::item::{Expiry, Item};
-use crate::cache::line_events::Change;
 use crate::cache::marks::{Load, Mark};
-use crate::cache::merge::{Merged, merged_write_ends_with};
 use crate::cache::op::{Condition, Key, Outcome, Value};
 use crate::cache::records::{LastWrite, Record, Traits};
-use crate::cache::removal::covers;
-use crate::cache::view::partition_of;
 use crate::migrate::Replay;
 use crate::node::RaftId;
 
-/// Where and when an [ordered write](crate::cache::stream) was accepted. The default is for the
-/// directory.
+/// Where and when an [ordered write](crate::cache::stream) was accepted.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Acceptance {
+pub(crate) struct Acceptance {
     /// The node that accepted the write.
     pub(super) sender: RaftId,
     /// The time by the leader's clock, or 0 if it is unknown.
@@ -32,7 +26,7 @@ pub(super) struct Acceptance {
 
 impl BackingMachine {
     /// Removes a key that has expired, unless its value is kept for readers who wait for a load.
-    pub(super) fn remove_key_if_expired(&mut self, key: &Key) {
+    pub(crate) fn remove_key_if_expired(&mut self, key: &Key) {
         let now = self.now_ms;
         if self.records.next_due().is_some_and(|due| due <= now)
             && self.records.get_stale(now, key).is_none()
@@ -41,79 +35,9 @@ impl BackingMachine {
         }
     }
 
-    pub(super) fn write(
-        &mut self,
-        key: &Key,
-        by: &Writer,
-        id: WriteId,
-        write: &WritePayload,
-    ) -> CommandResult {
-        let now = self.now_ms;
-        self.remove_key_if_expired(key);
-        let known = self.records.key_state(now, self.gate.latest_version(), key);
-        let (change, edit) = match write {
-            WritePayload::Apply(op) | WritePayload::Merged(Merged { op, .. }) => {
-                (Change::Apply(op.clone()), op.action.edit())
-            }
-            WritePayload::Put { value, version } => (
-                Change::Put(Item { version: *version, value: Some(value.clone()) }),
-                Edit::new(EditKind::Set(value.clone())),
-            ),
-        };
-        let id = match known.last {
-            Some((last, _))
-                if self.format.has(Replay::MergedWrites) && merged_write_ends_with(last, id) =>
-            {
-                last
-            }
-            Some(_) | None => id,
-        };
-        let decision = self.gate.decide_write(&partition_of(key), by, &known, &id, &change);
-        let outcome = match decision {
-            WriteDecision::Fenced => return CommandResult::Fenced,
-            WriteDecision::Repeated(outcome) => outcome,
-            WriteDecision::Take { .. } if self.depends_on_removed_value(key, &edit) => {
-                Some(Outcome::BeingRemoved)
-            }
-            WriteDecision::Take { .. } if self.is_remove_of_protected_value(key, &edit) => {
-                Some(Outcome::Unmet(Some(known.item.version)))
-            }
-            WriteDecision::Take { mut changed, outcome } => {
-                if let Some(item) = &mut changed {
-                    item.version = item.version.saturating_add(write.skipped_version_count());
-                }
-                match self.store_edit_result(
-                    key,
-                    &edit,
-                    changed,
-                    (id, outcome),
-                    Acceptance::default(),
-                ) {
-                    Ok(outcome) => outcome,
-                    Err(full) => return full,
-                }
-            }
-        };
-        let (item, ttl_ms) = self.item_with_ttl(now, key);
-        CommandResult::Written { item, outcome, ttl_ms }
-    }
-
-    /// Returns whether `edit` depends on a value that a pending removal covers. Deletes of an exact
-    /// version are exempt, because that is how nodes execute the removal.
-    fn depends_on_removed_value(&self, key: &Key, edit: &Edit) -> bool {
-        let is_blind = edit.is_unconditional_write()
-            && !matches!(edit.expiry, Expiry::Kept | Expiry::AfterIfNone(_));
-        let is_exact =
-            edit.kind == EditKind::Delete && matches!(edit.condition, Condition::Version(_));
-        let is_covered =
-            |it: &Record| covers(&self.removals, key.as_str(), &it.value.tags, it.version);
-        !(self.removals.is_empty() || is_blind || is_exact)
-            && self.records.get(self.now_ms, key).is_some_and(is_covered)
-    }
-
     /// Returns whether `edit` is a `Remove` that must keep the current value, because the value is
     /// too new or is not evictable.
-    pub(super) fn is_remove_of_protected_value(&self, key: &Key, edit: &Edit) -> bool {
+    pub(crate) fn is_remove_of_protected_value(&self, key: &Key, edit: &Edit) -> bool {
         let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
         let is_evictable = self.policy == Some(Policy::Evict)
             && (self.format.has(Replay::EvictOutdatedPins) || !self.records.traits(key).is_lock)
@@ -124,7 +48,7 @@ impl BackingMachine {
     }
 
     /// Stores the result of an edit, if the key's fence and load allow the edit and there is room.
-    pub(super) fn store_edit_result(
+    pub(crate) fn store_edit_result(
         &mut self,
         key: &Key,
         edit: &Edit,
@@ -164,7 +88,7 @@ impl BackingMachine {
                 mark.set_fence_expiry_after_key(Some(now));
                 self.records.remove(key);
                 self.records.add_tombstone(now, key, last);
-                self.gate.record_write(version);
+                self.record_version(version);
             }
             Some(Item { version, value: Some(value) }) => {
                 let new = Record { value, version, last, ..Record::default() };
@@ -185,7 +109,7 @@ impl BackingMachine {
                 self.make_room(key, Some(&record), &mark)
                     .inspect_err(|_| self.cancel_load(key, edit, &mark))?;
                 self.records.put(key.clone(), &record, traits);
-                self.gate.record_write(version);
+                self.record_version(version);
             }
         }
         self.marks.put(key, mark);
@@ -316,11 +240,7 @@ impl BackingMachine {
 
     pub(super) fn claim_load(&mut self, key: &Key, id: WriteId, lease_ms: u64) -> CommandResult {
         let now = self.now_ms;
-        // Until the current view has been taken over, versions that may be lost have not been
-        // skipped yet.
-        let is_serving =
-            self.gate.serving_epoch() != 0 && self.gate.serving_epoch() == self.view.epoch;
-        if !is_serving && !self.is_ordered() {
+        if !self.is_open() && !self.directory.is_serving() {
             return CommandResult::Fenced;
         }
         self.drop_if_hidden(key);
@@ -328,13 +248,13 @@ impl BackingMachine {
         if self.records.get(now, key).is_some() || mark.load.is_some_and(|load| load.holder != id) {
             return CommandResult::Is(false);
         }
-        let next = self.gate.latest_version().saturating_add(1);
+        let next = self.version.saturating_add(1);
         let ticket = mark.load.map_or(next, |load| load.ticket);
         mark.load = Some(Load { ticket, holder: id, until: now.saturating_add(lease_ms) });
         if let Err(full) = self.make_room(key, None, &mark) {
             return full;
         }
-        self.gate.record_write(ticket);
+        self.record_version(ticket);
         self.marks.put(key, mark);
         CommandResult::Claimed(ticket)
     }
@@ -350,10 +270,7 @@ impl BackingMachine {
 
     /// Evicts the given keys. Their last writes are not remembered, because thousands of keys may
     /// be evicted per second.
-    pub(super) fn evict(&mut self, by: &Writer, keys: &[(Key, u64)]) -> CommandResult {
-        if !self.gate.accepts_writer(&EVICTING, by) {
-            return CommandResult::Fenced;
-        }
+    pub(crate) fn evict(&mut self, keys: &[(Key, u64)]) -> CommandResult {
         let before = self.evicted;
         for (key, version) in keys {
             let is_same = self.records.by_key.get(key).is_some_and(|one| one.version == *version);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::cache::command::{Command, Query};
 use crate::cache::machine::BackingMachine;
 use crate::cache::op::Key;
-use crate::cache::store::hash_of;
+use crate::cache::uses::hash_of;
 use crate::limits::tunable_limit::TunableLimit;
 
 /// Maximum number of unstable changes that are tracked by key. Older ones count for all keys.
@@ -57,7 +57,7 @@ impl Changes {
         let touched = machine.touched();
         if touched.is_all {
             *self = Self { floor: index, ..Self::default() };
-        } else if machine.is_ordered() {
+        } else if machine.is_open() {
             for hash in &touched.hashes {
                 self.by_key.insert(*hash, index);
                 self.order.push_back((index, *hash));
@@ -97,19 +97,15 @@ impl Changes {
 
     /// Returns the index that the result of a query depends on.
     pub fn dependency_of_query(&self, machine: &BackingMachine, query: &Query) -> u64 {
-        if !machine.is_ordered() {
+        if !machine.is_open() {
             return self.floor;
         }
         match query {
-            Query::Get(key) | Query::Loading(key) | Query::ValueVersion(key) => {
-                self.dependency_of_key(machine, key)
-            }
+            Query::Get(key) | Query::Loading(key) => self.dependency_of_key(machine, key),
             Query::Items(keys) => {
                 keys.iter().map(|key| self.dependency_of_key(machine, key)).max().unwrap_or(0)
             }
-            Query::Keys { .. } | Query::KeysAndExpired { .. } | Query::Size | Query::Removal(_) => {
-                machine.index()
-            }
+            Query::Keys { .. } | Query::Size | Query::Removal(_) => machine.index(),
             // Eviction uses these queries, and must continue while writes wait.
             Query::Usage | Query::Sample(_) => 0,
         }
@@ -119,7 +115,7 @@ impl Changes {
     /// own index, and the node that sent it waits for that.
     pub fn dependency_of_command(&self, machine: &BackingMachine, command: &Command) -> u64 {
         if let Command::Claim { key, .. } = command
-            && machine.is_ordered()
+            && machine.is_open()
         {
             return self.dependency_of_key(machine, key);
         }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::lengths::LeaseLengths;
 use super::message::{Report, Wish};
-use crate::cache::session::with_margin;
+use super::with_margin;
 use crate::collections::vec_map::VecMap;
 use crate::node::RaftId;
 

@@ -1,4 +1,4 @@
-//! Reads from the replica: how every node of a cache with `STORE=raft` answers reads by itself, and
+//! Reads from the replica: how every cache node answers reads by itself, and
 //! why they are linearizable.
 //!
 //! A node may read its replica while it has a *lease* from the leader. A log index is *stable* once
@@ -56,3 +56,8 @@ pub use self::grantor::{Grantor, Inheritance, LAG_MS};
 pub use self::lengths::{DEFAULT_LEASE_MS, LeaseLengths};
 pub use self::message::{Grant, Report, ReportReply, Time, Wish};
 pub use self::reader::{Reader, SentRequest, renewal_interval_ms};
+
+/// Returns for how long the leader waits for a lease, because clocks may run at different rates.
+pub const fn with_margin(lease_ms: u64) -> u64 {
+    lease_ms + lease_ms.div_ceil(20)
+}

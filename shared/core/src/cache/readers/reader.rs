@@ -2,7 +2,7 @@
 //! the process is paused.
 
 use super::message::{Report, ReportReply, Time, Wish};
-use crate::cache::session::with_margin;
+use super::with_margin;
 use crate::cache::stream::SenderId;
 
 /// Returns the time between two requests for a lease. A node that lags learns it from a reply, so

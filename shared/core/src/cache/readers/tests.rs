@@ -3,14 +3,12 @@
 
 use super::grantor::{LAG_MS, PROBATION_MS};
 use super::{Changes, DEFAULT_LEASE_MS, Grantor, LeaseLengths, Reader, Time};
-use crate::cache::command::{Command, Query, QueryResult, Selector, Writer};
+use crate::cache::command::{Command, Query, QueryResult, Selector};
 use crate::cache::machine::{BackingMachine, Batch};
 use crate::cache::op::{Key, Value};
 use crate::cache::removal::Scope;
-use crate::cache::snapshot::RAFT_RUN;
-use crate::cache::store::hash_of;
 use crate::cache::stream::{Outbox, SenderId, Transaction, Write};
-use crate::cache::view::{ORDERED_RUN, View};
+use crate::cache::uses::hash_of;
 use crate::limits::tunable_limit::override_limits_from_seed;
 use crate::protocol::name::Name;
 use crate::raft::LogPosition;
@@ -42,11 +40,11 @@ fn set(name: &str, value: u64, end: End) -> Write {
     )
 }
 
-/// Returns the value as of the machine's last entry, or an error if it uses the directory.
-fn value_at_leader(machine: &BackingMachine, name: &str) -> Result<Option<Value>, ()> {
+/// Returns the value as of the machine's last entry.
+fn value_at_leader(machine: &BackingMachine, name: &str) -> Option<Value> {
     let found = machine.execute_query(0, &Query::Items(vec![key(name)]));
     let QueryResult::Items(items) = found else { panic!("{found:?}") };
-    items.and_then(|mut all| all.pop()).map(|held| held.value).ok_or(())
+    items.into_iter().next().unwrap().value
 }
 
 impl History {
@@ -54,7 +52,7 @@ impl History {
         let states = vec![BackingMachine::new()];
         let outbox = Outbox::new(SENDER);
         let mut history = Self { states, changes: Changes::default(), stable: 0, outbox };
-        history.switch_mode();
+        history.apply(vec![Command::Open], 0);
         history
     }
 
@@ -76,14 +74,6 @@ impl History {
         let batch = self.outbox.send(0).unwrap();
         self.outbox.abandon_batch();
         self.apply(vec![Command::Batch(batch)], 0);
-    }
-
-    fn switch_mode(&mut self) {
-        let epoch = self.machine().view().epoch;
-        let run = if self.machine().is_ordered() { RAFT_RUN } else { ORDERED_RUN };
-        let view = View { epoch: epoch + 1, run: run.to_owned(), ..View::default() };
-        let take_over = Command::TakeOver { epoch: epoch + 1, skip: 0 };
-        self.apply(vec![Command::Replace { epoch, view }, take_over], 0);
     }
 
     /// Replaces the last state, as a snapshot or a restore does.
@@ -108,11 +98,9 @@ impl History {
             10 => {
                 let version =
                     self.machine().read_unexpired(Time::default(), name).map(|it| it.version);
-                let by = self.machine().serving_epoch();
                 let keys = vec![(key(name), version.unwrap_or(0))];
-                self.apply(vec![Command::Evict { by: Writer::Home(by), keys }], 0);
+                self.apply(vec![Command::EvictKeys(keys)], 0);
             }
-            11 if other.is_multiple_of(3) || !self.machine().is_ordered() => self.switch_mode(),
             12 => {
                 self.apply(Vec::new(), 0);
                 let backup = self.states[usize::try_from(other).unwrap()].backup(0);
@@ -145,7 +133,7 @@ fn no_holder_contradicts_a_result_whose_index_is_stable() {
                 let mut dependency =
                     changes.dependency_of_query(machine, &Query::Items(vec![key(name)]));
                 if let Some(held) = machine.read_unexpired(Time::default(), name) {
-                    assert_eq!(Ok(held.value), expected, "seed {seed}, step {number}: {name}");
+                    assert_eq!(held.value, expected, "seed {seed}, step {number}: {name}");
                     dependency = dependency.min(changes.dependency_of_unexpired_key(name));
                     local_reads += 1;
                 }

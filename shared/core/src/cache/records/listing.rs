@@ -1,4 +1,4 @@
-//! Selects and lists the keys of the backing store.
+//! Selects and lists the keys of the store.
 
 use std::ops::Bound;
 
@@ -65,16 +65,11 @@ impl Records {
         now: u64,
         records: impl Iterator<Item = (&'a Key, &'a Record)>,
         hiding: &[Removal],
-        with_expired: bool,
         limit: u32,
     ) -> Result<(Vec<KeyView>, bool), Key> {
         let is_gone = |key: &Key, record: &Record| {
-            let is_over = if with_expired {
-                self.is_due_for_removal(now, key, record)
-            } else {
-                self.has_expired(now, record)
-            };
-            is_over || covers(hiding, key.as_str(), &record.value.tags, record.version)
+            self.has_expired(now, record)
+                || covers(hiding, key.as_str(), &record.value.tags, record.version)
         };
         page(self, now, is_gone, records, limit)
     }

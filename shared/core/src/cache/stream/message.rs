@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::transaction::Transaction;
 use crate::cache::edit::EditKind;
-use crate::cache::item::{Expiry, Operation as _};
+use crate::cache::item::Expiry;
 use crate::cache::op::{Key, Op, Outcome};
 use crate::cache::removal::Scope;
 use crate::cache::{abandoned, cost};
@@ -80,7 +80,7 @@ pub enum Write {
     Remove {
         /// Identifies the removal. A repeated request has the same id.
         id: u64,
-        /// The node that finishes the removal if the cache switches to the directory.
+        /// The node that has accepted the request.
         by: Name,
         /// The keys to remove.
         scope: Scope,
@@ -126,7 +126,7 @@ pub enum BatchResult {
         /// [stable](crate::cache::readers).
         index: u64,
     },
-    /// The store is not in the ordered mode. No copy of the batch was or will be executed.
+    /// The store is not open. No copy of the batch was or will be executed.
     Closed,
     /// The store has seen a later batch of the node, or no longer has the result of this one.
     Outdated,
@@ -141,7 +141,7 @@ impl WriteBatch {
     /// Returns whether a write depends on the wall clock, which the leader must then log first.
     pub fn uses_wall_clock(&self) -> bool {
         self.writes().any(|write| match write {
-            Write::Change(_, op) => matches!(op.expiry(), Expiry::At(_)),
+            Write::Change(_, op) => matches!(op.action.edit().expiry, Expiry::At(_)),
             Write::Transaction(transaction) => transaction.uses_wall_clock(),
             Write::Remove { .. } | Write::Refused(_) => false,
         })

@@ -1,4 +1,4 @@
-//! Ordered writes: how a cache with `STORE=raft` runs every write in order, and once.
+//! Ordered writes: how the cache runs every write in order, and once.
 //!
 //! Each node puts the writes of its clients into an [`Outbox`], and sends them to the leader in
 //! numbered [batches](WriteBatch). It sends one batch at a time, and resends it until it has the
@@ -19,10 +19,9 @@
 //!   and creates no key. [`late`] has the rule and its exceptions.
 //! - **W6 Removals.** From the entry that records a flush or an invalidation on, no read or write
 //!   sees a value that it covers. Later entries delete those values and count them.
-//! - **W7 One mode.** The machine accepts either batches or the writes of the
-//!   [directory](super::directory), never both. The mode changes only when the nodes take over a
-//!   [view](super::view::View::is_ordered), and by then no lease of an earlier view is valid.
-//! - **W8 Restores.** A restore replaces the keys, and keeps the mode and the batch numbers.
+//! - **W7 Opening.** The machine accepts batches only once the leader has opened it, which follows an
+//!   [import](super::import), and the end of every lease that an earlier release has granted.
+//! - **W8 Restores.** A restore replaces the keys, and keeps the batch numbers.
 //!
 //! The model checker in `model_tests` runs the outbox and the machine against these invariants.
 

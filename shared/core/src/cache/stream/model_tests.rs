@@ -1,5 +1,5 @@
 //! A model checker for ordered writes. It runs the real outbox and the real machine, and tries
-//! every order of deliveries, lost replies, elections, restarts, restores, mode switches, callers
+//! every order of deliveries, lost replies, elections, restarts, restores, callers
 //! that leave and keys that expire.
 
 #![expect(clippy::print_stdout, reason = "how much was searched belongs to a test's output")]
@@ -70,7 +70,6 @@ fn order_properties() -> Vec<Property<Setup>> {
             letters.all(|letter| world.execution_count(letter) == 0)
         }),
         Property::always("W4 atomicity", |_, world: &World| world.value("a") == world.value("b")),
-        Property::always("W7 one mode", |_, world: &World| !world.has_written_while_closed),
     ]
 }
 
@@ -143,9 +142,8 @@ fn writes_stay_ordered_when_callers_leave_and_keys_expire() {
 }
 
 #[test]
-fn writes_stay_ordered_across_restores_and_mode_switches() {
+fn writes_stay_ordered_across_restores() {
     check(append_setup(Faults { copies: 1, restores: 1, ..Faults::default() }));
-    check(append_setup(Faults { departures: 1, switches: 2, ..Faults::default() }));
 }
 
 #[test]

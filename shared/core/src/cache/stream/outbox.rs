@@ -224,16 +224,6 @@ impl Outbox {
         requests.into_iter().map(|pending| pending.ticket).collect()
     }
 
-    /// Removes all requests, because the cache has switched to the directory. Returns each with the
-    /// results of the writes that were executed. Does nothing while a batch is unanswered.
-    pub fn drain_requests(&mut self) -> Vec<(Ticket, Vec<WriteResult>)> {
-        if self.copies > 0 {
-            return Vec::new();
-        }
-        self.dropped += std::mem::take(&mut self.late).writes;
-        self.queue.drain(..).map(|pending| (pending.ticket, pending.results)).collect()
-    }
-
     /// Returns how many late writes were dropped since the last call.
     pub fn take_dropped(&mut self) -> usize {
         std::mem::take(&mut self.dropped)

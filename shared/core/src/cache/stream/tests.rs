@@ -6,7 +6,7 @@ use crate::cache::eviction::Policy;
 use crate::cache::machine::{BackingMachine, Batch};
 use crate::cache::op::{Action, Condition, Key, Op, Outcome, VALUE_MAX};
 use crate::cache::removal::Scope;
-use crate::cache::view::{ORDERED_RUN, View};
+use crate::migrate::cache::View;
 use crate::protocol::name::Name;
 use crate::raft::LogPosition;
 use crate::resp::step::{End, SetReply, Step, When};
@@ -40,12 +40,7 @@ impl Cache {
     fn new(policy: Policy, limit: u64) -> Self {
         let outbox = Outbox::new(SenderId { node: 1, incarnation: 1 });
         let mut cache = Self { machine: BackingMachine::new(), outbox, limit };
-        let view = View { epoch: 1, run: ORDERED_RUN.to_owned(), ..View::default() };
-        cache.apply(vec![
-            Command::SetPolicy { policy, if_none: false },
-            Command::Replace { epoch: 0, view },
-            Command::TakeOver { epoch: 1, skip: 0 },
-        ]);
+        cache.apply(vec![Command::SetPolicy { policy, if_none: false }, Command::Open]);
         cache
     }
 
@@ -151,19 +146,22 @@ fn a_removal_hides_its_keys_at_once_and_counts_them_later() {
 }
 
 #[test]
-fn a_removal_that_began_with_the_directory_is_finished_by_the_sweep() {
+fn opening_after_write_back_skips_its_versions_and_finishes_its_removals() {
     let mut cache = Cache::new(Policy::Refuse, 0);
     cache.fill("k", 5_000);
-    let switch = |epoch, run: &str| {
-        let view = View { epoch: epoch + 1, run: run.to_owned(), ..View::default() };
-        vec![Command::Replace { epoch, view }, Command::TakeOver { epoch: epoch + 1, skip: 0 }]
-    };
-    cache.apply(switch(1, ""));
+    let view = View { epoch: 1, back: true, ..View::default() };
     let Write::Remove { id, by, scope, .. } = remove(1, "k") else { unreachable!() };
-    cache.apply(vec![Command::BeginRemoval { id, by, scope }]);
-    assert_eq!(cache.length("k999"), Some(1), "with the directory, the nodes hide the keys");
-    cache.apply(switch(2, ORDERED_RUN));
-    cache.apply(vec![Command::EndRemoval(id)]);
+    cache.apply(vec![
+        Command::Replace { epoch: 0, view },
+        Command::TakeOver { epoch: 1, skip: 0 },
+        Command::BeginRemoval { id, by, scope },
+    ]);
+    cache.outbox.submit(vec![transaction([set("other", 1)])], 0, 0);
+    let batch = Command::Batch(cache.outbox.send(0).unwrap());
+    assert_eq!(cache.apply(vec![batch]), [CommandResult::Batch(BatchResult::Closed)]);
+    let before = cache.machine.latest_version();
+    cache.apply(vec![Command::Open, Command::Open, Command::EndRemoval(id)]);
+    assert_eq!(cache.machine.latest_version(), before + (1 << 20));
     assert_eq!(cache.length("k999"), None);
     while cache.machine.next_deadline().is_some() {
         cache.apply(Vec::new());
@@ -276,7 +274,7 @@ fn repeated_flushes_do_not_pile_up() {
     let flush = |id| Write::Remove { id, by: by.clone(), scope: scope.clone(), is_counted: false };
     let before = cache.machine.index();
     cache.run((0..100).map(flush).collect());
-    assert!(cache.machine.heartbeat_status(Vec::new()).removals.len() <= 1);
+    assert!(cache.machine.removals.len() <= 1);
     while cache.machine.next_deadline().is_some() {
         cache.apply(Vec::new());
     }

@@ -7,7 +7,6 @@ use crate::cache::eviction::Policy;
 use crate::cache::machine::{BackingMachine, Batch};
 use crate::cache::op::Key;
 use crate::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Transaction, Write, WriteBatch};
-use crate::cache::view::{ORDERED_RUN, View};
 use crate::limits::tunable_limit::override_limits_from_seed;
 use crate::raft::LogPosition;
 use crate::resp::step::{End, SetReply, Step, When};
@@ -30,8 +29,6 @@ pub(super) struct Faults {
     pub(super) elections: u8,
     pub(super) restarts: u8,
     pub(super) restores: u8,
-    /// Switches to the directory, or back.
-    pub(super) switches: u8,
     pub(super) departures: u8,
     pub(super) expiries: u8,
     /// `EXPIRE` commands of other clients.
@@ -84,7 +81,6 @@ pub(super) enum Action {
     Elect,
     Restart(usize),
     Restore,
-    Switch,
     Expire,
     Renew,
 }
@@ -120,7 +116,6 @@ pub(super) struct World {
     pub(super) callers: Vec<Caller>,
     /// The letters that were appended so far, including those lost to expiry or a restore.
     pub(super) history: Vec<u8>,
-    pub(super) has_written_while_closed: bool,
     left: Faults,
     term: u64,
     cluster_ms: u64,
@@ -136,14 +131,13 @@ impl World {
             network: Vec::new(),
             callers: Vec::new(),
             history: Vec::new(),
-            has_written_while_closed: false,
             left: setup.faults,
             term: 1,
             cluster_ms: 0,
             now_ms: 0,
         };
         world.apply(vec![Command::SetPolicy { policy: Policy::Evict, if_none: false }]);
-        world.switch_mode();
+        world.apply(vec![Command::Open]);
         let empty =
             Step::Set([].as_slice().into(), When::Always, End::In(TTL_MS), SetReply::Status);
         world.run_for_other_client(1, vec![(key("a"), empty.clone()), (key("b"), empty)]);
@@ -185,9 +179,7 @@ impl World {
             );
         }
         for (at, node) in self.nodes.iter().enumerate() {
-            // A node waits for a view before it sends again to a store that has refused a batch.
-            let may_send =
-                if node.sent.is_some() { left.copies > 0 } else { self.machine.0.is_ordered() };
+            let may_send = node.sent.is_none() || left.copies > 0;
             all.extend(may_send.then_some(Action::Send(at)));
             all.extend((left.restarts > 0 && node.sent.is_some()).then_some(Action::Restart(at)));
         }
@@ -204,7 +196,6 @@ impl World {
         let faults = [
             (left.elections, Action::Elect),
             (left.restores, Action::Restore),
-            (left.switches, Action::Switch),
             (left.expiries, Action::Expire),
             (left.renewals, Action::Renew),
         ];
@@ -243,10 +234,6 @@ impl World {
                 let backup = Self::new(setup).machine.0.backup(0);
                 self.machine.0 = self.machine.0.restore_backup(backup, 0).unwrap();
             }
-            Action::Switch => {
-                self.left.switches -= 1;
-                self.switch_mode();
-            }
             Action::Expire => {
                 self.left.expiries -= 1;
                 self.cluster_ms += 2 * TTL_MS.unsigned_abs();
@@ -281,7 +268,6 @@ impl World {
         let result = self.apply(vec![Command::Batch(batch)]).pop();
         if !setup.is_one_client {
             let appended = self.value("a").unwrap_or_default().split_off(before.len());
-            self.has_written_while_closed |= !appended.is_empty() && !self.machine.0.is_ordered();
             self.history.extend(appended);
         }
         if !is_answered || self.nodes[node].sent.take_if(|sent| *sent == id).is_none() {
@@ -292,7 +278,6 @@ impl World {
             Some(CommandResult::Batch(BatchResult::Done { results, .. })) => {
                 outbox.handle_batch_results(&results)
             }
-            Some(CommandResult::Batch(BatchResult::Closed)) => outbox.handle_batch_results(&[]),
             other => panic!("the current batch of a node got {other:?}"),
         };
         let is_finished = |ticket| finished.iter().any(|(done, _)| *done == ticket);
@@ -337,16 +322,6 @@ impl World {
         outbox.submit(vec![Write::Transaction(Transaction::new(steps))], 0, 0);
         let batch = WriteBatch { received_ms: self.now_ms, ..outbox.send(0).unwrap() };
         self.apply(vec![Command::Batch(batch)]);
-    }
-
-    fn switch_mode(&mut self) {
-        let epoch = self.machine.0.view().epoch;
-        let run = if self.machine.0.is_ordered() { "raft" } else { ORDERED_RUN }.to_owned();
-        let view = View { epoch: epoch + 1, run, ..View::default() };
-        self.apply(vec![
-            Command::Replace { epoch, view },
-            Command::TakeOver { epoch: epoch + 1, skip: 0 },
-        ]);
     }
 
     /// Applies an entry. Its index is always the same, so that equal states are recognized.

@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn claim_of_another_cluster_is_never_imported() {
-        let plan = |me: Heir, claim| me.plan(&head(Some(claim)), &progress(Phase::Checking, 0)).ok();
+        let plan =
+            |me: Heir, claim| me.plan(&head(Some(claim)), &progress(Phase::Checking, 0)).ok();
         let (group, lone) = (heir(1, None), heir(1, Some("a")));
         assert_eq!(plan(heir(2, None), group.claim(1)), None);
         assert_eq!(plan(heir(2, None), group.final_claim()), Some(Plan::Skip));

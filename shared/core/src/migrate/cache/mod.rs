@@ -1,0 +1,10 @@
+//! Reads what the cache of formats 1 to 6 stored, in a Raft log or in Redis.
+
+mod commands;
+mod directory;
+pub mod redis;
+
+pub(crate) use self::directory::merged_write_ends_with;
+pub use self::directory::{
+    Directory, Member, Merged, ORDERED_RUN, Session, View, WritePayload, Writer, partition_of,
+};
