@@ -114,8 +114,7 @@ impl<M: Machine> LeaderClient<M> {
         role: Role,
         stopping: CancellationToken,
     ) -> Self {
-        let way =
-            monitor_route(Core::clone(&engine), Arc::clone(&forwarder), role, stopping.clone());
+        let way = monitor_route(Core::clone(&engine), Arc::clone(&forwarder), stopping.clone());
         spawn(way);
         let isolation = Isolation::default();
         let monitor = isolation.clone().monitor(Core::clone(&engine), Arc::clone(&forwarder));

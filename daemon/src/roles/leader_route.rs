@@ -8,14 +8,14 @@
 //! sends a ping through each of the other followers. Requests then go through one that reaches the
 //! leader. If none does, the followers stop following this leader, and another one is elected.
 //!
-//! A lock or queue node that hears no leader at all sends its requests through a member that has one.
+//! A node that hears no leader at all sends its requests through a member that has one.
 //! Connections to all members are kept open: any may lead next, and new connections may fail by then.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, RequestHeader};
-use dsync_core::node::{RaftId, Role};
+use dsync_core::node::RaftId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -34,21 +34,13 @@ const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) async fn monitor_route(
     engine: Core,
     forwarder: Arc<Forwarder>,
-    role: Role,
     stop: CancellationToken,
 ) {
     let ping_timeout = ping_timeout(&engine);
     let keeping = keep_connections_open(engine.clone(), Arc::clone(&forwarder));
     let started = Instant::now();
-    let mut way = LeaderRoute {
-        engine,
-        forwarder,
-        role,
-        ping_timeout,
-        started,
-        answered_at: None,
-        failing: None,
-    };
+    let mut way =
+        LeaderRoute { engine, forwarder, ping_timeout, started, answered_at: None, failing: None };
     let looking = async {
         loop {
             let next = Instant::now() + POLL_INTERVAL;
@@ -95,7 +87,6 @@ pub(super) fn other_members(engine: &Core) -> Vec<(RaftId, RaftNode)> {
 struct LeaderRoute {
     engine: Core,
     forwarder: Arc<Forwarder>,
-    role: Role,
     /// The timeout of a ping.
     ping_timeout: Duration,
     started: Instant,
@@ -156,8 +147,7 @@ impl LeaderRoute {
         let is_needed = || self.engine.leader_time().is_none() && !self.engine.hears_leader();
         // After a start, the leader needs a moment to connect.
         let is_new = self.started.elapsed() < self.ping_timeout * 2;
-        // A cache node would stay the home of keys, although other nodes cannot reach it.
-        if !is_needed() || is_new || self.role == Role::Cache {
+        if !is_needed() || is_new {
             return None;
         }
         let serves = |address: String| async move {

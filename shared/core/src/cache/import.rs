@@ -3,7 +3,7 @@
 //! The leader of a new group reads Redis, and logs what it finds as [`Step`]s. The store stays
 //! closed until the last step, because a partial copy could grant a lock that is held.
 //!
-//! 1. The leader checks that the data [fits](Size), before it changes anything in Redis.
+//! 1. The leader checks that the data [fits](Footprint), before it changes anything in Redis.
 //! 2. It [claims](layout::Heir) the data, which also keeps the old nodes from writing.
 //! 3. It copies the policy and the version counter, the keys, and then the fences. Loads are dropped.
 //! 4. It opens the store once the leases of the old nodes have ended.
@@ -240,7 +240,7 @@ impl Progress {
 
 /// The memory that keys and fences take in a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Size {
+pub struct Footprint {
     /// The number of keys.
     pub keys: u64,
     /// The memory of all keys and fences.
@@ -249,7 +249,7 @@ pub struct Size {
     pub pinned_bytes: u64,
 }
 
-impl Size {
+impl Footprint {
     /// Adds a key.
     pub fn add_key(&mut self, entry: &Entry) {
         let bytes = cost::record_bytes(&entry.key, &entry.value, entry.kept_ms.is_some());

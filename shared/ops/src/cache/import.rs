@@ -62,6 +62,7 @@ fn extract_status(reply: CacheReply) -> Option<Status> {
 
 /// The progress of the import from Redis.
 #[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "CacheImportItem")]
 pub struct CacheImport {
     /// `none`, `checking`, `copying`, `imported` or `skipped`.
     state: &'static str,

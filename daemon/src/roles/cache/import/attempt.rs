@@ -9,7 +9,7 @@ use dsync_core::cache::command::{Command, CommandResult, StoreReply, StoreReques
 use dsync_core::cache::import::layout::{
     FencePage, Head, Heir, KeyPage, Plan, Request, scan_cursor,
 };
-use dsync_core::cache::import::{Change, Obstacle, Phase, Progress, Size, Step};
+use dsync_core::cache::import::{Change, Footprint, Obstacle, Phase, Progress, Step};
 use dsync_core::protocol::error::CausedFault;
 use tokio::time::{Instant, sleep_until};
 
@@ -170,8 +170,8 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    async fn measure(&mut self, connection: &mut Connection) -> Result<Size, Obstacle> {
-        let mut size = Size::default();
+    async fn measure(&mut self, connection: &mut Connection) -> Result<Footprint, Obstacle> {
+        let mut size = Footprint::default();
         let mut after = None;
         loop {
             let request = Request::Keys { claim: None, after: after.as_ref() };

@@ -288,6 +288,7 @@ fn removed_setting_gives_one_warning_wherever_it_is_set() {
                 variable("NODE_ID", "a"),
                 variable("NODE_PORT", "1"),
                 variable("NODE_TYPE", "cache"),
+                variable("JOIN", "b:1,c:1"),
             ];
             environment.extend(in_environment.then(|| variable(name, "x")));
             let files = in_file.then(|| file.clone()).into_iter().collect();

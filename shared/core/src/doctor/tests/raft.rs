@@ -26,6 +26,8 @@ fn a_cluster_that_lacks_only_the_group_of_the_cache_is_told_to_run_init() {
             raft.voters.clear();
         }
     }
+    let queues = healthy_cluster().nodes.into_iter();
+    observed.nodes.extend(queues.map(|node| NodeObservation { role: Role::Queue, ..node }));
     observed.nodes.extend(caches.nodes);
     for node in &mut observed.nodes {
         set(node, "NODE_TYPE", "all");
