@@ -81,10 +81,15 @@ async fn wait_for_problem(cluster: &Cluster, text: &str) -> Value {
 
 async fn assert_closed(cluster: &Cluster) {
     for node in &cluster.nodes {
-        if let Some(mut client) = Resp::try_open(&node.listen).await {
-            let reply = client.ask("SET lock mine NX PX 60000").await;
-            assert!(reply.starts_with("-MASTERDOWN"), "{}: {reply}", node.name);
-        }
+        // A node that has not yet heard of the import lets a command wait for the leader.
+        let has_heard = async || {
+            let reply = Resp::try_open(&node.listen).await?.ask("PING").await;
+            reply.contains("importing").then_some(())
+        };
+        cluster.wait_until("the node to report the import", has_heard).await;
+        let mut client = Resp::try_open(&node.listen).await.unwrap();
+        let reply = client.ask("SET lock mine NX PX 60000").await;
+        assert!(reply.starts_with("-MASTERDOWN"), "{}: {reply}", node.name);
     }
 }
 
@@ -105,7 +110,7 @@ async fn assert_pin_and_fences_hold(cluster: &Cluster) {
 async fn assert_fence(cluster: &Cluster, key: &str, token: u64) {
     let older = (token - 1).to_string();
     let late = cluster.dsctl(&["cache", "set", key, "late", "--fence", &older, "-o", "json"]).await;
-    assert_eq!(late.json()["error"]["code"], "conflict", "{}", late.stdout);
+    assert_eq!(late.json()["error"]["code"], "stale_fence", "{}", late.stdout);
 }
 
 /// Checks that the cache has exactly what [`OldCache::fill`] stored.
