@@ -306,7 +306,7 @@ def test_django_tasks_continue_the_trace_of_their_enqueue(queue: str, drain: Dra
     with tracer.start_as_current_span("async view") as async_view:
         asyncio.run(task("fails", queue, "traced").aenqueue())
     task("postpones", queue, "traced").enqueue()
-    drain()
+    drain(code=82)
     spans = written(spans_file)
     assert ancestry(spans, "inside awaits", view) == ["CONSUMER", "INTERNAL", "CONSUMER"]
     assert ancestry(spans, "finished enqueues", view) == ancestry(spans, "finished fails", async_view) == ["CONSUMER"]
