@@ -11,7 +11,9 @@ use super::memory::{BUDGET, Bounded, free_memory};
 use crate::jobs::QueueTestClient;
 use crate::jobs::test_client::{job, receipts};
 
-const BATCH: u32 = 200;
+/// Small enough that the ids of one dedup window fit beside the memory that Redis itself needs,
+/// which is half of the test's budget.
+const BATCH: u32 = 100;
 
 struct Run<'a> {
     store: &'a mut dyn Bounded,
@@ -34,7 +36,7 @@ pub fn check_neighbours(store: &mut dyn Bounded, payload_bytes: usize) {
     for round in 0..48 {
         run.now += 5_000;
         assert!(run.finish_batch(&busy), "an empty queue was refused in round {round}");
-        for jobs in run.pop(&full, 2 * BATCH).chunks(100) {
+        for jobs in run.pop(&full, 4 * BATCH).chunks(100) {
             let (error, delay_ms) = ("ConnectionError: refused".to_owned(), Some(3_600_000));
             run.send(&full, Command::Nack { receipts: receipts(jobs), delay_ms, error });
         }
