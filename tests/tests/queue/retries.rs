@@ -4,7 +4,8 @@
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
-    Command, Delivery, JobId, JobView, NewJob, Outcome, Query, QueryResult, Settings, Settled,
+    Command, Delivery, JobChange, JobId, JobView, NewJob, Outcome, Query, QueryResult, Settings,
+    Settled,
 };
 use dsync_ops::queue::blank_job;
 use dsync_tests::jobs::test_client::{ids, receipts};
@@ -58,6 +59,19 @@ impl Stores<'_> {
             assert_eq!(self.pop(1).len(), 1);
             self.advance(LEASE_MS);
         }
+    }
+
+    /// Pushes jobs, and lets all their leases expire until they are suspects.
+    fn push_suspects(&mut self, ids: &[&str]) {
+        self.push(ids.iter().copied().map(job));
+        for _ in 0..3 {
+            assert_eq!(self.pop(100).len(), ids.len());
+            self.advance(LEASE_MS);
+        }
+    }
+
+    fn change(&mut self, id: &str, change: JobChange) {
+        self.run(Command::ChangeJob { id: JobId::parse(id).unwrap(), change });
     }
 
     /// Fails each delivery of the job as soon as it is due, and returns the time until it is dead.
@@ -189,13 +203,49 @@ async fn long_jobs_survive_beside_a_job_that_kills_their_worker_each_time() {
 #[tokio::test]
 async fn a_suspect_that_must_wait_does_not_hold_up_other_jobs() {
     on_both_stores(|queue| {
-        queue.push([job("a"), job("b")]);
-        for _ in 0..3 {
-            assert_eq!(queue.pop(2).len(), 2);
-            queue.advance(LEASE_MS);
-        }
+        queue.push_suspects(&["a", "b"]);
         queue.push([job("new")]);
         assert_eq!(ids(&queue.pop(3)), ["a", "new"]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_next_suspect_is_ready_as_soon_as_the_leased_one_is_settled() {
+    on_both_stores(|queue| {
+        let settlements: [fn(&[Delivery]) -> Command; 4] = [
+            |jobs| Command::ack(receipts(jobs)),
+            |jobs| Command::Nack { receipts: receipts(jobs), delay_ms: None, error: String::new() },
+            |jobs| Command::Reject { receipts: receipts(jobs), error: String::new() },
+            |jobs| Command::release(receipts(jobs), HOUR_MS),
+        ];
+        queue.push_suspects(&["a", "b", "c", "d", "e", "f"]);
+        for (id, settle) in ["a", "b", "c", "d"].into_iter().zip(settlements) {
+            let jobs = queue.pop(6);
+            assert_eq!(ids(&jobs), [id]);
+            queue.run(settle(&jobs));
+        }
+        let jobs = queue.pop(6);
+        assert_eq!(ids(&jobs), ["e"]);
+        queue.run(Command::Extend { receipts: receipts(&jobs), lease_ms: 100 });
+        queue.advance(100);
+        assert_eq!(ids(&queue.pop(6)), ["f"]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_held_suspect_that_is_cancelled_or_rescheduled_is_not_resumed() {
+    on_both_stores(|queue| {
+        queue.push_suspects(&["a", "cancelled", "later", "next"]);
+        let jobs = queue.pop(4);
+        queue.change("cancelled", JobChange::Cancel);
+        queue.change("later", JobChange::Reschedule { delay_ms: HOUR_MS, at_ms: None });
+        queue.run(Command::ack(receipts(&jobs)));
+        let jobs = queue.pop(4);
+        assert_eq!(ids(&jobs), ["next"]);
+        queue.run(Command::ack(receipts(&jobs)));
+        assert_eq!(queue.view("later").time_ms, HOUR_MS);
     })
     .await;
 }
@@ -238,7 +288,7 @@ async fn a_job_that_goes_to_the_tail_stays_ahead_of_its_group() {
 async fn a_scheduled_job_is_retried_until_the_next_run_is_due() {
     on_both_stores(|queue| {
         let hourly = |id| NewJob { retry_for_ms: HOUR_MS, ..job(id) };
-        let ending = ", and the schedule's next run is due before a retry";
+        let ending = ", and a retry would fall outside its schedule's interval";
         queue.push([hourly("late")]);
         queue.advance(2 * HOUR_MS);
         assert_eq!(queue.fail_until_dead("late"), 0);

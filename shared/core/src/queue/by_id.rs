@@ -78,7 +78,10 @@ impl Queue {
             None if is_waiting => return false,
             None => self.make_ready(step, no),
             Some(due_ms) => {
-                self.change(no, |job| job.state = JobState::Delayed { due_ms, head: false });
+                // Without `head`, a suspect would count as held, and be resumed too early.
+                self.change(no, |job| {
+                    job.state = JobState::Delayed { due_ms, head: job.is_suspect() };
+                });
                 if is_waiting || step.format.has(Replay::RescheduleLeavesGroup) {
                     self.leave_group(step, no);
                 }
@@ -90,7 +93,7 @@ impl Queue {
     fn force_release(&mut self, step: &mut Step<'_>, no: JobNo, reason: &str) {
         self.change(no, |job| job.record_error(&force_release_message(reason)));
         self.give_up_lease(step, no, 0);
-        // Only one job was requeued, so there is no order to restore.
+        // The job stays ahead of a suspect that it has resumed, so there is no order to restore.
         step.heads.clear();
     }
 }

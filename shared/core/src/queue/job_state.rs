@@ -13,7 +13,8 @@ pub(super) enum JobState {
     /// Ready for delivery. Within a priority, jobs with a smaller `order` are delivered first.
     Ready { order: i64 },
     /// Delayed until `due_ms` (see `due.rs`). `head` is set if the job has returned from a
-    /// delivery. Before format 6, such a job then goes to the head of its priority.
+    /// delivery. Before format 6, such a job then goes to the head of its priority. A suspect
+    /// without `head` is held until the leased suspect is settled (see `retries.rs`).
     Delayed { due_ms: u64, head: bool },
     /// Due, but waiting for a slot in its group.
     Waiting,

@@ -7,6 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::machine::Step;
 use super::state::{Job, JobNo, JobState, Queue};
 use super::{DEFAULT_ATTEMPTS, DEFAULT_LEASE_MS, EXPIRED_LEASES_MAX, NewJob, jitter};
 
@@ -71,7 +72,7 @@ impl Job {
         } else if self.expired_leases >= EXPIRED_LEASES_MAX {
             Some(format!("its lease expired {EXPIRED_LEASES_MAX} times in a row"))
         } else if self.retry_until_ms().is_some_and(|until| until <= retry_ms) {
-            Some(format!("{}, and the schedule's next run is due before a retry", failed()))
+            Some(format!("{}, and a retry would fall outside its schedule's interval", failed()))
         } else {
             None
         }
@@ -93,6 +94,11 @@ impl Job {
     pub(super) const fn is_suspect(&self) -> bool {
         self.expired_leases >= SUSPECT_FROM
     }
+
+    /// Returns whether the job is delayed only because another suspect was leased.
+    pub(super) const fn is_held_suspect(&self) -> bool {
+        self.is_suspect() && matches!(self.state, JobState::Delayed { head: false, .. })
+    }
 }
 
 impl Queue {
@@ -100,6 +106,9 @@ impl Queue {
     ///
     /// The jobs that a killed worker held lose their leases together. If they were also delivered
     /// together each time, all of them would become dead letters with the one that is to blame.
+    ///
+    /// [`Self::resume_next_suspect`] normally ends the delay early. The delay is the fallback for a
+    /// resumed suspect that is never leased, for example because it is cancelled.
     pub(super) fn delay_if_second_suspect(&mut self, now: u64, no: JobNo, lease_ms: u64) -> bool {
         if self.order.leased_suspects == 0 {
             return false;
@@ -108,5 +117,15 @@ impl Queue {
         let due_ms = now.saturating_add(jitter(lease_ms.min(DEFAULT_LEASE_MS), &job.id, 0));
         self.change(no, |job| job.state = JobState::Delayed { due_ms, head: false });
         true
+    }
+
+    /// Makes the oldest held suspect ready if job `no`, whose lease is ending, is a suspect.
+    pub(super) fn resume_next_suspect(&mut self, step: &mut Step<'_>, no: JobNo) {
+        if let Some(next) = self.order.held_suspects.first().copied()
+            && self.jobs.get(no).is_some_and(Job::is_suspect)
+        {
+            // The job was at the head when a pop delayed it, so it has already waited its turn.
+            self.requeue_at_head(step, next);
+        }
     }
 }

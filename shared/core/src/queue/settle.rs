@@ -78,6 +78,7 @@ impl Queue {
             };
         };
         self.remember_receipt(step, receipt);
+        self.resume_next_suspect(step, no);
         self.finish(step, no, receipt.token, result);
         // The ack frees capacity under `max_in_flight`, so a waiting pop may get a job.
         step.woken |= self.limits.max_in_flight > 0;
@@ -137,6 +138,7 @@ impl Queue {
         let Some(no) = self.find_leased_job(receipt) else {
             return self.settle_without_lease(step, receipt, SettleKind::Rejected);
         };
+        self.resume_next_suspect(step, no);
         if self.discard_if_cancelled(step, no) {
             return Settled::Done;
         }
@@ -167,6 +169,7 @@ impl Queue {
 
     /// Ends a lease without counting the delivery.
     pub(super) fn give_up_lease(&mut self, step: &mut Step<'_>, no: JobNo, pause: u64) -> Settled {
+        self.resume_next_suspect(step, no);
         if self.discard_if_cancelled(step, no) {
             return Settled::Done;
         }
@@ -223,6 +226,7 @@ impl Queue {
         error: &str,
         failure: Failure,
     ) -> Settled {
+        self.resume_next_suspect(step, no);
         if self.discard_if_cancelled(step, no) {
             return Settled::Done;
         }

@@ -115,6 +115,8 @@ pub(crate) struct Indexes {
     pub(super) leases: RankMap<(u64, u64, JobNo), ()>,
     /// Number of leased jobs that are suspected of killing their workers.
     pub(super) leased_suspects: usize,
+    /// Suspects that are delayed because another one was leased.
+    pub(super) held_suspects: BTreeSet<JobNo>,
     /// Expiry times of ready and delayed jobs.
     pub(super) expiries: BTreeSet<(u64, JobNo)>,
     /// All jobs except the dead letters.
@@ -197,6 +199,9 @@ impl Indexes {
             }
             JobState::Delayed { due_ms, .. } => {
                 self.delayed.insert((*due_ms, no), ());
+                if job.is_held_suspect() {
+                    self.held_suspects.insert(no);
+                }
             }
             JobState::Waiting => self.waiting.insert(no, ()),
             JobState::Leased { token, until_ms } => {
@@ -221,6 +226,7 @@ impl Indexes {
             }
             JobState::Delayed { due_ms, .. } => {
                 self.delayed.remove(&(*due_ms, no));
+                self.held_suspects.remove(&no);
             }
             JobState::Waiting => {
                 self.waiting.remove(&no);

@@ -72,7 +72,7 @@ impl Ledger {
             (other.stage, other.fate) == (Stage::InLine, Fate::Open)
                 && other.sent.group.is_none()
                 && other.sent.priority == entry.sent.priority
-                && other.not_before < entry.not_before
+                && other.not_before.max(other.held_until) < entry.not_before
                 && other.expires > self.now
                 && !self.is_leased(**serial)
                 && !self.is_second_suspect(**serial)
@@ -121,7 +121,7 @@ impl Ledger {
         }
         for (serial, entry) in &self.pushes {
             if entry.stage != Stage::InLine
-                || entry.not_before > self.now
+                || entry.not_before.max(entry.held_until) > self.now
                 || self.is_leased(*serial)
                 || self.is_second_suspect(*serial)
             {
@@ -260,8 +260,10 @@ impl Ledger {
             if entry.not_before <= now {
                 entry.stage = Stage::InLine;
             }
-            if job.state == State::Delayed && job.time_ms > 0 && self.is_second_suspect(serial) {
-                entry.not_before = now + job.time_ms;
+            let is_delayed = job.state == State::Delayed && job.time_ms > 0;
+            if is_delayed && entry.not_before <= now && entry.is_suspect() {
+                // A held suspect has waited its turn, and may return to the head at any time.
+                (entry.held_until, entry.has_returned_late) = (now + job.time_ms, false);
             }
         }
         self.pushes.insert(serial, entry);

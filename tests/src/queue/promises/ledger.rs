@@ -53,6 +53,8 @@ pub(super) struct Entry {
     pub(super) stage: Stage,
     pub(super) fate: Fate,
     pub(super) not_before: u64,
+    /// Until this time, the job may be held because another suspect was leased.
+    pub(super) held_until: u64,
     pub(super) expires: u64,
     pub(super) failures: u32,
     /// The expired leases in a row of a job with the default attempts.
@@ -262,6 +264,7 @@ impl Ledger {
             stage: Stage::Following,
             fate: Fate::Open,
             not_before: 0,
+            held_until: 0,
             expires: u64::MAX,
             failures: 0,
             expired_leases: 0,

@@ -25,6 +25,8 @@ struct Job {
 enum JobState {
     Ready(i64),
     Delayed(u64),
+    /// A suspect that is delayed until this time, or until the lease of another one ends.
+    Held(u64),
     Leased(u64, u64),
     Dead(u64),
 }
@@ -150,7 +152,10 @@ impl Reference {
             receipts.into_iter().rev().filter(|one| held(self, one).is_some()).collect();
         for receipt in &back {
             // Release the jobs one at a time, so that each is placed ahead of the previous ones.
-            self.settle_each(std::slice::from_ref(receipt), "release", Self::release);
+            let at = self.find_leased_job(receipt).unwrap();
+            self.jobs[at].ended = Some((receipt.token, "release"));
+            self.resume_next_suspect(at);
+            self.release(at);
         }
         back.len() as u64
     }
@@ -161,7 +166,7 @@ impl Reference {
         for job in &self.jobs {
             let place = match job.at {
                 JobState::Ready(_) => 0,
-                JobState::Delayed(..) => 1,
+                JobState::Delayed(..) | JobState::Held(_) => 1,
                 JobState::Leased(..) => 2,
                 JobState::Dead(_) => 3,
             };
@@ -174,12 +179,12 @@ impl Reference {
         let now = self.now;
         let due = |job: &Job| match job.at {
             JobState::Leased(token, until) if until <= now => Some((0, until, token)),
-            JobState::Ready(_) | JobState::Delayed(..)
+            JobState::Ready(_) | JobState::Delayed(..) | JobState::Held(_)
                 if job.ends.is_some_and(|end| end <= now) =>
             {
                 Some((1, job.ends.unwrap(), 0))
             }
-            JobState::Delayed(due) if due <= now => Some((2, due, 0)),
+            JobState::Delayed(due) | JobState::Held(due) if due <= now => Some((2, due, 0)),
             _ => None,
         };
         let mut head = self.head;
@@ -196,6 +201,7 @@ impl Reference {
             }
             match kind {
                 0 => {
+                    self.resume_next_suspect(at);
                     self.jobs[at].expired_leases += u32::from(self.jobs[at].new.default_attempts);
                     self.fail_job(at, "the lease of worker ran out", Some(0), true);
                 }
@@ -221,6 +227,15 @@ impl Reference {
         }
     }
 
+    /// Makes the oldest held suspect ready if the job at `at`, whose lease is ending, is a suspect.
+    fn resume_next_suspect(&mut self, at: usize) {
+        if self.jobs[at].expired_leases >= 3
+            && let Some(next) = self.jobs.iter().position(|job| matches!(job.at, JobState::Held(_)))
+        {
+            self.move_to_head(next);
+        }
+    }
+
     fn move_to_head(&mut self, at: usize) {
         self.head -= 1;
         self.jobs[at].at = JobState::Ready(self.head);
@@ -243,7 +258,7 @@ impl Reference {
         if let Some(at) = self.find(&new.id).filter(holds_id) {
             let state = match self.jobs[at].at {
                 JobState::Ready(_) => State::Ready,
-                JobState::Delayed(..) => State::Delayed,
+                JobState::Delayed(..) | JobState::Held(_) => State::Delayed,
                 JobState::Leased(..) => State::Leased,
                 JobState::Dead(_) => State::Dead,
             };
@@ -345,7 +360,7 @@ impl Reference {
                 |job: &Job| is_suspect(job) && matches!(job.at, JobState::Leased(..));
             if !ack && is_suspect(&self.jobs[at]) && self.jobs.iter().any(is_leased_suspect) {
                 let pause = jitter(lease_ms.min(30_000), &self.jobs[at].new.id, 0);
-                self.jobs[at].at = JobState::Delayed(self.now + pause);
+                self.jobs[at].at = JobState::Held(self.now + pause);
                 continue;
             }
             self.token += 1;
@@ -395,6 +410,7 @@ impl Reference {
         let one = |receipt: &Receipt| match self.find_leased_job(receipt) {
             Some(at) => {
                 self.jobs[at].ended = Some((receipt.token, name));
+                self.resume_next_suspect(at);
                 how(self, at)
             }
             None => self.settle_without_lease(receipt, name),
@@ -494,7 +510,9 @@ impl Reference {
     }
 
     fn redrive(&mut self, ids: &[JobId], max: u32) -> u64 {
-        let dead = self.select_dead_letters(ids, max);
+        let mut dead = self.select_dead_letters(ids, u32::MAX);
+        dead.retain(|id| !ids.is_empty() || !id.as_str().contains("~dead-"));
+        dead.truncate(max as usize);
         for id in &dead {
             let at = self.find(id).unwrap();
             self.move_to_tail(at);

@@ -175,7 +175,10 @@ parts.extra = is_rare and function()
 
   -- Takes a ready or delayed job out of its list, or out of `z`. It keeps its record.
   local function take_out(id, member)
-    if call('ZREM', Z, member) == 1 then return end
+    if call('ZREM', Z, member) == 1 then
+      call('ZREM', base .. 'S', member)
+      return
+    end
     call('HINCRBY', G, char(priority_of(member)) .. id, 1)
     s.stale = s.stale + 1
     need('dead').trim(priority_of(member))

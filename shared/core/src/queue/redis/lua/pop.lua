@@ -15,8 +15,6 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
   local LEASE_MAX_MS = '86400000'
   -- Jobs that one pop gives where they are taken one by one.
   local GROUPED_MAX = 250
-  -- Expired leases in a row from which a job is suspected of killing its worker: see `retries.rs`.
-  local SUSPECT_FROM = 3
 
   -- Ready jobs taken off their lists for this run and not yet given: ids, records, marks. What is
   -- left at its end goes back.
@@ -182,10 +180,6 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     call('PEXPIRE', key, LEASE_MAX_MS)
   end
 
-  local function is_suspect(marks)
-    return marks and byte(marks, 5) >= SUSPECT_FROM * 4
-  end
-
   -- Delays the job at that place of the pool if it is a suspect and another one is leased.
   local function delay_if_second_suspect(at, lease)
     if not is_suspect(pool.marks[at]) then return false end
@@ -197,7 +191,9 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     -- The same steps as `jitter` in Rust.
     local id, pause = pool.ids[at], min(lease, DEFAULT_LEASE)
     pause = pause - floor(pause / 4) + floor(floor(pause / 2) * (unpackb('>I2', id, 15) % 1000) / 1000)
-    add('delay', integer(now + pause), member_of(pool.records[at], id))
+    local member = member_of(pool.records[at], id)
+    add('delay', integer(now + pause), member)
+    call('ZADD', base .. 'S', 0, member)
     return true
   end
 

@@ -6,6 +6,21 @@ local function marks_of(ids)
   return fetch('HMGET', M, ids)
 end
 
+local function is_suspect(marks)
+  -- Expired leases in a row from which a job is suspected of killing its worker: see `retries.rs`.
+  local SUSPECT_FROM = 3
+  return marks and byte(marks, 5) >= SUSPECT_FROM * 4
+end
+
+-- Makes the oldest held suspect ready, because the lease of a suspect is ending.
+local function resume_next_suspect()
+  local member = call('ZPOPMIN', base .. 'S')[1]
+  if not member then return end
+  call('ZREM', Z, member)
+  enqueue('head', priority_of(member), id_of(member))
+  woken = true
+end
+
 -- ack: `count, receipts`. Gives a letter per receipt: done, stale. Once enough is freed nothing is done with those
 -- that are left, which have no letter. `result`: that of the only receipt.
 local function ack(at, result)
@@ -13,6 +28,7 @@ local function ack(at, result)
   local ids, answers = {}, {}
   for place = 1, count do ids[place] = sub(ARGV[at + place], 9) end
   local held, marked = fetch('HMGET', W, ids), count > 0 and call('EXISTS', M) == 1
+  local suspect_receipt = marked and call('HGET', C, 'Su')
   local gone, stale, stale_at = {}, {}, {}
   local receipts, acked, count_acked = {}, {}, 0
   local freed, bytes, handled = 0, 0, 0
@@ -23,6 +39,7 @@ local function ack(at, result)
     local token8 = sub(receipt, 1, 8)
     if value and not gone[id] and sub(value, 1, 8) == token8 then
       gone[id] = token8
+      if receipt == suspect_receipt then resume_next_suspect() end
       local size, headers = unpackb('>I4I2', value, 28)
       bytes, count_acked, freed = bytes + size, count_acked + 1, freed + size + headers
       receipts[count_acked], acked[count_acked] = receipt, id
@@ -163,6 +180,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   -- A failed delivery of the job that was leased as `held` says: another try, or the dead letters.
   -- `pause` nil: its backoff. `how` nil: the lease ran out. Gives the answer and the marks.
   local function fail(id, held, marks, text, pause, how)
+    if is_suspect(marks) then resume_next_suspect() end
     if ends_cancelled(id, held) then return 'd', false end
     local _, _, ends, _, size, headers, most, first, longest = unpackb(HEAD, held, 9)
     local attempts, before, token8, errors, expired_leases = read_marks(marks)
@@ -185,7 +203,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     elseif expired_leases >= EXPIRED_LEASES_MAX then
       cause = 'its lease expired ' .. EXPIRED_LEASES_MAX .. ' times in a row'
     elseif retry_until and retry_until <= now + pause then
-      cause = failed(attempts) .. ", and the schedule's next run is due before a retry"
+      cause = failed(attempts) .. ", and a retry would fall outside its schedule's interval"
     end
     if cause then
       moving = moving + size + headers
@@ -197,6 +215,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
   -- Not counted, and at the head again after the pause, unless its life is over. `text`: why it is taken from its
   -- consumer. Gives the answer and the marks.
   local function release(id, held, marks, text, pause, is_forced)
+    if is_suspect(marks) then resume_next_suspect() end
     if ends_cancelled(id, held) then return 'd', false end
     local _, _, ends, _, size, headers = unpackb(HEAD, held, 9)
     local attempts, how, token8, errors, expired_leases = read_marks(marks)
@@ -360,6 +379,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     end
     later.unlive = ended
     many('ZREM', Z, delayed)
+    many('ZREM', base .. 'S', delayed)
     flush()
     for priority in pairs(touched) do need('dead').trim(priority) end
     return #ended
@@ -369,6 +389,7 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     local ended = over(Z, most, extras and MOVED or HANDLED)
     if #ended == 0 then return end
     many('ZREM', Z, ended)
+    many('ZREM', base .. 'S', ended)
     for _, member in ipairs(ended) do
       local id = id_of(member)
       local extra, is_ready = extras and need('extra').get(id), true
