@@ -358,9 +358,9 @@ impl Tally {
             (self.done, "done"),
             (self.without_result, "done without a result (too large)"),
             (self.cancelled, "cancelled"),
-            (self.too_slow, "over the time limit, will be retried"),
+            (self.too_slow, "over the time limit and requeued"),
             (self.too_slow_and_dead, "over the time limit, moved to dead letters"),
-            (self.failed, "failed, will be retried"),
+            (self.failed, "failed and requeued"),
             (self.dead, "moved to dead letters"),
             (self.lost, "lost (lease ended)"),
             (self.given_back, "returned to the queue"),
@@ -371,10 +371,12 @@ impl Tally {
             .filter(|(number, _)| *number > 0)
             .map(|(number, what)| format!("{number} {what}"))
             .collect();
+        // The worker may have run a requeued job again, and counted it twice.
+        let unit = if self.failed + self.too_slow > 0 { "attempt" } else { "job" };
         match (self.taken, parts.as_slice()) {
             (0, _) => "no job was taken".to_owned(),
-            (1, _) => format!("1 job: {}", parts.join(", ")),
-            (taken, _) => format!("{taken} jobs: {}", parts.join(", ")),
+            (1, _) => format!("1 {unit}: {}", parts.join(", ")),
+            (taken, _) => format!("{taken} {unit}s: {}", parts.join(", ")),
         }
     }
 }
@@ -408,7 +410,7 @@ mod tests {
         let many = Tally { taken: 9, done: 6, failed: 2, lost: 1, ..Tally::default() };
         assert_eq!(
             many.summary(),
-            "9 jobs: 6 done, 2 failed, will be retried, 1 lost (lease ended)"
+            "9 attempts: 6 done, 2 failed and requeued, 1 lost (lease ended)"
         );
     }
 }
