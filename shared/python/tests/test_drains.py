@@ -26,6 +26,11 @@ class Drains(AsyncCase):
         failed = self.queue.work(lambda job: run(job.text, job.attempt), drain=True, threads=4)
         self.assertEqual((failed, self.counts()["acked"]), (FailedJobs(dead=1, retrying=1), 22))
 
+    def test_a_drain_warns_once_if_its_queue_does_not_exist(self) -> None:
+        with self.assertLogs("dsync_client", "WARNING") as logs:
+            self.assertFalse(self.client.queue(f"{self.name}-typo").work(print, drain=True))
+        self.assertEqual([record.getMessage() for record in logs.records], [f"there is no queue {self.name}-typo"])
+
     @awaited
     async def test_tasks_report_only_the_jobs_that_still_fail(self) -> None:
         async def handle(job: AsyncJob) -> None:

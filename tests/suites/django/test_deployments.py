@@ -15,7 +15,7 @@ def test_a_new_task_waits_for_a_new_worker(queue: str, drain: Drain, until: Unti
     jobs.create(max_attempts=1)
     result = task("added", queue).enqueue()
     for _ in range(2):
-        drain("RELEASE=1")
+        drain("RELEASE=1", code=75)
         until(lambda: jobs.stats()["ready"])
     waiting = jobs.job(result.id.partition(":")[0])
     assert waiting and len(waiting.errors) == 1 and "there is no task probe.tasks.added" in waiting.errors[0]
