@@ -44,6 +44,10 @@ pub(crate) trait AuthorizedHandler: Send + Sync {
     /// Returns the authenticated caller.
     fn caller(&self) -> &Caller;
 
+    /// Returns a handler for the same caller with the role of an admin, for a request that the
+    /// gateway has authorised itself. The caller keeps its prefixes, and its name in the audit log.
+    fn with_admin_role(&self) -> Arc<dyn AuthorizedHandler>;
+
     /// Executes a lock request. `until` is the caller's deadline.
     fn lock(
         &self,

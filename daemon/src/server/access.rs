@@ -9,6 +9,7 @@ use dsync::api::{
     NodeAnswer, QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
+use dsync_core::access::Right;
 use dsync_core::node::Role;
 use dsync_core::queue::follow_ups::FollowUpNews;
 use dsync_core::work::refusals::Refused;
@@ -42,6 +43,12 @@ fn estimate_multi_key_memory(request: &CacheRequest) -> usize {
 }
 
 impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
+    fn with_admin_role(&self) -> Arc<dyn AuthorizedHandler> {
+        let mut scope = self.scope.clone();
+        Arc::make_mut(&mut scope.caller).admission.right = Right::Admin;
+        Arc::new(Self { handler: self.handler.clone(), scope })
+    }
+
     fn caller(&self) -> &Caller {
         &self.scope.caller
     }

@@ -39,8 +39,6 @@ class Cluster:
         self.writer = credentials(self._terminal.type(GUIDE["check"]))
         self._reader = credentials(self._terminal.type("dsctl token create monitoring --role reader"))
         self._terminal.type(block("clients/sqs.md", "dsctl queue create celery"))
-        # Without a limit, Celery deletes the failed tasks that shop/mail.py wants to keep.
-        self._terminal.type("dsctl queue defaults celery --max-attempts 20")
         shutil.copy(self.survivor.file("dsync.pem"), ".")
 
     def _download(self, version: str) -> None:

@@ -41,9 +41,6 @@ class Shop:
         variables = {**os.environ, "NODE": self.node, "OPTIONS": options, "STEPS": str(self.steps), "C_FORCE_ROOT": "1"}
         variables["SETTINGS"] = json.dumps(self.settings)
         command = [sys.executable, "-m", "celery", "-A", "workshop", "worker", "--queues", self.queue, "--concurrency", "1"]
-        if not as_printed:
-            # So that the worker does not poll while its one task runs.
-            command += ["--prefetch-multiplier", "1"]
         self.worker = subprocess.Popen(command, cwd=Path(__file__).parent, env=variables)
 
     def close(self) -> None:

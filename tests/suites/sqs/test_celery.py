@@ -95,8 +95,38 @@ def test_a_failing_task_runs_as_often_as_its_own_settings_say(shop: Shop) -> Non
     assert shop.notes() == ["failing"] * 3 + ["callback"]
 
 
-def test_a_task_that_is_rejected_for_good_runs_once(shop: Shop) -> None:
-    create_queue(shop.node, shop.queue)
+@pytest.mark.parametrize("creator", ["dsctl", "celery"])
+def test_a_task_that_the_worker_does_not_know_becomes_a_dead_letter(shop: Shop, creator: str) -> None:
+    if creator == "dsctl":
+        create_queue(shop.node, shop.queue)
+    shop.send("of_the_next_release")
+    shop.by_http("defaults", "lease=1s", b"")
+    shop.start_worker()
+    shop.wait_until_empty()
+    assert shop.by_http("stats")["dead"] == 1
+
+
+def test_a_busy_worker_leaves_the_next_task_in_the_queue(shop: Shop) -> None:
+    shop.send("slow", "first", "done")
+    shop.send("note", "second")
+    shop.start_worker(as_printed=True)
+    shop.wait_for("first begun")
+    assert shop.by_http("stats")["ready"] == 1
+    shop.end("first")
+    shop.wait_for("second")
+
+
+def test_only_tasks_get_a_long_lease_in_a_queue_that_has_none(shop: Shop, sqs: Any) -> None:
+    shop.by_http("limit", "max_jobs=10", b"")
+    shop.send("note", "task")
+    sqs.send_message(QueueUrl=shop.queue, MessageBody="no task")
+    for _ in range(2):
+        sqs.receive_message(QueueUrl=shop.queue)
+    short, long = sorted(job["expires_in_ms"] for job in shop.by_http("peek", "state=leased")["items"])
+    assert short <= 30_000 < 29 * 60_000 < long
+
+
+def test_a_rejected_task_runs_once_in_a_queue_without_max_attempts(shop: Shop) -> None:
     start_with_short_lease(shop)
     shop.send("rejects")
     shop.wait_until(lambda: len(shop.notes()) > 1 or shop.by_http("stats")["totals"]["acked"])
@@ -134,7 +164,8 @@ def refuse_the_follow_up(shop: Shop, ending: str) -> None:
 
 @pytest.mark.parametrize("ending", ["done", "retried"])
 def test_a_chain_that_meets_max_jobs_becomes_a_dead_letter_and_can_be_redriven(shop: Shop, ending: str) -> None:
-    create_queue(shop.node, shop.queue)
+    # With `--max-attempts`, Celery itself would keep the task whose retry is refused.
+    shop.by_http("defaults", "lease=30m", b"")
     shop.start_worker()
     refuse_the_follow_up(shop, ending)
     assert shop.by_http("stats")["dead"] == 1

@@ -71,7 +71,7 @@ def fill(shop: Shop, retries: int) -> list[str]:
 
 def drain_full_backlog(shop: Shop, retries: int) -> None:
     orders = fill(shop, retries)
-    # Celery pauses for a second whenever it has finished the tasks that it has prefetched.
+    # A poll for each task would make the test slow.
     shop.settings["worker_prefetch_multiplier"] = 100
     shop.start_worker(as_printed=True)
     # One timeout for the whole backlog would test the speed of the machine.

@@ -23,7 +23,8 @@ def test_the_access_key_is_a_token(connect: Callable[..., Any], code: Callable[.
     denied = [
         code(reader.send_message, QueueUrl=url, MessageBody="x"),
         code(reader.receive_message, QueueUrl=url),
-        code(writer.create_queue, QueueName="new"),
+        code(reader.create_queue, QueueName="new"),
+        code(writer.create_queue, QueueName="pay", Attributes={"DelaySeconds": "900"}),
         code(writer.purge_queue, QueueUrl=pay),
         code(web.create_queue, QueueName="pay"),
         code(web.get_queue_url, QueueName="pay"),
@@ -31,6 +32,7 @@ def test_the_access_key_is_a_token(connect: Callable[..., Any], code: Callable[.
         code(web.delete_message, QueueUrl=pay, ReceiptHandle="a:1"),
         *(code(action, QueueUrl=pay) for action in (web.receive_message, web.get_queue_attributes, web.delete_queue)),
     ]
+    assert code(writer.create_queue, QueueName="web-mails", Attributes={"DelaySeconds": "900"}) == "QueueAlreadyExists"
     assert denied == ["AccessDenied"] * len(denied)
     assert writer.receive_message(QueueUrl=pay)["Messages"][0]["Body"] == "x"
 
@@ -39,10 +41,15 @@ def test_the_celery_recipe_works_with_a_writer_token(
     connect: Callable[..., Any], nodes: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     admin = connect(key=os.environ["WEB_ADMIN"])
-    url = admin.create_queue(QueueName="web-celery")["QueueUrl"]
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", os.environ["WRITER"])
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "any")
     with closing(Shop(nodes[0], "web-celery", tmp_path)) as shop:
         shop.start_worker(as_printed=True)
         shop.still_works("over TLS")
-    admin.delete_queue(QueueUrl=url)
+        (shop.signature("note", "first") | shop.signature("note", "next").set(queue="web-next")).delay()
+        shop.wait_until(lambda: "QueueUrls" in admin.list_queues(QueueNamePrefix="web-next"))
+        assert admin.receive_message(QueueUrl="web-next", WaitTimeSeconds=20)["Messages"]
+    found = admin.get_queue_attributes(QueueUrl="web-next", AttributeNames=["VisibilityTimeout"])
+    assert found["Attributes"] == {"VisibilityTimeout": "1800"}
+    for queue in ("web-celery", "web-next"):
+        admin.delete_queue(QueueUrl=queue)

@@ -126,7 +126,9 @@ async fn find_access_mismatches(
         let got = nodes.access_verdict(&token, request, &headers).await;
         wrong.extend((got != wanted).then(|| format!("{request}: {who}: {got:?}")));
     }
-    if (nodes.count_audit_lines() > audited) != (needs == Some(Right::Admin)) {
+    // The creation of a queue is audited even if a writer has asked for it.
+    let is_audited = needs == Some(Right::Admin) || request.starts_with("SQS CreateQueue");
+    if (nodes.count_audit_lines() > audited) != is_audited {
         wrong.push(format!("{request}: the audit log is for admins' actions, and has all"));
     }
     wrong

@@ -139,6 +139,22 @@ async fn a_celery_task_that_cannot_send_its_retry_in_an_outage_becomes_a_dead_le
 }
 
 #[tokio::test]
+async fn list_queues_waits_for_the_end_of_a_short_outage() {
+    let mut nodes = Nodes::start(Role::Queue, Store::Raft, 3).await;
+    let address = nodes.addresses().swap_remove(0);
+    nodes.cluster.node(1).kill();
+    nodes.cluster.node(2).kill();
+    // After this refusal, the node knows that it has no quorum.
+    let send = [("X-Amz-Target", "AmazonSQS.SendMessage")];
+    ask_with(&address, "POST /", &send, br#"{"QueueUrl":"q","MessageBody":"x"}"#).await.expect(503);
+
+    let mut web = Web::open(&address).await;
+    web.send_request("POST /", &[("X-Amz-Target", "AmazonSQS.ListQueues")], b"{}").await;
+    nodes.cluster.node(1).spawn();
+    web.read_response().await.unwrap().expect(200);
+}
+
+#[tokio::test]
 async fn errors_explain_disabled_sqs_and_the_unsupported_query_protocol() {
     let cluster =
         Cluster::start_plan(Plan { size: 1, lines: "SQS=false".to_owned(), ..Plan::default() })

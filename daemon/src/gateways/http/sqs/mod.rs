@@ -52,6 +52,8 @@ const BODY_MAX: usize = 7 * PAYLOAD_MAX;
 const VALUES_MAX: usize = 10_000;
 /// How long a connection caches the queue attributes that it has read.
 const ATTRIBUTES_KEPT: Duration = Duration::from_secs(1);
+/// Pause before an action is tried again while the queues are unavailable.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The attribute names that a caller requests. The list is bounded because each name is compared
 /// with every existing attribute.
@@ -185,6 +187,26 @@ async fn admit_and_dispatch(
     Ok(reply.attach_memory_and_token_guards(&admitted.node))
 }
 
+/// Repeats an action until the response is due, while the queues are unavailable.
+///
+/// This is for the actions that Celery calls before its first send to a queue. If one fails, Celery
+/// drops the message, and [`follow_ups`] cannot tell which task has sent it. A node without a quorum
+/// refuses immediately, so the retries of an SDK alone may not outlast an election.
+async fn retry_while_unavailable<F>(call: &Call<'_>, action: impl Fn() -> F) -> Result<Value>
+where
+    F: Future<Output = Result<Value>>,
+{
+    loop {
+        let result = action().await;
+        let is_unavailable = result.as_ref().is_err_and(|error| error.kind == Kind::Unavailable);
+        let is_late = Instant::now() + 2 * RETRY_PAUSE > call.backend.until;
+        if !is_unavailable || is_late || call.backend.node.stop.is_cancelled() {
+            return result;
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
 async fn dispatch_action(call: Call<'_>) -> Result<Reply> {
     let target = call.header(TARGET).unwrap_or_default();
     let document = match target.strip_prefix("AmazonSQS.").unwrap_or(target) {
@@ -195,10 +217,12 @@ async fn dispatch_action(call: Call<'_>) -> Result<Reply> {
         "DeleteMessageBatch" => settle::delete_batch(&call).await,
         "ChangeMessageVisibility" => settle::change_visibility(&call).await,
         "ChangeMessageVisibilityBatch" => settle::change_visibility_batch(&call).await,
-        "CreateQueue" => queues::create(&call).await,
+        "CreateQueue" => retry_while_unavailable(&call, || queues::create(&call)).await,
         "GetQueueUrl" => queues::find_url(&call).await,
-        "ListQueues" => queues::list(&call).await,
-        "GetQueueAttributes" => queues::get_attributes(&call).await,
+        "ListQueues" => retry_while_unavailable(&call, || queues::list(&call)).await,
+        "GetQueueAttributes" => {
+            retry_while_unavailable(&call, || queues::get_attributes(&call)).await
+        }
         "SetQueueAttributes" => queues::set_attributes(&call).await,
         "PurgeQueue" => queues::purge(&call).await,
         "DeleteQueue" => queues::delete(&call).await,

@@ -1,5 +1,6 @@
 //! The SQS actions that operate on a whole queue instead of on its messages.
 
+use dsync_core::access::Right;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Query, QueryResult, Settings, SettingsChange, Stats};
 use dsync_ops::queue::service::{execute, fetch_details, find, query, update_settings};
@@ -56,13 +57,23 @@ async fn fetch_settings(call: &Call<'_>, queue: &Name) -> Result<Option<Settings
     Ok(found.and_then(|found| found.settings))
 }
 
-async fn apply_settings_change(
+/// Stores the first settings of a queue.
+///
+/// A writer may do that for a queue that does not exist, which its send would create as well. Celery
+/// creates each queue before it sends to it, and drops the rest of a chain if that is denied.
+async fn store_first_settings(
     call: &Call<'_>,
     queue: &Name,
     change: SettingsChange,
+    exists: bool,
 ) -> Result<()> {
+    let creation = SettingsChange { creates: true, only_if_new: true, ..change };
+    let mut backend = call.backend.clone();
+    if !exists && backend.node.access.caller().admission.right == Right::Writer {
+        backend.node.access = backend.node.access.with_admin_role();
+    }
     call.forget_settings();
-    Ok(update_settings(&call.backend, queue, change).await?)
+    Ok(update_settings(&backend, queue, creation).await?)
 }
 
 /// Handles `CreateQueue`. Nothing is written if the queue already exists with these attributes, so
@@ -70,11 +81,12 @@ async fn apply_settings_change(
 pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     let ByName { queue_name, attributes } = call.parameters()?;
     let queue = url::name(&queue_name)?;
-    let mut current = fetch_settings(call, &queue).await?;
+    let found = fetch_details(&call.backend, &queue).await?;
+    let exists = found.is_some();
+    let mut current = found.and_then(|found| found.settings);
     let change = attributes::to_settings_change(&attributes.unwrap_or_default())?;
     if current.is_none() {
-        let creation = SettingsChange { creates: true, only_if_new: true, ..change.clone() };
-        apply_settings_change(call, &queue, creation).await?;
+        store_first_settings(call, &queue, change.clone(), exists).await?;
         // Read the settings again, because another caller may have created the queue first.
         current = fetch_settings(call, &queue).await?;
     }
@@ -140,7 +152,8 @@ pub(super) async fn set_attributes(call: &Call<'_>) -> Result<Value> {
     let current = fetch_settings(call, &queue).await?;
     let change = attributes::to_settings_change(&given.attributes.unwrap_or_default())?;
     if change.settings(current) != current {
-        apply_settings_change(call, &queue, change).await?;
+        call.forget_settings();
+        update_settings(&call.backend, &queue, change).await?;
     }
     Ok(json!({}))
 }

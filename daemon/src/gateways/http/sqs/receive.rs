@@ -8,7 +8,8 @@ use std::time::Duration;
 use dsync::transport::run_cooperatively;
 use dsync_core::Effect;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{Command, Delivery, GROUP_HEADER, Outcome};
+use dsync_core::queue::{Command, DEFAULT_LEASE_MS, Delivery, GROUP_HEADER, Outcome};
+use dsync_ops::queue::CeleryTask;
 use dsync_ops::queue::service::{execute, execute_with_options};
 use dsync_ops::{Backend as _, human};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum duration of a poll that could not wait for messages, because its client polls again
 /// immediately.
 const PAUSE: Duration = Duration::from_millis(500);
+/// The visibility timeout that Celery gives to the queues that it creates.
+const CELERY_LEASE_MS: u64 = 30 * 60 * 1_000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -123,9 +126,14 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
             (Vec::new(), None)
         }
     };
+    // A long poll may have used up the time of the request.
+    let call = &Call { backend: call.backend.clone().with_new_deadline(), ..*call };
     follow_ups::record_deliveries(call, &jobs).await;
     // Errors can be ignored here, because the leases of the affected jobs expire shortly anyway.
     drop(make_visible(call, &queue, &jobs).await);
+    if poll.visibility_timeout.is_none() {
+        drop(extend_celery_leases(call, &queue, &jobs).await);
+    }
     let now_ms = human::millis(human::since_1970());
     let mut body = JsonBody::default();
     let is_empty = jobs.is_empty();
@@ -153,6 +161,23 @@ async fn make_visible(call: &Call<'_>, queue: &Name, jobs: &[Delivery]) -> Resul
     }
     if !counted.is_empty() {
         execute(&call.backend, queue, make_visible_command(counted)).await?;
+    }
+    Ok(())
+}
+
+/// Gives Celery's tasks [`CELERY_LEASE_MS`] if their queue has no lease of its own.
+///
+/// Celery never renews a lease, and sets no visibility timeout on a queue that already exists. With
+/// the default lease, a task would run twice if it took more than 30 s.
+async fn extend_celery_leases(call: &Call<'_>, queue: &Name, jobs: &[Delivery]) -> Result<()> {
+    let receipts: Vec<_> = jobs
+        .iter()
+        .filter(|job| job.lease_ms <= DEFAULT_LEASE_MS && CeleryTask::parse(&job.payload).is_some())
+        .map(|job| job.receipt.clone())
+        .collect();
+    if !receipts.is_empty() && call.settings(queue).await?.lease_ms.is_none() {
+        let command = Command::Extend { receipts, lease_ms: CELERY_LEASE_MS };
+        execute(&call.backend, queue, command).await?;
     }
     Ok(())
 }
