@@ -21,6 +21,7 @@ use crate::output::ids::hex_id;
 use crate::output::{View, progress};
 use crate::signals::{INTERRUPTED, Signals, interrupted_error};
 
+use super::imported_letters::ImportedLetters;
 use super::line_reader::{Line, read_in_background};
 use crate::ctx::{Ctx, random_id};
 
@@ -159,6 +160,7 @@ struct Stream<'a> {
     noted: Vec<&'static str>,
     /// Whether a batch has been sent and is awaiting its reply.
     is_batch_in_flight: bool,
+    letters: ImportedLetters,
     count: Count,
     bar: ProgressBar,
 }
@@ -177,6 +179,7 @@ impl<'a> Stream<'a> {
             is_empty: true,
             noted: Vec::new(),
             is_batch_in_flight: false,
+            letters: ImportedLetters::default(),
             count: Count::default(),
             bar: progress::spinner(&ctx.out, format!("pushing to {queue}")),
         }
@@ -265,6 +268,8 @@ impl<'a> Stream<'a> {
         // because their job ids may have become free again.
         let call = Call::with_id(self.request_id.wrapping_add(u128::from(*first)).max(1));
         let last = jobs.iter().rposition(|job| job.if_exists != IfExists::Again);
+        // A restore starts with an empty queue, so no other job has the id of a dead letter.
+        let letters = if self.is_restore { Vec::new() } else { ImportedLetters::candidates(&jobs) };
         let push =
             if self.is_restore { Command::restoring_push(jobs) } else { Command::push(jobs) };
         let pushed = execute_with_options(self.ctx, self.queue, push, call, self.durability).await;
@@ -283,7 +288,33 @@ impl<'a> Stream<'a> {
             self.is_last_job_new = state.is_accepted();
         }
         self.count.durability = Some(weaker_durability(self.count.durability, done.durability));
-        self.count_outcomes(&numbers, &sent, states)
+        let mut states = states.clone();
+        let renamed = self.push_missing_letters(letters, &mut states).await;
+        renamed.map_err(|error| self.with_line_numbers(&numbers, error.into()))?;
+        self.count_outcomes(&numbers, &sent, &states)
+    }
+
+    /// Pushes the dead letters whose ids other jobs have under new ids, and updates their `states`.
+    async fn push_missing_letters(
+        &mut self,
+        letters: Vec<(usize, NewJob)>,
+        states: &mut [Pushed],
+    ) -> dsync_ops::Result<()> {
+        for (at, job) in self.letters.rename_missing(self.ctx, self.queue, letters, states).await? {
+            self.ctx.renew_time();
+            // Push each one alone, because the longer ids could make the batch too large.
+            let (push, call) = (Command::push(vec![job]), Call::with_id(random_id()));
+            let done =
+                execute_with_options(self.ctx, self.queue, push, call, self.durability).await?;
+            let Outcome::Pushed(pushed) = &done.outcome else {
+                return Err(done.unexpected_outcome_error());
+            };
+            if let (Some(state), Some(pushed)) = (states.get_mut(at), pushed.first()) {
+                state.clone_from(pushed);
+            }
+            self.count.durability = Some(weaker_durability(self.count.durability, done.durability));
+        }
+        Ok(())
     }
 
     /// Counts the outcomes of a batch. A refused job ends the command.

@@ -4,6 +4,7 @@ mod cron;
 mod dlq;
 pub(crate) mod export;
 pub(crate) mod import;
+mod imported_letters;
 mod job;
 mod line_reader;
 mod lines;

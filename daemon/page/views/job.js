@@ -20,14 +20,19 @@ export const attempts = (job) => (job.max_attempts ? `${job.attempts}/${job.max_
  * @param {string} name of the queue
  * @param {string} what
  * @param {string[]} ids
+ * @param {boolean} [isGroup] whether the user chose the jobs as a group, and not by their ids
  */
-export function deadActs(me, name, what, ids) {
+export function deadActs(me, name, what, ids, isGroup = false) {
+  // As in `dlq redrive --all`: a renamed job could run beside the newer job that has its id.
+  const chosen = isGroup ? ids.filter((id) => !/~dead-\d+$/.test(id)) : ids;
+  const skipped = ids.length - chosen.length;
+  const note = skipped > 0 ? ` This skips ${plural(skipped, "job")} whose id a newer job has taken.` : "";
   const redrive = button(me, {
     verb: "Redrive",
     what,
-    effect: "A redriven job becomes ready again, with its attempts reset. Workers will run it.",
+    effect: `A redriven job becomes ready again, with its attempts reset. Workers will run it.${note}`,
     needs: "writer",
-    call: { route: "queue/dlq-redrive", name, body: { id: ids } },
+    call: { route: "queue/dlq-redrive", name, body: { id: chosen } },
     done: (/** @type {{jobs: number}} */ { jobs }) => `${plural(jobs, "job")} redriven.`,
   });
   const remove = button(me, {
@@ -39,7 +44,7 @@ export function deadActs(me, name, what, ids) {
     call: { route: "queue/dlq-purge", name, body: { id: ids } },
     done: (/** @type {{jobs: number}} */ { jobs }) => `${plural(jobs, "job")} deleted.`,
   });
-  return [redrive, remove];
+  return chosen.length > 0 ? [redrive, remove] : [remove];
 }
 
 /**

@@ -116,7 +116,7 @@ function errorGroups(me, { queue: name, dead, totals }) {
     ["Example", ({ ids: [id = ""] }) => h("a.id", { href: href("queues", name, { job: id }) }, code(id)), "figure"],
     [
       "Acts",
-      ({ ids, error }) => deadActs(me, name, `${plural(ids.length, "job")} with "${short(error)}"`, ids),
+      ({ ids, error }) => deadActs(me, name, `${plural(ids.length, "job")} with "${short(error)}"`, ids, true),
       "acts",
     ],
   ];
@@ -132,7 +132,7 @@ function errorGroups(me, { queue: name, dead, totals }) {
         {},
         h("h3", {}, "By error"),
         muted(which),
-        h("div.aside", {}, ids.length > 0 && deadActs(me, name, which, ids)),
+        h("div.aside", {}, ids.length > 0 && deadActs(me, name, which, ids, true)),
       ),
       list(items.slice(0, GROUPS)),
       rare.length > 0 && h("details", {}, h("summary", {}, plural(items.length - GROUPS, "rarer error")), list(rare)),

@@ -31,6 +31,7 @@ on_both_stores! {
     a_repeated_import_adds_no_copy_of_a_dead_letter,
     a_job_with_a_successor_leaves_a_dead_letter,
     a_waiter_finds_its_renamed_dead_letter,
+    a_redrive_without_ids_skips_renamed_dead_letters,
 }
 
 const DEAD: Pushed = Pushed::Duplicate { state: State::Dead };
@@ -142,6 +143,20 @@ mod scenarios {
         it.redrive("a~dead-0");
         assert_eq!(it.pop("third").id.as_str(), "a");
         assert_eq!(it.pop("first").id.as_str(), "a~dead-0");
+    }
+
+    pub(super) fn a_redrive_without_ids_skips_renamed_dead_letters(it: &mut Bench<'_>) {
+        for payload in ["first", "second"] {
+            it.push(job_with(IfExists::Replace, "a", payload));
+            it.pop_and_reject(payload);
+        }
+        it.push(imported_dead_letter("b~dead-", "not renamed"));
+        for (max, payload) in [(1, "second"), (9, "not renamed")] {
+            assert_eq!(it.run(Command::Redrive { ids: Vec::new(), max }), Outcome::Moved(1));
+            it.pop(payload);
+        }
+        assert_eq!(it.dead_letters(), ["a~dead-0=first"]);
+        assert_eq!(it.run(Command::PurgeDead { ids: Vec::new(), max: 9 }), Outcome::Moved(1));
     }
 
     pub(super) fn replace_and_again_keep_the_dead_letter(it: &mut Bench<'_>) {

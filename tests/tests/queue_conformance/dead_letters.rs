@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use dsync_tests::process::Run;
 use futures::future::try_join_all;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::{Deployment, SOON};
 use crate::library::{Library, job};
@@ -75,6 +75,47 @@ pub(crate) async fn dead_letters_are_filtered_by_kind_and_error(place: &Deployme
     assert_eq!(dsctl(place, "dlq purge", &["--kind", "mailing"]).await.ok()["jobs"], 2);
     assert_eq!(dsctl(place, "dlq redrive", &["--error", "Timeout"]).await.ok()["jobs"], 1_010);
     assert_eq!(place.at(0).counts().await, [1_010, 0, 0, 3]);
+}
+
+/// Imports dead letters of the kind `mail` with these ids and payloads, and returns how many were
+/// added.
+async fn import_dead_letters(place: &Deployment, letters: &[(&str, &str)]) -> Value {
+    let lines = letters.iter().map(|(id, payload)| {
+        let headers = json!({"kind": "mail"});
+        json!({"id": id, "payload": payload, "headers": headers, "cause": "rejected"}).to_string()
+    });
+    let name = place.at(0).queue().to_string().replace('/', "-");
+    let path = place.cluster.folder().join(format!("{name}.jsonl"));
+    std::fs::write(&path, lines.collect::<Vec<_>>().join("\n")).unwrap();
+    dsctl(place, "import", &[path.to_str().unwrap()]).await.ok()["created"].clone()
+}
+
+pub(crate) async fn renamed_dead_letters_are_redriven_only_by_id(place: &Deployment) {
+    // One call of the Redis script cannot read this many.
+    let renamed: Vec<_> = (0..300).map(|n| format!("k~dead-{n}")).collect();
+    let mut letters: Vec<_> = renamed.iter().map(|id| (id.as_str(), "")).collect();
+    letters.insert(200, ("a", ""));
+    letters.push(("b", ""));
+    import_dead_letters(place, &letters).await;
+    for (selection, jobs) in [(&["--all"][..], 2), (&["--all"], 0), (&["--kind", "mail"], 0)] {
+        let answer = dsctl(place, "dlq redrive", selection).await.ok();
+        assert_eq!((&answer["jobs"], &answer["skipped"]), (&json!(jobs), &json!(300)));
+    }
+    let missing = dsctl(place, "dlq redrive", &["k"]).await.json();
+    assert!(missing["error"]["hint"].as_str().unwrap().contains("k~dead-0"), "{missing}");
+    assert_eq!(dsctl(place, "dlq redrive", &["k~dead-7"]).await.ok()["jobs"], 1);
+    assert_eq!(dsctl(place, "dlq purge", &["--all"]).await.ok()["jobs"], 299);
+}
+
+pub(crate) async fn an_import_renames_a_dead_letter_whose_id_is_in_use(place: &Deployment) {
+    import_dead_letters(place, &[("dead", "other")]).await;
+    dsctl(place, "push", &["new", "--id", "live"]).await.ok();
+    let letters = [("live~dead-0", "old"), ("live", "old"), ("dead", "old"), ("free", "old")];
+    assert_eq!(import_dead_letters(place, &letters).await, 4);
+    // The repeated import must also recognize a dead letter that was renamed since.
+    dsctl(place, "push", &["new", "--id", "free", "--if-exists", "replace"]).await.ok();
+    assert_eq!(import_dead_letters(place, &letters).await, 0);
+    assert_eq!(place.at(0).counts().await, [2, 0, 0, 5]);
 }
 
 pub(crate) async fn dsctl_accepts_the_result_id_of_a_django_task(place: &Deployment) {

@@ -137,6 +137,8 @@ suite! {
     dead_letters:
         the_library_manages_dead_letters_and_pauses
         dead_letters_are_filtered_by_kind_and_error
+        renamed_dead_letters_are_redriven_only_by_id
+        an_import_renames_a_dead_letter_whose_id_is_in_use
         dsctl_accepts_the_result_id_of_a_django_task
         a_celery_task_with_large_arguments_is_found_by_its_name;
 }

@@ -103,7 +103,7 @@ pub enum Command {
     },
     /// Puts dead letters back into the queue as new jobs with their old ids.
     Redrive {
-        /// Ids of the dead letters. If empty, the oldest `max` are selected.
+        /// Ids of the dead letters. If empty, the oldest `max` that were not renamed are selected.
         ids: Vec<JobId>,
         /// Maximum number of dead letters to redrive.
         max: u32,

@@ -98,17 +98,23 @@ impl Queue {
     }
 
     /// Returns up to `max` dead letters: those in `ids`, or the oldest if `ids` is empty.
-    fn select_dead_letters(&self, ids: &[JobId], max: u32) -> Vec<JobNo> {
+    /// `skips_renamed` applies only to the oldest.
+    fn select_dead_letters(&self, ids: &[JobId], max: u32, skips_renamed: bool) -> Vec<JobNo> {
         let most = usize::try_from(max).unwrap_or(usize::MAX);
         if ids.is_empty() {
-            return self.order.dead.iter().take(most).map(|((_, no), ())| *no).collect();
+            let is_skipped =
+                |no| skips_renamed && self.jobs.get(no).is_some_and(|job| job.id.is_renamed());
+            let oldest = self.order.dead.iter().map(|((_, no), ())| *no);
+            return oldest.filter(|no| !is_skipped(*no)).take(most).collect();
         }
         ids.iter().filter_map(|id| self.order.letters.ids.get(id)).take(most).copied().collect()
     }
 
     pub(super) fn redrive(&mut self, step: &mut Step<'_>, ids: &[JobId], max: u32) -> u64 {
+        // A renamed dead letter could run beside the newer job with its id, or undo that job's work.
+        let skips_renamed = step.format.has(Replay::RenameDeadLetters);
+        let mut chosen = self.select_dead_letters(ids, max, skips_renamed);
         // Ignore duplicate ids.
-        let mut chosen = self.select_dead_letters(ids, max);
         let mut seen = BTreeSet::new();
         chosen.retain(|no| seen.insert(*no));
         for no in &chosen {
@@ -134,7 +140,7 @@ impl Queue {
     pub(super) fn purge_dead(&mut self, ids: &[JobId], max: u32) -> u64 {
         // Ignore duplicate ids: count the jobs that existed.
         let mut count = 0;
-        for no in self.select_dead_letters(ids, max) {
+        for no in self.select_dead_letters(ids, max, false) {
             count += u64::from(self.remove(no).is_some());
         }
         self.totals.purged += count;

@@ -26,6 +26,11 @@ fn hash_renamed(text: &str) -> u128 {
     })
 }
 
+fn strip_renamed_suffix(text: &str) -> Option<&str> {
+    let start = text.trim_end_matches(|c: char| c.is_ascii_digit());
+    start.strip_suffix(RENAMED).filter(|_| start.len() < text.len())
+}
+
 /// Id of a job: 1 to 128 bytes of UTF-8 without control characters or white space.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId {
@@ -100,7 +105,9 @@ impl JobId {
     }
 
     /// Returns `ID~dead-NUMBER`, with the id shortened if the result would be too long.
-    pub(super) fn renamed(&self, number: u64) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn renamed(&self, number: u64) -> Self {
         let suffix = format!("{RENAMED}{number}");
         let start = truncate_at_char_boundary(&self.text, ID_MAX - suffix.len());
         Self::from_text(format!("{start}{suffix}").into())
@@ -112,9 +119,19 @@ impl JobId {
     }
 
     /// Returns whether the id has the form that [`Self::renamed`] produces.
-    fn is_renamed(&self) -> bool {
-        let start = self.text.trim_end_matches(|c: char| c.is_ascii_digit());
-        start.len() < self.text.len() && start.ends_with(RENAMED)
+    #[doc(hidden)]
+    pub fn is_renamed(&self) -> bool {
+        strip_renamed_suffix(&self.text).is_some()
+    }
+
+    /// Returns the id without the suffixes that [`Self::renamed`] has added.
+    #[doc(hidden)]
+    pub fn original(&self) -> &str {
+        let mut text = self.as_str();
+        while let Some(start) = strip_renamed_suffix(text) {
+            text = start;
+        }
+        text
     }
 
     /// Returns the bits that [`Self::random`] would format as this id, if there are any.

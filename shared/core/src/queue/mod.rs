@@ -50,7 +50,8 @@
 //!   job gets [`DEFAULT_ATTEMPTS`]. It becomes a dead letter earlier if [`EXPIRED_LEASES_MAX`] of
 //!   its attempts in a row end with an expired lease, or if a schedule has pushed it and its retry
 //!   would not come before the next run. After three expired leases in a row it is a *suspect*. A
-//!   queue leases one suspect at a time, and a pop that reaches another one delays it.
+//!   queue leases one suspect at a time, and a pop that reaches another one delays it. When the
+//!   lease of a suspect ends, the oldest of those delayed suspects returns to the head.
 //! - **Leases** end when their time is over. The next command or tick processes expired leases
 //!   before it is executed, at most [`SWEEP_MAX`] at a time, oldest first (at the same time, the
 //!   smaller token first).
@@ -118,6 +119,7 @@
 //!   keeps its place among the dead letters. A retry of the command that made it dead gets the same
 //!   answer, and its generation still finds it, unless a successor has inherited that. An imported
 //!   dead letter is a duplicate of a dead letter of any age, so that an import can be repeated.
+//!   A redrive without ids skips renamed dead letters.
 //! - A push that **displaces a successor** is answered with `Replaced`.
 //!
 //! # Invariants

@@ -96,6 +96,9 @@ pub struct QueueChange {
     /// If jobs were asked for by id: how many of them were not found.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failed: Option<u64>,
+    /// For a redrive without ids: how many dead letters were skipped because a newer job has taken their id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) skipped: Option<u64>,
     /// With `kind` or `error`, if dead letters remain to be examined: the `skip` for the next request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) next: Option<u32>,
@@ -107,7 +110,8 @@ pub struct QueueChange {
 impl QueueChange {
     /// Builds the answer for an action that affected `jobs` jobs.
     pub fn new(queue: &Name, action: &'static str, jobs: u64) -> Self {
-        Self { queue: queue.to_string(), action, jobs, failed: None, next: None, missing: None }
+        let queue = queue.to_string();
+        Self { queue, action, jobs, failed: None, skipped: None, next: None, missing: None }
     }
 }
 
@@ -115,9 +119,16 @@ impl Answer for QueueChange {
     const KIND: &'static str = "QueueChange";
 
     fn view(&self) -> View {
-        View::from(self.document())
+        let view = View::from(self.document())
             .with_column_table("QUEUE:queue,ACTION:action,JOBS:jobs")
-            .with_name_field("queue")
+            .with_name_field("queue");
+        let Some(skipped) = self.skipped else { return view };
+        let letters = if skipped == 1 { "dead letter" } else { "dead letters" };
+        view.note(format!(
+            "Skipped {skipped} {letters} whose id a newer job has taken. To run one anyway, \
+             redrive it by the id that `dsctl queue dlq list {}` shows: ID~dead-NUMBER.",
+            self.queue
+        ))
     }
 
     fn verdict(&self) -> Verdict {

@@ -22,7 +22,6 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    #[cfg(test)]
     pub(super) const NONE: Self = Self { kind: None, error: None };
 
     pub(super) const fn is_set(&self) -> bool {
@@ -63,6 +62,22 @@ impl Filter {
             }
         }
     }
+}
+
+/// Calls `visit` for each dead letter of a queue, oldest first.
+///
+/// # Errors
+/// Fails if the queue does not exist or cannot be read.
+pub async fn for_each_dead_letter(
+    backend: &dyn Backend,
+    queue: &Name,
+    mut visit: impl FnMut(&JobView) + Send,
+) -> Result<()> {
+    let accept = |job: &JobView| {
+        visit(job);
+        true
+    };
+    Filter::NONE.scan(backend, queue, 0, accept).await.map(drop)
 }
 
 /// Accepts the error text as `dlq list` prints it and as the web page shows it, with `#` in place of

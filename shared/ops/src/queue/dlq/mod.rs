@@ -7,6 +7,7 @@ mod redrive;
 mod show;
 
 pub use errors::{Errors, QueueErrorList};
+pub use filter::for_each_dead_letter;
 pub use list::{List, QueueDeadLetterList};
 pub use redrive::{Purge, Redrive};
 pub use show::Show;

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{BATCH_MAX, Command, JobId, JobView, Stats};
+use dsync_core::queue::{BATCH_MAX, Command, JobId, JobView, State, Stats};
 
 use super::filter::Filter;
+use crate::queue::search::scan_jobs;
 use crate::queue::service::{execute_with_options, get};
 use crate::queue::{QueueChange, django_id};
 use crate::{Backend, Call, Error, Operation, Parameters, Result, Route, parse};
@@ -17,10 +18,15 @@ const BATCH: u32 = 1_000;
 /// Up to this many dead letters are moved one at a time, so that the error can say which ids are
 /// not dead letters.
 const ONE_BY_ONE: usize = 100;
+/// Maximum number of renamed dead letters that an error names.
+const NAMED_MAX: usize = 5;
+/// The action in the answer to a redrive.
+const REDRIVEN: &str = "redriven";
 
 /// Put dead letters back into the queue, with their attempts reset
 ///
-/// This ignores `queue limit --max-jobs`.
+/// This ignores `queue limit --max-jobs`. A dead letter whose id a newer job has taken is redriven
+/// only if you give its new id, `ID~dead-NUMBER`.
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl queue dlq redrive mails --all")]
 pub struct Redrive {
@@ -35,9 +41,7 @@ impl Operation for Redrive {
     type Answer = QueueChange;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueChange> {
-        self.of
-            .redrive_or_purge(backend, "redriven", |ids, max| Command::Redrive { ids, max })
-            .await
+        self.of.redrive_or_purge(backend, REDRIVEN, |ids, max| Command::Redrive { ids, max }).await
     }
 }
 
@@ -123,7 +127,14 @@ impl DeadLetters {
         let before = get(backend, &self.queue).await?.found;
         if self.all {
             let moved = move_oldest(backend, &before, command).await?;
-            return Ok(QueueChange::new(&self.queue, action, moved));
+            let mut answer = QueueChange::new(&self.queue, action, moved);
+            if action == REDRIVEN && moved < before.dead {
+                let skipped = count_skipped(backend, &self.queue)
+                    .await
+                    .map_err(|error| if moved > 0 { error.with_effect_done() } else { error })?;
+                answer.skipped = (skipped > 0).then_some(skipped);
+            }
+            return Ok(answer);
         }
         let size = match self.ids.len() {
             _ if backend.is_paged() => usize::MAX,
@@ -144,7 +155,8 @@ impl DeadLetters {
         let failed = u64::try_from(self.ids.len()).unwrap_or(u64::MAX).saturating_sub(moved);
         answer.failed = Some(failed);
         if failed > 0 {
-            answer.missing = Some(self.missing_ids_error(action, moved, &missed));
+            let error = self.missing_ids_error(action, moved, &missed);
+            answer.missing = Some(self.hint_at_renamed(backend, error).await);
         }
         Ok(answer)
     }
@@ -163,8 +175,13 @@ impl DeadLetters {
             return Err(Error::usage(format!("ids cannot be combined with {kind} or {error}")));
         }
         let mut ids = Vec::new();
+        let mut skipped = 0;
         let accept = |job: &JobView| {
-            ids.push(job.id.clone());
+            if action == REDRIVEN && job.id.is_renamed() {
+                skipped += 1;
+            } else {
+                ids.push(job.id.clone());
+            }
             true
         };
         let next = self.filter.scan(backend, &self.queue, self.skip, accept).await?;
@@ -177,11 +194,34 @@ impl DeadLetters {
                 send_move_command(backend, &self.queue, command(batch.to_vec(), BATCH), 0).await?;
         }
         let mut answer = QueueChange::new(&self.queue, action, moved);
+        answer.skipped = (skipped > 0).then_some(skipped);
         // The matching jobs were removed from the dead letters, so the positions of the remaining
         // ones have shifted down.
         let removed = u32::try_from(ids.len()).unwrap_or(u32::MAX);
         answer.next = next.map(|position| position.saturating_sub(removed));
         Ok(answer)
+    }
+
+    /// Replaces the hint of `error` if any of the oldest 1 000 dead letters was renamed from one of
+    /// the ids.
+    async fn hint_at_renamed(&self, backend: &dyn Backend, error: Error) -> Error {
+        let ids: BTreeSet<&str> = self.ids.iter().map(JobId::as_str).collect();
+        let mut renamed = Vec::new();
+        let look = |job: &JobView| {
+            if job.id.is_renamed() && ids.contains(job.id.original()) {
+                renamed.push(job.id.to_string());
+            }
+            renamed.len() < NAMED_MAX
+        };
+        // A failure to find a better hint must not hide the error.
+        let scanned = scan_jobs(backend, &self.queue, State::Dead, 0, false, look).await;
+        if scanned.is_err() || renamed.is_empty() {
+            return error;
+        }
+        error.hint(format!(
+            "a dead letter is renamed when a newer job takes its id; use the new id: {}",
+            renamed.join(", ")
+        ))
     }
 
     /// Returns the error for ids that were not dead letters. `missed` lists those ids if they are
@@ -212,6 +252,17 @@ impl DeadLetters {
     }
 }
 
+/// Counts the renamed dead letters that a redrive has skipped, which are now the oldest ones.
+async fn count_skipped(backend: &dyn Backend, queue: &Name) -> Result<u64> {
+    let mut count = 0;
+    let accept = |job: &JobView| {
+        count += u64::from(job.id.is_renamed());
+        job.id.is_renamed()
+    };
+    Filter::NONE.scan(backend, queue, 0, accept).await?;
+    Ok(count)
+}
+
 /// Moves the oldest dead letters, up to the number that existed in `before`.
 ///
 /// If the caller chose the request id, the commands must not depend on that number, or a retry
@@ -234,6 +285,13 @@ async fn move_oldest(backend: &dyn Backend, before: &Stats, command: MakeCommand
             send_move_command(backend, &before.queue, command(Vec::new(), max), number).await?;
         moved += some;
         if some == 0 || backend.is_paged() || is_chosen && some < u64::from(max) {
+            break;
+        }
+        // `before` also counts the dead letters that a redrive skips. Jobs that have died again must
+        // not be moved in their place.
+        if some < u64::from(max)
+            && count_skipped(backend, &before.queue).await? + moved >= before.dead
+        {
             break;
         }
         // On a retry, the stored replies count dead letters that were already moved, so use the

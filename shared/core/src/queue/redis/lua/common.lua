@@ -14,6 +14,7 @@
 --                since format 6, K: there if any dead letter may be deleted for memory; F: how many were; Ex: where in `x` the
 --                search for expired and dropped jobs continues;
 --                since format 7, Su: the receipt of the suspect that was leased last;
+--                Rx: the MEMBER of the renamed dead letter after which an unfinished redrive continues in `x`;
 --                N: the bytes of live jobs up to which follow-ups are accepted while memory is full
 --   b    HASH    id -> RECORD of every job that is ready, delayed or leased
 --   r0-9 LIST    ids that are ready, by priority; entries that `g` counts are passed over. The first one stands
@@ -21,6 +22,7 @@
 --   z    ZSET    MEMBER -> due ms: delayed; NEVER if it waits for its group
 --   l    ZSET    token8 id -> end of the lease ms
 --   w    HASH    id -> token8, the head of its record, consumer: leased. The fence.
+--   S    ZSET    MEMBER -> 0: a suspect that is in `z` because another one was leased. Since format 7
 --   e    ZSET    MEMBER -> end of life ms, of jobs with a ttl that are ready or delayed
 --   m    HASH    id -> MARKS of a job that was leased before and is ready, delayed or leased
 --   g    HASH    priority1 id -> entries of that list which stand for no job any more. They are all

@@ -106,6 +106,11 @@ parts.dead = function()
     return text, id
   end
 
+  local function is_renamed(letter)
+    local _, _, _, record = open_dead(letter)
+    return string.find(unpackb('>I1c0', record, HEAD_BYTES + 1), '~dead%-%d+$') ~= nil
+  end
+
   -- The field under which `window` remembers the receipt that ended the last lease of a renamed dead letter.
   local function last_receipt_field(id, token8, how)
     return token8 .. sub(id, 9) .. char(how)
@@ -151,6 +156,6 @@ parts.dead = function()
 
   return {
     trim = trim, trim_all = trim_all, bury = bury, unbury = unbury, is_past_window = is_past_window, rename = rename,
-    was_renamed_after = was_renamed_after
+    is_renamed = is_renamed, was_renamed_after = was_renamed_after
   }
 end

@@ -31,8 +31,38 @@ parts.set = is_rare and function()
     return chosen, fetch('HMGET', D, chosen), at + 2 + count, pack('>I4I4', places[#ids] or 0, left)
   end
 
+  -- Like `dead_letters` without ids, but skips renamed dead letters. There may be more of those than one call can
+  -- read, so `Rx` tells the next call where to continue.
+  local function oldest_not_renamed(at)
+    local cursor = call('HGET', C, 'Rx')
+    local rank = cursor and call('ZRANK', X, cursor)
+    local from = rank and rank + 1 or 0
+    local unread = call('ZCARD', X) - from
+    local wanted, most = tonumber(ARGV[at]), min(unread, MOVED_JOBS)
+    local ids, letters, read, skipped = {}, {}, 0, nil
+    while #ids < wanted and read < most do
+      local members, page = call('ZRANGE', X, from + read, from + min(read + wanted - #ids, most) - 1), {}
+      for n, member in ipairs(members) do page[n] = id_of(member) end
+      cut_to_fit(page, D, WORK_MAX - work, MOVED)
+      for n, letter in ipairs(fetch('HMGET', D, page)) do
+        if need('dead').is_renamed(letter) then
+          skipped = members[n]
+        else
+          ids[#ids + 1], letters[#letters + 1] = page[n], letter
+        end
+      end
+      read = read + #page
+      if #page < #members or work >= WORK_MAX then break end
+    end
+    local left = min(wanted - #ids, unread - read)
+    if left > 0 and skipped then call('HSET', C, 'Rx', skipped) end
+    if left == 0 and cursor then call('HDEL', C, 'Rx') end
+    return ids, letters, at + 2, pack('>I4I4', 0, left)
+  end
+
   local function redrive(at)
-    local ids, letters, after, rest = dead_letters(at)
+    local choose = tonumber(ARGV[at + 1]) == 0 and oldest_not_renamed or dead_letters
+    local ids, letters, after, rest = choose(at)
     local records = {}
     for n, id in ipairs(ids) do
       local _, _, marks, record = open_dead(letters[n])
@@ -80,7 +110,7 @@ parts.set = is_rare and function()
   local function purge(at)
     local count = call('HLEN', B)
     if extras then need('groups').purge() end
-    local keys = { B, L, W, Z, M, E, G }
+    local keys = { B, L, W, Z, M, E, G, base .. 'S' }
     for priority = 0, 9 do keys[#keys + 1] = base .. 'r' .. priority end
     call('UNLINK', unpack(keys))
     if extras then unlink('us') end
