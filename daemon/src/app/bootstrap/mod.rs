@@ -274,7 +274,6 @@ async fn build_role_service(
     counters: Arc<Counters>,
 ) -> Result<(RoleService, watch::Receiver<Leadership>), CannotStart> {
     let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid_config)?;
-    other_store::refuse_to_hide_jobs(&config, &*host.fs)?;
     other_store::warn_if_store_changed(&config, &*host.fs, &telemetry.recent);
     let (common, started) = start_role(config, telemetry, host, stop).await?;
     let Common { config, nodes, own_hello, forwarder, incarnation, raft_id } = common;

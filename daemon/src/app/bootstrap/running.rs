@@ -110,6 +110,10 @@ impl RunningNode {
         let host = Host { net: net.unwrap_or(host.net), ..host };
         let listening_since = Instant::now();
         let listener = listen(&config, &host.net, &telemetry.recent).await?;
+        // Check before any role starts, because a role on Raft creates its log at once.
+        for role in config.roles() {
+            super::other_store::refuse_to_hide_jobs(&role, &*host.fs)?;
+        }
         let shared = Shared::default();
         let starting = config.roles().into_iter().map(|role| {
             let telemetry = telemetry.for_role(role.role).clone();

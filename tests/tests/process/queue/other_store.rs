@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync_core::node::Role;
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, machines};
 
 const EXITS_WITHIN: Duration = Duration::from_secs(30);
 /// A line that every node's file has. The tests add settings before it.
@@ -47,6 +47,18 @@ async fn a_queue_node_changes_its_store_only_if_told_to() {
         wait_for_success(&cluster, &["queue", "list"]).await;
         cluster.dsctl(&["queue", "show", other]).await.expect(66);
     }
+}
+
+#[tokio::test]
+async fn a_refused_node_with_all_roles_creates_no_log() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let on_redis = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+    let mut cluster = machines::start(1, &on_redis).await;
+    wait_for_success(&cluster, &["queue", "push", "q", "x"]).await;
+    restart_with(&mut cluster, &on_redis, "");
+    assert_eq!(cluster.node(0).exit_code(EXITS_WITHIN).await, 78);
+    let data_dir = &cluster.node(0).data_dir;
+    assert!(data_dir.join("lock/log").exists() && !data_dir.join("cache/log").exists());
 }
 
 #[tokio::test]
