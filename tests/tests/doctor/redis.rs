@@ -5,6 +5,9 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use dsync_core::node::Role;
+use dsync_core::queue::Command;
+use dsync_tests::jobs::QueueTestClient;
+use dsync_tests::jobs::test_client::job;
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::redis_sets::{Sentinel, Shards, replica_of};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
@@ -67,6 +70,30 @@ async fn unsafe_redis_settings_and_full_memory_are_diagnosed() {
     assert_eq!(Diagnosis::run_command(&endpoints, &quiet).await.root_cause().0, "DS-REDIS-008");
     set_redis_config(&redis, "maxmemory", "0").await;
     Diagnosis::run_command(&endpoints, &healthy).await.expect_healthy();
+}
+
+#[tokio::test]
+async fn memory_that_waiting_jobs_have_reserved_is_diagnosed() {
+    let redis = Redis::start(durable_redis_plan()).await;
+    let mut cluster = prepare_nodes(redis.port());
+    start(&mut cluster).await;
+    let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
+    Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
+    set_redis_config(&redis, "maxmemory", "16mb").await;
+    let queue = QueueTestClient::new(cluster.client("producer"), "q");
+    let mut pushed = 0;
+    let refusal = loop {
+        let jobs = (pushed..pushed + 1_000).map(|id: u32| job(&id.to_string(), "x"));
+        match queue.try_execute(Command::push(jobs.collect()), Duration::ZERO, None).await {
+            Ok(_) => pushed += 1_000,
+            Err(fault) => break fault,
+        }
+    };
+    assert!(refusal.message.contains("waiting jobs have reserved the rest"), "{refusal}");
+    wait_for_fresh_observations().await;
+    let report =
+        Diagnosis::run_command(&cluster.endpoints(), &["doctor", "cluster", "redis"]).await;
+    assert_eq!(report.root_cause().0, "DS-REDIS-008");
 }
 
 #[tokio::test]

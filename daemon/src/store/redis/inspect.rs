@@ -28,6 +28,10 @@ use crate::telemetry::wall_ms;
 /// A key that is written to test whether Redis accepts writes. It expires after a second.
 const SCRATCH: &str = "dsync:doctor";
 
+/// The hash in which `reserve.lua` keeps the reservations of the queues. Its empty field has their
+/// sum. A Redis Cluster has no such sum.
+const RESERVED: &str = "dsync:reserved";
+
 /// Fields of `INFO` about the last writes to the disk.
 const DISK: [&str; 3] =
     ["aof_last_write_status", "aof_last_bgrewrite_status", "rdb_last_bgsave_status"];
@@ -107,6 +111,7 @@ async fn observe(
             inspect_cluster(&mut all, &mut observed).await?;
             return if writes { test_write(&mut all, &mut observed).await } else { Ok(()) };
         }
+        add_reserved_memory(&mut to, &mut observed).await;
         if writes { test_write(&mut to, &mut observed).await } else { Ok(()) }
     };
     if let Err(error) = asked.await {
@@ -262,6 +267,17 @@ async fn inspect_server(
         observed.clock_ahead_ms = Some(theirs.saturating_sub(mine));
     }
     Ok(())
+}
+
+/// Counts the memory that waiting jobs have reserved as used, as a push does.
+async fn add_reserved_memory(to: &mut MultiplexedConnection, observed: &mut RedisObservation) {
+    if observed.class != RedisClass::Ok || observed.limit.is_none_or(|limit| limit == 0) {
+        return;
+    }
+    // Ignore errors, because the other steps report a server that refuses commands.
+    let reserved: Option<u64> =
+        redis::cmd("HGET").arg(RESERVED).arg("").query_async(to).await.unwrap_or_default();
+    observed.used = observed.used.map(|used| used.saturating_add(reserved.unwrap_or(0)));
 }
 
 /// Examines all masters of a Redis Cluster. Reports the least safe values, because each master

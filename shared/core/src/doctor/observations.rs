@@ -158,7 +158,7 @@ pub struct RedisObservation {
     pub disk_fault: Option<String>,
     /// The server's `maxmemory-policy`.
     pub eviction: Option<String>,
-    /// Bytes in use.
+    /// Bytes in use, or reserved for the failures of waiting jobs.
     pub used: Option<u64>,
     /// Memory limit in bytes; 0: none.
     pub limit: Option<u64>,

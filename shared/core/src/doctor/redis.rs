@@ -234,7 +234,7 @@ fn check_memory(redis: &RedisObservation) -> RedisFinding {
         format!("the Redis at {} is almost out of memory", redis.address),
     )
     .with_fix(Fix::new(FixKind::InRedis, "raise maxmemory, or delete unneeded data"));
-    Some((check, format!("used_memory {used} of maxmemory {limit}: {percent} %")))
+    Some((check, format!("{used} bytes used or reserved, of maxmemory {limit}: {percent} %")))
 }
 
 fn check_disk(redis: &RedisObservation) -> RedisFinding {

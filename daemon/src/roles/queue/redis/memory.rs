@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::limits::memory::LargestUse;
+use dsync_core::limits::memory::{LargestUse, bytes_to_mib};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{BATCH_MAX, Budget, Query, QueryResult, QueueMemory};
@@ -90,6 +90,7 @@ impl RedisQueues {
         let (largest, may_use_reserve) =
             timeout_at(until - time_for_retry, trimming).await.ok()?.ok()?;
         let refusal = CausedFault { code: Code::LimitReached, retryable: false, ..refusal };
+        let refusal = self.explain_refusal_below_maxmemory(refusal);
         let refusal = match largest {
             Some(LargestUse { what, fix }) => {
                 refusal.detail(what).hint(format!("{fix}; or raise maxmemory"))
@@ -102,6 +103,23 @@ impl RedisQueues {
             push
         });
         Some(PushAgain { replacement, refusal })
+    }
+
+    /// Rewords the refusal of a push if Redis itself still accepts writes.
+    fn explain_refusal_below_maxmemory(&self, refusal: CausedFault) -> CausedFault {
+        // Close to the limit, the last measurement may just be outdated.
+        let memory = self.redis_memory().filter(|(used, budget)| *used < budget.0 / 10 * 9);
+        let (Some((used, Budget(limit))), Some(redis)) = (memory, refusal.redis()) else {
+            return refusal;
+        };
+        let message = format!(
+            "Redis at {} is out of memory (maxmemory) for new jobs: it uses {} of {} MiB, and \
+             waiting jobs have reserved the rest",
+            redis.server,
+            bytes_to_mib(used),
+            bytes_to_mib(limit)
+        );
+        CausedFault { message, ..refusal }
     }
 
     /// Ends the backoff of trimming, because a queue's new settings may let it delete dead letters.
