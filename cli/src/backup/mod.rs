@@ -2,6 +2,7 @@
 //! and the tokens in one file.
 
 mod archive;
+pub(crate) mod data_loss;
 mod dry_run;
 pub(crate) mod origin;
 mod queues;
@@ -12,7 +13,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dsync::api::{AdminReply, AdminRequest};
+use dsync::api::{AdminReply, AdminRequest, RestoreCheck};
 use dsync::backup::{HEADER_MAX, Header};
 use dsync_core::node::Role;
 use dsync_core::{Code, Effect};
@@ -156,6 +157,8 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
                 let store = fetch_cluster_id(ctx).await?;
                 let mut write_line = |line: &str| draft.write(line.as_bytes()).map_err(failed);
                 queues::save(&mut write_line, store, ctx).await?;
+                // Check afterwards, so that a loss during the export is found too.
+                data_loss::refuse_backup(ctx).await?;
                 draft.finish_part(Kind::Queues).map_err(failed)?;
             }
             RoleStorage::Redis => in_redis.push(role.as_str()),
@@ -206,7 +209,7 @@ pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
     }
     let (parts, queues) = verify_archive(&from, file)?;
     for part in &parts {
-        check_destination(&from, file, *part, ctx).await?;
+        check_destination(&from, file, *part, &queues, ctx).await?;
     }
     let names: Vec<&str> = parts.iter().map(|part| part.kind.as_str()).collect();
     let question = format!(
@@ -255,14 +258,28 @@ fn verify_archive(from: &File, file: &Path) -> Result<(Vec<Part>, SavedQueues)> 
 }
 
 /// Fails if the cluster cannot take this part, before any part is restored.
-async fn check_destination(from: &File, file: &Path, part: Part, ctx: &Ctx) -> Result<()> {
+async fn check_destination(
+    from: &File,
+    file: &Path,
+    part: Part,
+    queues: &SavedQueues,
+    ctx: &Ctx,
+) -> Result<()> {
     match part.kind {
         Kind::State(role) => {
             let route = find_required_raft_route(role, ctx).await?;
             snapshot::check_space_for_snapshot(from, file, part.range(), role, &route, ctx).await
         }
         Kind::Queues => match find_role_storage(Role::Queue, ctx).await? {
-            RoleStorage::Raft(_) | RoleStorage::Redis => Ok(()),
+            RoleStorage::Raft(route) => {
+                let check = RestoreCheck {
+                    bytes: part.size,
+                    end: Vec::new(),
+                    import_memory: queues.memory_on_raft(),
+                };
+                snapshot::check_restore(check, Role::Queue, &route, ctx).await
+            }
+            RoleStorage::Redis => Ok(()),
             RoleStorage::Nowhere => Err(wrong_role_error(Role::Queue, "are missing")),
         },
         Kind::Tokens => Ok(()),
@@ -311,6 +328,7 @@ async fn restore_part(
     }
     if kind == Kind::Queues {
         let count = queues.restore(from, file, ctx).await?;
+        data_loss::clear(ctx).await?;
         return Ok((Some(count), Restored { role: Role::Queue, count }.to_string()));
     }
     tokens::restore(&io::read_to_string(from.take(size)).map_err(failed)?, ctx).await

@@ -2,6 +2,7 @@
 //!
 //! This part of a backup starts with a line that names the store. The export of each queue follows.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Take};
 use std::ops::Range;
@@ -20,7 +21,7 @@ use serde_json::json;
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::input::bad_data_error;
-use crate::queue::export::format::Line;
+use crate::queue::export::format::{Head, Line};
 use crate::queue::export::source::Source;
 use crate::queue::import;
 use crate::raft::snapshot::file_error;
@@ -30,7 +31,7 @@ const FIRST_LINE_MAX: u64 = 1_024;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct FirstLine {
-    /// The id of the Redis store, which is new after Redis has lost its data.
+    /// The id of the Redis store.
     store: Option<u64>,
 }
 
@@ -38,7 +39,7 @@ struct FirstLine {
 #[derive(Debug)]
 struct SavedQueue {
     name: Name,
-    is_paused: bool,
+    head: Head,
     schedules: Vec<(JobId, NewSchedule)>,
     /// The position of the export in the backup.
     range: Range<u64>,
@@ -49,6 +50,8 @@ struct SavedQueue {
 pub(super) struct SavedQueues {
     queues: Vec<SavedQueue>,
     jobs: u64,
+    /// The bytes that the jobs count against the memory limit of nodes on Raft.
+    memory: u64,
 }
 
 async fn list_queues(ctx: &Ctx) -> Result<Vec<Stats>> {
@@ -77,7 +80,7 @@ pub(super) async fn save(
 ) -> Result<()> {
     write_line(&format!("{}\n", json!(FirstLine { store: store.map(|id| id.0) })))?;
     for stats in list_queues(ctx).await? {
-        Source::new(ctx, &stats, write_line).write_export(None).await?;
+        Source::new(ctx, &stats, write_line).with_fences().write_export(None).await?;
     }
     Ok(())
 }
@@ -127,8 +130,7 @@ impl SavedQueues {
         if let Some(Line::Export(head)) = metadata {
             import::check_version(&head)?;
             let name = Name::parse("queue", &head.queue)?;
-            let is_paused = head.paused.is_some();
-            self.queues.push(SavedQueue { name, is_paused, schedules: Vec::new(), range });
+            self.queues.push(SavedQueue { name, head, schedules: Vec::new(), range });
             return Ok(());
         }
         let Some(queue) = self.queues.last_mut() else {
@@ -138,10 +140,14 @@ impl SavedQueues {
         if let Some(Line::Schedule(schedule)) = metadata {
             queue.schedules.push(schedule.parse_schedule().map_err(bad_data_error)?);
         } else if metadata.is_none() {
-            read_job(line, &blank_job(), 0)?;
+            self.memory += read_job(line, &blank_job(), 0)?.into_memory_charge();
             self.jobs += 1;
         }
         Ok(())
+    }
+
+    pub(super) const fn memory_on_raft(&self) -> u64 {
+        self.memory
     }
 
     /// Replaces all queues of the cluster, and returns the number of restored jobs.
@@ -162,10 +168,7 @@ impl SavedQueues {
     }
 
     async fn replace(&self, current: &[Stats], from: &File, file: &Path, ctx: &Ctx) -> Result<()> {
-        // Delete all queues first, because any of them may hold the memory that the backup needs.
-        for stats in current {
-            import::send_command(ctx, &stats.queue, Command::Delete).await?;
-        }
+        self.delete_and_prepare(current, ctx).await?;
         // A Redis that the jobs have filled refuses new schedules, but lets existing ones change.
         // They start paused, so that no run gets ahead of the jobs in the backup.
         for queue in &self.queues {
@@ -177,7 +180,30 @@ impl SavedQueues {
         for queue in &self.queues {
             let export =
                 open_range(from, &queue.range).map_err(|error| file_error("read", file, &error))?;
-            import::restore_queue(ctx, &queue.name, Box::new(export), queue.is_paused).await?;
+            let is_paused = queue.head.paused.is_some();
+            import::restore_queue(ctx, &queue.name, Box::new(export), is_paused).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes all current queues, because any of them may hold the memory that the backup needs.
+    /// Each saved queue is recreated at once, or a push would create it without its pause and limits.
+    async fn delete_and_prepare(&self, current: &[Stats], ctx: &Ctx) -> Result<()> {
+        let mut unprepared: BTreeMap<&Name, &Head> =
+            self.queues.iter().map(|queue| (&queue.name, &queue.head)).collect();
+        for Stats { queue, .. } in current {
+            import::send_command(ctx, queue, Command::Delete).await?;
+            let Some(head) = unprepared.remove(queue) else { continue };
+            match import::prepare_queue(ctx, queue, head).await {
+                // A queue that is not deleted yet may fill the memory, so try again below.
+                Err(failure) if failure.fault.code == Code::LimitReached => {
+                    unprepared.insert(queue, head);
+                }
+                prepared => prepared?,
+            }
+        }
+        for (queue, head) in unprepared {
+            import::prepare_queue(ctx, queue, head).await?;
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use dsync_ops::parse;
 use dsync_ops::queue::service::get;
 use serde_json::json;
 
+use crate::backup::data_loss;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::{self, View};
@@ -87,6 +88,10 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
         copied = Source::new(ctx, &stats, &mut write).write_export(cluster) => copied,
         signal = signals.next_ending() => Err(interrupted_error(signal).on_stderr()),
     };
+    let copied = match (copied, &file) {
+        (Ok(copied), Some(file)) => confirm_after_data_loss(file, ctx).await.map(|()| copied),
+        (copied, _) => copied,
+    };
     let copied = copied.and_then(|copied| match &file {
         Some(file) if copied.counts.jobs == 0 && has_jobs_of_unknown_origin(file) => {
             let question = format!(
@@ -152,6 +157,15 @@ fn confirm_replacement(file: &Path, queue: &Name, cluster: Option<&str>, ctx: &C
         Some(_) => return Ok(()),
     };
     output::confirm(&format!("{} {what}. Replace it?", file.display()), ctx.settings.yes)
+}
+
+/// Asks for confirmation before a file is replaced that may have the only copy of lost jobs.
+async fn confirm_after_data_loss(file: &Path, ctx: &Ctx) -> Result<()> {
+    if ctx.settings.yes || !output::has_contents(file) {
+        return Ok(());
+    }
+    let Some(loss) = data_loss::find(ctx).await? else { return Ok(()) };
+    output::confirm(&format!("{loss}. {} may have the lost jobs. Replace it?", file.display()), false)
 }
 
 /// Returns whether a file is an export with jobs that does not name its cluster, as one from stdout.

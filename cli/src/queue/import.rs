@@ -5,13 +5,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{Command, JobChange, JobId, Limits, SettingsChange};
+use dsync_core::queue::{
+    BATCH_MAX, Command, Fence, JobChange, JobId, Limits, NewJob, SettingsChange,
+};
 use dsync_core::schedule::{NewSchedule, ScheduleChange};
 use dsync_ops::queue::service::{CommandReply, execute_with_options};
-use dsync_ops::queue::{JobFields, cron};
+use dsync_ops::queue::{JobFields, blank_job, cron};
 use dsync_ops::{Call, parse};
 
-use super::export::format::{Head, Line, ScheduleLine, VERSION};
+use super::export::format::{FenceFields, Head, Line, ScheduleLine, VERSION};
 use super::line_reader::open_lines;
 use super::lines::{OtherLines, push_lines, restore_lines};
 use crate::ctx::{Ctx, random_id};
@@ -60,15 +62,43 @@ impl Execute for Import {
     }
 }
 
-/// Recreates a deleted queue from its export in a backup. `is_paused` is whether it was paused then.
+/// Recreates a deleted queue from the header of its export in a backup, and leaves it paused.
+pub(crate) async fn prepare_queue(ctx: &Ctx, queue: &Name, head: &Head) -> Result<()> {
+    // Workers would otherwise take jobs before those that are ahead of them have arrived.
+    send_command(ctx, queue, Command::Pause { reason: RESTORING.to_owned() }).await?.set()?;
+    restore_fences(ctx, queue, &head.fences).await?;
+    MetadataImporter::new(ctx, queue).apply_header(head.clone()).await
+}
+
+/// Only a push sets a fence, and it does so even if its job is a duplicate. So this pushes one
+/// placeholder job with each token, and then cancels it. The queue must be paused.
+async fn restore_fences(ctx: &Ctx, queue: &Name, fences: &[FenceFields]) -> Result<()> {
+    if fences.is_empty() {
+        return Ok(());
+    }
+    let id = JobId::parse(&format!("restore-{:x}", random_id()))?;
+    let placeholder = |FenceFields { name, token }: &FenceFields| NewJob {
+        id: id.clone(),
+        fence: Some(Fence { name: name.clone(), token: *token }),
+        ..blank_job()
+    };
+    for batch in fences.chunks(BATCH_MAX) {
+        // A stale token is no error: a producer has already sent a larger one.
+        let push = Command::restoring_push(batch.iter().map(placeholder).collect());
+        send_command(ctx, queue, push).await?;
+    }
+    send_command(ctx, queue, Command::ChangeJob { id, change: JobChange::Cancel }).await?;
+    Ok(())
+}
+
+/// Fills a [prepared](prepare_queue) queue from its export in a backup. `is_paused` is whether it was
+/// paused then.
 pub(crate) async fn restore_queue(
     ctx: &Ctx,
     queue: &Name,
     from: Box<dyn Read + Send>,
     is_paused: bool,
 ) -> Result<()> {
-    // Workers would otherwise take jobs before those that are ahead of them have arrived.
-    send_command(ctx, queue, Command::Pause { reason: RESTORING.to_owned() }).await?.set()?;
     restore_lines(ctx, queue, from, &mut MetadataImporter::new(ctx, queue)).await?;
     if !is_paused {
         send_command(ctx, queue, Command::Resume).await?.set()?;

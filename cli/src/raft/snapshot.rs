@@ -265,9 +265,18 @@ pub(crate) async fn check_space_for_snapshot(
     let mut end = vec![0; usize::try_from(length).unwrap_or(0)];
     from.read_exact_at(&mut end, range.end - length)
         .map_err(|error| file_error("read", file, &error))?;
+    check_restore(RestoreCheck { bytes, end, import_memory: 0 }, role, route, ctx).await
+}
+
+/// Fails if the nodes have no room for the backup that `check` describes.
+pub(crate) async fn check_restore(
+    check: RestoreCheck,
+    role: Role,
+    route: &NodeRoute,
+    ctx: &Ctx,
+) -> Result<()> {
     ctx.renew_time();
-    let request = AdminRequest::CheckRestore(RestoreCheck { bytes, end });
-    ctx.admin_at(route, request).await.map(drop).map_err(|error| {
+    ctx.admin_at(route, AdminRequest::CheckRestore(check)).await.map(drop).map_err(|error| {
         let mut failure = Failure::from(error);
         let why = &failure.fault.message;
         failure.fault.message = format!("{why} ({role} nodes); nothing was restored");

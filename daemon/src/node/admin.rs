@@ -147,6 +147,22 @@ impl RoleService {
         ))
     }
 
+    async fn check_data_loss(&self) -> Result<AdminReply, CausedFault> {
+        if let Some(link) = self.parts.storage.redis()
+            && let Some(loss) = link.find_data_loss().await?
+        {
+            return Err(CausedFault::new(Code::Conflict, loss.message));
+        }
+        Ok(AdminReply::Done("intact".to_owned()))
+    }
+
+    async fn clear_data_loss(&self) -> Result<AdminReply, CausedFault> {
+        if let Some(link) = self.parts.storage.redis() {
+            link.clear_data_loss().await?;
+        }
+        Ok(AdminReply::Done("cleared".to_owned()))
+    }
+
     async fn replace_voter(&self, node: String) -> Result<String, CausedFault> {
         let raft = self.parts.storage.require_raft()?;
         // Run discovery again, because the node's last hello may predate the loss of its data.
@@ -228,6 +244,8 @@ impl RoleService {
             AdminRequest::CheckRestore(backup) => {
                 raft()?.check_restore(&backup).map(|()| AdminReply::Done("fits".to_owned()))
             }
+            AdminRequest::CheckDataLoss => Box::pin(self.check_data_loss()).await,
+            AdminRequest::ClearDataLoss => Box::pin(self.clear_data_loss()).await,
             AdminRequest::DialCheck { address } => {
                 let address = self.address_of_target(&address)?;
                 Ok(AdminReply::Dial(self.dial_check(&address).await))

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use dsync::api::{AdminReply, RestoreCheck};
 use dsync::backup::{FORMAT, HEADER_MAX, Header};
 use dsync_core::Code;
+use dsync_core::limits::memory::{Usage, bytes_to_mib};
 use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
@@ -225,6 +226,9 @@ impl Transfers {
 /// `LimitReached`.
 pub(super) fn check_restore(engine: &Core, backup: &RestoreCheck) -> Result<(), CausedFault> {
     engine.check_disks_for_restore(backup.bytes)?;
+    if backup.import_memory > 0 {
+        return check_memory_for_import(engine.memory(), backup.import_memory);
+    }
     let before_checksum = backup.end.split_last_chunk::<8>().map(|(rest, _)| rest);
     let end = before_checksum.and_then(<[u8]>::last_chunk).copied();
     // A file without a memory trailer may be truncated. Assume only its own size here, so that the
@@ -232,6 +236,22 @@ pub(super) fn check_restore(engine: &Core, backup: &RestoreCheck) -> Result<(), 
     let needed = memory_needed_for(end, 0).max(backup.bytes);
     let source = source_limit(before_checksum.and_then(<[u8]>::last_chunk).copied());
     engine.check_memory_for_restore(engine.memory().charge_for_backup(needed, source))
+}
+
+/// Fails unless empty queues accept `bytes` of jobs. A restore pushes them as follow-ups, which may
+/// use the margin.
+fn check_memory_for_import(usage: Usage, bytes: u64) -> Result<(), CausedFault> {
+    if (Usage { used: 0, ..usage }).fits_limit_plus_margin(bytes) {
+        return Ok(());
+    }
+    let text = format!(
+        "the nodes do not have enough memory for this restore: the backup needs at least {} MiB, \
+         and their limit is {} MiB",
+        bytes_to_mib(bytes),
+        bytes_to_mib(usage.limit)
+    );
+    Err(CausedFault::new(Code::LimitReached, text)
+        .hint("give the nodes more memory (MAX_MEMORY_BYTES)"))
 }
 
 /// Ensures that `bytes` fit in memory alongside the current state, trimming that state's history if

@@ -171,6 +171,13 @@ pub enum AdminRequest {
     /// Checks that there is room to restore a backup, and changes nothing. Forwarded to the leader.
     #[doc(hidden)]
     CheckRestore(RestoreCheck),
+    /// Fails with `Conflict` if the node's Redis has lost its data. Unlike `Report`, it also finds a
+    /// loss since the node's last periodic check.
+    #[doc(hidden)]
+    CheckDataLoss,
+    /// Tells the nodes that share this node's Redis that a backup has replaced its lost data.
+    #[doc(hidden)]
+    ClearDataLoss,
 }
 
 /// Replies of the admin service.
@@ -186,8 +193,8 @@ pub enum AdminReply {
     Raft(Box<RaftStatus>),
     /// Reply to `RaftProbe`.
     Probe(Probe),
-    /// Reply to `RaftTransfer`, `RaftReplace`, `CheckRestore`, `Init`, `Found` and `Accept`, and to
-    /// every `SnapshotWrite` but the last.
+    /// Reply to `RaftTransfer`, `RaftReplace`, `CheckRestore`, `CheckDataLoss`, `ClearDataLoss`,
+    /// `Init`, `Found` and `Accept`, and to every `SnapshotWrite` but the last.
     Done(String),
     /// Reply to `SnapshotRead`.
     Snapshot {

@@ -347,7 +347,9 @@ pub(super) fn all_admin_requests() -> Vec<AdminRequest> {
         AdminRequest::Found(RoleRequest { role: Role::Queue }),
         AdminRequest::Accept(RoleRequest { role: Role::Cache }),
         AdminRequest::Tokens(TokenChange { list: "l".into() }),
-        AdminRequest::CheckRestore(RestoreCheck { bytes: 1, end: vec![2] }),
+        AdminRequest::CheckRestore(RestoreCheck { bytes: 1, end: vec![2], import_memory: 0 }),
+        AdminRequest::CheckDataLoss,
+        AdminRequest::ClearDataLoss,
     ]
 }
 
@@ -358,7 +360,8 @@ fn admin_requests() {
         &samples,
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
             SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade
-            Members Report ClientProbe Init Found Accept Tokens CheckRestore)
+            Members Report ClientProbe Init Found Accept Tokens CheckRestore
+            CheckDataLoss ClearDataLoss)
     ));
 }
 

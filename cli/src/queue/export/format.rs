@@ -3,6 +3,7 @@
 //! The first line is a [`Head`], then come jobs, moves and schedules, and the last line is an [`End`]. A
 //! job has the fields that `queue push --jsonl` reads. Each other line is an object with one field.
 
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, GROUP_HEADER, IfExists, JobId, Limits, NewJob, Overflow, Rate, Settings, SqsSettings,
     Standing, TIMEOUT_HEADER,
@@ -48,7 +49,7 @@ impl Line {
 
 /// The first line of an export, with the queue's configuration. Settings that were never set are
 /// `None`.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub(crate) version: u32,
     pub(crate) queue: String,
@@ -63,10 +64,20 @@ pub(crate) struct Head {
     pub(crate) warn_after_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) deletes_dead_letters: bool,
+    /// The fences, only in a backup. An export may move to a cluster whose locks have other tokens.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) fences: Vec<FenceFields>,
 }
 
 // The file format has its own types, because the field names of the core types are not stable.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct FenceFields {
+    pub(crate) name: Option<Name>,
+    pub(crate) token: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LimitFields {
     max_jobs: u64,
@@ -93,7 +104,7 @@ impl From<LimitFields> for Limits {
     }
 }
 
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SettingFields {
     lease_ms: Option<u64>,

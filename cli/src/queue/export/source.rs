@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::{Census, Exported, FETCH_MAX, Order};
 use dsync_core::queue::{
-    IfExists, JobDetails, JobId, Limits, NewJob, Query, QueryResult, Stats, Totals,
+    IfExists, JobDetails, JobId, Limits, NewJob, Query, QueryResult, QueueDetails, Stats, Totals,
 };
 use dsync_ops::queue::cron;
 use dsync_ops::queue::service::{fetch_details, fetch_report, find, query};
 
-use super::format::{self, End, Head, Line, ScheduleLine, VERSION};
+use super::format::{self, End, FenceFields, Head, Line, ScheduleLine, VERSION};
 use crate::ctx::Ctx;
 use crate::error::Result;
 
@@ -29,6 +29,8 @@ pub(crate) struct Source<'a> {
     before: &'a Stats,
     write_line: &'a mut dyn FnMut(&str) -> Result<()>,
     copied: Copied,
+    /// Whether the header includes the queue's fences.
+    has_fences: bool,
     /// Whether the queue has a group limit.
     is_limited: bool,
     /// The store's time when the first jobs were fetched.
@@ -51,6 +53,7 @@ impl<'a> Source<'a> {
             before,
             write_line,
             copied: Copied::default(),
+            has_fences: false,
             is_limited: false,
             begun_ms: None,
             numbers: Vec::new(),
@@ -58,11 +61,19 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// Includes the queue's fences, as a backup does.
+    pub(crate) fn with_fences(self) -> Self {
+        Self { has_fences: true, ..self }
+    }
+
     /// Writes the whole export: the header, the jobs, the schedules and the end line.
     pub(crate) async fn write_export(mut self, cluster: Option<String>) -> Result<Copied> {
         let Self { ctx, queue, before, .. } = self;
         ctx.renew_time();
-        let settings = fetch_details(ctx, queue).await?.and_then(|details| details.settings);
+        let QueueDetails { settings, fences, .. } =
+            fetch_details(ctx, queue).await?.unwrap_or_default();
+        let fences = if self.has_fences { fences } else { Vec::new() };
+        let fences = fences.into_iter().map(|it| FenceFields { name: it.name, token: it.token });
         let report = fetch_report(ctx, queue, None).await?;
         let head = Head {
             version: VERSION,
@@ -73,6 +84,7 @@ impl<'a> Source<'a> {
             settings: settings.map(Into::into),
             warn_after_ms: report.as_ref().and_then(|it| it.warn_after_ms),
             deletes_dead_letters: report.is_some_and(|it| it.memory.deletes_dead_letters),
+            fences: fences.collect(),
         };
         (self.write_line)(&Line::Export(head).json_line())?;
         self.is_limited = settings.is_some_and(|settings| settings.max_per_group > 0);

@@ -140,6 +140,7 @@ pub(super) const fn admin_request_scope(request: &AdminRequest) -> NameScope<'_>
         | AdminRequest::Directory
         | AdminRequest::RaftStatus
         | AdminRequest::Report
+        | AdminRequest::CheckDataLoss
         | AdminRequest::Members(MemberRequest::Show)
         | AdminRequest::Formats => NameScope::Nothing,
         AdminRequest::Logs { .. }
@@ -149,6 +150,7 @@ pub(super) const fn admin_request_scope(request: &AdminRequest) -> NameScope<'_>
         | AdminRequest::SnapshotRead { .. }
         | AdminRequest::SnapshotWrite { .. }
         | AdminRequest::CheckRestore(_)
+        | AdminRequest::ClearDataLoss
         | AdminRequest::RaftProbe
         | AdminRequest::RaftTransfer { .. }
         | AdminRequest::RaftReplace { .. }

@@ -6,6 +6,7 @@
 //! | `dsync:store` | string | the id of the store, by which nodes and clients identify it |
 //! | `dsync:created` | string | the run id of the server when the store id was generated |
 //! | `dsync:lost` | set | the run ids of the servers that were found without their data |
+//! | `dsync:emptied` | set | what `dsync:lost` held when the queues were last restored |
 //! | `dsync:{pNNN}:mark` | string | only in a Redis Cluster: exists in each partition of the queues, so that each server with jobs has some |
 //! | `dsync:marked:{dsync:store}` | string | all marks were written; it is on the server that has the store id |
 
@@ -24,6 +25,7 @@ use super::server::Server;
 const STORE: &str = "dsync:store";
 const CREATED: &str = "dsync:created";
 const LOST: &str = "dsync:lost";
+const EMPTIED: &str = "dsync:emptied";
 const MARKED: &str = "dsync:marked:{dsync:store}";
 /// Number of periodic checks needed to read every data-loss marker key once. Each check reads
 /// markers from all over the cluster, so that it usually covers every server.
@@ -166,4 +168,21 @@ pub(super) async fn lost_run_ids(
 ) -> RedisResult<BTreeSet<String>> {
     let mut members = redis::cmd("SMEMBERS");
     members.arg(LOST).query_async(connection).await
+}
+
+/// Ends the report of the recorded losses, of which there must be at least one.
+pub(super) async fn clear_losses(connection: &mut RedisConnection) -> RedisResult<()> {
+    // The cache must still know of the loss, or it could reuse versions. It does not run on a Redis
+    // Cluster, where the two keys have different slots. A full Redis accepts both commands.
+    if matches!(connection, RedisConnection::Cluster(_)) {
+        redis::cmd("DEL").arg(LOST).exec_async(connection).await
+    } else {
+        redis::cmd("RENAME").arg(LOST).arg(EMPTIED).exec_async(connection).await
+    }
+}
+
+/// Returns whether the store has ever lost its data, even if a backup was restored since.
+pub(super) async fn has_ever_lost_data(connection: &mut RedisConnection) -> RedisResult<bool> {
+    Ok(!lost_run_ids(connection).await?.is_empty()
+        || redis::cmd("EXISTS").arg(EMPTIED).query_async::<bool>(connection).await?)
 }

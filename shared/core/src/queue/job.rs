@@ -172,6 +172,17 @@ impl Job {
     }
 }
 
+impl NewJob {
+    /// Returns about how many bytes this job counts against the memory limit of nodes on Raft. Its
+    /// errors are left out, because nodes share and trim them.
+    #[doc(hidden)]
+    pub fn into_memory_charge(self) -> u64 {
+        let extra = Extra::from_options(&self);
+        // The charge does not depend on the state.
+        Job::new(self, 0, JobState::Waiting, extra).charge()
+    }
+}
+
 impl Extra {
     pub(super) fn memory(&self) -> u64 {
         let group = self.group.as_ref().map_or(0, |name| name.as_str().len());

@@ -135,6 +135,8 @@ impl ServiceRequest for AdminRequest {
                 ..spec("raft snapshot restore", Admin, NotIdempotent)
             },
             Self::CheckRestore(_) => spec("raft snapshot check", Admin, ReadOnly).unaudited(),
+            Self::CheckDataLoss => read_only_spec("data loss check", Kind::Admin),
+            Self::ClearDataLoss => spec("restore", Admin, Idempotent),
             Self::FinishUpgrade => spec("cluster upgrade --finish", Admin, Idempotent).slow(),
             Self::Init | Self::Found(_) => spec("cluster init", Admin, NotIdempotent),
             Self::Accept(_) => spec("cluster accept", Admin, Idempotent).slow(),

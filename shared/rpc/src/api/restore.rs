@@ -10,6 +10,10 @@ pub struct RestoreCheck {
     /// The last bytes of the backup, up to [`Self::END_BYTES`]. They record how much memory the
     /// restored state needs.
     pub end: Vec<u8>,
+    /// The memory that the jobs of a backup from Redis need, or 0 for a snapshot. Such jobs are
+    /// pushed after all queues were deleted.
+    #[record(tag = 1, since = 7)]
+    pub import_memory: u64,
 }
 
 impl RestoreCheck {

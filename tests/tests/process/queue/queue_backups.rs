@@ -175,3 +175,86 @@ async fn an_equal_node_restores_a_backlog_that_has_outgrown_the_limit() {
         Cluster::start_plan(Plan { lines: smaller.to_owned(), ..small_queue_plan(1) }).await;
     assert_eq!(restore(&equal, &file).await, count);
 }
+
+#[tokio::test]
+async fn a_flushed_redis_displaces_no_backup_or_export_until_it_is_restored() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let cluster = start_on_redis(&redis).await;
+    run_queue(&cluster, "push q x --id saved").await.ok();
+    let file = back_up(&cluster).await;
+    let exported = file_path(&cluster, "q.jsonl");
+    cluster.dsctl(&["queue", "export", "q", &exported]).await.expect(0);
+    let contents = || [&file, &exported].map(|path| fs::read(path).unwrap());
+    let before = contents();
+
+    redis::cmd("FLUSHALL").exec(&mut redis.connection()).unwrap();
+    let assert_refused = async |command: &[&str]| {
+        let run = cluster.dsctl(command).await;
+        assert!(run.code != 0 && run.stderr.contains("has lost all its data"), "{run}");
+    };
+    assert_refused(&["backup", &file, "--yes"]).await;
+    assert_refused(&["backup", &file_path(&cluster, "new.backup")]).await;
+    run_queue(&cluster, "push q x --id later").await.ok();
+    assert_refused(&["queue", "export", "q", &exported]).await;
+    assert_eq!(contents(), before);
+
+    assert_eq!(restore(&cluster, &file).await, 1);
+    let is_marked = redis::cmd("EXISTS").arg("dsync:lost").query::<bool>(&mut redis.connection());
+    assert!(!is_marked.unwrap());
+    back_up(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_backup_with_redis_restores_the_fences() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let on_redis = start_on_redis(&redis).await;
+    run_queue(&on_redis, "push q x --fence 100").await.ok();
+    run_queue(&on_redis, "push q x --fence 7 --fence-name other").await.ok();
+    let file = back_up(&on_redis).await;
+    for cluster in [&on_redis, &start_on_raft().await] {
+        assert_eq!(restore(cluster, &file).await, 2);
+        assert_ne!(run_queue(cluster, "push q y --fence 99").await.code, 0);
+        assert_ne!(run_queue(cluster, "push q y --fence 6 --fence-name other").await.code, 0);
+        run_queue(cluster, "push q y --fence 7 --fence-name other").await.ok();
+        assert_eq!(QueueTestClient::new(cluster.client("user"), "q").counts().await, [3, 0, 0, 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_queue_keeps_its_pause_while_earlier_queues_are_restored() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let cluster = start_on_redis(&redis).await;
+    let first = QueueTestClient::new(cluster.client("user"), "a");
+    for thousand in 0..20 {
+        first.create((0..1_000).map(|at| job(&format!("{thousand}-{at}"), "x"))).await;
+    }
+    run_queue(&cluster, "push z x").await.ok();
+    run_queue(&cluster, "pause z").await.ok();
+    let file = back_up(&cluster).await;
+    run_queue(&cluster, "delete a --confirm a").await.ok();
+
+    let mut restoring = dsctl::command(&cluster.endpoints(), &["restore", &file, "--yes"]);
+    let mut restoring = restoring.stdout(Stdio::null()).spawn().unwrap();
+    while first.try_stats().await.is_none_or(|stats| stats.ready == 0)
+        && restoring.try_wait().unwrap().is_none()
+    {}
+    let last = first.at("z").try_stats().await;
+    assert!(restoring.wait().unwrap().success());
+    assert!(last.is_some_and(|stats| stats.paused.is_some()));
+}
+
+#[tokio::test]
+async fn a_backup_from_redis_that_does_not_fit_on_raft_deletes_nothing() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let on_redis = start_on_redis(&redis).await;
+    let large = QueueTestClient::new(on_redis.client("user"), "large");
+    for id in 0..250 {
+        large.create([job(&id.to_string(), vec![b'x'; 100_000])]).await;
+    }
+    let file = back_up(&on_redis).await;
+    let small = Cluster::start_plan(small_queue_plan(1)).await;
+    run_queue(&small, "push kept x").await.ok();
+    let run = small.dsctl(&["restore", &file, "--yes"]).await;
+    assert!(run.code != 0 && run.stderr.contains("nothing was restored"), "{run}");
+    assert_eq!(QueueTestClient::new(small.client("user"), "kept").counts().await, [1, 0, 0, 0]);
+}

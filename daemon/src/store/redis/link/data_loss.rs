@@ -189,6 +189,35 @@ impl RedisLink {
         self.shared.losses.lock().values().cloned().collect()
     }
 
+    /// Checks for a loss of data now, and returns its error.
+    ///
+    /// # Errors
+    /// `Unavailable`: Redis does not answer, or is a different store now.
+    pub async fn find_data_loss(&self) -> Result<Option<CausedFault>, CausedFault> {
+        // This records a loss that no periodic check has found yet.
+        self.was_emptied().await?;
+        let up = self.current_connection()?;
+        let server = up.server.lock().clone();
+        self.check_for_data_loss(&up, &server, 0).await;
+        Ok(self.data_loss_faults().into_iter().next())
+    }
+
+    /// Ends the report of a loss of data. The other nodes follow at their next periodic check.
+    ///
+    /// # Errors
+    /// `Unavailable`: Redis does not answer, or is a different store now.
+    pub async fn clear_data_loss(&self) -> Result<(), CausedFault> {
+        self.find_data_loss().await?;
+        let up = self.current_connection()?;
+        let mut wire = up.checked.wire.clone();
+        let failed = |error| classify(&up.checked.address, &error).fault;
+        if !losses::lost_run_ids(&mut wire).await.map_err(failed)?.is_empty() {
+            losses::clear_losses(&mut wire).await.map_err(failed)?;
+        }
+        self.shared.losses.lock().clear();
+        Ok(())
+    }
+
     /// Returns whether the nodes know that this store has lost earlier data.
     ///
     /// # Errors
@@ -201,7 +230,7 @@ impl RedisLink {
             let number =
                 losses::get_or_create_store_id(&mut wire, Some(up.checked.store), up.checked.store)
                     .await?;
-            redis::RedisResult::Ok((number, !losses::lost_run_ids(&mut wire).await?.is_empty()))
+            redis::RedisResult::Ok((number, losses::has_ever_lost_data(&mut wire).await?))
         };
         let (number, lost) =
             asked.await.map_err(|error| classify(&up.checked.address, &error).fault)?;

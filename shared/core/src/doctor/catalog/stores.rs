@@ -62,7 +62,8 @@ pub(super) const CHECKS: &[Entry] = &[
         Redis,
         26,
         "Redis has free memory",
-        "At maxmemory, Redis refuses writes. Raise maxmemory, or remove unneeded data: see `dsctl \
+        "At maxmemory, Redis refuses writes. Pushes are refused earlier, because waiting jobs \
+         reserve memory for their failures. Raise maxmemory, or remove unneeded data: see `dsctl \
          queue stats` and `dsctl cache stats`.",
     ),
     define_check(
@@ -127,8 +128,8 @@ pub(super) const CHECKS: &[Entry] = &[
         29,
         "Redis has its data",
         "A node found that all its data in Redis is gone: the server was emptied, started \
-         without its files, or is a different server. Restore a backup. The finding clears when \
-         that server is restarted.",
+         without its files, or is a different server. Restore a backup; until then, `dsctl \
+         backup` fails. The finding clears after a restore, or when that server is restarted.",
     ),
     define_check(
         "DS-REDIS-017",
