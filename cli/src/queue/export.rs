@@ -165,7 +165,10 @@ async fn confirm_after_data_loss(file: &Path, ctx: &Ctx) -> Result<()> {
         return Ok(());
     }
     let Some(loss) = data_loss::find(ctx).await? else { return Ok(()) };
-    output::confirm(&format!("{loss}. {} may have the lost jobs. Replace it?", file.display()), false)
+    output::confirm(
+        &format!("{loss}. {} may have the lost jobs. Replace it?", file.display()),
+        false,
+    )
 }
 
 /// Returns whether a file is an export with jobs that does not name its cluster, as one from stdout.
