@@ -9,6 +9,7 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
+use dsync_core::access::Right;
 use dsync_core::node::Role;
 use dsync_core::queue::follow_ups::FollowUpNews;
 use dsync_core::work::refusals::Refused;
@@ -28,6 +29,12 @@ use crate::inbound::{
 use crate::security::{Admission, Security};
 
 impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
+    fn with_admin_role(&self) -> Arc<dyn AuthorizedHandler> {
+        let mut scope = self.scope.clone();
+        Arc::make_mut(&mut scope.caller).admission.right = Right::Admin;
+        Arc::new(Self { handler: self.handler.clone(), scope })
+    }
+
     fn caller(&self) -> &Caller {
         &self.scope.caller
     }

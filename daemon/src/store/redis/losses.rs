@@ -167,3 +167,8 @@ pub(super) async fn lost_run_ids(
     let mut members = redis::cmd("SMEMBERS");
     members.arg(LOST).query_async(connection).await
 }
+
+/// Ends the report of the recorded losses.
+pub(super) async fn clear_losses(connection: &mut RedisConnection) -> RedisResult<()> {
+    redis::cmd("DEL").arg(LOST).exec_async(connection).await
+}

@@ -12,6 +12,7 @@ use dsync_core::redis::errors::KnownError;
 use super::{RedisLink, Up};
 use crate::raft::storage::fs::{Fs, read_all, replace_file_atomically};
 use crate::store::redis::connect::CheckedConnection;
+use crate::store::redis::fault::{classify, unavailable_fault};
 use crate::store::redis::losses;
 use crate::store::redis::server::Server;
 
@@ -186,6 +187,41 @@ impl RedisLink {
     /// Returns an error for each server that has lost its data and has not been restarted since.
     pub fn data_loss_faults(&self) -> Vec<CausedFault> {
         self.shared.losses.lock().values().cloned().collect()
+    }
+
+    /// Checks for a loss of data now, and returns its error.
+    ///
+    /// # Errors
+    /// `Unavailable`: Redis does not answer, or is a different store now.
+    pub async fn find_data_loss(&self) -> Result<Option<CausedFault>, CausedFault> {
+        let up = self.current_connection()?;
+        let (mut wire, store) = (up.checked.wire.clone(), up.checked.store);
+        // This records a loss that no periodic check has found yet.
+        let found = losses::get_or_create_store_id(&mut wire, Some(store), store).await;
+        if found.map_err(|error| classify(&up.checked.address, &error).fault)? != store.to_string()
+        {
+            return Err(unavailable_fault(
+                KnownError::Silent.at(&up.checked.address),
+                "now has a different store id: its data was lost or replaced",
+            ));
+        }
+        let server = up.server.lock().clone();
+        self.check_for_data_loss(&up, &server, 0).await;
+        Ok(self.data_loss_faults().into_iter().next())
+    }
+
+    /// Ends the report of a loss of data. The other nodes follow at their next periodic check.
+    ///
+    /// # Errors
+    /// `Unavailable`: Redis does not answer, or is a different store now.
+    pub async fn clear_data_loss(&self) -> Result<(), CausedFault> {
+        self.find_data_loss().await?;
+        let up = self.current_connection()?;
+        let mut wire = up.checked.wire.clone();
+        let failed = |error| classify(&up.checked.address, &error).fault;
+        losses::clear_losses(&mut wire).await.map_err(failed)?;
+        self.shared.losses.lock().clear();
+        Ok(())
     }
 }
 

@@ -3,7 +3,7 @@
 use super::BackingMachine;
 use crate::cache::command::CommandResult;
 use crate::cache::edit::{Edit, EditKind};
-use crate::cache::import::{Change, Entry, Fence, Phase, Progress, Size, Status, Step};
+use crate::cache::import::{Change, Entry, Fence, Footprint, Phase, Progress, Status, Step};
 use crate::cache::marks::{Mark, Marks};
 use crate::cache::records::{Record, Records, Traits};
 
@@ -84,7 +84,7 @@ impl BackingMachine {
 
     fn has_room_for_page(&self, change: &Change) -> bool {
         let mut size =
-            Size { keys: 0, bytes: self.memory_bytes(), pinned_bytes: self.pinned_bytes() };
+            Footprint { keys: 0, bytes: self.memory_bytes(), pinned_bytes: self.pinned_bytes() };
         if let Change::Keys { entries, .. } = change {
             for entry in entries {
                 size.add_key(entry);
@@ -198,7 +198,7 @@ mod tests {
 
     /// Returns a machine that is ready for the first page, and has room for `keys` short keys.
     fn copying(policy: Policy, keys: u64) -> BackingMachine {
-        let mut one = Size::default();
+        let mut one = Footprint::default();
         one.add_key(&entry("a", 1, false));
         let mut machine = BackingMachine { limit: keys * one.bytes, ..BackingMachine::new() };
         assert_eq!(step(&mut machine, Change::Begin), DONE);
