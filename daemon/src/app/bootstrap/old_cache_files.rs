@@ -41,6 +41,17 @@ pub(super) fn prepare(
             moved_to.display()
         );
     }
+    warn_if_init_is_needed(config, fs, dir);
+    for why in [explain_missing_import(config, fs), explain_journal(fs, dir)].into_iter().flatten()
+    {
+        tracing::warn!("{why}");
+        recent.add_config_warning(why);
+    }
+    Ok(())
+}
+
+/// Nodes with `JOIN` never found a group by themselves, so their cache waits for the operator.
+fn warn_if_init_is_needed(config: &NodeConfig, fs: &dyn Fs, dir: &Path) {
     let is_new = !Owner::read_from_dir(fs, dir).is_ok_and(|owner| owner.cluster.is_some());
     if is_new && config.imports_cache && config.has_join_addresses() && has_used_redis(config, fs) {
         tracing::warn!(
@@ -49,12 +60,6 @@ pub(super) fn prepare(
              from Redis"
         );
     }
-    for why in [explain_missing_import(config, fs), explain_journal(fs, dir)].into_iter().flatten()
-    {
-        tracing::warn!("{why}");
-        recent.add_config_warning(why);
-    }
-    Ok(())
 }
 
 /// Moves Raft files of an earlier release into a new folder, and returns its path. With settings

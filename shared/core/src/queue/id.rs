@@ -105,8 +105,8 @@ impl JobId {
     }
 
     /// Returns `ID~dead-NUMBER`, with the id shortened if the result would be too long.
-    #[doc(hidden)]
     #[must_use]
+    #[doc(hidden)]
     pub fn renamed(&self, number: u64) -> Self {
         let suffix = format!("{RENAMED}{number}");
         let start = truncate_at_char_boundary(&self.text, ID_MAX - suffix.len());
