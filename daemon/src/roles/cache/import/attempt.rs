@@ -122,24 +122,31 @@ impl<'a> Attempt<'a> {
         let mut connection = source.connect().await?;
         let head = connection.head().await?;
         match heir.plan(&head, &self.progress)? {
-            Plan::Finish => {
-                self.commit(Change::Finish).await?;
-                tracing::info!("Redis has no cached values to import");
-            }
-            Plan::Skip => {
-                self.commit(Change::Skip).await?;
-                tracing::warn!(
-                    "an earlier cluster has already imported the values in Redis: the cache starts empty"
-                );
-            }
-            Plan::Restart => {
-                tracing::warn!("Redis has lost this cluster's claim: the import starts again");
-                self.commit(Change::Begin).await?;
-            }
-            Plan::Claim => self.claim(&mut connection, &heir, &head).await?,
-            Plan::Resume => self.copy(&mut connection, &head).await?,
+            Plan::Finish => self.finish_without_values().await,
+            Plan::Skip => self.skip_outdated_values().await,
+            Plan::Restart => self.restart().await,
+            Plan::Claim => self.claim(&mut connection, &heir, &head).await,
+            Plan::Resume => self.copy(&mut connection, &head).await,
         }
+    }
+
+    async fn finish_without_values(&mut self) -> Result<(), Interrupted> {
+        self.commit(Change::Finish).await?;
+        tracing::info!("Redis has no cached values to import");
         Ok(())
+    }
+
+    async fn skip_outdated_values(&mut self) -> Result<(), Interrupted> {
+        self.commit(Change::Skip).await?;
+        tracing::warn!(
+            "an earlier cluster has already imported the values in Redis: the cache starts empty"
+        );
+        Ok(())
+    }
+
+    async fn restart(&mut self) -> Result<(), Interrupted> {
+        tracing::warn!("Redis has lost this cluster's claim: the import starts again");
+        self.commit(Change::Begin).await
     }
 
     fn heir(&self, source: &Source) -> Result<Heir, Interrupted> {
