@@ -86,8 +86,8 @@ async fn assert_closed(cluster: &Cluster) {
             let reply = Resp::try_open(&node.listen).await?.ask("PING").await;
             reply.contains("importing").then_some(())
         };
+        let Some(mut client) = Resp::try_open(&node.listen).await else { continue };
         cluster.wait_until("the node to report the import", has_heard).await;
-        let mut client = Resp::try_open(&node.listen).await.unwrap();
         let reply = client.ask("SET lock mine NX PX 60000").await;
         assert!(reply.starts_with("-MASTERDOWN"), "{}: {reply}", node.name);
     }

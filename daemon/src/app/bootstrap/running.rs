@@ -378,8 +378,8 @@ impl StartedRole {
         stopped.ok().and_then(|now| now.stopped.clone()).unwrap_or_else(|| "raft ended".into())
     }
 
-    /// Runs the shutdown steps that need the server to be running, such as writing back dirty keys
-    /// and transferring leadership.
+    /// Runs the shutdown steps that need the server to be running, such as transferring
+    /// leadership.
     async fn prepare_shutdown(&self) {
         self.service.parts().telemetry.readiness.set_stopping();
         // Record the shutdown time in the Raft log first, while there is still a majority: the
@@ -401,6 +401,7 @@ impl StartedRole {
         }
         if let RunningRole::Cache(role) = &self.service.parts().role {
             role.give_up_lease().await;
+            drop(tokio::time::timeout(HANDOVER_TIMEOUT, role.drain_writes()).await);
         }
     }
 

@@ -106,6 +106,10 @@ impl Store<'_> {
         request: impl Into<CacheRequest>,
         within: Duration,
     ) -> Result<CacheReply, Failure> {
+        // The request would be retried until its deadline, which an import outlasts.
+        if self.node.access.local_cache().state().is_some_and(|state| state.is_importing) {
+            self.local_cache_state()?;
+        }
         let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
         let asking = std::pin::pin!(self.node.ask(request.into(), &head, Instant::now() + within));
         Ok(self.caller.wait_for(asking).await??.reply)

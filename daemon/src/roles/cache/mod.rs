@@ -31,7 +31,7 @@ use dsync_core::protocol::name::Name;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::api::{Cache, to_get_result};
+use self::api::{Cache, IMPORTING, to_get_result};
 pub use self::backing::{BackingState, RaftBacking, noop};
 use self::backing::{NOT_STABLE, Peers};
 use self::eviction::Evictor;
@@ -55,6 +55,8 @@ pub struct Hit(pub Option<Bytes>);
 pub struct CacheState {
     /// Why this node cannot serve clients, or `None` if it can.
     pub cannot_serve: Option<&'static str>,
+    /// Whether that reason is the import from Redis, which can take minutes.
+    pub is_importing: bool,
     /// Number of keys that will expire.
     pub expiring: u64,
     /// Number of keys that have expired so far.
@@ -125,8 +127,10 @@ impl CacheRole {
     /// Returns this node's availability and the cache's expiry statistics.
     pub fn state(&self) -> CacheState {
         let (expiring, expired) = self.0.backing.published.expiry_counts();
+        let cannot_serve = self.0.unavailable_reason();
         CacheState {
-            cannot_serve: self.0.unavailable_reason(),
+            cannot_serve,
+            is_importing: cannot_serve == Some(IMPORTING),
             expiring,
             expired,
             known_version: self.0.replica.known_version(),
@@ -153,6 +157,12 @@ impl CacheRole {
     /// Tells clients from now on to use another node. Their requests are still served.
     pub fn leave(&self) {
         self.0.leaving.cancel();
+    }
+
+    /// Refuses further writes, and waits until those in flight are answered. If the node stopped
+    /// before that, their clients would not learn whether they took effect.
+    pub async fn drain_writes(&self) {
+        self.0.drain_writes().await;
     }
 
     /// Gives up the lease for reading the replica, so that writes do not wait for this node. Call

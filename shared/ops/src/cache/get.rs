@@ -125,8 +125,7 @@ pub struct CacheValue {
     /// The value in base64, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// The source of the value: `shared`, `exclusive`, `modified`, `fetched`, `memory` or `stale`,
-    /// or `loaded` with `--or-load`.
+    /// The source of the value: `shared`, `memory` or `stale`, or `loaded` with `--or-load`.
     state: Option<&'static str>,
     /// The node that answered.
     served_by: String,

@@ -22,6 +22,7 @@ use super::{Cache, increment_counter};
 use crate::roles::cache::backing::unexpected_reply;
 use crate::roles::cache::eviction::{no_room_error, pinned_limit_error};
 use crate::roles::cache::replica::Unfinished;
+use crate::roles::leader::node_stopping_fault;
 
 /// How long a read that accepts stale data tries to get the current value first.
 const FRESH_READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -239,6 +240,7 @@ impl Cache {
         writes: Vec<Write>,
         until: Instant,
     ) -> Result<Vec<WriteResult>, CausedFault> {
+        let _permit = self.writes.try_acquire().map_err(|_| node_stopping_fault())?;
         // A node that cannot serve may just have been paused, and the request may be very old.
         let is_serving = self.unavailable_reason().is_none();
         self.replica.write(writes, is_serving, until).await.map_err(|unfinished| {

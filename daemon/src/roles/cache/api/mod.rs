@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::keys::to_get_result;
@@ -20,7 +21,9 @@ use super::import::Importer;
 use super::replica::Replica;
 use crate::roles::leader::node_stopping_fault;
 
-const IMPORTING: &str = "the cache is importing its values from Redis";
+pub(super) const IMPORTING: &str = "the cache is importing its values from Redis";
+/// More writes than a node can have in flight.
+const WRITES_MAX: u32 = 1 << 28;
 
 /// The parts of a cache node that serve requests.
 #[derive(Debug)]
@@ -34,6 +37,8 @@ pub(super) struct Cache {
     pub(super) leaving: CancellationToken,
     /// Cancelled when the node has stopped.
     stop: CancellationToken,
+    /// Each write holds a permit until it is answered.
+    writes: Semaphore,
     watchers: Watchers,
     counters: Counters,
 }
@@ -67,7 +72,27 @@ impl Cache {
         stop: CancellationToken,
     ) -> Self {
         let (leaving, watchers, counters) = Default::default();
-        Self { node, backing, replica, evictor, importer, leaving, stop, watchers, counters }
+        let writes = Semaphore::new(WRITES_MAX as usize);
+        Self {
+            node,
+            backing,
+            replica,
+            evictor,
+            importer,
+            leaving,
+            stop,
+            writes,
+            watchers,
+            counters,
+        }
+    }
+
+    /// Refuses further writes, and waits until those in flight are answered.
+    pub(super) async fn drain_writes(&self) {
+        // The semaphore is fair, so no new write gets a permit while this waits.
+        let all = self.writes.acquire_many(WRITES_MAX).await;
+        self.writes.close();
+        drop(all);
     }
 
     /// Returns the reason why clients should use another node, or `None` if this node can serve.

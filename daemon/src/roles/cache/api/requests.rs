@@ -59,7 +59,10 @@ impl Cache {
                 Box::pin(self.importer.skip(until)).await.map(CacheReply::Found)
             }
             // An import can take minutes, so the caller should not wait for its deadline.
-            _ if self.backing.published.is_importing() && !self.replica.hears_leader() => {
+            _ if !matches!(request, CacheRequest::Key(KeyRequest::Line { .. }))
+                && self.backing.published.is_importing()
+                && !self.replica.hears_leader() =>
+            {
                 Err(CausedFault::unavailable(IMPORTING)
                     .hint("`dsctl cache import` shows its progress"))
             }

@@ -230,8 +230,21 @@ impl<'a> Attempt<'a> {
         }
         sleep_until(leases_end).await;
         self.commit(Change::Finish).await?;
-        tracing::info!("{}", self.progress.status);
+        self.log_result();
         Ok(())
+    }
+
+    fn log_result(&self) {
+        let status = &self.progress.status;
+        if status.left_out == 0 {
+            tracing::info!("{status}");
+        } else {
+            let limit = self.backing.key_limit();
+            tracing::warn!(
+                "{status}; its limit is {limit} bytes, from CACHE_MEMORY_BYTES or the node's \
+                 memory budget, whichever allows less"
+            );
+        }
     }
 
     /// Marks the data in Redis as outdated, and deletes it if it was imported.

@@ -135,9 +135,9 @@ test("a response that is not JSON is reported and not retried", async (context) 
 test("a push that a dead letter has blocked is reported", async (context) => {
   const warn = context.mock.method(console, "warn", () => {});
   await client.push("blocked-in-node", "x", { id: "a", cause: "rejected" });
-  assert.equal(warn.mock.callCount(), 0);
+  assert.deepEqual(warn.mock.calls, []);
   await client.push("blocked-in-node", "x", { id: "a" });
-  assert.match(warn.mock.calls[0].arguments[0], /the job a will not run: a dead letter has this id/);
+  assert.ok(/the job a will not run: a dead letter has this id/.test(String(warn.mock.calls[0]?.arguments)));
 });
 
 test("arguments of the wrong type are refused", async () => {

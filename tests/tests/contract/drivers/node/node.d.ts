@@ -108,6 +108,7 @@ declare module "node:stream/consumers" {
 declare module "node:test" {
   export interface TestContext {
     after(hook: () => void): void;
+    mock: { method(object: object, name: string, body: () => void): { mock: { calls: { arguments: unknown[] }[] } } };
   }
   export function test(name: string, body: (context: TestContext) => Promise<void>): void;
 }
