@@ -9,6 +9,7 @@ use dsync_core::problem::{Explanation, Fix};
 use dsync_core::protocol::name::Name;
 use tokio_util::sync::CancellationToken;
 
+use super::other_store::has_used_redis;
 use super::{CannotStart, Common, Host, RaftBase, Replicated, Started};
 use crate::node::RunningRole;
 use crate::raft::storage::log::holds_log;
@@ -51,7 +52,7 @@ pub(super) async fn start(
     stop: &CancellationToken,
 ) -> Result<(Common, Started), CannotStart> {
     let node = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid_config)?;
-    let source = Source::from_config(&config);
+    let source = Source::from_config(&config, has_used_redis(&config, &*host.fs));
     if let Some(source) = &source {
         Box::pin(refuse_to_split_cache(source, &config, host)).await?;
     }

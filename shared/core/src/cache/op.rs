@@ -252,7 +252,7 @@ mod tests {
         Item { version: 7, value: None }
     }
 
-    fn apply_action(action: Action, item: &Item<Value>) -> (Option<String>, Outcome) {
+    fn apply_action(action: &Action, item: &Item<Value>) -> (Option<String>, Outcome) {
         let (changed, outcome) = action.edit().apply(item);
         let text = |value: Value| String::from_utf8(value.bytes.as_slice().to_vec()).unwrap();
         let after = match changed {
@@ -272,45 +272,45 @@ mod tests {
     fn a_change_is_made_if_its_condition_holds() {
         let new = || Some("new".to_owned());
         assert_eq!(
-            apply_action(set(Condition::Always), &item_with_value("x")),
+            apply_action(&set(Condition::Always), &item_with_value("x")),
             (new(), Outcome::Set)
         );
         assert_eq!(
-            apply_action(set(Condition::Absent), &item_with_value("x")),
+            apply_action(&set(Condition::Absent), &item_with_value("x")),
             (None, Outcome::Unmet(Some(7)))
         );
-        assert_eq!(apply_action(set(Condition::Absent), &absent()), (new(), Outcome::Set));
-        assert_eq!(apply_action(set(Condition::Present), &absent()), (None, Outcome::Unmet(None)));
+        assert_eq!(apply_action(&set(Condition::Absent), &absent()), (new(), Outcome::Set));
+        assert_eq!(apply_action(&set(Condition::Present), &absent()), (None, Outcome::Unmet(None)));
         assert_eq!(
-            apply_action(set(Condition::Version(7)), &item_with_value("x")),
+            apply_action(&set(Condition::Version(7)), &item_with_value("x")),
             (new(), Outcome::Set)
         );
         assert_eq!(
-            apply_action(set(Condition::Version(6)), &item_with_value("x")),
+            apply_action(&set(Condition::Version(6)), &item_with_value("x")),
             (None, Outcome::Unmet(Some(7)))
         );
         // A version condition never matches an absent key.
         assert_eq!(
-            apply_action(set(Condition::Version(7)), &absent()),
+            apply_action(&set(Condition::Version(7)), &absent()),
             (None, Outcome::Unmet(None))
         );
         let delete = |condition| Action::Delete { condition };
         let gone = Some("gone".to_owned());
         assert_eq!(
-            apply_action(delete(Condition::Always), &item_with_value("x")),
+            apply_action(&delete(Condition::Always), &item_with_value("x")),
             (gone, Outcome::Deleted(true))
         );
         assert_eq!(
-            apply_action(delete(Condition::Always), &absent()),
+            apply_action(&delete(Condition::Always), &absent()),
             (None, Outcome::Deleted(false))
         );
         let unmet = (None, Outcome::Unmet(Some(7)));
-        assert_eq!(apply_action(delete(Condition::Version(6)), &item_with_value("x")), unmet);
+        assert_eq!(apply_action(&delete(Condition::Version(6)), &item_with_value("x")), unmet);
     }
 
     #[test]
     fn increment_accepts_only_canonical_integers_and_detects_overflow() {
-        let add = |by, item: &Item<Value>| apply_action(Action::Increment { by }, item);
+        let add = |by, item: &Item<Value>| apply_action(&Action::Increment { by }, item);
         assert_eq!(add(5, &absent()), (Some("5".to_owned()), Outcome::Number(5)));
         assert_eq!(add(-8, &item_with_value("3")), (Some("-5".to_owned()), Outcome::Number(-5)));
         for text in ["", "x", " 3", "+3", "03", "3.0", "-0", "9223372036854775808"] {

@@ -10,7 +10,8 @@ use crate::node::Role;
 const NEARLY_FULL_PERCENT: u64 = 90;
 const RAISE_LIMIT_FIX: &str = "raise CACHE_MEMORY_BYTES on all cache nodes";
 const INIT_CACHE_FIX: &str = "start every node in JOIN, and run dsctl cluster init: it founds the \
-    cache's group, and does not change locks or queues";
+    cache's group, and does not change locks or queues; if each role has its own JOIN, \
+    name a cache node with -e";
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let Some(usage) = &observed.cache else { return Vec::new() };

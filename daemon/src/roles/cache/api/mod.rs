@@ -72,7 +72,7 @@ impl Cache {
         stop: CancellationToken,
     ) -> Self {
         let (leaving, watchers, counters) = Default::default();
-        let writes = Semaphore::new(WRITES_MAX as usize);
+        let writes = Semaphore::new(usize::try_from(WRITES_MAX).unwrap_or(Semaphore::MAX_PERMITS));
         Self {
             node,
             backing,
@@ -105,6 +105,19 @@ impl Cache {
             Some(IMPORTING)
         } else {
             Some("this node does not reach a leader of the cache nodes")
+        }
+    }
+
+    /// Returns the error for a request that comes during the import.
+    fn importing_fault(&self) -> CausedFault {
+        match self.importer.status().and_then(|status| status.obstacle) {
+            Some(obstacle) => {
+                let text = format!("{IMPORTING}, but cannot continue: {}", obstacle.reason);
+                CausedFault::unavailable(text).hint(obstacle.fix_or_skip())
+            }
+            None => {
+                CausedFault::unavailable(IMPORTING).hint("`dsctl cache import` shows its progress")
+            }
         }
     }
 

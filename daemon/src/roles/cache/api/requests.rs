@@ -13,8 +13,8 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
+use super::Cache;
 use super::loads::LoadRequest;
-use super::{Cache, IMPORTING};
 use crate::roles::cache::backing::unexpected_reply;
 use crate::roles::leader::{node_stopping_fault, reply_deadline};
 
@@ -63,8 +63,7 @@ impl Cache {
                 && self.backing.published.is_importing()
                 && !self.replica.hears_leader() =>
             {
-                Err(CausedFault::unavailable(IMPORTING)
-                    .hint("`dsctl cache import` shows its progress"))
+                Err(self.importing_fault())
             }
             CacheRequest::Key(request) => self.serve_key_request(id, request, until).await,
             CacheRequest::Invalidate { of } => {

@@ -20,17 +20,19 @@ pub struct Source {
     redis: Redis,
     /// The name and address of this node, if its settings name no peers.
     lone_node: Option<(String, String)>,
+    /// Whether `DATA_DIR` shows that an earlier version used Redis.
+    has_used_redis: bool,
 }
 
 impl Source {
     /// Returns the source that the settings name, without connecting to it. A Redis Cluster is no
     /// source, because the cache has never run on one.
-    pub fn from_config(config: &NodeConfig) -> Option<Self> {
+    pub fn from_config(config: &NodeConfig, has_used_redis: bool) -> Option<Self> {
         let redis =
             config.redis.clone().filter(|it| config.imports_cache && it.cluster.is_empty())?;
         let has_peers = !config.peers.is_empty() || config.has_join_addresses();
         let lone_node = (!has_peers).then(|| (config.node_id.clone(), config.advertise.clone()));
-        Some(Self { redis, lone_node })
+        Some(Self { redis, lone_node, has_used_redis })
     }
 
     /// Checks that this node may found a group by itself. If Redis does not answer, the import
@@ -48,7 +50,7 @@ impl Source {
     }
 
     pub(super) fn heir(&self, cluster: ClusterId) -> Heir {
-        Heir { cluster, lone_node: self.lone_node.clone() }
+        Heir { cluster, lone_node: self.lone_node.clone(), has_used_redis: self.has_used_redis }
     }
 
     pub(super) async fn connect(&self) -> Result<Connection, Obstacle> {

@@ -18,6 +18,8 @@ pub struct Heir {
     pub cluster: ClusterId,
     /// The name and address of the leader, if its settings name no peers.
     pub lone_node: Option<(String, String)>,
+    /// Whether an earlier version kept the leader's cache in Redis.
+    pub has_used_redis: bool,
 }
 
 /// What the leader of a running import does next.
@@ -107,6 +109,14 @@ impl Heir {
             let is_claimed = head.claim == Some(self.claim(progress.attempt));
             return Ok(if is_claimed { Plan::Resume } else { Plan::Restart });
         }
+        let is_empty = head.policy.is_none() && head.claim.is_none();
+        if is_empty && self.has_used_redis {
+            // An empty cache would grant locks that are held, and accept outdated fences.
+            return Err(Obstacle::new(
+                "this node has kept its cache in Redis, but this Redis has none",
+                "start Redis with the data that it had, or correct the Redis settings",
+            ));
+        }
         match &self.lone_node {
             // Such a node claims even an empty Redis, so that the next one does not serve too.
             Some((name, address)) => {
@@ -114,7 +124,7 @@ impl Heir {
                     Obstacle::new(obstacle.reason, format!("{SET_PEERS}, and empty their DATA_DIR"))
                 })
             }
-            None if head.policy.is_none() && head.claim.is_none() => Ok(Plan::Finish),
+            None if is_empty => Ok(Plan::Finish),
             None => Ok(Plan::Claim),
         }
     }
@@ -154,7 +164,7 @@ mod tests {
 
     fn heir(cluster: u64, lone_node: Option<&str>) -> Heir {
         let lone_node = lone_node.map(|name| (name.to_owned(), format!("{name}:1")));
-        Heir { cluster: ClusterId(cluster), lone_node }
+        Heir { cluster: ClusterId(cluster), lone_node, has_used_redis: false }
     }
 
     fn head(claim: Option<String>) -> Head {
@@ -186,6 +196,14 @@ mod tests {
         assert_eq!(plan(heir(2, Some("a")), group.final_claim()), None);
         assert_eq!(plan(heir(2, Some("b")), lone.final_claim()), None);
         assert_eq!(plan(heir(2, Some("a")), lone.final_claim()), Some(Plan::Skip));
+    }
+
+    #[test]
+    fn empty_redis_stops_a_node_that_kept_its_cache_in_redis() {
+        let me = Heir { has_used_redis: true, ..heir(1, None) };
+        let plan = |head| me.plan(&head, &progress(Phase::Checking, 0)).ok();
+        assert_eq!(plan(Head::default()), None);
+        assert_eq!(plan(head(None)), Some(Plan::Claim));
     }
 
     #[test]
