@@ -198,5 +198,5 @@ async fn measure_tag_memory() {
     let counted =
         mib(nodes.test_client_for_any_node().usage().await.expect("it has a usage").size.bytes);
     let grown = store_mib(&nodes) - idle;
-    println!("tags     store: {counted:.0} MiB counted, {grown:.0} MiB resident",);
+    println!("tags     store: {counted:.0} MiB counted, {grown:.0} MiB resident");
 }

@@ -238,11 +238,15 @@ async fn an_abandoned_write_spares_a_later_write_at_the_same_node() {
 /// Pauses both other nodes while `work` runs, so that no write at the first node can finish.
 async fn without_majority(nodes: &Nodes, work: impl Future) {
     let others = &nodes.cluster.nodes[1..];
-    others.iter().for_each(|node| node.signal(Signal::STOP));
+    for node in others {
+        node.signal(Signal::STOP);
+    }
     work.await;
     // The node gives up a command only some time after its client has closed the connection.
     tokio::time::sleep(SECOND).await;
-    others.iter().for_each(|node| node.signal(Signal::CONT));
+    for node in others {
+        node.signal(Signal::CONT);
+    }
 }
 
 #[tokio::test]
