@@ -61,7 +61,7 @@ fn generate_trace(skew: f64) -> Vec<String> {
 /// Compares the cache-aside hit rate of three nodes with that of an `allkeys-lfu` Redis that holds
 /// the same number of keys.
 async fn measure_hit_rate(skew: f64) {
-    let nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=2500KiB\n").await;
+    let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=2500KiB\n").await;
     let caches = [0, 1, 2].map(|node| nodes.client(node));
     let trace = generate_trace(skew);
     let mut hits = 0;
@@ -154,7 +154,7 @@ async fn write_keys(
 async fn measure_churn() {
     const MIB: u32 = 64;
     let lines = format!("CACHE_MEMORY_BYTES={MIB}MiB\n");
-    let nodes = Nodes::start(false, false, &lines).await;
+    let nodes = Nodes::start(false, &lines).await;
     let idle = store_mib(&nodes);
     let next = AtomicU32::new(0);
     let value = |_| Set::new(vec![0; 2_000]);
@@ -164,7 +164,7 @@ async fn measure_churn() {
     write_keys(&nodes, (&next, fit), value).await;
     // Alternate with a baseline store of the same capacity in which keys are only overwritten. It
     // evicts nothing, but has a similar log and similar snapshots.
-    let roomy = Nodes::start(false, false, &lines).await;
+    let roomy = Nodes::start(false, &lines).await;
     let replace = async || write_keys(&roomy, (&AtomicU32::new(0), fit * 8 / 10), value).await;
     replace().await;
     let (mut full, mut with_room) = (Vec::new(), Vec::new());
@@ -187,7 +187,7 @@ async fn measure_churn() {
 /// Compares accounted and resident memory for keys that each have 16 unique tags.
 async fn measure_tag_memory() {
     const COUNT: u32 = 50_000;
-    let nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=1GiB\n").await;
+    let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1GiB\n").await;
     let idle = store_mib(&nodes);
     let tagged = |number| {
         let tag = |set: Set, tag| set.tag(&format!("{number}-{tag}")).expect("a good tag");

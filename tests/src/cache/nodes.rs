@@ -8,7 +8,7 @@ use futures::future::join_all;
 use super::test_client::CacheTestClient;
 use crate::process::cluster::client_of;
 use crate::process::local::wait_until_ready;
-use crate::process::{Cluster, Plan, Redis, RedisPlan};
+use crate::process::{Cluster, Plan, Redis};
 
 /// How long a node has to say that it serves. A frozen node never answers, and the others wait for
 /// it before they report.
@@ -25,11 +25,8 @@ pub struct Nodes {
 
 impl Nodes {
     /// Starts three nodes and waits until all of them serve. `lines` is appended to their settings.
-    /// With `on_redis`, their settings name an empty Redis.
-    pub async fn start(on_redis: bool, proxied: bool, lines: &str) -> Self {
-        let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
-        let redis = if on_redis { Some(Redis::start(plan).await) } else { None };
-        Self::start_on(redis, proxied, lines).await
+    pub async fn start(proxied: bool, lines: &str) -> Self {
+        Self::start_on(None, proxied, lines).await
     }
 
     /// Like `start`, but the nodes import from the given Redis server, if there is one.

@@ -69,7 +69,7 @@ async fn check_per_key_outcomes_with_large_values(nodes: &Nodes) {
 
 #[tokio::test]
 async fn batched_changes_get_individual_outcomes() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     each_increment_has_its_own_sum_and_version(&nodes).await;
     check_last_concurrent_change_is_idempotent(&nodes).await;
     check_per_key_outcomes_with_large_values(&nodes).await;

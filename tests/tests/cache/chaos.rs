@@ -94,7 +94,7 @@ async fn check_linearizability(evicts: bool, seed: u64) {
         if evicts { ("CACHE_MEMORY_BYTES=1MiB\n", RUN_DURATION / 2) } else { ("", RUN_DURATION) };
     let asked = std::env::var("DSYNC_CHAOS_SEED").ok().and_then(|text| text.parse().ok());
     let seed = asked.unwrap_or(seed);
-    let mut nodes = Nodes::start(false, true, lines).await;
+    let mut nodes = Nodes::start(true, lines).await;
     let shared = Arc::new(Work::default());
     let mix = Mix {
         keys: 49,

@@ -24,7 +24,7 @@ fn assert_rejected_without_effect(fault: &Fault, code: Code) {
 
 #[tokio::test]
 async fn bad_requests_are_refused_and_nothing_is_done() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let client = nodes.at(0);
     client.set("k", "one").await.unwrap();
     for (action, code) in [

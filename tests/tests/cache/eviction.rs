@@ -162,7 +162,7 @@ async fn check_refuse_policy(nodes: &mut Nodes) {
 
 #[tokio::test]
 async fn a_full_store_evicts_keys_according_to_its_policy() {
-    let mut nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+    let mut nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\n").await;
     check_hot_keys_and_locks_are_kept(&nodes).await;
     check_fence_survives_eviction(&nodes).await;
     check_eviction_metrics(&nodes).await;
@@ -174,7 +174,7 @@ async fn a_full_store_evicts_keys_according_to_its_policy() {
 
 #[tokio::test]
 async fn counters_and_locks_survive_ordinary_caching() {
-    let nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+    let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\n").await;
     let cache = nodes.client(0);
     let counters = numbered_keys("limit", 10);
     cache.usage().await.unwrap();

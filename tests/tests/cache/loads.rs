@@ -153,7 +153,7 @@ async fn check_long_keys(nodes: &Nodes) {
 
 #[tokio::test]
 async fn loads_ttls_fences_and_long_keys_work() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     check_concurrent_loads_run_one_loader(&nodes).await;
     check_concurrent_change_supersedes_load(&nodes).await;
     a_loader_that_fails_or_dies_is_replaced(&nodes).await;

@@ -25,7 +25,7 @@ const LEASE: Duration = Duration::from_secs(2);
 
 #[tokio::test]
 async fn a_value_goes_from_node_to_node() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let [a, b, c] = [nodes.at(0), nodes.at(1), nodes.at(2)];
     assert_eq!(a.get("k").await.unwrap(), None);
     let first = b.set("k", "one").await.unwrap();
@@ -179,7 +179,7 @@ fn unconditional_set(text: &str) -> Action {
 /// Starts nodes whose lease is `LEASE`, and returns them with the leader and the two followers.
 async fn start_with_long_lease() -> (Nodes, [usize; 3]) {
     let lines = format!("CACHE_LEASE_MS={}\n", LEASE.as_millis());
-    let nodes = Nodes::start(false, false, &lines).await;
+    let nodes = Nodes::start(false, &lines).await;
     nodes.wait_for_read_leases(0).await;
     let leader = nodes.cluster.wait_for_leader().await.at;
     (nodes, [0, 1, 2].map(|offset| (leader + offset) % 3))

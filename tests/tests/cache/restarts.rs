@@ -12,7 +12,7 @@ use rustix::process::Signal;
 
 #[tokio::test]
 async fn graceful_restarts_fail_no_write() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     let cache = CacheClient::new(&nodes.cluster.client("writer")).timeout(Duration::from_secs(20));
     let is_over = AtomicBool::new(false);
     let count = async |key: String| {
@@ -54,7 +54,7 @@ async fn graceful_restarts_fail_no_write() {
 
 #[tokio::test]
 async fn values_and_versions_survive_a_kill_of_all_nodes() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     let writer = nodes.at(0);
     let keys: Vec<String> = (0..200).map(|number| format!("k{number}")).collect();
     let versions = join_all(keys.iter().map(|key| writer.set(key, key))).await;

@@ -65,12 +65,9 @@ async fn a_reader_that_never_reads_is_disconnected(nodes: &Nodes) {
 
 #[tokio::test]
 async fn misbehaving_clients_are_refused_while_others_are_served() {
-    let nodes = Nodes::start(
-        false,
-        false,
-        "WRITE_STALL_MS=2000\nGREET_TIMEOUT_MS=1000\nIDLE_TIMEOUT_MS=5000",
-    )
-    .await;
+    let nodes =
+        Nodes::start(false, "WRITE_STALL_MS=2000\nGREET_TIMEOUT_MS=1000\nIDLE_TIMEOUT_MS=5000")
+            .await;
     let (mut silent, mut idle, mut half) =
         (connect(&nodes, 0).await, connect(&nodes, 0).await, connect(&nodes, 0).await);
     idle.ask("PING").await;
@@ -89,7 +86,7 @@ async fn misbehaving_clients_are_refused_while_others_are_served() {
 /// A client that has timed out writes at another node. Its first attempt must not undo that.
 #[tokio::test]
 async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let mut first = connect(&nodes, 0).await;
     let mut second = connect(&nodes, 1).await;
     first.ask("PING").await;
@@ -116,7 +113,7 @@ async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
 
 #[tokio::test]
 async fn a_flush_is_answered_while_the_cache_has_no_majority() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 0).await;
     nodes.cluster.node(1).kill();
     nodes.cluster.node(2).kill();

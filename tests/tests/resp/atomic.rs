@@ -93,7 +93,7 @@ async fn non_atomic_commands_are_refused(client: &mut Resp) {
 
 #[tokio::test]
 async fn changes_are_atomic() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     no_change_is_lost(&nodes).await;
     transaction_writes_become_visible_in_order(&nodes).await;
     non_atomic_commands_are_refused(&mut connect(&nodes, 2).await).await;
@@ -103,7 +103,7 @@ async fn changes_are_atomic() {
 #[tokio::test]
 async fn an_oversized_transaction_on_one_key_is_atomic() {
     const STEPS: usize = 5_000;
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let transaction = [vec!["MULTI"], vec!["INCR sum"; STEPS], vec!["EXEC"]].concat();
     join_all((0..3).map(async |node| {
         let mut client = connect(&nodes, node).await;
@@ -125,7 +125,7 @@ async fn an_oversized_transaction_on_one_key_is_atomic() {
 
 #[tokio::test]
 async fn a_command_with_two_large_arguments_is_conditional() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 0).await;
     let [old, new] = ["o", "n"].map(|letter| letter.repeat(500_000));
     assert_eq!(client.call(["SET", "k", &old]).await, "+OK");

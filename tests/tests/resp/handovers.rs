@@ -9,7 +9,7 @@ use super::connect;
 
 #[tokio::test]
 async fn clients_that_poll_a_taken_lock_get_no_error_during_handovers() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let poll = async |number: usize| {
         let mut client = connect(&nodes, number % 3).await;
         let take = format!("SET lock{number} x NX");

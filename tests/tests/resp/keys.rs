@@ -15,7 +15,7 @@ const KEYS: usize = 11_500;
 
 #[tokio::test]
 async fn a_scan_skips_no_key_while_keys_are_deleted() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 0).await;
     let all: BTreeSet<String> = (0..KEYS).map(|n| format!("k{n}")).collect();
     let pairs = all.iter().flat_map(|key| [key.as_str(), "v"]);
@@ -39,7 +39,7 @@ async fn a_scan_skips_no_key_while_keys_are_deleted() {
 
 #[tokio::test]
 async fn redis_clients_and_native_clients_share_the_same_keys() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 0).await;
     let native = nodes.at(1);
     let tagged = Set::new("a").tag("t").unwrap();

@@ -75,7 +75,7 @@ async fn the_libraries_of_python_and_node_work() {
 }
 
 async fn assert_programs_succeed(programs: impl IntoIterator<Item = Command>) {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let mut failures = Vec::new();
     // Run the programs sequentially, because each one flushes the cache.
     for (mut program, node) in programs.into_iter().zip(nodes.cluster.nodes.iter().cycle()) {
@@ -95,10 +95,10 @@ async fn rails_and_predis_work() {
 #[tokio::test]
 async fn redis_rb_and_predis_skip_a_sentinel_that_cannot_serve() {
     let programs = [("redis-rb", ruby("by_sentinel.rb")), ("predis", php("by_sentinel.php"))];
-    let mut sick = Nodes::start(false, false, "").await;
+    let mut sick = Nodes::start(false, "").await;
     sick.cluster.node(1).kill();
     sick.cluster.node(2).kill();
-    let healthy = Nodes::start(false, false, "").await;
+    let healthy = Nodes::start(false, "").await;
     let is_down = async || {
         super::connect(&sick, 0).await.ask("PING").await.starts_with("-MASTERDOWN").then_some(())
     };
@@ -114,7 +114,7 @@ async fn redis_rb_and_predis_skip_a_sentinel_that_cannot_serve() {
 
 #[tokio::test]
 async fn the_redis_crate_works_with_both_versions_of_the_protocol() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     for (database, protocol) in ["resp2", "resp3"].into_iter().enumerate() {
         let [mut one, mut other] = [0, 1].map(|at| {
             let listen = &nodes.cluster.nodes[at].listen;
@@ -190,7 +190,7 @@ impl Drop for Project {
 #[tokio::test]
 async fn django_by_sentinel_is_never_stale_while_each_node_is_killed() {
     let program = python("redis-clients", "django_by_sentinel.py");
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     let mut project = Project::start(program, &nodes);
     project.assert_progress("at the start");
     for at in 0..3 {
@@ -205,7 +205,7 @@ async fn django_by_sentinel_is_never_stale_while_each_node_is_killed() {
 #[tokio::test]
 async fn the_django_recipes_work_with_threads_and_large_pages() {
     let mut program = python("redis-clients", "django_recipes.py");
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     nodes.cluster.nodes[0].signal(rustix::process::Signal::STOP);
     let write = async || nodes.at(1).set("probe", "x").await.ok();
     nodes.cluster.wait_until("a write without the paused node", write).await;

@@ -88,8 +88,7 @@ async fn normalized_replies(server: &mut Resp, commands: &[Words]) -> Vec<String
 }
 
 async fn assert_replies_match_redis(seed: u64, hello: &str) {
-    let (nodes, redis) =
-        tokio::join!(Nodes::start(false, false, ""), Redis::start(RedisPlan::default()));
+    let (nodes, redis) = tokio::join!(Nodes::start(false, ""), Redis::start(RedisPlan::default()));
     let mut theirs = Resp::open(&format!("127.0.0.1:{}", redis.port())).await;
     let mut ours = connect(&nodes, 0).await;
     theirs.ask(hello).await;

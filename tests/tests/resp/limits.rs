@@ -76,7 +76,7 @@ async fn long_commands_leave_no_old_value(nodes: &Nodes) {
 
 #[tokio::test]
 async fn oversized_writes_leave_no_stale_value() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     for bytes in [600_000, 1_100_000] {
         a_value_that_is_too_long_evicts_the_old_one(&nodes, bytes).await;
     }

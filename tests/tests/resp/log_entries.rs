@@ -22,7 +22,7 @@ async fn count_log_entries(nodes: &Nodes, work: impl Future) -> u64 {
 
 #[tokio::test]
 async fn a_transaction_of_a_hundred_writes_needs_few_log_entries() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let sets = (0..100).map(|n| format!("SETEX k{n} 600 x"));
     let all: Vec<_> = ["MULTI".to_owned()].into_iter().chain(sets).chain(["EXEC".into()]).collect();
     let mut client = connect(&nodes, 0).await;
@@ -33,7 +33,7 @@ async fn a_transaction_of_a_hundred_writes_needs_few_log_entries() {
 
 #[tokio::test]
 async fn contended_rate_limit_updates_share_log_entries() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let add_then_incr = async |number| {
         let mut client = connect(&nodes, number % 3).await;
         for _ in 0..ROUNDS {
@@ -64,7 +64,7 @@ async fn contended_rate_limit_updates_share_log_entries() {
 
 #[tokio::test]
 async fn contended_read_modify_write_commands_share_log_entries() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     connect(&nodes, 0).await.ask("SET session value").await;
     let window = ["MULTI", "SET window 0 NX EX 600", "INCR window", "EXEC"];
     for commands in
@@ -85,7 +85,7 @@ async fn contended_read_modify_write_commands_share_log_entries() {
 
 #[tokio::test]
 async fn a_pipeline_of_mixed_commands_needs_few_log_entries() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let commands =
         |n| [format!("SETNX k{n} 1"), format!("EXPIRE k{n} 600"), format!("EXISTS k{n}")];
     let all: Vec<String> = (0..250).flat_map(commands).collect();
@@ -97,7 +97,7 @@ async fn a_pipeline_of_mixed_commands_needs_few_log_entries() {
 
 #[tokio::test]
 async fn flushing_many_keys_needs_few_log_entries() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let pairs = (0..30_000).flat_map(|n| [format!("k{n}"), "x".to_owned()]);
     let mut client = connect(&nodes, 0).await;
     assert_eq!(client.call(["MSET".to_owned()].into_iter().chain(pairs)).await, "+OK");

@@ -61,7 +61,7 @@ async fn a_long_transaction_is_applied_completely(client: &mut Resp) {
 
 #[tokio::test]
 async fn commands_respect_loads_pins_and_transaction_limits() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 0).await;
     every_kind_of_delete_invalidates_a_running_load(&nodes, &mut client).await;
     only_lock_style_writes_pin_their_key(&nodes, &mut client).await;

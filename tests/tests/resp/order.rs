@@ -115,7 +115,7 @@ async fn check_writer_history(client: &mut Resp, writer: u64, sent: &Sent) {
 #[tokio::test]
 async fn no_write_is_lost_repeated_reordered_or_half_applied_while_nodes_are_killed() {
     let seed = std::env::var("DSYNC_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     let addresses: Vec<String> =
         nodes.cluster.nodes.iter().map(|node| node.listen.clone()).collect();
     for writer in 0..WRITERS {
@@ -149,7 +149,7 @@ async fn no_write_is_lost_repeated_reordered_or_half_applied_while_nodes_are_kil
 
 #[tokio::test]
 async fn an_mget_never_sees_half_of_an_mset_from_a_node_without_the_cache_role() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let other = nodes.start_lock_node().await;
     let mut writer = Resp::open(&other.nodes[0].listen).await;
     let mut reader = connect(&nodes, 1).await;

@@ -70,7 +70,7 @@ async fn delete_in_all_ways(nodes: &Nodes, keys: &[String]) {
 
 #[tokio::test]
 async fn abandoned_deletes_complete_and_spare_later_writes() {
-    let mut nodes = Nodes::start(false, true, "").await;
+    let mut nodes = Nodes::start(true, "").await;
     let names: Vec<String> = nodes.cluster.nodes.iter().map(|node| node.name.clone()).collect();
     for fault in ["kill", "pause", "cut"] {
         let keys = fill_keys(&nodes, fault, 60).await;
@@ -99,7 +99,7 @@ async fn abandoned_deletes_complete_and_spare_later_writes() {
 
 #[tokio::test]
 async fn no_old_value_stays_after_a_write_has_timed_out() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
     let keys = fill_keys(&nodes, "k", 30).await;
     let pinned: Vec<_> = (0..15).map(|n| format!("pinned{n}")).collect();
@@ -121,7 +121,7 @@ async fn no_old_value_stays_after_a_write_has_timed_out() {
 /// A client times out while saving a session, and a concurrent request extends the session's TTL.
 #[tokio::test]
 async fn a_timed_out_save_survives_a_concurrent_expire() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     nodes.make_leader(2).await;
     let keys = fill_keys(&nodes, "session", 36).await;
     let read = format!("MGET {}", keys.join(" "));
@@ -141,7 +141,7 @@ async fn a_timed_out_save_survives_a_concurrent_expire() {
 
 #[tokio::test]
 async fn timed_out_conditional_writes_and_pipelines_apply_values_and_ttls() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     nodes.make_leader(2).await;
     let keys = fill_keys(&nodes, "k", 18).await;
     let many = fill_keys(&nodes, "many", 400).await;
@@ -175,7 +175,7 @@ async fn timed_out_conditional_writes_and_pipelines_apply_values_and_ttls() {
 
 #[tokio::test]
 async fn a_session_survives_two_saves_that_time_out() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     nodes.make_leader(2).await;
     let keys = fill_keys(&nodes, "session", 10).await;
     nodes.cluster.node(2).kill();
@@ -197,7 +197,7 @@ async fn a_session_survives_two_saves_that_time_out() {
 
 #[tokio::test]
 async fn expire_commands_that_time_out_in_an_outage_still_take_effect() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     nodes.make_leader(2).await;
     let keys = fill_keys(&nodes, "k", 600).await;
     let (mut first, mut second) = (connect(&nodes, 0).await, connect(&nodes, 0).await);
@@ -220,7 +220,7 @@ async fn expire_commands_that_time_out_in_an_outage_still_take_effect() {
 
 #[tokio::test]
 async fn an_abandoned_write_spares_a_later_write_at_the_same_node() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
     let keys = fill_keys(&nodes, "k", 30).await;
     nodes.cluster.node(2).kill();
@@ -251,7 +251,7 @@ async fn without_majority(nodes: &Nodes, work: impl Future) {
 
 #[tokio::test]
 async fn an_abandoned_delete_removes_an_earlier_write_that_was_still_in_flight() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let keys = fill_keys(&nodes, "k", 12).await;
     let set_then_delete = async |key| {
         for command in [format!("SET {key} late"), format!("DEL {key}")] {
@@ -265,7 +265,7 @@ async fn an_abandoned_delete_removes_an_earlier_write_that_was_still_in_flight()
 /// Checks that the delete at the end of an abandoned pipeline takes effect, although the node had
 /// not parsed it when the client left.
 async fn check_delete_behind_stalled_write(has_rival: bool) {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     fill_keys(&nodes, "k", 2).await;
     let set = "SET k0 x".to_owned();
     let mut rival = connect(&nodes, 0).await;
@@ -297,7 +297,7 @@ async fn the_end_of_an_abandoned_pipeline_runs_behind_the_write_of_another_clien
 
 #[tokio::test]
 async fn an_abandoned_pipeline_does_not_wait_for_reply_memory() {
-    let nodes = Nodes::start(false, false, "WRITE_STALL_MS=60000\n").await;
+    let nodes = Nodes::start(false, "WRITE_STALL_MS=60000\n").await;
     let keys = fill_keys(&nodes, "k", 21).await;
     let value = "x".repeat(500_000);
     for key in &keys[1..] {
@@ -317,7 +317,7 @@ async fn an_abandoned_pipeline_does_not_wait_for_reply_memory() {
 }
 
 async fn check_abandoned_delete_of_pinned_key(is_passed_on: bool) {
-    let mut nodes = Nodes::start(false, false, "CACHE_LEASE_MS=4000\n").await;
+    let mut nodes = Nodes::start(false, "CACHE_LEASE_MS=4000\n").await;
     nodes.make_leader(0).await;
     let other = nodes.start_lock_node().await;
     let [stalls, lock, value] = <[String; 3]>::try_from(fill_keys(&nodes, "k", 3).await).unwrap();
@@ -358,7 +358,7 @@ async fn wait_for_key_count(nodes: &Nodes, keys: u64) {
 
 #[tokio::test]
 async fn a_flush_completes_after_its_client_or_node_is_gone() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     fill_keys(&nodes, "k", 5_000).await;
     connect(&nodes, 0).await.send(&frame(["FLUSHDB"])).await;
     wait_for_key_count(&nodes, 0).await;

@@ -15,7 +15,7 @@ use super::connect;
 
 /// Starts three nodes that all have a lease of this length. Node 0 leads.
 async fn start_with_lease(lease_ms: u64) -> Nodes {
-    let nodes = Nodes::start(false, false, &format!("CACHE_LEASE_MS={lease_ms}\n")).await;
+    let nodes = Nodes::start(false, &format!("CACHE_LEASE_MS={lease_ms}\n")).await;
     nodes.make_leader(0).await;
     assert_eq!(connect(&nodes, 0).await.ask("MSET written old untouched old").await, "+OK");
     nodes.wait_for_read_leases(lease_ms / 2).await;
@@ -117,7 +117,7 @@ async fn statistics_count_local_reads_and_found_and_missing_keys() {
 
 #[tokio::test]
 async fn writes_that_a_full_cache_refuses_are_counted_as_refused() {
-    let nodes = Nodes::start(false, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+    let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\n").await;
     nodes.cluster.dsctl(&["cache", "set-policy", "refuse"]).await.expect(0);
     let (mut client, value) = (connect(&nodes, 1).await, "x".repeat(400_000));
     let mut refused = 0;
@@ -129,7 +129,7 @@ async fn writes_that_a_full_cache_refuses_are_counted_as_refused() {
 
 #[tokio::test]
 async fn writes_whose_condition_fails_are_counted_as_conflicts() {
-    let nodes = Nodes::start(false, false, "").await;
+    let nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 1).await;
     client.call(["SET", "lock", "a", "NX"]).await;
     client.call(["INCRBY", "counter", "0"]).await;

@@ -9,7 +9,7 @@ const ADDRESS: &str = "SENTINEL get-master-addr-by-name dsync";
 
 #[tokio::test]
 async fn a_node_reports_itself_as_master_only_while_it_can_serve() {
-    let mut nodes = Nodes::start(false, false, "RESP_PUBLIC_ADDRESS=far.example:1").await;
+    let mut nodes = Nodes::start(false, "RESP_PUBLIC_ADDRESS=far.example:1").await;
     let port = nodes.cluster.nodes[0].listen.split_once(':').unwrap().1.to_owned();
     let (mut client, mut listener) = (connect(&nodes, 0).await, connect(&nodes, 0).await);
     let me = format!("*2 $9 127.0.0.1 ${} {port}", port.len());

@@ -12,7 +12,7 @@ use super::connect;
 /// Starts a cluster with two keys, and pauses a follower that has a read lease.
 async fn start_with_paused_node() -> Nodes {
     // All writes wait for the paused node, so its lease must end within their timeout.
-    let nodes = Nodes::start(false, false, "CACHE_LEASE_MS=2000\n").await;
+    let nodes = Nodes::start(false, "CACHE_LEASE_MS=2000\n").await;
     nodes.make_leader(0).await;
     assert_eq!(connect(&nodes, 0).await.ask("MSET first old second old").await, "+OK");
     nodes.wait_for_read_leases(1_000).await;

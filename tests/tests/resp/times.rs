@@ -9,7 +9,7 @@ use super::connect;
 
 #[tokio::test]
 async fn keys_with_a_deadline_expire_while_all_nodes_are_down() {
-    let mut nodes = Nodes::start(false, false, "").await;
+    let mut nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 0).await;
     let soon = wall_ms() + 8_000;
     let commands = [

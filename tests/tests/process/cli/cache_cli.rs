@@ -17,7 +17,7 @@ use tokio::time::sleep;
 const LEASE: Duration = Duration::from_secs(2);
 
 async fn start_nodes() -> Nodes {
-    Nodes::start(false, false, "").await
+    Nodes::start(false, "").await
 }
 
 /// Runs `dsctl cache … -o json` against `endpoints`.
