@@ -31,7 +31,7 @@ use dsync_core::protocol::name::Name;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::api::{Cache, IMPORTING, to_get_result};
+use self::api::{Cache, to_get_result};
 pub use self::backing::{BackingState, RaftBacking, noop};
 use self::backing::{NOT_STABLE, Peers};
 use self::eviction::Evictor;
@@ -55,7 +55,7 @@ pub struct Hit(pub Option<Bytes>);
 pub struct CacheState {
     /// Why this node cannot serve clients, or `None` if it can.
     pub cannot_serve: Option<&'static str>,
-    /// Whether that reason is the import from Redis, which can take minutes.
+    /// Whether the cache is closed for its import from Redis, which can take minutes.
     pub is_importing: bool,
     /// Number of keys that will expire.
     pub expiring: u64,
@@ -127,10 +127,9 @@ impl CacheRole {
     /// Returns this node's availability and the cache's expiry statistics.
     pub fn state(&self) -> CacheState {
         let (expiring, expired) = self.0.backing.published.expiry_counts();
-        let cannot_serve = self.0.unavailable_reason();
         CacheState {
-            cannot_serve,
-            is_importing: cannot_serve == Some(IMPORTING),
+            cannot_serve: self.0.unavailable_reason(),
+            is_importing: self.0.is_importing(),
             expiring,
             expired,
             known_version: self.0.replica.known_version(),

@@ -21,7 +21,7 @@ use super::import::Importer;
 use super::replica::Replica;
 use crate::roles::leader::node_stopping_fault;
 
-pub(super) const IMPORTING: &str = "the cache is importing its values from Redis";
+const IMPORTING: &str = "the cache is importing its values from Redis";
 /// More writes than a node can have in flight.
 const WRITES_MAX: u32 = 1 << 28;
 
@@ -106,6 +106,12 @@ impl Cache {
         } else {
             Some("this node does not reach a leader of the cache nodes")
         }
+    }
+
+    /// Returns whether the import keeps the store closed. The replica of a follower can lag behind
+    /// the leader's answer that the store is open.
+    pub(super) fn is_importing(&self) -> bool {
+        self.backing.published.is_importing() && !self.replica.hears_leader()
     }
 
     /// Returns the error for a request that comes during the import.

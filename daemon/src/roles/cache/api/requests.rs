@@ -60,8 +60,7 @@ impl Cache {
             }
             // An import can take minutes, so the caller should not wait for its deadline.
             _ if !matches!(request, CacheRequest::Key(KeyRequest::Line { .. }))
-                && self.backing.published.is_importing()
-                && !self.replica.hears_leader() =>
+                && self.is_importing() =>
             {
                 Err(self.importing_fault())
             }
