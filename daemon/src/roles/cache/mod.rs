@@ -42,6 +42,10 @@ use crate::roles::leader::{LeaderClient, reply_deadline};
 use crate::task::spawn;
 use crate::telemetry::{CacheMetrics, Metrics};
 
+/// How long a stopping node refuses writes before it closes its connections. A busy client sends its
+/// next write right after a reply, and must get a refusal to know that it had no effect.
+const REDIRECT_PAUSE: Duration = Duration::from_millis(100);
+
 /// The cache service of one node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct CacheRole(Arc<Cache>);
@@ -162,6 +166,7 @@ impl CacheRole {
     /// before that, their clients would not learn whether they took effect.
     pub async fn drain_writes(&self) {
         self.0.drain_writes().await;
+        tokio::time::sleep(REDIRECT_PAUSE).await;
     }
 
     /// Gives up the lease for reading the replica, so that writes do not wait for this node. Call
