@@ -209,10 +209,12 @@ impl Change {
         };
         seen.extend(result.unwrap_or_else(|failure| match failure {
             Failure::NotDone => vec![refused],
-            Failure::Unknown if matches!(self, Self::Set(SetCondition::Always, _)) => {
-                vec![Observed::Perhaps(value), Observed::PerhapsDeleted]
+            Failure::Unknown if matches!(self, Self::Set(SetCondition::IfAbsent, _)) => {
+                vec![Observed::Perhaps(value)]
             }
-            Failure::Unknown => vec![Observed::Perhaps(value)],
+            // As the manual says, a write that times out may evict the value that it would have
+            // replaced.
+            Failure::Unknown => vec![Observed::Perhaps(value), Observed::PerhapsDeleted],
         }));
         seen
     }

@@ -18,6 +18,7 @@ OLD, NEW = (Path(os.environ[name]).resolve() for name in ("OLD_PROGRAMS", "NEW_P
 
 # What the changelog names as removed.
 REMOVED_COMMAND = "cache lost"
+REMOVED_FIELD = "backup dsync.backup: .in_redis:"
 REMOVED_SETTINGS = {"WRITE_POLICY", "CACHE_MAX_DIRTY_MS", "CACHE_BYTES", "CACHE_ENTRIES", "CACHE_POLICY"}
 
 # They run in this order. {token} and {receipt} are those of the latest answer that has one.
@@ -130,4 +131,5 @@ class Manual(unittest.TestCase):
             self.assertEqual(ended.stderr.count(f"{name} no longer has an effect"), 1, ended.stderr)
 
     def test_exit_codes_and_json_fields(self) -> None:
-        self.assert_kept(set(answers_of(OLD)), set(answers_of(NEW)), at_least=300)
+        old = {entry for entry in answers_of(OLD) if REMOVED_FIELD not in entry}
+        self.assert_kept(old, set(answers_of(NEW)), at_least=300)

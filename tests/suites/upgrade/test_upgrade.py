@@ -173,6 +173,7 @@ class OnRedis(OnRaft):
             cluster.send(signal.SIGSTOP, 3)
             cluster.stop(1, 2)
             cluster.start(NEW, 1, 2)
+            until("the new nodes listen", lambda: all("event=node-started" in cluster.log(number) for number in (1, 2)))
             cluster.ask(NEW, "queue push after job --id a", at=[1, 2])
 
             cluster.send(signal.SIGCONT, 3)
