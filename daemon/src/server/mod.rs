@@ -22,7 +22,7 @@
 //!   connection continues.
 //! - S6 A stopping server refuses new connections and requests, and gives requests in flight
 //!   `drain` to finish. A connection that has just completed its handshake may still send its
-//!   first request.
+//!   first request, and a busy HTTP connection one more.
 //! - S7 Clients and nodes have separate slots; the handshake names the plane. Without a free slot,
 //!   a connection is refused immediately, unless it is an HTTP probe. During a flood of clients,
 //!   connections wait in handshake slots, where silent ones are evicted first, or are refused.

@@ -48,13 +48,14 @@ use dsync::preamble::Refusal;
 use dsync::transport::serve::finish_within;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
-use http::{Request, StatusCode};
+use http::{HeaderValue, Request, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Semaphore;
+use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::page::Sampler;
@@ -101,7 +102,8 @@ pub(crate) struct HttpState {
 }
 
 /// Serves the requests on a connection until it ends; `head` was already read. When the node stops, the
-/// request in progress may finish.
+/// request in progress may finish, and a busy client may send one more. The last response announces
+/// the end of the connection.
 ///
 /// # Errors
 /// Returns I/O errors of the connection, or `TimedOut` if the client was idle or too slow.
@@ -121,7 +123,14 @@ pub(crate) async fn serve(
     let service = service_fn(move |request: Request<Incoming>| {
         let state = Arc::clone(&state);
         let progress = Arc::clone(&of_requests);
-        async move { Ok::<_, Infallible>(request::serve(&state, &progress, request).await) }
+        async move {
+            let mut response = request::serve(&state, &progress, request).await;
+            if state.stop.is_cancelled() {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(header::CONNECTION, close);
+            }
+            Ok::<_, Infallible>(response)
+        }
     });
     let mut http = http1::Builder::new();
     http.max_headers(HEADERS_MAX).max_header_size(HEAD_MAX).header_read_timeout(None);
@@ -131,8 +140,14 @@ pub(crate) async fn serve(
     let ended = tokio::select! {
         ended = serving.as_mut() => ended,
         () = stop.cancelled() => {
-            serving.as_mut().graceful_shutdown();
-            finish_within(drain, serving).await
+            let last_request = async {
+                if let Ok(ended) = timeout_at(progress.busy_until(), serving.as_mut()).await {
+                    return ended;
+                }
+                serving.as_mut().graceful_shutdown();
+                serving.await
+            };
+            finish_within(drain, last_request).await
         }
     };
     // This drops the request in progress.

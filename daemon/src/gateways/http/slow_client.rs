@@ -30,6 +30,9 @@ use crate::inbound::movable::MovableStream;
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Minimum amount that a client must accept within `WRITE_STALL_MS`, if there is that much to send.
 const ACCEPTED_MIN: usize = 64 * 1024;
+/// How long after a response a stopping node waits for the client's next request. If it closed the
+/// connection while that is on its way, the client could not tell whether it was executed.
+const NEXT_REQUEST_GRACE: Duration = Duration::from_millis(500);
 
 /// What the connection waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +67,8 @@ pub(super) struct Progress {
     /// When the latest bytes were read, and the longest time that any part of their request may
     /// have waited in the socket.
     last_read: Mutex<(Instant, Duration)>,
+    /// When the latest response was written.
+    last_response: Mutex<Instant>,
 }
 
 impl Progress {
@@ -75,6 +80,7 @@ impl Progress {
             early: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             last_read: Mutex::new((Instant::now(), Duration::ZERO)),
+            last_response: Mutex::new(Instant::now()),
         })
     }
 
@@ -137,11 +143,23 @@ impl Progress {
         matches!(self.phase(), Phase::Head | Phase::Body | Phase::Working)
     }
 
+    /// Returns the time until which the client is likely to send another request.
+    pub(super) fn busy_until(&self) -> Instant {
+        match self.phase() {
+            Phase::Idle => *self.last_response.lock() + NEXT_REQUEST_GRACE,
+            Phase::Head | Phase::Body | Phase::Working | Phase::Sending => {
+                Instant::now() + NEXT_REQUEST_GRACE
+            }
+            Phase::Streaming => Instant::now(),
+        }
+    }
+
     /// Disarms the rollbacks once all responses are written. A later reset is ignored, because many
     /// clients close a connection abruptly once they have their response.
     fn mark_responses_written(&self) {
         std::mem::take(&mut *self.pending_rollbacks.lock()).into_iter().for_each(Rollback::disarm);
         if self.phase() == Phase::Sending {
+            *self.last_response.lock() = Instant::now();
             self.enter_phase(Phase::Idle);
         }
     }
