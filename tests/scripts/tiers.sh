@@ -53,6 +53,7 @@ seldom_tests=(
   # A sample of their histories runs, or another fault of the same kind.
   'redis_model::(random_commands_|however_few)'
   'chaos::with_evictions'
+  'http::cache_retries::writes_that_waited_until'
   'redis::(nodes_and_redis_die_in_turn|three_nodes_become_six)'
   'raft::replicas::a_(cache|queue)_node_with_another_state'
   'raft::slow_disks::(a_slow_follower_|holders_keep|nobody_competes|a_token_is_created|a_leader_is_replaced_although_all)'

@@ -41,6 +41,7 @@ mod handlers;
 mod hidden;
 mod info;
 mod init;
+mod interrupted_changes;
 mod logs;
 mod members;
 mod other_roles;
@@ -275,7 +276,10 @@ impl RoleService {
             }
         }
         if let RunningRole::Cache(role) = &self.parts.role {
-            return role.call(head, request, until.saturating_duration_since(Instant::now())).await;
+            let within = until.saturating_duration_since(Instant::now());
+            let mut answer = role.call(head, request, within).await;
+            answer.result = answer.result.and_then(interrupted_changes::fail_if_interrupted);
+            return answer;
         }
         if head.target.is_some() {
             let text = format!("{} is not a cache node", self.parts.me.name);

@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
+from typing import Optional
 
-from proxy import Fault, always, once
-from support import NODES, Case
+from proxy import Fault, Seen, always
+from support import LONG, NODES, Case, aside
 
 from dsync_client import Client, Error, StaleFence, Unavailable, Unmet
 
@@ -60,20 +61,45 @@ class Values(Case):
 
 
 class Failures(Case):
-    def test_a_change_is_not_sent_to_a_node_that_hangs(self) -> None:
+    def test_a_change_fails_over_from_a_node_that_hangs(self) -> None:
         hanging = self.proxy(always("", Fault.HANG))
         self.assertEqual(Client(hanging.address, *NODES).cache.incr(self.name), 1)
 
-    def test_a_change_without_an_answer_is_repeated_only_by_its_caller(self) -> None:
-        proxy = self.proxy(once("incr", Fault.LOSE_ANSWER))
+    def test_every_kind_of_change_is_retried_and_gets_its_first_result(self) -> None:
+        proxy = self.proxy()
+        proxy.rule = lambda seen: Fault.LOSE_ANSWER if seen.key and proxy.seen.count(seen) == 1 else None
+        cache, key = Client(proxy.address).cache, self.name
+        self.assertEqual(cache.set(key, "1", if_absent=True), (self.cache.read(key) or (b"", 0))[1])
+        self.assertEqual(cache.incr(key), 2)
+        self.assertTrue(cache.expire(key, 60) and cache.touch(key) and cache.persist(key) and cache.delete(key))
+        self.assertEqual(cache.delete_many(cache.mset({key: "x", f"{key}/other": "x"})), 2)
+        self.assertEqual(cache.get_or_load(key, lambda: "loaded"), b"loaded")
+        self.assertGreater(proxy.count("ticket="), 1)
+
+    def test_a_retry_does_not_replace_a_newer_value(self) -> None:
+        proxy = self.proxy()
+
+        def overwrite_before_retry(seen: Seen) -> Optional[Fault]:
+            if proxy.seen.count(seen) == 1:
+                return Fault.LOSE_ANSWER
+            self.cache.set(self.name, "new")
+            return None
+
+        proxy.rule = overwrite_before_retry
+        Client(proxy.address).cache.set(self.name, "old")
+        self.assertEqual(self.cache.get(self.name), b"new")
+
+    def test_a_change_is_retried_only_while_the_nodes_remember_it(self) -> None:
+        proxy = self.proxy(always("incr", Fault.LOSE_ANSWER))
         with self.assertRaises(Unavailable) as failed:
-            Client(proxy.address).cache.incr(self.name)
-        self.assertEqual((failed.exception.outcome, proxy.count("incr")), ("unknown", 1))
+            aside(lambda: Client(proxy.address, timeout=3600).cache.incr(self.name)).result(LONG)
+        self.assertEqual(failed.exception.outcome, "unknown")
+        self.assertGreater(proxy.count("incr"), 1)
         self.assertEqual(self.cache.incr(self.name, idempotency_key=failed.exception.idempotency_key), 1)
 
     def test_a_batch_says_what_became_of_each_key(self) -> None:
         proxy = self.proxy()
-        proxy.rule = lambda seen: Fault.LOSE_ANSWER if proxy.count("mset") == 2 else None
+        proxy.rule = lambda seen: Fault.LOSE_ANSWER if proxy.count("mset") >= 2 else None
         with self.assertRaises(Unavailable) as failed:
             Client(proxy.address).cache.mset({f"{self.name}/{at}": "x" for at in range(513)})
         self.assertEqual([item["result"] for item in failed.exception.items], ["set"] * 256 + ["unknown"] * 256 + ["not-tried"])

@@ -62,12 +62,12 @@ class Proxies(Case):
                 self.assertEqual(Client(proxy.address, NODES[0]).cache.incr(self.name), count)
         self.assertEqual(self.counts(), {"ready": len(statuses)})
 
-    def test_a_write_that_may_have_passed_the_proxy_is_not_repeated(self) -> None:
+    def test_a_write_that_may_have_passed_the_proxy_is_not_repeated_if_the_caller_forbids_it(self) -> None:
         proxy = self.proxy(always("/v1/cache/", Fault.REFUSE))
         for status in (200, 500):
             proxy.status = status
             with self.subTest(status), self.assertRaises(Error) as failed:
-                Client(proxy.address, NODES[0]).cache.incr(self.name)
+                Client(proxy.address, NODES[0]).ask("POST", f"/v1/cache/incr/{self.name}", repeat=False)
             self.assertEqual((failed.exception.outcome, self.cache.get(self.name)), ("unknown", None))
 
     def test_a_call_fails_at_once_if_no_address_leads_to_a_node(self) -> None:

@@ -33,11 +33,11 @@
 //! - **Operations on several keys are not atomic.** [`get_many`](CacheClient::get_many),
 //!   [`set_many`](CacheClient::set_many) and the invalidations save round trips, but they process
 //!   the keys one by one, and others can see intermediate states.
-//! - **A change whose answer was lost is not retried automatically**, because another change may
-//!   have followed: the result is [`CacheError::Unknown`] with the request id. It is safe to repeat
-//!   the same change [under](CacheClient::under) that id as long as nobody else has changed the key
-//!   since. Otherwise use a condition ([`Set::if_version`], [`Set::if_absent`]), or read the key
-//!   first.
+//! - **A change takes effect at most once.** If its answer is lost, the client retries it under the
+//!   same id, for up to 6 s. If no node answers by then, the result is [`CacheError::Unknown`] with
+//!   the request id. It is safe to repeat the same change [under](CacheClient::under) that id as
+//!   long as nobody else has changed the key since. Otherwise use a condition
+//!   ([`Set::if_version`], [`Set::if_absent`]), or read the key first.
 //!
 //! # Source
 //! Every node is a Raft replica, with read leases as in Gray and Cheriton, *Leases* (1989).

@@ -281,7 +281,7 @@ impl Client {
     ///
     /// # Errors
     /// Same as [`Self::lock`]. After `Effect::Unknown` a change may be repeated with the same
-    /// request id, as long as nobody else has changed the key.
+    /// request id: within 8 s, or as long as nobody else has changed the key.
     ///
     /// # Cancel safety
     /// Like [`Self::lock`].

@@ -20,7 +20,8 @@ const DESCRIPTION: &str = "Locks, job queues and a cache. Any node answers any r
     can add field=NAME, to get one field of a document as text; it is not listed, because generated \
     clients expect JSON.";
 const IDEMPOTENCY_KEY: &str = "Identifies the request: a retry has no second effect and gets the first \
-    answer, as long as that is kept (8 s to 10 minutes; see Errors and retries in the manual).";
+    answer, as long as that is kept (8 s for a cache write, up to 10 minutes for others; \
+    see Errors and retries in the manual).";
 const SCHEMAS: &str = "/components/schemas";
 
 /// Returns the reply that contains the `OpenAPI` document.

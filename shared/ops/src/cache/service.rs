@@ -120,7 +120,8 @@ pub fn convert_change_error(error: CacheError, condition: Condition, request_id:
         CacheError::Superseded { .. } => unchanged(error.to_string(), Reason::Superseded)
             .hint("the loaded value may be outdated: use it for this request, but do not cache it"),
         CacheError::TooLarge(fault) => Error::from(fault).with_reason(Reason::TooLarge),
-        // A node recognises a retry only until the key is changed again.
+        // The automatic retries may have used up the time for which every id is remembered. After
+        // that, a node recognises only the last change of each key.
         CacheError::Unknown { fault, .. } => Error::from(fault)
             .hint(
                 "this is safe only if nobody else has changed the key since; if someone may have, \

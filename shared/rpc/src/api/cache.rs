@@ -52,6 +52,7 @@ pub enum CacheReply {
     /// the first ones, but at least one.
     Read(Vec<GetResult>),
     /// Reply to `Do`, in the order of the changes. The list ends with the first change that failed.
+    /// If an outage interrupts a change, the whole request fails instead, so that it is retried.
     Done(Vec<Result<Changed, dsync_core::Fault>>),
     /// Reply to `Invalidate`: the number of deleted keys.
     Invalidated(u64),

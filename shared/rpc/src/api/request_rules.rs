@@ -257,9 +257,11 @@ impl ServiceRequest for QueueRequest {
 }
 
 const GET: Spec = read_only_spec("cache get", Kind::Get);
-/// Cache changes are not idempotent, because a retry could undo a change that another client has
-/// made since.
+/// Redis commands have no id, so a retry could undo a change that another client has made since.
 const CHANGE: Spec = Spec::new("cache change", Writer, Kind::Change, NotIdempotent);
+/// The store remembers the id of each change for this window plus [`LIFETIME`].
+const CHANGE_WITH_ID: Spec =
+    Spec::new("cache change", Writer, Kind::Change, Deduplicated(Duration::from_secs(8)));
 const INSPECT: Spec = read_only_spec("cache inspect", Kind::LookAtCache);
 const LINE: Spec = read_only_spec("cache line", Kind::LookAtCache);
 const KEYS: Spec = read_only_spec("cache keys", Kind::LookAtCache);
@@ -273,7 +275,8 @@ fn key_request_spec(request: &KeyRequest) -> Spec {
         {
             GET
         }
-        KeyRequest::Do { .. } | KeyRequest::Run { .. } => CHANGE,
+        KeyRequest::Do { .. } => CHANGE_WITH_ID,
+        KeyRequest::Run { .. } => CHANGE,
         KeyRequest::Inspect { .. } => INSPECT,
         KeyRequest::Line { .. } => LINE,
         KeyRequest::Keys { .. } => KEYS,
@@ -328,6 +331,10 @@ impl ServiceRequest for CacheRequest {
     fn wait(&self) -> Duration {
         let Self::Key(KeyRequest::Load { wait_ms, .. }) = self else { return Duration::ZERO };
         Duration::from_millis(*wait_ms)
+    }
+
+    fn lifetime(&self) -> Option<Duration> {
+        matches!(self, Self::Key(KeyRequest::Do { .. })).then_some(LIFETIME)
     }
 
     fn audit_subject(&self) -> Option<String> {

@@ -46,10 +46,10 @@ impl CacheClient {
         self
     }
 
-    /// Sets the request id of the change made with this client. After [`CacheError::Unknown`], it
-    /// is safe to repeat the same change under its id, **as long as nobody else has changed the key
-    /// since**. Use one such client per change: another change of the same key under the same id
-    /// would be treated as a repetition.
+    /// Sets the request id of the change made with this client. It is safe to repeat the same change
+    /// under its id within 8 s of the first attempt, and later **as long as nobody else has changed
+    /// the key since**. Use one such client per change: another change under the same id could be
+    /// treated as a repetition.
     ///
     /// If there are several changes, the n-th, counted from 0, has the id `request_id + n`.
     #[must_use]

@@ -3,6 +3,7 @@
 mod batches;
 mod bursts;
 mod cache;
+mod cache_retries;
 mod causes;
 mod closed;
 mod frozen;

@@ -2,6 +2,8 @@
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -10,6 +12,8 @@ use dsync_core::node::Role;
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::web::{Answer, Web, ask, ask_with};
 use dsync_tests::process::{Cluster, Plan};
+use dsync_tests::source::root;
+use futures::future::join_all;
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -151,4 +155,52 @@ async fn a_stopping_cache_node_answers_every_request() {
     for client in clients {
         assert!(client.await.unwrap() > 0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_restart_fails_no_cache_write_of_the_python_client() {
+    let (mut cluster, nodes) = start_cluster(Role::Cache).await;
+    cluster.wait_for_convergence().await;
+    let folder = root().join("shared/python");
+    // The program ends with its stdin, so it does not outlive a test that fails.
+    let mut python = Command::new("python3")
+        .arg(folder.join("tests/steady_writer.py"))
+        .args(nodes.iter())
+        .env("PYTHONPATH", folder.join("src"))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let first_line = BufReader::new(python.stdout.take().unwrap()).lines().next();
+    if first_line.is_some() {
+        restart_each_node(&mut cluster).await;
+    }
+    let output = python.wait_with_output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// If a node closed a busy connection without notice, the next request might already be on its
+/// way, and its client could not tell whether it was executed.
+#[tokio::test]
+async fn a_stopping_node_tells_busy_clients_that_their_connection_ends() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let announces_end = async |web: &mut Web| {
+        web.send_request("GET /livez", &[], b"").await;
+        let answer = web.read_response().await.expect("the connection ended without notice");
+        answer.header("connection") == "close"
+    };
+    let mut connections = join_all((0..8).map(|_| Web::open(&node.listen))).await;
+    for web in &mut connections {
+        assert!(!announces_end(web).await);
+    }
+    node.signal(Signal::TERM);
+    join_all(connections.iter_mut().map(async |web| {
+        while !announces_end(web).await {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }))
+    .await;
 }

@@ -404,12 +404,11 @@ fn set_action() -> Action {
 /// the key is set again before the repetition.
 fn cache_cases(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency, bool)> {
     let change = |action: Action| match action {
-        // Changes are deduplicated only until the key's next change, which no client can rule out.
         Action::Set { .. } | Action::Delete { .. } | Action::Increment { .. } | Action::Edit(_) => {
             (
                 CacheRequest::Key(KeyRequest::Do { changes: vec![(key.clone().into(), action)] }),
-                Idempotency::NotIdempotent,
-                false,
+                deduplicated_for(8),
+                true,
             )
         }
     };
