@@ -97,7 +97,8 @@ impl RaftGroup {
     /// Returns whether this node is a leader with a quorum, or has recently heard from a leader.
     pub fn has_leader(&self) -> bool {
         let known = self.leadership.borrow().clone();
-        if known.mine {
+        // The monitor can learn of an election a whole poll interval after the status reports it.
+        if known.mine || self.is_leader() {
             return self.engine.quorum_lost_for().is_none();
         }
         known.leader.is_some() && self.engine.hears_leader()
@@ -328,7 +329,7 @@ impl RaftGroup {
     /// Transfers leadership, if this node leads.
     pub async fn hand_over(&self, within: Duration) {
         self.engine.transport().elections().stop_campaigning();
-        if self.leadership.borrow().mine {
+        if self.is_leader() || self.leadership.borrow().mine {
             // The successor may need the vote of this node, which takes two syncs.
             let allowance = self.engine.extra_commit_timeout().min(WRITE_TIMEOUT);
             self.members.hand_over(within + allowance).await;
