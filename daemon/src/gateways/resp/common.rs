@@ -18,6 +18,11 @@ use tokio::time::Instant;
 const BACKLOG_BYTES: usize = 128 * 1024 * 1024;
 /// Maximum backlog memory of one connection, separately for its pipeline and its transaction.
 pub(super) const BACKLOG_PER_CONNECTION: usize = 32 * 1024 * 1024;
+/// Number of large input buffers. A writer needs one for a long command, so this also limits how
+/// many long commands are in progress.
+const LARGE_BUFFERS: usize = 256;
+/// Memory shared by all connections for encoded replies that have not been sent yet.
+const OUTPUT_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum number of scripts, and of cursors, that are kept.
 const KEPT_MAX: usize = 4_096;
 /// How long a cursor of `SCAN` is valid.
@@ -49,6 +54,11 @@ pub(crate) struct Common {
     pub(super) lookups: CounterPair,
     /// The number of bytes received from clients, and the number sent to them.
     pub(super) traffic: CounterPair,
+    /// Identifies this run of the node in `INFO`.
+    pub(super) run_id: u128,
+    /// The large input buffers that are not in use, one permit each.
+    pub(super) large_buffers: Arc<Semaphore>,
+    output: Arc<Semaphore>,
     backlog: Arc<Semaphore>,
     scripts: Mutex<BTreeMap<String, Script>>,
     /// The `SCAN` cursors, oldest first, each with its creation time and the last key that it
@@ -60,6 +70,9 @@ impl Default for Common {
     fn default() -> Self {
         Self {
             backlog: Arc::new(Semaphore::new(BACKLOG_BYTES)),
+            large_buffers: Arc::new(Semaphore::new(LARGE_BUFFERS)),
+            output: Arc::new(Semaphore::new(OUTPUT_BYTES)),
+            run_id: rand::random(),
             started: Instant::now(),
             lookups: CounterPair::default(),
             traffic: CounterPair::default(),
@@ -69,30 +82,54 @@ impl Default for Common {
     }
 }
 
-/// A connection's share of the backlog. It is free again when this is dropped.
+/// Bytes taken from a pool, which are returned on drop.
 #[derive(Debug, Default)]
-pub(super) struct Backlog(Option<OwnedSemaphorePermit>);
+struct Reservation(Option<OwnedSemaphorePermit>);
 
-impl Backlog {
-    pub(super) fn bytes(&self) -> usize {
+impl Reservation {
+    fn bytes(&self) -> usize {
         self.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
     }
 
-    /// Grows the share to `bytes`, or returns false if there is no room. It never waits, so that
+    /// Grows to `bytes`, or returns false if the pool has no room. It never waits, so that
     /// connections cannot deadlock.
-    pub(super) fn grow_to(&mut self, bytes: usize, common: &Common) -> bool {
-        let Ok(more @ 1..) = u32::try_from(bytes.saturating_sub(self.bytes())) else {
-            return bytes <= BACKLOG_PER_CONNECTION;
-        };
-        let taken = (bytes <= BACKLOG_PER_CONNECTION).then(|| Arc::clone(&common.backlog));
-        let Some(Ok(more)) = taken.map(|all| all.try_acquire_many_owned(more)) else {
-            return false;
-        };
+    fn grow_to(&mut self, bytes: usize, pool: &Arc<Semaphore>) -> bool {
+        if bytes <= self.bytes() {
+            return true;
+        }
+        let Ok(more) = u32::try_from(bytes - self.bytes()) else { return false };
+        let Ok(more) = Arc::clone(pool).try_acquire_many_owned(more) else { return false };
         match &mut self.0 {
             Some(held) => held.merge(more),
             None => self.0 = Some(more),
         }
         true
+    }
+}
+
+/// A connection's share of the backlog. It is free again when this is dropped.
+#[derive(Debug, Default)]
+pub(super) struct Backlog(Reservation);
+
+impl Backlog {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.bytes()
+    }
+
+    /// Grows the share to `bytes` without waiting, or returns false if there is no room.
+    pub(super) fn grow_to(&mut self, bytes: usize, common: &Common) -> bool {
+        bytes <= BACKLOG_PER_CONNECTION && self.0.grow_to(bytes, &common.backlog)
+    }
+}
+
+/// A connection's share of the memory for unsent replies. It is free again when this is dropped.
+#[derive(Debug, Default)]
+pub(super) struct OutputShare(Reservation);
+
+impl OutputShare {
+    /// Grows the share to `bytes` without waiting, or returns false if there is no room.
+    pub(super) fn grow_to(&mut self, bytes: usize, common: &Common) -> bool {
+        self.0.grow_to(bytes, &common.output)
     }
 }
 

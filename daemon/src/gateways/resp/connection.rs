@@ -21,7 +21,7 @@ use tokio_util::sync::WaitForCancellationFuture;
 
 use super::RespState;
 use super::session::Session;
-use super::wire::{OWN_BYTES, Wire};
+use super::wire::{LARGE_BYTES, Wire};
 use crate::gateways::node::ScopedClient;
 use crate::inbound::memory::{PATIENCE, Share};
 
@@ -87,6 +87,7 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
         absent: 0,
         parts: None,
     };
+    connection.wire.is_writer = connection.session.is_writer();
     let stopped = pin!(stop.cancelled());
     let ended = tokio::select! {
         biased;
@@ -130,7 +131,7 @@ impl Connection {
             }
             match frame {
                 Frame::Command(length) if self.try_answer_get_locally(length) => {
-                    if self.wire.output.len() >= OWN_BYTES {
+                    if self.wire.output.len() >= LARGE_BYTES {
                         self.send().await?;
                     }
                 }
@@ -172,6 +173,9 @@ impl Connection {
         else {
             return false;
         };
+        if !self.wire.reserve_output(hit.0.as_ref().map_or(0, |value| value.as_slice().len())) {
+            return false;
+        }
         self.absent += u64::from(hit.0.is_none());
         Reply::value(hit.0).write(self.session.client.version, &mut self.wire.output);
         self.wire.consume(length);
@@ -338,6 +342,8 @@ impl Connection {
             self.wire.reply(reply, self.session.client.version).await?;
         }
         self.session.reply_memory.shrink_to(0);
+        // The command may have been `AUTH`.
+        self.wire.is_writer = self.session.is_writer();
         self.end_if_stopping();
         Ok(())
     }
@@ -359,6 +365,7 @@ impl Connection {
             self.session.ends = true;
             return Ok(());
         }
+        self.wire.release_buffers(length);
         if self.wire.input.is_empty() && self.session.is_authenticated_non_subscriber() {
             return self.wait_for_input(stop.as_mut()).await;
         }
@@ -440,7 +447,7 @@ async fn run_watching_client<T>(
         return Ok(done);
     }
     let abandoned = async {
-        wire.wait_for_client_close(begun + DISCONNECT_GRACE).await?;
+        wire.wait_for_client_close(if is_out { begun } else { begun + DISCONNECT_GRACE }).await?;
         if !is_out {
             sleep_until(begun + DISCONNECT_GRACE).await;
             wire.gone.cancel();

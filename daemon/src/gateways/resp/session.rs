@@ -108,6 +108,10 @@ impl Session {
         self.node.is_some() && self.sentinel.subscriptions.is_empty()
     }
 
+    pub(super) fn is_writer(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| node.access.caller().admission.right >= Right::Writer)
+    }
+
     pub(super) fn local_cache_cannot_serve(&self) -> bool {
         self.node
             .as_ref()
@@ -400,7 +404,12 @@ impl Session {
         let about = About {
             node: &me.node,
             version: &me.version,
+            run_id: store.common.run_id,
+            process_id: std::process::id(),
+            port: self.state.local.map_or(0, |local| local.port()),
             clients: counted.clients,
+            clients_max: self.state.limits.clients,
+            refused: counted.refused,
             connections: counted.accepted,
             requests: counted.requests,
             uptime: store.common.started.elapsed().as_secs(),

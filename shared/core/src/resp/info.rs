@@ -17,8 +17,18 @@ pub struct About<'a> {
     pub node: &'a str,
     /// The version of dsd.
     pub version: &'a str,
+    /// A random number that identifies this run of the node.
+    pub run_id: u128,
+    /// The id of the node's process.
+    pub process_id: u32,
+    /// The port on which the node accepted the connection.
+    pub port: u16,
     /// Number of connected clients.
     pub clients: u64,
+    /// Maximum number of connected clients.
+    pub clients_max: usize,
+    /// Number of connections that the node has refused because it was full or stopping.
+    pub refused: u64,
     /// Number of connections since the node started.
     pub connections: u64,
     /// Number of requests since the node started.
@@ -57,9 +67,44 @@ pub fn needs_usage(wanted: &[Vec<u8>]) -> bool {
     ["memory", "stats", "keyspace"].iter().any(|section| is_wanted(section, wanted))
 }
 
+fn format_server_section(about: &About<'_>) -> String {
+    let About { node, version, run_id, process_id, port, uptime, .. } = about;
+    let os = if cfg!(target_os = "macos") { "Darwin" } else { "Linux" };
+    format!(
+        "redis_version:{REDIS_VERSION}\nredis_mode:standalone\nserver_name:dsync\n\
+         dsync_version:{version}\ndsync_node:{node}\nos:{os}\narch_bits:{}\n\
+         process_id:{process_id}\nrun_id:{run_id:040x}\ntcp_port:{port}\n\
+         uptime_in_seconds:{uptime}\nuptime_in_days:{}\n",
+        usize::BITS,
+        uptime / (24 * 60 * 60)
+    )
+}
+
+/// Formats a size as Redis does in its `_human` fields, such as `1.50M`.
+fn format_size(bytes: u64) -> String {
+    let units = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
+    let Some((shift, unit)) = units.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
+        return format!("{bytes}B");
+    };
+    let hundredths = (u128::from(bytes) * 100 + (1 << (shift - 1))) >> shift;
+    format!("{}.{:02}{unit}", hundredths / 100, hundredths % 100)
+}
+
+fn format_memory_section(usage: &Usage) -> String {
+    let (used, limit) = (usage.size.bytes, usage.size.limit);
+    format!(
+        "used_memory:{used}\nused_memory_human:{}\nmaxmemory:{limit}\nmaxmemory_human:{}\n\
+         maxmemory_policy:{}\n",
+        format_size(used),
+        format_size(limit),
+        redis_eviction_policy(usage)
+    )
+}
+
 fn format_stats_section(about: &About<'_>) -> String {
     let About {
         connections,
+        refused,
         requests,
         expired,
         lookups: [hits, misses],
@@ -69,7 +114,8 @@ fn format_stats_section(about: &About<'_>) -> String {
     let evicted = about.usage.map(|usage| format!("evicted_keys:{}\n", usage.evicted));
     format!(
         "total_connections_received:{connections}\ntotal_commands_processed:{requests}\n\
-         total_net_input_bytes:{input}\ntotal_net_output_bytes:{output}\nexpired_keys:{expired}\n\
+         total_net_input_bytes:{input}\ntotal_net_output_bytes:{output}\n\
+         rejected_connections:{refused}\nexpired_keys:{expired}\n\
          {}keyspace_hits:{hits}\nkeyspace_misses:{misses}\n",
         evicted.unwrap_or_default()
     )
@@ -82,25 +128,18 @@ pub fn role() -> Reply {
 
 /// Returns the reply to `INFO` for the `wanted` sections.
 pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
-    let About { node, version, clients, uptime, expiring, usage, .. } = about;
-    let server = format!(
-        "redis_version:{REDIS_VERSION}\nredis_mode:standalone\nserver_name:dsync\n\
-         dsync_version:{version}\ndsync_node:{node}\nuptime_in_seconds:{uptime}\n"
-    );
-    let memory = usage.map(|usage| {
-        let used = usage.size.bytes;
-        let most = usage.size.limit;
-        let policy = redis_eviction_policy(usage);
-        format!("used_memory:{used}\nmaxmemory:{most}\nmaxmemory_policy:{policy}\n")
-    });
+    let About { clients, clients_max, expiring, usage, .. } = about;
     let keys = usage.map(|usage| usage.size.keys).filter(|keys| *keys > 0);
     let sections = [
-        ("Server", server),
-        ("Clients", format!("connected_clients:{clients}\nblocked_clients:0\n")),
-        ("Memory", memory.unwrap_or_default()),
-        ("Persistence", "loading:0\n".to_owned()),
+        ("Server", format_server_section(&about)),
+        (
+            "Clients",
+            format!("connected_clients:{clients}\nmaxclients:{clients_max}\nblocked_clients:0\n"),
+        ),
+        ("Memory", usage.map(format_memory_section).unwrap_or_default()),
+        ("Persistence", "loading:0\naof_enabled:0\n".to_owned()),
         ("Stats", format_stats_section(&about)),
-        ("Replication", "role:master\nconnected_slaves:0\n".to_owned()),
+        ("Replication", "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n".to_owned()),
         ("Cluster", "cluster_enabled:0\n".to_owned()),
         (
             "Keyspace",
@@ -135,4 +174,15 @@ pub fn config(usage: Option<&Usage>, patterns: &[Vec<u8>]) -> Reply {
     ];
     let named = settings.into_iter().filter(|(name, _)| matches_any_pattern(name, patterns));
     Reply::map(named.filter_map(|(name, value)| Some((name, Reply::bulk(value?)))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::format_size;
+
+    #[test]
+    fn sizes_have_two_decimals_and_a_binary_unit() {
+        let sizes = [0, 1_023, 1_024, 1_100, 3 << 19, 5 << 30].map(format_size);
+        assert_eq!(sizes, ["0B", "1023B", "1.00K", "1.07K", "1.50M", "5.00G"]);
+    }
 }
