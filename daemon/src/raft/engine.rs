@@ -17,6 +17,7 @@ use super::storage::snapshot::SnapshotStore;
 
 mod core;
 mod disk;
+mod downtime;
 mod format;
 mod hashes;
 mod memory;

@@ -213,6 +213,8 @@ pub enum RaftCall {
     Memory,
     /// Exchanges the latest hashes of the state, so that both nodes detect a mismatch.
     Compare(Vec<StateHash>),
+    /// Asks for the receiver's wall-clock time.
+    Clock,
 }
 
 /// A committed entry that two nodes use to check whether their logs agree.
@@ -279,4 +281,6 @@ pub enum RaftReply {
     Memory(u64),
     /// Like `Appended`, with the index of the last entry that the receiver has applied. Since format 6.
     AppendedAndApplied(u64),
+    /// Reply to `Clock`, in milliseconds since 1970.
+    Clock(u64),
 }

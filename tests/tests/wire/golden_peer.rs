@@ -47,6 +47,7 @@ fn raft_calls() {
         RaftCall::Committed(Some(Landmark { id, stamp: Some((1, 2)) })),
         RaftCall::Memory,
         RaftCall::Compare(vec![StateHash { index: 300, hash: 5 }]),
+        RaftCall::Clock,
     ];
     let replies = [
         RaftReply::Appended,
@@ -62,16 +63,19 @@ fn raft_calls() {
         RaftReply::Roster(known),
         RaftReply::Committed { last: None, conflicts: true },
         RaftReply::Memory(300),
+        RaftReply::Clock(300),
     ];
     let calls = golden(
         &calls,
-        variants!(RaftCall: Append Vote Snapshot Transfer Standing Roster Committed Memory Compare),
+        variants!(
+            RaftCall: Append Vote Snapshot Transfer Standing Roster Committed Memory Compare Clock
+        ),
     );
     let replies = golden(
         &replies,
         variants!(
             RaftReply: Appended AppendedUpTo Conflict HigherVote Voted Received Transferring Known
-                Hashes Roster Committed Memory AppendedAndApplied
+                Hashes Roster Committed Memory AppendedAndApplied Clock
         ),
     );
     insta::assert_snapshot!(format!("{payload_bytes}{calls}{replies}"));

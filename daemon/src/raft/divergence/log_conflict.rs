@@ -135,6 +135,7 @@ impl Core {
             | RaftCall::Roster(_)
             | RaftCall::Compare(_)
             | RaftCall::Memory
+            | RaftCall::Clock
             | RaftCall::Committed(_) => return Ok(()),
         };
         let known = self.peer_reports().contradictions.lock().conflict_description(from);

@@ -13,6 +13,7 @@ use dsync_core::node::RaftId;
 use dsync_core::problem::Explanation;
 use dsync_core::protocol::unique_numbers::CountFrom;
 use dsync_core::raft::LeaderClock;
+use dsync_core::raft::downtime::ClockRun;
 use futures::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::ProposeError;
+use super::downtime::Downtime;
 use super::memory::Memory;
 use crate::raft::backup::{with_cluster_trailer, with_limit_trailer, with_memory_trailer};
 use crate::raft::engine::options::{EngineOptions, raft_config};
@@ -78,6 +80,7 @@ pub(super) struct Inner {
     log: LogWatch,
     pub(super) entries: LogReader,
     clock: Mutex<Option<(u64, LeaderClock)>>,
+    pub(super) downtime: Downtime,
     pub(super) nonce: AtomicU64,
     /// Keeps proposals in order while they wait for capacity.
     pub(super) proposal_order: tokio::sync::Mutex<()>,
@@ -119,6 +122,7 @@ impl Core {
         let machine = StateMachine(Arc::clone(&shared));
         let raft = Raft::new(transport.raft_id(), config, network, log, machine).await;
         let raft = raft.map_err(io::Error::other)?;
+        let downtime = Downtime::new(shared.machine.lock().machine.counts_downtime());
         let inner = Inner {
             raft,
             shared,
@@ -126,6 +130,7 @@ impl Core {
             log: watch,
             entries,
             clock: Mutex::new(None),
+            downtime,
             nonce: AtomicU64::new(1),
             proposal_order: tokio::sync::Mutex::default(),
             started: Instant::now(),
@@ -267,7 +272,8 @@ impl Core {
         }
     }
 
-    /// Waits until the state machine has applied all proposals that were answered before the call.
+    /// Waits until the state machine has applied all proposals that were answered before the call,
+    /// and the time that has passed in an outage.
     ///
     /// # Errors
     /// [`ProposeError::NotLeader`] if this node is not the leader; [`ProposeError::NoQuorum`] if no
@@ -279,6 +285,16 @@ impl Core {
         &self,
         timeout: Duration,
     ) -> Result<(), ProposeError> {
+        let until = Instant::now() + timeout;
+        self.confirm_leadership(timeout).await?;
+        let corrected = tokio::time::timeout_at(until, self.wait_for_downtime_correction()).await;
+        corrected
+            .map_err(|_| ProposeError::NoQuorum("the length of the outage is not logged".into()))?
+            .map_err(|_| ProposeError::NotLeader)
+    }
+
+    /// Like [`Self::wait_for_read_barrier`], but does not wait for the time of an outage.
+    pub(super) async fn confirm_leadership(&self, timeout: Duration) -> Result<(), ProposeError> {
         use openraft::errors::LinearizableReadError as E;
         let raft = &self.inner.raft;
         let ready = tokio::time::timeout(timeout, async {
@@ -395,6 +411,15 @@ impl Inner {
     }
 
     pub(super) fn leader_time(&self) -> Option<(u64, u64)> {
+        self.read_clock().map(|(run, t_ms)| (run.term, t_ms))
+    }
+
+    /// Returns the current run of the clock if this node is the leader.
+    pub(super) fn clock_run(&self) -> Option<ClockRun> {
+        self.read_clock().map(|(run, _)| run)
+    }
+
+    fn read_clock(&self) -> Option<(ClockRun, u64)> {
         let leader = self.raft.as_leader().ok()?;
         let term = Some(leader.term()).filter(|term| !self.log.has_term_ended(*term))?;
         let local = self.local_ms();
@@ -417,6 +442,7 @@ impl Inner {
         // Record the time, because this node may be elected again without hearing from another
         // leader in between.
         seen.record_announced_time(term, now);
-        Some((term, now))
+        let stopped_ms = clock.as_ref().map_or(0, |(_, clock)| clock.stopped_ms());
+        Some((ClockRun { term, stopped_ms }, now))
     }
 }

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use dsync_core::migrate::waiting_message;
+use dsync_core::migrate::{Replay, waiting_message};
 
 use super::Core;
 use crate::raft::state::replica::{Kind, encode};
@@ -21,6 +21,11 @@ impl Core {
     /// Returns whether the applied state has a format that this version serves.
     pub fn has_served_format(&self) -> bool {
         self.inner.shared.migration.is_done()
+    }
+
+    /// Returns whether the active format is served, and can store the length of outages.
+    pub(super) fn stores_downtime(&self) -> bool {
+        self.has_served_format() && self.format().has(Replay::Downtime)
     }
 
     /// Returns whether this node belongs to a cluster whose format must still be raised.

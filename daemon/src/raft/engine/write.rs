@@ -35,7 +35,7 @@ impl Core {
     /// Like [`Self::write_before`], in any format. Old formats may not have an origin.
     pub(super) async fn append(
         &self,
-        mut data: Vec<u8>,
+        data: Vec<u8>,
         with_origin: bool,
         deadline: Option<Instant>,
     ) -> Result<Response, ProposeError> {
@@ -46,7 +46,17 @@ impl Core {
                 data.len()
             )));
         }
-        self.wait_for_capacity().await?;
+        self.wait_for_turn().await?;
+        self.append_now(data, with_origin, deadline).await
+    }
+
+    /// Like [`Self::append`], but overtakes the proposals that are waiting.
+    pub(super) async fn append_now(
+        &self,
+        mut data: Vec<u8>,
+        with_origin: bool,
+        deadline: Option<Instant>,
+    ) -> Result<Response, ProposeError> {
         let (leader, t_ms) = self.inner.require_leadership()?;
         // The entry's time decides which request ids the state machine still remembers, so the
         // deadline is checked after that time was read.
@@ -82,14 +92,15 @@ impl Core {
         result
     }
 
-    /// Waits until the log can take another entry. The followers may commit without this node's
-    /// disk, so nothing else keeps the entries from piling up in memory.
-    async fn wait_for_capacity(&self) -> Result<(), ProposeError> {
+    /// Waits until the log can take another entry, and has the time that passed in an outage. The
+    /// followers may commit without this node's disk, so nothing else keeps the entries from piling
+    /// up in memory.
+    async fn wait_for_turn(&self) -> Result<(), ProposeError> {
         let (term, _) = self.inner.require_leadership()?;
         let _turn = self.inner.proposal_order.lock().await;
         tokio::select! {
             biased;
-            () = self.log().wait_for_capacity() => Ok(()),
+            () = self.log().wait_for_capacity() => self.wait_for_downtime_correction().await,
             () = self.log().wait_for_term_end(term) => Err(ProposeError::NotAppended),
         }
     }

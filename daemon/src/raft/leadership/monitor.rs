@@ -40,6 +40,7 @@ pub fn spawn_leadership_monitor(engine: Core) -> watch::Receiver<Leadership> {
     let (sender, receiver) = watch::channel(Leadership::default());
     let stalls = watch_stalls(engine.clone());
     let disk = transfer_leadership_on_slow_disk(engine.clone());
+    let clocks = engine.clone();
     let following = async move {
         // Watch only the server metrics, because the full metrics change several times per entry.
         let mut changes = engine.raft().server_metrics();
@@ -78,6 +79,7 @@ pub fn spawn_leadership_monitor(engine: Core) -> watch::Receiver<Leadership> {
             () = following => {}
             () = stalls => {}
             () = disk => {}
+            () = clocks.track_downtime() => {}
         }
     });
     receiver

@@ -298,6 +298,7 @@ fn to_append_result(
         | RaftReply::Roster(_)
         | RaftReply::Committed { .. }
         | RaftReply::Memory(_)
+        | RaftReply::Clock(_)
         | RaftReply::Hashes(_) => Err(unexpected_reply_error(reply)),
     }
 }

@@ -178,6 +178,7 @@ impl RaftService {
                 Ok(RaftReply::Hashes(self.engine.compare_hashes(to.from, &its)))
             }
             RaftCall::Memory => Ok(RaftReply::Memory(self.engine.memory().own)),
+            RaftCall::Clock => Ok(RaftReply::Clock(self.engine.transport().wall_ms())),
             RaftCall::Committed(last) => {
                 Ok(self.engine.handle_committed_entry_comparison(to.from, last))
             }
@@ -301,6 +302,7 @@ impl RaftService {
             RaftCall::Standing { .. }
             | RaftCall::Compare(_)
             | RaftCall::Memory
+            | RaftCall::Clock
             | RaftCall::Roster(_)
             | RaftCall::Committed(_) => None,
         };

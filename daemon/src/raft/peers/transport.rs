@@ -145,6 +145,11 @@ impl Transport {
         self.cluster.subscribe()
     }
 
+    /// Returns this node's wall-clock time, in milliseconds since 1970.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.net.wall_time().map_or_else(crate::telemetry::wall_ms, dsync_ops::human::millis)
+    }
+
     /// Sets the source of the leader's cluster time.
     pub(crate) fn set_clock(&self, clock: Clock) {
         *self.clock.write() = Some(clock);

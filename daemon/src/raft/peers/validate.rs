@@ -75,7 +75,7 @@ pub(crate) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(),
         RaftCall::Committed(last) => {
             judge.check_log_id("the last committed entry", last.map(|last| last.id))
         }
-        RaftCall::Compare(_) | RaftCall::Memory | RaftCall::Roster(_) => Ok(()),
+        RaftCall::Compare(_) | RaftCall::Memory | RaftCall::Clock | RaftCall::Roster(_) => Ok(()),
     }
 }
 

@@ -15,6 +15,7 @@ use dsync_core::compat::record::Appendix;
 use dsync_core::migrate::Replay;
 use dsync_core::protocol::unique_numbers::{Origin, SECOND_BITS};
 use dsync_core::raft::LogPosition;
+use dsync_core::raft::downtime::ClockRecord;
 use dsync_core::raft::roster::{Intent, Roster};
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +49,8 @@ pub(crate) enum Kind {
     Origin,
     /// An [`Intent`].
     Intent,
+    /// A [`ClockRecord`].
+    Clocks,
 }
 
 /// Encodes the data of a log entry: `kind`, followed by `content`.
@@ -94,7 +97,7 @@ pub(crate) enum Response {
     Command(Box<dyn Any + Send>),
     /// The number of restored locks, jobs or keys after the last piece, and 0 after earlier pieces.
     Restore(Result<u64, String>),
-    /// A format change or a membership request was applied.
+    /// A format change, a membership request or a reading of the clocks was applied.
     Noted,
 }
 
@@ -239,6 +242,11 @@ impl Replica {
             Kind::Intent => {
                 let intent: Intent = postcard::from_bytes(rest).map_err(unreadable)?;
                 Arc::make_mut(&mut self.roster).apply(intent);
+                Response::Noted
+            }
+            Kind::Clocks => {
+                let record: ClockRecord = postcard::from_bytes(rest).map_err(unreadable)?;
+                self.machine.record_clocks(at, record);
                 Response::Noted
             }
         }))

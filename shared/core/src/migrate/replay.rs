@@ -221,6 +221,8 @@ rules! {
         HashedIds,
         /// A queue keeps a reply until every retry of its request has expired.
         RepliesOutliveRetries,
+        /// Times to live and delays also run during an outage, and between a backup and its restore.
+        Downtime,
         /// The cache has no directory, and its snapshot has the progress of an import.
         OneCache,
     }

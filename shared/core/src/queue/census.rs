@@ -92,8 +92,9 @@ impl Queue {
                 let details = job.details(time, true);
                 let is_superseded = job.is_superseded();
                 let has_default_attempts = job.max_attempts.is_default();
-                let retry_for_ms =
-                    job.retry_until_ms().map_or(0, |at| at.saturating_sub(time.0).max(1));
+                let retry_for_ms = job
+                    .retry_until_ms()
+                    .map_or(0, |at| time.1.cluster_ms(at).saturating_sub(time.0).max(1));
                 Exported {
                     details,
                     standing,

@@ -119,7 +119,7 @@ impl Queue {
         chosen.retain(|no| seen.insert(*no));
         for no in &chosen {
             let state = self.next_ready_state(End::Tail);
-            let now = step.now_ms;
+            let now = step.elapsed_ms();
             self.change(*no, |job| {
                 job.reset_attempts();
                 job.set_errors([]);

@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::due::Clock;
 use super::extra::Extra;
 use super::id::JobId;
 use super::job_state::JobState;
@@ -49,7 +50,7 @@ pub(crate) struct RareFields {
     pub(super) backoff: Backoff,
     /// The TTL that the job was pushed with, kept so that a redrive can restart it. 0 means no TTL.
     pub(super) ttl_ms: u64,
-    /// When the job expires, or `u64::MAX` if it never does.
+    /// When the job expires in [elapsed time](super::due), or `u64::MAX` if it never does.
     pub(super) expires_ms: u64,
     /// Number of deliveries, excluding those that were released.
     pub(super) attempts: u32,
@@ -126,10 +127,16 @@ pub(super) fn headers_memory(headers: &[(String, String)]) -> u64 {
 }
 
 impl Job {
-    pub(super) fn new(new: NewJob, now: u64, state: JobState, extra: Option<Box<Extra>>) -> Self {
+    pub(super) fn new(
+        new: NewJob,
+        (now, clock): (u64, Clock),
+        state: JobState,
+        extra: Option<Box<Extra>>,
+    ) -> Self {
         let max_attempts = AttemptLimit::of(&new);
         let NewJob { id, payload, headers, priority, ttl_ms, backoff, .. } = new;
-        let expires_ms = if ttl_ms == 0 { u64::MAX } else { now.saturating_add(ttl_ms) };
+        let expires_ms =
+            if ttl_ms == 0 { u64::MAX } else { clock.elapsed_ms(now).saturating_add(ttl_ms) };
         let headers = headers.into();
         let rare = RareFields { headers, backoff, ttl_ms, expires_ms, ..DEFAULTS.clone() }.into();
         Self {
@@ -179,7 +186,7 @@ impl NewJob {
     pub fn into_memory_charge(self) -> u64 {
         let extra = Extra::from_options(&self);
         // The charge does not depend on the state.
-        Job::new(self, 0, JobState::Waiting, extra).charge()
+        Job::new(self, (0, Clock::default()), JobState::Waiting, extra).charge()
     }
 }
 
@@ -313,15 +320,18 @@ mod tests {
         let headers = (0..1_000).map(|name| (format!("{name}"), "v".to_owned())).collect();
         let job = NewJob { headers, ..plain_job() };
         let state = JobState::Ready { order: 1 };
-        let alone = Job::new(job.clone(), 1, state.clone(), None);
+        let alone = Job::new(job.clone(), (1, Clock::default()), state.clone(), None);
         let successor = Some(Arc::new(job));
         let extra = Box::new(Extra { successor, ..Extra::default() });
-        assert!(Job::new(plain_job(), 1, state, Some(extra)).charge() > alone.charge());
+        assert!(
+            Job::new(plain_job(), (1, Clock::default()), state, Some(extra)).charge()
+                > alone.charge()
+        );
     }
 
     #[test]
     fn undelivered_job_stays_small_and_allocates_no_rare_fields() {
-        let job = Job::new(plain_job(), 1, JobState::Ready { order: 1 }, None);
+        let job = Job::new(plain_job(), (1, Clock::default()), JobState::Ready { order: 1 }, None);
         let read: Job = postcard::from_bytes(&postcard::to_allocvec(&job).unwrap()).unwrap();
         assert!(job.rare.0.is_none() && read.rare.0.is_none());
         assert_eq!((&read, job.charge(), size_of::<Job>()), (&job, 480, 96));

@@ -134,7 +134,7 @@ impl JobEnd {
 
 impl Job {
     pub(super) fn details(&self, time: (u64, Clock), whole: bool) -> JobDetails {
-        let (now, _) = time;
+        let (now, clock) = time;
         let mut view = self.view(time);
         if whole {
             view.payload = self.payload.to_vec();
@@ -152,7 +152,8 @@ impl Job {
             leased_for_ms: token.and(self.rare.leased_ms).map(|since| now.saturating_sub(since)),
             backoff: self.rare.backoff,
             ttl_ms: self.rare.ttl_ms,
-            ttl_left_ms: (self.rare.ttl_ms > 0).then(|| self.rare.expires_ms.saturating_sub(now)),
+            ttl_left_ms: (self.rare.ttl_ms > 0)
+                .then(|| self.rare.expires_ms.saturating_sub(clock.elapsed_ms(now))),
             at_ms,
             group,
             waits_for_group: self.state == JobState::Waiting,

@@ -16,6 +16,7 @@ use crate::migrate::Replay;
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
+use crate::raft::downtime::WallOffset;
 
 /// Maximum number of jobs that one log entry processes as background work, because they are due or
 /// their groups have free slots.
@@ -95,6 +96,8 @@ pub struct QueueMachine {
     pub(super) with_instants: BTreeSet<Name>,
     /// The wall clock. Since format 3.
     pub(super) clock: Clock,
+    /// The offset by which outages are measured. Since format 7.
+    pub(super) wall_offset: Option<WallOffset>,
     /// Recent replies, for retried requests. Since format 2.
     pub(super) answers: ReplyCache,
     pub(super) ledger: Ledger,
@@ -176,6 +179,11 @@ impl<'a> Step<'a> {
 
     pub(super) const fn time(&self) -> (u64, Clock) {
         (self.now_ms, self.clock)
+    }
+
+    /// Returns the current time for delays and times to live, which includes outages.
+    pub(super) const fn elapsed_ms(&self) -> u64 {
+        self.clock.elapsed_ms(self.now_ms)
     }
 }
 
@@ -470,6 +478,10 @@ impl QueueMachine {
         for queue in self.queues.values_mut() {
             queue.rebuild();
         }
+        self.update_all_deadlines();
+    }
+
+    pub(super) fn update_all_deadlines(&mut self) {
         let names: Vec<Name> = self.queues.keys().cloned().collect();
         for name in &names {
             self.update_deadlines_and_memory(name);

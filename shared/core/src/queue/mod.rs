@@ -7,6 +7,7 @@
 //! All times are in milliseconds of the store's own clock: cluster time with Raft, Redis `TIME`
 //! with Redis. Clients send durations. Only schedules and jobs with an absolute due time (an
 //! *instant*) need the wall clock, which comes from Redis or from the last [`Command::SetClock`].
+//! Cluster time stops in an outage, so delays and times to live add the time that it has missed.
 //!
 //! # States of a job
 //! A job exists from its push until it is acknowledged or removed. It is always in exactly one

@@ -54,7 +54,8 @@ impl Queue {
                 break;
             };
             let no = *no;
-            let is_over = self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.now_ms);
+            let is_over =
+                self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.elapsed_ms());
             if is_over && step.format.has(Replay::StrictJobTtl) {
                 // The job has expired, but the sweep has not removed it yet. `retry_after_ms` tells
                 // the client to retry immediately.
@@ -64,7 +65,7 @@ impl Queue {
             if !taken.is_empty() && bytes + size > BATCH_BYTES_MAX {
                 break;
             }
-            if !options.ack && self.delay_if_second_suspect(step.now_ms, no, options.lease_ms)
+            if !options.ack && self.delay_if_second_suspect(step.elapsed_ms(), no, options.lease_ms)
                 || self.wait_if_slot_lost(step, no)
             {
                 set_aside += 1;

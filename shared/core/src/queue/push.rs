@@ -169,7 +169,7 @@ impl Queue {
         let due_ms = self.stored_due(step.time(), job.delay_ms, job.at_ms);
         let mut new = job.resolved(self.extra.settings.as_ref());
         new.default_attempts &= step.format.has(Replay::DefaultAttempts);
-        let no = self.add(step.now_ms, due_ms, new, Extra::from_options(job));
+        let no = self.add(step.time(), due_ms, new, Extra::from_options(job));
         if generation > 0 {
             self.change(no, |job| job.extra_mut().generation = generation);
         }
@@ -177,7 +177,7 @@ impl Queue {
             self.change(no, |stored| stored.rare.ttl_ms = job.redrive_ttl_ms);
         }
         if job.retry_for_ms > 0 {
-            let until_ms = step.now_ms.saturating_add(job.retry_for_ms);
+            let until_ms = step.elapsed_ms().saturating_add(job.retry_for_ms);
             self.change(no, |stored| stored.extra_mut().retry_until_ms = Some(until_ms));
         }
         let past = job.history.as_deref();

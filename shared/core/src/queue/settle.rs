@@ -175,7 +175,7 @@ impl Queue {
         }
         self.change(no, |job| job.rare.attempts = job.rare.attempts.saturating_sub(1));
         step.woken |= self.limits.max_in_flight > 0;
-        if self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.now_ms) {
+        if self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.elapsed_ms()) {
             self.dead_letter_expired_job(step, no);
             return Settled::Dead;
         }
@@ -239,12 +239,12 @@ impl Queue {
         let Some(job) = self.jobs.get(no) else {
             return Settled::Stale;
         };
-        if job.rare.expires_ms <= step.now_ms {
+        if job.rare.expires_ms <= step.elapsed_ms() {
             self.dead_letter_expired_job(step, no);
             return Settled::Dead;
         }
         let pause_ms = if let Failure::Nacked { pause_ms } = failure { pause_ms } else { 0 };
-        if let Some(cause) = job.cause_to_give_up(step.now_ms.saturating_add(pause_ms)) {
+        if let Some(cause) = job.cause_to_give_up(step.elapsed_ms().saturating_add(pause_ms)) {
             self.dead_letter(step, no, cause);
             return Settled::Dead;
         }
@@ -270,7 +270,7 @@ impl Queue {
             Return::Head => self.requeue_at_head(step, no),
             Return::Tail => self.make_ready(step, no),
             Return::Delayed { pause_ms } => {
-                let due_ms = step.now_ms.saturating_add(pause_ms);
+                let due_ms = step.elapsed_ms().saturating_add(pause_ms);
                 self.change(no, |job| job.state = JobState::Delayed { due_ms, head: true });
             }
         }
@@ -361,7 +361,7 @@ impl Queue {
         let Some((until, no)) = self.order.expiries.first().copied() else {
             return false;
         };
-        if until > step.now_ms {
+        if until > step.elapsed_ms() {
             return false;
         }
         self.dead_letter_expired_job(step, no);

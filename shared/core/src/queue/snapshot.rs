@@ -22,11 +22,12 @@ use crate::migrate::queue::successor;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Restore;
+use crate::raft::downtime::{WallOffset, time_between};
 use crate::raft::{LogPosition, timestamp_shifter};
 
 /// The latest snapshot version. Version 2 added recent replies, version 3 the wall-clock offset and
 /// the fields in `extra.rs`, version 4 the optional fields of jobs and queues, and version 5 those
-/// of successors, and the hashed ids.
+/// of successors, the hashed ids, and the downtime.
 pub const SNAPSHOT_VERSION: u32 = 5;
 /// A restore adds this gap to the token counter if the wall clock is not known to be ahead of it,
 /// so that tokens issued after the backup are never issued again.
@@ -44,11 +45,12 @@ pub struct Snapshot {
     queues: BTreeMap<Name, Queue>,
     answers: ReplyCache,
     clock: Clock,
+    wall_offset: Option<WallOffset>,
 }
 
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let Self { version, index, now_ms, token, queues, answers, clock } = self;
+        let Self { version, index, now_ms, token, queues, answers, clock, wall_offset } = self;
         let added = [1, 2, 4].into_iter().filter(|before| version > before).count();
         let mut parts = to.serialize_tuple(3 + added)?;
         parts.serialize_element(version)?;
@@ -69,7 +71,7 @@ impl Serialize for Snapshot {
             let successors = jobs.filter_map(|job| job.extra.as_ref()?.successor.as_deref());
             let appendix = Appendix::from_records(successors).map_err(ser::Error::custom)?;
             let recent: Vec<_> = queues.values().map(|queue| &queue.recent).collect();
-            parts.serialize_element(&(appendix, recent))?;
+            parts.serialize_element(&(appendix, recent, clock.skipped_ms, wall_offset))?;
         }
         parts.end()
     }
@@ -97,6 +99,7 @@ impl<'de> Visitor<'de> for SnapshotVisitor {
         let mut queues: BTreeMap<Name, Queue> = parts.next_element()?.ok_or_else(|| missing(2))?;
         let mut answers = ReplyCache::default();
         let mut clock = Clock::default();
+        let mut wall_offset = None;
         // Skip the rest of a snapshot with an unknown version. `restore` rejects it by that
         // version.
         if let 2..=5 = version {
@@ -116,14 +119,15 @@ impl<'de> Visitor<'de> for SnapshotVisitor {
             restore_optional_fields(&mut queues, appendices).map_err(de::Error::custom)?;
         }
         if version == 5 {
-            let (appendix, recent): (Appendix, Vec<Recent>) =
+            let (appendix, recent): (Appendix, Vec<Recent>);
+            (appendix, recent, clock.skipped_ms, wall_offset) =
                 parts.next_element()?.ok_or_else(|| missing(5))?;
             queues.values_mut().zip(recent).for_each(|(queue, recent)| queue.recent = recent);
             let jobs = queues.values_mut().flat_map(|queue| queue.jobs.values_mut());
             let successors = jobs.filter_map(|job| job.extra.as_mut()?.successor.as_mut());
             appendix.restore_into(successors.map(Arc::make_mut)).map_err(de::Error::custom)?;
         }
-        Ok(Snapshot { version, index, now_ms, token, queues, answers, clock })
+        Ok(Snapshot { version, index, now_ms, token, queues, answers, clock, wall_offset })
     }
 }
 
@@ -163,6 +167,7 @@ impl QueueMachine {
             queues: queues.collect(),
             answers: self.answers.clone(),
             clock: self.clock,
+            wall_offset: self.wall_offset,
         }
     }
 
@@ -193,8 +198,9 @@ impl QueueMachine {
                 ),
             ));
         }
-        let Snapshot { index, now_ms, token, queues, answers, clock, .. } = snapshot;
-        let mut machine = Self { queues, now_ms, index, token, clock, answers, ..Self::default() };
+        let Snapshot { index, now_ms, token, queues, answers, clock, wall_offset, .. } = snapshot;
+        let mut machine =
+            Self { queues, now_ms, index, token, clock, wall_offset, answers, ..Self::default() };
         machine.rebuild();
         Ok(machine)
     }
@@ -203,8 +209,8 @@ impl QueueMachine {
     /// [`restore_backup`](Self::restore_backup) needs.
     #[must_use]
     pub fn clone_without_queues(&self) -> Self {
-        let Self { now_ms, index, token, format, clock, .. } = *self;
-        Self { now_ms, index, token, clock, format, ..Self::default() }
+        let Self { now_ms, index, token, format, clock, wall_offset, .. } = *self;
+        Self { now_ms, index, token, clock, wall_offset, format, ..Self::default() }
     }
 
     /// Prepares the copy from [`clone_without_queues`](Self::clone_without_queues) for a restore at
@@ -216,7 +222,8 @@ impl QueueMachine {
     }
 
     /// Replaces this machine by the one in a backup. Time does not go backwards, and no token is
-    /// issued twice: they continue above `floor`, the [clock](crate::protocol::unique_numbers).
+    /// issued twice: they continue above `floor`, the [clock](crate::protocol::unique_numbers). The
+    /// time since the backup is subtracted from delays and times to live.
     ///
     /// # Errors
     /// Same as [`restore`](Self::restore). `Internal`: an invalid state; the message says what is
@@ -234,12 +241,15 @@ impl QueueMachine {
             )
             .hint("see `dsctl cluster upgrade`"));
         }
+        let saved = (backup.now_ms, backup.wall_offset);
+        backup.clock.skip(time_between(saved, (self.now_ms, self.wall_offset)));
+        backup.wall_offset = self.wall_offset;
         if self.format.has(Replay::RestoreKeepsTimeLeft) {
             backup.shift_to_time(self.now_ms);
         }
         // Absolute due times are not shifted, so they must be interpreted with this cluster's
         // clock.
-        backup.clock = self.clock;
+        backup.clock.offset_ms = self.clock.offset_ms;
         let mut machine = Self::restore(backup)?;
         machine.check_consistency()?;
         let restore = Restore { format: self.format, clock: floor, gap: RESTORE_GAP };

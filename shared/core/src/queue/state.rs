@@ -312,7 +312,7 @@ impl Queue {
     /// and ready otherwise.
     pub(super) fn add(
         &mut self,
-        now: u64,
+        time: (u64, Clock),
         due_ms: Option<u64>,
         new: NewJob,
         extra: Option<Box<Extra>>,
@@ -323,7 +323,7 @@ impl Queue {
             Some(due_ms) => JobState::Delayed { due_ms, head: false },
             None => self.next_ready_state(End::Tail),
         };
-        let job = Job::new(new, now, state, extra);
+        let job = Job::new(new, time, state, extra);
         self.order.live.add(no, &job);
         self.order.index_job(no, &job);
         self.jobs.insert(no, job);
@@ -412,7 +412,7 @@ impl Queue {
         let order = &self.order;
         let lease = order.leases.first().map(|((at, ..), ())| *at);
         let delayed = self.first_delayed(clock).map(|(at, _)| at);
-        let life = order.expiries.first().map(|(at, _)| *at);
+        let life = order.expiries.first().map(|(at, _)| clock.cluster_ms(*at));
         let purged = order.groups.earliest_purged_lease().map(|(at, _)| at);
         [lease, delayed, life, purged].into_iter().flatten().min()
     }

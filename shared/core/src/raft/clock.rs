@@ -9,6 +9,7 @@
 //!   would prolong all leases.
 //! - Only the log survives a restart of all nodes. So the time is written to the log when a node
 //!   stops, and periodically while leases are running ([`Ticks`](super::Ticks)).
+//! - Times to live and delays also count the time that it has missed ([`super::downtime`]).
 
 /// Returns a function that shifts a timestamp by the difference between `from_ms` and `to_ms`.
 /// `u64::MAX` means never, and is not shifted.
@@ -27,12 +28,13 @@ pub struct LeaderClock {
     t_ms: u64,
     local_ms: u64,
     election_timeout_ms: u64,
+    stopped_ms: u64,
 }
 
 impl LeaderClock {
     /// Creates a clock that starts at `base_ms`, the largest cluster time seen so far.
     pub const fn new(base_ms: u64, local_ms: u64, election_timeout_ms: u64) -> Self {
-        Self { t_ms: base_ms, local_ms, election_timeout_ms }
+        Self { t_ms: base_ms, local_ms, election_timeout_ms, stopped_ms: 0 }
     }
 
     /// Returns the current cluster time, given the last time a quorum acknowledged this leader
@@ -44,8 +46,14 @@ impl LeaderClock {
         self.t_ms = self.t_ms.saturating_add(until.saturating_sub(self.local_ms));
         // The time between `until` and `local_ms` passed without a quorum: it never counts, even if
         // contact returns.
+        self.stopped_ms += local_ms.saturating_sub(until.max(self.local_ms));
         self.local_ms = self.local_ms.max(local_ms);
         self.t_ms
+    }
+
+    /// Returns how much time had passed without a quorum when the clock was last read.
+    pub const fn stopped_ms(&self) -> u64 {
+        self.stopped_ms
     }
 
     /// Advances the cluster time to `t_ms` if that is later, as it may be after a backup is
@@ -122,6 +130,7 @@ mod tests {
         assert_eq!(clock.read(6_000, Some(190)), 1_440);
         // Contact is restored, but the time without a quorum is not counted.
         assert_eq!(clock.read(6_100, Some(6_090)), 1_540);
+        assert_eq!(clock.stopped_ms(), 6_100 - 540);
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod catching_up;
 pub mod change;
 mod clock;
 pub mod disk_space;
+pub mod downtime;
 pub mod formation;
 pub mod founding;
 mod pipeline;

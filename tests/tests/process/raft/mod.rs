@@ -3,6 +3,7 @@
 mod backups;
 mod belonging;
 mod disks;
+mod downtime;
 mod growing;
 mod members;
 pub(crate) mod memory;

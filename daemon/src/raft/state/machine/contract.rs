@@ -7,6 +7,7 @@ use dsync_core::compat::format::Format;
 use dsync_core::limits::memory::{LargestUse, Reclaim};
 use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
+use dsync_core::raft::downtime::{ClockRecord, WallOffset};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -31,6 +32,10 @@ pub trait Machine: Send + 'static {
     type Response: Send + 'static;
     /// The replicated state, as it is read from a snapshot or a backup.
     type State: Default + Send + 'static;
+
+    /// True if the machine has times that also run during an outage. It then implements
+    /// [`wall_offset`](Self::wall_offset) and [`record_clocks`](Self::record_clocks).
+    const COUNTS_DOWNTIME: bool = false;
 
     /// Applies an entry. Must not read a clock: the time is `at.t_ms`.
     fn apply(&mut self, at: LogPosition, command: Self::Command) -> Self::Response;
@@ -99,6 +104,12 @@ pub trait Machine: Send + 'static {
     fn advance_monotonic_counters(&mut self, origin: Origin) {
         Machine::begin(self, origin);
     }
+    /// Returns the offset from the last [`ClockRecord`].
+    fn wall_offset(&self) -> Option<WallOffset> {
+        None
+    }
+    /// Stores the offset of the wall clocks, and skips the time that has passed in an outage.
+    fn record_clocks(&mut self, _at: LogPosition, _record: ClockRecord) {}
 }
 
 /// A [`Machine::State`] of any machine.
@@ -133,6 +144,9 @@ pub(crate) trait AnyMachine: Send + 'static {
     fn set_format(&mut self, format: Format);
     fn begin(&mut self, origin: Origin);
     fn advance_monotonic_counters(&mut self, origin: Origin);
+    fn counts_downtime(&self) -> bool;
+    fn wall_offset(&self) -> Option<WallOffset>;
+    fn record_clocks(&mut self, at: LogPosition, record: ClockRecord);
 }
 
 impl<M: Machine> AnyMachine for M {
@@ -211,5 +225,17 @@ impl<M: Machine> AnyMachine for M {
 
     fn advance_monotonic_counters(&mut self, origin: Origin) {
         Machine::advance_monotonic_counters(self, origin);
+    }
+
+    fn counts_downtime(&self) -> bool {
+        M::COUNTS_DOWNTIME
+    }
+
+    fn wall_offset(&self) -> Option<WallOffset> {
+        Machine::wall_offset(self)
+    }
+
+    fn record_clocks(&mut self, at: LogPosition, record: ClockRecord) {
+        Machine::record_clocks(self, at, record);
     }
 }

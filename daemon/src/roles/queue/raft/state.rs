@@ -10,6 +10,7 @@ use dsync_core::queue::{
     Applied, Batch, Budget, Command, Dropped, Outcome, QueueMachine, Request, Snapshot,
 };
 use dsync_core::raft::LogPosition;
+use dsync_core::raft::downtime::{ClockRecord, WallOffset};
 use tokio::sync::watch;
 
 use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
@@ -69,6 +70,8 @@ impl Machine for QueueState {
     type Command = Batch;
     type Response = Applied;
     type State = QueueMachine;
+
+    const COUNTS_DOWNTIME: bool = true;
 
     fn apply(&mut self, at: LogPosition, batch: Batch) -> Applied {
         let mut applied = self.machine.apply(at, &batch);
@@ -147,6 +150,15 @@ impl Machine for QueueState {
 
     fn begin(&mut self, origin: Origin) {
         self.machine.raise_token_to_origin(origin);
+    }
+
+    fn wall_offset(&self) -> Option<WallOffset> {
+        self.machine.wall_offset()
+    }
+
+    fn record_clocks(&mut self, _: LogPosition, record: ClockRecord) {
+        self.machine.record_clocks(record);
+        self.publish_deadline();
     }
 }
 

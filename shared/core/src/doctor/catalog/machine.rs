@@ -290,8 +290,8 @@ pub(super) const CHECKS: &[Entry] = &[
         Host,
         82,
         "the clocks of the nodes agree with this machine",
-        "This clock is used only for the times shown in listings; the safety of locks and jobs \
-         does not depend on it.",
+        "The nodes' clocks drive schedules, and measure outages for times to live and delays. \
+         The safety of locks and leases does not depend on them.",
     ),
     define_check(
         "DS-HOST-006",
