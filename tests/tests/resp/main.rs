@@ -12,6 +12,7 @@ mod limits;
 mod log_entries;
 mod neighbours;
 mod order;
+mod pools;
 mod removals;
 mod replica;
 mod scans;

@@ -21,7 +21,7 @@ use tokio_util::sync::WaitForCancellationFuture;
 
 use super::RespState;
 use super::session::Session;
-use super::wire::{LARGE_BYTES, Wire};
+use super::wire::Wire;
 use crate::gateways::node::ScopedClient;
 use crate::inbound::memory::{PATIENCE, Share};
 
@@ -131,7 +131,7 @@ impl Connection {
             }
             match frame {
                 Frame::Command(length) if self.try_answer_get_locally(length) => {
-                    if self.wire.output.len() >= LARGE_BYTES {
+                    if self.wire.must_send() {
                         self.send().await?;
                     }
                 }
@@ -173,11 +173,8 @@ impl Connection {
         else {
             return false;
         };
-        if !self.wire.reserve_output(hit.0.as_ref().map_or(0, |value| value.as_slice().len())) {
-            return false;
-        }
         self.absent += u64::from(hit.0.is_none());
-        Reply::value(hit.0).write(self.session.client.version, &mut self.wire.output);
+        self.wire.add_value(hit.0, self.session.client.version);
         self.wire.consume(length);
         self.hits += 1;
         true

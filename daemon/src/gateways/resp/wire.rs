@@ -25,6 +25,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use dsync::net::Stream;
 use dsync::transport::InboundBudget;
+use dsync_core::cache::op::Bytes;
 use dsync_core::resp::reply::{Reply, Version};
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
@@ -36,7 +37,7 @@ use super::common::{Backlog, Common, OutputShare};
 /// Buffer size that a connection may use in each direction without reserving shared memory.
 pub(super) const OWN_BYTES: usize = 8 * 1024;
 /// The size of a large input buffer, and the amount of output that is sent without waiting for more.
-pub(super) const LARGE_BYTES: usize = 64 * 1024;
+const LARGE_BYTES: usize = 64 * 1024;
 /// The size in bytes of one read from the socket, unless the input has more spare capacity.
 const READ_BYTES: usize = 16 * 1024;
 /// The increment in which a connection reserves shared memory.
@@ -62,6 +63,8 @@ pub(super) struct Wire {
     pub(super) gone: CancellationToken,
     /// Replies that wait for [`send`](Self::send).
     pub(super) output: Vec<u8>,
+    /// A value that follows the output, but for whose copy the node had no memory.
+    deferred: Option<Bytes>,
     /// How much of the output was written.
     sent: usize,
     output_share: OutputShare,
@@ -89,6 +92,7 @@ impl Wire {
             is_closed: false,
             gone: CancellationToken::new(),
             output: Vec::new(),
+            deferred: None,
             sent: 0,
             output_share: OutputShare::default(),
             is_writer: false,
@@ -273,7 +277,7 @@ impl Wire {
 
     /// Makes room in the output for a value of `bytes` bytes. Returns false if the node has no
     /// memory for that.
-    pub(super) fn reserve_output(&mut self, bytes: usize) -> bool {
+    fn reserve_output(&mut self, bytes: usize) -> bool {
         let more = bytes + FRAMING_BYTES;
         let shared = (self.output.len() + more).saturating_sub(OWN_BYTES);
         let has_room = self.output_share.grow_to(shared.next_multiple_of(GROWTH), &self.common);
@@ -281,6 +285,21 @@ impl Wire {
             self.output.reserve(more);
         }
         has_room
+    }
+
+    /// Adds the reply to a `GET` without waiting. Check [`must_send`](Self::must_send) afterwards.
+    pub(super) fn add_value(&mut self, value: Option<Bytes>, version: Version) {
+        let bytes = value.as_ref().map_or(0, |value| value.as_slice().len());
+        if self.reserve_output(bytes) || value.is_none() {
+            Reply::value(value).write(version, &mut self.output);
+        } else {
+            self.deferred = value;
+        }
+    }
+
+    /// Returns whether the replies must be sent before another one is added.
+    pub(super) fn must_send(&mut self) -> bool {
+        self.deferred.is_some() || self.output.len() >= LARGE_BYTES || !self.reserve_output(0)
     }
 
     /// Adds a reply. A long one is sent in parts, so that it is never in memory as a whole.
@@ -303,7 +322,7 @@ impl Wire {
             if !rest.is_empty() {
                 outer.push(rest);
             }
-            if self.output.len() >= LARGE_BYTES || !self.reserve_output(0) {
+            if self.must_send() {
                 self.send().await?;
             }
         }
@@ -311,11 +330,11 @@ impl Wire {
 
     /// Adds a bulk string without copying more than [`OWN_BYTES`] of it at a time.
     async fn send_in_parts(&mut self, value: &[u8]) -> io::Result<()> {
-        self.send().await?;
+        self.send_output().await?;
         self.output.extend_from_slice(format!("${}\r\n", value.len()).as_bytes());
         for (index, part) in value.chunks(OWN_BYTES - FRAMING_BYTES).enumerate() {
             if index > 0 {
-                self.send().await?;
+                self.send_output().await?;
             }
             self.output.extend_from_slice(part);
         }
@@ -323,11 +342,18 @@ impl Wire {
         Ok(())
     }
 
-    /// Sends the output.
+    /// Sends the replies.
     ///
     /// # Errors
     /// `TimedOut`: the client neither reads nor sends.
     pub(super) async fn send(&mut self) -> io::Result<()> {
+        if let Some(value) = self.deferred.take() {
+            Box::pin(self.send_in_parts(value.as_slice())).await?;
+        }
+        self.send_output().await
+    }
+
+    async fn send_output(&mut self) -> io::Result<()> {
         if self.output.is_empty() {
             return Ok(());
         }
