@@ -10,6 +10,7 @@ use dsync::api::{
 };
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::cache::op::Key;
+use dsync_core::cache::stream::{Transaction, WriteResult};
 use dsync_core::node::Role;
 use dsync_core::queue::follow_ups::FollowUpNews;
 use dsync_core::work::refusals::Refused;
@@ -132,7 +133,12 @@ pub trait LocalCache: Send + Sync {
         None
     }
 
-    /// Counts reads that [`hit`](Self::hit) has answered.
+    /// Like [`hit`](Self::hit), for any Redis command that only reads.
+    fn run_at_once(&self, _transaction: &Transaction) -> Option<WriteResult> {
+        None
+    }
+
+    /// Counts the keys that [`hit`](Self::hit) and [`run_at_once`](Self::run_at_once) have read.
     fn count_hits(&self, _hits: u64) {}
 
     /// Counts a command for the cache that a gateway has refused as invalid.

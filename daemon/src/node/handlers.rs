@@ -6,7 +6,7 @@ use dsync::api::{
 };
 use dsync::peer::{CacheAnswer, CacheCall, Destination, RaftCall, RaftReply};
 use dsync_core::cache::op::Key;
-use dsync_core::cache::stream::{StepCounts, WriteResult};
+use dsync_core::cache::stream::{KeyCounts, Transaction, WriteResult};
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::{ClusterId, Hello, Role};
 use dsync_core::protocol::error::CausedFault;
@@ -52,13 +52,14 @@ impl RoleService {
     fn record_redis_key_metrics(
         &self,
         kind: RequestKind,
-        keys: &[StepCounts],
+        keys: &[KeyCounts],
         results: &[WriteResult],
         begun: Instant,
     ) {
         let metrics = &self.parts.telemetry.metrics;
         let (mut all_reads, mut accepted) = (0, 0);
-        for (counts, result) in keys.iter().zip(results) {
+        let executed = results.iter().filter(|result| **result != WriteResult::Deferred);
+        for (counts, result) in keys.iter().zip(executed) {
             let (code, refused) = result.refusal().map_or_else(
                 || (Code::Conflict, counts.conflicts(result)),
                 |code| (code, counts.changes),
@@ -213,11 +214,11 @@ impl NodeHandler for RoleService {
 }
 
 /// Returns the number of reads and of changes in each Redis command of a request.
-fn count_redis_keys(request: &CacheRequest) -> Vec<StepCounts> {
+fn count_redis_keys(request: &CacheRequest) -> Vec<KeyCounts> {
     let CacheRequest::Key(KeyRequest::Run { transactions, .. }) = request else {
         return Vec::new();
     };
-    transactions.iter().map(StepCounts::new).collect()
+    transactions.iter().map(KeyCounts::new).collect()
 }
 
 fn warn_if_outcome_unknown<T>(head: &RequestHeader, call: &Call, answer: &NodeAnswer<T>) {
@@ -250,6 +251,10 @@ impl LocalCache for RoleService {
         } else {
             None
         }
+    }
+
+    fn run_at_once(&self, transaction: &Transaction) -> Option<WriteResult> {
+        self.parts.role.cache()?.try_run_locally(transaction)
     }
 
     fn count_hits(&self, hits: u64) {

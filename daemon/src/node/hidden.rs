@@ -24,10 +24,6 @@ pub(super) fn reserved_name_fault(
 
 /// Applies [`reserved_name_fault`] to the keys that a cache request changes.
 pub(super) fn reserved_key_fault(request: &CacheRequest) -> Option<CausedFault> {
-    if let CacheRequest::Key(KeyRequest::Run { transactions, .. }) = request {
-        let steps = transactions.iter().flat_map(|transaction| &transaction.steps);
-        return reserved_name_fault(steps.filter(|(_, step)| !step.is_read()).map(|(key, _)| key));
-    }
     let CacheRequest::Key(KeyRequest::Do { changes }) = request else { return None };
     reserved_name_fault(changes.iter().map(|(key, _)| key))
 }

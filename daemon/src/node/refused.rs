@@ -3,7 +3,7 @@
 use dsync::api::{AdminReply, CacheReply, LockReply, QueueReply};
 use dsync_core::Code;
 use dsync_core::cache::op as cache;
-use dsync_core::cache::stream::WriteResult;
+use dsync_core::cache::stream::{Refusal, WriteResult};
 use dsync_core::lock::{Lookup, Outcome};
 
 /// A reply to a request.
@@ -63,7 +63,9 @@ impl Reply for WriteResult {
         match self {
             Self::Changed(outcome, _) => outcome.refusal(),
             Self::WatchFailed => Some(Code::Conflict),
-            Self::Steps(_) | Self::TooLarge | Self::Removed(_) | Self::Late => None,
+            Self::Refused(Refusal::Denied(_)) => Some(Code::Denied),
+            Self::Refused(_) => Some(Code::LimitReached),
+            Self::Replies(_) | Self::Deferred | Self::Hidden | Self::Late => None,
         }
     }
 }

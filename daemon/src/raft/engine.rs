@@ -106,6 +106,20 @@ impl<M: Machine> Engine<M> {
         look(&mut self.shared.machine.lock().machine)
     }
 
+    /// Runs long work on a thread that may block, or in place if the node is simulated.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotAppended`] if the work has panicked, or the runtime is shutting down.
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ProposeError> {
+        if self.shared.in_place {
+            return Ok(work());
+        }
+        crate::task::run_blocking(work).await.ok_or(ProposeError::NotAppended)
+    }
+
     /// Like [`peek`](Self::peek), but fails while the state is being replaced. A request that has
     /// waited could otherwise mistake that state for an empty one.
     ///

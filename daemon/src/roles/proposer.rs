@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::collections::priority_queue::{Lanes, OrderKey, Priority};
-use dsync_core::compat::format::Format;
 use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::{Backlog, Pipeline, Ticks, pause_ms};
@@ -48,19 +47,21 @@ pub const CLEANUP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A machine whose log entries are batches of requests. An empty batch is a tick: it advances time,
 /// and expires what is due.
-pub trait Batched: Machine {
+pub trait Batched: Machine + Sized {
     /// The size in bytes at which a log entry is full and accepts no further request.
     const ENTRY_BYTES: usize = 256 * 1024;
     /// True if the machine restarts its clock with each term: a new leader then proposes an entry
     /// at once, a tick if necessary.
     const OPENS_TERMS: bool = false;
+    /// True if an entry can be built only after the previous one has been applied.
+    const IS_SERIAL: bool = false;
 
     /// The type of a request.
     type Item: Send + 'static;
     /// The result of one request.
     type Outcome: Send + 'static;
     /// Settings that the leader adds to each entry.
-    type Settings: Clone + Send + 'static;
+    type Settings: Clone + Send + Sync + 'static;
 
     /// Returns the approximate size of a request in bytes.
     fn size(item: &Self::Item) -> usize;
@@ -73,11 +74,14 @@ pub trait Batched: Machine {
     fn queue_position(item: &Self::Item) -> (Priority, OrderKey);
     /// Returns true if the request adds data, and may be dropped from a [`Backlog`].
     fn is_new_work(item: &Self::Item) -> bool;
-    /// Builds a log entry from `items`, in a form that all nodes of the active format can read.
-    fn entry(items: Vec<Self::Item>, settings: &Self::Settings, format: Format) -> Self::Command;
-    /// Returns one outcome per request, in order, and records the rest of the response in
-    /// `metrics`.
-    fn outcomes(response: Self::Response, metrics: &Metrics) -> Vec<Self::Outcome>;
+    /// Proposes `items` unless `deadline` has passed, and returns the outcome of each, in order.
+    fn propose(
+        engine: &Engine<Self>,
+        items: Vec<Self::Item>,
+        settings: &Self::Settings,
+        deadline: Option<Instant>,
+        metrics: &Metrics,
+    ) -> impl Future<Output = Result<Vec<Self::Outcome>, ProposeError>> + Send;
     /// Returns a receiver for the cluster time at which an empty entry would have an effect.
     fn deadlines(&self) -> watch::Receiver<Option<u64>>;
 }
@@ -293,7 +297,8 @@ impl<M: Batched> Task<M> {
         let waiting = self.waiting.len();
         let is_full = Self::is_full(waiting, self.bytes);
         let last_commit = self.engine.last_commit_latency();
-        Pipeline { in_flight, last, waiting, is_full, last_commit }.has_room()
+        (in_flight == 0 || !M::IS_SERIAL)
+            && Pipeline { in_flight, last, waiting, is_full, last_commit }.has_room()
     }
 
     /// Returns whether an entry with this number of requests and bytes is full.
@@ -441,9 +446,8 @@ async fn propose<M: Batched>(
         .map(|job| ((job.reply, M::is_new_work(&job.item), job.memory), job.item))
         .unzip();
     // If the caller is gone, it repeats the command or its lease ends, so nothing is lost.
-    match engine.propose_before(&M::entry(items, &settings, engine.format()), deadline).await {
-        Ok(response) => {
-            let outcomes = M::outcomes(response, &metrics);
+    match M::propose(&engine, items, &settings, deadline, &metrics).await {
+        Ok(outcomes) => {
             let mut answers = Answers::default();
             for ((reply, is_new_work, _), outcome) in waiting.into_iter().zip(outcomes) {
                 let is_heard = reply.send(Ok(outcome)).is_ok();

@@ -3,9 +3,9 @@
 
 use dsync::api::{AdminRequest, CacheRequest, Explain, KeyRequest, LockRequest, QueueRequest};
 use dsync::cache::Selector;
-use dsync_core::cache::stream::Transaction;
 use dsync_core::queue::Query;
 use dsync_core::raft::change::MemberRequest;
+pub(in crate::gateways) use dsync_core::resp::keys::intersect_prefixes;
 
 /// The names that a request reads or changes.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,22 +32,6 @@ impl NameScope<'_> {
             Self::Visible(prefix) => !intersect_prefixes(prefix, prefixes).is_empty(),
         }
     }
-}
-
-/// Returns the intersection of the prefix `wanted` with `prefixes`, as sorted prefixes that do not
-/// overlap.
-pub(in crate::gateways) fn intersect_prefixes<'a>(
-    wanted: &'a str,
-    prefixes: &'a [String],
-) -> Vec<&'a str> {
-    let both = |own: &'a String| {
-        let own = own.as_str();
-        if own.starts_with(wanted) { Some(own) } else { wanted.starts_with(own).then_some(wanted) }
-    };
-    let mut all: Vec<&str> = prefixes.iter().filter_map(both).collect();
-    all.sort_unstable();
-    all.dedup_by(|later, earlier| later.starts_with(*earlier));
-    all
 }
 
 /// The scope of a lock request. Sessions have no names: [`super::own_sessions`] checks those.
@@ -114,9 +98,11 @@ fn key_request_scope(request: &KeyRequest) -> NameScope<'_> {
         KeyRequest::Do { changes } => {
             NameScope::Names(changes.iter().map(|(key, _)| key.as_str()).collect())
         }
-        KeyRequest::Run { transactions, .. } => NameScope::Names(
-            transactions.iter().flat_map(Transaction::keys).map(AsRef::as_ref).collect(),
-        ),
+        // The executor checks each key against the prefixes that a transaction carries.
+        KeyRequest::Run { transactions, .. } => {
+            let is_limited = transactions.iter().all(|it| it.rights.prefixes.is_some());
+            if is_limited { NameScope::Nothing } else { NameScope::All("") }
+        }
         KeyRequest::Keys { of: Selector::Prefix(prefix), .. } => NameScope::Visible(prefix),
         KeyRequest::Flush { prefixes, outside: None, .. } => {
             NameScope::Names(prefixes.iter().map(String::as_str).collect())

@@ -10,17 +10,19 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dsync::net::Stream;
 use dsync::transport::run_cooperatively;
-use dsync_core::resp::batch::KeyCommand;
 use dsync_core::resp::frame::{Decoder, Frame, ProtocolError};
 use dsync_core::resp::reply::{Failure, Reply, ReplyCombiner};
 use dsync_core::resp::request::Request;
+use dsync_core::resp::table::Intent;
 use futures::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::WaitForCancellationFuture;
 
 use super::RespState;
+use super::pipeline::Work;
 use super::session::Session;
+use super::transaction::Queue;
 use super::wire::Wire;
 use crate::gateways::node::ScopedClient;
 use crate::inbound::memory::{PATIENCE, Share};
@@ -33,6 +35,12 @@ const DISCONNECT_GRACE: Duration = Duration::from_millis(500);
 const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 /// Size in bytes at which a batch accepts no further commands.
 const BATCH_BYTES: usize = 1024 * 1024;
+/// Maximum number of commands in a batch.
+const BATCH_COMMANDS: usize = 4_096;
+/// The number of commands in a batch that need no memory reservation.
+const UNTRACKED_COMMANDS_MAX: usize = 64;
+/// Approximate memory overhead of each command in a batch.
+const COMMAND_OVERHEAD_BYTES: usize = 512;
 /// Approximate memory overhead of each command argument, held until the command is answered.
 const ARGUMENT_OVERHEAD_BYTES: usize = 640;
 /// Commands that need at most this many bytes skip the memory reservation. The total stays small
@@ -47,8 +55,7 @@ struct Connection {
     decoder: Decoder,
     session: Session,
     /// Parsed commands that wait to be executed as one batch.
-    batch: Vec<KeyCommand>,
-    batch_steps: usize,
+    batch: Vec<Work>,
     batch_bytes: usize,
     batch_memory: Share,
     /// When the command that is arriving must be complete.
@@ -57,8 +64,14 @@ struct Connection {
     /// those hits that found the key missing.
     hits: u64,
     absent: u64,
-    /// The combined reply so far, while a large command is executed in parts.
-    parts: Option<ReplyCombiner>,
+    parts: Option<Box<Parts>>,
+}
+
+/// The parts of a long command that have been read so far.
+enum Parts {
+    /// The combined reply to them.
+    Executed(ReplyCombiner),
+    Collected(Queue),
 }
 
 /// Serves the commands on a connection until it ends; `head` was already read. When the node stops, the commands in
@@ -80,7 +93,6 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
         batch_memory: state.memory.requests.new_reservation(),
         session: Session::new(state, caller, gone),
         batch: Vec::new(),
-        batch_steps: 0,
         batch_bytes: 0,
         due: None,
         hits: 0,
@@ -155,8 +167,7 @@ impl Connection {
                     Box::pin(self.batch_or_execute(request, 0, None)).await?;
                 }
                 Frame::Partial(_) if !self.batch.is_empty() => {
-                    Box::pin(self.run_batch()).await?;
-                    self.drain_buffered_input_after_late_write().await?;
+                    Box::pin(self.extend_or_run_batch()).await?
                 }
                 Frame::Partial(length) => self.receive(length, stop.as_mut()).await?,
             }
@@ -216,20 +227,55 @@ impl Connection {
                 return self.batch_or_execute(request, length, memory).await;
             }
         }
-        Box::pin(self.execute_command_part(request, is_last_part)).await
+        Box::pin(self.execute_command_part(request, length, is_last_part)).await
     }
 
-    async fn execute_command_part(&mut self, request: Request, is_last: bool) -> io::Result<()> {
+    /// Handles a part of a long command. A bare `DEL` runs part by part, and the parts of any other
+    /// command are collected, so that it is atomic.
+    async fn execute_command_part(
+        &mut self,
+        request: Request,
+        length: usize,
+        is_last: bool,
+    ) -> io::Result<()> {
         self.run_batch().await?;
-        let is_out = self.session.begin_commands();
-        let replies =
-            run_watching_client(&mut self.wire, is_out, self.session.execute(request)).await?;
-        for reply in replies {
-            self.parts.get_or_insert_default().add(reply);
+        let mut parts = self.parts.take().unwrap_or_else(|| {
+            let is_delete =
+                matches!(&request, Request::Keys(call) if call.intent() == Intent::Remove);
+            let is_collected =
+                matches!(request, Request::Keys(_) | Request::Refused(..)) && !is_delete;
+            Box::new(if is_collected {
+                Parts::Collected(Queue::default())
+            } else {
+                Parts::Executed(ReplyCombiner::default())
+            })
+        });
+        match &mut *parts {
+            Parts::Collected(queue) => {
+                drop(queue.push(request, length, true, &self.session.state.common));
+            }
+            Parts::Executed(combiner) => {
+                let is_out = self.session.begin_commands();
+                let replies =
+                    run_watching_client(&mut self.wire, is_out, self.session.execute(request))
+                        .await?;
+                for reply in replies {
+                    combiner.add(reply);
+                }
+            }
         }
-        self.session.transaction.is_within_command = !is_last;
-        let whole = self.parts.take_if(|_| is_last).map(ReplyCombiner::reply);
-        self.reply(whole.as_slice()).await
+        self.session.multi.is_within_command = !is_last;
+        if !is_last {
+            self.parts = Some(parts);
+            return self.reply(&[]).await;
+        }
+        match *parts {
+            Parts::Collected(queue) => {
+                self.batch.push(queue.into_command());
+                self.run_batch().await
+            }
+            Parts::Executed(combiner) => self.reply(&[combiner.reply()]).await,
+        }
     }
 
     /// Parses the decoded command, and reserves memory for it if it is large.
@@ -270,22 +316,23 @@ impl Connection {
         length: usize,
         memory: Option<Share>,
     ) -> io::Result<()> {
-        if !(matches!(request, Request::Keys(_)) && self.batch_has_room()) {
+        if let (true, Request::Keys(call)) = (self.batch.is_empty(), &request)
+            && let Some(reply) = self.session.run_at_once(call)
+        {
+            return self.reply(&[reply]).await;
+        }
+        let work = self.session.work_for(request);
+        if !(work.is_ok() && self.batch_has_room()) {
             self.run_batch().await?;
             self.drain_pipeline_after_late_write().await?;
         }
         if self.session.ends {
             return Ok(());
         }
-        if let Request::Keys(command) = request {
-            self.batch_steps += command.steps.len();
-            self.batch.push(command);
-            self.batch_bytes += length;
-            if let Some(memory) = &memory {
-                self.batch_memory.join(memory);
-            }
-            return Ok(());
-        }
+        let request = match work {
+            Ok(work) => return self.add_to_batch(work, length, memory).await,
+            Err(request) => request,
+        };
         let is_out = self.session.begin_commands();
         let replies =
             run_watching_client(&mut self.wire, is_out, Box::pin(self.session.execute(request)))
@@ -294,9 +341,40 @@ impl Connection {
         self.drain_buffered_input_after_late_write().await
     }
 
+    async fn add_to_batch(
+        &mut self,
+        work: Work,
+        length: usize,
+        memory: Option<Share>,
+    ) -> io::Result<()> {
+        let bytes = length + work.extra_bytes();
+        let mut ends = work.ends_group();
+        self.batch.push(work);
+        self.batch_bytes += bytes;
+        if let Some(memory) = &memory {
+            self.batch_memory.join(memory);
+        } else if self.batch.len() > UNTRACKED_COMMANDS_MAX {
+            ends |= !self.batch_memory.try_grow(2 * bytes + COMMAND_OVERHEAD_BYTES);
+        }
+        if ends {
+            self.run_batch().await?;
+            self.drain_buffered_input_after_late_write().await?;
+        }
+        Ok(())
+    }
+
+    /// Reads more of a deep pipeline, so that it needs few commits, or else runs the batch.
+    async fn extend_or_run_batch(&mut self) -> io::Result<()> {
+        let is_deep = self.batch.len() > UNTRACKED_COMMANDS_MAX || !self.wire.input.is_empty();
+        if is_deep && self.batch_has_room() && self.wire.read_available().await? {
+            return Ok(());
+        }
+        self.run_batch().await?;
+        self.drain_buffered_input_after_late_write().await
+    }
+
     fn batch_has_room(&self) -> bool {
-        self.batch_steps < self.session.state.limits.in_flight_client
-            && self.batch_bytes < BATCH_BYTES
+        self.batch.len() < BATCH_COMMANDS && self.batch_bytes < BATCH_BYTES
     }
 
     /// Ends the connection if a write has an unknown outcome, and passes the rest of its pipeline
@@ -324,7 +402,7 @@ impl Connection {
             return Ok(());
         }
         let batch = std::mem::take(&mut self.batch);
-        (self.batch_steps, self.batch_bytes) = (0, 0);
+        self.batch_bytes = 0;
         let is_out = self.session.begin_commands();
         // Box this large future. Otherwise every command would copy its storage three times.
         let replies =

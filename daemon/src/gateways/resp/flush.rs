@@ -25,17 +25,8 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(10);
 impl Store<'_> {
     /// Deletes the keys of a database, or of all. Returns as soon as no node serves them.
     pub(super) async fn flush(self, db: Option<u8>) -> Result<(), Failure> {
-        let mut prefixes =
-            db.map_or_else(|| vec![String::new()], |db| keys::escaped_key_prefixes(db).to_vec());
-        // Database 0 has no common key prefix, so its keys are selected by excluding the escape
-        // prefix.
-        let mut outside = (db == Some(0)).then_some(keys::ESCAPE);
-        if let Some(own) = self.node.prefixes()
-            && let Some(escape) = outside.take()
-        {
-            prefixes.extend(own.iter().filter(|own| !own.starts_with(escape)).cloned());
-        }
-        self.invalidate(&prefixes, outside).await
+        let (prefixes, outside) = keys::flush_scope(db, self.node.prefixes());
+        self.invalidate(&prefixes, outside.as_deref()).await
     }
 
     /// Deletes the keys that match a pattern.

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use dsync::api::KeyRequest;
 use dsync_core::cache::command::{PAGE_MAX, Selector};
 use dsync_core::cache::op::Key;
-use dsync_core::resp::batch::{Gather, KeyCommand};
+use dsync_core::cache::stream::{Rights, Transaction};
+use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::{Listing, scan_reply};
-use dsync_core::resp::step::{Step, When};
 use dsync_core::resp::{glob, keys};
 
 use super::store::{Store, unexpected_reply_failure};
@@ -107,8 +107,14 @@ impl<'a> Walk<'a> {
             if page.is_empty() {
                 continue;
             }
-            let steps = page.into_iter().map(|(key, _)| (key, Step::Delete(When::Always)));
-            let command = KeyCommand { steps: steps.collect(), gather: Gather::Sum };
+            let names = page.iter().map(|(_, name)| name.as_slice());
+            let call = Call::new(
+                self.db,
+                &[b"del".as_slice()].into_iter().chain(names).collect::<Vec<_>>(),
+            );
+            let rights =
+                Rights { prefixes: self.store.node.prefixes().map(Into::into), may_flush: false };
+            let command = Transaction { rights, ..Transaction::new([call]) };
             // The results are not sent to the client, so their memory is released after each page.
             let memory = self.store.reply_memory.account().new_reservation();
             let store = Store { reply_memory: &memory, ..self.store };

@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! wire ──▶ connection ──┬─ hit ─────────────────────────────────▶ wire
-//!                       └─ session: token, transaction ──▶ ordered, oversized, listing, sentinel
+//!                       └─ session: token, transaction ──▶ pipeline, listing, sentinel
 //! ```
 
 mod common;
@@ -16,7 +16,7 @@ mod connection;
 mod flush;
 mod listing;
 mod ordered;
-mod oversized;
+mod pipeline;
 mod refusals;
 mod sentinel;
 mod session;

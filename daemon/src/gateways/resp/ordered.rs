@@ -3,171 +3,153 @@
 use std::collections::VecDeque;
 
 use dsync::api::{CacheReply, KeyRequest};
-use dsync_core::cache::op::{Condition, Key};
-use dsync_core::cache::stream::{TRANSACTION_BYTES, TRANSACTION_STEPS, Transaction, WriteResult};
-use dsync_core::resp::batch::{KeyCommand, Pending};
+use dsync_core::cache::stream::{Refusal, TRANSACTION_BYTES, Transaction, WriteResult};
+use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
-use dsync_core::resp::step::Step;
 
 use super::store::{
     Caller, QUICK_TIMEOUT, Store, abandoned_failure, try_grow, unexpected_reply_failure,
 };
 use crate::gateways::node::ANSWER_TIMEOUT;
 
-/// The result of a command or a step.
-pub(super) type Answer = Result<Reply, Failure>;
+/// The replies to the commands of a transaction, or `None` if a watched key has changed.
+pub(super) type Answer = Result<Option<Vec<Reply>>, Failure>;
 
-/// The outcome of an attempt to run a transaction atomically.
-pub(super) enum Executed {
-    /// The transaction was executed. Holds the result of each of its commands.
-    Commands(Vec<Answer>),
-    /// The watched key has changed.
-    WatchFailed,
-    /// The transaction was not executed, because it is too large for a log entry or a reply.
-    TooLarge,
-}
-
-/// How the commands of a pipeline are grouped into requests.
+/// How the transactions of a pipeline are grouped into requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Grouping {
     /// Reads and writes share requests, and so log entries.
     Mixed,
-    /// Reads have their own requests, because their replies are too long to share a few entries.
+    /// Reads have their own requests, because their replies are too long for the log.
     ReadsApart,
-    /// Each command has its own request, so that an invalid command fails alone.
-    Single,
 }
 
 impl Grouping {
-    /// Returns how many of the first commands go into one request, or 0 if the first is too large.
-    fn next_request_len(self, commands: &VecDeque<KeyCommand>) -> usize {
-        let fitting = count_for_one_request(commands);
-        match self {
-            Self::Single => fitting.min(1),
-            Self::ReadsApart if commands.front().is_some_and(KeyCommand::is_read) => {
-                commands.iter().take(fitting).take_while(|command| command.is_read()).count()
-            }
-            Self::Mixed | Self::ReadsApart => fitting,
-        }
+    /// Returns how many of the first transactions go into one request.
+    fn next_request_len(self, rest: &VecDeque<Transaction>) -> usize {
+        let only_reads =
+            self == Self::ReadsApart && rest.front().is_some_and(Transaction::is_read_only);
+        let mut bytes = 0;
+        let fits = |transaction: &&Transaction| {
+            bytes += transaction.size();
+            bytes <= TRANSACTION_BYTES && (!only_reads || transaction.is_read_only())
+        };
+        rest.iter().take_while(fits).count().max(1)
     }
 }
 
 impl Store<'_> {
-    /// Executes commands in order, and returns the result of each. A command is atomic unless it
-    /// is too large.
-    pub(super) async fn run_pipeline(mut self, commands: Vec<KeyCommand>) -> Vec<Answer> {
-        let mut rest = VecDeque::from(commands);
-        let mut answers = Vec::new();
+    /// Executes transactions in order, and returns the result of each.
+    pub(super) async fn run_pipeline(mut self, transactions: Vec<Transaction>) -> Vec<Answer> {
+        let mut answers = Vec::with_capacity(transactions.len());
+        let mut rest = VecDeque::from(transactions);
         let mut grouping = Grouping::Mixed;
         let mut down = None::<Failure>;
         while !rest.is_empty() {
             let count = grouping.next_request_len(&rest);
-            let removes =
-                || rest.iter().take(count.max(1)).any(KeyCommand::is_unconditional_removal);
-            let done = match &down {
+            let removes = || rest.iter().take(count).any(Transaction::removes_value);
+            let first = answers.len();
+            match &down {
                 // Hand these commands to the cache anyway: an earlier write may still take effect,
                 // and they may set its time to live.
                 Some(failure) if matches!(failure, Failure::Unknown(_)) || removes() => {
                     self.caller = Caller::Gone;
-                    self.run_next_group(&mut rest, count, &mut grouping).await
+                    self.run_next_group(&mut rest, count, &mut answers).await;
                 }
-                Some(failure) => rest.drain(..count.max(1)).map(|_| Err(failure.clone())).collect(),
-                None => self.run_next_group(&mut rest, count, &mut grouping).await,
-            };
-            let failures = || done.iter().filter_map(|answer| answer.as_ref().err());
+                Some(failure) => answers.extend(rest.drain(..count).map(|_| Err(failure.clone()))),
+                None => self.run_next_group(&mut rest, count, &mut answers).await,
+            }
+            if answers.len() < first + count {
+                grouping = Grouping::ReadsApart;
+            }
+            let failures = || answers.iter().skip(first).filter_map(|answer| answer.as_ref().err());
             let unknown = failures().find(|failure| matches!(failure, Failure::Unknown(_)));
             down = unknown.or_else(|| failures().find(|it| stops_pipeline(it))).cloned().or(down);
-            answers.extend(done);
         }
         answers
     }
 
-    /// Executes up to `count` commands, removes them from `rest` and returns their results. If
-    /// `count` is 0, the first command is too large for one request.
+    /// Executes up to `count` transactions, and moves them from `rest` to their `answers`.
     async fn run_next_group(
         self,
-        rest: &mut VecDeque<KeyCommand>,
+        rest: &mut VecDeque<Transaction>,
         count: usize,
-        grouping: &mut Grouping,
-    ) -> Vec<Answer> {
-        let transactions: Vec<_> = rest
-            .iter()
-            .take(count)
-            .map(|command| Transaction::new(command.steps.clone()))
-            .collect();
-        let results = match self.submit(transactions).await {
+        answers: &mut Vec<Answer>,
+    ) {
+        let results = match self.submit(rest.iter().take(count).cloned().collect()).await {
             Ok(results) => results,
-            // Nothing was done, for example because one key has a reserved name.
-            Err(Failure::Refused(_)) if count > 1 => {
-                *grouping = Grouping::Single;
-                return Vec::new();
-            }
             Err(failure) => {
-                return rest.drain(..count).map(|it| it.result_for_failure(&failure)).collect();
+                // A read never has an unknown outcome, because it has no effect.
+                let of = |transaction: Transaction| {
+                    let failure = failure.clone();
+                    Err(if transaction.is_read_only() {
+                        failure.for_read_command()
+                    } else {
+                        failure
+                    })
+                };
+                return answers.extend(rest.drain(..count).map(of));
             }
         };
-        if results.first().is_none_or(|first| *first == WriteResult::TooLarge) {
-            let Some(command) = rest.pop_front() else { return Vec::new() };
-            return Box::pin(self.run_oversized_command(command)).await;
-        }
-        if results.last() == Some(&WriteResult::TooLarge) {
-            *grouping = Grouping::ReadsApart;
-        }
-        let results = results.into_iter().take_while(|result| *result != WriteResult::TooLarge);
-        let answer = |result| Some(self.split_transaction_result(vec![rest.pop_front()?], result));
-        results.map_while(answer).flatten().collect()
-    }
-
-    /// Executes the commands of a transaction as one atomic change, if that is possible.
-    pub(super) async fn run_atomically(
-        self,
-        commands: Vec<KeyCommand>,
-        watched: Option<(Key, Condition)>,
-    ) -> Result<Executed, Failure> {
-        let steps = commands.iter().flat_map(|command| command.steps.iter().cloned()).collect();
-        let transaction = Transaction { steps, watched };
-        if !transaction.fits() {
-            return Ok(Executed::TooLarge);
-        }
-        let is_read = transaction.is_read_only();
-        let results = self.submit(vec![transaction]).await;
-        match results.map_err(|it| if is_read { it.for_read_command() } else { it })?.pop() {
-            None | Some(WriteResult::TooLarge) => Ok(Executed::TooLarge),
-            Some(WriteResult::WatchFailed) => Ok(Executed::WatchFailed),
-            Some(WriteResult::Changed(..)) => Err(Failure::Full),
-            Some(result) => Ok(Executed::Commands(self.split_transaction_result(commands, result))),
+        for result in results.into_iter().take_while(|result| *result != WriteResult::Deferred) {
+            let Some(transaction) = rest.pop_front() else { return };
+            answers.push(if result == WriteResult::Refused(Refusal::RepliesTooLong) {
+                Box::pin(self.get_in_halves(transaction)).await
+            } else {
+                self.answer_for(&transaction, result)
+            });
         }
     }
 
-    /// Returns the results of the commands that formed one transaction.
-    fn split_transaction_result(
-        self,
-        commands: Vec<KeyCommand>,
-        result: WriteResult,
-    ) -> Vec<Answer> {
-        let WriteResult::Steps(results) = result else {
-            let is_full = matches!(result, WriteResult::Changed(..));
-            let failure = if is_full { Failure::Full } else { unexpected_reply_failure() };
-            return commands.iter().map(|_| Err(failure.clone())).collect();
+    /// Converts a transaction's result, and counts its hits and misses.
+    pub(super) fn answer_for(self, transaction: &Transaction, result: WriteResult) -> Answer {
+        match result {
+            WriteResult::Replies(replies) => {
+                transaction
+                    .calls
+                    .iter()
+                    .zip(&replies)
+                    .for_each(|(call, reply)| self.count_reply(call, reply));
+                Ok(Some(replies))
+            }
+            WriteResult::WatchFailed => Ok(None),
+            WriteResult::Refused(refusal) => Err(refusal.into()),
+            WriteResult::Changed(..)
+            | WriteResult::Deferred
+            | WriteResult::Hidden
+            | WriteResult::Late => Err(unexpected_reply_failure()),
+        }
+    }
+
+    /// Answers an `MGET` whose values are too long for one reply of the cache. Any other transaction
+    /// with too long replies is refused.
+    async fn get_in_halves(self, transaction: Transaction) -> Answer {
+        let ([call], []) = (&*transaction.calls, &*transaction.watched) else {
+            return Err(Refusal::RepliesTooLong.into());
         };
-        let (steps, pending) = Pending::split(commands);
-        let reply = |((_, step), result): (&(Key, Step), _)| {
-            let reply = Reply::from(result);
-            self.record_step_stats(step, &reply);
-            Ok(reply)
+        let keys: Vec<_> = call.words().skip(1).collect();
+        if call.command().name != "mget" || keys.len() < 2 {
+            return Err(Refusal::RepliesTooLong.into());
+        }
+        let half = |keys: &[&[u8]]| Transaction {
+            rights: transaction.rights.clone(),
+            ..Transaction::new([Call::new(call.db(), &[&[b"mget".as_slice()], keys].concat())])
         };
-        pending.results(steps.iter().zip(results).map(reply))
+        let mut values = Vec::with_capacity(keys.len());
+        for answer in
+            self.run_pipeline(keys.chunks(keys.len().div_ceil(2)).map(half).collect()).await
+        {
+            match answer?.and_then(|mut replies| replies.pop()) {
+                Some(Reply::Array(part)) => values.extend(part),
+                _ => return Err(unexpected_reply_failure()),
+            }
+        }
+        Ok(Some(vec![Reply::Array(values)]))
     }
 
     /// Sends transactions to the cache, and reserves the memory for their results. Returns the
-    /// result of each, up to the first that is too large.
-    pub(super) async fn submit(
-        self,
-        transactions: Vec<Transaction>,
-    ) -> Result<Vec<WriteResult>, Failure> {
-        if transactions.is_empty() {
-            return Ok(Vec::new());
-        }
+    /// results of the first ones.
+    async fn submit(self, transactions: Vec<Transaction>) -> Result<Vec<WriteResult>, Failure> {
         let is_read = transactions.iter().all(Transaction::is_read_only);
         if self.caller.is_gone() {
             if !is_read {
@@ -178,7 +160,7 @@ impl Store<'_> {
         }
         let again = is_read.then(|| transactions.clone());
         let results = self.send(transactions, None).await?;
-        let bytes = results.iter().map(WriteResult::size).sum();
+        let bytes = results.iter().map(WriteResult::bytes).sum();
         if try_grow(self.reply_memory, bytes) {
             return Ok(results);
         }
@@ -200,7 +182,7 @@ impl Store<'_> {
         let within = if late.is_some() { QUICK_TIMEOUT } else { ANSWER_TIMEOUT };
         let reply = self.send_cache_request(KeyRequest::Run { transactions, late }, within).await?;
         if let CacheReply::Ran(results) = reply
-            && !results.is_empty()
+            && results.first().is_some_and(|first| *first != WriteResult::Deferred)
         {
             return Ok(results);
         }
@@ -210,18 +192,5 @@ impl Store<'_> {
 
 /// Returns whether the commands after this failure would wait in vain.
 const fn stops_pipeline(failure: &Failure) -> bool {
-    failure.is_outage() || matches!(failure, Failure::OutOfMemory | Failure::TooLong(_))
-}
-
-/// Returns how many of the first commands fit into one request.
-fn count_for_one_request(commands: &VecDeque<KeyCommand>) -> usize {
-    let (mut steps, mut bytes) = (0, 0);
-    let fits = |command: &&KeyCommand| {
-        steps += command.steps.len();
-        steps <= TRANSACTION_STEPS && {
-            bytes += command.steps.iter().map(Transaction::step_size).sum::<usize>();
-            bytes <= TRANSACTION_BYTES
-        }
-    };
-    commands.iter().take_while(fits).count()
+    failure.is_outage() || matches!(failure, Failure::OutOfMemory)
 }

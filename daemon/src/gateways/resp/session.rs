@@ -5,7 +5,6 @@ use std::sync::Arc;
 use dsync_core::Code;
 use dsync_core::access::Right;
 use dsync_core::protocol::error::CausedFault;
-use dsync_core::resp::batch::KeyCommand;
 use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};
 use dsync_core::resp::keys::encode_cache_key;
@@ -18,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::refusals;
 use super::sentinel::Sentinel;
 use super::store::{Caller, Store};
-use super::transaction::Transaction;
+use super::transaction::Multi;
 use super::{RespState, now_us};
 use crate::gateways::node::ScopedClient;
 use crate::gateways::node::scope::NameScope;
@@ -41,7 +40,9 @@ pub(super) struct Session {
     pub(super) node: Option<ScopedClient>,
     /// Whether to close the connection once the pending replies are sent.
     pub(super) ends: bool,
-    pub(super) transaction: Transaction,
+    pub(super) multi: Multi,
+    /// The prefixes that the token is limited to.
+    pub(super) prefixes: Option<Arc<[String]>>,
     /// The memory reserved for replies that have not been written yet.
     pub(super) reply_memory: Share,
     /// Publishes the authenticated caller, so that the connection can close when the caller's token
@@ -56,7 +57,7 @@ pub(super) struct Session {
     sentinel: Sentinel,
 }
 
-fn not_authenticated() -> Reply {
+pub(super) fn not_authenticated() -> Reply {
     Reply::Error("NOAUTH Authentication required.".to_owned())
 }
 
@@ -72,7 +73,8 @@ impl Session {
             state,
             node: None,
             ends: false,
-            transaction: Transaction::default(),
+            multi: Multi::default(),
+            prefixes: None,
             caller,
             gone,
             known_version: 0,
@@ -85,7 +87,7 @@ impl Session {
 
     fn reset(&mut self) {
         self.client = Client::new(self.state.connection, self.state.from.to_string());
-        (self.transaction, self.sentinel) = Default::default();
+        (self.multi, self.sentinel) = Default::default();
         self.set_access(self.state.authenticator.admit(None).ok());
     }
 
@@ -99,6 +101,7 @@ impl Session {
             reply_memory: None,
             delay: std::time::Duration::ZERO,
         });
+        self.prefixes = self.node.as_ref().and_then(ScopedClient::prefixes).map(Into::into);
         self.caller.send_replace(self.node.clone());
     }
 
@@ -121,7 +124,7 @@ impl Session {
 
     /// Reads a key from this node's replica, if that is possible without a request.
     pub(super) fn read_from_local_cache(&self, key: &[u8]) -> Option<Hit> {
-        if self.transaction.is_open() || !self.is_authenticated_non_subscriber() {
+        if self.multi.is_open() || !self.is_authenticated_non_subscriber() {
             return None;
         }
         let node = self.node.as_ref()?;
@@ -155,17 +158,16 @@ impl Session {
 
     /// Refuses a command that was too long to be read.
     pub(super) fn refuse_oversized_command(&mut self, refusal: Reply) -> Request {
-        if let Reply::Error(why) = &refusal {
-            refusals::record_refusal(
-                &*self.state.authenticator,
-                self.node.as_ref(),
-                Code::LimitReached,
-                "a long Redis command",
-                why,
-                refusals::VALUE_SIZE_FIX,
-            );
-        }
+        self.record_size_refusal("a long Redis command", &refusal);
         self.refuse(refusal)
+    }
+
+    fn record_size_refusal(&self, asked: &str, refusal: &Reply) {
+        if let Reply::Error(why) = refusal {
+            let (authenticator, node) = (&*self.state.authenticator, self.node.as_ref());
+            let fix = refusals::VALUE_SIZE_FIX;
+            refusals::record_refusal(authenticator, node, Code::LimitReached, asked, why, fix);
+        }
     }
 
     fn parse(&mut self, words: &[&[u8]], length: usize, cut: Option<usize>) -> Request {
@@ -175,26 +177,37 @@ impl Session {
             Ok(command) => command,
             Err(refusal) => return self.refuse(refusal),
         };
-        let db = self.transaction.db().unwrap_or(self.client.db);
-        let context = request::Context { db, now_us: now_us(), scripts: &*self.state.common };
-        let request = request::parse(command, words.get(1..).unwrap_or_default(), &context);
-        let request =
-            if let Some(length) = cut { request.with_discarded_argument(length) } else { request };
+        let db = self.multi.db().unwrap_or(self.client.db);
+        let context = request::Context {
+            db,
+            now_us: now_us(),
+            is_queued: self.multi.is_open(),
+            discarded: cut,
+            scripts: &*self.state.common,
+        };
+        let request = request::parse(command, words, &context);
+        if let Request::Refused(refusal, _) = &request {
+            self.record_size_refusal("a Redis write", refusal);
+            self.count_refusal(refusal);
+            if command.name == "watch" {
+                self.multi.fail_watch();
+            }
+        }
         if let Err(refusal) = self.check_argument_permissions(&request) {
             return self.refuse(refusal);
         }
         if let (Kind::Read | Kind::Write, Request::Answer(reply)) = (command.kind, &request) {
             self.count_refusal(reply);
         }
-        if self.transaction.is_open() && !matches!(request, Request::Control(_)) {
-            return Request::Answer(self.transaction.queue(request, length, &self.state.common));
+        if self.multi.is_open() && !matches!(request, Request::Control(_)) {
+            return Request::Answer(self.multi.queue(request, length, &self.state.common));
         }
         request
     }
 
     /// Refuses a command, and marks its transaction as failed.
     pub(super) fn refuse(&mut self, refusal: Reply) -> Request {
-        self.transaction.mark_failed();
+        self.multi.mark_failed();
         self.count_refusal(&refusal);
         Request::Answer(refusal)
     }
@@ -250,7 +263,7 @@ impl Session {
         if node.prefixes().is_none() {
             return Ok(());
         }
-        command.keys().try_for_each(|key| {
+        command.keys().iter().try_for_each(|key| {
             let denied =
                 |fault: CausedFault| Failure::Denied(format!("{}, not for {key}", fault.message));
             node.check_name_scope(&NameScope::All(key.as_str()))
@@ -286,33 +299,31 @@ impl Session {
         is_out
     }
 
-    /// Carries out commands on keys.
-    pub(super) async fn run(&mut self, commands: Vec<KeyCommand>) -> Vec<Reply> {
-        let Ok(store) = self.store() else { return vec![not_authenticated()] };
-        let results = store.run_pipeline(commands).await;
-        results.into_iter().map(|result| self.reply_for(result)).collect()
-    }
-
-    /// Converts a result into a reply. Closes the connection if this node cannot serve, because
-    /// libraries only fail over when their connection ends.
+    /// Converts a result into a reply.
     pub(super) fn reply_for(&mut self, result: Result<Reply, Failure>) -> Reply {
         result.unwrap_or_else(|failure| {
-            let is_cache =
-                self.node.as_ref().is_some_and(|node| node.access.local_cache().state().is_some());
-            self.ends |= failure.is_outage()
-                && !self.gone.is_cancelled()
-                && (!is_cache || self.local_cache_cannot_serve());
-            self.has_late_write |= matches!(failure, Failure::Unknown(_));
-            self.transaction.has_failed_reservation |= failure == Failure::OutOfMemory;
+            self.record_failure(&failure);
             failure.reply()
         })
     }
 
+    /// Closes the connection if this node cannot serve, because libraries only fail over when their
+    /// connection ends.
+    pub(super) fn record_failure(&mut self, failure: &Failure) {
+        let is_cache =
+            self.node.as_ref().is_some_and(|node| node.access.local_cache().state().is_some());
+        self.ends |= failure.is_outage()
+            && !self.gone.is_cancelled()
+            && (!is_cache || self.local_cache_cannot_serve());
+        self.has_late_write |= matches!(failure, Failure::Unknown(_));
+    }
+
     /// Executes a single command outside of a pipeline batch. Most commands have one reply.
     pub(super) async fn execute(&mut self, request: Request) -> Vec<Reply> {
-        if let Request::Keys(command) = request {
-            return Box::pin(self.run(vec![command])).await;
-        }
+        let request = match self.work_for(request) {
+            Ok(work) => return Box::pin(self.run(vec![work])).await,
+            Err(request) => request,
+        };
         if matches!(request, Request::Sentinel(_)) {
             let reply = Box::pin(self.execute_cache_query(request)).await.ok();
             // On failure, close the connection without a reply. Some libraries raise an exception
@@ -324,18 +335,18 @@ impl Session {
             return vec![self.execute_non_key_command(request).await];
         };
         vec![match control {
-            Control::Subscribe(_) if self.transaction.is_open() => {
-                self.transaction.mark_failed();
+            Control::Subscribe(_) if self.multi.is_open() => {
+                self.multi.mark_failed();
                 Reply::error("Command not allowed inside a transaction")
             }
             Control::Subscribe(change) => return self.sentinel.subscriptions.change(change),
-            Control::Multi => self.transaction.begin(self.client.db),
-            Control::Discard => self.transaction.discard(),
-            Control::Watch(keys) => self.watch(keys).await,
-            Control::Exec => Box::pin(self.exec()).await,
+            Control::Watch(call) => Box::pin(self.watch(call)).await,
+            Control::Multi | Control::Discard | Control::Exec => {
+                self.execute_non_key_command(Request::Control(control)).await
+            }
             Control::Reset => {
                 self.reset();
-                Reply::Status("RESET")
+                Reply::status("RESET")
             }
             Control::Quit => {
                 self.ends = true;
@@ -362,7 +373,7 @@ impl Session {
             Request::Ping(message) if self.is_subscribed_in_resp2() => {
                 Reply::Array(vec![Reply::bulk("pong"), message.unwrap_or_else(|| Reply::bulk(""))])
             }
-            Request::Unwatch => self.transaction.unwatch(),
+            Request::Unwatch => self.multi.unwatch(),
             Request::Ping(_)
             | Request::Role
             | Request::Listing(..)
@@ -372,7 +383,7 @@ impl Session {
                 let result = Box::pin(self.execute_cache_query(request)).await;
                 self.reply_for(result)
             }
-            Request::Keys(_) | Request::Control(_) => {
+            Request::Keys(_) | Request::Refused(..) | Request::Control(_) => {
                 Reply::error("this command is not allowed in this context")
             }
         }
@@ -392,7 +403,7 @@ impl Session {
         }
         let state = store.check_serving().await?;
         if let Request::Ping(message) = request {
-            return Ok(message.unwrap_or(Reply::Status("PONG")));
+            return Ok(message.unwrap_or(Reply::status("PONG")));
         }
         if request == Request::Role {
             return Ok(info::role());

@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, KeyRequest, RequestHeader, ViewMember};
+use dsync::api::{CacheReply, CacheRequest, RequestHeader, ViewMember};
 use dsync_core::cache::eviction::Usage;
-use dsync_core::cache::op::Key;
-use dsync_core::resp::plan::Held;
+use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
-use dsync_core::resp::step::Step;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::common::Common;
-use crate::gateways::node::{ANSWER_TIMEOUT, ScopedClient};
+use crate::gateways::node::ScopedClient;
 use crate::inbound::memory::{PATIENCE, REPLIES_MAX, Share};
 use crate::roles::cache::CacheState;
 
@@ -171,31 +169,15 @@ impl Store<'_> {
         Ok(state)
     }
 
-    pub(super) async fn read(self, key: &Key) -> Result<Held, Failure> {
-        let request = KeyRequest::Get { keys: vec![key.clone()], max_stale_ms: None };
-        let reply = self
-            .send_cache_request(request, ANSWER_TIMEOUT)
-            .await
-            .map_err(Failure::for_read_command)?;
-        let CacheReply::Read(mut all) = reply else { return Err(unexpected_reply_failure()) };
-        let got = all.pop().ok_or_else(unexpected_reply_failure)?;
-        Ok(Held { value: got.value, version: got.version, ttl_ms: got.ttl_ms, moment: None })
-    }
-
-    pub(super) fn record_step_stats(self, step: &Step, reply: &Reply) {
-        if matches!(step, Step::Get | Step::GetAndExpire(_) | Step::Take) {
-            self.common.lookups.add([*reply != Reply::Nil, *reply == Reply::Nil]);
-        } else if matches!(step, Step::TooLong(_)) {
-            self.node.access.local_cache().count_refusal();
-            let Reply::Error(why) = reply else { return };
-            super::refusals::record_refusal(
-                &*self.node.authenticator,
-                Some(self.node),
-                dsync_core::Code::LimitReached,
-                "a Redis write",
-                why,
-                super::refusals::VALUE_SIZE_FIX,
-            );
-        }
+    /// Counts the hits and misses in a reply for `INFO`.
+    pub(super) fn count_reply(self, call: &Call, reply: &Reply) {
+        let values = match (call.command().name, reply) {
+            (_, Reply::Error(_)) => return,
+            ("get" | "getex" | "getdel", value) => std::slice::from_ref(value),
+            ("mget", Reply::Array(values)) => values,
+            _ => return,
+        };
+        let misses = values.iter().filter(|value| **value == Reply::Nil).count();
+        self.common.lookups.add([values.len() - misses, misses]);
     }
 }

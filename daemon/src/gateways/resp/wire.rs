@@ -207,7 +207,6 @@ impl Wire {
     ///
     /// Reads nothing without a large buffer. That limits the number of connections that collect a
     /// large batch at the same time.
-    #[expect(dead_code, reason = "batches do not read ahead yet")]
     pub(super) async fn read_available(&mut self) -> io::Result<bool> {
         let is_new_buffer = self.try_take_large_buffer();
         if self.large_buffer.is_none() {
@@ -432,8 +431,5 @@ impl Wire {
 
 /// Returns the content of a bulk string, the only kind of reply that can be long by itself.
 fn bulk_bytes(reply: &Reply) -> Option<&[u8]> {
-    if let Reply::Part(all, part) = reply {
-        return all.as_slice().get(part.clone());
-    }
     if let Reply::Bulk(bytes) = reply { Some(bytes.as_slice()) } else { None }
 }

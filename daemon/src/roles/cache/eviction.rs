@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
-use dsync_core::cache::command::{Command, Query, QueryResult};
+use dsync_core::cache::command::{Query, QueryResult, Task};
 use dsync_core::cache::eviction::{
-    Candidate, HIGH_PERCENT, LOCK_BYTES_MAX, LOW_PERCENT, Policy, Usage, choose_sample_ranges,
-    victims,
+    Candidate, HIGH_PERCENT, LOW_PERCENT, Policy, Usage, choose_sample_ranges, victims,
 };
 use dsync_core::cache::op::Key;
+use dsync_core::cache::pins::LOCK_BYTES_MAX;
 use dsync_core::cache::uses::hash_of;
 use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
@@ -197,7 +197,7 @@ impl Evictor {
         self.turnover.lock().record_eviction(self.backing.now_ms(), &reads, freed, own);
         let keys = victims.into_iter().map(|one| (one.key, one.version)).collect();
         // The next usage check shows whether the eviction has succeeded.
-        drop(self.backing.execute(Command::EvictKeys(keys), Instant::now() + STORE_TIMEOUT).await);
+        drop(self.backing.execute(Task::Evict(keys), Instant::now() + STORE_TIMEOUT).await);
     }
 
     /// Answers the writes that need not wait any longer. Returns the largest number of bytes that a
@@ -278,6 +278,14 @@ pub(crate) fn pinned_limit_error() -> CausedFault {
     pinned_keys_error(
         "cannot store another lock or fencing token: lock-like keys (small values set with NX) and fencing tokens use at least half of the cache",
     )
+}
+
+/// Returns the error for a new counter or lock without a time to live beyond their share.
+pub(crate) fn lasting_limit_error() -> CausedFault {
+    let text = "cannot store another counter or NX key without a time to live: such keys are never \
+                evicted, and use half of the cache";
+    CausedFault::new(Code::LimitReached, text)
+        .hint("give them a time to live or delete some; `dsctl doctor cluster health` names their prefixes")
 }
 
 fn pinned_keys_error(summary: &str) -> CausedFault {

@@ -23,6 +23,7 @@ use dsync::net::Net;
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
 use dsync_core::cache::op::Bytes;
+use dsync_core::cache::stream::{Transaction, WriteResult};
 use dsync_core::config::CacheConfig;
 use dsync_core::node::ClusterId;
 use dsync_core::problem::Problem;
@@ -128,6 +129,12 @@ impl CacheRole {
         Some(Hit(self.0.read_at_once(key)?.value.map(|value| value.bytes)))
     }
 
+    /// Runs a Redis command that only reads, if this node can do so without waiting or a remote
+    /// call.
+    pub fn try_run_locally(&self, transaction: &Transaction) -> Option<WriteResult> {
+        self.0.run_at_once(transaction)
+    }
+
     /// Returns this node's availability and the cache's expiry statistics.
     pub fn state(&self) -> CacheState {
         let (expiring, expired) = self.0.backing.published.expiry_counts();
@@ -217,8 +224,8 @@ impl CacheRole {
     /// Handles a client's cache request.
     ///
     /// # Errors
-    /// See [`CausedFault`]: after effect `Unknown` a change may be repeated with the same request id, as
-    /// long as nobody else changes the key.
+    /// See [`CausedFault`]: after effect `Unknown` a change may be repeated with the same
+    /// request id.
     ///
     /// # Cancel safety
     /// A change that was started may still take effect.
@@ -232,7 +239,7 @@ impl CacheRole {
             return answer;
         }
         // Box this large future, so that it does not slow down the more frequent cache hits.
-        self.answer(Box::pin(self.0.serve(head.request_id, request, within)).await)
+        self.answer(Box::pin(self.0.serve(head, request, within)).await)
     }
 
     /// Answers a read of a single key, if that needs no waiting or remote call.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_core::cache::command::Command;
+use dsync_core::cache::command::{Command, Task};
 use dsync_core::cache::readers::with_margin;
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +19,7 @@ pub(super) async fn open_store(backing: RaftBacking, imports: bool) {
     while leadership.wait_for(|it| it.mine).await.is_ok() {
         // Every entry carries the leader's limit, but an idle cache has no entries.
         if needs_entry(&backing, imports).await {
-            drop(backing.execute(Command::Open, Instant::now() + TIMEOUT).await);
+            drop(backing.execute(Task::Log(Command::Open), Instant::now() + TIMEOUT).await);
         }
         sleep(if backing.published.is_open() { PAUSE_WHILE_OPEN } else { PAUSE }).await;
     }

@@ -3,13 +3,12 @@
 
 use dsync::api::LockReply;
 use dsync_core::collections::priority_queue::{OrderKey, Priority};
-use dsync_core::compat::format::Format;
-use dsync_core::lock::{
-    Applied, Batch, Command, Outcome, Request, RequestKey, SessionId, Settings,
-};
+use dsync_core::lock::{Batch, Command, Outcome, Request, RequestKey, SessionId, Settings};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::state::LockState;
+use crate::raft::{Engine, ProposeError};
 use crate::roles::proposer::Batched;
 use crate::telemetry::Metrics;
 
@@ -62,7 +61,13 @@ impl Batched for LockState {
         matches!(request.command, Command::OpenSession { .. } | Command::Acquire(_))
     }
 
-    fn entry(changes: Vec<Change>, settings: &Settings, _: Format) -> Batch {
+    async fn propose(
+        engine: &Engine<Self>,
+        changes: Vec<Change>,
+        settings: &Settings,
+        deadline: Option<Instant>,
+        metrics: &Metrics,
+    ) -> Result<Vec<LockReply>, ProposeError> {
         let mut batch = Batch { settings: *settings, ..Batch::default() };
         for change in changes {
             match change {
@@ -70,16 +75,13 @@ impl Batched for LockState {
                 Change::Do(request) => batch.requests.push(request),
             }
         }
-        batch
-    }
-
-    fn outcomes(applied: Applied, metrics: &Metrics) -> Vec<LockReply> {
+        let applied = engine.propose_before(&batch, deadline).await?;
         metrics.record_lock_entry_effects(&applied);
         let kept = applied.keep_alives.into_iter().map(|left| match left {
             Some(expires_in_ms) => LockReply::KeptAlive { expires_in_ms },
             None => LockReply::Outcome(Outcome::SessionExpired),
         });
-        kept.chain(applied.outcomes.into_iter().map(LockReply::Outcome)).collect()
+        Ok(kept.chain(applied.outcomes.into_iter().map(LockReply::Outcome)).collect())
     }
 
     fn deadlines(&self) -> watch::Receiver<Option<u64>> {

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::effect::Piece;
 use super::eviction::{Candidate, Policy, Run, Usage};
+use super::executor::Read;
 use super::import;
-use super::item::Item;
+use super::item::{Held, Item};
 use super::op::{Key, Outcome, Tag, Value};
 use super::readers::{Report, ReportReply};
 use super::removal::Scope;
-use super::stream::{BatchResult, SenderId, WriteBatch};
+use super::stream::{BatchResult, SenderId, Transaction, WriteBatch};
 use crate::collections::priority_queue::{OrderKey, Priority};
-use crate::migrate::cache::{Session, View, WritePayload, Writer};
+use crate::migrate::cache::{Session, View, WritePayload, Writer, ordered};
 use crate::protocol::name::Name;
-use crate::resp::plan::Held;
 
 /// Identifies a write, unique among all writes.
 pub type WriteId = u128;
@@ -41,6 +42,43 @@ pub enum Command {
         /// If true, sets the policy only if none was ever set.
         if_none: bool,
     },
+    #[doc(hidden)]
+    Claim { key: Key, id: WriteId, lease_ms: u64 },
+    #[doc(hidden)]
+    RenewLoad { key: Key, ticket: u64, lease_ms: u64 },
+    #[doc(hidden)]
+    Invalidating(Selector),
+    #[doc(hidden)]
+    ClearFence(Key),
+    #[doc(hidden)]
+    BeginRemoval { id: u64, by: Name, scope: Scope },
+    #[doc(hidden)]
+    EndRemoval(u64),
+    /// Sets the offset of Unix time from cluster time, in milliseconds.
+    SetClock(u64),
+    #[doc(hidden)]
+    Batch(ordered::WriteBatch),
+    /// Logs how long a node's [leases](super::readers) may be.
+    RecordLease {
+        /// The node that holds the leases.
+        holder: SenderId,
+        /// The length of the lease in milliseconds.
+        lease_ms: u64,
+    },
+    /// Makes the store accept reads and writes, unless an import is running.
+    Open,
+    /// Applies the effects of writes. Only the first command of an entry can do so.
+    Effects(Piece),
+    /// Executes a step of the [import from Redis](import).
+    Import(import::Step),
+}
+
+/// A change that a node asks the leader for. The [executor](super::executor) turns it into a log
+/// entry.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Task {
+    /// Executes a batch of [ordered writes](super::stream).
+    Write(WriteBatch),
     /// Begins a load of a missing key, unless one is in progress.
     Claim {
         /// The key.
@@ -59,53 +97,29 @@ pub enum Command {
         /// How long the load lasts from now. 0 ends the load.
         lease_ms: u64,
     },
-    #[doc(hidden)]
-    Invalidating(Selector),
     /// Removes the fence of a key.
     ClearFence(Key),
-    #[doc(hidden)]
-    BeginRemoval { id: u64, by: Name, scope: Scope },
-    #[doc(hidden)]
-    EndRemoval(u64),
-    /// Sets the offset of Unix time from cluster time, in milliseconds.
-    SetClock(u64),
-    /// Executes a batch of [ordered writes](super::stream).
-    Batch(WriteBatch),
-    /// Logs how long a node's [leases](super::readers) may be.
-    RecordLease {
-        /// The node that holds the leases.
-        holder: SenderId,
-        /// The length of the lease in milliseconds.
-        lease_ms: u64,
-    },
-    /// Makes the store accept reads and writes, unless an import is running.
-    Open,
-    /// Evicts each key that still has the given version, and is not a lock.
-    EvictKeys(Vec<(Key, u64)>),
-    /// Executes a step of the [import from Redis](import).
-    Import(import::Step),
+    /// Evicts each key that still has the given version, unless expired keys free as much room.
+    Evict(Vec<(Key, u64)>),
+    /// Logs a command as it is.
+    Log(Command),
 }
 
-impl Command {
-    /// Returns the priority and ordering key with which this command is queued.
+impl Task {
+    /// Returns the priority and ordering key with which this task is queued.
     pub fn priority_and_order_key(&self) -> (Priority, OrderKey) {
         let priority =
             if matches!(self, Self::RenewLoad { .. }) { Priority::Renewal } else { Priority::Work };
         (priority, self.key().map_or(OrderKey::NONE, |key| OrderKey::of(key.as_str())))
     }
 
-    /// Returns whether the command depends on the wall clock, which the leader must then log first.
-    pub fn uses_wall_clock(&self) -> bool {
-        matches!(self, Self::Batch(batch) if batch.uses_wall_clock())
-    }
-
-    /// Returns the approximate size of the command in a log entry.
+    /// Returns the approximate size in bytes.
     pub fn size(&self) -> usize {
-        let most_of_it = if let Self::Batch(batch) = self {
+        let most_of_it = if let Self::Write(batch) = self {
             batch.size()
-        } else if let Self::EvictKeys(keys) = self {
+        } else if let Self::Evict(keys) = self {
             keys.iter().map(|(key, _)| key.as_str().len() + 12).sum()
-        } else if let Self::Import(step) = self {
+        } else if let Self::Log(Command::Import(step)) = self {
             step.size()
         } else {
             self.key().map_or(0, |key| key.as_str().len())
@@ -122,7 +136,7 @@ impl Command {
     }
 }
 
-/// The result of a command. Append only: the variant's number is sent over the network.
+/// The result of a command or a task. Append only: the variant's number is sent over the network.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CommandResult {
     /// The result of an old log's `Write`.
@@ -142,12 +156,17 @@ pub enum CommandResult {
     /// Result of `Claim`: other keys must be evicted first, to make room for this many
     /// bytes. Nothing was changed.
     NoRoom(u64),
-    /// Result of `EvictKeys`: the number of keys.
+    /// Result of `Evict`: the number of keys.
     Evicted(u64),
     /// Result of `Claim`: the ticket of the load.
     Claimed(u64),
-    /// Result of `Batch`.
-    Batch(BatchResult),
+    /// The result of an old log's `Batch`.
+    #[doc(hidden)]
+    Batch(ordered::BatchResult),
+    /// Result of `Effects`: the index of the entry, or `None` if its guard has failed.
+    Applied(Option<u64>),
+    /// Result of [`Task::Write`].
+    Executed(BatchResult),
 }
 
 /// A query of the store.
@@ -193,7 +212,7 @@ pub enum Selector {
 }
 
 impl Selector {
-    pub(super) fn matches(&self, key: &str, tags: &[Tag]) -> bool {
+    pub(crate) fn matches(&self, key: &str, tags: &[Tag]) -> bool {
         match self {
             Self::Prefix(prefix) => key.starts_with(prefix),
             Self::Tag(tag) => tags.contains(tag),
@@ -276,12 +295,14 @@ pub struct Size {
 /// A request of a node to the store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StoreRequest {
-    /// A command.
-    Do(Command),
+    /// A change.
+    Do(Task),
     /// A query.
     Look(Query),
     /// A message about a node's lease.
     Report(Report),
+    /// Redis commands that only read.
+    Read(Vec<Transaction>),
 }
 
 /// A reply of the store.
@@ -295,4 +316,6 @@ pub enum StoreReply {
     Reported(ReportReply),
     /// Reply to a batch of writes, with an index that is stable.
     Executed(BatchResult, u64),
+    /// Reply to `Read`.
+    Read(Read),
 }

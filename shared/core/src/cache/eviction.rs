@@ -10,34 +10,15 @@
 //! that are never read again are there. A scan therefore does not displace the keys that are in
 //! use, as in W-TinyLFU.
 //!
-//! # Locks
-//! A small value that was set with a TTL, on condition that the key is missing, may be a lock. Such
-//! a key is *pinned*: it is not evicted until an unconditional write replaces it. This is only a
-//! heuristic, so once pins use [`PINNED_PERCENT`] of the limit, new long-lived keys are stored
-//! unpinned. Existing pins are kept.
+//! [Pinned](super::pins) keys are never evicted.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::command::Size;
-use super::op::{Action, Condition, Key};
+use super::op::Key;
 
-/// Maximum size of a value that may be a lock.
-pub const LOCK_BYTES_MAX: usize = 128;
-/// The substring that identifies Django's session keys. They are not pinned, although Django
-/// creates them in the same way as locks and may never write them again.
-pub(super) const SESSION_NAME: &str = "django.contrib.sessions.cache";
-/// Minimum TTL of a Django session key. A shorter-lived key may be a lock named after a session.
-pub(super) const SESSION_TTL_MIN_MS: u64 = 3_600_000;
-/// Once pinned data uses this percentage of the limit, an evicting cache refuses new fences and
-/// stops pinning long-lived keys.
-pub const PINNED_PERCENT: u64 = 50;
-/// Short-lived locks are pinned until pinned data uses this percentage of the limit, and are
-/// refused after that.
-pub const PINNED_PERCENT_MAX: u64 = 75;
-/// Maximum TTL with which a key counts as short-lived for pinning.
-pub(super) const SHORT_TTL_MAX_MS: u64 = 3_600_000;
 /// The percentage of the limit at which eviction begins.
 pub const HIGH_PERCENT: u64 = 95;
 /// The percentage of the limit at which eviction stops.
@@ -94,6 +75,8 @@ pub struct Usage {
     /// The part of `counted_bytes` that cannot be evicted: keys that clients may be using as locks,
     /// fencing tokens, and loads in progress.
     pub pinned_bytes: u64,
+    /// The part of `pinned_bytes` that counters and locks without a time to live use.
+    pub lasting_bytes: u64,
     /// Number of keys that can be evicted.
     pub evictable: u64,
     /// Number of keys that were evicted so far.
@@ -129,20 +112,6 @@ impl Usage {
         let room = self.size.limit.saturating_sub(self.pinned_bytes);
         self.size.bytes.saturating_sub(self.pinned_bytes).saturating_sub(room / 100 * percent)
     }
-}
-
-/// Returns whether `action` looks like the acquisition of a long-lived lock that the store will
-/// leave evictable, because pinned data has reached [`PINNED_PERCENT`] of the limit.
-pub fn is_unpinned_lock_write(usage: &Usage, key: &Key, action: &Action) -> bool {
-    let Action::Set { value, condition: Condition::Absent, ttl_ms: Some(ttl_ms) } = action else {
-        return false;
-    };
-    usage.policy == Policy::Evict
-        && usage.size.limit > 0
-        && usage.pinned_bytes >= usage.size.limit / 100 * PINNED_PERCENT
-        && *ttl_ms > SHORT_TTL_MAX_MS
-        && value.bytes.as_slice().len() <= LOCK_BYTES_MAX
-        && !key.as_str().contains(SESSION_NAME)
 }
 
 /// Formats the usage as `1200 keys, 60.8 of 64.0 MiB (95 %), policy evict, 300 evicted`.

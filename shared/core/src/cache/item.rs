@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::op::{Condition, Value};
+
 /// The state of a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Item<V> {
@@ -64,5 +66,35 @@ impl Expiry {
             Self::After(ms) => after(ms),
             Self::AfterIfNone(ms) => before.or_else(|| after(ms)),
         }
+    }
+}
+
+/// The state of a key at the time it was read.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Held {
+    /// The value, if the key exists.
+    pub value: Option<Value>,
+    /// The version of the key.
+    pub version: u64,
+    /// The remaining time to live, if the key expires.
+    pub ttl_ms: Option<u64>,
+    /// When the key expires, in milliseconds since 1970, if a client has set an absolute time.
+    pub moment: Option<i64>,
+}
+
+impl Held {
+    /// Returns the approximate size in a reply.
+    pub fn size(&self) -> usize {
+        const OVERHEAD: usize = 64;
+        OVERHEAD
+            + self.value.as_ref().map_or(0, |value| {
+                let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 4).sum();
+                value.bytes.as_slice().len() + tags
+            })
+    }
+
+    /// Returns the condition that the key has not changed since it was read.
+    pub const fn unchanged_condition(&self) -> Condition {
+        if self.value.is_some() { Condition::Version(self.version) } else { Condition::Absent }
     }
 }

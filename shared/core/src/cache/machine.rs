@@ -1,4 +1,5 @@
-//! The cache's state machine: applies batches of commands, and answers queries.
+//! The cache's state machine: applies the [effects](super::effect) of writes and a few other
+//! commands, and answers queries.
 //!
 //! # Consistency
 //! Deterministic: nodes that apply the same log have the same state, byte by byte. All keys share one
@@ -11,33 +12,30 @@ use serde::{Deserialize, Serialize};
 use super::command::{Command, CommandResult, Query, QueryResult, Selector, Size};
 use super::eviction::{Policy, Usage};
 use super::import::Progress;
-use super::item::Item;
-use super::marks::{Invalidations, Mark, Marks};
+use super::item::{Held, Item};
+use super::marks::{Invalidations, Marks};
 use super::op::{Key, Value};
 use super::records::Records;
-use super::removal::{REMOVALS_MAX, Removal, Scope};
+use super::removal::Removal;
 use super::stream::REPLY_BYTES;
 use crate::compat::format::Format;
 use crate::doctor::{PROBE_NAME, is_probe_name};
 use crate::limits::tunable_limit::TunableLimit;
 use crate::migrate::Replay;
 use crate::migrate::cache::Directory;
-use crate::protocol::name::Name;
 use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
-use crate::resp::plan::Held;
 
-mod batches;
+mod effects;
 mod hidden;
 mod import;
 mod replica;
-mod transaction;
-mod write;
+mod streams;
 
-pub(super) use self::batches::Streams;
-pub(crate) use self::write::Acceptance;
+pub(super) use self::streams::LastBatch;
+pub(crate) use self::streams::{Streams, Writes};
 
-/// Maximum number of expired keys, and of deleted keys, that one log entry removes.
+/// Maximum number of expired keys, and of deleted keys, that an entry without writes removes.
 pub static SWEEP_MAX: TunableLimit = TunableLimit::new("cache: sweep", 1, 256);
 
 /// How far the store's wall clock may drift from the leader's before it is corrected.
@@ -57,24 +55,25 @@ pub struct Batch {
 pub struct BackingMachine {
     pub(crate) directory: Directory,
     /// The version of the last change, which is also the version of every absent key.
-    pub(super) version: u64,
+    pub(crate) version: u64,
     pub(crate) records: Records,
-    pub(super) marks: Marks,
-    pub(super) invalidations: Invalidations,
+    pub(crate) marks: Marks,
+    pub(crate) invalidations: Invalidations,
     /// The pending removals, sorted by id.
     pub(crate) removals: Vec<Removal>,
-    pub(super) streams: Streams,
+    pub(crate) streams: Streams,
+    pub(super) writes: Writes,
     pub(super) import: Progress,
     /// The eviction policy. `None` until the cluster has an origin, which shows whether the cluster
     /// is new.
-    pub(super) policy: Option<Policy>,
+    pub(crate) policy: Option<Policy>,
     /// Number of keys that were evicted so far.
-    pub(super) evicted: u64,
-    pub(super) limit: u64,
-    pub(super) now_ms: u64,
-    pub(super) index: u64,
+    pub(crate) evicted: u64,
+    pub(crate) limit: u64,
+    pub(crate) now_ms: u64,
+    pub(crate) index: u64,
     /// The active format.
-    pub(super) format: Format,
+    pub(crate) format: Format,
 }
 
 impl BackingMachine {
@@ -114,24 +113,29 @@ impl BackingMachine {
 
     /// Returns the size of all keys, as counted for the limit.
     pub fn used_bytes(&self) -> u64 {
-        if self.is_legacy() { self.records.bytes() } else { self.memory_bytes() }
+        if self.is_legacy() { self.records.sizes.bytes } else { self.memory_bytes() }
+    }
+
+    /// Returns the memory used by the ids of recent requests, which the limit does not count.
+    pub fn request_id_bytes(&self) -> u64 {
+        self.writes.remembered.bytes()
     }
 
     /// Returns the approximate size of a snapshot.
     pub fn estimated_snapshot_size(&self) -> u64 {
-        self.records.bytes() + self.marks.bytes()
+        self.records.sizes.bytes + self.marks.bytes() + self.request_id_bytes()
     }
 
     /// Returns the memory used by all keys, fences and loads, in bytes.
     pub fn memory_bytes(&self) -> u64 {
-        self.records.memory_usage().0 + self.marks.bytes()
+        self.records.sizes.cost + self.marks.bytes()
     }
 
-    fn pinned_bytes(&self) -> u64 {
-        self.records.memory_usage().1 + self.marks.bytes()
+    pub(crate) fn pinned_bytes(&self) -> u64 {
+        self.records.sizes.pinned + self.marks.bytes()
     }
 
-    fn is_legacy(&self) -> bool {
+    pub(crate) fn is_legacy(&self) -> bool {
         self.policy.unwrap_or_default() == Policy::Legacy
     }
 
@@ -171,7 +175,7 @@ impl BackingMachine {
     }
 
     /// Records that a key or a load has this version.
-    pub(super) fn record_version(&mut self, version: u64) {
+    pub(crate) fn record_version(&mut self, version: u64) {
         self.version = self.version.max(version);
     }
 
@@ -200,20 +204,26 @@ impl BackingMachine {
         self.set_open(true);
     }
 
-    /// Returns a `SetClock` command if the store's clock has drifted from Unix time `wall_ms` at
-    /// cluster time `now`. Cluster time stops while there is no leader, but absolute expiry times
-    /// must not move. Returns `None` unless a key has an absolute expiry time or a write is about
-    /// to set one (`sets_absolute_expiry`).
-    pub fn clock_correction(
-        &self,
-        now: u64,
-        wall_ms: u64,
-        sets_absolute_expiry: bool,
-    ) -> Option<Command> {
+    /// Returns a `SetClock` command if a key has an absolute expiry time, and the store's clock has
+    /// drifted from Unix time `wall_ms` at cluster time `now`. Cluster time stops while there is no
+    /// leader, but absolute expiry times must not move.
+    pub fn clock_correction(&self, now: u64, wall_ms: u64) -> Option<Command> {
+        let clock = self.corrected_clock(now, wall_ms);
+        (clock != self.records.clock && self.records.has_absolute_expiries())
+            .then_some(Command::SetClock(clock))
+    }
+
+    /// Returns the Unix time at cluster time `now` that the next entry will log, given the leader's
+    /// wall clock.
+    pub fn unix_ms(&self, now: u64, wall_ms: u64) -> u64 {
+        now.saturating_add(self.corrected_clock(now, wall_ms))
+    }
+
+    /// Returns the offset of Unix time from cluster time that the store should have.
+    pub(super) fn corrected_clock(&self, now: u64, wall_ms: u64) -> u64 {
         let ahead = wall_ms.saturating_sub(now);
         let is_off = ahead.abs_diff(self.records.clock) > CLOCK_TOLERANCE_MS;
-        (is_off && (sets_absolute_expiry || self.records.has_absolute_expiries()))
-            .then_some(Command::SetClock(ahead))
+        if is_off { ahead } else { self.records.clock }
     }
 
     /// Returns the time at which an empty log entry would remove something. Expiry times are
@@ -222,30 +232,49 @@ impl BackingMachine {
         if !self.hiding_removals().is_empty() {
             return Some(self.now_ms);
         }
-        Some(self.records.next_due()?.div_ceil(1_000).saturating_mul(1_000))
+        let due = self.records.next_due().into_iter().chain(self.writes.remembered.next_due());
+        Some(due.min()?.div_ceil(1_000).saturating_mul(1_000))
     }
 
     /// Applies a log entry, with one answer per command, in order. Time never goes back, even if
     /// `at` does.
     pub fn apply(&mut self, at: LogPosition, batch: &Batch) -> Vec<CommandResult> {
+        let guard = self.guard(at.term);
         self.now_ms = self.now_ms.max(at.t_ms);
         self.index = at.index;
         self.limit = batch.limit;
         self.records.touched.clear();
-        self.records.sweep(self.now_ms, SWEEP_MAX.get());
-        let mut left = SWEEP_MAX.get();
-        while left > 0 && self.marks.sweep_one(self.now_ms) {
-            left -= 1;
+        let mut results = Vec::with_capacity(batch.commands.len());
+        let mut commands = batch.commands.as_slice();
+        // The effects come before the sweep, so that the executor need not predict it.
+        if let [Command::Effects(piece), rest @ ..] = commands {
+            results
+                .push(CommandResult::Applied(self.apply_piece(guard, piece).then_some(at.index)));
+            commands = rest;
+        } else {
+            self.writes.pieces = None;
         }
-        self.continue_removals();
-        let execute = |command| self.execute_command(at.term, command);
-        let results = batch.commands.iter().map(execute).collect();
+        if self.writes.pieces.is_none() {
+            self.sweep_expired();
+            self.continue_removals();
+        }
+        results.extend(commands.iter().map(|command| self.execute_command(at.term, command)));
         if !self.format.has(Replay::CountExpiredKeys) {
             // Snapshots in older formats omit this counter, so keeping it would make replicas
             // diverge.
             self.records.expired = 0;
         }
         results
+    }
+
+    /// The sweep grows with the entry's writes, so that it keeps up with keys that expire quickly.
+    fn sweep_expired(&mut self) {
+        let mut left = SWEEP_MAX.get() + 2 * self.records.touched.count();
+        self.records.sweep(self.now_ms, left);
+        while left > 0 && self.marks.sweep_one(self.now_ms) {
+            left -= 1;
+        }
+        self.writes.forget_old(self.now_ms);
     }
 
     /// Executes a query at this cluster time or later.
@@ -331,6 +360,7 @@ impl BackingMachine {
             size: self.size(now),
             counted_bytes: self.memory_bytes(),
             pinned_bytes: self.pinned_bytes(),
+            lasting_bytes: self.records.sizes.lasting,
             evictable: self.records.evictable_count(),
             evicted: self.evicted,
         }
@@ -361,7 +391,7 @@ impl BackingMachine {
                 }
                 CommandResult::Is(self.is_open())
             }
-            Command::EvictKeys(keys) => self.evict(keys),
+            Command::Effects(_) => CommandResult::Applied(None),
             Command::Import(step) => self.execute_import(step),
             Command::SetPolicy { policy, if_none } => {
                 let is_set = !if_none || self.policy.is_none();
@@ -370,20 +400,16 @@ impl BackingMachine {
                 }
                 CommandResult::Is(is_set)
             }
-            Command::Claim { key, id, lease_ms } => self.claim_load(key, *id, *lease_ms),
+            Command::Claim { key, id, lease_ms } => self.replay_claim(key, *id, *lease_ms),
             Command::RenewLoad { key, ticket, lease_ms } => {
-                CommandResult::Is(self.renew_load(key, *ticket, *lease_ms))
+                CommandResult::Is(self.replay_renewal(key, *ticket, *lease_ms))
             }
             Command::Invalidating(of) => {
                 self.invalidations.record(self.version, of);
                 CommandResult::Is(true)
             }
-            Command::ClearFence(key) => {
-                let mark = self.marks.get(self.now_ms, key);
-                self.marks.put(key, Mark { fence: None, ..mark });
-                CommandResult::Is(mark.fence.is_some())
-            }
-            Command::BeginRemoval { id, by, scope } => self.begin_removal(*id, by, scope),
+            Command::ClearFence(key) => self.replay_clear_fence(key),
+            Command::BeginRemoval { id, by, scope } => self.replay_removal(*id, by, scope),
             Command::EndRemoval(id) => {
                 // Only the directory ended its removals by a command.
                 if !self.is_open() {
@@ -395,26 +421,11 @@ impl BackingMachine {
                 self.records.clock = *ahead;
                 CommandResult::Is(true)
             }
-            Command::Batch(batch) => CommandResult::Batch(self.execute_batch(term, batch)),
+            Command::Batch(batch) => CommandResult::Batch(self.replay_batch(term, batch)),
             Command::RecordLease { holder, lease_ms } => {
                 let lengths = self.streams.leases.as_mut();
                 CommandResult::Is(lengths.map(|it| it.record(*holder, *lease_ms)).is_some())
             }
         }
-    }
-
-    fn begin_removal(&mut self, id: u64, by: &Name, scope: &Scope) -> CommandResult {
-        if let Some(known) = self.removals.iter().find(|removal| removal.id == id) {
-            return CommandResult::Claimed(known.up_to);
-        }
-        if self.removals.len() >= REMOVALS_MAX {
-            return CommandResult::Is(false);
-        }
-        let up_to = self.version;
-        self.records.touched.is_all |= self.is_open();
-        scope.covering_selectors().iter().for_each(|of| self.invalidations.record(up_to, of));
-        self.removals.push(Removal { id, by: by.clone(), scope: scope.clone(), up_to });
-        self.removals.sort_by_key(|removal| removal.id);
-        CommandResult::Claimed(up_to)
     }
 }

@@ -36,25 +36,25 @@ pub const LOAD_LEASE_MAX_MS: u64 = 3_600_000;
 pub const INVALIDATIONS_MAX: usize = 1_024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Fence {
+pub(crate) struct Fence {
     token: u64,
     /// When the fence expires, or `None` if its key exists and does not expire.
     until: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Load {
-    pub(super) ticket: u64,
+pub(crate) struct Load {
+    pub(crate) ticket: u64,
     /// The request that claimed the load. A retry of that request gets the same ticket.
-    pub(super) holder: WriteId,
-    pub(super) until: u64,
+    pub(crate) holder: WriteId,
+    pub(crate) until: u64,
 }
 
 /// The fence and the load of one key. The default has neither.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Mark {
-    pub(super) fence: Option<Fence>,
-    pub(super) load: Option<Load>,
+pub(crate) struct Mark {
+    pub(crate) fence: Option<Fence>,
+    pub(crate) load: Option<Load>,
 }
 
 impl Mark {
@@ -63,7 +63,7 @@ impl Mark {
     ///
     /// # Errors
     /// Returns the reason for refusing the edit. The caller must store the mark even then.
-    pub(super) fn pass(
+    pub(crate) fn pass(
         &mut self,
         edit: &Edit,
         is_invalidated: impl Fn(u64, &Value) -> bool,
@@ -99,13 +99,21 @@ impl Mark {
 
     /// Sets the fence to expire `FENCE_MS` after the key ends at `end`, or never if `end` is
     /// `None`.
-    pub(super) fn set_fence_expiry_after_key(&mut self, end: Option<u64>) {
+    pub(crate) fn set_fence_expiry_after_key(&mut self, end: Option<u64>) {
         if let Some(fence) = &mut self.fence {
             fence.until = end.map(|end| end.saturating_add(FENCE_MS));
         }
     }
 
-    fn is_empty(&self) -> bool {
+    /// Returns the mark without a fence or load that has expired.
+    pub(super) fn unexpired(self, now: u64) -> Self {
+        Self {
+            fence: self.fence.filter(|fence| fence.until.is_none_or(|until| until > now)),
+            load: self.load.filter(|load| load.until > now),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
@@ -119,15 +127,15 @@ impl Mark {
 
 /// The marks of all keys. Only `by_key` is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Marks {
-    pub(super) by_key: Tree<Key, Mark>,
+pub(crate) struct Marks {
+    pub(crate) by_key: Tree<Key, Mark>,
     due: BTreeSet<(u64, Key)>,
     bytes: u64,
 }
 
 impl Marks {
     /// Creates the collection from stored marks, with all times shifted.
-    pub(super) fn rebuild(by_key: Tree<Key, Mark>, moved: impl Fn(u64) -> u64) -> Self {
+    pub(crate) fn rebuild(by_key: Tree<Key, Mark>, moved: impl Fn(u64) -> u64) -> Self {
         let mut all = Self::default();
         for (key, Mark { fence, load }) in by_key {
             let fence = fence.map(|fence| Fence { until: fence.until.map(&moved), ..fence });
@@ -138,27 +146,28 @@ impl Marks {
     }
 
     /// Returns the memory used by all marks.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Returns the mark of a key, without a fence or load that has expired.
-    pub(super) fn get(&self, now: u64, key: &Key) -> Mark {
-        let Mark { fence, load } = self.by_key.get(key).copied().unwrap_or_default();
-        Mark {
-            fence: fence.filter(|fence| fence.until.is_none_or(|until| until > now)),
-            load: load.filter(|load| load.until > now),
-        }
+    pub(crate) fn get(&self, now: u64, key: &Key) -> Mark {
+        self.by_key.get(key).copied().unwrap_or_default().unexpired(now)
+    }
+
+    /// Returns whether a mark has expired, and waits for the sweep.
+    pub(super) fn has_expired(&self, now: u64) -> bool {
+        self.due.first().is_some_and(|(due, _)| *due <= now)
     }
 
     /// Returns the memory that the key's mark uses now, and the memory that it would use as `mark`.
-    pub(super) fn current_and_new_size(&self, key: &Key, mark: &Mark) -> (u64, u64) {
+    pub(crate) fn current_and_new_size(&self, key: &Key, mark: &Mark) -> (u64, u64) {
         let size = |is_there: bool| if is_there { cost::mark_bytes(key) } else { 0 };
         (size(self.by_key.contains_key(key)), size(!mark.is_empty()))
     }
 
     /// Stores the mark of a key.
-    pub(super) fn put(&mut self, key: &Key, mark: Mark) {
+    pub(crate) fn put(&mut self, key: &Key, mark: Mark) {
         if let Some(before) = self.by_key.remove(key) {
             self.bytes = self.bytes.saturating_sub(cost::mark_bytes(key));
             if let Some(due) = before.expires_at() {
@@ -173,7 +182,7 @@ impl Marks {
     }
 
     /// Removes one fully expired mark. Returns false if there is none.
-    pub(super) fn sweep_one(&mut self, now: u64) -> bool {
+    pub(crate) fn sweep_one(&mut self, now: u64) -> bool {
         let Some((_, key)) = self.due.first().filter(|(due, _)| *due <= now) else { return false };
         self.put(&key.clone(), Mark::default());
         true
@@ -182,7 +191,7 @@ impl Marks {
 
 /// The most recent invalidations, each with the value that the version counter had when it began.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Invalidations {
+pub(crate) struct Invalidations {
     /// The version and selector of each invalidation, oldest first.
     latest: Vec<(u64, Selector)>,
     /// The version of the last invalidation that was forgotten.
@@ -191,7 +200,7 @@ pub(super) struct Invalidations {
 
 impl Invalidations {
     /// Remembers an invalidation.
-    pub(super) fn record(&mut self, version: u64, of: &Selector) {
+    pub(crate) fn record(&mut self, version: u64, of: &Selector) {
         self.latest.retain(|(_, known)| known != of);
         self.latest.push((version, of.clone()));
         if self.latest.len() > INVALIDATIONS_MAX {
@@ -201,12 +210,12 @@ impl Invalidations {
 
     /// Invalidates all tickets up to `version`, because changes that ended their loads may have
     /// been lost.
-    pub(super) fn invalidate_tickets_up_to(&mut self, version: u64) {
+    pub(crate) fn invalidate_tickets_up_to(&mut self, version: u64) {
         self.floor = version;
     }
 
     /// Returns whether an invalidation since `ticket` may cover the key with this value.
-    pub(super) fn may_cover_key_since(&self, ticket: u64, key: &Key, value: &Value) -> bool {
+    pub(crate) fn may_cover_key_since(&self, ticket: u64, key: &Key, value: &Value) -> bool {
         let mut since = self.latest.iter().rev().take_while(|(version, _)| *version >= ticket);
         self.floor >= ticket || since.any(|(_, of)| of.matches(key.as_str(), &value.tags))
     }

@@ -1,26 +1,32 @@
 //! The cache: a state machine on a Raft log, of which every cache node has a replica.
 //!
 //! - [`stream`] specifies writes, and [`readers`] reads.
+//! - [`executor`] runs writes at the leader, and the log holds their [`effect`]s.
 //! - [`machine`]: the state machine, called the *store*; [`command`]: its commands and queries.
 //! - [`edit`]: changes of a value; [`marks`]: fences and loads; [`removal`]: flushes and
 //!   invalidations.
-//! - [`eviction`]: which keys a full store evicts; [`uses`]: how often keys are used; [`cost`]: the
+//! - [`eviction`]: which keys a full store evicts; [`pins`]: which it never does;
+//!   [`uses`]: how often keys are used; [`cost`]: the
 //!   memory that keys take.
 //! - [`import`]: the one-time import of values from Redis.
 
-pub mod abandoned;
 pub mod command;
 pub mod cost;
 pub mod edit;
+pub mod effect;
 pub mod eviction;
+pub mod executor;
 pub mod import;
 pub mod item;
 mod key;
+pub(crate) mod keyspace;
 pub mod machine;
 pub mod marks;
 pub mod op;
+pub mod pins;
 pub mod readers;
 pub(crate) mod records;
+mod remembered;
 pub mod removal;
 pub mod snapshot;
 pub mod stream;

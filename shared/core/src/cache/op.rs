@@ -137,8 +137,7 @@ pub enum Action {
 /// An operation with the id of its request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Op {
-    /// Id of the request. A repetition with the same id is recognised, unless another change of
-    /// the key came in between.
+    /// Id of the request. A repetition with the same id is recognised.
     pub request: u128,
     /// The change to apply to the key.
     pub action: Action,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::eviction::Policy;
 use super::import::Progress;
-use super::machine::{BackingMachine, Batch, Streams};
+use super::machine::{BackingMachine, Batch, Streams, Writes};
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
 use super::records::{Record, Records, Tombstone, Traits};
@@ -22,7 +22,8 @@ use crate::protocol::fault::{Code, Fault};
 use crate::protocol::unique_numbers::Restore;
 use crate::raft::{LogPosition, timestamp_shifter};
 
-/// The latest snapshot version. It adds the progress of an [import](super::import).
+/// The latest snapshot version. It adds the progress of an [import](super::import), and what the
+/// [executor](super::executor) needs.
 pub const SNAPSHOT_VERSION: u32 = 6;
 /// The first snapshot version with the state of [ordered writes](super::stream).
 const STREAMS_VERSION: u32 = 5;
@@ -47,7 +48,15 @@ pub struct Snapshot {
     tail: Option<Tail>,
     end: End,
     streams: Option<Streams>,
+    latest: Latest,
+}
+
+/// The fields that format 7 adds.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct Latest {
     import: Progress,
+    skipped: u64,
+    writes: Writes,
 }
 
 /// The fields that format 4 stores after the appendix of a snapshot.
@@ -84,8 +93,8 @@ struct Tail {
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let has_appendix = self.head.version >= APPENDIX_VERSION;
-        let has_import = self.head.version == SNAPSHOT_VERSION;
-        let optional = [self.tail.is_some(), has_appendix, self.streams.is_some(), has_import];
+        let has_latest = self.head.version == SNAPSHOT_VERSION;
+        let optional = [self.tail.is_some(), has_appendix, self.streams.is_some(), has_latest];
         let mut parts = to.serialize_tuple(1 + optional.into_iter().filter(|has| *has).count())?;
         parts.serialize_element(&self.head)?;
         if let Some(tail) = &self.tail {
@@ -98,8 +107,8 @@ impl Serialize for Snapshot {
         if let Some(streams) = &self.streams {
             parts.serialize_element(streams)?;
         }
-        if has_import {
-            parts.serialize_element(&self.import)?;
+        if has_latest {
+            parts.serialize_element(&self.latest)?;
         }
         parts.end()
     }
@@ -119,17 +128,17 @@ impl<'de> Deserialize<'de> for Snapshot {
                 let has_tail = (TAIL_VERSION..=SNAPSHOT_VERSION).contains(&head.version);
                 let tail = if has_tail { parts.next_element()? } else { None };
                 if !(APPENDIX_VERSION..=SNAPSHOT_VERSION).contains(&head.version) {
-                    let (end, import) = Default::default();
-                    return Ok(Snapshot { head, tail, end, streams: None, import });
+                    let (end, latest) = Default::default();
+                    return Ok(Snapshot { head, tail, end, streams: None, latest });
                 }
                 let (appendix, end): (Appendix, End) =
                     parts.next_element()?.ok_or_else(|| missing(2))?;
                 appendix.restore_into(head.records.values_mut()).map_err(de::Error::custom)?;
                 let has_streams = head.version >= STREAMS_VERSION;
                 let streams = if has_streams { parts.next_element()? } else { None };
-                let has_import = head.version == SNAPSHOT_VERSION;
-                let import = if has_import { parts.next_element()? } else { None };
-                Ok(Snapshot { head, tail, end, streams, import: import.unwrap_or_default() })
+                let has_latest = head.version == SNAPSHOT_VERSION;
+                let latest = if has_latest { parts.next_element()? } else { None };
+                Ok(Snapshot { head, tail, end, streams, latest: latest.unwrap_or_default() })
             }
         }
         from.deserialize_tuple(5, Parts)
@@ -156,10 +165,11 @@ impl BackingMachine {
             records: self.records.by_key.clone(),
             gone: self.records.gone.clone(),
         };
-        let Records { clock, expired, .. } = self.records;
+        let Records { clock, expired, skipped, .. } = self.records;
         let end = End { removals: self.removals.clone(), clock, expired };
         let streams = self.format.has(Replay::OrderedWrites).then(|| self.streams.clone());
-        Snapshot { head, tail, end, streams, import: self.import.clone() }
+        let latest = Latest { import: self.import.clone(), skipped, writes: self.writes.clone() };
+        Snapshot { head, tail, end, streams, latest }
     }
 
     /// Returns the snapshot version that the active format uses.
@@ -180,6 +190,7 @@ impl BackingMachine {
         backup.head.now_ms = self.now_ms.max(now_ms);
         // A restore does not use the results of batches, and they may contain deleted values.
         backup.streams = backup.streams.map(|_| Streams::default());
+        backup.latest.writes = Writes::default();
         backup
     }
 
@@ -200,14 +211,17 @@ impl BackingMachine {
         let mut records =
             Records::rebuild(records, gone, snapshot.tail.as_ref().map(|it| &it.traits));
         let End { removals, clock, expired } = snapshot.end;
-        (records.clock, records.expired) = (clock, expired);
+        let Latest { import, skipped, writes } = snapshot.latest;
+        (records.clock, records.skipped, records.expired) = (clock, skipped, expired);
+        records.removed.forget_up_to(last_version);
         let Tail { policy, evicted, marks, invalidations, .. } = snapshot.tail.unwrap_or_default();
         let marks = Marks::rebuild(marks, |at| at);
         let format = Format::default();
         Ok(Self {
             directory,
             version: last_version,
-            import: snapshot.import,
+            import,
+            writes,
             records,
             marks,
             invalidations,
@@ -234,8 +248,19 @@ impl BackingMachine {
             invalidations: Invalidations::default(),
             removals: Vec::new(),
             streams: self.streams.clone(),
+            writes: self.writes.clone(),
             ..*self
         }
+    }
+
+    /// Returns a cheap copy, on which a long [read](super::executor::read) can run while this
+    /// machine continues.
+    #[must_use]
+    pub fn clone_for_reads(&self) -> Self {
+        let mut copy = self.clone_without_keys();
+        copy.records = self.records.clone_for_reads();
+        copy.removals.clone_from(&self.removals);
+        copy
     }
 
     /// Advances the time to that of the log entry `at`, which begins a restore. The previous entry
@@ -260,7 +285,7 @@ impl BackingMachine {
             let text = "the backup needs the latest format: finish the upgrade of the cache nodes";
             return Err(Fault::new(Code::Incompatible, text));
         }
-        if self.import.is_running() || backup.import.is_running() {
+        if self.import.is_running() || backup.latest.import.is_running() {
             let text = "the cache, or the backup, has only a part of the values that are imported from Redis";
             return Err(Fault::new(Code::Conflict, text));
         }
@@ -284,6 +309,7 @@ impl BackingMachine {
             machine.cancel_all_loads();
         }
         machine.streams = self.streams.after_restore(machine.version);
+        machine.writes = Writes { pieces: None, ..self.writes.clone() };
         machine.index = self.index;
         if self.format.has(Replay::RestoreKeepsTimeLeft) {
             // Remaining times stay the same, even if this cluster has been running for a different
@@ -295,6 +321,7 @@ impl BackingMachine {
         }
         machine.now_ms = machine.now_ms.max(self.now_ms);
         machine.limit = self.limit;
+        machine.records.removed.forget_up_to(machine.version);
         Ok(machine)
     }
 }

@@ -3,7 +3,8 @@
 use super::observations::Observations;
 use super::raft::INIT_FIX;
 use super::{Check, Subject};
-use crate::cache::eviction::{PINNED_PERCENT, PINNED_PERCENT_MAX, Policy, Usage};
+use crate::cache::eviction::{Policy, Usage};
+use crate::cache::pins::{PINNED_PERCENT, PINNED_PERCENT_MAX};
 use crate::node::Role;
 
 /// A cache that cannot evict is reported once it reaches this percentage of its limit.

@@ -1,7 +1,7 @@
 //! The settings of a Redis client's connection, and the commands that change them.
 
+use super::commands::is_keyword;
 use super::info::REDIS_VERSION;
-use super::key_commands::is_keyword;
 use super::keys::DATABASES;
 use super::number::{parse_integer_argument, parse_strict_integer};
 use super::reply::{Reply, Version, argument_excerpt};

@@ -9,7 +9,7 @@
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use super::key_commands::is_keyword;
+use super::commands::is_keyword;
 use super::number::parse_strict_integer;
 use super::reply::Reply;
 

@@ -1,7 +1,7 @@
 //! Builds the replies to `INFO` and `CONFIG GET`.
 
+use super::commands::is_keyword;
 use super::glob;
-use super::key_commands::is_keyword;
 use super::keys::DATABASES;
 use super::reply::Reply;
 use crate::cache::eviction::{Policy, Usage};

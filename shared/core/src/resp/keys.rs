@@ -15,15 +15,15 @@ use crate::cache::op::{KEY_MAX, Key};
 /// Number of databases.
 pub const DATABASES: u8 = 16;
 /// Maximum length of a Redis key.
-const LONG_KEY_MAX: usize = 64 * 1024;
+pub(super) const LONG_KEY_MAX: usize = 64 * 1024;
 /// Length of the prefix that is kept when a text key is shortened. Binary keys keep half as much.
 const KEPT_BYTES: usize = 880;
 
 /// The first character of every cache key that differs from its Redis key.
-pub const ESCAPE: &str = "~";
+const ESCAPE: &str = "~";
 
 /// Returns the prefixes of all escaped cache keys of a database.
-pub fn escaped_key_prefixes(db: u8) -> [String; 2] {
+fn escaped_key_prefixes(db: u8) -> [String; 2] {
     [format!("~{db}:"), format!("~{db}=")]
 }
 
@@ -107,5 +107,30 @@ pub fn prefixes(db: u8, begin: &[u8]) -> Vec<String> {
     all.retain(|prefix| prefix.len() <= KEY_MAX);
     all.sort_unstable();
     all.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
+    all
+}
+
+/// Returns the prefixes of the keys that a flush of a database, or of all, removes for a token with
+/// the prefixes `own`. The flush also removes all keys that lack the second value as a prefix.
+pub fn flush_scope(db: Option<u8>, own: Option<&[String]>) -> (Vec<String>, Option<String>) {
+    let mut wanted = db.map_or_else(|| vec![String::new()], |db| escaped_key_prefixes(db).to_vec());
+    // Database 0 has no common prefix, so its keys are selected by excluding the escape prefix.
+    let is_first = db == Some(0);
+    let Some(own) = own else { return (wanted, is_first.then(|| ESCAPE.to_owned())) };
+    wanted.extend(own.iter().filter(|own| is_first && !own.starts_with(ESCAPE)).cloned());
+    let both = wanted.iter().flat_map(|wanted| intersect_prefixes(wanted, own));
+    (both.map(str::to_owned).collect(), None)
+}
+
+/// Returns the intersection of the prefix `wanted` with `prefixes`, as sorted prefixes that do not
+/// overlap.
+pub fn intersect_prefixes<'a>(wanted: &'a str, prefixes: &'a [String]) -> Vec<&'a str> {
+    let both = |own: &'a String| {
+        let own = own.as_str();
+        if own.starts_with(wanted) { Some(own) } else { wanted.starts_with(own).then_some(wanted) }
+    };
+    let mut all: Vec<&str> = prefixes.iter().filter_map(both).collect();
+    all.sort_unstable();
+    all.dedup_by(|later, earlier| later.starts_with(*earlier));
     all
 }

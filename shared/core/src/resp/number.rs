@@ -8,7 +8,7 @@ const DECIMALS_MAX: usize = 17;
 const FLOAT_BYTES_MAX: usize = 5 * 1024;
 
 /// Parses a decimal integer without a plus sign, spaces or leading zeros.
-pub(super) fn parse_strict_integer(text: &[u8]) -> Option<i64> {
+pub(crate) fn parse_strict_integer(text: &[u8]) -> Option<i64> {
     let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
     if digits.is_empty() || (digits.starts_with(b"0") && text.len() > 1) {
         return None;
@@ -20,11 +20,11 @@ pub(super) fn parse_strict_integer(text: &[u8]) -> Option<i64> {
 }
 
 /// Parses an integer argument. Fails with the error reply that Redis would send.
-pub(super) fn parse_integer_argument(text: &[u8]) -> Result<i64, Reply> {
+pub(crate) fn parse_integer_argument(text: &[u8]) -> Result<i64, Reply> {
     parse_strict_integer(text).ok_or_else(Reply::not_an_integer)
 }
 
-pub(super) fn parse_float_argument(text: &[u8]) -> Result<f64, Reply> {
+pub(crate) fn parse_float_argument(text: &[u8]) -> Result<f64, Reply> {
     let text = Some(text).filter(|text| text.len() < FLOAT_BYTES_MAX);
     let number = text.and_then(|text| std::str::from_utf8(text).ok()?.parse::<f64>().ok());
     number.filter(|it| !it.is_nan()).ok_or_else(|| Reply::error("value is not a valid float"))
@@ -32,7 +32,7 @@ pub(super) fn parse_float_argument(text: &[u8]) -> Result<f64, Reply> {
 
 /// Adds two floats, and formats the sum. Redis adds with 80 bits, so its 0.1 + 0.2 is 0.3. To match
 /// that, the sum is rounded to the decimal places of its operands.
-pub(super) fn format_float_sum(one: f64, other: f64) -> Result<String, Reply> {
+pub(crate) fn format_float_sum(one: f64, other: f64) -> Result<String, Reply> {
     let sum = one + other;
     if !sum.is_finite() {
         return Err(Reply::error("increment would produce NaN or Infinity"));
@@ -45,6 +45,6 @@ pub(super) fn format_float_sum(one: f64, other: f64) -> Result<String, Reply> {
 }
 
 /// Converts a length or a count to the integer of a reply, saturating at the maximum.
-pub(super) fn saturating_i64(number: impl TryInto<i64>) -> i64 {
+pub(crate) fn saturating_i64(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }

@@ -1,9 +1,12 @@
 //! Replies, and their encoding in RESP2 and RESP3.
 
-use std::ops::Range;
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
 
 use super::number::saturating_i64;
 use crate::cache::op::{Bytes, VALUE_MAX};
+use crate::cache::stream::Refusal;
 use crate::{Code, Effect, Fault};
 
 /// The version of the protocol on a connection.
@@ -17,18 +20,18 @@ pub enum Version {
 }
 
 /// The answer to a command.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Reply {
-    /// A status, such as `OK`.
-    Status(&'static str),
+    /// The status `OK`.
+    Ok,
+    /// Another status.
+    Status(Cow<'static, str>),
     /// An error, beginning with its code.
     Error(String),
     /// A number.
     Integer(i64),
     /// A bulk string.
     Bulk(Bytes),
-    /// A range of a bulk string, which avoids a copy.
-    Part(Bytes, Range<usize>),
     /// Human-readable text.
     Text(String),
     /// A missing value.
@@ -47,7 +50,12 @@ pub enum Reply {
 
 impl Reply {
     /// The `OK` status.
-    pub const OK: Self = Self::Status("OK");
+    pub const OK: Self = Self::Ok;
+
+    /// Creates a status other than `OK`.
+    pub const fn status(text: &'static str) -> Self {
+        Self::Status(Cow::Borrowed(text))
+    }
 
     /// Creates an error with the generic code `ERR`.
     pub fn error(text: impl AsRef<str>) -> Self {
@@ -74,30 +82,30 @@ impl Reply {
         Self::Map(pairs.into_iter().flat_map(|(name, value)| [Self::bulk(name), value]).collect())
     }
 
-    pub(super) fn syntax_error() -> Self {
+    pub(crate) fn syntax_error() -> Self {
         Self::error("syntax error")
     }
 
-    pub(super) fn not_an_integer() -> Self {
+    pub(crate) fn not_an_integer() -> Self {
         Self::error("value is not an integer or out of range")
     }
 
-    pub(super) fn overflow_error() -> Self {
+    pub(crate) fn overflow_error() -> Self {
         Self::error("increment or decrement would overflow")
     }
 
-    pub(super) fn arity_error(command: &str) -> Self {
+    pub(crate) fn arity_error(command: &str) -> Self {
         Self::error(format!("wrong number of arguments for '{command}' command"))
     }
 
-    pub(super) fn unknown_subcommand(command: &str, given: &[u8]) -> Self {
+    pub(crate) fn unknown_subcommand(command: &str, given: &[u8]) -> Self {
         Self::error(format!(
             "unknown subcommand '{}'. Try {command} HELP.",
             argument_excerpt(given)
         ))
     }
 
-    pub(super) fn value_too_long(bytes: usize) -> Self {
+    pub(crate) fn value_too_long(bytes: usize) -> Self {
         Self::error(format!("value is {bytes} bytes long: at most {VALUE_MAX} are allowed"))
     }
 
@@ -106,13 +114,11 @@ impl Reply {
     pub fn write_head(&self, version: Version, out: &mut Vec<u8>) -> &[Self] {
         let is_new = version == Version::Resp3;
         match self {
+            Self::Ok => out.extend_from_slice(b"+OK\r\n"),
             Self::Status(text) => write_line(b'+', text, out),
             Self::Error(text) => write_line(b'-', text, out),
             Self::Integer(number) => write_header(b':', *number, out),
             Self::Bulk(bytes) => write_string(b'$', bytes.as_slice(), out),
-            Self::Part(all, part) => {
-                write_string(b'$', all.as_slice().get(part.clone()).unwrap_or_default(), out);
-            }
             Self::Text(text) if is_new => write_string(b'=', format!("txt:{text}").as_bytes(), out),
             Self::Text(text) => write_string(b'$', text.as_bytes(), out),
             Self::Nil | Self::NilArray if is_new => out.extend_from_slice(b"_\r\n"),
@@ -130,27 +136,25 @@ impl Reply {
 
     /// Returns the approximate memory used by the reply, in bytes.
     pub fn bytes(&self) -> usize {
-        size_of::<Self>()
-            + match self {
-                Self::Status(_) | Self::Integer(_) | Self::Nil | Self::NilArray => 0,
-                Self::Error(text) | Self::Text(text) => text.len(),
-                Self::Bulk(bytes) | Self::Part(bytes, _) => bytes.as_slice().len(),
-                Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Push(all) => {
-                    all.iter().map(Self::bytes).sum()
-                }
-            }
+        self.size_with(size_of::<Self>())
     }
 
-    /// Returns the approximate memory used by the replies for one key. Successive replies that
-    /// share a value count it only once.
-    pub fn deduplicated_bytes(replies: &[Self]) -> usize {
-        let mut last = None;
-        let own = |reply: &Self| {
-            let (Self::Bulk(value) | Self::Part(value, _)) = reply else { return reply.bytes() };
-            let place = value.as_slice().as_ptr();
-            if last.replace(place) == Some(place) { size_of::<Self>() } else { reply.bytes() }
-        };
-        replies.iter().map(own).sum()
+    /// Returns the approximate size of the reply on the wire, in bytes.
+    pub fn size(&self) -> usize {
+        self.size_with(8)
+    }
+
+    fn size_with(&self, overhead: usize) -> usize {
+        overhead
+            + match self {
+                Self::Ok | Self::Integer(_) | Self::Nil | Self::NilArray => 0,
+                Self::Status(text) => text.len(),
+                Self::Error(text) | Self::Text(text) => text.len(),
+                Self::Bulk(bytes) => bytes.as_slice().len(),
+                Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Push(all) => {
+                    all.iter().map(|element| element.size_with(overhead)).sum()
+                }
+            }
     }
 
     /// Appends the whole encoded reply to `out`.
@@ -194,7 +198,7 @@ impl ReplyCombiner {
 }
 
 /// Returns the first 128 bytes of a client's argument as text, for use in an error message.
-pub(super) fn argument_excerpt(word: &[u8]) -> String {
+pub(crate) fn argument_excerpt(word: &[u8]) -> String {
     String::from_utf8_lossy(word.get(..128).unwrap_or(word)).into_owned()
 }
 
@@ -245,16 +249,14 @@ fn write_list_header<'a>(
 pub enum Failure {
     /// Nothing was done, and another try may succeed.
     Unavailable(String),
-    /// Nothing was done, because others kept changing the key.
-    Contended,
     /// Nothing was done, because the node currently has no memory for the reply.
     OutOfMemory,
     /// Nothing was done, because the client's pending replies would exceed this many bytes.
     TooLong(usize),
     /// The step may have been executed.
     Unknown(String),
-    /// Nothing was done: the store has no room.
-    Full,
+    /// Nothing was done: the store has no room, for this reason.
+    Full(String),
     /// Nothing was done, because the token does not permit access to this key.
     Denied(String),
     /// Nothing was done, and a retry will not help.
@@ -274,12 +276,34 @@ impl From<Fault> for Failure {
         } else if fault.code == Code::Denied {
             Self::Denied(fault.message)
         } else if fault.code == Code::LimitReached {
-            Self::Full
+            Self::Full(MAXMEMORY.to_owned())
         } else if fault.retryable || fault.code == Code::Unavailable {
             Self::Unavailable(fault.message)
         } else {
             let hint = fault.hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
             Self::Refused(format!("{}{hint}", fault.message))
+        }
+    }
+}
+
+/// Redis' own words for a full cache, which some libraries look for.
+const MAXMEMORY: &str = "used memory > 'maxmemory'.";
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        let full = |why: &str| Self::Full(why.to_owned());
+        match refusal {
+            Refusal::Full { .. } | Refusal::NoRoom(_) | Refusal::PinsFull => full(MAXMEMORY),
+            Refusal::NodesFull => full(
+                "the disks or the memory of the nodes are nearly full: run `dsctl doctor cluster health`",
+            ),
+            Refusal::LastingFull => full(
+                "counters and NX keys without a time to live take half of 'maxmemory': give such keys a time to live",
+            ),
+            Refusal::TooManyRequests | Refusal::Expired => Self::OutOfMemory,
+            Refusal::RepliesTooLong => Self::TooLong(crate::cache::keyspace::REPLIES_MAX),
+            Refusal::Aborted(why) => Self::Refused(format!("command not executed: {why}")),
+            Refusal::Denied(why) => Self::Denied(why),
         }
     }
 }
@@ -313,9 +337,6 @@ impl Failure {
     fn text(&self) -> String {
         match self {
             Self::Unavailable(why) => format!("MASTERDOWN {why}"),
-            Self::Contended => {
-                "TRYAGAIN other clients keep changing the key: nothing was done".to_owned()
-            }
             Self::OutOfMemory => {
                 "TRYAGAIN the node has no memory for this command: nothing was done".to_owned()
             }
@@ -325,7 +346,7 @@ impl Failure {
                 )
             }
             Self::Unknown(why) => format!("ERR outcome unknown: {why}"),
-            Self::Full => "OOM command not allowed when used memory > 'maxmemory'.".to_owned(),
+            Self::Full(why) => format!("OOM command not allowed when {why}"),
             Self::Denied(why) => format!("NOPERM {why}"),
             Self::Refused(why) => format!("ERR {why}"),
         }

@@ -1,17 +1,15 @@
 //! Parses the arguments of a command. Only the caller's rights remain to be checked afterwards.
 
-use super::batch::{Gather, KeyCommand};
+use super::call::Call;
 use super::client::{self, ClientCommand, Credentials, Hello};
+use super::commands::is_keyword;
 use super::glob;
-use super::key_commands::{is_keyword, parse_key_command};
-use super::keys::encode_cache_key;
 use super::number::parse_integer_argument;
 use super::reply::{Reply, argument_excerpt};
-use super::script::{Script, ScriptCall, find_by_digest, recognise};
+use super::script::{Script, find_by_digest, recognise};
 use super::sentinel::{self, Question, Subscribe};
-use super::step::Step;
 use super::table::{self, COMMANDS, Command};
-use crate::cache::op::Key;
+use crate::cache::op::VALUE_MAX;
 
 /// Maximum length of a pattern, because the cost of a match is the pattern's length times the
 /// key's.
@@ -30,7 +28,10 @@ pub enum Request {
     /// A command whose reply is already known after parsing. The reply may be an error.
     Answer(Reply),
     /// A command that reads or changes specific keys.
-    Keys(KeyCommand),
+    Keys(Call),
+    /// A command with an argument that is too long: its error, and the call that evicts the values
+    /// that it outdates.
+    Refused(Reply, Option<Call>),
     /// A command on all keys of the given database.
     Listing(u8, Listing),
     /// A command that reads or changes a setting of the connection.
@@ -55,24 +56,6 @@ pub enum Request {
     Control(Control),
 }
 
-impl Request {
-    /// Adjusts the request for an oversized argument of `length` bytes that the decoder
-    /// [discarded](super::frame::Decoder::discarded_length). Most requests become an error reply.
-    #[must_use]
-    pub fn with_discarded_argument(mut self, length: usize) -> Self {
-        let mut is_handled =
-            matches!(&self, Self::Control(it) if !matches!(it, Control::Subscribe(_)));
-        if let Self::Keys(command) = &mut self {
-            for (_, step) in &mut command.steps {
-                if let Step::TooLong(bytes) = step {
-                    (*bytes, is_handled) = (length, true);
-                }
-            }
-        }
-        if is_handled { self } else { Self::Answer(Reply::value_too_long(length)) }
-    }
-}
-
 /// A command that takes effect at once, even after `MULTI`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Control {
@@ -82,8 +65,8 @@ pub enum Control {
     Exec,
     /// `DISCARD`.
     Discard,
-    /// `WATCH`, with its keys or the error for one of them.
-    Watch(Result<Vec<Key>, Reply>),
+    /// `WATCH`.
+    Watch(Call),
     /// `SUBSCRIBE`, `UNSUBSCRIBE` and their variants for patterns.
     Subscribe(Subscribe),
     /// `RESET`.
@@ -144,17 +127,36 @@ pub struct Context<'a, S> {
     pub db: u8,
     /// The time, in microseconds since 1970.
     pub now_us: i64,
+    /// Whether the command follows `MULTI`.
+    pub is_queued: bool,
+    /// The length of an argument that the decoder [discarded](super::frame::Decoder::discarded_length).
+    pub discarded: Option<usize>,
     /// The scripts of the node.
     pub scripts: &'a S,
 }
 
-/// Parses the arguments of a command whose argument count was [checked](table::resolve_command).
+/// Parses a command whose argument count was [checked](table::resolve_command). `words` begins
+/// with its name.
 pub fn parse<S: LoadedScripts>(
     command: &Command,
-    arguments: &[&[u8]],
+    words: &[&[u8]],
     context: &Context<'_, S>,
 ) -> Request {
-    try_parse(command.name, arguments, context).unwrap_or_else(Request::Answer)
+    let (name, db) = (command.name, context.db);
+    let arguments = words.get(1..).unwrap_or_default();
+    let longest = arguments.iter().map(|word| word.len()).max().filter(|it| *it > VALUE_MAX);
+    if let Some(length) = context.discarded.or(longest) {
+        return Request::Refused(Reply::value_too_long(length), command.eviction(db, arguments));
+    }
+    match name {
+        "watch" => Request::Control(Control::Watch(Call::new(db, words))),
+        "keys" | "scan" | "randomkey" | "dbsize" | "flushdb" | "flushall" if !context.is_queued => {
+            parse_listing(name, arguments)
+                .map_or_else(Request::Answer, |it| Request::Listing(db, it))
+        }
+        _ if command.has_handler() => Request::Keys(Call::new(db, words)),
+        _ => try_parse(name, arguments, context).unwrap_or_else(Request::Answer),
+    }
 }
 
 fn try_parse<S: LoadedScripts>(
@@ -162,7 +164,6 @@ fn try_parse<S: LoadedScripts>(
     arguments: &[&[u8]],
     context: &Context<'_, S>,
 ) -> Result<Request, Reply> {
-    let db = context.db;
     let now_us = context.now_us;
     let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
     let control = |control| Ok(Request::Control(control));
@@ -172,17 +173,11 @@ fn try_parse<S: LoadedScripts>(
         ("discard", _) => control(Control::Discard),
         ("reset", _) => control(Control::Reset),
         ("quit", _) => control(Control::Quit),
-        ("watch", keys) => {
-            control(Control::Watch(keys.iter().map(|it| encode_cache_key(db, it)).collect()))
-        }
         ("subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe", names) => {
             control(Control::Subscribe(Subscribe { command: name, names: owned(names) }))
         }
         ("role", _) => Ok(Request::Role),
         ("unwatch", _) => Ok(Request::Unwatch),
-        ("keys" | "scan" | "randomkey" | "dbsize" | "flushdb" | "flushall", _) => {
-            parse_listing(name, arguments).map(|listing| Request::Listing(db, listing))
-        }
         ("eval" | "evalsha", [source, keys, rest @ ..]) => {
             let keys = parse_integer_argument(keys)?;
             let script = if name == "eval" {
@@ -190,7 +185,7 @@ fn try_parse<S: LoadedScripts>(
             } else {
                 find_script(source, context)?
             };
-            parse_script_call(script, keys, rest, db)
+            parse_script_call(script, keys, rest, context)
         }
         ("script", [subcommand, rest @ ..]) => {
             run_script_subcommand(subcommand, rest, context).map(Request::Answer)
@@ -216,10 +211,7 @@ fn try_parse<S: LoadedScripts>(
         ("sentinel", [subcommand, rest @ ..]) => {
             sentinel::parse_sentinel_subcommand(subcommand, rest).map(Request::Sentinel)
         }
-        _ => match fixed_reply(name, arguments, now_us) {
-            Some(reply) => Ok(Request::Answer(reply)),
-            None => parse_key_command(name, arguments, db, now_us / 1_000).map(Request::Keys),
-        },
+        _ => Err(fixed_reply(name, arguments, now_us).unwrap_or_else(Reply::syntax_error)),
     }
 }
 
@@ -242,7 +234,7 @@ fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
             Reply::error("dsync is configured by its .env file")
         }
         ("function", [flush, ..]) if is_keyword(flush, "flush") => Reply::OK,
-        ("command", []) => Reply::Array(COMMANDS.iter().map(Command::description).collect()),
+        ("command", []) => Reply::Array(COMMANDS.iter().map(|it| it.description()).collect()),
         ("command", [count]) if is_keyword(count, "count") => Reply::count(COMMANDS.len()),
         ("command", [list]) if is_keyword(list, "list") => {
             Reply::Array(COMMANDS.iter().map(|command| Reply::bulk(command.name)).collect())
@@ -268,7 +260,7 @@ fn check_pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
     Ok(text.to_vec())
 }
 
-fn parse_listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
+pub(super) fn parse_listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
     let is_flush_mode = match arguments {
         [mode] => is_keyword(mode, "sync") || is_keyword(mode, "async"),
         _ => arguments.is_empty(),
@@ -352,16 +344,24 @@ fn run_script_subcommand<S: LoadedScripts>(
     }
 }
 
-fn parse_script_call(script: Script, keys: i64, words: &[&[u8]], db: u8) -> Result<Request, Reply> {
+fn parse_script_call(
+    script: Script,
+    keys: i64,
+    words: &[&[u8]],
+    context: &Context<'_, impl LoadedScripts>,
+) -> Result<Request, Reply> {
+    let db = context.db;
     let count = usize::try_from(keys).map_err(|_| Reply::error("Number of keys can't be negative"));
     let too_many = || Reply::error("Number of keys can't be greater than number of args");
     match (script, words.split_at_checked(count?).ok_or_else(too_many)?) {
+        (Script::Clear(_), _) if context.is_queued => {
+            Err(Reply::error("this script cannot run in a transaction"))
+        }
         (Script::Clear(text), _) => Ok(Request::Listing(db, Listing::Clear(check_pattern(&text)?))),
         (Script::OnKey(meaning), ([key], arguments)) => {
-            let arguments = arguments.iter().map(|argument| (*argument).into()).collect();
-            let step = Step::Script(ScriptCall { meaning, arguments });
-            let steps = vec![(encode_cache_key(db, key)?, step)];
-            Ok(Request::Keys(KeyCommand { steps, gather: Gather::Only }))
+            let meaning = postcard::to_stdvec(&meaning).unwrap_or_default();
+            let words = [&[b"dsync.known", *key, &meaning], arguments].concat();
+            Ok(Request::Keys(Call::new(db, &words)))
         }
         (Script::OnKey(_), _) => Err(Reply::error("this script needs exactly one key")),
     }

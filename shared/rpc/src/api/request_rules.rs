@@ -275,6 +275,11 @@ fn key_request_spec(request: &KeyRequest) -> Spec {
         {
             GET
         }
+        KeyRequest::Run { transactions, .. }
+            if transactions.iter().any(|transaction| transaction.rights.may_flush) =>
+        {
+            Spec::new("cache invalidate --all", Admin, Kind::Change, NotIdempotent)
+        }
         KeyRequest::Do { .. } => CHANGE_WITH_ID,
         KeyRequest::Run { .. } => CHANGE,
         KeyRequest::Inspect { .. } => INSPECT,

@@ -3,24 +3,21 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use dsync::api::{Changed, GetResult, Source};
+use dsync::api::{Changed, Expiry, GetResult, Source};
 use dsync_core::cache::command::{Query, QueryResult};
-use dsync_core::cache::eviction::is_unpinned_lock_write;
-use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome, Value};
+use dsync_core::cache::item::Held;
+use dsync_core::cache::op::{Key, Op, Outcome};
 use dsync_core::cache::removal::Scope;
-use dsync_core::cache::stream::{REPLY_BYTES, Transaction, Write, WriteResult};
+use dsync_core::cache::stream::{REPLY_BYTES, Refusal, Write, WriteResult};
 use dsync_core::cache::uses::hash_of;
 use dsync_core::protocol::error::{Cause, CausedFault};
-use dsync_core::resp::plan::Held;
-use dsync_core::resp::step::{End, Step, When};
-use dsync_core::resp::step_result::StepResult;
 use dsync_core::{Code, Effect};
 use tokio::time::{Instant, sleep};
 
 use super::loads::check_ticket;
 use super::{Cache, increment_counter};
 use crate::roles::cache::backing::unexpected_reply;
-use crate::roles::cache::eviction::{no_room_error, pinned_limit_error};
+use crate::roles::cache::eviction::{lasting_limit_error, no_room_error, pinned_limit_error};
 use crate::roles::cache::replica::Unfinished;
 use crate::roles::leader::node_stopping_fault;
 
@@ -56,7 +53,7 @@ impl Cache {
 
     fn read_stale_copy(&self, key: &Key, max_age_ms: u64) -> Option<GetResult> {
         let (held, age_ms) = self.replica.read_stale(key, max_age_ms)?;
-        self.count_read(key.as_str(), &held, &self.counters.stale);
+        self.count_read(key.as_str(), held.value.is_some(), &self.counters.stale);
         Some(to_get_result(held, Source::Stale(age_ms)))
     }
 
@@ -81,7 +78,7 @@ impl Cache {
     /// Reads a key from the replica, if the node can do so at once.
     pub(in crate::roles::cache) fn read_at_once(&self, key: &str) -> Option<Held> {
         let held = self.replica.try_read_immediately(key)?;
-        self.count_read(key, &held, &self.counters.local);
+        self.count_read(key, held.value.is_some(), &self.counters.local);
         Some(held)
     }
 
@@ -103,99 +100,81 @@ impl Cache {
             };
         keys.iter()
             .zip(&items)
-            .for_each(|(key, held)| self.count_read(key.as_str(), held, counter));
+            .for_each(|(key, held)| self.count_read(key.as_str(), held.value.is_some(), counter));
         Ok((items, source))
     }
 
     /// Executes changes in order, and returns their results.
+    ///
+    /// # Errors
+    /// The request has expired, or the node cannot take it now. No change had an effect.
     pub(super) async fn change(
         &self,
         changes: &[(Key, Op)],
+        expiry: Expiry,
         until: Instant,
-    ) -> Vec<Result<Changed, CausedFault>> {
-        let write = |(key, op): &(Key, Op)| {
+    ) -> Result<Vec<Result<Changed, CausedFault>>, CausedFault> {
+        let writes = self.backing.engine().peek(|state| {
+            let write = |(key, op): &(Key, Op)| {
+                Write::Change(
+                    key.clone(),
+                    op.clone(),
+                    state.machine().state_before_change(op.request),
+                )
+            };
+            changes.iter().map(write).collect()
+        });
+        // Checked after the replica was read, so that it had not forgotten any earlier copy.
+        if expiry.has_passed() {
+            return Err(Expiry::fault());
+        }
+        for (key, op) in changes {
             let bytes = op.action.value().map_or(0, |value| value.bytes.as_slice().len());
             self.count_write(key, bytes, !op.action.edit().deletes());
-            Write::Change(key.clone(), op.clone())
-        };
-        let results = match self.write_at_leader(changes.iter().map(write).collect(), until).await {
+        }
+        let results = match self.write_at_leader(writes, until).await {
             Ok(results) => results,
-            Err(fault) => return changes.iter().map(|_| Err(fault.clone())).collect(),
+            Err(fault) => return Ok(changes.iter().map(|_| Err(fault.clone())).collect()),
         };
-        let result = |((key, op), result): (&(Key, Op), WriteResult)| match check_ticket(op)
-            .and(Ok(result))?
-        {
-            WriteResult::Changed(Outcome::PinsFull, _) => Err(pinned_limit_error()),
-            WriteResult::Changed(Outcome::NoRoom(bytes), _) => {
-                Err(no_room_error(&self.replica.usage(), bytes))
-            }
-            WriteResult::Changed(outcome, version) => {
-                self.count_unpinned_lock_write(key, &op.action, outcome);
-                Ok(Changed { outcome, version })
-            }
-            WriteResult::Steps(_)
-            | WriteResult::WatchFailed
-            | WriteResult::TooLarge
-            | WriteResult::Removed(_)
-            | WriteResult::Late => {
-                Err(CausedFault { effect: Effect::Unknown, ..unexpected_reply() })
-            }
+        let is_held_back = |result: &WriteResult| {
+            matches!(result, WriteResult::Refused(Refusal::Expired | Refusal::TooManyRequests))
         };
-        changes.iter().zip(results).map(result).collect()
+        let retries = results.iter().any(is_held_back);
+        let result = |((_, op), result): (&(Key, Op), WriteResult)| {
+            check_ticket(op).and_then(|()| self.to_changed(result))
+        };
+        let results: Vec<_> = changes.iter().zip(results).map(result).collect();
+        match results.first() {
+            Some(Err(fault)) if retries && results.iter().all(Result::is_err) => Err(fault.clone()),
+            Some(_) | None => Ok(results),
+        }
     }
 
-    /// Executes the commands of a Redis client in order, and returns the results of the first ones.
-    pub(super) async fn run_transactions(
-        &self,
-        transactions: Vec<Transaction>,
-        late: Option<u64>,
-        until: Instant,
-    ) -> Result<Vec<WriteResult>, CausedFault> {
-        if transactions.iter().all(Transaction::is_read_only) {
-            return self.read_transactions(&transactions, until).await;
+    fn to_changed(&self, result: WriteResult) -> Result<Changed, CausedFault> {
+        let unexpected = || CausedFault { effect: Effect::Unknown, ..unexpected_reply() };
+        if let WriteResult::Changed(outcome, version) = result {
+            return Ok(Changed { outcome, version });
         }
-        let mut locks = Vec::new();
-        for (at, transaction) in transactions.iter().enumerate() {
-            for (key, step) in transaction.steps.iter().filter(|(_, step)| !step.is_read()) {
-                self.count_write(key, step.argument_bytes(), !step.is_removal());
-                locks.extend(as_lock_write(step).map(|action| (at, key.clone(), action)));
+        let WriteResult::Refused(refusal) = result else { return Err(unexpected()) };
+        let full = |used, limit| Ok(Changed { outcome: Outcome::Full { used, limit }, version: 0 });
+        match refusal {
+            Refusal::Full { used, limit } => full(used, limit),
+            // Equal numbers tell the client that the cache's own limit is not the cause.
+            Refusal::NodesFull => {
+                let used = self.replica.usage().size.bytes;
+                full(used, used)
             }
+            Refusal::NoRoom(bytes) => Err(no_room_error(&self.replica.usage(), bytes)),
+            Refusal::PinsFull => Err(pinned_limit_error()),
+            Refusal::LastingFull => Err(lasting_limit_error()),
+            Refusal::Expired => Err(Expiry::fault()),
+            Refusal::TooManyRequests => Err(CausedFault::unavailable(
+                "the cache has no memory for the ids of more changes at this rate",
+            )
+            .hint("raise CACHE_MEMORY_BYTES, or write through a Redis client, whose commands have no id")),
+            Refusal::Aborted(why) => Err(CausedFault::new(Code::Internal, why)),
+            Refusal::RepliesTooLong | Refusal::Denied(_) => Err(unexpected()),
         }
-        let writes: Vec<Write> = transactions.into_iter().map(Write::Transaction).collect();
-        if let Some(known) = late {
-            let results = vec![WriteResult::Late; writes.len()];
-            self.replica.queue_abandoned_writes(writes, known);
-            return Ok(results);
-        }
-        let results = self.write_at_leader(writes, until).await?;
-        for (at, key, action) in locks {
-            if matches!(results.get(at), Some(WriteResult::Steps(all)) if all.contains(&StepResult::Ok))
-            {
-                self.count_unpinned_lock_write(&key, &action, Outcome::Set);
-            }
-        }
-        Ok(results)
-    }
-
-    async fn read_transactions(
-        &self,
-        transactions: &[Transaction],
-        until: Instant,
-    ) -> Result<Vec<WriteResult>, CausedFault> {
-        let keys: Vec<Key> = transactions.iter().flat_map(Transaction::keys).cloned().collect();
-        let (held, _) = self.read_current(&keys, until).await?;
-        let now_ms = i64::try_from(crate::telemetry::wall_ms()).unwrap_or(i64::MAX);
-        let mut rest = held.as_slice();
-        let mut results = Vec::with_capacity(transactions.len());
-        for transaction in transactions {
-            let Some((own, later)) = rest.split_at_checked(transaction.keys().count()) else {
-                results.push(WriteResult::TooLarge);
-                break;
-            };
-            results.push(transaction.evaluate_reads(own, now_ms));
-            rest = later;
-        }
-        Ok(results)
     }
 
     /// Hides the keys in `scope`. Unless `is_async`, also waits until they are deleted, and returns
@@ -210,11 +189,8 @@ impl Cache {
         let id = hash_of(0, &(request, scope));
         let by = self.node.clone();
         let removal = vec![Write::Remove { id, by, scope: scope.clone(), is_counted: !is_async }];
-        match self.write_at_leader(removal, until).await?.pop() {
-            _ if is_async => Ok(0),
-            Some(WriteResult::Removed(Some(deleted))) => Ok(deleted),
-            Some(_) | None => self.wait_for_removal(id, until).await,
-        }
+        self.write_at_leader(removal, until).await?;
+        if is_async { Ok(0) } else { self.wait_for_removal(id, until).await }
     }
 
     async fn wait_for_removal(&self, id: u64, until: Instant) -> Result<u64, CausedFault> {
@@ -235,7 +211,7 @@ impl Cache {
         Err(CausedFault::unknown(text).because(cause))
     }
 
-    async fn write_at_leader(
+    pub(super) async fn write_at_leader(
         &self,
         writes: Vec<Write>,
         until: Instant,
@@ -252,30 +228,19 @@ impl Cache {
                 self.replica.delay_fault().message
             );
             CausedFault { code: Code::Unavailable, retryable: false, ..CausedFault::unknown(text) }.hint(
-                "read the key to check whether it changed; if nobody else changes it, you can also \
-                 repeat the request with the same request id",
+                "repeat the request with the same request id, or read the key to check whether it changed",
             )
         })
     }
 
-    /// Counts a write that stored a lock-like key (a small value set with NX and a TTL) without
-    /// protection from eviction. The store does not report that, so it is inferred from the last
-    /// known usage.
-    fn count_unpinned_lock_write(&self, key: &Key, action: &Action, outcome: Outcome) {
-        let is_unpinned = |usage| is_unpinned_lock_write(&usage, key, action);
-        if outcome == Outcome::Set && self.evictor.last_usage().is_some_and(is_unpinned) {
-            increment_counter(&self.counters.unpinned);
-        }
-    }
-
-    fn count_read(&self, key: &str, held: &Held, source: &AtomicU64) {
+    pub(super) fn count_read(&self, key: &str, is_found: bool, source: &AtomicU64) {
         let counters = &self.counters;
         increment_counter(source);
-        increment_counter(if held.value.is_some() { &counters.found } else { &counters.missing });
+        increment_counter(if is_found { &counters.found } else { &counters.missing });
         self.evictor.uses.record(key);
     }
 
-    fn count_write(&self, key: &Key, bytes: usize, is_use: bool) {
+    pub(super) fn count_write(&self, key: &Key, bytes: usize, is_use: bool) {
         increment_counter(&self.counters.writes);
         self.evictor.record_write_size(key, bytes);
         if is_use {
@@ -303,11 +268,4 @@ pub(in crate::roles::cache) fn to_get_result(
     from: Source,
 ) -> GetResult {
     GetResult { value, version, from, ttl_ms }
-}
-
-/// Returns the change that a step stands for, if it looks like the acquisition of a lock.
-fn as_lock_write(step: &Step) -> Option<Action> {
-    let Step::Set(bytes, When::Absent, End::In(ms), _) = step else { return None };
-    let value = Value { bytes: bytes.clone(), ..Value::default() };
-    Some(Action::Set { value, condition: Condition::Absent, ttl_ms: u64::try_from(*ms).ok() })
 }

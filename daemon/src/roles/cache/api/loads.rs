@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dsync::api::{GetResult, LoadTurn, Source};
 use dsync_core::Code;
-use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult};
+use dsync_core::cache::command::{CommandResult, Query, QueryResult, Task};
 use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::op::{Action, Key, Op};
 use dsync_core::protocol::error::CausedFault;
@@ -138,7 +138,7 @@ impl Cache {
                 // The store still has a value that has expired by the clock of this node.
                 tokio::time::sleep(PAUSE).await;
             }
-            let claim = Command::Claim { key: key.clone(), id: *id, lease_ms: *lease_ms };
+            let claim = Task::Claim { key: key.clone(), id: *id, lease_ms: *lease_ms };
             match self.backing.execute(claim, until).await? {
                 CommandResult::Claimed(ticket) => return Ok(Some(LoadTurn::Yours(ticket))),
                 CommandResult::Is(_) => has_lost = true,
@@ -152,7 +152,9 @@ impl Cache {
                 CommandResult::Fenced
                 | CommandResult::Written { .. }
                 | CommandResult::Evicted(_)
-                | CommandResult::Batch(_) => {
+                | CommandResult::Batch(_)
+                | CommandResult::Applied(_)
+                | CommandResult::Executed(_) => {
                     return Err(unexpected_reply());
                 }
             }

@@ -2,6 +2,7 @@
 
 mod keys;
 mod loads;
+mod redis;
 mod report;
 mod requests;
 
@@ -55,7 +56,6 @@ struct Counters {
     missing: AtomicU64,
     stale: AtomicU64,
     writes: AtomicU64,
-    unpinned: AtomicU64,
 }
 
 fn increment_counter(counter: &AtomicU64) {

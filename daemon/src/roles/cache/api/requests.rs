@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-use dsync::api::{CacheReply, CacheRequest, KEYS_MAX, KeyRequest, ServiceRequest as _};
-use dsync_core::cache::command::{Command, CommandResult, PAGE_MAX, Query, QueryResult, Selector};
+use dsync::api::{
+    CacheReply, CacheRequest, KEYS_MAX, KeyRequest, RequestHeader, ServiceRequest as _,
+};
+use dsync_core::cache::command::{
+    Command, CommandResult, PAGE_MAX, Query, QueryResult, Selector, Task,
+};
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
@@ -31,10 +35,10 @@ const LOAD_WAIT_MARGIN: Duration = Duration::from_millis(500);
 const PREFIXES_BYTES: usize = 4 * 1024;
 
 impl Cache {
-    /// Answers the request with this id.
+    /// Answers a request.
     pub(in crate::roles::cache) async fn serve(
         &self,
-        id: u128,
+        head: &RequestHeader,
         request: CacheRequest,
         within: Duration,
     ) -> Result<CacheReply, CausedFault> {
@@ -64,10 +68,12 @@ impl Cache {
             {
                 Err(self.importing_fault())
             }
-            CacheRequest::Key(request) => self.serve_key_request(id, request, until).await,
+            CacheRequest::Key(request) => self.serve_key_request(head, request, until).await,
             CacheRequest::Invalidate { of } => {
                 let scope = Scope::new(vec![of], None);
-                Box::pin(self.remove(id, &scope, false, until)).await.map(CacheReply::Invalidated)
+                Box::pin(self.remove(head.request_id, &scope, false, until))
+                    .await
+                    .map(CacheReply::Invalidated)
             }
             CacheRequest::Usage => self.evictor.query_usage(until).await.map(CacheReply::Usage),
             CacheRequest::SetPolicy(policy) => Box::pin(self.set_policy(policy, until)).await,
@@ -76,15 +82,15 @@ impl Cache {
 
     async fn serve_key_request(
         &self,
-        id: u128,
+        head: &RequestHeader,
         request: KeyRequest,
         until: Instant,
     ) -> Result<CacheReply, CausedFault> {
-        let command = match request {
+        let task = match request {
             KeyRequest::Get { keys, max_stale_ms } => {
                 return self.read(&keys, max_stale_ms, until).await.map(CacheReply::Read);
             }
-            KeyRequest::Do { changes } => return self.serve_changes(id, changes, until).await,
+            KeyRequest::Do { changes } => return self.serve_changes(head, changes, until).await,
             KeyRequest::Inspect { key } => {
                 return Box::pin(self.inspect(&key, until)).await.map(CacheReply::Inspected);
             }
@@ -102,12 +108,17 @@ impl Cache {
                 let left = until.saturating_duration_since(Instant::now());
                 let wait =
                     Duration::from_millis(wait_ms).min(left.saturating_sub(LOAD_WAIT_MARGIN));
-                let load =
-                    LoadRequest { id, key, lease_ms, stale_ms, waits_until: Instant::now() + wait };
+                let load = LoadRequest {
+                    id: head.request_id,
+                    key,
+                    lease_ms,
+                    stale_ms,
+                    waits_until: Instant::now() + wait,
+                };
                 return Box::pin(self.load(&load, until)).await.map(CacheReply::Load);
             }
             KeyRequest::RenewLoad { key, ticket, lease_ms } => {
-                Command::RenewLoad { key, ticket, lease_ms }
+                Task::RenewLoad { key, ticket, lease_ms }
             }
             KeyRequest::Flush { prefixes, outside, is_async } => {
                 let scope =
@@ -118,30 +129,29 @@ impl Cache {
             KeyRequest::Run { transactions, late } => {
                 return self.run_transactions(transactions, late, until).await.map(CacheReply::Ran);
             }
-            KeyRequest::ClearFence { key } => Command::ClearFence(key),
+            KeyRequest::ClearFence { key } => Task::ClearFence(key),
         };
-        Ok(CacheReply::Found(
-            self.backing.execute(command, until).await? == CommandResult::Is(true),
-        ))
+        Ok(CacheReply::Found(self.backing.execute(task, until).await? == CommandResult::Is(true)))
     }
 
     async fn set_policy(&self, policy: Policy, until: Instant) -> Result<CacheReply, CausedFault> {
-        self.backing.execute(Command::SetPolicy { policy, if_none: false }, until).await?;
+        let command = Command::SetPolicy { policy, if_none: false };
+        self.backing.execute(Task::Log(command), until).await?;
         tracing::info!(policy = policy.as_str(), "the policy of the cache was set");
         self.evictor.query_usage(until).await.map(CacheReply::Usage)
     }
 
     async fn serve_changes(
         &self,
-        request: u128,
+        head: &RequestHeader,
         changes: Vec<(Key, Action)>,
         until: Instant,
     ) -> Result<CacheReply, CausedFault> {
         let with_id = |((key, action), place)| {
-            (key, Op::with_derived_id(request.wrapping_add(place), action))
+            (key, Op::with_derived_id(head.request_id.wrapping_add(place), action))
         };
         let changes: Vec<_> = changes.into_iter().zip(0..).map(with_id).collect();
-        let made = self.change(&changes, until).await;
+        let made = self.change(&changes, head.expiry, until).await?;
         let is_undone =
             |fault: &CausedFault| fault.effect == Effect::None && fault.code == Code::Unavailable;
         if self.leaving.is_cancelled() && made.iter().all(|one| one.as_ref().is_err_and(is_undone))

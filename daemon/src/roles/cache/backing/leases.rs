@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use dsync_core::cache::command::Task;
 use dsync_core::cache::readers::{Grant, Grantor, Inheritance, Report, ReportReply, Time, Wish};
 use dsync_core::node::{RaftId, Role};
 use dsync_core::protocol::error::CausedFault;
@@ -170,7 +171,7 @@ impl RaftBacking {
         if let Some(command) = command {
             // Do not wait for the proposal, because a lease renewal must not wait for the disks.
             // The next renewal proposes the command again if necessary.
-            drop(self.proposer.enqueue(command, None));
+            drop(self.proposer.enqueue(Some(Task::Log(command)), None));
         }
         Some(allowed)
     }

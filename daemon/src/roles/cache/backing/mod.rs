@@ -6,7 +6,9 @@
 
 mod leases;
 mod peers;
+mod proposals;
 mod published;
+mod reads;
 mod serve;
 mod stable;
 mod state;
@@ -18,7 +20,7 @@ use std::time::Duration;
 use dsync::api::{HOPS_MAX, NodeAnswer};
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{
-    Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
+    CommandResult, Query, QueryResult, StoreReply, StoreRequest, Task,
 };
 use dsync_core::node::Role;
 use dsync_core::protocol::error::CausedFault;
@@ -29,11 +31,12 @@ use tokio::time::Instant;
 use self::leases::Leases;
 pub(crate) use self::leases::NOT_STABLE;
 pub(crate) use self::peers::Peers;
+use self::proposals::Leader;
 use self::published::Published;
+pub(crate) use self::reads::Reading;
 use self::stable::StableIndex;
-use self::state::KeyLimit;
 pub use self::state::{BackingState, noop};
-use crate::raft::{Core, Engine};
+use crate::raft::Engine;
 use crate::roles::leader::{LeaderCall, LeaderClient, no_leader_fault};
 use crate::roles::proposer::Proposer;
 use crate::task::spawn;
@@ -44,7 +47,7 @@ use crate::telemetry::Metrics;
 pub struct RaftBacking {
     to_leader: LeaderClient<BackingState>,
     proposer: Proposer<BackingState>,
-    limit: KeyLimit,
+    pub(crate) leader: Arc<Leader>,
     /// The last term in which this node was the leader and had applied all earlier entries.
     caught_up_term: Arc<AtomicU64>,
     leases: Arc<Mutex<Leases>>,
@@ -63,14 +66,15 @@ impl RaftBacking {
         metrics: Arc<Metrics>,
     ) -> Self {
         let engine = to_leader.engine().clone();
-        let limit = KeyLimit { budget, engine: Core::clone(&engine) };
+        let leader = Arc::new(Leader::new(to_leader.clone(), budget));
         let (published, stable) =
             engine.peek(|state| (Arc::clone(&state.published), Arc::clone(&state.stable)));
-        let proposer = Proposer::start(engine, to_leader.leadership(), limit.clone(), metrics);
+        let proposer =
+            Proposer::start(engine, to_leader.leadership(), Arc::clone(&leader), metrics);
         let backing = Self {
             to_leader,
             proposer,
-            limit,
+            leader,
             caught_up_term: Arc::default(),
             leases: Arc::default(),
             peers,
@@ -93,7 +97,7 @@ impl RaftBacking {
 
     /// Returns the limit on the size of all keys that applies while this node is the leader.
     pub(crate) fn key_limit(&self) -> u64 {
-        self.limit.bytes()
+        self.leader.key_limit()
     }
 
     /// Returns the node's clock in milliseconds. It keeps running while the process is paused.
@@ -144,13 +148,13 @@ impl RaftBacking {
         if let StoreReply::Found(found) = reply { Ok(found) } else { Err(unexpected_reply()) }
     }
 
-    /// Like [`Self::ask`], for a command that is safe to repeat.
+    /// Like [`Self::ask`], for a task that is safe to repeat.
     pub(crate) async fn execute(
         &self,
-        command: Command,
+        task: Task,
         until: Instant,
     ) -> Result<CommandResult, CausedFault> {
-        let reply = self.ask(&StoreRequest::Do(command), until).await?;
+        let reply = self.ask(&StoreRequest::Do(task), until).await?;
         if let StoreReply::Done(done) = reply { Ok(done) } else { Err(unexpected_reply()) }
     }
 
@@ -205,7 +209,7 @@ impl LeaderCall for StoreCall<'_> {
 
     /// Only its sender resends a batch, because each copy records which callers have gone.
     fn known_for(&self) -> Duration {
-        let is_batch = matches!(self.ask, StoreRequest::Do(Command::Batch(_)));
+        let is_batch = matches!(self.ask, StoreRequest::Do(Task::Write(_)));
         if is_batch { Duration::ZERO } else { Duration::MAX }
     }
 

@@ -3,21 +3,23 @@
 use std::sync::atomic::Ordering;
 
 use dsync_core::cache::command::{
-    Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
+    Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, Task,
 };
-use dsync_core::cache::stream::{BatchResult, WriteBatch};
+use dsync_core::cache::executor::{Expired, Read};
+use dsync_core::cache::readers::Time;
+use dsync_core::cache::stream::{BatchResult, Transaction, WriteBatch};
 use dsync_core::node::Role;
 use dsync_core::protocol::error::CausedFault;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
-use super::state::{BackingState, noop};
-use super::{RaftBacking, closed_fault};
-use crate::roles::leader::{no_leader_fault, read_fault};
+use super::state::BackingState;
+use super::{RaftBacking, Reading, closed_fault};
+use crate::roles::leader::{no_leader_fault, node_stopping_fault, read_fault};
 
 impl RaftBacking {
-    /// Synchronises the store's clock with the leader's wall clock, if `request` or any stored key
-    /// use an absolute expiry time.
-    async fn sync_clock(&self, request: &StoreRequest, until: Instant) -> Result<(), CausedFault> {
+    /// Synchronises the store's clock with the leader's wall clock, if any stored key has an
+    /// absolute expiry time.
+    async fn sync_clock(&self, until: Instant) -> Result<(), CausedFault> {
         let engine = self.engine();
         let leader_time = || engine.leader_time().ok_or_else(|| no_leader_fault(Role::Cache));
         let (term, _) = leader_time()?;
@@ -26,14 +28,11 @@ impl RaftBacking {
             engine.read(within, |_| ()).await.map_err(read_fault)?;
             self.caught_up_term.store(term, Ordering::Relaxed);
         }
-        let sets_absolute_expiry =
-            matches!(request, StoreRequest::Do(command) if command.uses_wall_clock());
         let (_, now) = leader_time()?;
         let wall_ms = self.to_leader.forwarder().wall_ms();
-        let correction =
-            engine.peek(|state| state.machine.clock_correction(now, wall_ms, sets_absolute_expiry));
+        let correction = engine.peek(|state| state.machine.clock_correction(now, wall_ms));
         let Some(command) = correction else { return Ok(()) };
-        let done = self.execute_command(command, until).await;
+        let done = self.execute_task(Task::Log(command), until).await;
         done.map(drop).map_err(|fault| CausedFault::unavailable(fault.message))
     }
 
@@ -49,21 +48,23 @@ impl RaftBacking {
         let received_ms = self.now_ms();
         // A lease renewal must not wait for a log write.
         if !matches!(ask, StoreRequest::Report(_)) {
-            self.sync_clock(ask, until).await?;
+            self.sync_clock(until).await?;
         }
-        let opens = matches!(ask, StoreRequest::Do(Command::Open | Command::Import(_)));
+        let opens = matches!(ask, StoreRequest::Do(Task::Log(Command::Open | Command::Import(_))));
         if !opens && !self.published.is_open() {
             return Err(closed_fault());
         }
         match ask {
-            StoreRequest::Do(Command::Batch(batch)) => {
+            StoreRequest::Do(Task::Write(batch)) => {
                 self.execute_batch(WriteBatch { received_ms, ..batch.clone() }, until).await
             }
-            StoreRequest::Do(command) => {
-                let reply = self.execute_command(command.clone(), until).await?;
-                let index = self
-                    .engine()
-                    .peek(|it| it.changes().dependency_of_command(&it.machine, command));
+            StoreRequest::Read(transactions) => {
+                Box::pin(self.answer_read(transactions, until)).await.map(StoreReply::Read)
+            }
+            StoreRequest::Do(task) => {
+                let reply = StoreReply::Done(self.execute_task(task.clone(), until).await?);
+                let index =
+                    self.engine().peek(|it| it.changes().dependency_of_task(&it.machine, task));
                 let stable = self.wait_until_stable(index, until).await;
                 stable.map(|()| reply).map_err(|fault| CausedFault::unknown(fault.message))
             }
@@ -78,14 +79,13 @@ impl RaftBacking {
 
     async fn execute_batch(
         &self,
-        mut batch: WriteBatch,
+        batch: WriteBatch,
         until: Instant,
     ) -> Result<StoreReply, CausedFault> {
-        if self.engine().check_room().is_err() {
-            batch.refuse_new_data();
-        }
-        let reply = self.execute_command(Command::Batch(batch), until).await?;
-        let StoreReply::Done(CommandResult::Batch(result)) = reply else { return Ok(reply) };
+        let CommandResult::Executed(result) = self.execute_task(Task::Write(batch), until).await?
+        else {
+            return Err(CausedFault::unknown("the leader got an unexpected result"));
+        };
         if let BatchResult::Done { index, .. } = &result {
             // Holding the reply usually saves the requesting node a separate call for the stable
             // index.
@@ -94,29 +94,52 @@ impl RaftBacking {
         Ok(StoreReply::Executed(result, self.stable.known()))
     }
 
-    /// Returns the result with which to refuse new data if the disks or the memory are full.
-    fn refusal_if_full(&self) -> Option<CommandResult> {
-        self.engine().check_room().err()?;
-        // Report a full disk or full memory as a full cache, because to the caller they all mean
-        // that no further value fits.
-        let used = self.engine().peek(|state| state.machine.used_bytes());
-        Some(CommandResult::Full { used, limit: used })
+    async fn execute_task(&self, task: Task, until: Instant) -> Result<CommandResult, CausedFault> {
+        let Ok(done) = timeout_at(until, self.proposer.submit(Some(task))).await else {
+            return Err(CausedFault::unknown("the quorum did not answer in time"));
+        };
+        done?.ok_or_else(|| {
+            CausedFault::unavailable("the cache changed while the write was prepared")
+        })
     }
 
-    async fn execute_command(
-        &self,
-        command: Command,
-        until: Instant,
-    ) -> Result<StoreReply, CausedFault> {
-        if matches!(command, Command::Claim { .. })
-            && let Some(full) = self.refusal_if_full()
-        {
-            return Ok(StoreReply::Done(full));
+    /// Logs an entry that advances the time. It goes through the proposer, because any other entry
+    /// makes the writes in flight fail their guard.
+    async fn log_time(&self, until: Instant) -> Result<(), CausedFault> {
+        match timeout_at(until, self.proposer.submit(None)).await {
+            Ok(done) => done
+                .map(drop)
+                .map_err(|why| CausedFault::unavailable(CausedFault::from(why).message)),
+            Err(_) => Err(CausedFault::unavailable("the quorum did not answer in time")),
         }
-        let proposed = self.proposer.submit(command);
-        match tokio::time::timeout_at(until, proposed).await {
-            Ok(done) => Ok(StoreReply::Done(done?)),
-            Err(_) => Err(CausedFault::unknown("the quorum did not answer in time")),
+    }
+
+    /// Runs Redis commands that only read. Expired keys are treated as in [`Self::answer_query`].
+    async fn answer_read(
+        &self,
+        transactions: &[Transaction],
+        until: Instant,
+    ) -> Result<Read, CausedFault> {
+        let engine = self.engine();
+        loop {
+            let within = until.saturating_duration_since(Instant::now());
+            let cluster_ms = engine.leader_time().map_or(0, |(_, t)| t);
+            let begin = |state: &BackingState| {
+                let time = Time {
+                    cluster_ms,
+                    unix_ms: state
+                        .machine
+                        .unix_ms(cluster_ms, self.to_leader.forwarder().wall_ms()),
+                };
+                Reading::begin(state, time, transactions)
+            };
+            let reading = engine.read(within, begin).await.map_err(read_fault)?;
+            let (read, index) =
+                reading.finish(engine, transactions).await.ok_or_else(node_stopping_fault)?;
+            if read.expiry != Expired::ByClock {
+                return self.wait_until_stable(index, until).await.map(|()| read);
+            }
+            self.log_time(until).await?;
         }
     }
 
@@ -141,13 +164,7 @@ impl RaftBacking {
                     continue;
                 }
             }
-            let entry = noop(self.limit.bytes());
-            match tokio::time::timeout_at(until, self.engine().propose(&entry)).await {
-                Ok(dropped) => drop(dropped.map_err(read_fault)?),
-                Err(_) => {
-                    return Err(CausedFault::unavailable("the quorum did not answer in time"));
-                }
-            }
+            self.log_time(until).await?;
         }
     }
 

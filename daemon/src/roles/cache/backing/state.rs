@@ -3,11 +3,10 @@
 use std::io;
 use std::sync::Arc;
 
-use dsync_core::cache::command::{Command, CommandResult};
+use dsync_core::cache::command::CommandResult;
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::readers::Changes;
 use dsync_core::cache::snapshot::Snapshot;
-use dsync_core::collections::priority_queue::{OrderKey, Priority};
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
@@ -15,16 +14,14 @@ use tokio::sync::watch;
 
 use super::published::Published;
 use super::stable::StableIndex;
-use crate::raft::{Core, Count, Encode, Machine, Read, Source, encode_later};
-use crate::roles::proposer::Batched;
-use crate::telemetry::Metrics;
+use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
 
 /// The replicated state, and data that only this process needs.
 #[derive(Debug)]
 pub struct BackingState {
     pub(super) machine: BackingMachine,
     /// Cluster time at which an empty entry would have an effect.
-    deadline: watch::Sender<Option<u64>>,
+    pub(super) deadline: watch::Sender<Option<u64>>,
     pub(super) published: Arc<Published>,
     changes: Changes,
     pub(super) stable: Arc<StableIndex>,
@@ -94,7 +91,7 @@ impl Machine for BackingState {
     }
 
     fn memory(&self) -> u64 {
-        self.machine.memory_bytes()
+        self.machine.memory_bytes() + self.machine.request_id_bytes()
     }
 
     fn read(from: &mut Source) -> io::Result<BackingMachine> {
@@ -130,52 +127,6 @@ impl Machine for BackingState {
 
     fn begin(&mut self, origin: Origin) {
         self.machine.apply_origin(origin);
-    }
-}
-
-/// The limit on the total size of all keys and values in the store.
-#[derive(Debug, Clone)]
-pub struct KeyLimit {
-    /// The value of `CACHE_MEMORY_BYTES`. 0 means no limit.
-    pub(super) budget: u64,
-    pub(super) engine: Core,
-}
-
-impl KeyLimit {
-    /// Returns the configured limit, capped by the memory that a majority of the nodes has. The cap
-    /// is therefore the same whichever node is the leader.
-    pub(super) fn bytes(&self) -> u64 {
-        self.engine.memory().cache_key_limit(self.budget)
-    }
-}
-
-impl Batched for BackingState {
-    type Item = Command;
-    type Outcome = CommandResult;
-    type Settings = KeyLimit;
-
-    fn size(command: &Command) -> usize {
-        command.size()
-    }
-
-    fn queue_position(command: &Command) -> (Priority, OrderKey) {
-        command.priority_and_order_key()
-    }
-
-    fn is_new_work(_: &Command) -> bool {
-        false
-    }
-
-    fn entry(commands: Vec<Command>, limit: &KeyLimit, _: Format) -> Batch {
-        Batch { commands, limit: limit.bytes() }
-    }
-
-    fn outcomes(done: Vec<CommandResult>, _: &Metrics) -> Vec<CommandResult> {
-        done
-    }
-
-    fn deadlines(&self) -> watch::Receiver<Option<u64>> {
-        self.deadline.subscribe()
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use dsync_core::cache::command::{Command, CommandResult, StoreReply, StoreRequest};
+use dsync_core::cache::command::{Command, CommandResult, StoreReply, StoreRequest, Task};
 use dsync_core::cache::import::layout::{
     FencePage, Head, Heir, KeyPage, Plan, Request, scan_cursor,
 };
@@ -57,7 +57,7 @@ async fn execute(
     step: Step,
     until: Instant,
 ) -> Result<StoreReply, CausedFault> {
-    backing.ask(&StoreRequest::Do(Command::Import(step)), until).await
+    backing.ask(&StoreRequest::Do(Task::Log(Command::Import(step))), until).await
 }
 
 /// An unbroken series of steps by one leader.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync::api::NodeAnswer;
-use dsync_core::cache::command::{Command, StoreReply, StoreRequest};
+use dsync_core::cache::command::{Command, StoreReply, StoreRequest, Task};
 use dsync_core::cache::readers::{
     DEFAULT_LEASE_MS, Reader, Report, ReportReply, SentRequest, Wish, renewal_interval_ms,
 };
@@ -75,8 +75,10 @@ impl Replica {
         let is_released = matches!(timeout_at(until, self.release(until)).await, Ok(Ok(())));
         if is_released && lease.length_ms > DEFAULT_LEASE_MS {
             // Otherwise every later leader would wait for the long lease while this node is down.
-            let forget =
-                StoreRequest::Do(Command::RecordLease { holder: lease.holder, lease_ms: 0 });
+            let forget = StoreRequest::Do(Task::Log(Command::RecordLease {
+                holder: lease.holder,
+                lease_ms: 0,
+            }));
             drop(self.0.backing.ask(&forget, Instant::now() + CALL_TIMEOUT).await);
         }
     }

@@ -1,14 +1,15 @@
 //! Reads keys from the node's own replica.
 
+use dsync_core::cache::executor::{Expired, Read};
+use dsync_core::cache::item::Held;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::readers::Time;
-use dsync_core::cache::stream::REPLY_BYTES;
-use dsync_core::resp::plan::Held;
+use dsync_core::cache::stream::{REPLY_BYTES, Transaction};
 use tokio::time::Instant;
 
 use super::Replica;
 use super::reads::TimedOut;
-use crate::roles::cache::backing::BackingState;
+use crate::roles::cache::backing::{BackingState, Reading};
 
 impl Replica {
     /// Reads a key if that needs neither the leader nor any waiting.
@@ -49,6 +50,35 @@ impl Replica {
         });
         let Some((items, index)) = read else { return Ok(None) };
         self.wait_until_stable(index, until).await.then_some(Some(items)).ok_or(TimedOut)
+    }
+
+    /// Runs Redis commands that only read, if that needs neither the leader nor any waiting.
+    pub(crate) fn try_run_immediately(&self, transaction: &Transaction) -> Option<Read> {
+        let (read, index) = self.with_lease(|state, time| {
+            let state = Some(state).filter(|state| state.machine().is_open())?;
+            Reading::try_quickly(state, time, std::slice::from_ref(transaction))
+        })?;
+        (read.expiry != Expired::ByClock && index <= self.0.backing.stable.known()).then_some(read)
+    }
+
+    /// Runs Redis commands that only read. Returns `None` if the leader must answer.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(crate) async fn run_locally(
+        &self,
+        transactions: &[Transaction],
+        until: Instant,
+    ) -> Result<Option<Read>, TimedOut> {
+        let reading = self.with_lease(|state, time| {
+            state.machine().is_open().then(|| Reading::begin(state, time, transactions))
+        });
+        let Some(reading) = reading else { return Ok(None) };
+        let done = reading.finish(self.0.backing.engine(), transactions).await;
+        let Some((read, index)) = done.filter(|(read, _)| read.expiry != Expired::ByClock) else {
+            return Ok(None);
+        };
+        self.wait_until_stable(index, until).await.then_some(Some(read)).ok_or(TimedOut)
     }
 
     /// Reads a key if the node's lease ended at most `max_age_ms` ago. Also returns that age.

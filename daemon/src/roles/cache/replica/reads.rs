@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::cache::command::{Query, QueryResult, StoreReply, StoreRequest};
+use dsync_core::cache::executor;
+use dsync_core::cache::item::Held;
 use dsync_core::cache::op::Key;
-use dsync_core::resp::plan::Held;
+use dsync_core::cache::stream::Transaction;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{RETRY_PAUSE, Replica};
 use crate::roles::cache::backing::unexpected_reply;
@@ -56,6 +58,38 @@ impl Replica {
         self.0.reads.waiting.lock().push_back(Read { keys, caller });
         self.0.reads.submitted.notify_one();
         self.wait_for(&mut result, until).await.ok_or(TimedOut)
+    }
+
+    /// Runs Redis commands that only read at the leader.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(crate) async fn run_at_leader(
+        &self,
+        transactions: Vec<Transaction>,
+        until: Instant,
+    ) -> Result<executor::Read, TimedOut> {
+        let backing = &self.0.backing;
+        let request = StoreRequest::Read(transactions);
+        let asking = async {
+            let mut timeout = CALL_TIMEOUT;
+            loop {
+                let by = Instant::now() + timeout + backing.engine().extra_commit_timeout();
+                let failure = match backing.ask(&request, by).await {
+                    Ok(StoreReply::Read(read)) => return read,
+                    Ok(_) => unexpected_reply(),
+                    Err(fault) => fault,
+                };
+                *self.0.last_failure.lock() = Some(failure);
+                // A command may take as long as the first call waits.
+                timeout = 2 * CALL_TIMEOUT;
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        let read = self.0.stop.run_until_cancelled(timeout_at(until, asking)).await;
+        let read = read.and_then(Result::ok).ok_or(TimedOut)?;
+        *self.0.last_failure.lock() = None;
+        Ok(read)
     }
 
     pub(super) async fn send_reads(self) {

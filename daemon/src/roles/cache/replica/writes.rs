@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dsync::api::NodeAnswer;
 use dsync_core::Effect;
-use dsync_core::cache::command::{Command, StoreReply, StoreRequest};
+use dsync_core::cache::command::{StoreReply, StoreRequest, Task};
 use dsync_core::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Write, WriteResult};
 use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
@@ -14,7 +14,6 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{RETRY_PAUSE, Replica};
-use crate::roles::cache::backing::closed_fault;
 use crate::roles::leader::LeaderCall;
 
 /// How long the leader has to answer a batch before it is resent. The time doubles with each copy,
@@ -117,7 +116,7 @@ impl Replica {
     }
 
     /// Executes writes in order, and returns their results. If there are fewer results than writes,
-    /// the others were not executed, because one was too large.
+    /// the others were not executed, because the results are long.
     ///
     /// # Errors
     /// The results did not arrive before `until`, or before the node stopped.
@@ -222,7 +221,7 @@ impl Replica {
         while is_partial() && timeout_at(until, writes.submitted.notified()).await.is_ok() {}
     }
 
-    /// Lets the node evict before a batch that may not fit. The machine would make room by itself,
+    /// Lets the node evict before a batch that may not fit. The leader would make room by itself,
     /// but it does not know which keys are read.
     async fn wait_for_eviction(&self) {
         let bytes = {
@@ -238,29 +237,25 @@ impl Replica {
 
     /// Answers the callers of a batch. Returns whether the store has executed it.
     fn handle_result(&self, result: &BatchResult) -> bool {
-        let mut state = self.0.writes.state.lock();
-        match result {
-            BatchResult::Done { results, versions, room, index } => {
-                (state.room, state.index) = (*room, *index);
-                self.0.writes.version.fetch_max(*versions, Ordering::Relaxed);
-                *self.0.last_failure.lock() = None;
-                let finished = state.outbox.handle_batch_results(results);
-                state.finish(finished);
-            }
-            BatchResult::Closed => {
-                state.outbox.handle_batch_results(&[]);
-                *self.0.last_failure.lock() = Some(closed_fault());
-            }
-            BatchResult::Outdated => {
-                let text = "the cache has seen later writes from this node's data folder: \
-                            another process may use a copy of it";
-                *self.0.last_failure.lock() = Some(CausedFault::unknown(text));
-                for ticket in state.outbox.abandon_batch() {
-                    state.callers.remove(&ticket);
-                }
-            }
+        if let BatchResult::Done { results, versions, room, index } = result
+            && let Some(results) = results.decode()
+        {
+            let mut state = self.0.writes.state.lock();
+            (state.room, state.index) = (*room, *index);
+            self.0.writes.version.fetch_max(*versions, Ordering::Relaxed);
+            *self.0.last_failure.lock() = None;
+            let finished = state.outbox.handle_batch_results(results);
+            state.finish(finished);
+            return true;
         }
-        matches!(result, BatchResult::Done { .. })
+        let text = "the cache has seen later writes from this node's data folder: another process \
+                    may use a copy of it";
+        *self.0.last_failure.lock() = Some(CausedFault::unknown(text));
+        let mut state = self.0.writes.state.lock();
+        for ticket in state.outbox.abandon_batch() {
+            state.callers.remove(&ticket);
+        }
+        false
     }
 }
 
@@ -276,7 +271,7 @@ impl CurrentBatch<'_> {
         let backing = &self.0.0.backing;
         let state = &self.0.0.writes.state;
         let Some(batch) = state.lock().outbox.send(backing.now_ms()) else { return Ok(None) };
-        match deliver(StoreRequest::Do(Command::Batch(batch))).await {
+        match deliver(StoreRequest::Do(Task::Write(batch))).await {
             Ok(StoreReply::Executed(result, stable)) => {
                 backing.stable.advance(stable);
                 Ok(Some(result))

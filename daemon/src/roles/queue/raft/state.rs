@@ -13,7 +13,7 @@ use dsync_core::raft::LogPosition;
 use dsync_core::raft::downtime::{ClockRecord, WallOffset};
 use tokio::sync::watch;
 
-use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
+use crate::raft::{Count, Encode, Engine, Machine, ProposeError, Read, Source, encode_later};
 use crate::roles::proposer::Batched;
 use crate::roles::queue::waiting::Waiting;
 use crate::telemetry::Metrics;
@@ -181,13 +181,16 @@ impl Batched for QueueState {
         matches!(request.command.plain(), Command::Push(_))
     }
 
-    fn entry(requests: Vec<Request>, (): &(), _: Format) -> Batch {
-        Batch { requests }
-    }
-
-    fn outcomes(applied: Applied, metrics: &Metrics) -> Vec<Outcome> {
+    async fn propose(
+        engine: &Engine<Self>,
+        requests: Vec<Request>,
+        (): &(),
+        deadline: Option<tokio::time::Instant>,
+        metrics: &Metrics,
+    ) -> Result<Vec<Outcome>, ProposeError> {
+        let applied = engine.propose_before(&Batch { requests }, deadline).await?;
         metrics.record_store_job_events(&applied.happened);
-        applied.outcomes
+        Ok(applied.outcomes)
     }
 
     fn deadlines(&self) -> watch::Receiver<Option<u64>> {

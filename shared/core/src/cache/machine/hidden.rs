@@ -6,18 +6,15 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::BackingMachine;
-use super::batches::{Budget, Interrupted};
-use crate::cache::command::CommandResult;
 use crate::cache::op::Key;
 use crate::cache::records::Record;
 use crate::cache::removal::{REMOVALS_MAX, Removal, Scope, covers};
 use crate::collections::vec_map::VecMap;
 use crate::limits::tunable_limit::TunableLimit;
-use crate::protocol::name::Name;
 
 /// How many keys each log entry examines for pending removals.
 static KEYS_PER_ENTRY: TunableLimit = TunableLimit::new("cache: hidden keys", 1, 1_024);
-/// How many keys a write examines at a time. Small invalidations therefore finish at once.
+/// How many keys are examined when a removal begins.
 const KEYS_PER_WRITE: usize = 128;
 /// How long the count of a finished removal is kept for repeated requests.
 const COUNT_KEPT_MS: u64 = 30_000;
@@ -52,53 +49,55 @@ struct Finished {
 
 impl BackingMachine {
     /// Returns the removals whose values are hidden. The directory of old logs hid them itself.
-    pub(super) fn hiding_removals(&self) -> &[Removal] {
+    pub(crate) fn hiding_removals(&self) -> &[Removal] {
         if self.streams.is_open { &self.removals } else { &[] }
     }
 
-    pub(super) fn is_hidden(&self, key: &Key, record: &Record) -> bool {
+    pub(crate) fn is_hidden(&self, key: &Key, record: &Record) -> bool {
         covers(self.hiding_removals(), key.as_str(), &record.value.tags, record.version)
     }
 
     /// Returns the record of a key that has not expired and is not hidden.
-    pub(super) fn visible_record(&self, now: u64, key: &Key) -> Option<&Record> {
+    pub(crate) fn visible_record(&self, now: u64, key: &Key) -> Option<&Record> {
         self.records.get(now, key).filter(|record| !self.is_hidden(key, record))
     }
 
-    /// Starts a removal, unless it is known. Returns the number of its keys if it is finished.
-    pub(super) fn hide_keys(
-        &mut self,
-        id: u64,
-        by: &Name,
-        scope: &Scope,
-        is_counted: bool,
-        budget: &mut Budget,
-    ) -> Result<Option<u64>, Interrupted> {
+    /// Returns whether a removal is pending, or has finished recently.
+    pub(crate) fn knows_removal(&self, id: u64) -> bool {
         let Sweeps { pending, finished } = &self.streams.sweeps;
-        if !pending.contains_key(&id) && !finished.iter().any(|finished| finished.id == id) {
-            if budget.removals == 0 {
-                return Err(Interrupted);
-            }
-            let is_replaced = |earlier: &&Removal| {
-                let sweep = pending.get(&earlier.id);
-                !is_counted && earlier.scope == *scope && sweep.is_some_and(|it| it.is_replaceable)
-            };
-            if let Some(earlier) = self.removals.iter().find(is_replaced).map(|earlier| earlier.id)
-            {
-                self.end_removal(earlier);
-            }
-            if self.begin_removal(id, by, scope) == CommandResult::Is(false) {
-                return Err(Interrupted);
-            }
-            self.streams.sweeps.pending.get_or_default(id).is_replaceable = !is_counted;
-            self.sweep(id, KEYS_PER_WRITE, budget);
+        pending.contains_key(&id) || finished.iter().any(|finished| finished.id == id)
+    }
+
+    /// Returns a pending removal of this scope whose count nobody waits for.
+    pub(crate) fn replaceable_removal(&self, scope: &Scope) -> Option<u64> {
+        let is_replaceable = |earlier: &&Removal| {
+            let sweep = self.streams.sweeps.pending.get(&earlier.id);
+            earlier.scope == *scope && sweep.is_some_and(|it| it.is_replaceable)
+        };
+        self.removals.iter().find(is_replaceable).map(|earlier| earlier.id)
+    }
+
+    /// Hides the values that a removal covers, and keeps loads from storing them again.
+    pub(crate) fn begin_removal(&mut self, removal: Removal) {
+        self.records.touched.is_all |= self.is_open();
+        for of in &removal.scope.covering_selectors() {
+            self.invalidations.record(removal.up_to, of);
         }
-        let (deleted, is_finished) = self.removal_progress(id);
-        Ok(is_finished.then_some(deleted))
+        self.removals.push(removal);
+        self.removals.sort_by_key(|removal| removal.id);
+    }
+
+    pub(crate) fn begin_sweep(&mut self, id: u64, is_counted: bool) {
+        self.streams.sweeps.pending.get_or_default(id).is_replaceable = !is_counted;
+    }
+
+    /// Examines a few keys for a removal, so that a small one finishes at once.
+    pub(crate) fn sweep_some(&mut self, id: u64, budget: &mut usize) {
+        *budget = budget.saturating_sub(self.sweep(id, KEYS_PER_WRITE));
     }
 
     /// Returns how many keys a removal has deleted so far, and whether it is finished.
-    pub(super) fn removal_progress(&self, id: u64) -> (u64, bool) {
+    pub(crate) fn removal_progress(&self, id: u64) -> (u64, bool) {
         let Sweeps { pending, finished } = &self.streams.sweeps;
         if self.removals.iter().any(|removal| removal.id == id) {
             return (pending.get(&id).map_or(0, |sweep| sweep.deleted), false);
@@ -111,7 +110,7 @@ impl BackingMachine {
     ///
     /// If no further removal can start, the first one gets every turn, because writes may be
     /// waiting for one to finish.
-    pub(super) fn continue_removals(&mut self) {
+    pub(crate) fn continue_removals(&mut self) {
         let now = self.now_ms;
         let finished = &mut self.streams.sweeps.finished;
         while finished.front().is_some_and(|one| now.saturating_sub(one.at_ms) > COUNT_KEPT_MS) {
@@ -121,20 +120,14 @@ impl BackingMachine {
         let turn = usize::try_from(self.index).unwrap_or(0).checked_rem(pending.len());
         let turn = if pending.len() >= REMOVALS_MAX { Some(0) } else { turn };
         if let Some(id) = turn.and_then(|turn| pending.get(turn)).map(|removal| removal.id) {
-            let keys = KEYS_PER_ENTRY.get();
-            self.sweep(id, keys, &mut Budget { value_bytes: 0, removals: keys });
+            self.sweep(id, KEYS_PER_ENTRY.get());
         }
     }
 
-    /// Deletes some hidden values for a write that needs room. Returns false if there are none.
-    pub(super) fn sweep_hidden_keys(&mut self, budget: &mut Budget) -> bool {
-        let first = self.hiding_removals().first().map(|removal| removal.id);
-        first.inspect(|id| self.sweep(*id, KEYS_PER_WRITE, budget)).is_some()
-    }
-
-    /// Examines up to `most` keys for a removal, and ends the removal if no key is left.
-    fn sweep(&mut self, id: u64, most: usize, budget: &mut Budget) {
-        let Some(removal) = self.removals.iter().find(|removal| removal.id == id) else { return };
+    /// Examines up to `most` keys for a removal, and ends the removal if no key is left. Returns
+    /// the number of keys examined.
+    fn sweep(&mut self, id: u64, most: usize) -> usize {
+        let Some(removal) = self.removals.iter().find(|removal| removal.id == id) else { return 0 };
         let Scope { any, outside } = removal.scope.clone();
         let mut left = most;
         let parts = any.len() + usize::from(outside.is_some());
@@ -155,13 +148,13 @@ impl BackingMachine {
                 self.drop_if_hidden(key);
             }
         }
-        budget.removals = budget.removals.saturating_sub(most - left);
         if self.streams.sweeps.pending.get_or_default(id).selector >= parts {
             self.end_removal(id);
         }
+        most - left
     }
 
-    pub(super) fn end_removal(&mut self, id: u64) {
+    pub(crate) fn end_removal(&mut self, id: u64) {
         self.removals.retain(|removal| removal.id != id);
         let Sweeps { pending, finished } = &mut self.streams.sweeps;
         if let Some(Sweep { deleted, .. }) = pending.remove(&id) {
@@ -170,24 +163,36 @@ impl BackingMachine {
         }
     }
 
-    /// Deletes the value of a key if it is hidden, and counts it for the first removal that hid it.
-    pub(super) fn drop_if_hidden(&mut self, key: &Key) {
-        let pending = self.hiding_removals();
-        if pending.is_empty() {
-            return;
-        }
-        let Some(record) = self.records.by_key.get(key) else { return };
+    /// Deletes the value of a key if it is hidden.
+    pub(crate) fn drop_if_hidden(&mut self, key: &Key) {
+        let Some(was_live) = self.count_hidden(key) else { return };
+        // Like any delete, this consumes a version, by which a replica can tell that it is current.
+        self.skip_versions(was_live.into());
+        self.remove_key(key);
+    }
+
+    /// Counts a hidden value that is about to be deleted for the first removal that hid it, unless
+    /// it has expired. Returns whether it was counted, or `None` if it is not hidden.
+    pub(super) fn count_hidden(&mut self, key: &Key) -> Option<bool> {
+        let pending = Some(self.hiding_removals()).filter(|pending| !pending.is_empty())?;
+        let record = self.records.by_key.get(key)?;
         let hides = |removal: &&Removal| {
             covers(std::slice::from_ref(removal), key.as_str(), &record.value.tags, record.version)
         };
-        let first = pending.iter().filter(hides).min_by_key(|removal| removal.up_to);
-        let Some(id) = first.map(|removal| removal.id) else { return };
-        if self.records.get(self.now_ms, key).is_some() {
+        let id = pending.iter().filter(hides).min_by_key(|removal| removal.up_to)?.id;
+        let is_live = self.records.get(self.now_ms, key).is_some();
+        if is_live {
             self.streams.sweeps.pending.get_or_default(id).deleted += 1;
-            // Like any delete, this consumes a version, by which a replica can tell that it is
-            // current.
-            self.record_version(self.version.saturating_add(1));
         }
-        self.remove_key(key);
+        Some(is_live)
+    }
+
+    /// Removes a key without remembering its last write. Its fence is kept for as long as after a
+    /// delete.
+    pub(crate) fn remove_key(&mut self, key: &Key) {
+        self.records.remove(key);
+        let mut mark = self.marks.get(self.now_ms, key);
+        mark.set_fence_expiry_after_key(Some(self.now_ms));
+        self.marks.put(key, mark);
     }
 }

@@ -109,7 +109,8 @@ impl BackingMachine {
     }
 
     fn import_key(&mut self, entry: &Entry) {
-        let removed_at = entry.kept_ms.map(|ms| self.now_ms.saturating_add(ms.max(1)));
+        let removed_at =
+            entry.kept_ms.map(|ms| (self.now_ms + self.records.skipped).saturating_add(ms.max(1)));
         // A stale value may have expired before the time of this cluster began.
         let until = removed_at.map(|at| at.saturating_sub(entry.stale_ms).max(1));
         let stale_ms = removed_at.zip(until).map_or(0, |(removed_at, until)| removed_at - until);

@@ -1,9 +1,10 @@
 //! The machine's support for [reads from the replica](crate::cache::readers).
 
 use super::BackingMachine;
+use crate::cache::item::Held;
 use crate::cache::op::Key;
 use crate::cache::readers::{LeaseLengths, Time, Touched};
-use crate::resp::plan::Held;
+use crate::cache::records::Record;
 
 impl BackingMachine {
     /// Reads a key, given an upper bound of the leader's time. Returns `None` if only the leader
@@ -25,6 +26,23 @@ impl BackingMachine {
         };
         let held = self.held_item_for_record(now.max(self.now_ms), record);
         (held.ttl_ms != Some(0)).then_some(held)
+    }
+
+    /// Returns a key with its version and its time to live.
+    pub(crate) fn held(&self, now: u64, key: &Key) -> Held {
+        let Some(record) = self.visible_record(now, key) else {
+            return Held { version: self.version, ..Held::default() };
+        };
+        self.held_item_for_record(now, record)
+    }
+
+    fn held_item_for_record(&self, now: u64, record: &Record) -> Held {
+        Held {
+            value: Some(record.value.clone()),
+            version: record.version,
+            ttl_ms: self.records.ttl_ms(now, record),
+            moment: record.until.filter(|_| record.is_moment).and_then(|at| at.try_into().ok()),
+        }
     }
 
     /// Returns the logged lengths of leases, or `None` if no lease can ever have been granted.

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::cache::command::{Command, Query};
+use crate::cache::command::{Query, Task};
+use crate::cache::executor::{Expired, Read};
 use crate::cache::machine::BackingMachine;
 use crate::cache::op::Key;
 use crate::cache::uses::hash_of;
@@ -14,7 +15,7 @@ static TRACKED_MAX: TunableLimit = TunableLimit::new("cache: unstable changes", 
 /// The keys that the last log entry has changed. This is not part of the replicated state, so all
 /// instances compare equal.
 #[derive(Debug, Clone, Default)]
-pub(in crate::cache) struct Touched {
+pub(crate) struct Touched {
     hashes: Vec<u64>,
     /// Whether the entry may have changed any key, as a flush does.
     pub(in crate::cache) is_all: bool,
@@ -31,6 +32,10 @@ impl Eq for Touched {}
 impl Touched {
     pub(in crate::cache) fn add(&mut self, key: &Key) {
         self.hashes.push(hash_of(0, key.as_str()));
+    }
+
+    pub(in crate::cache) fn count(&self) -> usize {
+        self.hashes.len()
     }
 
     pub(in crate::cache) fn clear(&mut self) {
@@ -111,15 +116,25 @@ impl Changes {
         }
     }
 
-    /// Returns the index that the result of a command depends on. The result of a batch names its
-    /// own index, and the node that sent it waits for that.
-    pub fn dependency_of_command(&self, machine: &BackingMachine, command: &Command) -> u64 {
-        if let Command::Claim { key, .. } = command
+    /// Returns the index that the result of a task depends on. The result of a batch names its own
+    /// index, and the node that sent it waits for that.
+    pub fn dependency_of_task(&self, machine: &BackingMachine, task: &Task) -> u64 {
+        if let Task::Claim { key, .. } = task
             && machine.is_open()
         {
             return self.dependency_of_key(machine, key);
         }
-        if matches!(command, Command::Batch(_)) { 0 } else { self.floor }
+        if matches!(task, Task::Write(_)) { 0 } else { self.floor }
+    }
+
+    /// Returns the index that the results of Redis commands depend on.
+    pub fn dependency_of_read(&self, machine: &BackingMachine, read: &Read) -> u64 {
+        if read.lists_keys || read.expiry != Expired::None {
+            return machine.index();
+        }
+        let of_keys =
+            read.keys.iter().map(|(key, _)| self.dependency_of_unexpired_key(key.as_str()));
+        of_keys.max().unwrap_or(self.floor)
     }
 
     fn dependency_of_key(&self, machine: &BackingMachine, key: &Key) -> u64 {

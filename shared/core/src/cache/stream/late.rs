@@ -2,7 +2,7 @@
 //!
 //! Cache adapters give up after a timeout, do not repeat the command, and may write the key again
 //! through another node. So a late write must remove the value that it has made outdated, and must
-//! not replace a value that was written after it. The machine compares each key's value with the
+//! not replace a value that was written after it. The leader compares each key's value with the
 //! write:
 //!
 //! | the value is | what happens |
@@ -21,11 +21,13 @@
 //! changes are older.
 //!
 //! # Exceptions
-//! - A fenced key is not evicted, and neither is any key unless the policy is `evict`.
+//! - A fenced key or a pinned counter is not evicted, and no key is unless the policy is `evict`.
+//! - A change with a request id only evicts if another copy of it may have run and been forgotten.
 //! - A copy that was already on its way when the caller left runs as it was sent.
 //! - The node must stay alive, and it drops late writes beyond [`WRITES_MAX`] or [`AGE_MAX_MS`].
 
 use crate::cache::edit::{Edit, EditKind};
+use crate::cache::item::Expiry;
 use crate::cache::op::Condition;
 use crate::cache::records::Record;
 use crate::node::RaftId;
@@ -34,7 +36,7 @@ use crate::node::RaftId;
 pub const WRITES_MAX: usize = 100_000;
 /// Maximum total size of the late writes that keep their values.
 pub(super) const BYTES_MAX: usize = 16 << 20;
-/// How long a node tries to finish a late write. After an election, the machine cannot tell that
+/// How long a node tries to finish a late write. After an election, the leader cannot tell that
 /// a value of an earlier term is newer, so a very old delete would remove current data.
 pub const AGE_MAX_MS: u64 = 600_000;
 
@@ -93,4 +95,14 @@ pub(in crate::cache) fn outdates_value(edit: &Edit) -> bool {
 /// replace a newer value.
 pub(in crate::cache) const fn is_guarded(edit: &Edit) -> bool {
     matches!(edit.condition, Condition::Version(_)) || matches!(edit.kind, EditKind::Fill { .. })
+}
+
+/// Returns what is left of a late edit that must not store its value: the removal of the value that
+/// it has outdated.
+pub(in crate::cache) fn outdated_value_removal(edit: Edit) -> Edit {
+    if edit.deletes() {
+        return edit;
+    }
+    let kind = EditKind::Remove { up_to: u64::MAX, if_evictable: true };
+    Edit { kind, expiry: Expiry::Kept, fence: None, ..edit }
 }

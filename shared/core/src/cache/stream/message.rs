@@ -1,25 +1,21 @@
-//! Batches of writes and their results. These types are stored in the log and in snapshots, so
-//! their enums are append only.
-
-use std::sync::Arc;
+//! Batches of writes and their results, as nodes send them to each other.
 
 use serde::{Deserialize, Serialize};
 
+use super::late;
 use super::transaction::Transaction;
-use crate::cache::edit::EditKind;
-use crate::cache::item::Expiry;
-use crate::cache::op::{Key, Op, Outcome};
+use crate::cache::cost;
+use crate::cache::op::{Bytes, Key, Op, Outcome};
 use crate::cache::removal::Scope;
-use crate::cache::{abandoned, cost};
 use crate::node::RaftId;
 use crate::protocol::name::Name;
-use crate::resp::step_result::StepResult;
+use crate::resp::reply::Reply;
 
-/// Maximum size of the results of one request, so that they fit into a reply to a client.
+/// The size of values at which a reply to a read is full, so that it fits into a client's frame.
 pub const REPLY_BYTES: usize = 900 * 1024;
-/// The size that a write or a step counts for, besides its key and its value. It also limits the
+/// The size that a write or a command counts for, besides its keys and values. It also limits the
 /// number of writes in a batch.
-pub(super) const WRITE_OVERHEAD: usize = 64;
+pub(super) const WRITE_OVERHEAD: usize = 32;
 
 /// One run of a node. A node whose data was replaced has a new Raft id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -53,7 +49,7 @@ pub struct Request {
     pub age_ms: u64,
     /// The position of the request, which is set only if its caller is no longer waiting for it.
     pub late: Option<Late>,
-    /// How much of [`REPLY_BYTES`] the results of its writes in earlier batches have used.
+    /// The [size](WriteResult::size) of the results of its writes in earlier batches.
     pub reply_bytes: usize,
     /// The writes, in order.
     pub writes: Vec<Write>,
@@ -69,11 +65,24 @@ pub struct Late {
     pub is_in_order: bool,
 }
 
+/// A state of the store in which no copy of a change had been executed.
+///
+/// A node takes it from its replica before the change expires, when any earlier copy is still
+/// remembered. However long the change is held up afterwards, the leader can tell whether it has
+/// forgotten a request since that state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct Seen {
+    /// The index of the last log entry.
+    pub index: u64,
+    /// The version counter.
+    pub version: u64,
+}
+
 /// One atomic write.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Write {
     /// A change with a request id, from dsync's own protocol or from HTTP.
-    Change(Key, Op),
+    Change(Key, Op, Seen),
     /// A Redis command or transaction.
     Transaction(Transaction),
     /// A flush or an invalidation.
@@ -87,28 +96,56 @@ pub enum Write {
         /// Whether the caller waits for the number of keys.
         is_counted: bool,
     },
-    /// Takes the place of a write that the leader has no disk space or memory for. The machine
-    /// evicts these keys, whose values the write has made outdated, and reports a full cache.
-    Refused(Vec<Key>),
 }
 
 /// The result of a [`Write`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum WriteResult {
-    /// The outcome of a change, and the version of the key after it. A write of any kind that does
-    /// not fit into the cache also has this result.
+    /// The outcome of a change, and the version of the key after it.
     Changed(Outcome, u64),
-    /// The result of each step of a transaction.
-    Steps(Vec<StepResult>),
-    /// The watched key has changed, so the transaction was not executed.
+    /// The reply to each command of a transaction.
+    Replies(Vec<Reply>),
+    /// A watched key has changed, so the transaction was not executed.
     WatchFailed,
-    /// The transaction needs too much work or has too long a reply. Neither it nor the later writes
-    /// of its request were executed.
-    TooLarge,
-    /// The keys of a removal are hidden. Contains their number if all are deleted already.
-    Removed(Option<u64>),
+    /// The write was refused as a whole.
+    Refused(Refusal),
+    /// The results of the request are long enough. Neither this write nor the later ones were
+    /// executed, and the caller can submit them again.
+    Deferred,
+    /// The keys of a removal are hidden.
+    Hidden,
     /// The caller had gone, so no result was kept.
     Late,
+}
+
+/// Why a write was refused. It has changed nothing, but the values that it outdates are evicted.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Refusal {
+    /// The cache is full, and may not evict.
+    Full {
+        /// Bytes in use.
+        used: u64,
+        /// Limit in bytes.
+        limit: u64,
+    },
+    /// Evicting all that can be evicted would not make room for this many bytes.
+    NoRoom(u64),
+    /// The disks or the memory of the nodes are nearly full.
+    NodesFull,
+    /// A new lock or fence would exceed their share of the cache.
+    PinsFull,
+    /// A new counter or lock without a time to live would exceed their share of the cache.
+    LastingFull,
+    /// The memory for the ids of recent requests is full.
+    TooManyRequests,
+    /// Another copy of the change may have been executed, and forgotten since.
+    Expired,
+    /// The replies to the transaction are too long.
+    RepliesTooLong,
+    /// The transaction exceeds another limit, or has failed for this reason.
+    Aborted(String),
+    /// The token does not permit this.
+    Denied(String),
 }
 
 /// The result of a [`WriteBatch`].
@@ -116,144 +153,106 @@ pub enum WriteResult {
 pub enum BatchResult {
     /// The batch was executed, now or earlier.
     Done {
-        /// For each request that was begun, the results of the writes that were executed.
-        results: Arc<[Vec<WriteResult>]>,
+        /// The results of its writes.
+        results: Results,
         /// The version of the last change.
         versions: u64,
-        /// How many more bytes fit before the machine has to evict, or `None` if it does not evict.
+        /// How many more bytes fit before the leader has to evict, or `None` if it does not evict.
         room: Option<u64>,
         /// The index of its log entry. The results must wait until that is
         /// [stable](crate::cache::readers).
         index: u64,
     },
-    /// The store is not open. No copy of the batch was or will be executed.
-    Closed,
     /// The store has seen a later batch of the node, or no longer has the result of this one.
     Outdated,
 }
 
-impl WriteBatch {
-    /// Returns the approximate size in a log entry.
-    pub fn size(&self) -> usize {
-        self.writes().map(Write::size).sum()
+/// For each request of a batch that was begun, the results of the writes that were executed. They
+/// are encoded, so that the log does not depend on their form.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Results(pub(in crate::cache) Bytes);
+
+impl Results {
+    pub(in crate::cache) fn encode(results: &[Vec<WriteResult>]) -> Self {
+        Self(postcard::to_stdvec(results).unwrap_or_default().into())
     }
 
-    /// Returns whether a write depends on the wall clock, which the leader must then log first.
-    pub fn uses_wall_clock(&self) -> bool {
-        self.writes().any(|write| match write {
-            Write::Change(_, op) => matches!(op.action.edit().expiry, Expiry::At(_)),
-            Write::Transaction(transaction) => transaction.uses_wall_clock(),
-            Write::Remove { .. } | Write::Refused(_) => false,
-        })
-    }
-
-    /// Replaces the writes that add data by refusals. A leader whose disk or memory is full must
-    /// not refuse the batch itself, because an earlier copy may have been executed.
-    pub fn refuse_new_data(&mut self) {
-        for write in self.requests.iter_mut().flat_map(|request| &mut request.writes) {
-            match write {
-                Write::Change(_, op) if adds_data(op) => *write = Write::Refused(Vec::new()),
-                Write::Transaction(transaction) if transaction.may_add_data() => {
-                    // The watch may have failed, and the values may then be another client's.
-                    let is_certain = transaction.watched.is_none();
-                    let outdated = transaction.outdated_keys().filter(|_| is_certain);
-                    *write = Write::Refused(outdated.cloned().collect());
-                }
-                Write::Change(..)
-                | Write::Transaction(_)
-                | Write::Remove { .. }
-                | Write::Refused(_) => {}
-            }
-        }
-    }
-
-    fn writes(&self) -> impl Iterator<Item = &Write> {
-        self.requests.iter().flat_map(|request| &request.writes)
+    /// Returns `None` if the results are in a form that this program does not know.
+    pub fn decode(&self) -> Option<Vec<Vec<WriteResult>>> {
+        postcard::from_bytes(self.0.as_slice()).ok()
     }
 }
 
-fn adds_data(op: &Op) -> bool {
-    let edit = op.action.edit();
-    !edit.deletes() && edit.kind != EditKind::Touch
+impl WriteBatch {
+    /// Returns the approximate size in bytes.
+    pub fn size(&self) -> usize {
+        self.requests.iter().flat_map(|request| &request.writes).map(Write::size).sum()
+    }
 }
 
 impl Write {
-    /// Returns the approximate size in a log entry.
+    /// Returns the approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {
-            Self::Change(key, op) => {
+            Self::Change(key, op, _) => {
                 let value = op.action.value().map_or(0, |value| {
                     let tags: usize = value.tags.iter().map(|tag| tag.as_str().len()).sum();
                     value.bytes.as_slice().len() + tags
                 });
-                WRITE_OVERHEAD + key.as_str().len() + value
+                2 * WRITE_OVERHEAD + key.as_str().len() + value
             }
             Self::Transaction(transaction) => transaction.size(),
-            Self::Remove { scope, .. } => WRITE_OVERHEAD + scope.size(),
-            Self::Refused(keys) => {
-                WRITE_OVERHEAD + keys.iter().map(|key| key.as_str().len()).sum::<usize>()
-            }
+            Self::Remove { scope, .. } => 2 * WRITE_OVERHEAD + scope.size(),
         }
     }
 
-    /// Returns an estimate of the memory that the write needs if all of its keys are new.
+    /// Returns an estimate of the memory that the write needs if it stores a new key.
     pub(super) fn estimated_memory_growth(&self) -> u64 {
-        let of_value = |bytes: usize| cost::ENTRY_OVERHEAD + u64::try_from(bytes).unwrap_or(0);
-        match self {
-            Self::Change(_, op) if adds_data(op) => of_value(self.size()),
-            Self::Transaction(transaction) => {
-                let steps = transaction.steps.iter().filter(|(_, step)| step.may_store_value());
-                steps.map(Transaction::step_size).map(of_value).sum()
-            }
-            Self::Change(..) | Self::Remove { .. } | Self::Refused(_) => 0,
-        }
+        let may_grow = match self {
+            Self::Change(_, op, _) => !op.action.edit().deletes(),
+            Self::Transaction(transaction) => transaction.may_add_data(),
+            Self::Remove { .. } => false,
+        };
+        if may_grow { cost::ENTRY_OVERHEAD + u64::try_from(self.size()).unwrap_or(0) } else { 0 }
     }
 
     /// Returns whether the write removes a value. Such a write is finished even if its caller gets
     /// an error, because frameworks ignore errors and would then read the old value.
     pub fn removes_value(&self) -> bool {
         match self {
-            Self::Change(_, op) => op.action.edit().deletes(),
+            Self::Change(_, op, _) => op.action.edit().deletes(),
             Self::Transaction(transaction) => transaction.removes_value(),
-            Self::Remove { .. } | Self::Refused(_) => true,
+            Self::Remove { .. } => true,
         }
     }
 
     /// Frees the values of a late write. The write then only evicts the values that it outdates.
     pub(super) fn discard_values(&mut self) {
         match self {
-            Self::Change(_, op) if super::late::outdates_value(&op.action.edit()) => {
-                *op = abandoned::outdated_value_removal(op, u64::MAX);
+            Self::Change(_, op, _) if late::outdates_value(&op.action.edit()) => {
+                op.action = late::outdated_value_removal(op.action.edit()).into();
             }
-            Self::Change(..) => *self = Self::Refused(Vec::new()),
+            Self::Change(..) => *self = Self::Transaction(Transaction::default()),
             Self::Transaction(transaction) => transaction.discard_values(),
-            Self::Remove { .. } | Self::Refused(_) => {}
+            Self::Remove { .. } => {}
         }
     }
 }
 
 impl WriteResult {
-    /// Returns the size that the result counts for towards [`REPLY_BYTES`].
+    /// Returns the approximate size of the values in the result.
     pub fn size(&self) -> usize {
-        if let Self::Steps(steps) = self { steps.iter().map(StepResult::size).sum() } else { 0 }
+        if let Self::Replies(replies) = self { replies.iter().map(Reply::size).sum() } else { 0 }
     }
-}
 
-impl BatchResult {
-    /// Returns the result as the machine keeps it. Error messages are left out, because replicas
-    /// compare their states, and a later release may reword a message.
-    pub(in crate::cache) fn without_messages(&self) -> Self {
-        let Self::Done { results, versions, room, index } = self else { return self.clone() };
-        let has_error = |result: &WriteResult| matches!(result, WriteResult::Steps(steps) if steps.iter().any(StepResult::is_error));
-        if !results.iter().flatten().any(has_error) {
-            return self.clone();
-        }
-        let mut results = results.to_vec();
-        for result in results.iter_mut().flatten() {
-            if let WriteResult::Steps(steps) = result {
-                steps.iter_mut().for_each(StepResult::clear_message);
-            }
-        }
-        Self::Done { results: results.into(), versions: *versions, room: *room, index: *index }
+    /// Returns the approximate memory used by the result.
+    pub fn bytes(&self) -> usize {
+        if let Self::Replies(replies) = self { replies.iter().map(Reply::bytes).sum() } else { 0 }
+    }
+
+    /// Returns whether the later writes of the request are deferred, because the caller may repeat
+    /// this one in parts.
+    pub(in crate::cache) fn ends_request(&self) -> bool {
+        *self == Self::Refused(Refusal::RepliesTooLong)
     }
 }

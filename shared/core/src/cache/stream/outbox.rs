@@ -7,8 +7,8 @@ use super::message::{Late, Request, SenderId, Write, WriteBatch, WriteResult};
 use crate::limits::tunable_limit::TunableLimit;
 
 /// A batch takes no further write once it has this size. With a last transaction of the maximum
-/// size, it still fits into a log entry.
-static BATCH_BYTES: TunableLimit = TunableLimit::new("cache: bytes of a batch", 1, 256 * 1024);
+/// size, it still fits into a message between nodes.
+static BATCH_BYTES: TunableLimit = TunableLimit::new("cache: bytes of a batch", 1, 384 * 1024);
 
 /// Identifies a request in an [`Outbox`].
 pub type Ticket = u64;
@@ -45,7 +45,8 @@ impl Pending {
     }
 
     fn is_finished(&self) -> bool {
-        self.writes.is_empty() || self.results.last() == Some(&WriteResult::TooLarge)
+        let ends = |last: &WriteResult| *last == WriteResult::Deferred || last.ends_request();
+        self.writes.is_empty() || (self.late.is_none() && self.results.last().is_some_and(ends))
     }
 }
 
@@ -192,15 +193,13 @@ impl Outbox {
     /// The writes without a result were not executed, and go into the next batch.
     pub fn handle_batch_results(
         &mut self,
-        results: &[Vec<WriteResult>],
+        results: Vec<Vec<WriteResult>>,
     ) -> Vec<(Ticket, Vec<WriteResult>)> {
-        for (pending, mut results) in self.queue.iter_mut().zip(results.iter().map(Vec::as_slice)) {
-            // No caller is left to split a large transaction, and a late one needs no reply.
-            if let ([earlier @ .., WriteResult::TooLarge], Some(_)) = (results, pending.late) {
-                results = earlier;
-            }
+        for (pending, mut results) in self.queue.iter_mut().zip(results) {
+            // No caller is left to submit the deferred writes again.
+            results.pop_if(|last| *last == WriteResult::Deferred && pending.late.is_some());
             pending.writes.drain(..results.len().min(pending.writes.len()));
-            pending.results.extend_from_slice(results);
+            pending.results.append(&mut results);
         }
         let mut finished = Vec::new();
         for pending in self.end_batch().into_iter().rev() {

@@ -3,10 +3,11 @@
 use super::directory::{
     EVICTING, Merged, Session, View, WritePayload, Writer, merged_write_ends_with, partition_of,
 };
+use super::write::Acceptance;
 use crate::cache::command::{CommandResult, WriteId};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::{Expiry, Item};
-use crate::cache::machine::{Acceptance, BackingMachine};
+use crate::cache::machine::BackingMachine;
 use crate::cache::op::{Condition, Key, Outcome};
 use crate::cache::records::Record;
 use crate::cache::removal::covers;

@@ -2,7 +2,9 @@
 
 mod commands;
 mod directory;
+pub mod ordered;
 pub mod redis;
+mod write;
 
 pub(crate) use self::directory::merged_write_ends_with;
 pub use self::directory::{

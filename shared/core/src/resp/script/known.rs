@@ -2,8 +2,9 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::counter::{self, Counter, Start};
-use super::{Meaning, Script, Word, words};
+use super::{Script, words};
+use crate::migrate::cache::ordered::script::{Answer, Counter, Meaning, Operand, Start, Word};
+use crate::resp::number::parse_strict_integer;
 
 /// Maximum length of a script, including comments. All known scripts are shorter.
 const SCRIPT_MAX: usize = 8 * 1024;
@@ -111,7 +112,7 @@ pub fn recognise(script: &[u8]) -> Option<Script> {
 
 fn recognise_counter(hash: u64, words: &str) -> Option<Meaning> {
     let of_library = COUNTERS.iter().find(|(known, _)| *known == hash).map(|(_, it)| *it);
-    of_library.or_else(|| counter::parse_redis_manual_counter(words)).map(Meaning::Count)
+    of_library.or_else(|| parse_redis_manual_counter(words)).map(Meaning::Count)
 }
 
 fn recognise_if_owned(words: &str) -> Option<Meaning> {
@@ -124,4 +125,39 @@ fn recognise_if_owned(words: &str) -> Option<Meaning> {
 /// Returns the library script with this lowercase SHA-1 digest.
 pub fn find_by_digest(digest: &str) -> Option<Script> {
     DIGESTS.iter().find(|(known, _)| *known == digest).map(|(_, meaning)| Script::OnKey(*meaning))
+}
+
+/// Recognises the rate limiter script from the Redis manual, which programs copy with their own
+/// variable name and window.
+fn parse_redis_manual_counter(words: &str) -> Option<Counter> {
+    let (names, rest) = words.strip_prefix("local ")?.split_once("=redis.call('incr',KEYS[1])")?;
+    let (name, assigned) = names.split_once(' ').unwrap_or((names, names));
+    let hides_a_global = ["redis", "tonumber", "KEYS", "ARGV"].contains(&name);
+    if name != assigned || hides_a_global || !words::is_identifier(name) {
+        return None;
+    }
+    let (condition, rest) = rest.split_once("redis.call('")?;
+    let is_at_one = [format!("if {name}==1 then "), format!("if tonumber({name})==1 then ")]
+        .iter()
+        .any(|known| known == condition);
+    let (command, rest) = rest.split_once("',KEYS[1],")?;
+    let expire =
+        [Word::Expire, Word::Pexpire].into_iter().find(|known| known.as_str() == command)?;
+    let (window, rest) = rest.rsplit_once(')')?;
+    let (start, rest) = match (condition, rest) {
+        ("", _) => (Start::Always, rest),
+        (_, "end") if is_at_one => (Start::AtOne, ""),
+        _ if is_at_one => (Start::AtOne, rest.strip_prefix("end ")?),
+        _ => return None,
+    };
+    let answer = match rest.strip_prefix("return ") {
+        Some(returned) if returned == name => Answer::Sum,
+        None if rest.is_empty() => Answer::Nil,
+        _ => return None,
+    };
+    let window = match window {
+        "ARGV[1]" | "tonumber(ARGV[1])" => Operand::Argument(1),
+        number => Operand::Literal(parse_strict_integer(number.as_bytes())?.try_into().ok()?),
+    };
+    Some(Counter { by: Operand::Literal(1), expire, window, start, answer })
 }

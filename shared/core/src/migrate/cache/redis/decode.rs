@@ -1,9 +1,10 @@
 //! Decodes the replies of the import script.
 
 use crate::cache::command::Selector;
-use crate::cache::eviction::{LOCK_BYTES_MAX, Policy};
+use crate::cache::eviction::Policy;
 use crate::cache::import::{Entry, Fence};
 use crate::cache::op::{Key, Outcome, VALUE_MAX, Value};
+use crate::cache::pins::LOCK_BYTES_MAX;
 use crate::cache::removal::Scope;
 use crate::migrate::cache::Member;
 use crate::protocol::name::Name;

@@ -1,16 +1,13 @@
 //! What commands do to one key.
-//!
-//! Since format 6, steps are stored in the log and executed by every replica. So the enums here are
-//! append only, and a change of what a step does needs a new format.
 
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::number::{self, saturating_i64};
-use super::reply::Reply;
 use super::script::ScriptCall;
 use crate::cache::op::{Bytes, TTL_STORED_MAX_MS, VALUE_MAX};
+use crate::resp::number::{self, saturating_i64};
+use crate::resp::reply::Reply;
 
 /// When a key expires after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -183,34 +180,6 @@ impl Step {
         )
     }
 
-    /// Returns the size of the values and other arguments of variable length.
-    pub fn argument_bytes(&self) -> usize {
-        let compared = |when: &When| match when {
-            When::Equal(value) | When::Different(value) => value.as_slice().len(),
-            When::Always | When::Absent | When::Present => 0,
-        };
-        match self {
-            Self::Set(value, when, ..) => value.as_slice().len() + compared(when),
-            Self::Delete(when) => compared(when),
-            Self::Append(value) | Self::Overwrite(_, value) => value.as_slice().len(),
-            Self::Expire(_, conditions) => conditions.len(),
-            Self::Script(call) => call.arguments.iter().map(|it| it.as_slice().len() + 4).sum(),
-            Self::Get
-            | Self::Exists
-            | Self::Length
-            | Self::Type
-            | Self::Range(..)
-            | Self::TimeLeft(_)
-            | Self::EndTime(_)
-            | Self::TooLong(_)
-            | Self::Take
-            | Self::GetAndExpire(_)
-            | Self::Add(_)
-            | Self::AddFloat(_)
-            | Self::Persist => 0,
-        }
-    }
-
     /// Returns whether this step only removes a value. A removal cannot make the cache stale, no
     /// matter how late it is applied.
     pub const fn is_removal(&self) -> bool {
@@ -244,10 +213,11 @@ impl Slot {
             Step::TooLong(bytes) => return Err(Reply::value_too_long(*bytes)),
             Step::Exists => Reply::count(previous.is_some()),
             Step::Length => Reply::count(self.bytes().len()),
-            Step::Type => Reply::Status(if previous.is_some() { "string" } else { "none" }),
-            Step::Range(from, to) => Reply::Part(
-                previous.unwrap_or_default(),
-                resolve_byte_range(self.bytes().len(), *from, *to),
+            Step::Type => Reply::status(if previous.is_some() { "string" } else { "none" }),
+            Step::Range(from, to) => Reply::bulk(
+                self.bytes()
+                    .get(resolve_byte_range(self.bytes().len(), *from, *to))
+                    .unwrap_or_default(),
             ),
             Step::TimeLeft(unit) => self.ttl_reply(*unit, self.ttl_ms.map(saturating_i64)),
             Step::EndTime(unit) => {

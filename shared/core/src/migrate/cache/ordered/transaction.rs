@@ -1,19 +1,19 @@
-//! Executes the steps of Redis commands on several keys as one atomic change.
+//! Replays the steps of Redis commands on several keys as one atomic change.
 
 use std::collections::BTreeMap;
 
-use super::BackingMachine;
 use super::batches::{Context, Interrupted, KeyEdit, lacks_room};
+use super::late::Age;
+use super::message::{Transaction, WriteResult};
+use super::plan::{self, Evaluation};
+use super::step::Step;
+use super::step_result::StepResult;
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::eviction::Policy;
+use crate::cache::machine::BackingMachine;
 use crate::cache::marks::Mark;
 use crate::cache::op::{Key, Outcome};
 use crate::cache::records::{Record, Traits};
-use crate::cache::stream::late::Age;
-use crate::cache::stream::{Transaction, WriteResult};
-use crate::resp::plan::{self, Evaluation, Held};
-use crate::resp::step::Step;
-use crate::resp::step_result::StepResult;
 
 /// The steps of a transaction on one key.
 struct KeySteps<'a> {
@@ -79,23 +79,6 @@ impl BackingMachine {
             Some(refusal) => WriteResult::Changed(refusal, 0),
             None => WriteResult::Steps(results),
         })
-    }
-
-    /// Returns a key as the steps of Redis commands see it.
-    pub(super) fn held(&self, now: u64, key: &Key) -> Held {
-        let Some(record) = self.visible_record(now, key) else {
-            return Held { version: self.version, ..Held::default() };
-        };
-        self.held_item_for_record(now, record)
-    }
-
-    pub(super) fn held_item_for_record(&self, now: u64, record: &Record) -> Held {
-        Held {
-            value: Some(record.value.clone()),
-            version: record.version,
-            ttl_ms: self.records.ttl_ms(now, record),
-            moment: record.until.filter(|_| record.is_moment).and_then(|at| at.try_into().ok()),
-        }
     }
 
     fn wall_ms(&self) -> i64 {

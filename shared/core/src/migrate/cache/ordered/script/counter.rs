@@ -5,31 +5,31 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Run, Word};
-use crate::resp::key_commands::parse_step;
+use crate::migrate::cache::ordered::parse::parse_step;
 use crate::resp::number::{parse_strict_integer, saturating_i64};
 use crate::resp::reply::Reply;
 
 /// A script that increments its key and sets a TTL on it, called the *window*.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Counter {
-    pub(super) by: Operand,
+    pub(crate) by: Operand,
     /// The command that starts the window.
-    pub(super) expire: Word,
-    pub(super) window: Operand,
-    pub(super) start: Start,
-    pub(super) answer: Answer,
+    pub(crate) expire: Word,
+    pub(crate) window: Operand,
+    pub(crate) start: Start,
+    pub(crate) answer: Answer,
 }
 
 /// A numeric operand of a script: a literal, or an index into `ARGV`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) enum Operand {
+pub(crate) enum Operand {
     Literal(u32),
     Argument(u8),
 }
 
 /// The condition under which a counter script starts a new window by setting the TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) enum Start {
+pub(crate) enum Start {
     Always,
     /// The counter is 1 after the increment.
     AtOne,
@@ -47,7 +47,7 @@ pub(super) enum Start {
 
 /// The return value of a counter script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(crate) enum Answer {
     Nil,
     Sum,
     /// The new count, and the remaining TTL in milliseconds.
@@ -55,14 +55,14 @@ pub(super) enum Answer {
 }
 
 impl Counter {
-    pub(super) const LIMITS: Self = Self {
+    pub(crate) const LIMITS: Self = Self {
         by: Operand::Argument(2),
         expire: Word::Expire,
         window: Operand::Argument(1),
         start: Start::AtAmount,
         answer: Answer::Sum,
     };
-    pub(super) const CASHEWS: Self = Self {
+    pub(crate) const CASHEWS: Self = Self {
         by: Operand::Argument(1),
         expire: Word::Pexpire,
         window: Operand::Argument(2),
@@ -71,12 +71,12 @@ impl Counter {
     };
 
     /// Returns the counter script of the rate-limiter-flexible library.
-    pub(super) const fn rate_limiter_flexible(start: Start) -> Self {
+    pub(crate) const fn rate_limiter_flexible(start: Start) -> Self {
         Self { expire: Word::Expire, start, answer: Answer::SumAndTime, ..Self::CASHEWS }
     }
 
     /// Returns the counter script of rate-limit-redis, the Redis store for express-rate-limit.
-    pub(super) const fn express_rate_limit(start: Start) -> Self {
+    pub(crate) const fn express_rate_limit(start: Start) -> Self {
         Self { by: Operand::Literal(1), start, answer: Answer::SumAndTime, ..Self::CASHEWS }
     }
 }
@@ -135,39 +135,4 @@ impl Run<'_> {
     fn is_ttl_reset_requested(&self) -> bool {
         self.argument_equals(1, b"1")
     }
-}
-
-/// Recognises the rate limiter script from the Redis manual, which programs copy with their own
-/// variable name and window.
-pub(super) fn parse_redis_manual_counter(words: &str) -> Option<Counter> {
-    let (names, rest) = words.strip_prefix("local ")?.split_once("=redis.call('incr',KEYS[1])")?;
-    let (name, assigned) = names.split_once(' ').unwrap_or((names, names));
-    let hides_a_global = ["redis", "tonumber", "KEYS", "ARGV"].contains(&name);
-    if name != assigned || hides_a_global || !super::words::is_identifier(name) {
-        return None;
-    }
-    let (condition, rest) = rest.split_once("redis.call('")?;
-    let is_at_one = [format!("if {name}==1 then "), format!("if tonumber({name})==1 then ")]
-        .iter()
-        .any(|known| known == condition);
-    let (command, rest) = rest.split_once("',KEYS[1],")?;
-    let expire =
-        [Word::Expire, Word::Pexpire].into_iter().find(|known| known.as_str() == command)?;
-    let (window, rest) = rest.rsplit_once(')')?;
-    let (start, rest) = match (condition, rest) {
-        ("", _) => (Start::Always, rest),
-        (_, "end") if is_at_one => (Start::AtOne, ""),
-        _ if is_at_one => (Start::AtOne, rest.strip_prefix("end ")?),
-        _ => return None,
-    };
-    let answer = match rest.strip_prefix("return ") {
-        Some(returned) if returned == name => Answer::Sum,
-        None if rest.is_empty() => Answer::Nil,
-        _ => return None,
-    };
-    let window = match window {
-        "ARGV[1]" | "tonumber(ARGV[1])" => Operand::Argument(1),
-        number => Operand::Literal(parse_strict_integer(number.as_bytes())?.try_into().ok()?),
-    };
-    Some(Counter { by: Operand::Literal(1), expire, window, start, answer })
 }

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::reply::Reply;
 use crate::cache::op::Bytes;
+use crate::resp::reply::Reply;
 
 /// The bytes that each result adds to the estimated size of a reply, excluding its value.
 const OVERHEAD: usize = 16;
@@ -59,16 +59,14 @@ impl StepResult {
 }
 
 impl From<Reply> for StepResult {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no step has another kind of reply")]
     fn from(reply: Reply) -> Self {
         match reply {
-            Reply::Status("OK") => Self::Ok,
+            Reply::Ok => Self::Ok,
             Reply::Status(kind) => Self::Type(kind == "string"),
             Reply::Error(message) => Self::Error(message),
             Reply::Integer(number) => Self::Integer(number),
             Reply::Bulk(value) => Self::Value(Some(value)),
-            Reply::Part(all, part) => {
-                Self::Value(Some(all.as_slice().get(part).unwrap_or_default().into()))
-            }
             Reply::Array(pair) => match &pair[..] {
                 [Reply::Integer(count), Reply::Integer(ms)] => Self::CountAndTime(*count, *ms),
                 [Reply::Bulk(value), Reply::Integer(ms)] => {
@@ -78,31 +76,7 @@ impl From<Reply> for StepResult {
                 _ => Self::Error(String::new()),
             },
             Reply::Nil => Self::Value(None),
-            // No step produces these kinds of reply.
-            Reply::Text(_) | Reply::NilArray | Reply::Map(_) | Reply::Set(_) | Reply::Push(_) => {
-                Self::Error(String::new())
-            }
-        }
-    }
-}
-
-impl From<StepResult> for Reply {
-    fn from(result: StepResult) -> Self {
-        match result {
-            StepResult::Ok => Self::OK,
-            StepResult::Value(value) => Self::value(value),
-            StepResult::Integer(number) => Self::Integer(number),
-            StepResult::Type(exists) => Self::Status(if exists { "string" } else { "none" }),
-            StepResult::ValueAndTime(value, ms) => {
-                Self::Array(vec![Self::value(value), Self::Integer(ms)])
-            }
-            StepResult::CountAndTime(count, ms) => {
-                Self::Array(vec![Self::Integer(count), Self::Integer(ms)])
-            }
-            StepResult::Error(message) if message.is_empty() => {
-                Self::error("the command is not valid for the value of this key")
-            }
-            StepResult::Error(message) => Self::Error(message),
+            _ => Self::Error(String::new()),
         }
     }
 }

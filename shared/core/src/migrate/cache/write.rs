@@ -1,19 +1,22 @@
-//! The commands that use or free space in the store: writes, loads and evictions.
+//! Replays the writes, loads and evictions of formats 1 to 6.
 
-use super::BackingMachine;
 use crate::cache::command::{CommandResult, WriteId};
 use crate::cache::edit::{Edit, EditKind};
-use crate::cache::eviction::{
-    PINNED_PERCENT, PINNED_PERCENT_MAX, Policy, SESSION_NAME, SESSION_TTL_MIN_MS, SHORT_TTL_MAX_MS,
-};
+use crate::cache::eviction::Policy;
 use crate::cache::item::{Expiry, Item};
+use crate::cache::machine::BackingMachine;
 use crate::cache::marks::{Load, Mark};
 use crate::cache::op::{Condition, Key, Outcome, Value};
+use crate::cache::pins::{
+    PINNED_PERCENT, PINNED_PERCENT_MAX, SESSION_NAME, SESSION_TTL_MIN_MS, SHORT_TTL_MAX_MS,
+};
 use crate::cache::records::{LastWrite, Record, Traits};
+use crate::cache::removal::{REMOVALS_MAX, Removal, Scope};
 use crate::migrate::Replay;
 use crate::node::RaftId;
+use crate::protocol::name::Name;
 
-/// Where and when an [ordered write](crate::cache::stream) was accepted.
+/// Where and when an [ordered write](super::ordered) was accepted.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Acceptance {
     /// The node that accepted the write.
@@ -238,7 +241,7 @@ impl BackingMachine {
         }
     }
 
-    pub(super) fn claim_load(&mut self, key: &Key, id: WriteId, lease_ms: u64) -> CommandResult {
+    pub(crate) fn replay_claim(&mut self, key: &Key, id: WriteId, lease_ms: u64) -> CommandResult {
         let now = self.now_ms;
         if !self.is_open() && !self.directory.is_serving() {
             return CommandResult::Fenced;
@@ -259,13 +262,31 @@ impl BackingMachine {
         CommandResult::Claimed(ticket)
     }
 
-    pub(super) fn renew_load(&mut self, key: &Key, ticket: u64, lease_ms: u64) -> bool {
+    pub(crate) fn replay_renewal(&mut self, key: &Key, ticket: u64, lease_ms: u64) -> bool {
         let mut mark = self.marks.get(self.now_ms, key);
         let Some(load) = mark.load.filter(|load| load.ticket == ticket) else { return false };
         let until = self.now_ms.saturating_add(lease_ms);
         mark.load = (lease_ms > 0).then_some(Load { until, ..load });
         self.marks.put(key, mark);
         true
+    }
+
+    pub(crate) fn replay_clear_fence(&mut self, key: &Key) -> CommandResult {
+        let mark = self.marks.get(self.now_ms, key);
+        self.marks.put(key, Mark { fence: None, ..mark });
+        CommandResult::Is(mark.fence.is_some())
+    }
+
+    pub(crate) fn replay_removal(&mut self, id: u64, by: &Name, scope: &Scope) -> CommandResult {
+        if let Some(known) = self.removals.iter().find(|removal| removal.id == id) {
+            return CommandResult::Claimed(known.up_to);
+        }
+        if self.removals.len() >= REMOVALS_MAX {
+            return CommandResult::Is(false);
+        }
+        let up_to = self.version;
+        self.begin_removal(Removal { id, by: by.clone(), scope: scope.clone(), up_to });
+        CommandResult::Claimed(up_to)
     }
 
     /// Evicts the given keys. Their last writes are not remembered, because thousands of keys may
@@ -284,14 +305,5 @@ impl BackingMachine {
     pub(super) fn evict_key(&mut self, key: &Key) {
         self.remove_key(key);
         self.evicted = self.evicted.saturating_add(1);
-    }
-
-    /// Removes a key without remembering its last write. Its fence is kept for as long as after a
-    /// delete.
-    pub(super) fn remove_key(&mut self, key: &Key) {
-        self.records.remove(key);
-        let mut mark = self.marks.get(self.now_ms, key);
-        mark.set_fence_expiry_after_key(Some(self.now_ms));
-        self.marks.put(key, mark);
     }
 }

@@ -1,25 +1,21 @@
-//! Executes the numbered batches of [ordered writes](crate::cache::stream).
+//! Replays numbered batches of writes.
 
 use serde::{Deserialize, Serialize};
 
-use super::BackingMachine;
-use super::hidden::Sweeps;
-use super::write::Acceptance;
-use crate::cache::abandoned;
+use super::late::{self, Age, Position};
+use super::message::{BatchResult, Late, REPLY_BYTES, Request, Write, WriteBatch, WriteResult};
 use crate::cache::command::{CommandResult, WriteId};
 use crate::cache::edit::{Edit, EditKind};
 use crate::cache::eviction::Policy;
 use crate::cache::item::Expiry;
+use crate::cache::machine::BackingMachine;
 use crate::cache::op::{Key, Op, Outcome};
-use crate::cache::readers::LeaseLengths;
-use crate::cache::stream::late::{self, Age, Position};
-use crate::cache::stream::{
-    BatchResult, Late, REPLY_BYTES, Request, Write, WriteBatch, WriteResult,
-};
-use crate::collections::vec_map::VecMap;
+use crate::cache::removal::Scope;
 use crate::limits::tunable_limit::TunableLimit;
 use crate::migrate::cache::merged_write_ends_with;
+use crate::migrate::cache::write::Acceptance;
 use crate::node::RaftId;
+use crate::protocol::name::Name;
 
 /// How long the result of a node's last batch is kept. It is longer than a node resends a batch.
 const RESULT_KEPT_MS: u64 = 6 * late::AGE_MAX_MS;
@@ -28,24 +24,9 @@ static BATCH_VALUE_BYTES: TunableLimit = TunableLimit::new("cache: values of a b
 /// A batch ends once it has evicted or swept this many keys.
 static BATCH_REMOVALS: TunableLimit = TunableLimit::new("cache: removals of a batch", 1, 4_096);
 
-/// The state of the batches, removals and leases.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(in crate::cache) struct Streams {
-    /// Whether the store accepts batches.
-    pub(in crate::cache) is_open: bool,
-    senders: VecMap<RaftId, LastBatch>,
-    /// The term of the last batch.
-    term: u64,
-    /// The version before the first batch of that term.
-    term_start: u64,
-    pub(super) sweeps: Sweeps,
-    /// Set from the first time that the store was open.
-    pub(super) leases: Option<LeaseLengths>,
-}
-
 /// The last batch of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct LastBatch {
+pub(crate) struct LastBatch {
     /// The incarnation of the node, and the number of the batch.
     id: (u64, u64),
     result: BatchResult,
@@ -53,16 +34,6 @@ struct LastBatch {
     executed_ms: u64,
     /// The latest acceptance time of any of the node's requests in this term.
     accepted_ms: u64,
-}
-
-impl Streams {
-    /// Returns the state to continue with after a restore, which has raised the versions to
-    /// `versions`.
-    pub(in crate::cache) fn after_restore(&self, versions: u64) -> Self {
-        // Before the first batch nothing is set, because older formats do not store this state.
-        let term_start = if self.senders.is_empty() { 0 } else { versions };
-        Self { term_start, sweeps: Sweeps::default(), ..self.clone() }
-    }
 }
 
 /// The remaining work budget of a batch.
@@ -101,10 +72,10 @@ pub(super) struct KeyEdit<'a> {
 }
 
 impl BackingMachine {
-    pub(super) fn execute_batch(&mut self, term: u64, batch: &WriteBatch) -> BatchResult {
+    pub(crate) fn replay_batch(&mut self, term: u64, batch: &WriteBatch) -> BatchResult {
         let node = batch.sender.node;
         let id = (batch.sender.incarnation, batch.number);
-        match self.streams.senders.get(&node) {
+        match self.streams.old_senders.get(&node) {
             Some(last) if last.id == id => return last.result.clone(),
             Some(last) if last.id > id => return BatchResult::Outdated,
             Some(_) | None => {}
@@ -115,7 +86,7 @@ impl BackingMachine {
         if is_new_term {
             streams.term_start = self.version;
         }
-        for last in streams.senders.values_mut() {
+        for last in streams.old_senders.values_mut() {
             if is_new_term {
                 last.accepted_ms = 0;
             }
@@ -123,7 +94,7 @@ impl BackingMachine {
                 last.result = BatchResult::Outdated;
             }
         }
-        let mut accepted_ms = streams.senders.get(&node).map_or(0, |last| last.accepted_ms);
+        let mut accepted_ms = streams.old_senders.get(&node).map_or(0, |last| last.accepted_ms);
         let result = if streams.is_open {
             self.execute_requests(batch, &mut accepted_ms)
         } else {
@@ -131,7 +102,7 @@ impl BackingMachine {
         };
         let kept = result.without_messages();
         self.streams
-            .senders
+            .old_senders
             .insert(node, LastBatch { id, result: kept, executed_ms: now, accepted_ms });
         result
     }
@@ -256,7 +227,7 @@ impl BackingMachine {
         if age == Some(Age::Newer) || !late::outdates_value(&edit) {
             return Ok(Outcome::Unmet(None));
         }
-        let Op { request: id, action } = abandoned::outdated_value_removal(op, u64::MAX);
+        let Op { request: id, action } = late::outdated_value_removal(op, u64::MAX);
         let removal = KeyEdit { key, edit: &action.edit(), id, overwrites: false };
         self.apply_edit(&removal, &|_| false, context)
     }
@@ -317,7 +288,7 @@ impl BackingMachine {
                 return Err(Interrupted);
             }
             // The write cannot wait for the nodes to evict, because later writes would overtake it.
-            let is_freed = self.sweep_hidden_keys(context.budget)
+            let is_freed = self.sweep_hidden_keys(&mut context.budget.removals)
                 || self.evict_one_for_refused_write(refusal, &|other| {
                     other == key || is_spared(other)
                 });
@@ -326,6 +297,38 @@ impl BackingMachine {
             }
             context.budget.removals = context.budget.removals.saturating_sub(1);
         }
+    }
+
+    /// Starts a removal, unless it is known. Returns the number of its keys if it is finished.
+    fn hide_keys(
+        &mut self,
+        id: u64,
+        by: &Name,
+        scope: &Scope,
+        is_counted: bool,
+        budget: &mut Budget,
+    ) -> Result<Option<u64>, Interrupted> {
+        if !self.knows_removal(id) {
+            if budget.removals == 0 {
+                return Err(Interrupted);
+            }
+            if let Some(earlier) = self.replaceable_removal(scope).filter(|_| !is_counted) {
+                self.end_removal(earlier);
+            }
+            if self.replay_removal(id, by, scope) == CommandResult::Is(false) {
+                return Err(Interrupted);
+            }
+            self.begin_sweep(id, is_counted);
+            self.sweep_some(id, &mut budget.removals);
+        }
+        let (deleted, is_finished) = self.removal_progress(id);
+        Ok(is_finished.then_some(deleted))
+    }
+
+    /// Deletes some hidden values for a write that needs room. Returns false if there are none.
+    fn sweep_hidden_keys(&mut self, budget: &mut usize) -> bool {
+        let first = self.hiding_removals().first().map(|removal| removal.id);
+        first.inspect(|id| self.sweep_some(*id, budget)).is_some()
     }
 
     /// Evicts one key if that helps a write that was refused. Returns whether it did.

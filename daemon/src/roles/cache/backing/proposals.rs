@@ -1,0 +1,127 @@
+//! Runs the [executor](dsync_core::cache::executor) for the proposer, and logs what it decides.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use dsync_core::cache::command::{CommandResult, Task};
+use dsync_core::cache::executor::{self, Input, Pace, Proposal, Source, TooSlow};
+use dsync_core::cache::machine::BackingMachine;
+use dsync_core::collections::priority_queue::{OrderKey, Priority};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::state::{BackingState, noop};
+use crate::raft::{Engine, ProposeError};
+use crate::roles::leader::LeaderClient;
+use crate::roles::proposer::Batched;
+use crate::telemetry::Metrics;
+
+/// What the executor needs from the node while it is the leader.
+#[derive(Debug)]
+pub struct Leader {
+    client: LeaderClient<BackingState>,
+    /// The value of `CACHE_MEMORY_BYTES`. 0 means no limit.
+    budget: u64,
+    /// The last term whose first entry this node has applied.
+    opened_term: AtomicU64,
+    /// The number of keys that look like locks, but that there was no room to pin.
+    pub(crate) unpinned: AtomicU64,
+}
+
+impl Leader {
+    pub(super) fn new(client: LeaderClient<BackingState>, budget: u64) -> Self {
+        Self { client, budget, opened_term: AtomicU64::new(0), unpinned: AtomicU64::new(0) }
+    }
+
+    /// Returns the configured limit on the size of all keys, capped by the memory that a majority
+    /// of the nodes has. The cap is therefore the same whichever node is the leader.
+    pub(super) fn key_limit(&self) -> u64 {
+        self.client.engine().memory().cache_key_limit(self.budget)
+    }
+
+    async fn execute(&self, term: u64, tasks: Vec<Task>) -> Result<Proposal, ProposeError> {
+        let engine = self.client.engine();
+        let (_, now_ms) = engine.leader_time().ok_or(ProposeError::NotAppended)?;
+        let input = Input {
+            term,
+            now_ms,
+            wall_ms: self.client.forwarder().wall_ms(),
+            limit: self.key_limit(),
+            is_full: engine.check_room().is_err(),
+            seed: rand::random(),
+        };
+        let quick = engine.read_state_unless_loading(|state| {
+            executor::execute(Source::Held(&state.machine), input, &tasks, Pace::Quick)
+        });
+        if let Ok(proposal) = quick.map_err(|_| ProposeError::NotAppended)? {
+            return Ok(proposal);
+        }
+        let shared = engine.clone();
+        let slow = engine.run_blocking(move || {
+            let lock = |look: &mut dyn FnMut(&BackingMachine)| shared.peek(|it| look(&it.machine));
+            executor::execute(Source::Locked(&lock), input, &tasks, Pace::Slow)
+        });
+        slow.await?.map_err(|TooSlow| ProposeError::NotAppended)
+    }
+}
+
+impl Batched for BackingState {
+    const OPENS_TERMS: bool = true;
+    const IS_SERIAL: bool = true;
+    const ENTRY_BYTES: usize = 768 * 1024;
+
+    /// `None` asks for an entry that only advances the time.
+    type Item = Option<Task>;
+    /// `None` if the state has changed since the task was executed, so that it had no effect.
+    type Outcome = Option<CommandResult>;
+    type Settings = Arc<Leader>;
+
+    fn size(task: &Option<Task>) -> usize {
+        task.as_ref().map_or(0, Task::size)
+    }
+
+    fn queue_position(task: &Option<Task>) -> (Priority, OrderKey) {
+        task.as_ref().map_or((Priority::Work, OrderKey::NONE), Task::priority_and_order_key)
+    }
+
+    fn is_new_work(_: &Option<Task>) -> bool {
+        false
+    }
+
+    async fn propose(
+        engine: &Engine<Self>,
+        items: Vec<Option<Task>>,
+        leader: &Arc<Leader>,
+        _: Option<Instant>,
+        _: &Metrics,
+    ) -> Result<Vec<Option<CommandResult>>, ProposeError> {
+        let has_task: Vec<bool> = items.iter().map(Option::is_some).collect();
+        let tasks: Vec<Task> = items.into_iter().flatten().collect();
+        let (term, _) = engine.leader_time().ok_or(ProposeError::NotAppended)?;
+        // The first entry of a term brings the state up to date, and raises the version counter.
+        if tasks.is_empty() || leader.opened_term.load(Relaxed) != term {
+            let opened = engine.propose(&noop(leader.key_limit())).await;
+            opened.map_err(|_| ProposeError::NotAppended)?;
+            leader.opened_term.store(term, Relaxed);
+        }
+        if tasks.is_empty() {
+            return Ok(vec![None; has_task.len()]);
+        }
+        let Proposal { entries, answers, unpinned } = leader.execute(term, tasks).await?;
+        let mut results = Vec::new();
+        for entry in entries {
+            results = engine.propose(&entry).await?;
+            if results.first() == Some(&CommandResult::Applied(None)) {
+                break;
+            }
+        }
+        leader.unpinned.fetch_add(unpinned, Relaxed);
+        let mut results = answers.complete(results).into_iter();
+        Ok(has_task.into_iter().map(|has_task| has_task.then(|| results.next())??).collect())
+    }
+
+    fn deadlines(&self) -> watch::Receiver<Option<u64>> {
+        self.deadline.subscribe()
+    }
+}

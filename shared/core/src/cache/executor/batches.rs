@@ -1,0 +1,136 @@
+//! Executes the numbered batches of [ordered writes](crate::cache::stream).
+
+use super::{Executor, TooSlow};
+use crate::cache::effect::Effect;
+use crate::cache::keyspace::{Acceptance, QUICK_WORK, Stop};
+use crate::cache::machine::LastBatch;
+use crate::cache::stream::late::{self, Position};
+use crate::cache::stream::{BatchResult, Late, Request, Results, Write, WriteBatch, WriteResult};
+use crate::limits::tunable_limit::TunableLimit;
+use crate::node::RaftId;
+
+/// A batch ends once its effects and results have this size. Its node sends the rest again.
+static BATCH_BYTES: TunableLimit = TunableLimit::new("cache: effects of a batch", 1, 768 * 1024);
+/// A batch also ends after this much work.
+const BATCH_WORK: usize = 4 * QUICK_WORK;
+/// A request ends once its results have this size, because its node holds them all in memory.
+const REQUEST_REPLY_BYTES: usize = 256 * 1024;
+
+/// The state of the keyspace at which a batch ends.
+struct Budget {
+    bytes: usize,
+    work: usize,
+}
+
+impl Executor<'_> {
+    pub(super) fn execute_batch(&mut self, batch: &WriteBatch) -> Result<BatchResult, TooSlow> {
+        let WriteBatch { sender, number, .. } = *batch;
+        let id = (sender.incarnation, number);
+        let applied = || self.source.read(|it| it.writes.senders.get(&sender.node).cloned());
+        let last = self.senders.get(&sender.node).cloned().or_else(applied);
+        let results = match last {
+            Some(LastBatch { id: known, results: Some(results), .. }) if known == id => results,
+            Some(last) if last.id >= id => return Ok(BatchResult::Outdated),
+            Some(_) | None => {
+                let of_term = last.filter(|last| last.executed.0 == self.term);
+                let mut accepted_ms = of_term.map_or(0, |last| last.accepted_ms);
+                let Results(results) =
+                    Results::encode(&self.execute_requests(batch, &mut accepted_ms)?);
+                let executed = (self.term, self.keyspace.setup.now);
+                let kept = Some(results.clone());
+                self.senders
+                    .insert(sender.node, LastBatch { id, results: kept, executed, accepted_ms });
+                let effect =
+                    Effect::Results { sender, number, accepted_ms, results: results.clone() };
+                self.keyspace.log(effect, results.as_slice().len());
+                results
+            }
+        };
+        let (versions, room) = (self.keyspace.totals.version, self.keyspace.room());
+        Ok(BatchResult::Done { results: Results(results), versions, room, index: 0 })
+    }
+
+    fn execute_requests(
+        &mut self,
+        batch: &WriteBatch,
+        accepted_ms: &mut u64,
+    ) -> Result<Vec<Vec<WriteResult>>, TooSlow> {
+        let mut budget = Budget {
+            bytes: self.keyspace.totals.effect_bytes + BATCH_BYTES.get(),
+            work: self.keyspace.work + BATCH_WORK,
+        };
+        // The offset keeps the times positive at a leader that has only just started.
+        let received_ms = batch.received_ms.saturating_add(2 * late::AGE_MAX_MS);
+        let mut results = Vec::with_capacity(batch.requests.len());
+        for request in &batch.requests {
+            // A delay in the network makes a request look younger. It must still not look newer
+            // than the node's later requests.
+            *accepted_ms = received_ms.saturating_sub(request.age_ms).max(*accepted_ms);
+            let mut of_request = Vec::with_capacity(request.writes.len());
+            let accepted = (batch.sender.node, *accepted_ms);
+            let done = self.execute_request(request, accepted, &mut budget, &mut of_request);
+            results.push(of_request);
+            match done {
+                Ok(()) => {}
+                Err(Stop::TooSlow) => return Err(TooSlow),
+                Err(Stop::Interrupted | Stop::Refused(_)) => break,
+            }
+        }
+        Ok(results)
+    }
+
+    fn execute_request(
+        &mut self,
+        request: &Request,
+        (sender, accepted_ms): (RaftId, u64),
+        budget: &mut Budget,
+        results: &mut Vec<WriteResult>,
+    ) -> Result<(), Stop> {
+        let late = request.late.map(|Late { known, is_in_order }| Position {
+            known,
+            in_order_at: is_in_order.then_some(sender),
+            accepted_ms,
+            term_start: self.source.read(|machine| machine.term_start(self.term)),
+            request_start: self.keyspace.totals.version,
+        });
+        let at_ms = if late.is_some() { 0 } else { accepted_ms };
+        self.keyspace.acceptance = Acceptance { sender, at_ms };
+        let mut reply_bytes = request.reply_bytes;
+        for write in &request.writes {
+            if reply_bytes > REQUEST_REPLY_BYTES && late.is_none() {
+                results.push(WriteResult::Deferred);
+                break;
+            }
+            if self.keyspace.totals.effect_bytes >= budget.bytes
+                || self.keyspace.work >= budget.work
+            {
+                return Err(Stop::Interrupted);
+            }
+            let result = match self.execute_write(write, late) {
+                Ok(_) | Err(Stop::Refused(_)) if late.is_some() => WriteResult::Late,
+                Err(Stop::Refused(refusal)) => WriteResult::Refused(refusal),
+                result => result?,
+            };
+            let size = result.size();
+            reply_bytes += if result.ends_request() { REQUEST_REPLY_BYTES + 1 } else { size };
+            budget.bytes = budget.bytes.saturating_sub(size);
+            results.push(result);
+        }
+        Ok(())
+    }
+
+    fn execute_write(
+        &mut self,
+        write: &Write,
+        late: Option<Position>,
+    ) -> Result<WriteResult, Stop> {
+        match write {
+            Write::Change(key, op, seen) => self.execute_change(key, op, *seen, late),
+            Write::Transaction(transaction) => self.keyspace.execute_transaction(transaction, late),
+            Write::Remove { id, by, scope, is_counted } => self.keyspace.atomically(|keyspace| {
+                keyspace.hide(*id, by.clone(), scope.clone(), *is_counted);
+                WriteResult::Hidden
+            }),
+        }
+    }
+}

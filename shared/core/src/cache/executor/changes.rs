@@ -1,0 +1,187 @@
+//! Executes the changes of dsync's own protocol, which have request ids, versions, tags and fences.
+
+use super::Executor;
+use crate::cache::command::WriteId;
+use crate::cache::edit::{Edit, EditKind};
+use crate::cache::effect::{Cause, Content, Effect};
+use crate::cache::item::{Changed, Expiry, Item};
+use crate::cache::keyspace::{Change, Keyspace, Stop};
+use crate::cache::op::{Condition, Key, Op, Outcome};
+use crate::cache::pins::{Method, PINNED_PERCENT};
+use crate::cache::stream::late::{self, Age, Position};
+use crate::cache::stream::{Refusal, Seen, WriteResult};
+
+/// The memory that the ids of recent requests may take in any case. Beyond that, they may take half
+/// as much as the keys.
+const REQUEST_ID_BYTES_MIN: u64 = 32 << 20;
+
+impl Executor<'_> {
+    pub(super) fn execute_change(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        seen: Seen,
+        late: Option<Position>,
+    ) -> Result<WriteResult, Stop> {
+        if let Some((outcome, version)) = self.earlier_outcome(key, op.request) {
+            return Ok(WriteResult::Changed(outcome, version));
+        }
+        let edit = op.action.edit();
+        let (forgotten, id_bytes) =
+            self.source.read(|it| (it.writes.remembered.forgotten, it.request_id_bytes()));
+        let is_unchanged = self.keyspace.record(key).is_some_and(|it| it.version <= seen.version);
+        if forgotten > seen.index && !is_unchanged {
+            self.evict_for_expired_change(key, &edit, late)?;
+            return Err(Stop::Refused(Refusal::Expired));
+        }
+        let limit = self.keyspace.setup.limit;
+        if limit > 0 && id_bytes > REQUEST_ID_BYTES_MIN.max(limit / 2) && late.is_none() {
+            return Err(Stop::Refused(Refusal::TooManyRequests));
+        }
+        match late.filter(|_| !late::is_guarded(&edit)) {
+            None => self.execute_edit(key, &edit, op.request),
+            Some(position) => self.execute_late_edit(key, edit, op.request, position),
+        }
+    }
+
+    /// Returns the outcome of an earlier copy of a change, and the version that it gave the key.
+    fn earlier_outcome(&mut self, key: &Key, id: WriteId) -> Option<(Outcome, u64)> {
+        let applied = || self.source.read(|machine| machine.writes.remembered.get(id));
+        if let Some(known) = self.remembered.get(&id).copied().or_else(applied) {
+            return Some(known);
+        }
+        // A key also remembers its last change, for callers who repeat a request much later.
+        let (now, counter) = (self.keyspace.setup.now, self.keyspace.totals.version);
+        let last = self.keyspace.record(key).map(|record| (record.last, record.version));
+        let deleted = || Some((self.source.read(|it| it.records.last_delete(now, key))?, counter));
+        let ((known, outcome), version) = last.or_else(deleted)?;
+        Some((outcome.filter(|_| known == id)?, version))
+    }
+
+    /// A late change that may have run before must not run again, but its caller may also have
+    /// given up. Evicting the value is correct in both cases.
+    fn evict_for_expired_change(
+        &mut self,
+        key: &Key,
+        edit: &Edit,
+        late: Option<Position>,
+    ) -> Result<(), Stop> {
+        let Some(position) = late.filter(|_| late::outdates_value(edit)) else { return Ok(()) };
+        self.keyspace.atomically(|keyspace| {
+            let entry = keyspace.entry(key);
+            if entry
+                .is_none_or(|it| !it.traits.is_lock && position.age_of(&it.record) != Age::Newer)
+            {
+                keyspace.evict_outdated(key);
+            }
+        })
+    }
+
+    fn execute_late_edit(
+        &mut self,
+        key: &Key,
+        edit: Edit,
+        id: WriteId,
+        position: Position,
+    ) -> Result<WriteResult, Stop> {
+        let record = self.keyspace.record(key);
+        let age = record.map(|record| position.age_of(record));
+        let adds_ttl = edit.kind == EditKind::Touch
+            && edit.expiry != Expiry::Never
+            && record.is_some_and(|record| record.until.is_none());
+        if age == Some(Age::Older) || (age == Some(Age::Unclear) && adds_ttl) {
+            match self.execute_edit(key, &edit, id) {
+                Err(Stop::Refused(_)) => {}
+                done => return done,
+            }
+        }
+        if age == Some(Age::Newer) || !late::outdates_value(&edit) {
+            return Ok(WriteResult::Late);
+        }
+        self.execute_edit(key, &late::outdated_value_removal(edit), id)
+    }
+
+    fn execute_edit(&mut self, key: &Key, edit: &Edit, id: WriteId) -> Result<WriteResult, Stop> {
+        // An eviction in place of a write is not remembered, so that the caller can repeat the write.
+        let is_eviction = matches!(edit.kind, EditKind::Remove { if_evictable: true, .. });
+        let id = if is_eviction { 0 } else { id };
+        let outcome = match self.keyspace.atomically(|keyspace| keyspace.apply_edit(key, edit, id))
+        {
+            Err(refused @ Stop::Refused(_))
+                if !matches!(edit.kind, EditKind::Fill { .. } | EditKind::Touch) =>
+            {
+                // The source of the value has changed, even though the write was not stored.
+                self.keyspace.cancel_load(key);
+                return Err(refused);
+            }
+            outcome => outcome?,
+        };
+        let version = self.keyspace.held(key).version;
+        if !is_eviction {
+            self.remembered.insert(id, (outcome, version));
+            self.keyspace.log(Effect::Remember { id, outcome, version }, 0);
+        }
+        Ok(WriteResult::Changed(outcome, version))
+    }
+}
+
+impl Keyspace<'_> {
+    /// Applies an edit, if the key's fence and load allow it.
+    pub(crate) fn apply_edit(&mut self, key: &Key, edit: &Edit, id: WriteId) -> Outcome {
+        let held = self.held(key);
+        let item = Item { version: held.version, value: held.value };
+        if self.is_protected_from(key, edit) {
+            return Outcome::Unmet(Some(item.version));
+        }
+        let mut mark = self.mark(key);
+        let is_new_fence = edit.fence.is_some() && mark.fence.is_none();
+        let passed = mark.pass(edit, |ticket, value| self.is_invalidated(ticket, key, value));
+        let (changed, outcome) =
+            passed.map_or_else(|why| (Changed::Not, why), |()| edit.apply(&item));
+        if is_new_fence && changed != Changed::Gone && self.expiring_pins_reach(PINNED_PERCENT) {
+            self.stop(Stop::Refused(Refusal::PinsFull));
+        }
+        if edit.fence.is_some() {
+            let left = if item.value.is_some() { held.ttl_ms } else { Some(0) };
+            mark.set_fence_expiry_after_key(left.map(|ms| self.setup.now.saturating_add(ms)));
+        }
+        self.update_mark(key, |known| *known = mark);
+        let last = (id, Some(outcome));
+        match changed {
+            Changed::Not
+                if passed.is_ok() && item.value.is_none() && edit.kind != EditKind::Touch =>
+            {
+                self.remove(key, Cause::Expired);
+            }
+            Changed::Not => {}
+            Changed::Gone => drop(self.delete_for(key, Some(last).filter(|_| id != 0))),
+            Changed::To(value) => {
+                let method = method_of(edit);
+                let content =
+                    if method == Method::Touch { Content::Same } else { Content::Value(value) };
+                self.write(key, Change { content, method, expiry: edit.expiry, last });
+            }
+        }
+        outcome
+    }
+
+    /// Returns whether `edit` is a `Remove` that must keep the current value, because the value is
+    /// too new or is not evictable.
+    fn is_protected_from(&mut self, key: &Key, edit: &Edit) -> bool {
+        let EditKind::Remove { up_to, if_evictable } = edit.kind else { return false };
+        let is_kept = if_evictable && !self.may_evict_outdated(key);
+        self.record(key).is_some_and(|record| is_kept || record.last_overwrite_version() > up_to)
+    }
+}
+
+const fn method_of(edit: &Edit) -> Method {
+    match (&edit.kind, edit.condition) {
+        (EditKind::Set(_) | EditKind::Store(_), Condition::Always) => Method::Overwrite,
+        (EditKind::Set(_) | EditKind::Store(_), Condition::Present) => Method::Replace,
+        (EditKind::Set(_), Condition::Absent) => Method::Take,
+        (EditKind::Increment(_), _) => Method::Count,
+        (EditKind::Touch, _) => Method::Touch,
+        (EditKind::Fill { stale_ms, .. }, _) => Method::Fill(*stale_ms),
+        _ => Method::Edit,
+    }
+}

@@ -1,0 +1,153 @@
+//! Executes Redis transactions, also those that are refused or [late](crate::cache::stream::late).
+
+use std::collections::BTreeMap;
+
+use crate::cache::effect::{Cause, Effect};
+use crate::cache::eviction::Policy;
+use crate::cache::keyspace::{Keyspace, Stop};
+use crate::cache::op::Key;
+use crate::cache::stream::late::{Age, Position};
+use crate::cache::stream::{Refusal, Transaction, WriteResult};
+use crate::resp::call::Call;
+use crate::resp::table::Intent;
+
+/// What the commands of a transaction mean to do to one key.
+#[derive(Default)]
+struct Intents<'a> {
+    replaces: bool,
+    removes: bool,
+    /// The last command that sets a time to live.
+    expire: Option<&'a Call>,
+}
+
+impl Intents<'_> {
+    /// Returns whether the client expects the previous value to be gone.
+    const fn outdates(&self) -> bool {
+        self.replaces || self.removes
+    }
+}
+
+fn intents_by_key(transaction: &Transaction) -> BTreeMap<Key, Intents<'_>> {
+    let mut all = BTreeMap::<Key, Intents<'_>>::new();
+    for call in transaction.calls.iter().filter(|call| !call.is_read()) {
+        let intent = call.intent();
+        for key in call.keys() {
+            let intents = all.entry(key).or_default();
+            intents.replaces |= intent == Intent::Replace;
+            intents.removes |= intent == Intent::Remove;
+            intents.expire = (intent == Intent::Expire).then_some(call).or(intents.expire);
+        }
+    }
+    all
+}
+
+impl Keyspace<'_> {
+    pub(super) fn execute_transaction(
+        &mut self,
+        transaction: &Transaction,
+        late: Option<Position>,
+    ) -> Result<WriteResult, Stop> {
+        let done = self.atomically(|keyspace| match late {
+            None => keyspace.run(transaction),
+            Some(position) => keyspace.run_late(transaction, position),
+        });
+        if matches!(&done, Err(Stop::Refused(why)) if !matches!(why, Refusal::Denied(_))) {
+            // Frameworks ignore the error, and would then read the old values.
+            self.atomically(|keyspace| {
+                for (key, _) in intents_by_key(transaction).iter().filter(|(_, it)| it.outdates()) {
+                    if keyspace.spend(1).is_ok() && keyspace.age(key, late) != Some(Age::Newer) {
+                        keyspace.evict_outdated(key);
+                    }
+                }
+            })?;
+        }
+        done
+    }
+
+    /// Returns the age of a key's value, or `None` if the key is missing or the request is not late.
+    fn age(&mut self, key: &Key, late: Option<Position>) -> Option<Age> {
+        Some(late?.age_of(self.record(key)?))
+    }
+
+    /// Runs a late transaction to see what it does, undoes it, and repeats what is still safe.
+    fn run_late(&mut self, transaction: &Transaction, position: Position) -> WriteResult {
+        if self.run(transaction) == WriteResult::WatchFailed {
+            return WriteResult::Late;
+        }
+        let (changed, has_other_effects) = self.changed_keys();
+        let after: Vec<_> = changed.iter().map(|key| self.entry(key).cloned()).collect();
+        self.undo();
+        let intents = intents_by_key(transaction);
+        // Skipping a key looks like an eviction, which only an evicting cache may do. A transaction
+        // that only deletes can always be split.
+        let may_skip = self.policy == Policy::Evict || !transaction.may_add_data();
+        let ages: Vec<_> = changed.iter().map(|key| self.age(key, Some(position))).collect();
+        let is_safe = |((key, age), after): ((&Key, &Option<Age>), &Option<_>)| {
+            *age == Some(Age::Older)
+                || (may_skip && intents.get(key).is_some_and(Intents::outdates))
+                || (age.is_none() && after.is_none())
+        };
+        let runs = !has_other_effects && changed.iter().zip(&ages).zip(&after).all(is_safe);
+        for (key, intents) in &intents {
+            let age = self.age(key, Some(position));
+            if age != Some(Age::Newer) && !(runs && age == Some(Age::Older)) {
+                self.skip_late_commands(key, intents, may_skip);
+            }
+        }
+        for ((key, age), after) in changed.iter().zip(ages).zip(after) {
+            match after {
+                _ if !runs || age != Some(Age::Older) => {}
+                Some(entry) => self.write_again(key, entry),
+                None => drop(self.delete(key)),
+            }
+        }
+        // A flush removes all values that exist when it runs, whatever else is skipped.
+        for call in transaction.calls.iter().filter(|call| call.is_flush()) {
+            self.run(&Transaction {
+                rights: transaction.rights.clone(),
+                ..Transaction::new([call.clone()])
+            });
+        }
+        WriteResult::Late
+    }
+
+    /// Returns the keys that the current transaction has changed, and whether it has effects that
+    /// cannot be repeated key by key.
+    fn changed_keys(&self) -> (Vec<Key>, bool) {
+        let mut keys = Vec::new();
+        let mut has_other_effects = false;
+        for effect in self.pending_effects() {
+            match effect {
+                Effect::Write { key, .. } | Effect::Remove { key, cause: Cause::Deleted(_) } => {
+                    keys.push(key.clone());
+                }
+                Effect::Remove { .. } | Effect::Mark { .. } => {}
+                Effect::Hide { .. } | Effect::Remember { .. } | Effect::Results { .. } => {
+                    has_other_effects = true;
+                }
+            }
+        }
+        keys.sort();
+        keys.dedup();
+        (keys, has_other_effects)
+    }
+
+    /// Handles a key on which late commands do not run, and whose value is not newer. Without
+    /// `may_delete`, the value stays unless it can be evicted.
+    fn skip_late_commands(&mut self, key: &Key, intents: &Intents<'_>, may_delete: bool) {
+        if intents.removes && may_delete {
+            self.delete(key);
+        } else if intents.outdates() {
+            self.evict_outdated(key);
+        } else if let Some(expire) = intents.expire.filter(|_| self.held(key).ttl_ms.is_none()) {
+            // The value may come from an earlier command of the same pipeline, and must not stay
+            // without the time to live that was sent with it.
+            self.run(&Transaction {
+                rights: self.rights.clone(),
+                ..Transaction::new([expire.clone()])
+            });
+        } else if !self.exists(key) {
+            self.cancel_load(key);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Keeps transactions within their limits, and the cache within its own.
+
+use super::{Entry, Keyspace, Stop, Totals};
+use crate::cache::effect::Cause;
+use crate::cache::eviction::Policy;
+use crate::cache::op::Key;
+use crate::cache::pins::LASTING_PERCENT;
+use crate::cache::stream::Refusal;
+use crate::limits::tunable_limit::TunableLimit;
+
+/// Maximum size of the effects of a transaction.
+const EFFECT_BYTES_MAX: usize = 16 << 20;
+/// Maximum number of keys and elements that a transaction changes. Replicas answer no reads while
+/// they apply it.
+const CHANGES_MAX: usize = 250_000;
+/// Number of expired keys that a transaction removes before it leaves the rest to the sweep.
+static EXPIRED_MAX: TunableLimit = TunableLimit::new("cache: removals of a write", 1, 4_096);
+
+impl Keyspace<'_> {
+    /// Stops a transaction that has become too large.
+    pub(super) fn check_size(&mut self) {
+        let before = self.checkpoint.totals;
+        if self.totals.effect_bytes - before.effect_bytes > EFFECT_BYTES_MAX {
+            self.abort(format!("it would write more than {EFFECT_BYTES_MAX} bytes"));
+        } else if self.totals.changes - before.changes > CHANGES_MAX {
+            self.abort(format!("it would change more than {CHANGES_MAX} keys and elements"));
+        }
+    }
+
+    /// Makes room for the transaction that has just run, or stops it.
+    pub(super) fn check_limits(&mut self) {
+        self.check_size();
+        let before = self.checkpoint.totals;
+        let lasting = self.totals.sizes.lasting;
+        let is_beyond_share = lasting > before.sizes.lasting
+            && self.share(LASTING_PERCENT).is_some_and(|it| lasting > it);
+        if self.totals.additions > before.additions && !self.setup.has_room {
+            self.stop(Stop::Refused(Refusal::NodesFull));
+        } else if is_beyond_share && self.has_new_lasting_pin() {
+            let stop = self.wait_for_sweep().unwrap_or(Stop::Refused(Refusal::LastingFull));
+            self.stop(stop);
+        } else if self.stop.is_none() && self.setup.limit > 0 {
+            self.make_room(self.used(&before));
+        }
+    }
+
+    /// Returns whether the transaction has given a key a pin without a time to live.
+    fn has_new_lasting_pin(&self) -> bool {
+        let is_lasting = |entry: Option<&Entry>| {
+            entry.is_some_and(|entry| entry.traits.is_lock && entry.record.until.is_none())
+        };
+        self.checkpoint.entries.iter().any(|(key, before)| {
+            !is_lasting(before.as_ref())
+                && is_lasting(self.entries.get(key).and_then(Option::as_ref))
+        })
+    }
+
+    fn evicts(&self) -> bool {
+        self.policy == Policy::Evict && self.setup.limit > 0
+    }
+
+    /// Returns a share of the limit, or `None` if the cache has no shares because it does not evict.
+    fn share(&self, percent: u64) -> Option<u64> {
+        self.evicts().then_some(self.setup.limit / 100 * percent)
+    }
+
+    /// Returns the size of all keys, as counted for the limit.
+    fn used(&self, totals: &Totals) -> u64 {
+        let Totals { sizes, mark_bytes, .. } = totals;
+        if self.policy == Policy::Legacy { sizes.bytes } else { sizes.cost + mark_bytes }
+    }
+
+    pub(in crate::cache) fn used_bytes(&self) -> u64 {
+        self.used(&self.totals)
+    }
+
+    /// Returns how many more bytes fit before keys are evicted, or `None` if none ever are.
+    pub(in crate::cache) fn room(&self) -> Option<u64> {
+        self.evicts().then(|| self.setup.limit.saturating_sub(self.used_bytes()))
+    }
+
+    /// Frees what the transaction has added beyond the limit: by expired keys, then by hidden ones,
+    /// and only then by eviction.
+    fn make_room(&mut self, before: u64) {
+        let (limit, growth) = (self.setup.limit, self.used_bytes().saturating_sub(before));
+        // After the limit was lowered, the nodes evict the excess, and a write frees only its part.
+        let most = if self.evicts() { limit.max(before) } else { limit };
+        while growth > 0 && self.used_bytes() > most && self.spend(1).is_ok() {
+            if self.remove_expired() {
+                continue;
+            }
+            let stop = match self.wait_for_sweep() {
+                Some(stop) => stop,
+                None if !self.evicts() => Stop::Refused(Refusal::Full { used: before, limit }),
+                None if self.evict_next() => continue,
+                // The keys that this entry has written can be evicted by the next one.
+                None if self.checkpoint.totals.changes > 0 => Stop::Interrupted,
+                None => Stop::Refused(Refusal::NoRoom(growth)),
+            };
+            self.stop(stop);
+        }
+    }
+
+    /// Returns `Interrupted` if the machine's sweep is about to free room.
+    fn wait_for_sweep(&self) -> Option<Stop> {
+        let now = self.setup.now;
+        let is_sweeping = self.checkpoint.removals > 0
+            || self.source.read(|machine| machine.marks.has_expired(now));
+        is_sweeping.then_some(Stop::Interrupted)
+    }
+
+    /// Removes the next expired key. Returns false if there is none.
+    fn remove_expired(&mut self) -> bool {
+        let (now, rank) = (self.setup.now, self.totals.next_due);
+        let Some(key) = self.source.read(|it| it.records.due_key(now, rank).cloned()) else {
+            return false;
+        };
+        if rank - self.checkpoint.totals.next_due >= EXPIRED_MAX.get() {
+            self.stop(Stop::Interrupted);
+        }
+        self.totals.next_due += 1;
+        // The lookup removes the key, unless it has been written again.
+        self.entry(&key);
+        true
+    }
+
+    /// Tries the next candidate for eviction. Returns false if there is none.
+    fn evict_next(&mut self) -> bool {
+        let rank = self.totals.next_victim;
+        let victim = self.source.read(|machine| {
+            machine.records.victim(rank).map(|(version, key)| (key.clone(), version))
+        });
+        self.totals.next_victim += 1;
+        victim.map(|(key, version)| self.evict(&key, version)).is_some()
+    }
+
+    /// Evicts a key if it still has this version, and returns whether it did.
+    fn evict(&mut self, key: &Key, version: u64) -> bool {
+        let is_victim =
+            self.entry(key).is_some_and(|it| it.record.version == version && !it.traits.is_lock);
+        if is_victim {
+            self.remove(key, Cause::Evicted);
+        }
+        is_victim
+    }
+
+    /// Frees as much room as the keys that a node has chosen take, and evicts them only as far as
+    /// expired and hidden keys do not suffice. Returns the number of keys that were evicted.
+    pub(in crate::cache) fn evict_chosen(&mut self, keys: &[(Key, u64)]) -> u64 {
+        if !self.evicts() || !self.removals.is_empty() {
+            return 0;
+        }
+        let used = self.used_bytes();
+        let costs = keys.iter().filter_map(|(key, _)| Some(self.record(key)?.cost(key)));
+        let target = used.saturating_sub(costs.sum());
+        while self.used_bytes() > target && self.stop.is_none() && self.remove_expired() {}
+        let mut evicted = 0;
+        for (key, version) in keys {
+            evicted += u64::from(self.used_bytes() > target && self.evict(key, *version));
+        }
+        evicted
+    }
+
+    /// Returns whether locks with a time to live, fences and loads use at least `percent` of an
+    /// evicting cache. Removes expired keys as needed to decide that.
+    pub(in crate::cache) fn expiring_pins_reach(&mut self, percent: u64) -> bool {
+        let Some(share) = self.share(percent) else { return false };
+        while self.stop.is_none() {
+            let Totals { sizes, mark_bytes, .. } = self.totals;
+            if sizes.pinned.saturating_sub(sizes.lasting) + mark_bytes < share {
+                return false;
+            }
+            if !self.remove_expired() {
+                self.wait_for_sweep().into_iter().for_each(|stop| self.stop(stop));
+                break;
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,89 @@
+//! Applies the [effects](crate::cache::effect) of writes. The machine refuses none of them, because
+//! the executor has decided for exactly this state.
+
+use super::{BackingMachine, LastBatch};
+use crate::cache::effect::{Cause, Effect, Effects, Guard, Piece};
+use crate::cache::op::{Bytes, Key};
+use crate::collections::vec_map::VecMap;
+
+impl BackingMachine {
+    /// Returns the guard of effects that the leader of `term` computes for this state.
+    pub(in crate::cache) const fn guard(&self, term: u64) -> Guard {
+        Guard { term, index: self.index, version: self.version }
+    }
+
+    /// Buffers a piece, and applies the effects if it is the last. `guard` describes the state
+    /// before the piece's entry. Returns false if the piece is discarded.
+    pub(super) fn apply_piece(&mut self, guard: Guard, piece: &Piece) -> bool {
+        let buffered = self.writes.pieces.take().filter(|_| piece.number > 0);
+        let (first, mut pieces) = buffered.unwrap_or((guard, Vec::new()));
+        let expected = Guard { index: first.index, ..guard };
+        if piece.guard != expected || piece.guard != first || piece.number != pieces.len() {
+            return false;
+        }
+        pieces.push(piece.bytes.clone());
+        if !piece.is_last {
+            self.writes.pieces = Some((first, pieces));
+            return true;
+        }
+        let effects = match pieces.as_slice() {
+            [only] => postcard::from_bytes(only.as_slice()),
+            all => {
+                postcard::from_bytes(&all.iter().map(Bytes::as_slice).collect::<Vec<_>>().concat())
+            }
+        };
+        effects.map(|effects| self.apply_effects(guard.term, effects)).is_ok()
+    }
+
+    fn apply_effects(&mut self, term: u64, Effects { version, clock, list }: Effects) {
+        (self.streams.term_start, self.streams.term) = (self.term_start(term), term);
+        self.streams.old_senders = VecMap::default();
+        self.records.clock = clock;
+        self.record_version(version);
+        let mut begun = Vec::new();
+        for effect in list {
+            match effect {
+                Effect::Write { key, content, stamp } => {
+                    let before = content.is_relative().then(|| self.records.take(&key)).flatten();
+                    if let Some(mut record) = content.apply(before) {
+                        stamp.apply(&mut record);
+                        self.records.put(key, &record, stamp.traits);
+                    }
+                }
+                Effect::Remove { key, cause } => self.apply_removal(&key, cause),
+                Effect::Mark { key, mark } => self.marks.put(&key, mark),
+                Effect::Hide { removal, is_counted, replaces } => {
+                    if let Some(earlier) = replaces {
+                        self.end_removal(earlier);
+                    }
+                    begun.push(removal.id);
+                    self.begin_sweep(removal.id, is_counted);
+                    self.begin_removal(removal);
+                }
+                Effect::Remember { id, outcome, version } => {
+                    self.writes.remembered.insert(self.now_ms, self.index, id, (outcome, version));
+                }
+                Effect::Results { sender, number, accepted_ms, results } => {
+                    let id = (sender.incarnation, number);
+                    let executed = (term, self.now_ms);
+                    let last = LastBatch { id, results: Some(results), executed, accepted_ms };
+                    self.writes.senders.insert(sender.node, last);
+                }
+            }
+        }
+        for id in begun {
+            self.sweep_some(id, &mut 0);
+        }
+    }
+
+    fn apply_removal(&mut self, key: &Key, cause: Cause) {
+        match cause {
+            Cause::Deleted(None) => {}
+            Cause::Deleted(Some(last)) => self.records.add_tombstone(self.now_ms, key, last),
+            Cause::Expired => self.records.expired = self.records.expired.saturating_add(1),
+            Cause::Evicted => self.evicted = self.evicted.saturating_add(1),
+            Cause::Hidden => drop(self.count_hidden(key)),
+        }
+        self.records.remove(key);
+    }
+}

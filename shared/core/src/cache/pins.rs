@@ -1,0 +1,84 @@
+//! Decides which keys are *pinned*, which means never evicted.
+//!
+//! - A small value that was set on condition that the key is missing may be a lock. It is pinned
+//!   until an unconditional write replaces it.
+//! - A counter is pinned while it has no time to live, because a sequence must not start again.
+//!
+//! Pins without a time to live are *lasting*, and have a share of the cache of their own, beyond
+//! which new ones are refused. Other pins are only a heuristic, so once they use
+//! [`PINNED_PERCENT`] of the limit, new long-lived keys are stored unpinned.
+
+use super::op::Key;
+
+/// Maximum size of a value that may be a lock.
+pub const LOCK_BYTES_MAX: usize = 128;
+/// The substring that identifies Django's session keys. They are not pinned, although Django
+/// creates them in the same way as locks and may never write them again.
+pub(crate) const SESSION_NAME: &str = "django.contrib.sessions.cache";
+/// Minimum TTL of a Django session key. A shorter-lived key may be a lock named after a session.
+pub(crate) const SESSION_TTL_MIN_MS: u64 = 3_600_000;
+/// Once pinned data uses this percentage of the limit, an evicting cache refuses new fences and
+/// stops pinning long-lived keys.
+pub const PINNED_PERCENT: u64 = 50;
+/// Short-lived locks are pinned until pinned data uses this percentage of the limit, and are
+/// refused after that.
+pub const PINNED_PERCENT_MAX: u64 = 75;
+/// Maximum TTL with which a key counts as short-lived for pinning.
+pub(crate) const SHORT_TTL_MAX_MS: u64 = 3_600_000;
+/// Once lasting pins use this percentage of the limit, an evicting cache refuses new ones.
+pub const LASTING_PERCENT: u64 = 50;
+
+/// Why a key is pinned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pin {
+    Lock,
+    Counter,
+}
+
+/// How a write relates to the previous value of its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Method {
+    /// Replaces the value unconditionally.
+    Overwrite,
+    /// Replaces the value whatever it is, in the way in which a lock is renewed.
+    Replace,
+    /// Creates the key on condition that it is missing.
+    Take,
+    /// Adds to a number.
+    Count,
+    /// Stores a value that depends on the previous one.
+    Edit,
+    /// Changes only the time to live.
+    Touch,
+    /// Stores a loaded value, which is kept for this many milliseconds after it expires.
+    Fill(u64),
+}
+
+/// Returns the pin of a key after a write. `small` is its new value, if that may be a lock by its
+/// size.
+pub(super) fn pin_after(
+    method: Method,
+    before: Option<Pin>,
+    key: &Key,
+    small: Option<&[u8]>,
+    ttl_ms: Option<u64>,
+) -> Option<Pin> {
+    let value = small?;
+    let counter = ttl_ms.is_none().then_some(Pin::Counter);
+    match (method, before) {
+        (Method::Count, _) => counter,
+        (Method::Take, _) => {
+            let is_session =
+                ttl_ms >= Some(SESSION_TTL_MIN_MS) && key.as_str().contains(SESSION_NAME);
+            (!is_session).then_some(Pin::Lock)
+        }
+        (Method::Fill(_), _) | (Method::Overwrite, Some(Pin::Lock)) | (_, None) => None,
+        // A sequence that is set to another number remains a sequence.
+        (_, Some(Pin::Counter)) => counter.filter(|_| is_number(value)),
+        (_, Some(Pin::Lock)) => Some(Pin::Lock),
+    }
+}
+
+fn is_number(value: &[u8]) -> bool {
+    std::str::from_utf8(value).is_ok_and(|text| text.parse::<f64>().is_ok())
+}
