@@ -25,7 +25,9 @@ use crate::migrate::Replay;
 use crate::migrate::cache::Directory;
 use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
+use crate::raft::downtime::WallOffset;
 
+mod downtime;
 mod effects;
 mod hidden;
 mod import;
@@ -71,6 +73,8 @@ pub struct BackingMachine {
     pub(crate) evicted: u64,
     pub(crate) limit: u64,
     pub(crate) now_ms: u64,
+    /// The offset by which outages are measured. Since format 7.
+    pub(super) wall_offset: Option<WallOffset>,
     pub(crate) index: u64,
     /// The active format.
     pub(crate) format: Format,

@@ -20,6 +20,7 @@ use crate::migrate::Replay;
 use crate::migrate::cache::Directory;
 use crate::protocol::fault::{Code, Fault};
 use crate::protocol::unique_numbers::Restore;
+use crate::raft::downtime::{WallOffset, time_between};
 use crate::raft::{LogPosition, timestamp_shifter};
 
 /// The latest snapshot version. It adds the progress of an [import](super::import), and what the
@@ -56,6 +57,7 @@ pub struct Snapshot {
 struct Latest {
     import: Progress,
     skipped: u64,
+    wall_offset: Option<WallOffset>,
     writes: Writes,
 }
 
@@ -168,7 +170,12 @@ impl BackingMachine {
         let Records { clock, expired, skipped, .. } = self.records;
         let end = End { removals: self.removals.clone(), clock, expired };
         let streams = self.format.has(Replay::OrderedWrites).then(|| self.streams.clone());
-        let latest = Latest { import: self.import.clone(), skipped, writes: self.writes.clone() };
+        let latest = Latest {
+            import: self.import.clone(),
+            skipped,
+            wall_offset: self.wall_offset,
+            writes: self.writes.clone(),
+        };
         Snapshot { head, tail, end, streams, latest }
     }
 
@@ -211,7 +218,7 @@ impl BackingMachine {
         let mut records =
             Records::rebuild(records, gone, snapshot.tail.as_ref().map(|it| &it.traits));
         let End { removals, clock, expired } = snapshot.end;
-        let Latest { import, skipped, writes } = snapshot.latest;
+        let Latest { import, skipped, wall_offset, writes } = snapshot.latest;
         (records.clock, records.skipped, records.expired) = (clock, skipped, expired);
         records.removed.forget_up_to(last_version);
         let Tail { policy, evicted, marks, invalidations, .. } = snapshot.tail.unwrap_or_default();
@@ -231,6 +238,7 @@ impl BackingMachine {
             evicted,
             limit,
             now_ms,
+            wall_offset,
             index,
             format,
         })
@@ -311,6 +319,8 @@ impl BackingMachine {
         machine.streams = self.streams.after_restore(machine.version);
         machine.writes = Writes { pieces: None, ..self.writes.clone() };
         machine.index = self.index;
+        let saved = (machine.now_ms, machine.wall_offset);
+        machine.wall_offset = self.wall_offset;
         if self.format.has(Replay::RestoreKeepsTimeLeft) {
             // Remaining times stay the same, even if this cluster has been running for a different
             // time.
@@ -319,6 +329,8 @@ impl BackingMachine {
             machine.marks = Marks::rebuild(marks, timestamp_shifter(machine.now_ms, self.now_ms));
             machine.now_ms = self.now_ms;
         }
+        // Shifting the times has reset this count, so it now holds only the time since the backup.
+        machine.records.skipped = time_between(saved, (self.now_ms, self.wall_offset));
         machine.now_ms = machine.now_ms.max(self.now_ms);
         machine.limit = self.limit;
         machine.records.removed.forget_up_to(machine.version);

@@ -42,6 +42,8 @@ impl Leader {
 
     async fn execute(&self, term: u64, tasks: Vec<Task>) -> Result<Proposal, ProposeError> {
         let engine = self.client.engine();
+        // A command must not see a key that has expired in an outage.
+        engine.wait_for_downtime_correction().await?;
         let (_, now_ms) = engine.leader_time().ok_or(ProposeError::NotAppended)?;
         let input = Input {
             term,

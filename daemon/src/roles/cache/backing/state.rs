@@ -10,6 +10,7 @@ use dsync_core::cache::snapshot::Snapshot;
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
+use dsync_core::raft::downtime::{ClockRecord, WallOffset};
 use tokio::sync::watch;
 
 use super::published::Published;
@@ -71,6 +72,8 @@ impl Machine for BackingState {
     type Response = Vec<CommandResult>;
     type State = BackingMachine;
 
+    const COUNTS_DOWNTIME: bool = true;
+
     fn apply(&mut self, at: LogPosition, batch: Batch) -> Vec<CommandResult> {
         let done = self.machine.apply(at, &batch);
         self.changes.record_entry(&self.machine, self.stable.known());
@@ -127,6 +130,17 @@ impl Machine for BackingState {
 
     fn begin(&mut self, origin: Origin) {
         self.machine.apply_origin(origin);
+    }
+
+    fn wall_offset(&self) -> Option<WallOffset> {
+        self.machine.wall_offset()
+    }
+
+    fn record_clocks(&mut self, at: LogPosition, record: ClockRecord) {
+        if self.machine.record_clocks(at, record) {
+            self.changes.record_entry(&self.machine, self.stable.known());
+            self.publish();
+        }
     }
 }
 
