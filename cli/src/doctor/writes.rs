@@ -6,6 +6,7 @@ use std::time::Duration;
 use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, CacheReply, CacheRequest};
 use dsync::cache::Usage;
+use dsync_core::cache::statistics::CommonPrefix;
 use dsync_core::doctor::{
     ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, ProbeRequest, WriteObservation,
 };
@@ -60,13 +61,25 @@ pub(super) async fn probe_roles(
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// Returns the cache's usage, if a cache node is serving.
-pub(super) async fn cache_usage(ctx: &Ctx, met: &[ReachedNode]) -> Option<Usage> {
+/// Returns the cache's usage, if a cache node is serving, and the prefixes of its lasting pins if
+/// those near their limit.
+pub(super) async fn cache_usage(
+    ctx: &Ctx,
+    met: &[ReachedNode],
+) -> Option<(Usage, Vec<CommonPrefix>)> {
     let serves = |one: &&ReachedNode| one.info.role == Role::Cache && one.info.state == "serving";
     let client = &met.iter().find(serves)?.route.client;
-    let asked = client.cache(CacheRequest::Usage, call_options(ctx, EACH, None));
-    let reply = tokio::time::timeout(EACH, asked).await.ok()?.ok()?.result.ok()?;
-    if let CacheReply::Usage(usage) = reply { Some(usage) } else { None }
+    let ask = async |request| {
+        let asked = client.cache(request, call_options(ctx, EACH, None));
+        tokio::time::timeout(EACH, asked).await.ok()?.ok()?.result.ok()
+    };
+    let CacheReply::Usage(usage) = ask(CacheRequest::Usage).await? else { return None };
+    if usage.is_near_lasting_limit()
+        && let Some(CacheReply::Prefixes(prefixes)) = ask(CacheRequest::LastingPrefixes).await
+    {
+        return Some((usage, prefixes));
+    }
+    Some((usage, Vec::new()))
 }
 
 /// Measures some test writes, at each leader and through its followers.

@@ -10,6 +10,7 @@ use dsync::api::{
 };
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::cache::op::Key;
+use dsync_core::cache::statistics::Statistics;
 use dsync_core::cache::stream::{Transaction, WriteResult};
 use dsync_core::node::Role;
 use dsync_core::queue::follow_ups::FollowUpNews;
@@ -147,6 +148,11 @@ pub trait LocalCache: Send + Sync {
     /// Asks the other nodes for the key at which a `SCAN` cursor stopped.
     fn find_key_for_scan_cursor(&self, _cursor: u64) -> BoxFuture<'_, Option<Key>> {
         Box::pin(std::future::ready(None))
+    }
+
+    /// Returns the statistics of this node's replica, if it has one.
+    fn statistics(&self) -> Option<Statistics> {
+        None
     }
 
     /// Returns the state of the cache, or `None` if this is not a cache node.

@@ -6,6 +6,7 @@ use dsync::api::{
 };
 use dsync::peer::{CacheAnswer, CacheCall, Destination, RaftCall, RaftReply};
 use dsync_core::cache::op::Key;
+use dsync_core::cache::statistics::Statistics;
 use dsync_core::cache::stream::{KeyCounts, Transaction, WriteResult};
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::{ClusterId, Hello, Role};
@@ -277,6 +278,10 @@ impl LocalCache for RoleService {
 
     fn find_key_for_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>> {
         Box::pin(super::scan_cursors::find(&self.parts, cursor))
+    }
+
+    fn statistics(&self) -> Option<Statistics> {
+        self.parts.role.cache()?.statistics()
     }
 
     fn state(&self) -> Option<CacheState> {

@@ -15,6 +15,7 @@ mod order;
 mod pools;
 mod removals;
 mod replica;
+mod reports;
 mod scans;
 mod sentinel;
 mod stalls;

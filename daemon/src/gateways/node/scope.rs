@@ -85,10 +85,14 @@ pub(super) fn cache_request_scope(request: &CacheRequest) -> NameScope<'_> {
             Selector::Tag(_) => NameScope::All(""),
         },
         CacheRequest::Key(request) => key_request_scope(request),
-        CacheRequest::SetPolicy(_) | CacheRequest::SkipImport => NameScope::All(""),
-        CacheRequest::Stats | CacheRequest::View | CacheRequest::Usage | CacheRequest::Import => {
-            NameScope::Nothing
+        CacheRequest::SetPolicy(_) | CacheRequest::SkipImport | CacheRequest::LastingPrefixes => {
+            NameScope::All("")
         }
+        CacheRequest::Stats
+        | CacheRequest::Statistics
+        | CacheRequest::View
+        | CacheRequest::Usage
+        | CacheRequest::Import => NameScope::Nothing,
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync_core::cache::op::Key;
+use dsync_core::cache::statistics::Statistics;
 use dsync_core::resp::request::LoadedScripts;
 use dsync_core::resp::script::Script;
 use parking_lot::Mutex;
@@ -56,6 +57,8 @@ pub(crate) struct Common {
     pub(super) traffic: CounterPair,
     /// Identifies this run of the node in `INFO`.
     pub(super) run_id: u128,
+    /// The latest statistics of the cache, for `INFO` while no newer ones are available.
+    pub(super) statistics: Mutex<Option<Statistics>>,
     /// The large input buffers that are not in use, one permit each.
     pub(super) large_buffers: Arc<Semaphore>,
     output: Arc<Semaphore>,
@@ -72,6 +75,7 @@ impl Default for Common {
             backlog: Arc::new(Semaphore::new(BACKLOG_BYTES)),
             large_buffers: Arc::new(Semaphore::new(LARGE_BUFFERS)),
             output: Arc::new(Semaphore::new(OUTPUT_BYTES)),
+            statistics: Mutex::default(),
             run_id: rand::random(),
             started: Instant::now(),
             lookups: CounterPair::default(),

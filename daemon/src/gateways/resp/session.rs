@@ -398,10 +398,10 @@ impl Session {
             return Ok(Sentinel::answer(&self.state, question, &store.member_addresses().await?));
         }
         if let Request::Config(patterns) = &request {
-            let usage = store.fetch_usage_if_wanted(info::config_needs_usage(patterns)).await;
-            return Ok(info::config(usage.as_ref(), patterns));
+            let cache = store.statistics_if_wanted(info::config_needs_usage(patterns)).await;
+            return Ok(info::config(cache.as_ref().map(|cache| &cache.usage), patterns));
         }
-        let state = store.check_serving().await?;
+        store.check_serving().await?;
         if let Request::Ping(message) = request {
             return Ok(message.unwrap_or(Reply::status("PONG")));
         }
@@ -409,7 +409,7 @@ impl Session {
             return Ok(info::role());
         }
         let sections = if let Request::Info(sections) = request { sections } else { Vec::new() };
-        let usage = store.fetch_usage_if_wanted(info::needs_usage(&sections)).await;
+        let cache = store.statistics_if_wanted(info::needs_usage(&sections)).await;
         let me = &self.state.node;
         let counted = self.state.counters.read();
         let about = About {
@@ -426,9 +426,7 @@ impl Session {
             uptime: store.common.started.elapsed().as_secs(),
             lookups: store.common.lookups.get(),
             traffic: store.common.traffic.get(),
-            expiring: state.map_or(0, |state| state.expiring),
-            expired: state.map_or(0, |state| state.expired),
-            usage: usage.as_ref(),
+            cache: cache.as_ref(),
         };
         Ok(info::info(about, &sections))
     }

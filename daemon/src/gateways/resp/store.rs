@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, RequestHeader, ViewMember};
-use dsync_core::cache::eviction::Usage;
+use dsync_core::cache::statistics::Statistics;
 use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
 use tokio::time::Instant;
@@ -113,12 +113,24 @@ impl Store<'_> {
         Ok(self.caller.wait_for(asking).await??.reply)
     }
 
-    /// Returns the memory usage of the backing store, if it is `wanted` and the store answers
-    /// quickly.
-    pub(super) async fn fetch_usage_if_wanted(self, wanted: bool) -> Option<Usage> {
-        let reply =
-            self.send_cache_request(wanted.then_some(CacheRequest::Usage)?, QUICK_TIMEOUT).await;
-        if let Ok(CacheReply::Usage(usage)) = reply { Some(usage) } else { None }
+    /// Returns the statistics of the cache if they are `wanted`. Falls back to the previous ones,
+    /// because monitoring tools take a missing field for zero.
+    pub(super) async fn statistics_if_wanted(self, wanted: bool) -> Option<Statistics> {
+        if !wanted {
+            return None;
+        }
+        let current = match self.node.access.local_cache().statistics() {
+            Some(local) => Some(local),
+            None => self.fetch_statistics().await,
+        };
+        let mut latest = self.common.statistics.lock();
+        *latest = current.or_else(|| latest.take());
+        latest.clone()
+    }
+
+    async fn fetch_statistics(self) -> Option<Statistics> {
+        let reply = self.send_cache_request(CacheRequest::Statistics, QUICK_TIMEOUT).await;
+        if let Ok(CacheReply::Statistics(statistics)) = reply { Some(*statistics) } else { None }
     }
 
     /// Returns the addresses of all cache nodes. Fails if this node cannot serve.
@@ -159,14 +171,13 @@ impl Store<'_> {
 
     /// Fails if this node cannot serve cache requests. Used for health checks, so a cluster that
     /// has no cache passes.
-    pub(super) async fn check_serving(self) -> Result<Option<CacheState>, Failure> {
-        let state = self.local_cache_state()?;
-        if state.is_none()
+    pub(super) async fn check_serving(self) -> Result<(), Failure> {
+        if self.local_cache_state()?.is_none()
             && let Err(failure @ Failure::Unavailable(_)) = self.members(QUICK_TIMEOUT).await
         {
             return Err(failure);
         }
-        Ok(state)
+        Ok(())
     }
 
     /// Counts the hits and misses in a reply for `INFO`.

@@ -23,6 +23,7 @@ use dsync::net::Net;
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::Code;
 use dsync_core::cache::op::Bytes;
+use dsync_core::cache::statistics::Statistics;
 use dsync_core::cache::stream::{Transaction, WriteResult};
 use dsync_core::config::CacheConfig;
 use dsync_core::node::ClusterId;
@@ -55,17 +56,13 @@ pub struct CacheRole(Arc<Cache>);
 #[derive(Debug)]
 pub struct Hit(pub Option<Bytes>);
 
-/// The availability and expiry statistics of the cache, as seen by one node.
+/// The availability of the cache, as seen by one node.
 #[derive(Debug, Clone, Copy)]
 pub struct CacheState {
     /// Why this node cannot serve clients, or `None` if it can.
     pub cannot_serve: Option<&'static str>,
     /// Whether the cache is closed for its import from Redis, which can take minutes.
     pub is_importing: bool,
-    /// Number of keys that will expire.
-    pub expiring: u64,
-    /// Number of keys that have expired so far.
-    pub expired: u64,
     /// A version that the cache has certainly reached.
     pub known_version: u64,
 }
@@ -135,14 +132,16 @@ impl CacheRole {
         self.0.run_at_once(transaction)
     }
 
-    /// Returns this node's availability and the cache's expiry statistics.
+    /// Returns the statistics of this node's replica, unless it is being replaced.
+    pub fn statistics(&self) -> Option<Statistics> {
+        self.0.statistics().ok()
+    }
+
+    /// Returns this node's availability.
     pub fn state(&self) -> CacheState {
-        let (expiring, expired) = self.0.backing.published.expiry_counts();
         CacheState {
             cannot_serve: self.0.unavailable_reason(),
             is_importing: self.0.is_importing(),
-            expiring,
-            expired,
             known_version: self.0.replica.known_version(),
         }
     }

@@ -89,6 +89,13 @@ impl Usage {
         self.size.bytes.saturating_mul(100).checked_div(self.size.limit)
     }
 
+    /// Returns whether lasting pins use at least 80 % of their share of an evicting cache.
+    #[doc(hidden)]
+    pub fn is_near_lasting_limit(&self) -> bool {
+        let share = self.size.limit / 100 * super::pins::LASTING_PERCENT;
+        self.policy == Policy::Evict && share > 0 && self.lasting_bytes >= share / 5 * 4
+    }
+
     /// Returns whether `bytes` more bytes fit.
     #[doc(hidden)]
     pub fn has_room(&self, bytes: u64) -> bool {

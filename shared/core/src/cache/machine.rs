@@ -192,11 +192,6 @@ impl BackingMachine {
         self.invalidations.invalidate_tickets_up_to(self.version);
     }
 
-    /// Returns the number of keys that will expire, and of those that have expired so far.
-    pub fn expiry_counts(&self) -> (u64, u64) {
-        (self.records.expiring_count(), self.records.expired)
-    }
-
     /// Makes the store accept reads and writes. If write-back has lost changes, their versions are
     /// not used again, and no load overwrites what they outdated.
     fn open(&mut self) {

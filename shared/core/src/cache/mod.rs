@@ -29,5 +29,6 @@ pub(crate) mod records;
 mod remembered;
 pub mod removal;
 pub mod snapshot;
+pub mod statistics;
 pub mod stream;
 pub mod uses;

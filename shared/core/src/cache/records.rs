@@ -10,6 +10,7 @@ use super::eviction::{self, Candidate, Run, SAMPLE_MAX};
 use super::op::{Key, Outcome, Tag, Value};
 use super::pins::LOCK_BYTES_MAX;
 use super::readers::Touched;
+use super::statistics::Databases;
 use crate::collections::rank_map::RankMap;
 use crate::collections::tree::Tree;
 use crate::limits::tunable_limit;
@@ -121,6 +122,7 @@ pub(crate) struct Records {
     evictable: RankMap<(u64, Key), ()>,
     gone_order: BTreeMap<u64, Key>,
     pub(crate) sizes: Sizes,
+    pub(super) databases: Databases,
     pub(super) removed: Removed,
     pub(crate) touched: Touched,
 }
@@ -267,11 +269,6 @@ impl Records {
         self.due_absolute.first().is_some()
     }
 
-    /// Returns the number of keys that have an expiry time.
-    pub(crate) fn expiring_count(&self) -> u64 {
-        u64::try_from(self.due.len() + self.due_absolute.len()).unwrap_or(u64::MAX)
-    }
-
     /// Creates the collection from stored keys, with the traits of format 3 if they were stored.
     pub(crate) fn rebuild(
         by_key: Tree<Key, Record>,
@@ -387,6 +384,7 @@ impl Records {
         self.remove_tombstone(&key);
         self.touched.add(&key);
         self.sizes.add(&key, record, traits);
+        self.databases.add(&key, record);
         for tag in record.value.tags.iter() {
             self.by_tag.insert((tag.clone(), Some(key.clone())));
         }
@@ -421,6 +419,7 @@ impl Records {
     fn remove_from_indexes(&mut self, key: &Key, record: &Record) {
         let traits = self.traits.remove(key).unwrap_or_default();
         self.sizes.subtract(key, record, traits);
+        self.databases.subtract(key, record);
         for tag in record.value.tags.iter() {
             self.by_tag.remove(&(tag.clone(), Some(key.clone())));
         }

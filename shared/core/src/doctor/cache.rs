@@ -4,7 +4,8 @@ use super::observations::Observations;
 use super::raft::INIT_FIX;
 use super::{Check, Subject};
 use crate::cache::eviction::{Policy, Usage};
-use crate::cache::pins::{PINNED_PERCENT, PINNED_PERCENT_MAX};
+use crate::cache::pins::{LASTING_PERCENT, PINNED_PERCENT, PINNED_PERCENT_MAX};
+use crate::cache::statistics::CommonPrefix;
 use crate::node::Role;
 
 /// A cache that cannot evict is reported once it reaches this percentage of its limit.
@@ -20,6 +21,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     [check_free_space(usage)]
         .into_iter()
         .chain(check_legacy_policy(observed, usage))
+        .chain(check_lasting_pins(usage, &observed.lasting_prefixes))
         .map(about_cache)
         .collect()
 }
@@ -44,7 +46,7 @@ fn check_free_space(usage: &Usage) -> Check {
     let evicts = usage.policy == Policy::Evict;
     let limit = usage.size.limit;
     let fixed = if evicts {
-        usage.pinned_bytes.saturating_mul(100) / PINNED_PERCENT
+        usage.pinned_bytes.saturating_sub(usage.lasting_bytes).saturating_mul(100) / PINNED_PERCENT
     } else {
         usage.size.bytes
     };
@@ -65,6 +67,26 @@ fn check_free_space(usage: &Usage) -> Check {
         };
     }
     Check::pass("DS-WRITE-008", format!("the cache has {usage}"))
+}
+
+fn check_lasting_pins(usage: &Usage, prefixes: &[CommonPrefix]) -> Option<Check> {
+    let percent = usage.lasting_bytes.saturating_mul(100).checked_div(usage.size.limit)?;
+    let describe = |CommonPrefix { prefix, percent }: &CommonPrefix| {
+        format!("about {percent} % of these keys begin with {prefix:?}")
+    };
+    usage.is_near_lasting_limit().then(|| {
+        let text = format!(
+            "counters and NX keys without a time to live are never evicted, and use {percent} % of \
+             the cache"
+        );
+        Check::warn("DS-WRITE-010", text)
+            .with_evidence(format!("at {LASTING_PERCENT} %, new ones are refused"))
+            .with_evidence_lines(prefixes.iter().map(describe))
+            .with_fix(format!(
+                "give such keys a time to live, and delete those that are not needed; or \
+                 {RAISE_LIMIT_FIX}"
+            ))
+    })
 }
 
 fn check_legacy_policy(observed: &Observations, usage: &Usage) -> Option<Check> {
@@ -89,6 +111,21 @@ mod tests {
     use super::super::Status;
     use super::*;
     use crate::cache::command::Size;
+
+    #[test]
+    fn lasting_pins_have_their_own_warning_before_they_are_refused() {
+        let warnings = |policy, lasting_bytes| -> Vec<&str> {
+            let size = Size { keys: 1, bytes: 500, limit: 1_000 };
+            let pinned_bytes = lasting_bytes;
+            let usage = Usage { policy, size, pinned_bytes, lasting_bytes, ..Usage::default() };
+            let all = checks(&Observations { cache: Some(usage), ..Observations::default() });
+            all.iter().filter(|check| check.status == Status::Warn).map(|check| check.id).collect()
+        };
+        assert_eq!(warnings(Policy::Evict, 399), [""; 0]);
+        assert_eq!(warnings(Policy::Evict, 400), ["DS-WRITE-010"]);
+        assert_eq!(warnings(Policy::Evict, 500), ["DS-WRITE-010"]);
+        assert_eq!(warnings(Policy::Refuse, 500), [""; 0]);
+    }
 
     #[test]
     fn full_cache_is_a_warning_only_if_it_cannot_evict() {

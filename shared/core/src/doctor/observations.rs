@@ -8,6 +8,7 @@ use super::docker::ContainerObservation;
 use super::{Check, Dial, DialClass, DialResult, ExitReport, LookUp, Supervisor};
 use crate::Code;
 use crate::cache::eviction::Usage;
+use crate::cache::statistics::CommonPrefix;
 use crate::compat::format::Upgrade;
 use crate::node::{ALL_ROLES, ClusterId, Role};
 use crate::problem::Problem;
@@ -382,6 +383,8 @@ pub struct Observations {
     pub work: WorkObservation,
     /// The cache usage, or `None` if there is no cache, it did not answer, or it is mid-upgrade.
     pub cache: Option<Usage>,
+    /// The most common prefixes of the cache's lasting pins. Only collected if they near their limit.
+    pub lasting_prefixes: Vec<CommonPrefix>,
     /// Progress of upgrades, for each role.
     pub upgrades: Vec<Upgrade>,
     /// Containers created by Compose on the machine of `dsctl`, if they can be listed.

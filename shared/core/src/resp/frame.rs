@@ -25,8 +25,9 @@ pub const INLINE_MAX: usize = 64 * 1024;
 const BULK_MAX: usize = 512 * 1024 * 1024;
 /// Maximum length of the header line of an array or a bulk string.
 const HEADER_MAX: usize = 32;
-/// Capacity for argument spans that the decoder retains between commands.
-const SPANS_KEPT: usize = 256;
+/// Capacity for argument spans that the decoder retains between commands. It is small because
+/// idle connections keep it.
+const SPANS_KEPT: usize = 16;
 
 /// The length at which a long command is split. The margin leaves space for a last key and value.
 const PART_BYTES: usize = COMMAND_MAX - 3 * ARGUMENT_MAX;

@@ -5,6 +5,7 @@ use super::glob;
 use super::keys::DATABASES;
 use super::reply::Reply;
 use crate::cache::eviction::{Policy, Usage};
+use crate::cache::statistics::{KeyCounts, Statistics};
 
 /// The Redis version that a node reports. Libraries choose their commands by it: they use
 /// `EXPIRE … NX` from 7.0 on, and `CLIENT TRACKING` from 7.4 on.
@@ -39,12 +40,8 @@ pub struct About<'a> {
     pub lookups: [u64; 2],
     /// The number of bytes received from Redis clients, and the number sent to them.
     pub traffic: [u64; 2],
-    /// Number of keys that will expire.
-    pub expiring: u64,
-    /// Number of keys that have expired so far.
-    pub expired: u64,
-    /// The usage of the backing store, if the store has answered.
-    pub usage: Option<&'a Usage>,
+    /// The statistics of the whole cache, if there is one and it has answered.
+    pub cache: Option<&'a Statistics>,
 }
 
 /// Returns the Redis eviction policy that is closest to the store's.
@@ -106,19 +103,29 @@ fn format_stats_section(about: &About<'_>) -> String {
         connections,
         refused,
         requests,
-        expired,
+        cache,
         lookups: [hits, misses],
         traffic: [input, output],
         ..
     } = about;
-    let evicted = about.usage.map(|usage| format!("evicted_keys:{}\n", usage.evicted));
+    let removed = cache.map(|cache| {
+        format!("expired_keys:{}\nevicted_keys:{}\n", cache.expired, cache.usage.evicted)
+    });
     format!(
         "total_connections_received:{connections}\ntotal_commands_processed:{requests}\n\
          total_net_input_bytes:{input}\ntotal_net_output_bytes:{output}\n\
-         rejected_connections:{refused}\nexpired_keys:{expired}\n\
+         rejected_connections:{refused}\n\
          {}keyspace_hits:{hits}\nkeyspace_misses:{misses}\n",
-        evicted.unwrap_or_default()
+        removed.unwrap_or_default()
     )
+}
+
+fn format_keyspace_section(cache: &Statistics) -> String {
+    let used = cache.databases.iter().enumerate().filter(|(_, counts)| counts.keys > 0);
+    let line = |(db, KeyCounts { keys, expiring }): (usize, &KeyCounts)| {
+        format!("db{db}:keys={keys},expires={expiring},avg_ttl=0\n")
+    };
+    used.map(line).collect()
 }
 
 /// Returns the reply to `ROLE`.
@@ -128,24 +135,20 @@ pub fn role() -> Reply {
 
 /// Returns the reply to `INFO` for the `wanted` sections.
 pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
-    let About { clients, clients_max, expiring, usage, .. } = about;
-    let keys = usage.map(|usage| usage.size.keys).filter(|keys| *keys > 0);
+    let About { clients, clients_max, cache, .. } = about;
+    let memory = cache.map(|cache| format_memory_section(&cache.usage));
     let sections = [
         ("Server", format_server_section(&about)),
         (
             "Clients",
             format!("connected_clients:{clients}\nmaxclients:{clients_max}\nblocked_clients:0\n"),
         ),
-        ("Memory", usage.map(format_memory_section).unwrap_or_default()),
+        ("Memory", memory.unwrap_or_default()),
         ("Persistence", "loading:0\naof_enabled:0\n".to_owned()),
         ("Stats", format_stats_section(&about)),
         ("Replication", "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n".to_owned()),
         ("Cluster", "cluster_enabled:0\n".to_owned()),
-        (
-            "Keyspace",
-            keys.map(|keys| format!("db0:keys={keys},expires={},avg_ttl=0\n", expiring.min(keys)))
-                .unwrap_or_default(),
-        ),
+        ("Keyspace", cache.map(format_keyspace_section).unwrap_or_default()),
     ];
     let sections = sections.iter().filter(|(name, _)| is_wanted(name, wanted));
     let texts: Vec<_> = sections.map(|(name, lines)| format!("# {name}\n{lines}")).collect();

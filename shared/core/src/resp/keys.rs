@@ -83,6 +83,13 @@ fn shorten_with_hash(key: &[u8]) -> Vec<u8> {
     [key.get(..kept).unwrap_or(key), format!("#{:x}", Sha256::digest(key)).as_bytes()].concat()
 }
 
+/// Returns the database of a cache key, judging only by how the name begins.
+pub(crate) fn database_of(name: &str) -> Option<u8> {
+    let Some(rest) = name.strip_prefix('~') else { return Some(0) };
+    let (number, _) = rest.split_once([':', '='])?;
+    number.parse().ok().filter(|db| *db < DATABASES)
+}
+
 /// Returns the database and the Redis key that a cache key stands for. Returns `None` if a
 /// non-Redis client chose a name with `~` that maps to no Redis key.
 pub fn decode_cache_key(name: &str) -> Option<(u8, Vec<u8>)> {

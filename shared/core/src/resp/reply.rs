@@ -276,7 +276,7 @@ impl From<Fault> for Failure {
         } else if fault.code == Code::Denied {
             Self::Denied(fault.message)
         } else if fault.code == Code::LimitReached {
-            Self::Full(MAXMEMORY.to_owned())
+            Self::Full(fault.message)
         } else if fault.retryable || fault.code == Code::Unavailable {
             Self::Unavailable(fault.message)
         } else {

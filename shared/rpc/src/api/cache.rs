@@ -43,6 +43,14 @@ pub enum CacheRequest {
     /// [`CacheReply::Found`].
     #[doc(hidden)]
     SkipImport,
+    /// Returns figures from the replica of the node that answers. The reply is
+    /// `CacheReply::Statistics`.
+    #[doc(hidden)]
+    Statistics,
+    /// Returns the most common prefixes of the pinned keys that have no time to live. The reply is
+    /// `CacheReply::Prefixes`.
+    #[doc(hidden)]
+    LastingPrefixes,
 }
 
 /// Replies of the cache service.
@@ -88,6 +96,12 @@ pub enum CacheReply {
     /// Reply to `Import`; `None` if the cache has never imported from Redis.
     #[doc(hidden)]
     Import(#[doc(hidden)] Option<dsync_core::cache::import::Status>),
+    /// Reply to `Statistics`.
+    #[doc(hidden)]
+    Statistics(#[doc(hidden)] Box<dsync_core::cache::statistics::Statistics>),
+    /// Reply to `LastingPrefixes`.
+    #[doc(hidden)]
+    Prefixes(#[doc(hidden)] Vec<dsync_core::cache::statistics::CommonPrefix>),
 }
 
 /// The result of a read.

@@ -328,6 +328,8 @@ impl ServiceRequest for CacheRequest {
             Self::Key(request) => key_request_spec(request),
             Self::Usage => read_only_spec("cache policy", Kind::LookAtCache),
             Self::SetPolicy(_) => Spec::new("cache set-policy", Admin, Kind::Change, Idempotent),
+            Self::Statistics => read_only_spec("cache statistics", Kind::LookAtCache),
+            Self::LastingPrefixes => read_only_spec("cache prefixes", Kind::LookAtCache),
             Self::Import => read_only_spec("cache import", Kind::LookAtCache),
             Self::SkipImport => Spec::new("cache import --skip", Admin, Kind::Change, Idempotent),
         }

@@ -436,6 +436,8 @@ fn cache_cases(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotenc
         CacheRequest::Key(_)
         | CacheRequest::Usage
         | CacheRequest::Stats
+        | CacheRequest::Statistics
+        | CacheRequest::LastingPrefixes
         | CacheRequest::Import
         | CacheRequest::View => {
             assert_eq!(kind.rules().idempotency, Idempotency::ReadOnly, "{kind:?}");

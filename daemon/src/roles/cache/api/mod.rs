@@ -5,6 +5,7 @@ mod loads;
 mod redis;
 mod report;
 mod requests;
+mod statistics;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

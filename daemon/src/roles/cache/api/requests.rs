@@ -75,6 +75,10 @@ impl Cache {
                     .await
                     .map(CacheReply::Invalidated)
             }
+            CacheRequest::Statistics => Ok(CacheReply::Statistics(self.statistics()?.into())),
+            CacheRequest::LastingPrefixes => {
+                Box::pin(self.lasting_prefixes()).await.map(CacheReply::Prefixes)
+            }
             CacheRequest::Usage => self.evictor.query_usage(until).await.map(CacheReply::Usage),
             CacheRequest::SetPolicy(policy) => Box::pin(self.set_policy(policy, until)).await,
         }

@@ -10,19 +10,14 @@ use dsync_core::cache::machine::BackingMachine;
 pub(crate) struct Published {
     version: AtomicU64,
     limit: AtomicU64,
-    expiring: AtomicU64,
-    expired: AtomicU64,
     is_open: AtomicBool,
     is_importing: AtomicBool,
 }
 
 impl Published {
     pub(super) fn update(&self, machine: &BackingMachine) {
-        let (expiring, expired) = machine.expiry_counts();
         self.version.store(machine.latest_version(), Relaxed);
         self.limit.store(machine.limit(), Relaxed);
-        self.expiring.store(expiring, Relaxed);
-        self.expired.store(expired, Relaxed);
         self.is_open.store(machine.is_open(), Relaxed);
         self.is_importing.store(machine.import().is_running(), Relaxed);
     }
@@ -33,11 +28,6 @@ impl Published {
 
     pub(crate) fn limit(&self) -> u64 {
         self.limit.load(Relaxed)
-    }
-
-    /// Returns the number of keys that will expire, and of those that have expired so far.
-    pub(crate) fn expiry_counts(&self) -> (u64, u64) {
-        (self.expiring.load(Relaxed), self.expired.load(Relaxed))
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -211,6 +211,15 @@ pub(super) const CHECKS: &[Entry] = &[
          it uses, until `dsctl cache set-policy` is run.",
     ),
     define_check(
+        "DS-WRITE-010",
+        Write,
+        57,
+        "the cache has room for more counters",
+        "Counters and small NX values without a time to live are never evicted, and may use half \
+         of an evicting cache. They use 40 % or more, so new ones are refused now or soon. The \
+         finding names their most common prefixes.",
+    ),
+    define_check(
         "DS-QUEUE-001",
         Queue,
         57,

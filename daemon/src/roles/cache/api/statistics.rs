@@ -1,0 +1,24 @@
+//! Reports about the keys that need only this node's replica, and not the leader.
+
+use dsync_core::cache::machine::BackingMachine;
+use dsync_core::cache::statistics::{CommonPrefix, Statistics};
+use dsync_core::protocol::error::CausedFault;
+
+use super::Cache;
+
+impl Cache {
+    pub(in crate::roles::cache) fn statistics(&self) -> Result<Statistics, CausedFault> {
+        self.read_replica(BackingMachine::statistics)
+    }
+
+    pub(super) async fn lasting_prefixes(&self) -> Result<Vec<CommonPrefix>, CausedFault> {
+        let keys = self.read_replica(BackingMachine::pinned_keys)?;
+        let found = self.backing.engine().run_blocking(move || keys.lasting_prefixes()).await;
+        found.map_err(|error| CausedFault::unavailable(format!("cannot sample the keys: {error}")))
+    }
+
+    fn read_replica<T>(&self, read: impl FnOnce(&BackingMachine) -> T) -> Result<T, CausedFault> {
+        let result = self.backing.engine().read_state_unless_loading(|state| read(state.machine()));
+        result.map_err(|_| CausedFault::unavailable("this node is loading a snapshot"))
+    }
+}

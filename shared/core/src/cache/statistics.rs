@@ -1,0 +1,162 @@
+//! Figures about the keys, which a node computes from its own replica.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::eviction::Usage;
+use super::machine::BackingMachine;
+use super::op::Key;
+use super::records::{Record, Traits};
+use crate::collections::tree::Tree;
+use crate::resp::keys::database_of;
+
+/// Maximum number of keys in a sample.
+const SAMPLE_MAX: usize = 4_096;
+/// Maximum length of a reported prefix, in bytes.
+const PREFIX_MAX: usize = 100;
+/// Maximum number of reported prefixes.
+const PREFIXES_MAX: usize = 5;
+/// A prefix is common if at least one in this many keys has it.
+const COMMON_ONE_IN: usize = 20;
+/// The characters with which applications separate the parts of a key.
+const SEPARATORS: [char; 5] = [':', '/', '_', '-', '|'];
+
+/// The number of keys in a Redis database. As in Redis, an expired key counts until it is removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct KeyCounts {
+    /// Number of keys.
+    pub keys: u64,
+    /// Number of keys that have a time to live.
+    pub expiring: u64,
+}
+
+/// The key counts of all Redis databases, indexed by database.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Databases([KeyCounts; 16]);
+
+impl Databases {
+    pub(super) fn add(&mut self, key: &Key, record: &Record) {
+        self.update(key, record, u64::saturating_add);
+    }
+
+    pub(super) fn subtract(&mut self, key: &Key, record: &Record) {
+        self.update(key, record, u64::saturating_sub);
+    }
+
+    fn update(&mut self, key: &Key, record: &Record, by: impl Fn(u64, u64) -> u64) {
+        if let Some(counts) =
+            database_of(key.as_str()).and_then(|db| self.0.get_mut(usize::from(db)))
+        {
+            counts.keys = by(counts.keys, 1);
+            counts.expiring = by(counts.expiring, record.until.is_some().into());
+        }
+    }
+}
+
+/// What `INFO` reports about the whole cache.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statistics {
+    /// How full the cache is.
+    pub usage: Usage,
+    /// The key counts, indexed by Redis database.
+    pub databases: Vec<KeyCounts>,
+    /// Number of keys that have expired so far.
+    pub expired: u64,
+}
+
+/// A prefix that many keys of a sample have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommonPrefix {
+    /// The prefix.
+    pub prefix: String,
+    /// The percentage of the keys that have this prefix, and no longer common one.
+    pub percent: u64,
+}
+
+/// A cheap copy of the pinned keys, which can be examined without blocking the replica.
+#[derive(Debug)]
+pub struct PinnedKeys {
+    traits: Tree<Key, Traits>,
+    records: Tree<Key, Record>,
+}
+
+impl BackingMachine {
+    /// Returns the statistics of this replica, in constant time.
+    pub fn statistics(&self) -> Statistics {
+        let databases = self.records.databases.0.to_vec();
+        Statistics { usage: self.usage(0), databases, expired: self.records.expired }
+    }
+
+    /// Returns the pinned keys, in constant time.
+    pub fn pinned_keys(&self) -> PinnedKeys {
+        PinnedKeys { traits: self.records.traits.clone(), records: self.records.by_key.clone() }
+    }
+}
+
+impl PinnedKeys {
+    /// Returns the most common prefixes among the keys without a time to live, the most common
+    /// first. Takes time in proportion to the number of pinned keys.
+    pub fn lasting_prefixes(&self) -> Vec<CommonPrefix> {
+        // The keys are sorted, so the first ones alone would all have the same prefix.
+        let spread = self.traits.iter().step_by(self.traits.len().div_ceil(SAMPLE_MAX).max(1));
+        let lasting = spread.filter(|(key, traits)| {
+            traits.is_lock && self.records.get(*key).is_some_and(|record| record.until.is_none())
+        });
+        common_prefixes(&lasting.map(|(key, _)| key.as_str()).collect::<Vec<_>>())
+    }
+}
+
+/// Returns the prefixes of a key that end with a separator, the shortest first. A key without
+/// separators has one prefix, which ends before its first digit.
+fn prefixes_of(key: &str) -> Vec<&str> {
+    let mut ends: Vec<usize> = key.match_indices(SEPARATORS).map(|(at, _)| at + 1).collect();
+    if ends.is_empty() {
+        ends.extend(key.find(|it: char| it.is_ascii_digit()));
+    }
+    ends.retain(|end| (1..=PREFIX_MAX).contains(end));
+    ends.into_iter().filter_map(|end| key.get(..end)).collect()
+}
+
+/// Groups the keys by their longest common prefix, and returns the largest groups.
+fn common_prefixes(keys: &[&str]) -> Vec<CommonPrefix> {
+    let least = keys.len().div_ceil(COMMON_ONE_IN).max(2);
+    let counts = count(keys.iter().flat_map(|key| prefixes_of(key)));
+    let is_common = |prefix: &&str| counts.get(prefix).is_some_and(|count| *count >= least);
+    let longest = keys.iter().filter_map(|key| prefixes_of(key).into_iter().rfind(is_common));
+    let mut groups: Vec<_> = count(longest).into_iter().collect();
+    groups.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    let share = |(prefix, count): (&str, usize)| CommonPrefix {
+        prefix: prefix.to_owned(),
+        percent: u64::try_from(count * 100 / keys.len()).unwrap_or(100),
+    };
+    groups.into_iter().map(share).filter(|it| it.percent > 0).take(PREFIXES_MAX).collect()
+}
+
+fn count<'a>(prefixes: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
+    let mut counts = BTreeMap::new();
+    for prefix in prefixes {
+        *counts.entry(prefix).or_default() += 1;
+    }
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefixes_end_before_the_part_that_varies() {
+        let keys: Vec<String> = (0..100)
+            .map(|n| match n % 10 {
+                0..6 => format!(":1:views:{n}:total"),
+                6..9 => format!("order{n}"),
+                _ => format!("{n}/other"),
+            })
+            .collect();
+        let found = common_prefixes(&keys.iter().map(String::as_str).collect::<Vec<_>>());
+        let found: Vec<_> = found.iter().map(|it| (it.prefix.as_str(), it.percent)).collect();
+        assert_eq!(found, [(":1:views:", 60), ("order", 30)]);
+        assert_eq!(common_prefixes(&[]), []);
+    }
+}
