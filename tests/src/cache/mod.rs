@@ -6,7 +6,6 @@ pub mod load;
 pub mod nodes;
 pub mod random;
 pub mod resp_load;
-pub mod steps;
 pub mod test_client;
 
 pub use journal::{Journal, Observed};

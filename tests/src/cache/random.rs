@@ -1,6 +1,6 @@
 //! Random commands for the cache's store. They use few keys, so that they often conflict.
 
-use dsync_core::cache::command::{Command, CommandResult, Selector};
+use dsync_core::cache::command::{Command, CommandResult, Selector, Task};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::item::Expiry;
@@ -61,7 +61,8 @@ impl Random {
         self.rng.random_range(0..end)
     }
 
-    fn pick<T: Copy>(&mut self, of: &[T]) -> T {
+    /// Returns a random element.
+    pub(crate) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         let at = self.rng.random_range(0..of.len());
         *of.get(at).expect("below the length")
     }
@@ -71,34 +72,35 @@ impl Random {
         name(self.pick(&KEYS))
     }
 
-    /// Returns a random command about the policy, evictions, loads or fences. `version` looks up the
+    /// Returns a random task about the policy, evictions, loads or fences. `version` looks up the
     /// current version of a key.
-    pub fn command(&mut self, version: impl Fn(&Key) -> u64) -> Command {
+    pub fn task(&mut self, version: impl Fn(&Key) -> u64) -> Task {
         let key = self.key();
         match self.below(9) {
             0 => {
                 let policy = self.pick(&[Policy::Evict, Policy::Evict, Policy::Refuse]);
-                Command::SetPolicy { policy, if_none: policy == Policy::Evict && self.chance(50) }
+                let if_none = policy == Policy::Evict && self.chance(50);
+                Task::Log(Command::SetPolicy { policy, if_none })
             }
             1 | 2 => {
                 let keys =
                     [key, self.key()].map(|key| (key.clone(), version(&key) + self.below(2)));
                 let mut keys = keys.to_vec();
                 keys.dedup_by(|a, b| a.0 == b.0);
-                Command::EvictKeys(keys)
+                Task::Evict(keys)
             }
-            3..=6 => Command::Claim { key, id: u128::from(self.below(3)), lease_ms: HOUR_MS },
+            3..=6 => Task::Claim { key, id: u128::from(self.below(3)), lease_ms: HOUR_MS },
             7 => {
                 let (key, ticket) = self.load.clone().unwrap_or((key, 1));
-                Command::RenewLoad { key, ticket, lease_ms: HOUR_MS * self.below(2) }
+                Task::RenewLoad { key, ticket, lease_ms: HOUR_MS * self.below(2) }
             }
-            _ => Command::ClearFence(key),
+            _ => Task::ClearFence(key),
         }
     }
 
-    /// Records the result of a command, so that later ones can use the ticket of a claimed load.
-    pub fn record_result(&mut self, command: &Command, result: &CommandResult) {
-        if let (Command::Claim { key, .. }, CommandResult::Claimed(ticket)) = (command, result) {
+    /// Records the result of a task, so that later ones can use the ticket of a claimed load.
+    pub fn record_result(&mut self, task: &Task, result: &CommandResult) {
+        if let (Task::Claim { key, .. }, CommandResult::Claimed(ticket)) = (task, result) {
             self.load = Some((key.clone(), *ticket));
         }
     }

@@ -1,8 +1,15 @@
 //! The fuzz target for input from Redis clients.
 
-use dsync_core::cache::op::{VALUE_MAX, Value, check_stored};
+use dsync_core::cache::command::{CommandResult, Query, QueryResult, Task};
+use dsync_core::cache::executor::{self, Input, Pace, Source};
+use dsync_core::cache::machine::BackingMachine;
+use dsync_core::cache::op::VALUE_MAX;
+use dsync_core::cache::stream::{
+    self, BatchResult, SenderId, Transaction, Write, WriteBatch, WriteResult,
+};
+use dsync_core::raft::LogPosition;
+use dsync_core::resp::call::Call;
 use dsync_core::resp::frame::{COMMAND_MAX, Decoder, Frame};
-use dsync_core::resp::plan::{Held, plan_after_read, plan_for_unwatched_key};
 use dsync_core::resp::reply::{Reply, Version};
 use dsync_core::resp::request::{Context, LoadedScripts, Request, parse};
 use dsync_core::resp::script::Script;
@@ -69,9 +76,10 @@ pub fn redis_commands(bytes: &[u8]) {
     super::gateways::send_to_server(std::iter::once([b"PING\r\n", stream].concat()), |reply| {
         assert!(reply.starts_with(b"+PONG\r\n"));
     });
+    let mut machine = BackingMachine::new();
     for command in found {
         let reply =
-            command.and_then(|words| parse_and_plan_command(&words, first % keys::DATABASES));
+            command.and_then(|words| run_command(&mut machine, &words, first % keys::DATABASES));
         if let Err(error @ Reply::Error(_)) = reply {
             let mut line = Vec::new();
             error.write(Version::Resp2, &mut line);
@@ -80,7 +88,7 @@ pub fn redis_commands(bytes: &[u8]) {
     }
 }
 
-fn parse_and_plan_command(words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
+fn run_command(machine: &mut BackingMachine, words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let last = words.last().copied().unwrap_or_default();
     for word in words.iter().take(8) {
@@ -92,19 +100,40 @@ fn parse_and_plan_command(words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
         let is_listed = prefixes.iter().any(|prefix| name.as_str().starts_with(prefix));
         assert!(is_listed || !glob::matches(last, &listed), "a scan would miss {name}");
     }
-    let context = Context { db, now_us: 1 << 50, scripts: &NoScripts };
-    let request =
-        parse(table::resolve_command(&words)?, words.get(1..).unwrap_or_default(), &context);
-    if let Request::Keys(command) = &request {
-        let steps: Vec<_> = command.steps.iter().map(|(_, step)| step.clone()).collect();
-        let value = Value { bytes: last.into(), ..Value::default() };
-        let held = Held { value: Some(value), ttl_ms: Some(5), ..Held::default() };
-        let plans = [held, Held::default()].map(|held| plan_after_read(&steps, held, 1 << 40));
-        let unwatched = plan_for_unwatched_key(&steps, Held::default(), 1 << 40);
-        for edit in plans.into_iter().chain([unwatched]).filter_map(|it| it.edit) {
-            let is_valid = check_stored(&edit.into()).is_ok();
-            assert!(is_valid || last.len() > VALUE_MAX, "{steps:?}");
+    let context =
+        Context { db, now_us: 1 << 50, is_queued: false, discarded: None, scripts: &NoScripts };
+    match parse(table::resolve_command(&words)?, &words, &context) {
+        Request::Keys(call) => execute(machine, &call).map_or(Ok(()), Err),
+        Request::Answer(reply) | Request::Refused(reply, _) => Err(reply),
+        _ => Ok(()),
+    }
+}
+
+/// Executes a command as the leader does, applies its effects, and returns its reply.
+fn execute(machine: &mut BackingMachine, call: &Call) -> Option<Reply> {
+    let writes = vec![Write::Transaction(Transaction::new([call.clone()]))];
+    let requests = vec![stream::Request { age_ms: 0, late: None, reply_bytes: 0, writes }];
+    let sender = SenderId { node: 1, incarnation: 1 };
+    let task =
+        Task::Write(WriteBatch { sender, number: machine.index() + 1, received_ms: 0, requests });
+    let now_ms = machine.now_ms() + 1;
+    let input = Input { term: 1, now_ms, wall_ms: 1 << 40, limit: 4 << 20, ..Input::default() };
+    let proposal = executor::execute(Source::Held(machine), input, &[task], Pace::Slow)
+        .expect("only a quick run can be too slow");
+    let mut applied = Vec::new();
+    for entry in &proposal.entries {
+        applied =
+            machine.apply(LogPosition { index: machine.index() + 1, term: 1, t_ms: now_ms }, entry);
+    }
+    for key in call.keys() {
+        if let QueryResult::Item { item, .. } = machine.execute_query(now_ms, &Query::Get(key)) {
+            assert!(item.value.is_none_or(|it| it.bytes.as_slice().len() <= VALUE_MAX), "{call:?}");
         }
     }
-    if let Request::Answer(reply) = request { Err(reply) } else { Ok(()) }
+    let result = proposal.answers.complete(applied).pop().flatten();
+    let Some(CommandResult::Executed(BatchResult::Done { results, .. })) = result else {
+        panic!("the effects of {call:?} were not applied");
+    };
+    let result = results.decode().expect("this program has encoded the results").concat().pop();
+    if let Some(WriteResult::Replies(mut replies)) = result { replies.pop() } else { None }
 }

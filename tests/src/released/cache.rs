@@ -3,14 +3,18 @@
 mod ordered;
 mod pins;
 
-use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult};
+use std::collections::VecDeque;
+
+use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Task};
 use dsync_core::cache::eviction::Policy;
+use dsync_core::cache::executor::{self, Answers, Input, Pace, Proposal};
 use dsync_core::cache::import::{Change, Phase, Step};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Condition, Key, Outcome};
 use dsync_core::cache::stream::{BatchResult, Write, WriteResult};
 use dsync_core::compat::format::Format;
 use dsync_core::migrate::cache::{View, WritePayload, Writer};
+use dsync_core::raft::LogPosition;
 
 use super::covered::{Covered, EPOCH_MS, SEVENTH, variants};
 use super::record::Source;
@@ -18,12 +22,13 @@ use super::script::Script;
 use crate::cache::Random;
 
 // The variants after `never` occur only in the logs of formats 1 to 6, which are recorded already.
+// A refusal has no effect, so a later log holds nothing of it.
 variants! {
-    Command { , since 7: SetPolicy Claim RenewLoad ClearFence SetClock Batch RecordLease Open EvictKeys Import; never: Write Fence Replace TakeOver Evict Invalidating BeginRemoval EndRemoval }
-    CommandResult { , since 7: Fenced Full Is NoRoom Evicted Claimed Batch; never: Written }
+    Command { , since 7: SetPolicy SetClock RecordLease Open Effects Import; never: Write Fence Replace TakeOver Evict Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval Batch }
+    CommandResult { , since 7: Is Evicted Claimed Applied Executed; never: Written Fenced Full NoRoom Batch }
     Action { , since 7: Set Delete Increment Edit }
     Condition { , since 7: Always Absent Present Version }
-    Outcome { , since 7: Set Deleted Number Unmet NotANumber Overflow Full NoRoom StaleFence Superseded PinsFull; never: BeingRemoved }
+    Outcome { , since 7: Set Deleted Number Unmet NotANumber Overflow StaleFence Superseded; never: Full NoRoom BeingRemoved PinsFull }
 }
 
 /// A generator of cache commands, which tracks the variants that it has covered.
@@ -33,6 +38,12 @@ pub struct Values {
     format: Format,
     covered: Covered,
     sender: ordered::Sender,
+    /// The position of the next entry.
+    at: LogPosition,
+    /// The entries of the current proposal that are not applied yet.
+    entries: VecDeque<Batch>,
+    /// The tasks of the current proposal, and their results.
+    proposed: Option<(Vec<Task>, Answers)>,
 }
 
 impl Source for Values {
@@ -44,29 +55,51 @@ impl Source for Values {
             format,
             covered: Covered::default(),
             sender: ordered::Sender::default(),
+            at: LogPosition { index: 0, term: 0, t_ms: 0 },
+            entries: VecDeque::new(),
+            proposed: None,
         }
     }
 
+    fn set_position(&mut self, at: LogPosition) {
+        self.at = at;
+    }
+
     fn batch(&mut self, machine: &BackingMachine) -> Batch {
-        let commands = if self.format >= SEVENTH {
-            self.commands(machine)
-        } else {
-            self.old_commands(machine)
-        };
         // The memory limit is usually generous, but sometimes fits only a few small values.
         let limit = if self.random.chance(10) { 700 } else { 1 << 20 };
-        Batch { commands, limit }
+        if self.format < SEVENTH {
+            return Batch { commands: self.old_commands(machine), limit };
+        }
+        if self.entries.is_empty() {
+            let tasks = self.tasks(machine);
+            let proposal = propose(machine, self.at, limit, &tasks);
+            (self.entries, self.proposed) =
+                (proposal.entries.into(), Some((tasks, proposal.answers)));
+        }
+        self.entries.pop_front().expect("a proposal has an entry")
     }
 
     fn hear(&mut self, batch: &Batch, done: &Vec<CommandResult>) {
         for (command, done) in batch.commands.iter().zip(done) {
             self.covered.count_variant(command);
             self.covered.count_variant(done);
-            self.random.record_result(command, done);
-            changes(done).for_each(|outcome| self.covered.count_variant(&outcome));
-            let Command::Batch(batch) = command else { continue };
+        }
+        let Some((tasks, answers)) = self.proposed.take_if(|_| self.entries.is_empty()) else {
+            return;
+        };
+        for (task, done) in tasks.iter().zip(answers.complete(done.clone())) {
+            let Some(done) = done else { continue };
+            self.covered.count_variant(&done);
+            self.random.record_result(task, &done);
+            for result in write_results(&done) {
+                if let WriteResult::Changed(outcome, _) = result {
+                    self.covered.count_variant(&outcome);
+                }
+            }
+            let Task::Write(batch) = task else { continue };
             for write in batch.requests.iter().flat_map(|request| &request.writes) {
-                if let Write::Change(_, op) = write {
+                if let Write::Change(_, op, _) = write {
                     self.count_action_variants(&op.action);
                 }
             }
@@ -91,7 +124,7 @@ impl Source for Values {
 }
 
 impl Values {
-    fn commands(&mut self, machine: &BackingMachine) -> Vec<Command> {
+    fn tasks(&mut self, machine: &BackingMachine) -> Vec<Task> {
         let mut commands = Vec::new();
         if self.random.chance(15) {
             commands.push(self.import_step(machine));
@@ -103,13 +136,14 @@ impl Values {
         if self.random.chance(2) {
             commands.push(Command::SetClock(EPOCH_MS + self.random.below(2_000)));
         }
+        let mut tasks: Vec<_> = commands.into_iter().map(Task::Log).collect();
         while self.random.chance(30) {
-            commands.push(self.random.command(|key| version(machine, key)));
+            tasks.push(self.random.task(|key| version(machine, key)));
         }
         if self.random.chance(70) {
-            commands.extend(self.sender.commands(&mut self.random, machine));
+            tasks.extend(self.sender.tasks(&mut self.random, machine));
         }
-        commands
+        tasks
     }
 
     /// Returns the next step of an import from a Redis that has only a fence.
@@ -159,16 +193,20 @@ impl Values {
     }
 }
 
-/// Returns the outcomes of the changes in a batch.
-fn changes(result: &CommandResult) -> impl Iterator<Item = Outcome> {
-    let results = if let CommandResult::Batch(BatchResult::Done { results, .. }) = result {
-        &results[..]
-    } else {
-        &[]
+/// Executes tasks as the leader does for an entry at this position.
+fn propose(machine: &BackingMachine, at: LogPosition, limit: u64, tasks: &[Task]) -> Proposal {
+    let LogPosition { index: seed, term, t_ms: now_ms } = at;
+    let input = Input { term, now_ms, wall_ms: EPOCH_MS + now_ms, limit, is_full: false, seed };
+    executor::execute(executor::Source::Held(machine), input, tasks, Pace::Slow)
+        .expect("only a quick run can be too slow")
+}
+
+/// Returns the results of the writes in a batch.
+fn write_results(result: &CommandResult) -> Vec<WriteResult> {
+    let CommandResult::Executed(BatchResult::Done { results, .. }) = result else {
+        return Vec::new();
     };
-    results.iter().flatten().filter_map(|result| {
-        if let WriteResult::Changed(outcome, _) = result { Some(*outcome) } else { None }
-    })
+    results.decode().expect("this program has encoded the results").concat()
 }
 
 fn version(machine: &BackingMachine, key: &Key) -> u64 {

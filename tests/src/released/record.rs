@@ -37,6 +37,8 @@ pub trait Source {
 
     /// Creates the clients from a seed, for a cluster with the given format.
     fn new(seed: u64, format: Format) -> Self;
+    /// Tells the clients the position that the next batch will have.
+    fn set_position(&mut self, _at: LogPosition) {}
     /// Returns the next batch of commands.
     fn batch(&mut self, machine: &Self::Machine) -> <Self::Machine as Machine>::Batch;
     /// Passes the results of a batch to the clients.
@@ -179,6 +181,7 @@ impl<S: Source> Cluster<S> {
     }
 
     fn apply_next_batch(&mut self) -> Input {
+        self.source.set_position(self.at);
         let batch = self.source.batch(&self.machine);
         let applied = self.machine.apply(self.at, &batch);
         self.outcome.hash_answers(&S::Machine::answers(&applied));

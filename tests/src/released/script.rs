@@ -26,6 +26,11 @@ impl<'a, M: Machine> Script<'a, M> {
         self.machine
     }
 
+    /// Returns the position of the last entry.
+    pub(super) fn position(&self) -> LogPosition {
+        *self.at
+    }
+
     pub(super) fn advance_time(&mut self, ms: u64) {
         self.at.t_ms += ms;
     }

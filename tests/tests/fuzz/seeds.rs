@@ -7,15 +7,18 @@ use bytes::Bytes;
 use dsync::api::{NodeRequest, NodeResponse, QueueRequest, RequestHeader};
 use dsync::peer::{Entry, LogId, Member, Membership, Payload, PeerRequest, PeerResponse, Vote};
 use dsync_core::access::Right;
-use dsync_core::cache::command::Command as Cache;
+use dsync_core::cache::command::{Command as Cache, Task};
+use dsync_core::cache::executor::{Input, Pace, Source, execute};
+use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::op::{Action, Condition, Op, Value};
-use dsync_core::cache::stream::{Request, SenderId, Write, WriteBatch};
+use dsync_core::cache::stream::{Request, Seen, SenderId, Write, WriteBatch};
 use dsync_core::lock::{
     Acquire, Command as Lock, LockSpec, Mode, Policy, Request as LockRequest, RequestKey,
     Requester, SessionId, Token,
 };
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Backoff, Command as Queue, JobId, Limits, NewJob, Receipt};
+use dsync_core::raft::LogPosition;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -254,21 +257,37 @@ fn queue_entries() -> Vec<u8> {
 /// Returns cache log entries that open the store and write.
 fn cache_entries() -> Vec<u8> {
     let write = |key, number: u64, action| {
-        let writes = vec![Write::Change(name(key).into(), Op { request: number.into(), action })];
+        let writes = vec![Write::Change(
+            name(key).into(),
+            Op { request: number.into(), action },
+            Seen::default(),
+        )];
         let requests = vec![Request { age_ms: 0, late: None, reply_bytes: 0, writes }];
         let sender = SenderId { node: 1, incarnation: 1 };
-        Cache::Batch(WriteBatch { sender, number, received_ms: 0, requests })
+        Task::Write(WriteBatch { sender, number, received_ms: 0, requests })
     };
     let value = Value { bytes: vec![b'7'].into(), tags: vec![name("t")].into() };
     let set = Action::Set { value, condition: Condition::Absent, ttl_ms: Some(1_000) };
     let entries = [
-        (0, vec![Cache::Open]),
+        (0, vec![Task::Log(Cache::Open)]),
         (5, vec![write("a", 1, set), write("a", 2, Action::Increment { by: -1 })]),
         (5, vec![write("b", 3, Action::Increment { by: i64::MAX })]),
-        (5, vec![Cache::EvictKeys(vec![(name("a").into(), 2)])]),
+        (5, vec![Task::Evict(vec![(name("a").into(), 2)])]),
         (2_000, vec![write("b", 4, Action::Delete { condition: Condition::Present })]),
     ];
-    entries.iter().flat_map(|entry: &(u32, _)| bytes(entry)).collect()
+    // Effects apply only to the state that they were computed for, so the positions and the limit
+    // are those of the fuzz target.
+    let mut machine = BackingMachine::new();
+    let mut seed = Vec::new();
+    for (after_ms, tasks) in entries {
+        let now_ms = machine.now_ms() + after_ms;
+        let input = Input { term: 1, now_ms, limit: 1 << 16, ..Input::default() };
+        let mut proposal = execute(Source::Held(&machine), input, &tasks, Pace::Slow).unwrap();
+        let entry = proposal.entries.pop().unwrap();
+        machine.apply(LogPosition { index: machine.index() + 1, term: 1, t_ms: now_ms }, &entry);
+        seed.extend(bytes(&(after_ms, entry.commands)));
+    }
+    seed
 }
 
 fn storage_seeds() -> Vec<Seed> {

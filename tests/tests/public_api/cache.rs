@@ -87,6 +87,7 @@ fn usage() -> Usage {
         size: any::<Size>(),
         counted_bytes: any::<u64>(),
         pinned_bytes: any::<u64>(),
+        lasting_bytes: any::<u64>(),
         evictable: any::<u64>(),
         evicted: any::<u64>(),
     }

@@ -13,6 +13,7 @@ use dsync_core::cache::import::{Change, Obstacle, Phase, Status, Step};
 use dsync_core::cache::item::{Expiry, Item};
 use dsync_core::cache::op::{Action, Condition, Op, Outcome, Value};
 use dsync_core::cache::removal::Scope;
+use dsync_core::cache::statistics::{CommonPrefix, KeyCounts, Statistics};
 use dsync_core::cache::stream::BatchResult;
 use dsync_core::migrate::cache::{Member, Merged, Session, View, WritePayload, Writer};
 use dsync_core::node::ClusterId;
@@ -23,6 +24,7 @@ use dsync_tests::wire::golden::{golden, hex};
 
 use self::reports::{report, sample_inspection, sample_line_view, stats};
 
+mod executed;
 mod ordered;
 mod reports;
 
@@ -93,7 +95,15 @@ fn size() -> Size {
 fn usage() -> Usage {
     let policy = Policy::Evict;
     let size = size();
-    Usage { policy, size, counted_bytes: 301, pinned_bytes: 2, evictable: 3, evicted: 4 }
+    Usage {
+        policy,
+        size,
+        counted_bytes: 301,
+        pinned_bytes: 2,
+        lasting_bytes: 1,
+        evictable: 3,
+        evicted: 4,
+    }
 }
 
 fn edit() -> Action {
@@ -114,7 +124,7 @@ fn key_requests() -> Vec<KeyRequest> {
         KeyRequest::RenewLoad { key: key(), ticket: 300, lease_ms: 400 },
         KeyRequest::ClearFence { key: key() },
         KeyRequest::Flush { prefixes: vec!["p".into()], outside: Some("~".into()), is_async: true },
-        KeyRequest::Run { transactions: vec![ordered::transaction()], late: Some(300) },
+        KeyRequest::Run { transactions: vec![executed::transaction()], late: Some(300) },
         KeyRequest::Lookups,
     ]
 }
@@ -194,6 +204,8 @@ pub(super) fn all_requests() -> Vec<CacheRequest> {
         CacheRequest::SetPolicy(Policy::Evict),
         CacheRequest::Import,
         CacheRequest::SkipImport,
+        CacheRequest::Statistics,
+        CacheRequest::LastingPrefixes,
     ];
     first.into_iter().chain(keys).chain(rest).collect()
 }
@@ -203,7 +215,7 @@ fn requests() {
     let requests = all_requests();
     insta::assert_snapshot!(golden(
         &requests,
-        variants!(CacheRequest: Invalidate Stats View Key Usage SetPolicy Import SkipImport)
+        variants!(CacheRequest: Invalidate Stats View Key Usage SetPolicy Import SkipImport Statistics LastingPrefixes)
     ));
 }
 
@@ -227,15 +239,21 @@ fn replies() {
         CacheReply::Load(LoadTurn::Busy),
         CacheReply::Found(true),
         CacheReply::Usage(usage()),
-        CacheReply::Ran(ordered::results()),
+        CacheReply::Ran(executed::results()),
         CacheReply::Lookups((300, 400)),
         CacheReply::Import(Some(import_status())),
+        CacheReply::Statistics(Box::new(Statistics {
+            usage: usage(),
+            databases: vec![KeyCounts { keys: 300, expiring: 2 }],
+            expired: 400,
+        })),
+        CacheReply::Prefixes(vec![CommonPrefix { prefix: "p:".to_owned(), percent: 60 }]),
     ];
     let text = [
         golden(&sources, variants!(Source: Shared Memory Stale)),
         golden(
             &replies,
-            variants!(CacheReply: Read Done Invalidated Inspected Line Stats View Keys Load Found Usage Ran Lookups Import),
+            variants!(CacheReply: Read Done Invalidated Inspected Line Stats View Keys Load Found Usage Ran Lookups Import Statistics Prefixes),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -268,7 +286,7 @@ fn what_the_memory_is_asked() {
         Command::Batch(ordered::batch()),
         Command::RecordLease { holder: ordered::batch().sender, lease_ms: 600 },
         Command::Open,
-        Command::EvictKeys(vec![(key(), 300)]),
+        executed::effects(),
         Command::Import(Step { position: 300, change: Change::Begin }),
     ];
     let queries = [
@@ -282,19 +300,20 @@ fn what_the_memory_is_asked() {
         Query::Removal(300),
     ];
     let asks = [
-        StoreRequest::Do(Command::Open),
+        StoreRequest::Do(Task::Log(Command::Open)),
         StoreRequest::Look(Query::Size),
         StoreRequest::Report(ordered::report()),
+        StoreRequest::Read(vec![executed::transaction()]),
     ];
     let text = [
         golden(&by, variants!(Writer: Holder Home)),
         golden(&written, variants!(WritePayload: Apply Put Merged)),
         golden(
             &commands,
-            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch RecordLease Open EvictKeys Import),
+            variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch RecordLease Open Effects Import),
         ),
         golden(&queries, variants!(Query: Get Keys Size Usage Sample Loading Items Removal)),
-        golden(&asks, variants!(StoreRequest: Do Look Report)),
+        golden(&asks, variants!(StoreRequest: Do Look Report Read)),
     ];
     insta::assert_snapshot!(text.concat());
 }
@@ -341,7 +360,9 @@ fn what_the_memory_tells() {
         CommandResult::NoRoom(300),
         CommandResult::Evicted(300),
         CommandResult::Claimed(300),
-        CommandResult::Batch(BatchResult::Closed),
+        CommandResult::Batch(dsync_core::migrate::cache::ordered::BatchResult::Closed),
+        CommandResult::Applied(Some(300)),
+        CommandResult::Executed(BatchResult::Outdated),
     ];
     let found = [
         QueryResult::Item { item: Item { version: 300, value: None }, ttl_ms: None, versions: 400 },
@@ -357,15 +378,16 @@ fn what_the_memory_tells() {
         StoreReply::Done(CommandResult::Fenced),
         StoreReply::Found(QueryResult::Size(size())),
         StoreReply::Reported(ordered::report_reply()),
-        StoreReply::Executed(BatchResult::Closed, 1),
+        StoreReply::Executed(BatchResult::Outdated, 1),
+        StoreReply::Read(executed::read()),
     ];
     let text = [
         golden(
             &done,
-            variants!(CommandResult: Written Fenced Full Is NoRoom Evicted Claimed Batch),
+            variants!(CommandResult: Written Fenced Full Is NoRoom Evicted Claimed Batch Applied Executed),
         ),
         golden(&found, variants!(QueryResult: Item Keys Size Usage Sample Loading Items Removal)),
-        golden(&reply, variants!(StoreReply: Done Found Reported Executed)),
+        golden(&reply, variants!(StoreReply: Done Found Reported Executed Read)),
     ];
     insta::assert_snapshot!(text.concat());
 }

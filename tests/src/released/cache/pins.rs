@@ -1,13 +1,14 @@
-//! Exercises `Replay::PinReserve` and `Replay::EvictOutdatedPins` by filling a cache with lock keys.
+//! Fills a cache with lock keys, so that a log holds pinned and unpinned ones.
 
-use dsync_core::cache::command::Command;
+use dsync_core::cache::command::{Command, Task};
 use dsync_core::cache::edit::{Edit, EditKind};
-use dsync_core::cache::eviction::{PINNED_PERCENT, Policy};
+use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Outcome, Value, normalize_tags};
-use dsync_core::cache::stream::{Request, SenderId, Write, WriteBatch};
+use dsync_core::cache::pins::PINNED_PERCENT;
+use dsync_core::cache::stream::{Refusal, Request, SenderId, Write, WriteBatch, WriteResult};
 
-use super::{changes, version};
+use super::{propose, version, write_results};
 use crate::released::script::Script;
 
 /// The longest time to live with which a lock key may use the reserve.
@@ -29,17 +30,20 @@ pub(super) fn fill_with_locks(script: &mut Script<'_, BackingMachine>) {
     }
     let half = pinned_bytes(script);
     let outcome = write(script, key(KEYS_MAX), lock(SHORT_TTL_MS + 1));
-    let is_unpinned = outcome == Some(Outcome::Set) && pinned_bytes(script) == half;
+    let is_unpinned = matches!(outcome, Some(WriteResult::Changed(Outcome::Set, _)))
+        && pinned_bytes(script) == half;
     script.require("a long-lived lock key is stored unpinned", is_unpinned);
 
-    let is_full =
-        keys.any(|next| write(script, next, lock(SHORT_TTL_MS)) == Some(Outcome::PinsFull));
+    let is_full = keys.any(|next| {
+        write(script, next, lock(SHORT_TTL_MS)) == Some(WriteResult::Refused(Refusal::PinsFull))
+    });
     let full = pinned_bytes(script);
     script.require("short-lived lock keys use up the reserve", is_full && full > half);
 
     let remove = EditKind::Remove { up_to: version(script.machine(), &key(0)), if_evictable: true };
     let outcome = write(script, key(0), Edit::new(remove).into());
-    let is_evicted = outcome == Some(Outcome::Deleted(true)) && pinned_bytes(script) < full;
+    let is_evicted = matches!(outcome, Some(WriteResult::Changed(Outcome::Deleted(true), _)))
+        && pinned_bytes(script) < full;
     script.require("an outdated pinned key is evicted", is_evicted);
 }
 
@@ -56,18 +60,22 @@ fn lock(ttl_ms: u64) -> Action {
     Action::Set { value, condition: Condition::Absent, ttl_ms: Some(ttl_ms) }
 }
 
-fn write(script: &mut Script<'_, BackingMachine>, key: Key, action: Action) -> Option<Outcome> {
+fn write(script: &mut Script<'_, BackingMachine>, key: Key, action: Action) -> Option<WriteResult> {
     let machine = script.machine();
     let number = machine.index();
-    let writes = vec![Write::Change(key, Op { request: number.into(), action })];
-    let command = Command::Batch(WriteBatch {
+    let op = Op { request: number.into(), action };
+    let writes = vec![Write::Change(key, op, machine.state_before_change(number.into()))];
+    let task = Task::Write(WriteBatch {
         // The random clients use other nodes, whose batches have numbers of their own.
         sender: SenderId { node: 9, incarnation: 1 },
         number,
         received_ms: machine.now_ms(),
         requests: vec![Request { age_ms: 0, late: None, reply_bytes: 0, writes }],
     });
-    let batch = Batch { commands: vec![command], limit: machine.limit() };
-    let result = script.apply(&batch).pop()?;
-    changes(&result).next()
+    let proposal = propose(machine, script.position(), machine.limit(), &[task]);
+    let mut applied = Vec::new();
+    for entry in &proposal.entries {
+        applied = script.apply(entry);
+    }
+    write_results(&proposal.answers.complete(applied).pop()??).pop()
 }

@@ -1,20 +1,19 @@
-//! Golden encodings of ordered writes, their results, and the messages about leases.
+//! Golden encodings of the ordered writes in logs of format 6, and of the messages about leases.
 
-use dsync_core::cache::op::{Condition, Outcome};
+use dsync_core::cache::item::Held;
+use dsync_core::cache::op::{Bytes, Condition, Outcome, VALUE_MAX};
 use dsync_core::cache::readers::{Grant, Report, ReportReply, Time, Wish};
-use dsync_core::cache::stream::{
-    BatchResult, Late, Request, SenderId, Transaction, Write, WriteBatch, WriteResult,
+use dsync_core::cache::stream::SenderId;
+use dsync_core::migrate::cache::ordered::{
+    BatchResult, End, IfTtl, Late, Request, SetReply, Step, StepResult, Transaction, When, Write,
+    WriteBatch, WriteResult,
 };
-use dsync_core::resp::plan::Held;
-use dsync_core::resp::step::Step;
-use dsync_core::resp::step_result::StepResult;
-use dsync_tests::cache::steps;
 use dsync_tests::variants;
 use dsync_tests::wire::golden::golden;
 
 use super::{key, name, op, scope, value};
 
-pub(super) fn transaction() -> Transaction {
+fn transaction() -> Transaction {
     Transaction { steps: vec![(key(), Step::Add(300))], watched: Some((key(), Condition::Absent)) }
 }
 
@@ -39,7 +38,7 @@ pub(super) fn batch() -> WriteBatch {
     WriteBatch { sender, number: 9, received_ms: 600, requests: vec![request] }
 }
 
-pub(super) fn results() -> Vec<WriteResult> {
+fn results() -> Vec<WriteResult> {
     vec![
         WriteResult::Changed(Outcome::Set, 300),
         WriteResult::Steps(vec![StepResult::Ok]),
@@ -52,6 +51,43 @@ pub(super) fn results() -> Vec<WriteResult> {
 
 pub(super) fn held() -> Held {
     Held { value: Some(value()), version: 300, ttl_ms: Some(400), moment: Some(500) }
+}
+
+/// Returns one or more steps of each kind.
+fn steps() -> Vec<Step> {
+    let text = |text: &str| Bytes::from(text.as_bytes());
+    // Only the product can construct the call of a script.
+    let script = |bytes: &[u8]| postcard::from_bytes::<Step>(bytes).unwrap();
+    vec![
+        Step::Get,
+        Step::Exists,
+        Step::Length,
+        Step::Type,
+        Step::Range(1, -2),
+        Step::TimeLeft(1_000),
+        Step::EndTime(1),
+        Step::Set(text("1"), When::Always, End::Never, SetReply::Status),
+        Step::Set(text("2"), When::Absent, End::In(300), SetReply::Status),
+        Step::Set(text("3"), When::Present, End::Kept, SetReply::Previous),
+        Step::Set(text("4"), When::Equal(text("3")), End::At(1_800_000_100_000), SetReply::Status),
+        Step::Set(text("5"), When::Absent, End::Never, SetReply::Number),
+        Step::TooLong(VALUE_MAX + 1),
+        Step::Delete(When::Always),
+        Step::Delete(When::Different(text("1"))),
+        Step::Take,
+        Step::GetAndExpire(End::In(3_000)),
+        Step::Add(300),
+        Step::AddFloat(0.5_f64.to_bits()),
+        Step::Append(text("0")),
+        Step::Overwrite(1, text("7")),
+        Step::Expire(End::In(300), vec![IfTtl::None]),
+        Step::Expire(End::In(400), vec![IfTtl::Some, IfTtl::Shorter]),
+        Step::Expire(End::In(200), vec![IfTtl::Longer]),
+        Step::Persist,
+        script(b"\x12\x00\x00\x01\x01\x32"),
+        script(b"\x12\x00\x04\x02\x01\x32\x03\x33\x30\x30"),
+        script(b"\x12\x13\x01\x02\x03\x01\x01\x02\x01\x02\x01\x33\x01\x31"),
+    ]
 }
 
 #[test]
@@ -80,7 +116,7 @@ fn ordered_writes() {
     let text = [
         golden(&writes, variants!(Write: Change Transaction Remove Refused)),
         golden(
-            &steps::samples(),
+            &steps(),
             variants!(Step: Get Exists Length Type Range TimeLeft EndTime Set TooLong Delete Take GetAndExpire Add AddFloat Append Overwrite Expire Persist Script),
         ),
         golden(&results(), variants!(WriteResult: Changed Steps WatchFailed TooLarge Removed Late)),
