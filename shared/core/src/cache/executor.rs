@@ -9,8 +9,12 @@
 
 mod batches;
 mod changes;
+#[cfg(test)]
+mod comparison_tests;
 mod loads;
 mod reads;
+#[cfg(test)]
+mod tests;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -92,7 +96,7 @@ pub struct Input {
 }
 
 /// The log entries for some tasks, and their results.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {
     /// The entries. Each may be proposed only after the previous one has been applied.
     pub entries: Vec<Batch>,
@@ -103,7 +107,7 @@ pub struct Proposal {
 }
 
 /// The result of each task, or `None` where the machine gives it.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answers(Vec<Option<CommandResult>>);
 
 impl Answers {

@@ -10,6 +10,8 @@
 mod access;
 mod listing;
 mod room;
+#[cfg(test)]
+mod tests;
 mod write;
 
 use std::collections::BTreeMap;

@@ -31,4 +31,6 @@ pub mod removal;
 pub mod snapshot;
 pub mod statistics;
 pub mod stream;
+#[cfg(test)]
+pub(crate) mod testing;
 pub mod uses;

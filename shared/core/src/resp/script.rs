@@ -2,6 +2,8 @@
 //! effect of a known script is applied to its key as one atomic change. Any other script is refused.
 
 mod known;
+#[cfg(test)]
+mod tests;
 mod words;
 
 pub use self::known::{find_by_digest, recognise};

@@ -3,66 +3,30 @@
 
 use proptest::prelude::*;
 
-use super::batch::{KeyCommand, Pending};
 use super::frame::{ARGUMENT_MAX, Decoder, Frame};
-use super::key_commands::parse_key_command;
-use super::plan::{Held, plan_after_read, plan_for_unwatched_key, stale_value_cleanup};
-use super::reply::{Failure, Reply};
-use super::script::{Meaning, Script, ScriptCall, Word, recognise};
+use super::script::{Script, recognise};
 use super::sentinel::is_neighbour;
-use super::step::{Step, When};
 use super::table::is_redis;
 use super::{glob, keys, number};
-use crate::cache::edit::EditKind;
-use crate::cache::item::Expiry;
-use crate::cache::op::{Condition, Value};
-
-fn command(line: &str) -> KeyCommand {
-    let words: Vec<&str> = line.split(' ').collect();
-    let arguments: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
-    parse_key_command(words[0], &arguments, 0, 0).unwrap()
-}
-
-fn steps(lines: &[&str]) -> Vec<Step> {
-    lines.iter().flat_map(|line| command(line).steps).map(|(_, step)| step).collect()
-}
+use crate::cache::testing::call;
+use crate::migrate::cache::ordered::script::{Meaning, Word};
 
 #[test]
-fn plan_depends_on_the_version_unless_it_begins_by_overwriting_an_unwatched_key() {
-    let held = || Held { value: Some(Value::default()), version: 7, ..Held::default() };
-    let overwrite = steps(&["set a 1", "expire a 5"]);
-    let edit = plan_for_unwatched_key(&overwrite, held(), 0).edit.unwrap();
-    assert_eq!((edit.condition, edit.expiry), (Condition::Always, Expiry::After(5_000)));
-    let watched = plan_after_read(&overwrite, held(), 0).edit.unwrap();
-    assert_eq!(watched.condition, Condition::Version(7));
-    let append = steps(&["append a 1", "pexpireat a 900"]);
-    let edit = plan_for_unwatched_key(&append, held(), 100).edit.unwrap();
-    assert_eq!((edit.condition, edit.expiry), (Condition::Version(7), Expiry::At(900)));
-}
-
-#[test]
-fn failed_steps_remove_only_a_value_that_they_have_outdated() {
-    let down = Failure::Unavailable("why".to_owned());
-    let cleanup = |lines: &[&str], failure| stale_value_cleanup(&steps(lines), failure);
-    assert_eq!(cleanup(&["set a 1"], None), None);
-    assert_eq!(cleanup(&["append a 1"], Some(&down)), None);
-    assert_eq!(cleanup(&["set a 1"], Some(&Failure::Contended)), None);
-    assert_eq!(cleanup(&["set a 1"], Some(&Failure::Full)), Some(Step::TooLong(0)));
-    assert_eq!(cleanup(&["del a", "set a 1"], Some(&down)), Some(Step::TooLong(0)));
-    assert_eq!(cleanup(&["set a 1", "del a"], Some(&down)), Some(Step::Delete(When::Always)));
-}
-
-#[test]
-fn partly_applied_command_reports_an_unknown_outcome() {
-    let down = || Err(Failure::Unavailable("why".to_owned()));
-    let result = |line, steps: [_; 2]| {
-        Pending::split([command(line)]).1.results(steps).remove(0).unwrap_err()
-    };
-    assert!(matches!(result("mset a 1 b 1", [down(), Ok(Reply::OK)]), Failure::Unknown(_)));
-    assert!(matches!(result("mset a 1 b 1", [down(), down()]), Failure::Unavailable(_)));
-    assert!(matches!(result("mget a b", [Ok(Reply::Nil), down()]), Failure::Unavailable(_)));
-    let doubt = Err(Failure::Unknown("why".to_owned()));
-    assert!(matches!(result("del a b", [down(), doubt]), Failure::Unknown(_)));
+fn a_failed_command_evicts_only_the_values_that_it_has_outdated() {
+    for (line, evicted) in [
+        ("set a 1", Some("a")),
+        ("set a 1 xx", Some("a")),
+        ("mset a 1 b 2", Some("a b")),
+        ("del a b", Some("a b")),
+        ("expire a 0", Some("a")),
+        ("set a 1 nx", None),
+        ("append a 1", None),
+        ("expire a 5", None),
+        ("get a", None),
+    ] {
+        let expected = evicted.map(|names| call(&format!("dsync.evict {names}")));
+        assert_eq!(call(line).eviction(), expected, "{line}");
+    }
 }
 
 #[test]
@@ -77,35 +41,6 @@ fn script_is_recognised_regardless_of_its_layout() {
         [("==", "~="), ("KEYS[1]) end", "KEYS[2]) end"), ("'del'", "'incr'"), (" end", " -- end")]
     {
         assert_eq!(recognise(plain.replace(from, to).as_bytes()), None, "{to}");
-    }
-}
-
-#[test]
-fn lock_script_changes_a_key_only_for_its_owner() {
-    let held = || {
-        let value = Value { bytes: b"me"[..].into(), ..Value::default() };
-        Held { value: Some(value), version: 7, ttl_ms: Some(100), moment: None }
-    };
-    let edit = |meaning, owner: &str| {
-        let arguments = [owner, "50", "0"].map(|word| word.as_bytes().into()).into();
-        let step = Step::Script(ScriptCall { meaning, arguments });
-        plan_after_read(&[step], held(), 0)
-            .edit
-            .map(|edit| (edit.kind, edit.condition, edit.expiry))
-    };
-    let renewed = |ms| Some((EditKind::Touch, Condition::Version(7), Expiry::After(ms)));
-    for (meaning, ms) in [
-        (Meaning::Extend(true), 150),
-        (Meaning::RenewOrTake, 50),
-        (Meaning::RenewIfPositive, 50),
-        (Meaning::RenewOrPersist, 50_000),
-        (Meaning::StatusIfOwned(Word::Pexpire), 50),
-    ] {
-        assert_eq!((edit(meaning, "me"), edit(meaning, "you")), (renewed(ms), None), "{meaning:?}");
-    }
-    for meaning in [Meaning::Take, Meaning::TakeOrReenter, Meaning::ReleaseOrMissing, Meaning::Swap]
-    {
-        assert_eq!(edit(meaning, "you"), None, "{meaning:?}");
     }
 }
 

@@ -1,12 +1,11 @@
 //! Tests of what format 4 adds: version-bounded deletes, bulk removals, absolute expiry times and
 //! unpinning.
 
-use dsync_core::cache::abandoned::outdated_value_removal;
 use dsync_core::cache::command::{Command, CommandResult, Selector};
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::item::Expiry;
-use dsync_core::cache::op::{Action, Condition, Op, Outcome};
+use dsync_core::cache::op::{Action, Condition, Outcome};
 use dsync_core::cache::removal::Scope;
 use dsync_core::compat::format::Format;
 use dsync_core::migrate::cache::Writer;
@@ -55,12 +54,12 @@ fn increment_of_a_value_under_removal_is_refused() {
 #[test]
 fn absolute_expiry_follows_the_wall_clock_after_a_restore() {
     let mut bench = Bench::with_writable_epoch(1);
-    assert_eq!(bench.machine.clock_correction(0, 50_000, false), None);
-    bench.run(bench.machine.clock_correction(0, 50_000, true).unwrap());
+    assert_eq!(bench.machine.clock_correction(0, 50_000), None);
+    bench.run(Command::SetClock(50_000));
     change(&mut bench, Edit { expiry: Expiry::At(53_000), ..unconditional_set().edit() });
     bench.machine = bench.machine.restore_backup(bench.machine.backup(1_000), 0).unwrap();
     for (wall_ms, keys) in [(52_900, 1), (53_000, 0)] {
-        bench.run(bench.machine.clock_correction(0, wall_ms, false).unwrap());
+        bench.run(bench.machine.clock_correction(0, wall_ms).unwrap());
         assert_eq!(bench.machine.keys(), keys);
     }
 }
@@ -99,16 +98,15 @@ fn locks_are_pinned_for_any_ttl_but_django_sessions_are_not() {
 
 #[test]
 fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts() {
-    let delete = Action::Delete { condition: Condition::Always };
-    let write = unconditional_set();
-    for (action, format, policy, fence, bound, keys_left) in [
-        (&delete, 5, Policy::Refuse, Some(7), 1, 0),
-        (&delete, 5, Policy::Evict, None, 0, 1),
-        (&write, 5, Policy::Evict, None, 1, 0),
-        (&write, 5, Policy::Evict, None, 0, 1),
-        (&write, 5, Policy::Evict, Some(7), 1, 1),
-        (&write, 5, Policy::Refuse, None, 1, 1),
-        (&write, 4, Policy::Evict, None, 1, 1),
+    let (delete, write) = (false, true);
+    for (if_evictable, format, policy, fence, bound, keys_left) in [
+        (delete, 5, Policy::Refuse, Some(7), 1, 0),
+        (delete, 5, Policy::Evict, None, 0, 1),
+        (write, 5, Policy::Evict, None, 1, 0),
+        (write, 5, Policy::Evict, None, 0, 1),
+        (write, 5, Policy::Evict, Some(7), 1, 1),
+        (write, 5, Policy::Refuse, None, 1, 1),
+        (write, 4, Policy::Evict, None, 1, 1),
     ] {
         let mut bench = Bench::with_writable_epoch(1);
         bench.machine.set_format(Format(format));
@@ -117,14 +115,11 @@ fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts(
             &mut bench,
             Edit { fence, condition: Condition::Absent, ..unconditional_set().edit() },
         );
-        change(
-            &mut bench,
-            outdated_value_removal(&Op { request: 1, action: action.clone() }, bound).action,
-        );
+        change(&mut bench, Edit::new(EditKind::Remove { up_to: bound, if_evictable }));
         assert_eq!(
             bench.machine.keys(),
             keys_left,
-            "{action:?}, {format}, {policy:?}, {fence:?}, {bound}"
+            "{if_evictable}, {format}, {policy:?}, {fence:?}, {bound}"
         );
     }
 }

@@ -76,12 +76,13 @@ impl Keyspace<'_> {
         if is_known || self.removals.iter().any(|removal| removal.id == id) {
             return;
         }
-        let is_replaced = |earlier: &u64| {
-            let replaces = |effect: &Effect| matches!(effect, Effect::Hide { replaces, .. } if *replaces == Some(*earlier));
-            self.effects.iter().any(replaces)
-        };
-        let replaces = replaceable.filter(|earlier| !is_counted && !is_replaced(earlier));
-        if self.removals.len() >= REMOVALS_MAX && replaces.is_none() {
+        let of_this_run = self.effects.iter().rev().find_map(|effect| {
+            let Effect::Hide { removal, is_counted: false, .. } = effect else { return None };
+            (removal.scope == scope).then_some(removal.id)
+        });
+        let replaces = of_this_run.or(replaceable).filter(|_| !is_counted);
+        // The overlay keeps replaced removals for an undo, and every lookup checks them all.
+        if self.removals.len() >= REMOVALS_MAX && (replaces.is_none() || of_this_run.is_some()) {
             return if self.checkpoint.removals > 0 {
                 self.stop(Stop::Interrupted);
             } else {

@@ -3,16 +3,18 @@
 
 use super::grantor::{LAG_MS, PROBATION_MS};
 use super::{Changes, DEFAULT_LEASE_MS, Grantor, LeaseLengths, Reader, Time};
-use crate::cache::command::{Command, Query, QueryResult, Selector};
+use crate::cache::command::{Command, Query, QueryResult, Selector, Task};
+use crate::cache::eviction::Policy;
+use crate::cache::executor::{Input, Pace, Source, execute};
 use crate::cache::machine::{BackingMachine, Batch};
-use crate::cache::op::{Key, Value};
+use crate::cache::op::Value;
 use crate::cache::removal::Scope;
-use crate::cache::stream::{Outbox, SenderId, Transaction, Write};
+use crate::cache::stream::{Outbox, SenderId, Write};
+use crate::cache::testing::{key, multi};
 use crate::cache::uses::hash_of;
 use crate::limits::tunable_limit::override_limits_from_seed;
 use crate::protocol::name::Name;
 use crate::raft::LogPosition;
-use crate::resp::step::{End, SetReply, Step, When};
 
 const SENDER: SenderId = SenderId { node: 2, incarnation: 1 };
 const KEYS: [&str; 4] = ["a1", "a2", "b1", "b2"];
@@ -23,21 +25,6 @@ struct History {
     changes: Changes,
     stable: u64,
     outbox: Outbox,
-}
-
-fn key(name: &str) -> Key {
-    Key::parse("key", name).unwrap()
-}
-
-fn step(name: &str, step: Step) -> Write {
-    Write::Transaction(Transaction::new(vec![(key(name), step)]))
-}
-
-fn set(name: &str, value: u64, end: End) -> Write {
-    step(
-        name,
-        Step::Set(value.to_string().into_bytes().into(), When::Always, end, SetReply::Status),
-    )
 }
 
 /// Returns the value as of the machine's last entry.
@@ -52,7 +39,10 @@ impl History {
         let states = vec![BackingMachine::new()];
         let outbox = Outbox::new(SENDER);
         let mut history = Self { states, changes: Changes::default(), stable: 0, outbox };
-        history.apply(vec![Command::Open], 0);
+        history.apply(
+            vec![Command::SetPolicy { policy: Policy::Evict, if_none: false }, Command::Open],
+            0,
+        );
         history
     }
 
@@ -73,7 +63,17 @@ impl History {
         self.outbox.submit(vec![write], 0, 0);
         let batch = self.outbox.send(0).unwrap();
         self.outbox.abandon_batch();
-        self.apply(vec![Command::Batch(batch)], 0);
+        self.execute(Task::Write(batch));
+    }
+
+    fn execute(&mut self, task: Task) {
+        let machine = self.machine();
+        let (now_ms, limit) = (machine.now_ms(), u64::MAX);
+        let wall_ms = now_ms + machine.records.clock;
+        let input = Input { term: 1, now_ms, wall_ms, limit, ..Input::default() };
+        for entry in execute(Source::Held(machine), input, &[task], Pace::Slow).unwrap().entries {
+            self.apply(entry.commands, 0);
+        }
     }
 
     /// Replaces the last state, as a snapshot or a restore does.
@@ -87,9 +87,9 @@ impl History {
         let index = self.machine().index();
         let other = (random >> 8) % (index + 1);
         match random % 20 {
-            0..=2 => self.write(set(name, index, End::Never)),
-            3..=7 => self.write(set(name, index, End::In(100))),
-            8 => self.write(step(name, Step::Delete(When::Always))),
+            0..=2 => self.write(multi(&[format!("set {name} {index}")])),
+            3..=7 => self.write(multi(&[format!("set {name} {index} px 100")])),
+            8 => self.write(multi(&[format!("del {name}")])),
             9 => {
                 let scope = Scope::new(vec![Selector::Prefix("a".to_owned())], None);
                 let by = Name::parse("node", "n").unwrap();
@@ -99,7 +99,7 @@ impl History {
                 let version =
                     self.machine().read_unexpired(Time::default(), name).map(|it| it.version);
                 let keys = vec![(key(name), version.unwrap_or(0))];
-                self.apply(vec![Command::EvictKeys(keys)], 0);
+                self.execute(Task::Evict(keys));
             }
             12 => {
                 self.apply(Vec::new(), 0);
@@ -151,9 +151,9 @@ fn no_holder_contradicts_a_result_whose_index_is_stable() {
 #[test]
 fn replica_does_not_answer_reads_of_possibly_expired_keys() {
     let mut history = History::new();
-    history.write(set("relative", 1, End::In(100)));
+    history.write(multi(&["set relative 1 px 100"]));
     history.apply(vec![Command::SetClock(5_000)], 0);
-    history.write(set("absolute", 1, End::At(5_100)));
+    history.write(multi(&["set absolute 1 pxat 5100"]));
     let ttl = |name, cluster_ms, unix_ms| {
         history.machine().read_unexpired(Time { cluster_ms, unix_ms }, name).map(|held| held.ttl_ms)
     };

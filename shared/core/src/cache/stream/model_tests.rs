@@ -1,6 +1,6 @@
-//! A model checker for ordered writes. It runs the real outbox and the real machine, and tries
-//! every order of deliveries, lost replies, elections, restarts, restores, callers
-//! that leave and keys that expire.
+//! A model checker for ordered writes. It runs the real outbox, executor and machine, and tries
+//! every order of deliveries, pieces, lost replies, elections, restarts, restores, callers that
+//! leave, and keys and request ids that expire.
 
 #![expect(clippy::print_stdout, reason = "how much was searched belongs to a test's output")]
 
@@ -8,12 +8,15 @@ mod world;
 
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 
-use self::world::{Action, Caller, Faults, Setup, World, key};
-use super::{Transaction, Write};
-use crate::cache::command::Selector;
+use self::world::{Action, Caller, Faults, Setup, Workload, World};
+use super::{Seen, Write};
+use crate::cache::command::{Selector, Task};
+use crate::cache::eviction::Policy;
+use crate::cache::op::{self, Op};
 use crate::cache::removal::Scope;
+use crate::cache::testing::{self, Cache, key, multi};
+use crate::limits::tunable_limit::override_limits_from_seed;
 use crate::protocol::name::Name;
-use crate::resp::step::{End, SetReply, Step, When};
 
 impl Model for Setup {
     type State = World;
@@ -38,12 +41,24 @@ impl Model for Setup {
             vec![Property::sometimes("all requests finish", |setup: &Self, world: &World| {
                 world.is_finished(setup)
             })];
-        all.extend(if self.is_one_client { late_write_properties() } else { order_properties() });
+        all.push(Property::always(
+            "exactly the stale proposals are discarded",
+            |_, world: &World| !world.has_wrong_guard,
+        ));
+        if self.is_stepwise && self.limits > 0 && self.faults.elections > 0 {
+            all.push(Property::sometimes("an election between pieces", |_, world: &World| {
+                world.has_interrupted_pieces()
+            }));
+        }
+        all.extend(match self.workload {
+            Workload::Appends => order_properties(),
+            Workload::OneClient => late_write_properties(),
+            Workload::Retries(_) => retry_properties(),
+        });
         all
     }
 }
 
-/// In these models, each write appends its own letter to the keys `a` and `b`.
 fn order_properties() -> Vec<Property<Setup>> {
     vec![
         Property::always("W1 once", |_, world: &World| {
@@ -73,8 +88,22 @@ fn order_properties() -> Vec<Property<Setup>> {
     ]
 }
 
-/// In these models, one client writes the key `a`, and sends a request only after the previous one
-/// was answered or abandoned. The value of its request number `n` is the byte `n`.
+fn retry_properties() -> Vec<Property<Setup>> {
+    fn executions(setup: &Setup, world: &World) -> u8 {
+        let Workload::Retries(name) = setup.workload else { unreachable!() };
+        world.value(name).and_then(|sum| Some(sum.last()? - b'0')).unwrap_or(0)
+    }
+    vec![
+        Property::always("W1 once across nodes", |setup, world| executions(setup, world) <= 1),
+        Property::always("W1 an acknowledged change was executed", |setup, world: &World| {
+            world.callers.first() != Some(&Caller::Answered) || executions(setup, world) == 1
+        }),
+        Property::sometimes("a copy arrives after its id is forgotten", |_, world: &World| {
+            world.callers.contains(&Caller::Expired)
+        }),
+    ]
+}
+
 fn late_write_properties() -> Vec<Property<Setup>> {
     vec![
         Property::always("W5, W6 an answered write is never undone", |_, world: &World| {
@@ -107,16 +136,30 @@ fn check(setup: Setup) {
 }
 
 fn append(letter: u8) -> Write {
-    let step = |name| (key(name), Step::Append([letter].as_slice().into()));
-    Write::Transaction(Transaction::new(vec![step("a"), step("b")]))
+    multi(&["a", "b"].map(|name| format!("append {name} {}", char::from(letter))))
 }
 
-fn command(step: Step) -> Write {
-    Write::Transaction(Transaction::new(vec![(key("a"), step)]))
+fn set(number: u8, option: &str) -> Write {
+    multi(&[format!("set a {} {option}", char::from(number)).trim_end()])
 }
 
-fn set(number: u8, when: When) -> Write {
-    command(Step::Set([number].as_slice().into(), when, End::Never, SetReply::Status))
+/// Returns a model in which each proposal has several pieces, and `a` changes in an earlier piece
+/// than `b`.
+fn piecewise_setup(faults: Faults) -> Setup {
+    let padded = |letter: u8| {
+        let append = |name| format!("append {name} {}", char::from(letter));
+        vec![multi(&[append("a"), testing::set("padding", 10), append("b")])]
+    };
+    let has_small_pieces = |seed: &u64| {
+        let _limits = override_limits_from_seed(*seed);
+        let mut cache = Cache::new(Policy::Evict, 0);
+        cache.outbox.submit(padded(0), 0, 0);
+        let batch = cache.outbox.send(0).unwrap();
+        cache.propose(&[Task::Write(batch)]).entries.len() > 1
+    };
+    let limits = (1..100).find(has_small_pieces).unwrap();
+    let requests = vec![(0, padded(0)), (1, padded(1))];
+    Setup { requests, faults, limits, is_stepwise: true, ..Setup::default() }
 }
 
 fn append_setup(faults: Faults) -> Setup {
@@ -128,7 +171,7 @@ fn append_setup(faults: Faults) -> Setup {
 fn single_client_setup(requests: Vec<(usize, Vec<Write>)>) -> Setup {
     let faults =
         Faults { copies: 1, elections: 1, departures: 2, renewals: 1, ..Faults::default() };
-    Setup { requests, faults, is_one_client: true, ..Setup::default() }
+    Setup { requests, faults, workload: Workload::OneClient, ..Setup::default() }
 }
 
 #[test]
@@ -157,9 +200,35 @@ fn writes_stay_ordered_when_batches_execute_in_parts() {
 }
 
 #[test]
+fn pieces_take_effect_together_and_once_across_elections() {
+    check(piecewise_setup(Faults { copies: 1, elections: 1, ..Faults::default() }));
+}
+
+#[test]
+fn restores_and_foreign_entries_discard_a_proposal() {
+    check(piecewise_setup(Faults { copies: 1, restores: 1, ..Faults::default() }));
+    check(piecewise_setup(Faults { copies: 1, foreign_entries: 1, ..Faults::default() }));
+}
+
+#[test]
+fn a_change_that_arrives_at_two_nodes_runs_once_even_after_its_id_is_forgotten() {
+    for name in ["existing", "missing"] {
+        let add = |request, by| {
+            let op = Op { request, action: op::Action::Increment { by } };
+            Write::Change(key(name), op, Seen::default())
+        };
+        // The other change makes the key forget its last request.
+        let requests = vec![(0, vec![add(7, 1)]), (0, vec![add(8, 10)]), (1, vec![add(7, 1)])];
+        let faults = Faults { expiries: 1, elections: 1, ..Faults::default() };
+        let workload = Workload::Retries(name);
+        check(Setup { requests, faults, workload, is_stepwise: true, ..Setup::default() });
+    }
+}
+
+#[test]
 fn a_late_write_survives_a_renewal_of_the_old_value() {
-    for when in [When::Always, When::Present] {
-        check(single_client_setup(vec![(0, vec![set(0, when)])]));
+    for option in ["", "xx"] {
+        check(single_client_setup(vec![(0, vec![set(0, option)])]));
     }
 }
 
@@ -172,21 +241,18 @@ fn a_client_that_gives_up_and_writes_again_at_any_node() {
         scope: everything,
         is_counted: false,
     };
-    let delete = command(Step::Delete(When::Always));
+    let delete = multi(&["del a"]);
     for node in 0..2 {
-        for second in [set(1, When::Always), set(1, When::Present), delete.clone(), flush.clone()] {
-            check(single_client_setup(vec![(0, vec![set(0, When::Always)]), (node, vec![second])]));
+        for second in [set(1, ""), set(1, "xx"), delete.clone(), flush.clone()] {
+            check(single_client_setup(vec![(0, vec![set(0, "")]), (node, vec![second])]));
         }
-        check(single_client_setup(vec![
-            (0, vec![delete.clone()]),
-            (node, vec![set(1, When::Always)]),
-        ]));
+        check(single_client_setup(vec![(0, vec![delete.clone()]), (node, vec![set(1, "")])]));
     }
 }
 
 #[test]
 fn abandoned_pipeline_leaves_no_value_without_its_ttl() {
-    let pipeline = vec![set(0, When::Always), command(Step::Expire(End::In(60_000), Vec::new()))];
+    let pipeline = vec![set(0, ""), multi(&["expire a 60"])];
     for limits in 0..=4 {
         let mut setup =
             Setup { limits, sets_ttl: true, ..single_client_setup(vec![(0, pipeline.clone())]) };
