@@ -141,7 +141,7 @@ impl Keyspace<'_> {
         if is_new_fence && changed != Changed::Gone && self.expiring_pins_reach(PINNED_PERCENT) {
             self.stop(Stop::Refused(Refusal::PinsFull));
         }
-        if edit.fence.is_some() {
+        if edit.fence.is_some() && passed.is_ok() {
             let left = if item.value.is_some() { held.ttl_ms } else { Some(0) };
             mark.set_fence_expiry_after_key(left.map(|ms| self.setup.now.saturating_add(ms)));
         }

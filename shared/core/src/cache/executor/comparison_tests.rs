@@ -16,7 +16,7 @@ use crate::compat::format::Format;
 use crate::migrate::cache::ordered::{self, End, IfTtl, SetReply, Step, StepResult, When};
 use crate::protocol::name::Name;
 
-const KEYS: [&str; 3] = ["a", "b", "c"];
+const KEYS: [&str; 4] = ["a", "b", "c", "fenced"];
 
 struct Comparison {
     old: Cache,
@@ -37,6 +37,10 @@ impl Comparison {
         let (mut old, new) = (Cache::new(policy, 0), Cache::new(policy, 0));
         old.machine.set_format(Format(6));
         Self { old, new, seed, draws: 0, versions: vec![(0, 0)] }
+    }
+
+    const fn has_late_writes(&self) -> bool {
+        !self.seed.is_multiple_of(3)
     }
 
     fn below(&mut self, end: u64) -> u64 {
@@ -119,10 +123,17 @@ impl Comparison {
         let count = self.pick(&[1, 1, 2, 4]);
         let (mut lines, mut steps) = (Vec::new(), Vec::new());
         for _ in 0..count {
-            let name = self.pick(&KEYS);
+            // Format 6 did not extend a fence if a transaction created its key and deleted it again.
+            let name = self.pick(if count == 1 { &KEYS } else { &KEYS[..3] });
             let (command, arguments, step) = self.command(is_late && count > 1);
             lines.push(format!("{command} {name} {arguments}").trim_end().to_owned());
+            let may_delete = step.is_removal() || matches!(step, Step::Delete(_));
             steps.push((key(name), step));
+            // To a late write, a key that a transaction deleted and created again is now a new
+            // value. Format 6 took it for an edit of the old one.
+            if may_delete && self.has_late_writes() {
+                break;
+            }
         }
         let old = ordered::Write::Transaction(ordered::Transaction { steps, watched: None });
         (lines.join("; "), old, multi(&lines))
@@ -130,7 +141,9 @@ impl Comparison {
 
     fn change(&mut self) -> (String, ordered::Write, Write) {
         let name = self.pick(&KEYS);
-        let tags = self.pick(&[Vec::new(), vec![tag()]]).into();
+        // The sweep now follows the writes, so a removal can extend the fence of an expired key.
+        let tags =
+            self.pick(&[None, Some(tag())]).filter(|_| name != "fenced").into_iter().collect();
         let value = Value { bytes: self.pick(&["5", "y"]).as_bytes().into(), tags };
         let kinds =
             [EditKind::Set(value), EditKind::Delete, EditKind::Increment(3), EditKind::Touch];
@@ -144,7 +157,7 @@ impl Comparison {
         if !edit.deletes() {
             edit.expiry = self.pick(&[edit.expiry, Expiry::After(100), Expiry::AfterIfNone(50)]);
         }
-        edit.fence = self.pick(&[None, None, Some(1), Some(2)]).filter(|_| name == "c");
+        edit.fence = self.pick(&[None, None, Some(1), Some(2)]).filter(|_| name == "fenced");
         let op = Op { request: self.draws.into(), action: edit.clone().into() };
         let new = self.new.change(name, op.request, op.action.clone());
         (format!("{name}: {edit:?}"), ordered::Write::Change(key(name), op), new)
@@ -168,7 +181,7 @@ impl Comparison {
         }
         // A late write does not evict a pinned counter, which format 6 did not know.
         let has_counter = self.new.machine.records.by_key.values().any(|it| it.is_counter);
-        let is_late = self.below(3) == 0 && !has_counter;
+        let is_late = self.has_late_writes() && self.below(3) == 0 && !has_counter;
         let (text, old, new) = match self.below(20) {
             0 => self.removal(),
             1..=5 => self.change(),
@@ -218,23 +231,34 @@ fn is_same_result(old: &ordered::WriteResult, new: WriteResult) -> bool {
     }
 }
 
-#[test]
-fn random_writes_have_the_same_replies_and_values_as_in_format_6() {
-    for seed in 0..300 {
-        let mut both = Comparison::new(seed);
-        let mut history = Vec::new();
-        for _ in 0..60 {
-            let (text, is_same) = both.step();
-            history.push(text);
-            assert!(is_same, "seed {seed}: {history:#?}");
-            let [old, new] = [&both.old, &both.new].map(|Cache { machine, input, .. }| {
-                KEYS.map(|name| {
-                    let held = machine.held(input.now_ms, &key(name));
-                    let value = held.value.map(|it| (it.bytes.as_slice().to_vec(), it.tags));
-                    (value, held.ttl_ms, held.moment, machine.marks.get(input.now_ms, &key(name)))
-                })
-            });
-            assert_eq!(old, new, "seed {seed}: {history:#?}");
+/// Returns the writes of a seed up to the first difference, if there is one.
+fn history_of_difference(seed: u64) -> Option<Vec<String>> {
+    let mut both = Comparison::new(seed);
+    let mut history = vec![format!("seed {seed}")];
+    for _ in 0..60 {
+        let (text, is_same) = both.step();
+        history.push(text);
+        let [old, new] = [&both.old, &both.new].map(|Cache { machine, input, .. }| {
+            KEYS.map(|name| {
+                let held = machine.held(input.now_ms, &key(name));
+                let value = held.value.map(|it| (it.bytes.as_slice().to_vec(), it.tags));
+                (value, held.ttl_ms, held.moment, machine.marks.get(input.now_ms, &key(name)))
+            })
+        });
+        if !is_same || old != new {
+            let differing = old.iter().zip(&new).filter(|(old, new)| old != new);
+            history.extend(differing.map(|(old, new)| format!("old {old:?}, new {new:?}")));
+            return Some(history);
         }
     }
+    None
+}
+
+#[test]
+fn random_writes_have_the_same_replies_and_values_as_in_format_6() {
+    let mut histories: Vec<_> = (0..500).filter_map(history_of_difference).collect();
+    histories.sort_by_key(Vec::len);
+    let count = histories.len();
+    histories.truncate(3);
+    assert!(count == 0, "{count} seeds differ, and the shortest are {histories:#?}");
 }
