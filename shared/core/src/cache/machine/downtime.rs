@@ -18,7 +18,9 @@ impl BackingMachine {
             return false;
         }
         self.records.skipped = self.records.skipped.saturating_add(missed_ms);
-        self.records.touched.is_all = true;
+        // Like any entry that advances the time, this one touches no key: only a read that meets an
+        // expired key waits for it. Otherwise every read would wait for the old leader's lease.
+        self.records.touched.clear();
         // Effects that were computed before this entry may rely on keys that have expired now. The
         // new index makes their guard fail.
         self.index = at.index;
