@@ -70,8 +70,8 @@ impl RespClient {
     }
 }
 
-/// Classifies an error reply by whether the command may have taken effect. A transaction on one key
-/// fails as a whole.
+/// Classifies an error reply by whether the command may have taken effect. A transaction fails
+/// as a whole.
 fn classify_error(reply: &Value) -> Option<Failure> {
     if let Value::Array(items) = reply {
         return items.iter().find_map(classify_error);
@@ -107,6 +107,14 @@ pub async fn work(
             let names = several.get(..rng.random_range(1..=3)).expect("there are three");
             for (name, value) in names.iter().zip(read(user, names).await) {
                 note(name, Observed::Found(content(value)));
+            }
+        } else if which < mix.keys && second < mix.keys && which != second && rng.random_ratio(1, 4)
+        {
+            let names = [name, mix.name(second)];
+            let values = ["a", "b"].map(|end| format!("{client}:{serial}{end}"));
+            let seen = PairChange::choose(&mut rng).execute(user, &names, &values).await;
+            for (name, seen) in names.iter().zip(seen) {
+                seen.into_iter().for_each(|seen| note(name, seen));
             }
         } else if which < mix.keys {
             let value = format!("{client}:{serial}");
@@ -217,6 +225,78 @@ impl Change {
             Failure::Unknown => vec![Observed::Perhaps(value), Observed::PerhapsDeleted],
         }));
         seen
+    }
+}
+
+/// An atomic change of two keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PairChange {
+    /// `MSETNX`.
+    IfAbsent,
+    /// A transaction that reads and sets both keys.
+    Transaction,
+    /// A transaction that sets both keys unless one has changed since it was read.
+    Watched,
+}
+
+impl PairChange {
+    fn choose(rng: &mut StdRng) -> Self {
+        match rng.random_range(0..3) {
+            0 => Self::IfAbsent,
+            1 => Self::Transaction,
+            _ => Self::Watched,
+        }
+    }
+
+    /// Returns what was observed of each key.
+    async fn execute(
+        self,
+        user: &mut RespClient,
+        names: &[String; 2],
+        values: &[String; 2],
+    ) -> Vec<Vec<Observed>> {
+        let result = self.replace(user, names, values).await;
+        let observed = |(at, value): (usize, &String)| match &result {
+            Ok(Some(before)) => {
+                vec![Observed::Stored(value.clone(), before.get(at).cloned().map(content))]
+            }
+            Ok(None) | Err(Failure::NotDone) => vec![Observed::Refused(value.clone())],
+            Err(Failure::Unknown) if self == Self::IfAbsent => {
+                vec![Observed::Perhaps(value.clone())]
+            }
+            Err(Failure::Unknown) => {
+                vec![Observed::Perhaps(value.clone()), Observed::PerhapsDeleted]
+            }
+        };
+        values.iter().enumerate().map(observed).collect()
+    }
+
+    /// Returns the values that were replaced, or `None` if the condition was not met.
+    async fn replace(
+        self,
+        user: &mut RespClient,
+        [a, b]: &[String; 2],
+        [x, y]: &[String; 2],
+    ) -> Result<Option<Vec<Option<String>>>, Failure> {
+        let (get, set_a, set_b) =
+            (format!("MGET {a} {b}"), format!("SET {a} {x}"), format!("SET {b} {y}"));
+        match self {
+            Self::IfAbsent => {
+                let is_set: bool = user.send(&[&format!("MSETNX {a} {x} {b} {y}")]).await?;
+                Ok(is_set.then(|| vec![None, None]))
+            }
+            Self::Transaction => {
+                let (before, (), ()) = user.send(&["MULTI", &get, &set_a, &set_b, "EXEC"]).await?;
+                Ok(Some(before))
+            }
+            Self::Watched => {
+                let watch = format!("WATCH {a} {b}");
+                user.send::<()>(&[&watch]).await.map_err(|_| Failure::NotDone)?;
+                let before = user.send(&[&get]).await.map_err(|_| Failure::NotDone)?;
+                let reply: Value = user.send(&["MULTI", &set_a, &set_b, "EXEC"]).await?;
+                Ok((reply != Value::Nil).then_some(before))
+            }
+        }
     }
 }
 

@@ -197,7 +197,9 @@ async fn counters_and_locks_survive_ordinary_caching() {
     let values = numbered_keys("unread", 3_000);
     let locks = numbered_keys("lock", 20);
     set_all(&cache, &values, &add(24 * HOUR)).await;
-    assert!(cache.usage().await.unwrap().pinned_bytes.abs_diff(LIMIT / 2) < 2_000);
+    // The counters are pinned too, but have a share of their own.
+    let usage = cache.usage().await.unwrap();
+    assert!((usage.pinned_bytes - usage.lasting_bytes).abs_diff(LIMIT / 2) < 2_000, "{usage:?}");
     set_all(&cache, &locks, &add(HOUR)).await;
     flood(&cache).await;
     assert_eq!(count_present(&cache, &[locks, numbered_keys("unread", 200)].concat()).await, 220);

@@ -39,7 +39,9 @@ async fn long_commands_are_refused_without_closing_the_connection(nodes: &Nodes)
     let mset = |pairs| ["MSET"].into_iter().chain(["long", &value].repeat(pairs));
     assert!(client.call(mset(20).chain(["odd"])).await.starts_with("-ERR the command is too long"));
     client.expect(&[("EXISTS long posted", ":0")]).await;
-    assert_eq!(client.call(mset(20)).await, "+OK");
+    assert_eq!(client.call(mset(20)).await, "-ERR a transaction or command may have at most 8 MiB");
+    client.expect(&[("EXISTS long", ":0")]).await;
+    assert_eq!(client.call(mset(16)).await, "+OK");
 }
 
 /// Sends far more data than the socket buffers hold in either direction.

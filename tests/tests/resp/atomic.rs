@@ -1,5 +1,4 @@
-//! Operations on one key are atomic from any node. Operations that cannot be atomic are refused
-//! with an explanation.
+//! Operations are atomic from any node. Scripts that are not known are refused with an explanation.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::cache::nodes::Nodes;
@@ -70,14 +69,7 @@ async fn transaction_writes_become_visible_in_order(nodes: &Nodes) {
     tokio::join!(writing, reading);
 }
 
-async fn non_atomic_commands_are_refused(client: &mut Resp) {
-    let several = "-ERR WATCH of several keys is not supported";
-    let spoiled = "-EXECABORT Transaction discarded because of previous errors.";
-    client.expect(&[("WATCH x", "+OK"), ("WATCH y", several), ("MULTI", "+OK")]).await;
-    client.expect(&[("SET x 1", "+QUEUED"), ("EXEC", spoiled)]).await;
-    let other = client.pipeline(&["WATCH x", "MULTI", "SET y 1", "EXEC"]).await;
-    assert!(other[3].starts_with("-EXECABORT") && other[3].contains("only the watched key"));
-    assert!(client.ask("MSETNX x 1 y 1").await.contains("of several keys is not supported"));
+async fn unknown_scripts_are_refused(client: &mut Resp) {
     assert!(client.call(["EVAL", RELEASE, "2", "x", "y", "v"]).await.contains("exactly one key"));
     for script in ["return 1", &RELEASE.replace("==", "~="), &format!("{RELEASE} return 1")] {
         assert!(
@@ -96,7 +88,7 @@ async fn changes_are_atomic() {
     let nodes = Nodes::start(false, "").await;
     no_change_is_lost(&nodes).await;
     transaction_writes_become_visible_in_order(&nodes).await;
-    non_atomic_commands_are_refused(&mut connect(&nodes, 2).await).await;
+    unknown_scripts_are_refused(&mut connect(&nodes, 2).await).await;
 }
 
 /// The transactions are too large for one log entry, and compete with each other.

@@ -14,6 +14,7 @@ use super::connect;
 const COMMANDS: &str = "GET k|GET k|SET k v|SET k v|SET k v o|SET k v o o|SET k v o EX t|\
     SET k v PX m o|SET k v EXAT a|SET k v o EX t o|SETEX k t v|PSETEX k m v|SETNX k v|GETSET k v|\
     GETDEL k|GETEX k|GETEX k PERSIST|GETEX k EX 7000|GETEX k o|MGET k k k|MSET k v k v|MSETNX k v|\
+    MSETNX k v k v|MSETNX k v k v k v|\
     DEL k|UNLINK k k|EXISTS k k k|TOUCH k|INCR k|DECR k|INCRBY k v|DECRBY k v|APPEND k v|STRLEN k|\
     GETRANGE k n n|SETRANGE k n v|EXPIRE k t|EXPIRE k t c|EXPIRE k t c c|PEXPIRE k m|EXPIREAT k a|\
     PERSIST k|TTL k|TYPE k|KEYS p|DBSIZE|SELECT d|INCRBYFLOAT float f|GET|PING|ECHO v|FOO bar";
@@ -66,7 +67,8 @@ fn normalize_reply(command: &Words, reply: String) -> String {
     }
 }
 
-/// Generates a random pipeline, which is sometimes a transaction.
+/// Generates a random pipeline, which is sometimes a transaction. The commands between its `WATCH`
+/// and `MULTI` may change the watched keys.
 fn random_pipeline(rng: &mut StdRng) -> Vec<Words> {
     let mut commands: Vec<Words> =
         (0..rng.random_range(1..6)).map(|_| random_command(rng)).collect();
@@ -74,6 +76,12 @@ fn random_pipeline(rng: &mut StdRng) -> Vec<Words> {
         commands.retain(|command| ![&b"TTL"[..], b"KEYS"].contains(&&command[0][..]));
         commands.insert(0, vec![b"MULTI".to_vec()]);
         commands.push(vec![b"EXEC".to_vec()]);
+        if rng.random_ratio(1, 2) {
+            let watch = ["WATCH", "k", "k", "k"].into_iter().take(rng.random_range(2..=4));
+            let mut before = vec![watch.map(|kind| random_argument(rng, kind)).collect()];
+            before.extend((0..rng.random_range(0..3)).map(|_| random_command(rng)));
+            commands.splice(..0, before);
+        }
     }
     commands
 }

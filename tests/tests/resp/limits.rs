@@ -11,13 +11,14 @@ async fn a_value_that_is_too_long_evicts_the_old_one(nodes: &Nodes, bytes: usize
     let mut client = connect(nodes, 0).await;
     let mut other = connect(nodes, 1).await;
     let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are allowed");
+    let aborted = "-EXECABORT Transaction discarded because of previous errors.";
     let cases = [
         ("SET a ? EX 600", "?", "$-1 $3 old"),
         ("SETEX a 600 ?", "?", "$-1 $3 old"),
         ("SET a ? NX", "?", "$3 old $3 old"),
-        ("MSET a ? b new", "?", "$-1 $3 new"),
-        ("MULTI;SET b new;SET a ?;EXEC", "*2 +OK ?", "$-1 $3 new"),
-        ("MULTI;SET a ?;SET a new;EXEC", "*2 ? +OK", "$3 new $3 old"),
+        ("MSET a ? b new", "?", "$-1 $-1"),
+        ("MULTI;SET b new;SET a ?;EXEC", aborted, "$-1 $-1"),
+        ("MULTI;SET a ?;SET a new;EXEC", aborted, "$-1 $3 old"),
         ("MULTI;SET a ?;DISCARD", "+OK", "$3 old $3 old"),
     ];
     for (commands, reply, left) in cases {
@@ -63,9 +64,11 @@ async fn long_commands_leave_no_old_value(nodes: &Nodes) {
     let mut client = connect(nodes, 0).await;
     let absent: Vec<_> = (0..150).map(|n| format!("{n:060000}")).collect();
     let delete = format!("DEL a {} b", absent.join(" "));
-    let replies =
-        client.pipeline(&["MSET a 1 b 1", &delete, "MSET a 1 b 1", "MULTI", &delete, "EXEC"]).await;
-    assert_eq!(replies, ["+OK", ":2", "+OK", "+OK", "+QUEUED", "*1 :2"]);
+    assert_eq!(client.pipeline(&["MSET a 1 b 1", &delete]).await, ["+OK", ":2"]);
+    // A transaction cannot run in parts, so it is refused, and its keys are evicted.
+    let reply = client.pipeline(&["MSET a 1 b 1", "MULTI", &delete, "EXEC"]).await.pop().unwrap();
+    assert!(reply.starts_with("-EXECABORT"), "{reply}");
+    client.expect(&[("EXISTS a b", ":0")]).await;
 
     client.pipeline(&["MSET a 1 b 1", "MULTI", "SET a 2"]).await;
     client.pipeline(&vec![format!("SET c {}", "x".repeat(500_000)); 70]).await;

@@ -4,6 +4,7 @@
 mod abuse;
 mod atomic;
 mod closed;
+mod eviction;
 mod handovers;
 mod keys;
 mod libraries;
@@ -20,6 +21,7 @@ mod scans;
 mod sentinel;
 mod stalls;
 mod times;
+mod transactions;
 
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;

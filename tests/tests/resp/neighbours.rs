@@ -42,13 +42,14 @@ async fn only_lock_style_writes_pin_their_key(nodes: &Nodes, client: &mut Resp) 
     assert!(no_number[3].ends_with("out of range :1") && no_number[4].len() == 5, "{no_number:?}");
 }
 
-async fn transaction_work_and_reply_size_are_limited(client: &mut Resp) {
+async fn only_long_replies_exceed_the_limits_of_a_transaction(client: &mut Resp) {
     client.call(["SET", "big", &"x".repeat(500_000)]).await;
     let rewrites = [vec!["MULTI"], vec!["SETRANGE big 0 y"; 100], vec!["EXEC"]].concat();
-    assert!(client.pipeline(&rewrites).await[101].contains("rewrites its value too often"));
-    client.expect(&[("GETRANGE big 0 0", "$1 x")]).await;
+    // The log holds only the changed bytes, so the effects stay far below their limit.
+    assert_eq!(client.pipeline(&rewrites).await[101], format!("*100{}", " :500000".repeat(100)));
+    client.expect(&[("GETRANGE big 0 1", "$2 yx")]).await;
     let reads = [vec!["MULTI"], ["GET big", "DEL a"].repeat(80), vec!["EXEC"]].concat();
-    assert!(client.pipeline(&reads).await[161].ends_with("the replies are too long"));
+    assert!(client.pipeline(&reads).await[161].contains("the replies are too long"));
 }
 
 async fn a_long_transaction_is_applied_completely(client: &mut Resp) {
@@ -65,7 +66,7 @@ async fn commands_respect_loads_pins_and_transaction_limits() {
     let mut client = connect(&nodes, 0).await;
     every_kind_of_delete_invalidates_a_running_load(&nodes, &mut client).await;
     only_lock_style_writes_pin_their_key(&nodes, &mut client).await;
-    transaction_work_and_reply_size_are_limited(&mut client).await;
+    only_long_replies_exceed_the_limits_of_a_transaction(&mut client).await;
     a_long_transaction_is_applied_completely(&mut client).await;
     client.ask("HSET h f v").await;
     let metrics =
