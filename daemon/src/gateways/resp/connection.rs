@@ -322,6 +322,10 @@ impl Connection {
             return self.reply(&[reply]).await;
         }
         let work = self.session.work_for(request);
+        // A known reply does not begin a batch, which would keep later hits from the local path.
+        if let (true, Ok(Work::Reply(reply))) = (self.batch.is_empty(), &work) {
+            return self.reply(std::slice::from_ref(reply)).await;
+        }
         if !(work.is_ok() && self.batch_has_room()) {
             self.run_batch().await?;
             self.drain_pipeline_after_late_write().await?;
