@@ -114,7 +114,9 @@ pub async fn work(
             let values = ["a", "b"].map(|end| format!("{client}:{serial}{end}"));
             let seen = PairChange::choose(&mut rng).execute(user, &names, &values).await;
             for (name, seen) in names.iter().zip(seen) {
-                seen.into_iter().for_each(|seen| note(name, seen));
+                for seen in seen {
+                    note(name, seen);
+                }
             }
         } else if which < mix.keys {
             let value = format!("{client}:{serial}");

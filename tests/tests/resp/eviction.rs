@@ -1,5 +1,4 @@
 //! What a full cache must not evict.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 
@@ -47,7 +46,7 @@ async fn locks_without_a_time_to_live_take_at_most_half_of_the_cache() {
     }
     let granted = replies.iter().take_while(|reply| *reply == "+OK").count();
     assert!((1..takes.len()).contains(&granted), "{granted} locks were granted");
-    let refusal = replies.get(granted).unwrap();
+    let refusal = &replies[granted];
     assert!(refusal.starts_with("-OOM") && refusal.contains("time to live"), "{refusal}");
     let usage = nodes.client(0).usage().await.unwrap();
     assert!((450_000..550_000).contains(&usage.pinned_bytes), "{usage:?}");
@@ -63,7 +62,7 @@ async fn expired_keys_make_room_before_lasting_ones_are_evicted() {
     let mut client = connect(&nodes, 0).await;
     let value = "x".repeat(100);
     let lasting: Vec<_> = (0..3_000).map(|n| format!("SET lasting{n} {value}")).collect();
-    assert_eq!(client.pipeline(&lasting).await, ["+OK"; 3_000]);
+    assert_eq!(client.pipeline(&lasting).await, vec!["+OK"; 3_000]);
     // The keys of one round fit beside the lasting ones, and have expired before the next round.
     for round in 0..20 {
         let sets = (0..1_500).map(|n| format!("SET brief{round}:{n} {value} PX {TTL_MS}"));
