@@ -167,7 +167,7 @@ impl Connection {
                     Box::pin(self.batch_or_execute(request, 0, None)).await?;
                 }
                 Frame::Partial(_) if !self.batch.is_empty() => {
-                    Box::pin(self.extend_or_run_batch()).await?
+                    Box::pin(self.extend_or_run_batch()).await?;
                 }
                 Frame::Partial(length) => self.receive(length, stop.as_mut()).await?,
             }

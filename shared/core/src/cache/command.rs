@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::collection::Kind;
 use super::effect::Piece;
 use super::eviction::{Candidate, Policy, Run, Usage};
 use super::executor::Read;
@@ -273,8 +274,11 @@ pub struct KeyView {
     pub key: Key,
     /// The version of the key.
     pub version: u64,
-    /// Size of the value in bytes.
+    /// Size of the value in bytes, or of the elements of a collection.
     pub bytes: u64,
+    /// The type and the number of elements, if the key holds a collection.
+    #[doc(hidden)]
+    pub collection: Option<(Kind, usize)>,
     /// Remaining time to live.
     pub ttl_ms: Option<u64>,
     /// The tags of the key.

@@ -3,8 +3,11 @@
 //! So commands, eviction and the rule for late writes can change without a new format. The types
 //! here are stored, and their enums are append only.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use super::collection::{Change, Collection};
 use super::command::WriteId;
 use super::marks::Mark;
 use super::op::{Bytes, Key, Outcome, VALUE_MAX, Value};
@@ -93,6 +96,10 @@ pub(crate) enum Content {
     Patch(usize, Bytes),
     /// The previous content.
     Same,
+    /// The previous collection, or an empty one, with this change.
+    Edit(Change),
+    /// The content of another key, which both keys then share.
+    Copy(Key),
 }
 
 /// Why a key is removed.
@@ -122,13 +129,8 @@ pub(super) struct Stamp {
 }
 
 impl Content {
-    /// Returns whether the content builds on the previous one.
-    pub(super) const fn is_relative(&self) -> bool {
-        !matches!(self, Self::Value(_))
-    }
-
-    /// Returns a record with this content, given the key's previous record, or `None` if the key
-    /// does not exist afterwards. The executor and the machine both call this.
+    /// Returns a record with this content, given the key's previous record or the one to copy, or
+    /// `None` if the key does not exist afterwards. The executor and the machine both call this.
     pub(super) fn apply(&self, before: Option<Record>) -> Option<Record> {
         match self {
             Self::Value(value) => Some(Record { value: value.clone(), ..Record::default() }),
@@ -143,7 +145,14 @@ impl Content {
                 }
                 Some(record)
             }
-            Self::Same => before,
+            Self::Same | Self::Copy(_) => before,
+            Self::Edit(change) => {
+                let mut record = before.unwrap_or_default();
+                let new = || change.creates().map(|kind| Arc::new(Collection::new(kind)));
+                let mut collection = record.collection.take().or_else(new)?;
+                Arc::make_mut(&mut collection).apply(change);
+                Some(Record { collection: Some(collection), ..record })
+            }
         }
     }
 
@@ -156,12 +165,18 @@ impl Content {
             }
             Self::Patch(_, part) => part.as_slice().len(),
             Self::Same => 0,
+            Self::Edit(change) => change.size(),
+            Self::Copy(key) => key.as_str().len(),
         }
     }
 
     /// Returns whether the content brings data that a node with a full disk must refuse.
-    pub(super) const fn adds_data(&self) -> bool {
-        !matches!(self, Self::Same)
+    pub(super) fn adds_data(&self) -> bool {
+        match self {
+            Self::Value(_) | Self::Patch(..) => true,
+            Self::Edit(change) => change.adds_data(),
+            Self::Same | Self::Copy(_) => false,
+        }
     }
 }
 

@@ -77,6 +77,12 @@ pub struct Usage {
     pub pinned_bytes: u64,
     /// The part of `pinned_bytes` that counters and locks without a time to live use.
     pub lasting_bytes: u64,
+    /// The memory used by the other keys that cannot be evicted, because their Redis database holds
+    /// a collection without a time to live.
+    pub exempt_bytes: u64,
+    /// Those databases, as a bit for each.
+    #[doc(hidden)]
+    pub exempt_databases: u16,
     /// Number of keys that can be evicted.
     pub evictable: u64,
     /// Number of keys that were evicted so far.
@@ -84,6 +90,11 @@ pub struct Usage {
 }
 
 impl Usage {
+    /// Returns the memory used by all that cannot be evicted.
+    const fn kept_bytes(&self) -> u64 {
+        self.pinned_bytes.saturating_add(self.exempt_bytes)
+    }
+
     /// Returns the percentage of the limit that is in use, or `None` if there is no limit.
     pub fn percent(&self) -> Option<u64> {
         self.size.bytes.saturating_mul(100).checked_div(self.size.limit)
@@ -98,7 +109,7 @@ impl Usage {
     /// Returns whether `bytes` more bytes would fit after evicting all evictable keys.
     #[doc(hidden)]
     pub fn can_have_room(&self, bytes: u64) -> bool {
-        let fits = self.pinned_bytes.saturating_add(bytes) <= self.size.limit;
+        let fits = self.kept_bytes().saturating_add(bytes) <= self.size.limit;
         self.has_room(bytes) || (fits && self.evictable > 0)
     }
 
@@ -109,8 +120,8 @@ impl Usage {
         if self.policy != Policy::Evict || self.size.limit == 0 {
             return 0;
         }
-        let room = self.size.limit.saturating_sub(self.pinned_bytes);
-        self.size.bytes.saturating_sub(self.pinned_bytes).saturating_sub(room / 100 * percent)
+        let room = self.size.limit.saturating_sub(self.kept_bytes());
+        self.size.bytes.saturating_sub(self.kept_bytes()).saturating_sub(room / 100 * percent)
     }
 }
 
@@ -145,7 +156,7 @@ pub type Run = (u64, u64);
 
 /// Returns how many of `all` evictable keys are old, which means not among the most recently
 /// changed.
-pub(super) const fn old_key_count(all: u64) -> u64 {
+pub(crate) const fn old_key_count(all: u64) -> u64 {
     all - all.div_ceil(YOUNG_DIVISOR)
 }
 
@@ -159,7 +170,7 @@ pub fn choose_sample_ranges(usage: &Usage, bytes: u64, is_urgent: bool, random: 
     if old == 0 {
         return if is_urgent && all > 0 { vec![(0, all)] } else { Vec::new() };
     }
-    let average = (usage.size.bytes.saturating_sub(usage.pinned_bytes) / all).max(1);
+    let average = (usage.size.bytes.saturating_sub(usage.kept_bytes()) / all).max(1);
     let wanted =
         bytes.div_ceil(average).saturating_mul(SAMPLES_PER_EVICTION).clamp(SAMPLE_MIN, SAMPLE_MAX);
     if old <= wanted {

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::collection::Kind;
 use super::op::{Condition, Value};
 
 /// The state of a key.
@@ -74,6 +75,8 @@ impl Expiry {
 pub struct Held {
     /// The value, if the key exists.
     pub value: Option<Value>,
+    /// The type of the collection if the key holds one, in which case `value` is empty.
+    pub kind: Option<Kind>,
     /// The version of the key.
     pub version: u64,
     /// The remaining time to live, if the key expires.

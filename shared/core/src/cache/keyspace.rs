@@ -4,10 +4,11 @@
 //! use the same code with an overlay that stays empty.
 //!
 //! - This file: looking keys up, and undoing a transaction.
-//! - `access`: the API for the handlers of Redis commands; `write`: changes of keys.
+//! - `access`, `collections`: the API for the handlers of Redis commands; `write`: changes of keys.
 //! - `room`: the limits of the cache, and eviction; `listing`: all keys, and flushes.
 
 mod access;
+mod collections;
 mod listing;
 mod room;
 mod write;
@@ -61,13 +62,15 @@ pub(super) struct Totals {
     pub(super) effect_bytes: usize,
     /// The number of keys and elements that clients have changed.
     changes: usize,
+    /// The number of changes that have removed elements from a collection.
+    drained: usize,
     /// The number of changes that have brought new data.
     additions: usize,
     /// The number of keys that look like locks, but that there was no room to pin.
     pub(super) unpinned: u64,
     /// The ranks of the next candidates for making room.
     next_due: usize,
-    next_victim: usize,
+    next_victim: u64,
 }
 
 /// The state before the current transaction.

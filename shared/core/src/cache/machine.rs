@@ -244,6 +244,7 @@ impl BackingMachine {
         self.index = at.index;
         self.limit = batch.limit;
         self.records.touched.clear();
+        self.records.dropped.0.clear();
         let mut results = Vec::with_capacity(batch.commands.len());
         let mut commands = batch.commands.as_slice();
         // The effects come before the sweep, so that the executor need not predict it.
@@ -355,13 +356,16 @@ impl BackingMachine {
 
     /// Returns the store's usage at cluster time `now`.
     pub fn usage(&self, now: u64) -> Usage {
+        let exempt = self.records.sizes.tallies.exempt();
         Usage {
             policy: self.policy.unwrap_or_default(),
             size: self.size(now),
             counted_bytes: self.memory_bytes(),
             pinned_bytes: self.pinned_bytes(),
             lasting_bytes: self.records.sizes.lasting,
-            evictable: self.records.evictable_count(),
+            exempt_bytes: self.records.sizes.tallies.bytes_of(exempt),
+            exempt_databases: exempt.0,
+            evictable: self.records.evictable.count(exempt),
             evicted: self.evicted,
         }
     }

@@ -8,14 +8,17 @@
 //! - [`eviction`]: which keys a full store evicts; [`pins`]: which it never does;
 //!   [`uses`]: how often keys are used; [`cost`]: the
 //!   memory that keys take.
+//! - [`collection`]: hashes, sets, sorted sets and lists; [`exempt`]: the databases that hold them.
 //! - [`import`]: the one-time import of values from Redis.
 
+pub mod collection;
 pub mod command;
 pub mod cost;
 pub mod edit;
 pub mod effect;
 pub mod eviction;
 pub mod executor;
+pub mod exempt;
 pub mod import;
 pub mod item;
 mod key;
@@ -30,4 +33,5 @@ mod remembered;
 pub mod removal;
 pub mod snapshot;
 pub mod stream;
+mod transient;
 pub mod uses;

@@ -1,23 +1,29 @@
 //! All keys of the store in the nodes, sorted by name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::collection::{Collection, Kind};
 use super::command::WriteId;
 use super::cost;
-use super::eviction::{self, Candidate, Run, SAMPLE_MAX};
+use super::eviction::{Candidate, Run, SAMPLE_MAX};
+use super::exempt::{Tallies, database_of};
 use super::op::{Key, Outcome, Tag, Value};
 use super::pins::LOCK_BYTES_MAX;
 use super::readers::Touched;
+use super::transient::Transient;
 use crate::collections::rank_map::RankMap;
 use crate::collections::tree::Tree;
 use crate::limits::tunable_limit;
 use crate::node::RaftId;
 
+mod evictable;
 mod listing;
 mod removed;
 
+use self::evictable::Evictable;
 use self::removed::Removed;
 
 /// Overhead of a key in bytes, besides its name, value and tags, as the legacy policy counts it.
@@ -70,6 +76,10 @@ pub(crate) struct Record {
     #[serde(skip)]
     #[record(tag = 6, since = 7)]
     pub(crate) is_counter: bool,
+    /// The key's collection, in which case `value` is empty. Snapshots store it in a section of its
+    /// own.
+    #[serde(skip)]
+    pub(crate) collection: Option<Arc<Collection>>,
 }
 
 /// The attributes that format 3 adds to the record of a key.
@@ -117,8 +127,11 @@ pub(crate) struct Records {
     pub(crate) skipped: u64,
     /// Number of keys that have expired so far.
     pub(crate) expired: u64,
-    /// The keys that are not locks, ordered by version.
-    evictable: RankMap<(u64, Key), ()>,
+    pub(crate) evictable: Evictable,
+    /// The collections without a time to live, by database. `None` only serves as a range bound.
+    lasting_collections: BTreeSet<(usize, Option<Key>)>,
+    /// The collections that were removed or replaced, for the caller to free.
+    pub(super) dropped: Transient<Vec<Arc<Collection>>>,
     gone_order: BTreeMap<u64, Key>,
     pub(crate) sizes: Sizes,
     pub(super) removed: Removed,
@@ -136,6 +149,7 @@ pub(crate) struct Sizes {
     pub(crate) pinned: u64,
     /// The part of `pinned` that keys without a time to live use.
     pub(crate) lasting: u64,
+    pub(super) tallies: Tallies,
 }
 
 impl Sizes {
@@ -154,6 +168,11 @@ impl Sizes {
         if traits.is_lock {
             self.pinned = by(self.pinned, cost);
             self.lasting = by(self.lasting, if record.until.is_none() { cost } else { 0 });
+        }
+        let (db, Tallies { unpinned, lasting }) = (database_of(key), &mut self.tallies);
+        if let (Some(unpinned), Some(lasting)) = (unpinned.get_mut(db), lasting.get_mut(db)) {
+            *unpinned = by(*unpinned, if traits.is_lock { 0 } else { cost });
+            *lasting = by(*lasting, record.is_lasting_collection().into());
         }
     }
 }
@@ -181,7 +200,19 @@ impl Clocks {
 impl Record {
     /// Returns the memory that the record uses under this key.
     pub(crate) fn cost(&self, key: &Key) -> u64 {
-        cost::record_bytes(key, &self.value, self.until.is_some())
+        // A collection is in the index of expiry times, or in that of lasting collections.
+        let is_indexed = self.until.is_some() || self.collection.is_some();
+        cost::record_bytes(key, &self.value, is_indexed)
+            + self.collection.as_deref().map_or(0, Collection::memory_bytes)
+    }
+
+    /// Returns the type of the collection, or `None` if the record holds a string.
+    pub(super) fn kind(&self) -> Option<Kind> {
+        self.collection.as_deref().map(Collection::kind)
+    }
+
+    pub(super) const fn is_lasting_collection(&self) -> bool {
+        self.collection.is_some() && self.until.is_none()
     }
 
     /// Returns whether the record could be a lock, because its value is small and expires.
@@ -194,6 +225,7 @@ impl Record {
         let tags: usize = self.value.tags.iter().map(|tag| tag.as_str().len()).sum();
         let bytes = key.as_str().len() + self.value.bytes.as_slice().len() + tags;
         u64::try_from(bytes).unwrap_or(u64::MAX).saturating_add(OVERHEAD)
+            + self.collection.as_deref().map_or(0, Collection::memory_bytes)
     }
 
     /// Returns the version at which the key was last created or unconditionally overwritten.
@@ -237,16 +269,6 @@ impl Records {
         };
         let ((until, key), ()) = due.iter_from_rank(rank).next()?;
         (until.saturating_sub(ahead) <= now).then_some(key)
-    }
-
-    /// Returns the key at this rank in the order in which writes evict keys, with its version.
-    /// Writes do not know how often keys are read. They start with the keys that have just ceased
-    /// to be young, because the oldest ones have survived many samples.
-    pub(super) fn victim(&self, rank: usize) -> Option<(u64, &Key)> {
-        let count = Some(self.evictable.len()).filter(|count| rank < *count)?;
-        let first = eviction::old_key_count(self.evictable_count()).saturating_sub(1);
-        let rank = (usize::try_from(first).unwrap_or(0) + rank) % count;
-        self.evictable.iter_from_rank(rank).next().map(|((version, key), ())| (*version, key))
     }
 
     /// Returns the remaining time to live of `record`.
@@ -302,27 +324,26 @@ impl Records {
         *self = Self::rebuild(by_key, gone, Some(&self.traits));
     }
 
-    /// Returns the number of keys that are not locks.
-    pub(crate) fn evictable_count(&self) -> u64 {
-        u64::try_from(self.evictable.len()).unwrap_or(u64::MAX)
-    }
-
     /// Returns the keys at these ranks in the eviction order.
     pub(crate) fn sample(&self, runs: &[Run]) -> Vec<Candidate> {
-        let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-        let run =
-            |(first, count): &Run| self.evictable.iter_from_rank(size(*first)).take(size(*count));
-        let candidate = |((version, key), ()): (&(u64, Key), &())| {
+        let exempt = self.sizes.tallies.exempt();
+        let candidate = |(version, key): &(u64, Key)| {
             let bytes = self.by_key.get(key)?.cost(key);
             Some(Candidate { key: key.clone(), version: *version, bytes })
         };
-        runs.iter().flat_map(run).take(size(SAMPLE_MAX)).filter_map(candidate).collect()
+        let keys = runs.iter().flat_map(|run| self.evictable.run(exempt, *run));
+        keys.take(usize::try_from(SAMPLE_MAX).unwrap_or(usize::MAX)).filter_map(candidate).collect()
     }
 
-    /// Returns the first [victim](Self::victim) that is not spared.
-    pub(crate) fn choose_eviction_victim(&self, is_spared: &dyn Fn(&Key) -> bool) -> Option<Key> {
-        let mut keys = (0..).map_while(|rank| self.victim(rank)).map(|(_, key)| key);
-        keys.find(|key| !is_spared(key)).cloned()
+    /// Returns a collection that makes a database exempt: the largest of the first few.
+    pub(super) fn exempting_collection(&self, db: usize) -> Option<&Key> {
+        let of_db = self.lasting_collections.range((db, None)..(db + 1, None)).take(64);
+        let keys = of_db.filter_map(|(_, key)| self.by_key.get_key_value(key.as_ref()?));
+        keys.max_by_key(|(key, record)| record.cost(key)).map(|(key, _)| key)
+    }
+
+    pub(super) fn oldest_evictable_key(&self) -> Option<Key> {
+        self.evictable.merged_from(0).next().cloned()
     }
 
     /// Returns the traits of a key.
@@ -383,6 +404,7 @@ impl Records {
         let key = self.by_key.get_key_value(&key).map_or(key, |(known, _)| known.clone());
         if let Some(before) = self.by_key.insert(key.clone(), record.clone()) {
             self.remove_from_indexes(&key, &before);
+            self.dropped.0.extend(before.collection);
         }
         self.remove_tombstone(&key);
         self.touched.add(&key);
@@ -395,7 +417,10 @@ impl Records {
                 .insert((until.saturating_add(traits.stale_ms), key.clone()), ());
         }
         if !traits.is_lock {
-            self.evictable.insert((record.version, key.clone()), ());
+            self.evictable.insert(&key, record.version);
+        }
+        if record.is_lasting_collection() {
+            self.lasting_collections.insert((database_of(&key), Some(key.clone())));
         }
         if traits != Traits::default() {
             self.traits.insert(key, traits);
@@ -407,6 +432,7 @@ impl Records {
         if let Some(record) = self.take(key) {
             self.touched.add(key);
             self.removed.add(key, record.version);
+            self.dropped.0.extend(record.collection);
         }
     }
 
@@ -429,7 +455,10 @@ impl Records {
                 .remove(&(until.saturating_add(traits.stale_ms), key.clone()));
         }
         if !traits.is_lock {
-            self.evictable.remove(&(record.version, key.clone()));
+            self.evictable.remove(key, record.version);
+        }
+        if record.is_lasting_collection() {
+            self.lasting_collections.remove(&(database_of(key), Some(key.clone())));
         }
     }
 

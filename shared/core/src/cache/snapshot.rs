@@ -1,11 +1,13 @@
 //! Snapshots of the store in canonical form: equal states give equal bytes.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::de::{self, SeqAccess, Visitor};
-use serde::ser::{self, SerializeTuple as _};
+use serde::ser::{self, SerializeSeq as _, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::collection::Collection;
 use super::eviction::Policy;
 use super::import::Progress;
 use super::machine::{BackingMachine, Batch, Streams, Writes};
@@ -90,6 +92,19 @@ struct Tail {
     invalidations: Invalidations,
 }
 
+/// The section of a snapshot that has the keys with collections.
+struct Collections<'a>(&'a Tree<Key, Record>);
+
+impl Serialize for Collections<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let all =
+            || self.0.iter().filter_map(|(key, record)| Some((key, record.collection.as_ref()?)));
+        let mut section = to.serialize_seq(Some(all().count()))?;
+        all().try_for_each(|one| section.serialize_element(&one))?;
+        section.end()
+    }
+}
+
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let has_appendix = self.head.version >= APPENDIX_VERSION;
@@ -108,7 +123,7 @@ impl Serialize for Snapshot {
             parts.serialize_element(streams)?;
         }
         if has_latest {
-            parts.serialize_element(&self.latest)?;
+            parts.serialize_element(&(&self.latest, Collections(&self.head.records)))?;
         }
         parts.end()
     }
@@ -137,8 +152,16 @@ impl<'de> Deserialize<'de> for Snapshot {
                 let has_streams = head.version >= STREAMS_VERSION;
                 let streams = if has_streams { parts.next_element()? } else { None };
                 let has_latest = head.version == SNAPSHOT_VERSION;
-                let latest = if has_latest { parts.next_element()? } else { None };
-                Ok(Snapshot { head, tail, end, streams, latest: latest.unwrap_or_default() })
+                let latest: Option<(Latest, Vec<_>)> =
+                    if has_latest { parts.next_element()? } else { None };
+                let (latest, collections) = latest.unwrap_or_default();
+                for stored in collections {
+                    let (key, collection): (Key, Arc<Collection>) = stored;
+                    let record = head.records.get_mut(&key).filter(|_| !collection.is_empty());
+                    let invalid = || de::Error::custom("a collection is empty or has no key");
+                    record.ok_or_else(invalid)?.collection = Some(collection);
+                }
+                Ok(Snapshot { head, tail, end, streams, latest })
             }
         }
         from.deserialize_tuple(5, Parts)

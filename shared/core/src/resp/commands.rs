@@ -4,16 +4,32 @@
 //! A handler gets the arguments after the command's name, whose number the table has checked. It
 //! validates them all before it changes a key, because its error undoes nothing.
 
+mod bits;
 mod expiry;
+mod hashes;
 mod keys;
 mod known;
+mod lists;
+mod sets;
+mod sort;
+mod sorted_sets;
 mod strings;
 
 use super::reply::Reply;
 use super::table::Command;
 
 /// The rows of all commands on keys.
-pub(super) const FAMILIES: &[&[Command]] = &[strings::ROWS, keys::ROWS, expiry::ROWS];
+pub(super) const FAMILIES: &[&[Command]] = &[
+    strings::ROWS,
+    keys::ROWS,
+    expiry::ROWS,
+    hashes::ROWS,
+    sets::ROWS,
+    sorted_sets::ROWS,
+    lists::ROWS,
+    bits::ROWS,
+    sort::ROWS,
+];
 /// The rows of the commands that only nodes send.
 pub(super) const INTERNAL: &[Command] = &[keys::EVICT, known::ROW];
 

@@ -134,3 +134,10 @@ pub fn intersect_prefixes<'a>(wanted: &'a str, prefixes: &'a [String]) -> Vec<&'
     all.dedup_by(|later, earlier| later.starts_with(*earlier));
     all
 }
+
+/// Returns the database of a cache key, judging only by how the name begins.
+pub(crate) fn database_of(name: &str) -> Option<u8> {
+    let Some(rest) = name.strip_prefix('~') else { return Some(0) };
+    let (number, _) = rest.split_once([':', '='])?;
+    number.parse().ok().filter(|db| *db < DATABASES)
+}

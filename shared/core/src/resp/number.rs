@@ -48,3 +48,17 @@ pub(crate) fn format_float_sum(one: f64, other: f64) -> Result<String, Reply> {
 pub(crate) fn saturating_i64(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }
+
+/// Formats a score with the fewest digits that identify it, and with an exponent where `%.17g` has
+/// one.
+pub(crate) fn format_double(number: f64) -> String {
+    if number.is_nan() {
+        return "nan".to_owned();
+    }
+    if number == 0.0 || number.is_infinite() || (1e-4..1e17).contains(&number.abs()) {
+        return number.to_string();
+    }
+    let text = format!("{number:e}");
+    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
+    format!("{digits}e{:+03}", exponent.parse::<i32>().unwrap_or(0))
+}

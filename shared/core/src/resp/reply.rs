@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use super::number::saturating_i64;
+use super::number::{format_double, saturating_i64};
 use crate::cache::op::{Bytes, VALUE_MAX};
 use crate::cache::stream::Refusal;
 use crate::{Code, Effect, Fault};
@@ -46,6 +46,30 @@ pub enum Reply {
     Set(Vec<Self>),
     /// A message for a subscriber.
     Push(Vec<Self>),
+    /// A list of pairs, as alternating elements. RESP3 sends each pair as a list.
+    Pairs(Vec<Self>),
+    /// A floating-point number, which RESP2 sends as a bulk string.
+    Double(Double),
+    /// A truth value, which RESP2 sends as 1 or 0.
+    Boolean(bool),
+    /// An integer of any size, which RESP2 sends as a bulk string.
+    BigNumber(String),
+}
+
+/// A floating-point number that compares by its bits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Double(u64);
+
+impl Double {
+    /// Wraps a number.
+    pub const fn new(number: f64) -> Self {
+        Self(number.to_bits())
+    }
+
+    /// Returns the number.
+    pub const fn get(self) -> f64 {
+        f64::from_bits(self.0)
+    }
 }
 
 impl Reply {
@@ -80,6 +104,15 @@ impl Reply {
     /// Creates a map with string keys.
     pub fn map<'a>(pairs: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
         Self::Map(pairs.into_iter().flat_map(|(name, value)| [Self::bulk(name), value]).collect())
+    }
+
+    /// Creates a floating-point number.
+    pub const fn double(number: f64) -> Self {
+        Self::Double(Double::new(number))
+    }
+
+    pub(crate) fn wrong_type() -> Self {
+        Self::Error("WRONGTYPE Operation against a key holding the wrong kind of value".to_owned())
     }
 
     pub(crate) fn syntax_error() -> Self {
@@ -127,7 +160,26 @@ impl Reply {
             Self::Map(all) if is_new => return write_list_header(b'%', all.len() / 2, all, out),
             Self::Set(all) if is_new => return write_list_header(b'~', all.len(), all, out),
             Self::Push(all) if is_new => return write_list_header(b'>', all.len(), all, out),
-            Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Push(all) => {
+            Self::Double(number) if is_new => write_line(b',', &format_double(number.get()), out),
+            Self::Double(number) => write_string(b'$', format_double(number.get()).as_bytes(), out),
+            Self::Boolean(is) if is_new => write_line(b'#', if *is { "t" } else { "f" }, out),
+            Self::Boolean(is) => write_header(b':', (*is).into(), out),
+            Self::BigNumber(digits) if is_new => write_line(b'(', digits, out),
+            Self::BigNumber(digits) => write_string(b'$', digits.as_bytes(), out),
+            Self::Pairs(all) if is_new => {
+                write_header(b'*', saturating_i64(all.len().div_ceil(2)), out);
+                for pair in all.chunks(2) {
+                    write_header(b'*', saturating_i64(pair.len()), out);
+                    for element in pair {
+                        element.write(version, out);
+                    }
+                }
+            }
+            Self::Array(all)
+            | Self::Map(all)
+            | Self::Set(all)
+            | Self::Push(all)
+            | Self::Pairs(all) => {
                 return write_list_header(b'*', all.len(), all, out);
             }
         }
@@ -147,13 +199,20 @@ impl Reply {
     fn size_with(&self, overhead: usize) -> usize {
         overhead
             + match self {
-                Self::Ok | Self::Integer(_) | Self::Nil | Self::NilArray => 0,
+                Self::Ok
+                | Self::Integer(_)
+                | Self::Nil
+                | Self::NilArray
+                | Self::Double(_)
+                | Self::Boolean(_) => 0,
                 Self::Status(text) => text.len(),
-                Self::Error(text) | Self::Text(text) => text.len(),
+                Self::Error(text) | Self::Text(text) | Self::BigNumber(text) => text.len(),
                 Self::Bulk(bytes) => bytes.as_slice().len(),
-                Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Push(all) => {
-                    all.iter().map(|element| element.size_with(overhead)).sum()
-                }
+                Self::Array(all)
+                | Self::Map(all)
+                | Self::Set(all)
+                | Self::Push(all)
+                | Self::Pairs(all) => all.iter().map(|element| element.size_with(overhead)).sum(),
             }
     }
 
@@ -300,6 +359,7 @@ impl From<Refusal> for Failure {
             Refusal::LastingFull => full(
                 "counters and NX keys without a time to live take half of 'maxmemory': give such keys a time to live",
             ),
+            Refusal::ExemptFull(key) => full(&crate::cache::exempt::full_message(key.as_ref())),
             Refusal::TooManyRequests | Refusal::Expired => Self::OutOfMemory,
             Refusal::RepliesTooLong => Self::TooLong(crate::cache::keyspace::REPLIES_MAX),
             Refusal::Aborted(why) => Self::Refused(format!("command not executed: {why}")),

@@ -83,7 +83,11 @@ impl Nodes {
             assert_eq!(self.run("cache get short").await.code == 0, hours == 0);
         } else {
             let first = self.run("queue pop q").await.ok();
-            assert_eq!(first["items"][0]["id"], if hours == 0 { "short" } else { "long" }, "{first}");
+            assert_eq!(
+                first["items"][0]["id"],
+                if hours == 0 { "short" } else { "long" },
+                "{first}"
+            );
             let due = self.run("queue pop later --max 2").await;
             assert_eq!(due.stdout.contains("short"), hours > 0, "{}", due.stdout);
             assert_hours_left(&self.run("queue peek q --id leased").await.ok()["expires_in_ms"], 1);

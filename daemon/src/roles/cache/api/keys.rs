@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dsync::api::{Changed, Expiry, GetResult, Source};
 use dsync_core::cache::command::{Query, QueryResult};
+use dsync_core::cache::exempt;
 use dsync_core::cache::item::Held;
 use dsync_core::cache::op::{Key, Op, Outcome};
 use dsync_core::cache::removal::Scope;
@@ -52,7 +53,8 @@ impl Cache {
     }
 
     fn read_stale_copy(&self, key: &Key, max_age_ms: u64) -> Option<GetResult> {
-        let (held, age_ms) = self.replica.read_stale(key, max_age_ms)?;
+        let (held, age_ms) =
+            self.replica.read_stale(key, max_age_ms).filter(|(held, _)| held.kind.is_none())?;
         self.count_read(key.as_str(), held.value.is_some(), &self.counters.stale);
         Some(to_get_result(held, Source::Stale(age_ms)))
     }
@@ -77,7 +79,7 @@ impl Cache {
 
     /// Reads a key from the replica, if the node can do so at once.
     pub(in crate::roles::cache) fn read_at_once(&self, key: &str) -> Option<Held> {
-        let held = self.replica.try_read_immediately(key)?;
+        let held = self.replica.try_read_immediately(key).filter(|held| held.kind.is_none())?;
         self.count_read(key, held.value.is_some(), &self.counters.local);
         Some(held)
     }
@@ -101,6 +103,13 @@ impl Cache {
         keys.iter()
             .zip(&items)
             .for_each(|(key, held)| self.count_read(key.as_str(), held.value.is_some(), counter));
+        let mut kinds = keys.iter().zip(&items).filter_map(|(key, held)| Some((key, held.kind?)));
+        if let Some((key, kind)) = kinds.next() {
+            let text = format!("the key {key} holds a Redis {}, not a value", kind.as_str());
+            let hint =
+                "`dsctl cache inspect` shows its elements, and a Redis client can change them";
+            return Err(CausedFault::new(Code::InvalidArgument, text).hint(hint));
+        }
         Ok((items, source))
     }
 
@@ -167,6 +176,7 @@ impl Cache {
             Refusal::NoRoom(bytes) => Err(no_room_error(&self.replica.usage(), bytes)),
             Refusal::PinsFull => Err(pinned_limit_error()),
             Refusal::LastingFull => Err(lasting_limit_error()),
+            Refusal::ExemptFull(key) => Err(CausedFault::new(Code::LimitReached, exempt::full_message(key.as_ref()))),
             Refusal::Expired => Err(Expiry::fault()),
             Refusal::TooManyRequests => Err(CausedFault::unavailable(
                 "the cache has no memory for the ids of more changes at this rate",

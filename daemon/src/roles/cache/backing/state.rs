@@ -16,6 +16,9 @@ use super::published::Published;
 use super::stable::StableIndex;
 use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
 
+/// More elements than this are freed on another thread, where that blocks no request.
+const INLINE_DROP_MAX: usize = 10_000;
+
 /// The replicated state, and data that only this process needs.
 #[derive(Debug)]
 pub struct BackingState {
@@ -74,6 +77,10 @@ impl Machine for BackingState {
     fn apply(&mut self, at: LogPosition, batch: Batch) -> Vec<CommandResult> {
         let done = self.machine.apply(at, &batch);
         self.changes.record_entry(&self.machine, self.stable.known());
+        let dropped = self.machine.take_dropped();
+        if dropped.iter().map(|collection| collection.len()).sum::<usize>() > INLINE_DROP_MAX {
+            std::thread::spawn(move || drop(dropped));
+        }
         self.publish();
         done
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cache::effect::{Cause, Effect};
+use crate::cache::effect::{Cause, Content, Effect};
 use crate::cache::eviction::Policy;
 use crate::cache::keyspace::{Keyspace, Stop};
 use crate::cache::op::Key;
@@ -80,7 +80,8 @@ impl Keyspace<'_> {
         let intents = intents_by_key(transaction);
         // Skipping a key looks like an eviction, which only an evicting cache may do. A transaction
         // that only deletes can always be split.
-        let may_skip = self.policy == Policy::Evict || !transaction.may_add_data();
+        let evicts = self.policy == Policy::Evict && !intents.keys().any(|key| self.is_exempt(key));
+        let may_skip = !has_other_effects && (evicts || !transaction.may_add_data());
         let ages: Vec<_> = changed.iter().map(|key| self.age(key, Some(position))).collect();
         let is_safe = |((key, age), after): ((&Key, &Option<Age>), &Option<_>)| {
             *age == Some(Age::Older)
@@ -118,6 +119,9 @@ impl Keyspace<'_> {
         let mut has_other_effects = false;
         for effect in self.pending_effects() {
             match effect {
+                Effect::Write { content: Content::Edit(_) | Content::Copy(_), .. } => {
+                    has_other_effects = true;
+                }
                 Effect::Write { key, .. } | Effect::Remove { key, cause: Cause::Deleted(_) } => {
                     keys.push(key.clone());
                 }
@@ -135,7 +139,8 @@ impl Keyspace<'_> {
     /// Handles a key on which late commands do not run, and whose value is not newer. Without
     /// `may_delete`, the value stays unless it can be evicted.
     fn skip_late_commands(&mut self, key: &Key, intents: &Intents<'_>, may_delete: bool) {
-        if intents.removes && may_delete {
+        // A collection that is not older has elements that were added after the command was sent.
+        if intents.removes && may_delete && self.held(key).kind.is_none() {
             self.delete(key);
         } else if intents.outdates() {
             self.evict_outdated(key);

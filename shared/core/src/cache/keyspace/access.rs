@@ -121,6 +121,7 @@ impl Keyspace<'_> {
             return Held { version: self.totals.version, ..Held::default() };
         };
         Held {
+            kind: record.kind(),
             version: record.version,
             ttl_ms: self.time_left(&record),
             moment: record.until.filter(|_| record.is_moment).and_then(|at| at.try_into().ok()),
@@ -128,10 +129,18 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Returns the value of a key that holds a string.
+    /// Returns the string of a key.
+    ///
+    /// # Errors
+    /// The key holds a collection.
     pub(crate) fn string(&mut self, key: &Key) -> Result<Option<Bytes>, Reply> {
         self.spend(0)?;
-        Ok(self.record(key).map(|record| record.value.bytes.clone()))
+        let Some(record) = self.record(key) else { return Ok(None) };
+        record
+            .collection
+            .is_none()
+            .then(|| Some(record.value.bytes.clone()))
+            .ok_or_else(Reply::wrong_type)
     }
 
     /// Sets a key to a string. A value that builds on the previous one keeps its tags.

@@ -3,6 +3,7 @@
 use super::{Entry, Keyspace, Stop, Totals};
 use crate::cache::effect::Cause;
 use crate::cache::eviction::Policy;
+use crate::cache::exempt::{self, EXEMPT_PERCENT, Exempt, database_of};
 use crate::cache::op::Key;
 use crate::cache::pins::LASTING_PERCENT;
 use crate::cache::stream::Refusal;
@@ -15,6 +16,9 @@ const EFFECT_BYTES_MAX: usize = 16 << 20;
 const CHANGES_MAX: usize = 250_000;
 /// Number of expired keys that a transaction removes before it leaves the rest to the sweep.
 static EXPIRED_MAX: TunableLimit = TunableLimit::new("cache: removals of a write", 1, 4_096);
+
+/// A transaction that drains a collection may exceed the limit by one part in this many.
+const DRAINING_DIVISOR: u64 = 10;
 
 impl Keyspace<'_> {
     /// Stops a transaction that has become too large.
@@ -34,14 +38,58 @@ impl Keyspace<'_> {
         let lasting = self.totals.sizes.lasting;
         let is_beyond_share = lasting > before.sizes.lasting
             && self.share(LASTING_PERCENT).is_some_and(|it| lasting > it);
-        if self.totals.additions > before.additions && !self.setup.has_room {
+        if self.totals.additions > before.additions && !self.setup.has_room && !self.drains() {
             self.stop(Stop::Refused(Refusal::NodesFull));
         } else if is_beyond_share && self.has_new_lasting_pin() {
             let stop = self.wait_for_sweep().unwrap_or(Stop::Refused(Refusal::LastingFull));
             self.stop(stop);
         } else if self.stop.is_none() && self.setup.limit > 0 {
+            self.check_exempt_databases();
             self.make_room(self.used(&before));
         }
+    }
+
+    /// Returns whether the transaction has removed elements from a collection. It may then add a
+    /// little, so that a full cache can be drained by moving jobs from one key to another.
+    const fn drains(&self) -> bool {
+        self.totals.drained > self.checkpoint.totals.drained
+    }
+
+    /// Returns whether a key's database is exempt from eviction.
+    pub(in crate::cache) fn is_exempt(&self, key: &Key) -> bool {
+        self.totals.sizes.tallies.exempt().contains(database_of(key))
+    }
+
+    /// Stops a transaction that makes the exempt databases grow beyond their share.
+    fn check_exempt_databases(&mut self) {
+        let exempt = self.totals.sizes.tallies.exempt();
+        let Some(share) = self.share(EXEMPT_PERCENT).filter(|_| exempt != Exempt::NONE) else {
+            return;
+        };
+        let (before, after) = (self.checkpoint.totals.sizes.tallies, self.totals.sizes.tallies);
+        let has_grown =
+            |db: &usize| exempt.contains(*db) && after.unpinned.get(*db) > before.unpinned.get(*db);
+        let grown = (0..exempt::COUNT).find(has_grown).filter(|_| !self.drains());
+        let Some(db) = grown.filter(|_| after.bytes_of(exempt) > before.bytes_of(exempt)) else {
+            return;
+        };
+        let kept =
+            |it: &Totals| it.sizes.pinned + it.mark_bytes + it.sizes.tallies.bytes_of(exempt);
+        while kept(&self.totals) > share && self.spend(1).is_ok() {
+            if !self.remove_expired() {
+                let refusal = || Stop::Refused(Refusal::ExemptFull(self.exempting_collection(db)));
+                self.stop(self.wait_for_sweep().unwrap_or_else(refusal));
+            }
+        }
+    }
+
+    fn exempting_collection(&self, db: usize) -> Option<Key> {
+        let is_new = |(key, entry): &(&Key, &Option<Entry>)| {
+            database_of(key) == db
+                && entry.as_ref().is_some_and(|it| it.record.is_lasting_collection())
+        };
+        let applied = self.source.read(|machine| machine.records.exempting_collection(db).cloned());
+        applied.or_else(|| self.entries.iter().find(is_new).map(|(key, _)| key.clone()))
     }
 
     /// Returns whether the transaction has given a key a pin without a time to live.
@@ -89,10 +137,12 @@ impl Keyspace<'_> {
             if self.remove_expired() {
                 continue;
             }
+            let may_exceed = self.drains() && self.used_bytes() <= limit + limit / DRAINING_DIVISOR;
             let stop = match self.wait_for_sweep() {
                 Some(stop) => stop,
+                None if self.evicts() && self.evict_next() => continue,
+                None if may_exceed => return,
                 None if !self.evicts() => Stop::Refused(Refusal::Full { used: before, limit }),
-                None if self.evict_next() => continue,
                 // The keys that this entry has written can be evicted by the next one.
                 None if self.checkpoint.totals.changes > 0 => Stop::Interrupted,
                 None => Stop::Refused(Refusal::NoRoom(growth)),
@@ -127,17 +177,16 @@ impl Keyspace<'_> {
     /// Tries the next candidate for eviction. Returns false if there is none.
     fn evict_next(&mut self) -> bool {
         let rank = self.totals.next_victim;
-        let victim = self.source.read(|machine| {
-            machine.records.victim(rank).map(|(version, key)| (key.clone(), version))
-        });
+        let exempt = self.totals.sizes.tallies.exempt();
+        let victim = self.source.read(|it| it.records.evictable.victim(exempt, rank).cloned());
         self.totals.next_victim += 1;
-        victim.map(|(key, version)| self.evict(&key, version)).is_some()
+        victim.map(|(version, key)| self.evict(&key, version)).is_some()
     }
 
     /// Evicts a key if it still has this version, and returns whether it did.
     fn evict(&mut self, key: &Key, version: u64) -> bool {
-        let is_victim =
-            self.entry(key).is_some_and(|it| it.record.version == version && !it.traits.is_lock);
+        let is_victim = !self.is_exempt(key)
+            && self.entry(key).is_some_and(|it| it.record.version == version && !it.traits.is_lock);
         if is_victim {
             self.remove(key, Cause::Evicted);
         }

@@ -33,20 +33,24 @@ impl Keyspace<'_> {
     /// Creates or changes a key.
     pub(in crate::cache) fn write(&mut self, key: &Key, change: Change) {
         let Change { content, method, expiry, last } = change;
+        let source =
+            if let Content::Copy(from) = &content { self.entry(from).cloned() } else { None };
         let before = self.entry(key);
-        let (exists, pin) = (before.is_some(), before.and_then(Entry::pin));
+        let (exists, pin) = (before.is_some(), source.as_ref().or(before).and_then(Entry::pin));
         let mut stamp = self.next_stamp(key, exists, method, expiry);
         stamp.last = last;
         if !exists {
             // The value may have expired, and still be kept for readers who wait for a load.
             self.remove(key, Cause::Expired);
         }
-        let Some(mut record) = content.apply(self.take(key).map(|entry| entry.record)) else {
+        let before = source.or(self.take(key)).map(|entry| entry.record);
+        let Some(mut record) = content.apply(before) else {
             return;
         };
         stamp.apply(&mut record);
         let value = record.value.bytes.as_slice();
-        let small = Some(value).filter(|value| value.len() <= LOCK_BYTES_MAX);
+        let small =
+            Some(value).filter(|it| it.len() <= LOCK_BYTES_MAX && record.collection.is_none());
         let ttl_ms = self.time_left(&record);
         let pin = pins::pin_after(method, pin, key, small, ttl_ms)
             .filter(|_| exists || ttl_ms.is_none_or(|ttl_ms| self.may_pin(ttl_ms)));
@@ -180,6 +184,7 @@ impl Keyspace<'_> {
     /// Returns whether a key's value may be evicted because a write that failed has outdated it.
     pub(in crate::cache) fn may_evict_outdated(&mut self, key: &Key) -> bool {
         self.policy == Policy::Evict
+            && !self.is_exempt(key)
             && self.mark(key).fence.is_none()
             && self.entry(key).is_none_or(|entry| entry.pin() != Some(Pin::Counter))
     }

@@ -2,7 +2,7 @@
 //! the executor has decided for exactly this state.
 
 use super::{BackingMachine, LastBatch};
-use crate::cache::effect::{Cause, Effect, Effects, Guard, Piece};
+use crate::cache::effect::{Cause, Content, Effect, Effects, Guard, Piece};
 use crate::cache::op::{Bytes, Key};
 use crate::collections::vec_map::VecMap;
 
@@ -44,7 +44,13 @@ impl BackingMachine {
         for effect in list {
             match effect {
                 Effect::Write { key, content, stamp } => {
-                    let before = content.is_relative().then(|| self.records.take(&key)).flatten();
+                    let before = match &content {
+                        Content::Value(_) => None,
+                        Content::Copy(from) => self.records.by_key.get(from).cloned(),
+                        Content::Patch(..) | Content::Same | Content::Edit(_) => {
+                            self.records.take(&key)
+                        }
+                    };
                     if let Some(mut record) = content.apply(before) {
                         stamp.apply(&mut record);
                         self.records.put(key, &record, stamp.traits);

@@ -144,9 +144,9 @@ impl BackingMachine {
     fn evict_oldest_imported_keys(&mut self) {
         while self.limit > 0
             && self.memory_bytes() > self.limit
-            && let Some(oldest) = self.records.sample(&[(0, 1)]).pop()
+            && let Some(oldest) = self.records.oldest_evictable_key()
         {
-            self.remove_key(&oldest.key);
+            self.remove_key(&oldest);
             self.import.status.left_out += 1;
         }
     }

@@ -1,6 +1,9 @@
 //! The machine's support for [reads from the replica](crate::cache::readers).
 
+use std::sync::Arc;
+
 use super::BackingMachine;
+use crate::cache::collection::Collection;
 use crate::cache::item::Held;
 use crate::cache::op::Key;
 use crate::cache::readers::{LeaseLengths, Time, Touched};
@@ -39,6 +42,7 @@ impl BackingMachine {
     fn held_item_for_record(&self, now: u64, record: &Record) -> Held {
         Held {
             value: Some(record.value.clone()),
+            kind: record.kind(),
             version: record.version,
             ttl_ms: self.records.ttl_ms(now, record),
             moment: record.until.filter(|_| record.is_moment).and_then(|at| at.try_into().ok()),
@@ -48,6 +52,16 @@ impl BackingMachine {
     /// Returns the logged lengths of leases, or `None` if no lease can ever have been granted.
     pub fn lease_lengths(&self) -> Option<&LeaseLengths> {
         self.streams.leases.as_ref()
+    }
+
+    /// Returns the collections that the last entry has removed. Freeing a large one takes long.
+    pub fn take_dropped(&mut self) -> Vec<Arc<Collection>> {
+        std::mem::take(&mut self.records.dropped.0)
+    }
+
+    /// Returns a collection that makes a Redis database exempt from eviction.
+    pub fn exempting_collection(&self, db: u8) -> Option<Key> {
+        self.records.exempting_collection(db.into()).cloned()
     }
 
     pub(in crate::cache) fn touched(&self) -> &Touched {

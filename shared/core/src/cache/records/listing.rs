@@ -3,6 +3,7 @@
 use std::ops::Bound;
 
 use super::{Record, Records};
+use crate::cache::collection::Collection;
 use crate::cache::command::{KeyView, PAGE_BYTES, PAGE_MAX, Selector};
 use crate::cache::op::Key;
 use crate::cache::removal::{Removal, covers};
@@ -102,7 +103,9 @@ fn page<'a>(
         keys.push(KeyView {
             key: key.clone(),
             version: record.version,
-            bytes: u64::try_from(record.value.bytes.as_slice().len()).unwrap_or(u64::MAX),
+            bytes: u64::try_from(record.value.bytes.as_slice().len()).unwrap_or(u64::MAX)
+                + record.collection.as_deref().map_or(0, Collection::data_bytes),
+            collection: record.collection.as_deref().map(|it| (it.kind(), it.len())),
             ttl_ms: all.ttl_ms(now, record),
             tags: record.value.tags.clone(),
         });

@@ -136,6 +136,8 @@ pub enum Refusal {
     PinsFull,
     /// A new counter or lock without a time to live would exceed their share of the cache.
     LastingFull,
+    /// The database cannot grow, because this collection makes it [exempt](crate::cache::exempt).
+    ExemptFull(Option<Key>),
     /// The memory for the ids of recent requests is full.
     TooManyRequests,
     /// Another copy of the change may have been executed, and forgotten since.

@@ -52,7 +52,7 @@ fn exists(keyspace: &mut Keyspace<'_>, names: Arguments<'_>) -> Answer {
 fn kind(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
     let [name] = exactly(arguments)?;
     let key = keyspace.key(name)?;
-    Ok(Reply::status(if keyspace.exists(&key) { "string" } else { "none" }))
+    Ok(Reply::status(keyspace.type_name(&key)))
 }
 
 /// Tells the gateway the version of each key. That of a missing key has its bits inverted.

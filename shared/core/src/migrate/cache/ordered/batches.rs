@@ -6,7 +6,7 @@ use super::late::{self, Age, Position};
 use super::message::{BatchResult, Late, REPLY_BYTES, Request, Write, WriteBatch, WriteResult};
 use crate::cache::command::{CommandResult, WriteId};
 use crate::cache::edit::{Edit, EditKind};
-use crate::cache::eviction::Policy;
+use crate::cache::eviction::{Policy, old_key_count};
 use crate::cache::item::Expiry;
 use crate::cache::machine::BackingMachine;
 use crate::cache::op::{Key, Op, Outcome};
@@ -339,7 +339,11 @@ impl BackingMachine {
     ) -> bool {
         let Outcome::NoRoom(bytes) = refusal else { return false };
         let can_fit = self.pinned_bytes().saturating_add(bytes) <= self.limit;
-        let victim = can_fit.then(|| self.records.choose_eviction_victim(is_spared)).flatten();
+        let evictable = &self.records.evictable;
+        let first = old_key_count(evictable.total()).saturating_sub(1);
+        let mut keys = [first, 0].into_iter().flat_map(|rank| evictable.merged_from(rank));
+        let victim = can_fit.then(|| keys.find(|key| !is_spared(key)).cloned()).flatten();
+        drop(keys);
         victim.inspect(|key| self.evict_key(key)).is_some()
     }
 }

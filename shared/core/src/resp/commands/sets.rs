@@ -1,0 +1,5 @@
+//! Commands on sets.
+
+use crate::resp::table::Command;
+
+pub(super) const ROWS: &[Command] = &[];

@@ -1,0 +1,5 @@
+//! `SORT`.
+
+use crate::resp::table::Command;
+
+pub(super) const ROWS: &[Command] = &[];
