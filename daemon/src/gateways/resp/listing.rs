@@ -28,6 +28,8 @@ pub(super) struct Walk<'a> {
     pattern: &'a [u8],
     /// The prefixes that are left; the first is being listed.
     prefixes: VecDeque<String>,
+    /// The type that the keys must have, as `TYPE` names it.
+    wanted_type: Option<&'a str>,
     /// The last name that was listed.
     after: Option<Key>,
 }
@@ -42,7 +44,7 @@ impl<'a> Walk<'a> {
             let is_visible = |own| NameScope::Visible(prefix).is_within(own);
             !after.as_ref().is_some_and(is_done) && store.node.prefixes().is_none_or(is_visible)
         });
-        Self { store, db, pattern, prefixes: prefixes.into(), after }
+        Self { store, db, pattern, prefixes: prefixes.into(), wanted_type: None, after }
     }
 
     /// Returns the matching keys of the next page, each with its Redis name, or `None` at the end
@@ -72,7 +74,10 @@ impl<'a> Walk<'a> {
                 work = 0;
                 tokio::task::yield_now().await;
             }
-            if glob::matches(self.pattern, &key) {
+            let type_name = view.collection.map_or("string", |(kind, _)| kind.as_str());
+            if self.wanted_type.is_none_or(|it| it == type_name)
+                && glob::matches(self.pattern, &key)
+            {
                 found.push((view.key, key));
             }
         }
@@ -136,7 +141,9 @@ impl Store<'_> {
             Listing::Keys(pattern) => {
                 Reply::Array(walk(pattern).collect(usize::MAX, usize::MAX).await?)
             }
-            Listing::Scan(cursor, pattern, keys) => self.scan(db, *cursor, pattern, *keys).await?,
+            Listing::Scan(cursor, pattern, keys, wanted) => {
+                self.scan(db, *cursor, pattern, *keys, wanted.as_deref()).await?
+            }
             Listing::Random => {
                 let mut first = walk(b"*").collect(1, usize::MAX).await?;
                 if first.is_empty() {
@@ -161,6 +168,7 @@ impl Store<'_> {
         cursor: u64,
         pattern: &[u8],
         keys: usize,
+        wanted_type: Option<&str>,
     ) -> Result<Reply, Failure> {
         let after = match self.common.key_for_cursor(cursor) {
             // Behind a load balancer, a connection pool spreads one scan over several nodes.
@@ -172,7 +180,7 @@ impl Store<'_> {
         if cursor != 0 && after.is_none() {
             return Ok(Reply::error("invalid cursor"));
         }
-        let mut walk = Walk::new(self, db, pattern, after);
+        let mut walk = Walk { wanted_type, ..Walk::new(self, db, pattern, after) };
         let found = walk.collect(keys, SCAN_PAGES).await?;
         let after = walk.after.filter(|_| !walk.prefixes.is_empty());
         Ok(scan_reply(after.map_or(0, |after| self.common.new_cursor(after)), found))

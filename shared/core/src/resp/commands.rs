@@ -4,6 +4,7 @@
 //! A handler gets the arguments after the command's name, whose number the table has checked. It
 //! validates them all before it changes a key, because its error undoes nothing.
 
+mod arguments;
 mod bits;
 mod expiry;
 mod hashes;
@@ -17,6 +18,7 @@ mod strings;
 
 use super::reply::Reply;
 use super::table::Command;
+use crate::cache::op::Bytes;
 
 /// The rows of all commands on keys.
 pub(super) const FAMILIES: &[&[Command]] = &[
@@ -41,6 +43,10 @@ pub(crate) type Answer = Result<Reply, Reply>;
 /// Returns whether `argument` equals `word`, ignoring ASCII case.
 pub(super) fn is_keyword(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
+}
+
+fn bulk(bytes: &Bytes) -> Reply {
+    Reply::Bulk(bytes.clone())
 }
 
 /// Returns exactly `N` arguments.

@@ -16,7 +16,7 @@ pub mod frame;
 pub mod glob;
 pub mod info;
 pub mod keys;
-pub(crate) mod number;
+pub mod number;
 pub mod reply;
 pub mod request;
 pub mod script;

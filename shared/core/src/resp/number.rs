@@ -1,5 +1,7 @@
 //! Parses and formats numbers as Redis does.
 
+use std::time::Duration;
+
 use super::reply::Reply;
 
 /// Maximum number of decimal places that Redis writes.
@@ -61,4 +63,21 @@ pub(crate) fn format_double(number: f64) -> String {
     let text = format!("{number:e}");
     let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     format!("{digits}e{:+03}", exponent.parse::<i32>().unwrap_or(0))
+}
+
+/// Parses the timeout of a blocking command, in seconds. `None` means for ever.
+///
+/// # Errors
+/// Fails with the error reply that Redis would send.
+pub fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, Reply> {
+    let seconds = parse_float_argument(text)
+        .map_err(|_| Reply::error("timeout is not a float or out of range"))?;
+    if seconds < 0.0 {
+        return Err(Reply::error("timeout is negative"));
+    }
+    let timeout = Duration::try_from_secs_f64(seconds).ok();
+    let timeout = timeout
+        .filter(|timeout| i64::try_from(timeout.as_millis()).is_ok_and(|ms| ms < i64::MAX / 2));
+    let timeout = timeout.ok_or_else(|| Reply::error("timeout is out of range"))?;
+    Ok((seconds > 0.0).then_some(timeout))
 }

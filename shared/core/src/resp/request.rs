@@ -80,8 +80,9 @@ pub enum Control {
 pub enum Listing {
     /// `KEYS`, with its pattern.
     Keys(Vec<u8>),
-    /// `SCAN`, with its cursor, its pattern, and the number of keys to collect before replying.
-    Scan(u64, Vec<u8>, usize),
+    /// `SCAN`, with its cursor, its pattern, the number of keys to collect before replying, and
+    /// the type that they must have.
+    Scan(u64, Vec<u8>, usize, Option<String>),
     /// `RANDOMKEY`.
     Random,
     /// `DBSIZE`.
@@ -251,7 +252,7 @@ fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
     })
 }
 
-fn check_pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
+pub(super) fn check_pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
     if text.len() > PATTERN_MAX {
         let length = text.len();
         let text = format!("pattern is {length} bytes long: at most {PATTERN_MAX} are allowed");
@@ -282,11 +283,11 @@ pub fn scan_reply(cursor: u64, keys: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(keys)])
 }
 
-/// Parses the arguments of `SCAN`. If no key can match, the empty result is returned as `Err`.
+/// Parses the arguments of `SCAN`.
 fn parse_scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
     let cursor = argument_excerpt(cursor).parse().map_err(|_| Reply::error("invalid cursor"))?;
     let mut wanted = b"*".to_vec();
-    let mut is_for_strings = true;
+    let mut wanted_type = None;
     let mut keys = SCAN_KEYS;
     for option in options.chunks(2) {
         match option {
@@ -296,15 +297,13 @@ fn parse_scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
                     .unwrap_or(SCAN_KEYS)
                     .clamp(SCAN_KEYS / 10, SCAN_KEYS);
             }
-            [name, kind] if is_keyword(name, "type") => is_for_strings = is_keyword(kind, "string"),
+            [name, kind] if is_keyword(name, "type") => {
+                wanted_type = Some(argument_excerpt(kind).to_ascii_lowercase())
+            }
             _ => return Err(Reply::syntax_error()),
         }
     }
-    if is_for_strings {
-        Ok(Listing::Scan(cursor, wanted, keys))
-    } else {
-        Err(scan_reply(0, Vec::new()))
-    }
+    Ok(Listing::Scan(cursor, wanted, keys, wanted_type))
 }
 
 fn load_script<S: LoadedScripts>(

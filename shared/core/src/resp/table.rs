@@ -67,6 +67,8 @@ impl Keys {
 
 pub(super) const NONE: Keys = Keys::range(0, 0, 0);
 pub(super) const ONE: Keys = Keys::range(1, 1, 1);
+pub(super) const TWO: Keys = Keys::range(1, 2, 1);
+pub(super) const ALL_BUT_LAST: Keys = Keys::range(1, -2, 1);
 pub(super) const ALL: Keys = Keys::range(1, -1, 1);
 pub(super) const PAIRS: Keys = Keys::range(1, -1, 2);
 

@@ -71,7 +71,12 @@ impl Keyspace<'_> {
     /// # Errors
     /// The name is too long or reserved, or the token does not permit it.
     pub(crate) fn key(&mut self, name: &[u8]) -> Result<Key, Reply> {
-        let key = encode_cache_key(self.db, name)?;
+        self.key_in(self.db, name)
+    }
+
+    /// Like [`Self::key`], for any database.
+    pub(crate) fn key_in(&mut self, db: u8, name: &[u8]) -> Result<Key, Reply> {
+        let key = encode_cache_key(db, name)?;
         if !self.may_use(&key) {
             let why = format!("this token is not for the key {key}");
             self.stop(Stop::Refused(Refusal::Denied(why)));
@@ -93,6 +98,15 @@ impl Keyspace<'_> {
     pub(super) fn may_use(&self, key: &Key) -> bool {
         let is_within = |all: &[String]| all.iter().any(|prefix| key.as_str().starts_with(prefix));
         self.rights.prefixes.as_deref().is_none_or(is_within)
+    }
+
+    /// Counts the work of putting elements into a reply. If they cannot fit, the transaction is
+    /// refused before the reply is built.
+    pub(crate) fn spend_on_reply(&mut self, elements: usize) -> Result<(), Reply> {
+        if elements > REPLIES_MAX / Reply::Nil.size() {
+            self.stop(Stop::Refused(Refusal::RepliesTooLong));
+        }
+        self.spend(elements / 2)
     }
 
     /// Returns the Unix time in milliseconds. It stands still during a transaction.

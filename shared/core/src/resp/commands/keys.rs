@@ -2,12 +2,13 @@
 //!
 //! Outside of a transaction, the gateway lists keys page by page, and does not use these handlers.
 
-use super::{Answer, Arguments, exactly};
+use super::{Answer, Arguments, exactly, is_keyword, leading};
 use crate::cache::keyspace::Keyspace;
-use crate::resp::number::saturating_i64;
+use crate::resp::keys::DATABASES;
+use crate::resp::number::{parse_integer_argument, saturating_i64};
 use crate::resp::reply::Reply;
 use crate::resp::request::{self, Listing, scan_reply};
-use crate::resp::table::{ALL, Command, Intent, Kind, NONE, ONE};
+use crate::resp::table::{ALL, Command, Intent, Kind, NONE, ONE, TWO};
 
 pub(super) const ROWS: &[Command] = &[
     Command::write("del", -2, ALL, delete).with_intent(Intent::Remove),
@@ -15,6 +16,12 @@ pub(super) const ROWS: &[Command] = &[
     Command::read("exists", -2, ALL, exists),
     Command::read("touch", -2, ALL, exists),
     Command::read("type", 2, ONE, kind),
+    Command::write("rename", 3, TWO, |keyspace, words| {
+        rename(keyspace, words, true).and(Ok(Reply::OK))
+    }),
+    Command::write("renamenx", 3, TWO, |keyspace, words| rename(keyspace, words, false)),
+    Command::write("copy", -3, TWO, copy),
+    Command::write("move", 3, ONE, move_to_database),
     Command::read("watch", -2, ALL, watch).with_kind(Kind::Other),
     Command::read("keys", 2, NONE, |keyspace, words| list(keyspace, "keys", words)),
     Command::read("scan", -2, NONE, |keyspace, words| list(keyspace, "scan", words)),
@@ -55,6 +62,59 @@ fn kind(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
     Ok(Reply::status(keyspace.type_name(&key)))
 }
 
+fn rename(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, replaces: bool) -> Answer {
+    let [from, to] = exactly(arguments)?;
+    let (from, to) = (keyspace.key(from)?, keyspace.key(to)?);
+    if !keyspace.exists(&from) {
+        return Err(Reply::error("no such key"));
+    }
+    let moves = from != to && (replaces || !keyspace.exists(&to));
+    Ok(Reply::count(moves && keyspace.copy(&from, &to, true) && keyspace.delete(&from)))
+}
+
+fn parse_database(text: &[u8]) -> Result<u8, Reply> {
+    let db = u8::try_from(parse_integer_argument(text)?).ok().filter(|db| *db < DATABASES);
+    db.ok_or_else(|| Reply::error("DB index is out of range"))
+}
+
+/// Copies a key, and returns whether it did. `db` is the database of the copy, if it is another one.
+fn copy_key(
+    keyspace: &mut Keyspace<'_>,
+    [from, to]: [&[u8]; 2],
+    db: Option<u8>,
+    replaces: bool,
+) -> Result<bool, Reply> {
+    let from = keyspace.key(from)?;
+    let to = if let Some(db) = db { keyspace.key_in(db, to)? } else { keyspace.key(to)? };
+    if from == to {
+        return Err(Reply::error("source and destination objects are the same"));
+    }
+    Ok((replaces || !keyspace.exists(&to)) && keyspace.copy(&from, &to, true))
+}
+
+fn copy(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
+    let (names, mut options) = leading(arguments)?;
+    let (mut db, mut replaces) = (None, false);
+    loop {
+        match options {
+            [] => return copy_key(keyspace, names, db, replaces).map(Reply::count),
+            [word, rest @ ..] if is_keyword(word, "replace") => (replaces, options) = (true, rest),
+            [word, number, rest @ ..] if is_keyword(word, "db") => {
+                (db, options) = (Some(parse_database(number)?), rest);
+            }
+            _ => return Err(Reply::syntax_error()),
+        }
+    }
+}
+
+fn move_to_database(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
+    let [name, db] = exactly(arguments)?;
+    if copy_key(keyspace, [name, name], Some(parse_database(db)?), false)? {
+        return delete(keyspace, &[name]);
+    }
+    Ok(Reply::Integer(0))
+}
+
 /// Tells the gateway the version of each key. That of a missing key has its bits inverted.
 fn watch(keyspace: &mut Keyspace<'_>, names: Arguments<'_>) -> Answer {
     let keys = keyspace.keys(names)?;
@@ -71,7 +131,15 @@ fn list(keyspace: &mut Keyspace<'_>, name: &str, arguments: Arguments<'_>) -> An
     Ok(match request::parse_listing(name, arguments)? {
         Listing::Keys(pattern) => Reply::Array(replies(keyspace.matching_keys(&pattern)?)),
         // A scan may return a key twice, so returning all of them is correct for any cursor.
-        Listing::Scan(_, pattern, _) => scan_reply(0, replies(keyspace.matching_keys(&pattern)?)),
+        Listing::Scan(_, pattern, _, wanted) => {
+            let mut names = keyspace.matching_keys(&pattern)?;
+            if let Some(wanted) = wanted {
+                names.retain(|name| {
+                    keyspace.key(name).is_ok_and(|key| keyspace.type_name(&key) == wanted)
+                });
+            }
+            scan_reply(0, replies(names))
+        }
         Listing::Count => Reply::count(keyspace.matching_keys(b"*")?.len()),
         Listing::Random => {
             let names = keyspace.matching_keys(b"*")?;
