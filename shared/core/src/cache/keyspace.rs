@@ -11,6 +11,8 @@ mod access;
 mod collections;
 mod listing;
 mod room;
+#[cfg(test)]
+mod tests;
 mod write;
 
 use std::collections::BTreeMap;

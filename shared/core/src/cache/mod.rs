@@ -32,6 +32,9 @@ pub(crate) mod records;
 mod remembered;
 pub mod removal;
 pub mod snapshot;
+pub mod statistics;
 pub mod stream;
+#[cfg(test)]
+pub(crate) mod testing;
 mod transient;
 pub mod uses;

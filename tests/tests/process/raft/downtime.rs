@@ -11,7 +11,7 @@ use futures::future::join_all;
 use rustix::process::Signal;
 use serde_json::Value;
 
-const ROLES: [Role; 1] = [Role::Queue];
+const ROLES: [Role; 2] = [Role::Queue, Role::Cache];
 const HOUR_MS: u64 = 3_600_000;
 
 /// Nodes of one role, each with a wall clock that the test can set.
