@@ -1,7 +1,7 @@
 //! The memory that keys take in a node. `tests/bench evict` compares these figures with the
 //! resident size.
 //!
-//! They decide which writes fit, so all nodes must use the same ones: a change needs a new format.
+//! Old logs replay by these figures, so those of strings must not change.
 
 use super::op::{Key, Value};
 use crate::limits::memory::{SHARED, allocation_size};
