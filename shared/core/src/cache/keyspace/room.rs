@@ -138,7 +138,10 @@ impl Keyspace<'_> {
                 continue;
             }
             let may_exceed = self.drains() && self.used_bytes() <= limit + limit / DRAINING_DIVISOR;
+            // A removal of this entry may be tiny, and waiting for each would starve the writes.
+            let has_hidden = self.source.read(|machine| !machine.hiding_removals().is_empty());
             let stop = match self.wait_for_sweep() {
+                Some(_) if !has_hidden && self.evicts() && self.evict_next() => continue,
                 Some(stop) => stop,
                 None if self.evicts() && self.evict_next() => continue,
                 None if may_exceed => return,
