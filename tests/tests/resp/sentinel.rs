@@ -21,8 +21,6 @@ async fn a_node_reports_itself_as_master_only_while_it_can_serve() {
         nodes.cluster.nodes.iter().map(|node| others.contains(&node.listen)).collect();
     assert_eq!(are_listed, [false, true, true], "{others}");
     assert!(client.ask("SENTINEL MASTERS").await.contains("flags $6 master "));
-    assert!(client.ask("SUBSCRIBE news").await.starts_with("-ERR dsync has no pub/sub"));
-    assert!(client.ask("PSUBSCRIBE *expired*").await.starts_with("-ERR dsync has no pub/sub"));
     assert!(connect(&nodes, 0).await.ask("PSUBSCRIBE *").await.ends_with(":1"));
     let subscribed = "*3 $9 subscribe $14 +switch-master :1";
     listener.expect(&[("SUBSCRIBE +switch-master", subscribed), ("PING", "*2 $4 pong $0 ")]).await;

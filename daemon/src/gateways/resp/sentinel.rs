@@ -1,16 +1,24 @@
 //! Lets the node act as a Redis Sentinel: reports the master's address and publishes failover
 //! events. See `dsync_core::resp::sentinel`.
 
+use std::time::Duration;
+
 use dsync::net::split_address;
+use dsync_core::resp::pubsub::Subscriptions;
 use dsync_core::resp::reply::Reply;
-use dsync_core::resp::sentinel::{Master, Question, Subscriptions, is_neighbour};
+use dsync_core::resp::sentinel::{Master, Question, is_neighbour, switch_master_messages};
+use tokio::time::Instant;
 
 use super::RespState;
+
+/// How often the cache membership is polled for a client that subscribes to Sentinel events.
+const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The Sentinel state of one connection.
 #[derive(Default)]
 pub(super) struct Sentinel {
-    pub(super) subscriptions: Subscriptions,
+    /// When the members are polled next. Published messages must not postpone that.
+    next_poll: Option<Instant>,
     /// The addresses of the cache nodes that answered when this node last served.
     members: Vec<String>,
 }
@@ -44,6 +52,11 @@ fn own_master_address(state: &RespState) -> Master {
 }
 
 impl Sentinel {
+    /// Returns when [`Self::failover_events`] is due.
+    pub(super) fn next_poll(&mut self) -> Instant {
+        *self.next_poll.get_or_insert_with(|| Instant::now() + EVENTS_INTERVAL)
+    }
+
     pub(super) fn answer(state: &RespState, question: Question, members: &[String]) -> Reply {
         // Some clients replace their list of Sentinels with this reply. Omit the peers for a client
         // behind a NAT, which could not reach their addresses.
@@ -62,14 +75,15 @@ impl Sentinel {
     pub(super) fn failover_events(
         &mut self,
         state: &RespState,
+        subscriptions: &Subscriptions,
         now: Option<Vec<String>>,
     ) -> Vec<Reply> {
+        self.next_poll = None;
         let Some(now) = now else { return Vec::new() };
         let before = std::mem::replace(&mut self.members, now);
         let gone = before.iter().find(|member| !self.members.contains(member));
         gone.map(|address| {
-            self.subscriptions
-                .switch_master_messages(&master_at(address), &own_master_address(state))
+            switch_master_messages(subscriptions, &master_at(address), &own_master_address(state))
         })
         .unwrap_or_default()
     }

@@ -5,20 +5,36 @@
 //! node cannot know whether the client can reach any other node. When the node dies, the client
 //! asks the next one.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::glob;
+use super::pubsub::{Kind, Message, Subscriptions};
 use super::reply::{Reply, argument_excerpt};
+use crate::cache::op::Bytes;
 
 /// The name of the master.
 pub const MASTER: &str = "dsync";
 /// The channel on which a Sentinel announces a new master.
 const SWITCH: &str = "+switch-master";
-/// The Sentinel events that clients subscribe to with a pattern.
-const EVENTS: [&str; 6] = [SWITCH, "+sdown", "+odown", "+slave", "+sentinel", "+failover-end"];
-/// Maximum number of subscriptions of a connection, and maximum length of their names.
-const SUBSCRIPTIONS_MAX: usize = 64;
+/// The Sentinel events that clients subscribe to, without their signs.
+const EVENTS: [&str; 14] = [
+    "switch-master",
+    "sdown",
+    "odown",
+    "slave",
+    "replica",
+    "sentinel",
+    "dup-sentinel",
+    "failover-end",
+    "failover-end-for-timeout",
+    "slave-reconf-done",
+    "replica-reconf-done",
+    "convert-to-slave",
+    "reboot",
+    "role-change",
+];
+/// Maximum length of a pattern for Sentinel events.
+const PATTERN_MAX: usize = 64;
 
 /// A supported `SENTINEL` subcommand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,75 +149,52 @@ pub fn is_neighbour(caller: IpAddr, local: IpAddr, routes: &str) -> bool {
     address.is_loopback() || (is_on_link && !is_relay)
 }
 
-/// `SUBSCRIBE`, `UNSUBSCRIBE` and their forms for patterns.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subscribe {
-    pub(super) command: &'static str,
-    pub(super) names: Vec<Vec<u8>>,
+/// Returns whether a channel or pattern names a Sentinel event, so that nobody may publish to it.
+pub fn is_reserved(name: &[u8]) -> bool {
+    let event = ["+", "-", "[-+]"].iter().find_map(|sign| name.strip_prefix(sign.as_bytes()));
+    name == b"switch-master" || EVENTS.iter().any(|it| Some(it.as_bytes()) == event)
 }
 
-/// The Sentinel events to which a connection has subscribed. Some clients ask a Sentinel only once,
-/// and then rely on these events.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Subscriptions(BTreeSet<(bool, Vec<u8>)>);
-
-impl Subscriptions {
-    /// Returns whether the connection has no subscriptions.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Executes a subscribe or unsubscribe command, and returns one reply for each channel.
-    pub fn change(&mut self, Subscribe { command, mut names }: Subscribe) -> Vec<Reply> {
-        let is_pattern = command.starts_with('p');
-        let ends = command.contains("unsub");
-        let is_event = |name: &Vec<u8>| {
-            let is_signed = matches!(name.first(), Some(b'+' | b'-'));
-            let matches = |event: &&str| is_pattern && glob::matches(name, event.as_bytes());
-            name.len() <= SUBSCRIPTIONS_MAX
-                && (is_signed || name == b"switch-master" || EVENTS.iter().any(matches))
-        };
-        if !ends && (!names.iter().all(is_event) || self.0.len() + names.len() > SUBSCRIPTIONS_MAX)
-        {
-            let text = "dsync has no pub/sub: only the events of a Sentinel can be subscribed to";
-            return vec![Reply::error(text)];
+/// Returns whether a subscription may come from a client that listens to a Sentinel. Some clients
+/// ask a Sentinel only once, and then rely on its events.
+pub fn is_event(kind: Kind, name: &[u8]) -> bool {
+    let matches = |event: &&str| glob::matches(name, format!("+{event}").as_bytes());
+    match kind {
+        Kind::Channel => is_reserved(name),
+        Kind::Pattern => {
+            name.len() <= PATTERN_MAX && (is_reserved(name) || EVENTS.iter().any(matches))
         }
-        if names.is_empty() {
-            let of_kind = self.0.iter().filter(|(kind, _)| *kind == is_pattern);
-            names = of_kind.map(|(_, name)| name.clone()).collect();
-        }
-        let reply =
-            |name, count| Reply::Push(vec![Reply::bulk(command), name, Reply::count(count)]);
-        if names.is_empty() {
-            return vec![reply(Reply::Nil, self.0.len())];
-        }
-        let change = |name: Vec<u8>| {
-            let shown = Reply::bulk(&name);
-            let entry = (is_pattern, name);
-            if ends {
-                self.0.remove(&entry)
-            } else {
-                self.0.insert(entry)
-            };
-            reply(shown, self.0.len())
-        };
-        names.into_iter().map(change).collect()
+        Kind::Shard => false,
     }
+}
 
-    /// Returns the `+switch-master` messages that tell the client to use `me` instead of `gone`.
-    pub fn switch_master_messages(&self, gone: &Master, me: &Master) -> Vec<Reply> {
-        let text = format!("{MASTER} {} {} {} {}", gone.host, gone.port, me.host, me.port);
-        let message = |(is_pattern, name): &(bool, Vec<u8>)| {
-            let mut all = match is_pattern {
-                true if glob::matches(name, SWITCH.as_bytes()) => {
-                    vec![Reply::bulk("pmessage"), Reply::bulk(name)]
-                }
-                false if name == SWITCH.as_bytes() => vec![Reply::bulk("message")],
-                _ => return None,
-            };
-            all.extend([Reply::bulk(SWITCH), Reply::bulk(&text)]);
-            Some(Reply::Push(all))
-        };
-        self.0.iter().filter_map(message).collect()
-    }
+/// Returns the subscriptions that receive `+switch-master`.
+fn failover_subscriptions(all: &Subscriptions) -> impl Iterator<Item = (Kind, Bytes)> {
+    let channel = Some(SWITCH.as_bytes().into()).filter(|name| all.contains(Kind::Channel, name));
+    let patterns =
+        all.names(Kind::Pattern).filter(|it| glob::matches(it.as_slice(), SWITCH.as_bytes()));
+    let channel = channel.map(|name| (Kind::Channel, name));
+    channel.into_iter().chain(patterns.map(|name| (Kind::Pattern, name.clone())))
+}
+
+/// Returns whether one of the subscriptions receives `+switch-master`.
+pub fn wants_failovers(subscriptions: &Subscriptions) -> bool {
+    failover_subscriptions(subscriptions).next().is_some()
+}
+
+/// Returns the `+switch-master` messages that tell a client to use `me` instead of `gone`.
+pub fn switch_master_messages(
+    subscriptions: &Subscriptions,
+    gone: &Master,
+    me: &Master,
+) -> Vec<Reply> {
+    let text = format!("{MASTER} {} {} {} {}", gone.host, gone.port, me.host, me.port);
+    let message = Message {
+        is_sharded: false,
+        channel: SWITCH.as_bytes().into(),
+        payload: text.into_bytes().into(),
+    };
+    failover_subscriptions(subscriptions)
+        .map(|(kind, name)| message.to_reply(kind, &name))
+        .collect()
 }

@@ -2,6 +2,7 @@
 
 use dsync_core::cache::command::{StoreReply, StoreRequest};
 use dsync_core::cache::op::Key;
+use dsync_core::resp::pubsub::{Counts, Inquiry};
 use serde::{Deserialize, Serialize};
 
 /// A request of one cache node to another.
@@ -16,6 +17,8 @@ pub enum CacheCall {
     },
     /// Asks how often the node's clients have used these keys lately.
     Reads(Vec<Key>),
+    /// Asks about the subscriptions of the node's Redis clients.
+    Subscriptions(Inquiry),
 }
 
 /// The reply of a cache node.
@@ -25,4 +28,6 @@ pub enum CacheAnswer {
     Store(StoreReply),
     /// Reply to `Reads`: a count for each key.
     Reads(Vec<u8>),
+    /// Reply to `Subscriptions`, or `None` if it would be too long.
+    Subscriptions(Option<Counts>),
 }

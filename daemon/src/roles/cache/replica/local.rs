@@ -4,7 +4,7 @@ use dsync_core::cache::executor::{Expired, Read};
 use dsync_core::cache::item::Held;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::readers::Time;
-use dsync_core::cache::stream::{REPLY_BYTES, Transaction};
+use dsync_core::cache::stream::{REPLY_BYTES, Transaction, Write};
 use tokio::time::Instant;
 
 use super::Replica;
@@ -79,6 +79,24 @@ impl Replica {
             return Ok(None);
         };
         self.wait_until_stable(index, until).await.then_some(Some(read)).ok_or(TimedOut)
+    }
+
+    /// Returns a stable index that covers all answered writes of some kind, or `None` at `until`.
+    /// `last_applied` returns the index of the replica's last write of that kind.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(crate) async fn stable_index_covering(
+        &self,
+        last_applied: impl FnOnce() -> u64,
+        until: Instant,
+    ) -> Option<u64> {
+        if let Some(index) = self.with_lease(|_, _| Some(last_applied())) {
+            return self.wait_until_stable(index, until).await.then_some(index);
+        }
+        // The replica may lag. An empty write returns once an entry after all answered ones is stable.
+        self.write(vec![Write::Transaction(Transaction::default())], false, until).await.ok()?;
+        Some(self.0.backing.stable.known())
     }
 
     /// Reads a key if the node's lease ended at most `max_age_ms` ago. Also returns that age.
