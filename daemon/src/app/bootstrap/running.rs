@@ -313,8 +313,15 @@ impl StartedRole {
         let is_simulated = host.log.writer != WriterKind::Thread;
         let host = Host { net: network_for_role(&config, &host.net), seed, ..host };
         let building = async move {
-            build_role_service(config, settings, &telemetry, &host, &shared.stop, shared.counters)
-                .await
+            Box::pin(build_role_service(
+                config,
+                settings,
+                &telemetry,
+                &host,
+                &shared.stop,
+                shared.counters,
+            ))
+            .await
         };
         let building = building.instrument(span.clone()).boxed();
         if !has_all_roles {

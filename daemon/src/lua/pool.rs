@@ -1,0 +1,65 @@
+//! Lends interpreters to the cache's executor, on the event loop and on other threads.
+#![expect(clippy::disallowed_types, reason = "a script must also be stopped while time is paused")]
+
+use std::time::{Duration, Instant};
+
+use dsync_core::cache::scripts::{self, Flags, Host, Invocation, Overruns, Stopped};
+use dsync_core::resp::reply::Reply;
+use parking_lot::Mutex;
+
+use super::{Interpreter, source};
+
+/// Interpreters that are created on demand. No lock is held while a script runs, so a slow script
+/// does not delay a quick one.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    idle: Mutex<Vec<Interpreter>>,
+    overruns: Mutex<Overruns>,
+    started: Instant,
+}
+
+impl Default for Pool {
+    fn default() -> Self {
+        Self { idle: Mutex::default(), overruns: Mutex::default(), started: Instant::now() }
+    }
+}
+
+impl Pool {
+    fn lend<T>(&self, work: impl FnOnce(&mut Interpreter) -> T) -> T {
+        let mut interpreter = self.idle.lock().pop().unwrap_or_default();
+        let result = work(&mut interpreter);
+        self.idle.lock().push(interpreter);
+        result
+    }
+}
+
+impl scripts::Interpreter for Pool {
+    fn digest(&self, source: &[u8]) -> String {
+        source::digest(source)
+    }
+
+    fn flags(&self, source: &[u8]) -> Option<Flags> {
+        source::parse_flags(source).ok()?
+    }
+
+    fn check(&self, source: &[u8], time_limit: Duration) -> Result<Option<Reply>, Stopped> {
+        match source::validate(source) {
+            Ok(estimate) if estimate > time_limit => Err(Stopped::Time),
+            Ok(_) => Ok(self.lend(|interpreter| interpreter.check(source)).err()),
+            Err(refusal) => Ok(Some(refusal)),
+        }
+    }
+
+    fn run(&self, invocation: Invocation<'_>, host: &mut dyn Host) -> Result<Reply, Stopped> {
+        let Invocation { script, keys, arguments, seed, time_limit } = invocation;
+        self.lend(|interpreter| interpreter.run(script, keys, arguments, seed, time_limit, host))
+    }
+
+    fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    fn with_overruns(&self, work: &mut dyn FnMut(&mut Overruns)) {
+        work(&mut self.overruns.lock());
+    }
+}

@@ -1,0 +1,150 @@
+//! Executes the commands that a script sends with `redis.call`.
+
+use std::collections::BTreeSet;
+
+use super::{Keyspace, Stop};
+use crate::cache::item::Expiry;
+use crate::cache::op::{Key, VALUE_MAX};
+use crate::cache::pins::{self, Method};
+use crate::cache::scripts::{Host, HostStop};
+use crate::cache::stream::Refusal;
+use crate::resp::client::parse_database;
+use crate::resp::info::REDIS_VERSION;
+use crate::resp::keys::encode_cache_key;
+use crate::resp::reply::{Reply, argument_excerpt};
+use crate::resp::table::{self, Command, Intent, Kind};
+use crate::resp::unsupported::exists_in_redis;
+
+/// What is known about the script that is running.
+#[derive(Debug, Default)]
+pub(super) struct Running {
+    /// The keys that it has read.
+    pub(super) inspected: BTreeSet<Key>,
+    /// The name of its current command.
+    command: &'static str,
+}
+
+pub(super) struct ScriptHost<'k, 'a> {
+    pub(super) keyspace: &'k mut Keyspace<'a>,
+    pub(super) may_write: bool,
+}
+
+impl Host for ScriptHost<'_, '_> {
+    fn call(&mut self, words: &[&[u8]]) -> Result<Reply, HostStop> {
+        let reply = self.execute(words).unwrap_or_else(|error| error);
+        if self.keyspace.stop.is_some() { Err(HostStop) } else { Ok(reply) }
+    }
+
+    fn permits(&mut self, words: &[&[u8]]) -> Option<bool> {
+        let (name, arguments) = words.split_first()?;
+        let (command, keyspace) = (table::find(name)?, &*self.keyspace);
+        let may_use =
+            |name| encode_cache_key(keyspace.db, name).is_ok_and(|key| keyspace.may_use(&key));
+        Some(
+            (self.may_write || command.is_read())
+                && (command.kind != Kind::Flush || keyspace.rights.may_flush)
+                && command.key_names(arguments).into_iter().all(may_use),
+        )
+    }
+}
+
+impl ScriptHost<'_, '_> {
+    fn execute(&mut self, words: &[&[u8]]) -> Result<Reply, Reply> {
+        let (name, arguments) = words.split_first().ok_or_else(Reply::syntax_error)?;
+        let command = table::find(name).ok_or_else(|| {
+            let text = "Unknown Redis command called from script";
+            if exists_in_redis(&argument_excerpt(name)) {
+                Reply::refusal(text)
+            } else {
+                Reply::error(text)
+            }
+        })?;
+        command
+            .check_arity(words.len())
+            .map_err(|_| Reply::error("Wrong number of args calling Redis command from script"))?;
+        if let Some(long) = arguments.iter().find(|word| word.len() > VALUE_MAX) {
+            return Err(Reply::value_too_long(long.len()));
+        }
+        if !command.has_handler()
+            || command.runs_script()
+            || matches!(command.name, "script" | "watch")
+        {
+            return self.execute_without_keys(command.name, arguments);
+        }
+        if !(self.may_write || command.is_read()) {
+            return Err(Reply::error("Write commands are not allowed from read-only scripts."));
+        }
+        if command.kind == Kind::Flush && !self.keyspace.rights.may_flush {
+            self.keyspace.stop(Stop::Refused(Refusal::ScriptFlushes));
+        }
+        self.record_command(command, arguments);
+        Ok(self.keyspace.call(command, arguments))
+    }
+
+    fn record_command(&mut self, command: &'static Command, arguments: &[&[u8]]) {
+        let Keyspace { running: Some(running), blind_writes, db, .. } = &mut *self.keyspace else {
+            return;
+        };
+        running.command = command.name;
+        let Some(blind_writes) = blind_writes else { return };
+        let intent = command.intent(|| arguments.to_vec());
+        if matches!(intent, Intent::Replace | Intent::Remove) {
+            let names = command.key_names(arguments).into_iter();
+            let keys = names.filter_map(|name| encode_cache_key(*db, name).ok());
+            let blind = keys.filter(|key| !running.inspected.contains(key));
+            blind_writes.extend(blind.map(|key| (key, intent)));
+        }
+    }
+
+    /// Executes those commands that scripts may use, and that the gateway answers otherwise.
+    fn execute_without_keys(&mut self, name: &str, arguments: &[&[u8]]) -> Result<Reply, Reply> {
+        let now_ms = self.keyspace.wall_ms();
+        Ok(match (name, arguments) {
+            ("ping", []) => Reply::status("PONG"),
+            ("ping" | "echo", [message]) => Reply::bulk(message),
+            ("ping", _) => Reply::arity_error(name),
+            ("time", _) => {
+                let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
+                Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into())
+            }
+            ("select", [index]) => {
+                self.keyspace.db = parse_database(index)?;
+                Reply::OK
+            }
+            ("wait", _) => Reply::Integer(0),
+            // Scripts look for the version and the mode, which are the same at all nodes.
+            ("info", _) => Reply::Text(format!(
+                "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\n\
+                 server_name:dsync\r\n\r\n# Replication\r\nrole:master\r\n\r\n\
+                 # Cluster\r\ncluster_enabled:0\r\n"
+            )),
+            _ => Reply::error("This Redis command is not allowed from script"),
+        })
+    }
+}
+
+impl Keyspace<'_> {
+    /// Returns the method of a script's write. A script tests its conditions itself, so a plain
+    /// `SET` of a key that it has read may take or renew a lock.
+    ///
+    /// Only `SET` with a time to live takes one: caches add their values with `SETEX`, and rate
+    /// limiters store numbers.
+    pub(super) fn method_in_script(
+        &mut self,
+        key: &Key,
+        value: &[u8],
+        method: Method,
+        expiry: Expiry,
+    ) -> Method {
+        let running = self.running.as_ref().filter(|_| method == Method::Overwrite);
+        let Some(running) = running.filter(|it| it.inspected.contains(key)) else { return method };
+        let may_take = running.command == "set" && expiry != Expiry::Never;
+        if self.exists(key) {
+            Method::Replace
+        } else if may_take && !pins::is_count(value) {
+            Method::Take
+        } else {
+            method
+        }
+    }
+}

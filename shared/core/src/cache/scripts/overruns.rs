@@ -1,0 +1,107 @@
+//! Keeps scripts that exceed their limits from using up the leader's time.
+//!
+//! Two rules apply. A script that is stopped repeatedly is refused for a growing pause. And because
+//! a program may send a new source each time, all stopped scripts draw on one budget, which limits
+//! the time of later scripts while it is low.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Maximum time for the scripts of a transaction.
+const TIME_MAX: Duration = Duration::from_secs(1);
+/// The time that they get even if the budget is used up. Ordinary scripts need a hundredth of it.
+const TIME_MIN: Duration = Duration::from_millis(20);
+const BUDGET: Duration = Duration::from_secs(3);
+/// The budget recovers by one second in this many.
+const RECOVERY_DIVISOR: u32 = 5;
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(32);
+/// How long a script is remembered after its last overrun.
+const REMEMBERED: Duration = Duration::from_secs(64);
+const SCRIPTS_MAX: usize = 1_024;
+
+/// The scripts that were stopped recently. All times are readings of one monotonic clock.
+#[derive(Debug, Default)]
+pub struct Overruns {
+    /// The time of each script's last overrun, and the pause that follows it.
+    scripts: BTreeMap<u64, (Duration, Duration)>,
+    /// The time at which the budget is complete again.
+    recovered_at: Duration,
+}
+
+impl Overruns {
+    /// Returns the time limit for a script, or else the rest of its pause.
+    pub(in crate::cache) fn allowance(
+        &self,
+        script: u64,
+        now: Duration,
+    ) -> Result<Duration, Duration> {
+        let end = self.scripts.get(&script).map_or(now, |(at, pause)| *at + *pause);
+        if end > now {
+            return Err(end.saturating_sub(now));
+        }
+        let used = self.recovered_at.saturating_sub(now) / RECOVERY_DIVISOR;
+        Ok(BUDGET.saturating_sub(used).clamp(TIME_MIN, TIME_MAX))
+    }
+
+    /// Records that a script was stopped, after its transaction had taken this long.
+    pub(in crate::cache) fn record(&mut self, script: u64, wasted: Duration, now: Duration) {
+        let recovered_at = self.recovered_at.max(now) + wasted * RECOVERY_DIVISOR;
+        self.recovered_at = recovered_at.min(now + BUDGET * RECOVERY_DIVISOR);
+        self.scripts.retain(|_, (at, _)| now.saturating_sub(*at) < REMEMBERED);
+        // A single overrun causes no pause, because the node itself may have stalled.
+        let grown = |(_, pause): (_, Duration)| (pause * 2).clamp(FIRST_PAUSE, PAUSE_MAX);
+        let pause = self.scripts.remove(&script).map_or(Duration::ZERO, grown);
+        if self.scripts.len() < SCRIPTS_MAX {
+            self.scripts.insert(script, (now, pause));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the time that a client's endless scripts take within ten minutes.
+    fn wasted_by(mut next_script: impl FnMut() -> u64) -> Duration {
+        let (mut overruns, mut now, mut wasted) =
+            (Overruns::default(), Duration::ZERO, Duration::ZERO);
+        while now < Duration::from_secs(600) {
+            let script = next_script();
+            if let Ok(limit) = overruns.allowance(script, now) {
+                (now, wasted) = (now + limit, wasted + limit);
+                overruns.record(script, limit, now);
+            }
+            now += Duration::from_millis(5);
+        }
+        wasted
+    }
+
+    #[test]
+    fn a_repeated_script_is_paused_for_most_of_the_time() {
+        assert!(wasted_by(|| 1) < Duration::from_secs(30));
+    }
+
+    #[test]
+    fn changing_scripts_get_little_time_until_the_budget_recovers() {
+        let mut overruns = Overruns::default();
+        for script in 0..3 {
+            assert_eq!(overruns.allowance(script, Duration::ZERO), Ok(TIME_MAX));
+            overruns.record(script, TIME_MAX, Duration::ZERO);
+        }
+        assert_eq!(overruns.allowance(3, Duration::ZERO), Ok(TIME_MIN));
+        assert_eq!(overruns.allowance(3, Duration::from_secs(5)), Ok(TIME_MAX));
+    }
+
+    #[test]
+    fn only_a_second_overrun_causes_a_pause() {
+        let (mut overruns, now) = (Overruns::default(), Duration::from_secs(9));
+        overruns.record(1, TIME_MIN, now);
+        assert_eq!(overruns.allowance(1, now), Ok(TIME_MAX));
+        overruns.record(1, TIME_MIN, now);
+        assert_eq!(overruns.allowance(1, now), Err(FIRST_PAUSE));
+        assert_eq!(overruns.allowance(2, now), Ok(TIME_MAX));
+        overruns.record(1, TIME_MIN, now + REMEMBERED);
+        assert_eq!(overruns.allowance(1, now + REMEMBERED), Ok(TIME_MAX));
+    }
+}
