@@ -87,6 +87,7 @@ fn executed_writes() {
         Refusal::RepliesTooLong,
         Refusal::Aborted("a".to_owned()),
         Refusal::Denied("d".to_owned()),
+        Refusal::ScriptFlushes,
     ];
     let one = || vec![Reply::OK];
     let replies = [
@@ -114,7 +115,7 @@ fn executed_writes() {
         ),
         golden(
             &refusals,
-            variants!(Refusal: Full NoRoom NodesFull PinsFull LastingFull TooManyRequests Expired RepliesTooLong Aborted Denied),
+            variants!(Refusal: Full NoRoom NodesFull PinsFull LastingFull TooManyRequests Expired RepliesTooLong Aborted Denied ScriptFlushes),
         ),
         golden(
             &replies,
