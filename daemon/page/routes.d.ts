@@ -147,7 +147,25 @@ type CacheFigure =
   | "entries"
   | "bytes"
   | "bytes_max";
-type CacheKey = { key: string; bytes: number; ttl_ms: number | null; tags: string[] };
+
+interface CacheKey {
+  key: string;
+  type: string;
+  length: number | null;
+  bytes: number;
+  ttl_ms: number | null;
+  tags: string[];
+}
+
+interface CacheElement {
+  index?: number;
+  field?: string;
+  field_base64?: string;
+  value?: string;
+  value_base64?: string;
+  score?: string;
+  truncated: boolean;
+}
 
 interface CacheStats extends Record<CacheFigure, number | null> {
   node: string | null;
@@ -168,6 +186,10 @@ interface CacheInspection {
   ttl_ms: number | null;
   tags: string[];
   lines: CacheLine[];
+  type: string | null;
+  length?: number;
+  elements?: CacheElement[];
+  next_cursor?: string;
 }
 
 interface NodeProcess {

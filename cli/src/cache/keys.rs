@@ -13,8 +13,9 @@ use crate::verbs::Execute;
 /// The maximum number of keys requested per page.
 const PAGE_SIZE: u64 = 1_000;
 
-/// List keys, sorted by name
+/// List keys with their types and sizes, sorted by name
 ///
+/// LENGTH is the number of elements of a Redis collection; `dsctl cache inspect` shows them.
 /// With -o jsonl, plain and name, keys are printed as they arrive.
 #[derive(Debug, Args)]
 #[command(before_help = "Example:\n  dsctl cache keys --prefix user/ --limit 100")]

@@ -7,7 +7,9 @@ use dsync::cache::{
     Source, Tag, Usage, ViewMember, ViewReport,
 };
 use dsync_core::Fault;
+use dsync_core::cache::collection::{Change, Collection, Kind};
 use dsync_core::cache::command::Size;
+use dsync_core::cache::elements::Page;
 use dsync_core::node::Role;
 use dsync_ops::cache::{
     CacheDeletionList, CacheInspection, CacheInvalidation, CacheKeyList, CacheSet, CacheSetList,
@@ -116,13 +118,14 @@ fn key_list_output_matches_snapshots() {
         key: key(text),
         version: LARGE,
         bytes: 1_536,
+        collection: None,
         ttl_ms,
         tags: tags.into(),
     };
     let single = Tag::parse("tag", "eu,users").unwrap();
     let keys = [
         one("user/17", &tags, Some(59_000)),
-        one("user/18", &[], None),
+        KeyView { collection: Some((Kind::Hash, 12)), ..one("user/18", &[], None) },
         one("user/19", &[single], None),
     ];
     assert_view_snapshot("cache-keys", &CacheKeyList::from_page(&keys, false).view());
@@ -208,7 +211,14 @@ fn membership_view_output_matches_snapshots() {
 fn control_characters_in_values_are_escaped() {
     let evil = read(Some(b"\x1b[2J\x07"), Source::Shared);
     let one = CacheValue::from_read(&key("k"), &evil).view();
-    for view in [one, CacheValueList::from_reads(&[key("k")], std::slice::from_ref(&evil)).view()] {
+    let mut hash = Collection::new(Kind::Hash);
+    let bytes = evil.value.clone().unwrap();
+    assert!(hash.apply(&Change::SetFields(vec![(bytes.clone(), bytes)])));
+    let inspection = CacheInspection::from_inspected(&key("k"), sample_inspection());
+    let elements = inspection.with_page(&Page::of(&hash, 0)).view();
+    for view in
+        [one, elements, CacheValueList::from_reads(&[key("k")], std::slice::from_ref(&evil)).view()]
+    {
         let text = text_for_test(&view, Format::Table);
         assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{text:?}");
     }

@@ -78,7 +78,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let containers = containers.into_iter().map(|one| one.seen).collect();
     let is_whole = plan.scope == Scope::Cluster;
     let of_installed_file = is_whole.then(|| check_installed_file(ctx, &reach, &nodes));
-    let (cache, lasting_prefixes) = cache.unzip();
+    let cache = cache.unwrap_or_default();
     Observations {
         of_installed_file: of_installed_file.flatten().unwrap_or_default(),
         reach,
@@ -86,8 +86,9 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         write,
         queues,
         work,
-        cache,
-        lasting_prefixes: lasting_prefixes.unwrap_or_default(),
+        cache: cache.usage,
+        lasting_prefixes: cache.lasting_prefixes,
+        exempting_collections: cache.exempting_collections,
         upgrades,
         containers,
         of_containers,

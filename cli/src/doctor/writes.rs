@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, CacheReply, CacheRequest};
-use dsync::cache::Usage;
+use dsync::cache::{LongKey, Usage};
 use dsync_core::cache::statistics::CommonPrefix;
 use dsync_core::doctor::{
     ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, ProbeRequest, WriteObservation,
@@ -61,12 +61,16 @@ pub(super) async fn probe_roles(
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// Returns the cache's usage, if a cache node is serving, and the prefixes of its lasting pins if
-/// those near their limit.
-pub(super) async fn cache_usage(
-    ctx: &Ctx,
-    met: &[ReachedNode],
-) -> Option<(Usage, Vec<CommonPrefix>)> {
+/// How full the cache is, and which keys fill the shares that near their limit.
+#[derive(Default)]
+pub(super) struct CacheRoom {
+    pub(super) usage: Option<Usage>,
+    pub(super) lasting_prefixes: Vec<CommonPrefix>,
+    pub(super) exempting_collections: Vec<(u8, LongKey)>,
+}
+
+/// Asks a cache node that is serving how full the cache is.
+pub(super) async fn cache_usage(ctx: &Ctx, met: &[ReachedNode]) -> Option<CacheRoom> {
     let serves = |one: &&ReachedNode| one.info.role == Role::Cache && one.info.state == "serving";
     let client = &met.iter().find(serves)?.route.client;
     let ask = async |request| {
@@ -74,12 +78,18 @@ pub(super) async fn cache_usage(
         tokio::time::timeout(EACH, asked).await.ok()?.ok()?.result.ok()
     };
     let CacheReply::Usage(usage) = ask(CacheRequest::Usage).await? else { return None };
+    let mut room = CacheRoom { usage: Some(usage), ..CacheRoom::default() };
     if usage.is_near_lasting_limit()
         && let Some(CacheReply::Prefixes(prefixes)) = ask(CacheRequest::LastingPrefixes).await
     {
-        return Some((usage, prefixes));
+        room.lasting_prefixes = prefixes;
     }
-    Some((usage, Vec::new()))
+    if usage.is_near_exempt_limit()
+        && let Some(CacheReply::Collections(all)) = ask(CacheRequest::ExemptingCollections).await
+    {
+        room.exempting_collections = all;
+    }
+    Some(room)
 }
 
 /// Measures some test writes, at each leader and through its followers.

@@ -78,7 +78,9 @@ export function cache(me, { query: { q, after } }) {
   /** @type {parts.Column<CacheKey>[]} */
   const columns = [
     ["Key", (one) => named("cache", one.key)],
+    ["Type", (one) => one.type],
     ["Tags", (one) => tags(one.tags) || muted(NONE), "text"],
+    ["Elements", (one) => count(one.length), "figure"],
     ["Size", (one) => bytes(one.bytes), "figure"],
     ["Expires in", (one) => expiry(one.ttl_ms), "figure"],
   ];
@@ -116,19 +118,49 @@ function replicaCard({ lines }) {
 }
 
 /**
- * It does not read the value, because that would count as a hit and protect the key from eviction.
+ * @param {string | undefined} text
+ * @param {string | undefined} base64
+ */
+const textOrBase64 = (text, base64) => (base64 === undefined ? code(text ?? "") : [muted("base64 "), code(base64)]);
+
+/** @param {CacheInspection} collection */
+function elementCard({ type, elements, next_cursor }) {
+  if (!elements) return null;
+  /** @type {parts.Column<CacheElement>[]} */
+  const columns = [];
+  if (type === "list") columns.push(["Index", (one) => count(one.index), "figure"]);
+  if (type === "zset") {
+    columns.push(["Rank", (one) => count(one.index), "figure"], ["Score", (one) => code(one.score ?? ""), "figure"]);
+  }
+  if (type === "hash") columns.push(["Field", (one) => h("pre", {}, textOrBase64(one.field, one.field_base64))]);
+  columns.push([
+    type === "set" || type === "zset" ? "Member" : "Value",
+    (one) => h("pre", {}, textOrBase64(one.value, one.value_base64), one.truncated && muted(" (truncated)")),
+  ]);
+  // Truncated elements can be equal, so only their positions tell rows apart.
+  const rows = elements.length
+    ? table("Elements", columns, elements, (one) => String(elements.indexOf(one)))
+    : note("The collection now ends before this page.");
+  return card("Elements", [rows, parts.pagesAfter(next_cursor)]);
+}
+
+/**
+ * It does not read the value of a string, because that would count as a hit and protect the key from eviction.
  * @type {import("../main.js").View}
  */
-export function key(_, { name }) {
+export function key(_, { name, query: { after } }) {
   const draw = (/** @type {CacheInspection} */ one) => {
     const stored = facts([
+      ["type", one.type],
       ["version", code(one.version)],
+      ["elements", one.length !== undefined && count(one.length)],
       ["size", bytes(one.bytes)],
       ["expires in", expiry(one.ttl_ms)],
       ["tags", tags(one.tags)],
     ]);
-    return [card("In the cache", one.version === null ? note("The cache has no such key.") : stored), replicaCard(one)];
+    const summary = card("In the cache", one.version === null ? note("The cache has no such key.") : stored);
+    return [summary, elementCard(one), replicaCard(one)];
   };
   const title = [h("a", { href: href("cache") }, "Cache"), muted(" / "), code(name)];
-  return [heading(title), loaded(watch("cache/inspect", { name }), draw)];
+  return [heading(title), loaded(watch("cache/inspect", { name, query: { cursor: after } }), draw)];
 }

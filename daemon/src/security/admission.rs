@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::access::{Member, Right};
+use dsync_core::resp::keys::with_binary_prefixes;
 
 use super::tokens::ValidToken;
 
@@ -19,6 +20,8 @@ pub struct Admission {
     pub who: Cow<'static, str>,
     /// The name prefixes that the caller is limited to, or `None` if it may use any name.
     pub prefixes: Option<Arc<[String]>>,
+    /// Like `prefixes`, for the keys of the cache, some of which are stored in hexadecimal.
+    pub key_prefixes: Option<Arc<[String]>>,
     /// The token that the caller presented.
     pub(super) token: Option<ValidToken>,
 }
@@ -30,6 +33,7 @@ impl Admission {
         member: None,
         who: Cow::Borrowed("anybody"),
         prefixes: None,
+        key_prefixes: None,
         token: None,
     };
 
@@ -46,7 +50,7 @@ impl Admission {
 
     fn for_node(right: Right, member: Member) -> Self {
         let who = member.to_string().into();
-        Self { right, who, member: Some(member), prefixes: None, token: None }
+        Self { right, who, member: Some(member), prefixes: None, key_prefixes: None, token: None }
     }
 }
 
@@ -74,6 +78,7 @@ pub(super) fn admit_client(token: PresentedToken) -> Result<Admission, Refusal> 
                 .map_or_else(|| derived_token_identity(known.right), named_token_identity)
                 .into(),
             prefixes: known.prefixes.clone(),
+            key_prefixes: known.prefixes.as_deref().map(|own| with_binary_prefixes(own).into()),
             token: Some(known),
         }),
         PresentedToken::Unknown => denied("this token is unknown or has expired"),

@@ -72,7 +72,7 @@ pub trait Backend: Send + Sync {
         Vec::new()
     }
 
-    /// Checks that the caller may access all of these names, before a verb changes them in separate
+    /// Checks that the caller may access all of these cache keys, before a verb changes them in separate
     /// requests. Only HTTP tokens can be restricted to certain names.
     fn check_names(&self, _names: Vec<&str>) -> Result<()> {
         Ok(())

@@ -53,6 +53,15 @@ class Node:
         assert "kind" in answer, answer
         return answer
 
+    def add_elements(self, *words: str) -> None:
+        """Sends a Redis command that replies with a number."""
+        host, port = self.address.split(":")
+        command = f"*{len(words)}\r\n" + "".join(f"${len(word.encode())}\r\n{word}\r\n" for word in words)
+        with socket.create_connection((host, int(port)), PATIENCE) as connection:
+            connection.sendall(command.encode())
+            reply = connection.recv(1024)
+        assert reply.startswith(b":"), reply
+
     def bury(self, queue: str, errors: dict[str, str], payload: str = "to ann") -> None:
         """Makes a dead letter for each id, with its error."""
         for job, error in errors.items():

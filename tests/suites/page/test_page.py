@@ -69,6 +69,20 @@ class Views(PageTest):
         page.sees("In the cache", "catalog", "Replicas", "from its replica")
         self.show(node, "nodes", "Lock nodes", "Queue nodes", "Cache nodes", "leader", "checks passed", "Latest events")
 
+    def test_collections_are_listed_with_their_types_and_shown_in_pages(self) -> None:
+        node, page = self.enterContext(cluster("cache-1")).nodes["cache-1"], self.page
+        node.add_elements("RPUSH", "jobs", *(f"job-{number}" for number in range(60)))
+        node.add_elements("HSET", "user", MARKUP, f"value {MARKUP}")
+        node.add_elements("ZADD", "ranking", "1.5", "ann")
+        self.show(node, "cache", "jobs list \N{EN DASH} 60", "user hash \N{EN DASH} 1")
+        page.click("jobs")
+        page.sees("0 job-0", "49 job-49")
+        page.click("Next")
+        page.sees("50 job-50", "59 job-59")
+        self.show(node, "cache/ranking", "0 1.5 ann")
+        self.show(node, "cache/user", f"{MARKUP} value {MARKUP}")
+        assert page.value("document.querySelectorAll('main img').length") == 0
+
     def test_a_hit_is_a_read_of_a_key_that_exists(self) -> None:
         node = self.enterContext(cluster("cache-1")).nodes["cache-1"]
         self.show(node, "cache", "local reads")

@@ -156,7 +156,7 @@ impl Backend for HttpBackend {
     }
 
     fn check_names(&self, names: Vec<&str>) -> Result<()> {
-        Ok(self.node.check_name_scope(&NameScope::Names(names))?)
+        Ok(self.node.check_key_scope(&NameScope::Names(names))?)
     }
 
     fn request_id(&self) -> u128 {

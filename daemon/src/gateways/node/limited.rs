@@ -11,6 +11,7 @@ use dsync::api::{
     LockRequest, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::cache::Selector;
+use dsync_core::cache::stream::{Refusal, WriteResult};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_ops::Served;
@@ -36,6 +37,11 @@ pub(in crate::gateways) struct Limited<'a> {
 
 /// How the requests of a service are kept within the prefixes of a token.
 pub(in crate::gateways) trait Confined: Budgeted {
+    /// Returns the prefixes of the service's names that the caller is limited to, if any.
+    fn prefixes(node: &ScopedClient) -> Option<&[String]> {
+        node.prefixes()
+    }
+
     /// Returns the names that the request reads or changes.
     fn scope(&self) -> NameScope<'_>;
 
@@ -49,7 +55,7 @@ pub(in crate::gateways) trait Confined: Budgeted {
 impl Limited<'_> {
     /// Checks a request's names, sends it, and redacts the reply.
     pub(super) async fn ask<R: Confined>(&self, request: R) -> Asked<R> {
-        self.node.check_name_scope(&request.scope())?;
+        self.node.check_scope(&request.scope(), Some(self.prefixes))?;
         let mut served = request.send(self).await.map_err(redaction::redact_fault)?;
         R::redact(&mut served.reply, self);
         Ok(served)
@@ -151,6 +157,10 @@ impl Confined for QueueRequest {
 }
 
 impl Confined for CacheRequest {
+    fn prefixes(node: &ScopedClient) -> Option<&[String]> {
+        node.key_prefixes()
+    }
+
     fn scope(&self) -> NameScope<'_> {
         scope::cache_request_scope(self)
     }
@@ -179,7 +189,14 @@ impl Confined for CacheRequest {
     }
 
     /// Redacts only the per-key errors, because no key refers to another key.
-    fn redact(reply: &mut CacheReply, _: &Limited<'_>) {
+    fn redact(reply: &mut CacheReply, limited: &Limited<'_>) {
+        if let CacheReply::Ran(results) = reply {
+            for result in results {
+                if let WriteResult::Refused(Refusal::ExemptFull(collection)) = result {
+                    collection.take_if(|key| !limited.can_access(key));
+                }
+            }
+        }
         let CacheReply::Done(results) = reply else { return };
         for fault in results.iter_mut().filter_map(|result| result.as_mut().err()) {
             *fault = redaction::redact_fault(fault.clone().into()).into();

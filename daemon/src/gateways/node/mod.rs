@@ -109,12 +109,30 @@ impl ScopedClient {
         self.access.caller().admission.prefixes.as_deref()
     }
 
+    /// Like [`Self::prefixes`], for the keys of the cache.
+    pub(super) fn key_prefixes(&self) -> Option<&[String]> {
+        self.access.caller().admission.key_prefixes.as_deref()
+    }
+
     /// Checks that these names are within the prefixes of the caller's token.
     pub(super) fn check_name_scope(&self, scope: &NameScope<'_>) -> Result<(), CausedFault> {
-        match self.prefixes() {
+        self.check_scope(scope, self.prefixes())
+    }
+
+    /// Like [`Self::check_name_scope`], for the keys of the cache.
+    pub(super) fn check_key_scope(&self, scope: &NameScope<'_>) -> Result<(), CausedFault> {
+        self.check_scope(scope, self.key_prefixes())
+    }
+
+    fn check_scope(
+        &self,
+        scope: &NameScope<'_>,
+        prefixes: Option<&[String]>,
+    ) -> Result<(), CausedFault> {
+        match prefixes {
             Some(prefixes) if !scope.is_within(prefixes) => {
                 self.authenticator.record_permission_denied();
-                let names = prefixes.join(", ");
+                let names = self.prefixes().unwrap_or_default().join(", ");
                 let text = format!("this token is only for names that begin with {names}");
                 let hint = "use a name with an allowed prefix, or a token that covers this name: `dsctl token create --help`";
                 Err(CausedFault::new(Code::Denied, text).hint(hint))
@@ -130,7 +148,9 @@ impl ScopedClient {
         head: &RequestHeader,
         until: Instant,
     ) -> Result<Served<R::Reply>, CausedFault> {
-        let Some(prefixes) = self.prefixes() else { return self.send(request, head, until).await };
+        let Some(prefixes) = R::prefixes(self) else {
+            return self.send(request, head, until).await;
+        };
         let limited = Limited { node: self, prefixes, head, until };
         Box::pin(limited.ask(request)).await
     }

@@ -85,9 +85,10 @@ pub(super) fn cache_request_scope(request: &CacheRequest) -> NameScope<'_> {
             Selector::Tag(_) => NameScope::All(""),
         },
         CacheRequest::Key(request) => key_request_scope(request),
-        CacheRequest::SetPolicy(_) | CacheRequest::SkipImport | CacheRequest::LastingPrefixes => {
-            NameScope::All("")
-        }
+        CacheRequest::SetPolicy(_)
+        | CacheRequest::SkipImport
+        | CacheRequest::LastingPrefixes
+        | CacheRequest::ExemptingCollections => NameScope::All(""),
         CacheRequest::Stats
         | CacheRequest::Statistics
         | CacheRequest::View
@@ -116,6 +117,7 @@ fn key_request_scope(request: &KeyRequest) -> NameScope<'_> {
         }
         KeyRequest::Lookups => NameScope::Nothing,
         KeyRequest::Inspect { key }
+        | KeyRequest::Elements { key, .. }
         | KeyRequest::Line { key }
         | KeyRequest::Load { key, .. }
         | KeyRequest::RenewLoad { key, .. }

@@ -17,6 +17,7 @@ use dsync_core::cache::command::{Query, QueryResult, Task};
 use dsync_core::cache::eviction::{
     Candidate, HIGH_PERCENT, LOW_PERCENT, Policy, Usage, choose_sample_ranges, victims,
 };
+use dsync_core::cache::exempt;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::pins::LOCK_BYTES_MAX;
 use dsync_core::cache::uses::hash_of;
@@ -189,11 +190,14 @@ impl Evictor {
         let sample = Query::Sample(choose_sample_ranges(usage, bytes, needed > 0, random));
         let found = self.backing.query(sample, Instant::now() + STORE_TIMEOUT).await;
         let Ok(QueryResult::Sample(found)) = found else { return };
+        if found.is_empty() {
+            return;
+        }
         let counted = self.add_use_counts(found, others).await;
         let reads: Vec<u32> = counted.iter().map(|(_, reads)| *reads).collect();
         let victims = victims(counted, bytes);
         let freed = victims.iter().map(|one| one.bytes).sum();
-        let own = usage.size.limit / nodes;
+        let own = usage.size.limit.saturating_sub(usage.exempt_bytes) / nodes;
         self.turnover.lock().record_eviction(self.backing.now_ms(), &reads, freed, own);
         let keys = victims.into_iter().map(|one| (one.key, one.version)).collect();
         // The next usage check shows whether the eviction has succeeded.
@@ -268,9 +272,29 @@ pub(crate) fn no_room_error(usage: &Usage, bytes: u64) -> CausedFault {
             .hint("raise CACHE_MEMORY_BYTES on all cache nodes");
         return CausedFault { retryable: true, ..fault };
     }
+    if usage.exempt_bytes > 0 {
+        let text = format!(
+            "the cache is full: {} of {limit} bytes cannot be evicted, because their Redis database \
+             holds a collection without a time to live, and {pinned} are used by locks, counters and \
+             fencing tokens",
+            usage.exempt_bytes
+        );
+        return exempt_keys_error(text);
+    }
     pinned_keys_error(&format!(
         "the cache is full: {pinned} of {limit} bytes are used by lock-like keys (small values set with NX) and fencing tokens"
     ))
+}
+
+/// Returns the error for a write that would make the exempt databases exceed their share.
+pub(crate) fn exempt_limit_error(collection: Option<&Key>) -> CausedFault {
+    exempt_keys_error(exempt::full_message(collection))
+}
+
+fn exempt_keys_error(text: String) -> CausedFault {
+    let hint = "drain the queues, keep cached values in another Redis database than queues, or \
+                raise CACHE_MEMORY_BYTES on all cache nodes";
+    CausedFault { retryable: true, ..CausedFault::new(Code::LimitReached, text).hint(hint) }
 }
 
 /// Returns the error for a new lock or fence that would exceed the pinned share of the cache.

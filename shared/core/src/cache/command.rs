@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::collection::Kind;
 use super::effect::Piece;
+use super::elements::Contents;
 use super::eviction::{Candidate, Policy, Run, Usage};
 use super::executor::Read;
 use super::import;
@@ -196,6 +197,13 @@ pub enum Query {
     Items(Vec<Key>),
     /// The progress of the removal with this id.
     Removal(u64),
+    /// Returns a page of a collection.
+    Elements {
+        /// The key of the collection.
+        key: Key,
+        /// Where the page begins: see [`Page::of`](super::elements::Page::of).
+        cursor: u64,
+    },
 }
 
 /// Maximum number of keys in a page: the store does nothing else while it lists them.
@@ -265,6 +273,8 @@ pub enum QueryResult {
     Items(Vec<Held>),
     /// Result of `Removal`: the number of keys that it has deleted, and whether it is finished.
     Removal(u64, bool),
+    /// Result of `Elements`.
+    Elements(Contents),
 }
 
 /// A key in a list.

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::Size;
 use super::op::Key;
+use crate::resp::keys::DATABASES;
 
 /// The percentage of the limit at which eviction begins.
 pub const HIGH_PERCENT: u64 = 95;
@@ -91,7 +92,8 @@ pub struct Usage {
 
 impl Usage {
     /// Returns the memory used by all that cannot be evicted.
-    const fn kept_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub const fn kept_bytes(&self) -> u64 {
         self.pinned_bytes.saturating_add(self.exempt_bytes)
     }
 
@@ -105,6 +107,21 @@ impl Usage {
     pub fn is_near_lasting_limit(&self) -> bool {
         let share = self.size.limit / 100 * super::pins::LASTING_PERCENT;
         self.policy == Policy::Evict && share > 0 && self.lasting_bytes >= share / 5 * 4
+    }
+
+    /// Returns the Redis databases from which nothing is evicted, because they hold a collection
+    /// without a time to live.
+    #[doc(hidden)]
+    pub fn exempt(&self) -> impl Iterator<Item = u8> {
+        (0..DATABASES).filter(|db| self.exempt_databases >> db & 1 == 1)
+    }
+
+    /// Returns whether there are exempt databases, and they and the pins use at least 80 % of the
+    /// limit. They cannot grow beyond 90 % of an evicting cache.
+    #[doc(hidden)]
+    pub const fn is_near_exempt_limit(&self) -> bool {
+        let share = self.size.limit / 100 * (super::exempt::EXEMPT_PERCENT - 10);
+        self.exempt_databases != 0 && share > 0 && self.kept_bytes() >= share
     }
 
     /// Returns whether `bytes` more bytes fit.

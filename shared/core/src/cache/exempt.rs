@@ -51,12 +51,15 @@ impl Tallies {
     }
 }
 
+/// The beginning of every [`full_message`].
+pub const DATABASE_IS_FULL: &str = "the cache is full, and evicts nothing from this Redis database";
+
 /// Explains why a database cannot grow, given the collection that makes it exempt.
 pub fn full_message(collection: Option<&Key>) -> String {
     let name =
         collection.map_or_else(|| "a collection".to_owned(), |key| format!("the collection {key}"));
     format!(
-        "the cache is full, and evicts nothing from this Redis database, because {name} has no time \
-         to live: keep cached values in another database than queues"
+        "{DATABASE_IS_FULL}, because {name} has no time to live: keep cached values in another \
+         database than queues"
     )
 }

@@ -9,7 +9,7 @@ use super::machine::BackingMachine;
 use super::op::Key;
 use super::records::{Record, Traits};
 use crate::collections::tree::Tree;
-use crate::resp::keys::database_of;
+use crate::resp::keys::{DATABASES, database_of};
 
 /// Maximum number of keys in a sample.
 const SAMPLE_MAX: usize = 4_096;
@@ -86,6 +86,11 @@ impl BackingMachine {
     pub fn statistics(&self) -> Statistics {
         let databases = self.records.databases.0.to_vec();
         Statistics { usage: self.usage(0), databases, expired: self.records.expired }
+    }
+
+    /// Returns each exempt database, with a collection that makes it exempt.
+    pub fn exempting_collections(&self) -> Vec<(u8, Key)> {
+        (0..DATABASES).filter_map(|db| Some((db, self.exempting_collection(db)?))).collect()
     }
 
     /// Returns the pinned keys, in constant time.

@@ -4,6 +4,8 @@ use super::observations::Observations;
 use super::raft::INIT_FIX;
 use super::{Check, Subject};
 use crate::cache::eviction::{Policy, Usage};
+use crate::cache::exempt::EXEMPT_PERCENT;
+use crate::cache::op::Key;
 use crate::cache::pins::{LASTING_PERCENT, PINNED_PERCENT, PINNED_PERCENT_MAX};
 use crate::cache::statistics::CommonPrefix;
 use crate::node::Role;
@@ -18,8 +20,12 @@ const INIT_CACHE_FIX: &str = "start every node in JOIN, and run dsctl cluster in
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let Some(usage) = &observed.cache else { return Vec::new() };
     let about_cache = |check: Check| check.with_subject(Subject::Group(Role::Cache));
-    [check_free_space(usage)]
+    let exempt = check_exempt_databases(usage, &observed.exempting_collections);
+    // A cache that its exempt databases fill may have neither free space nor keys to evict.
+    let space = Some(check_free_space(usage)).filter(|it| it.is_finding() || exempt.is_none());
+    space
         .into_iter()
+        .chain(exempt)
         .chain(check_legacy_policy(observed, usage))
         .chain(check_lasting_pins(usage, &observed.lasting_prefixes))
         .map(about_cache)
@@ -61,9 +67,11 @@ fn check_free_space(usage: &Usage) -> Check {
                     "{RAISE_LIMIT_FIX}; or set fewer small values with NX, and use fencing tokens on fewer keys per hour"
                 ))
         } else {
-            warn("the cache is nearly full, and will refuse writes").with_fix(format!(
-                "dsctl cache set-policy evict; or delete keys, or {RAISE_LIMIT_FIX}"
-            ))
+            // Eviction would free little, because it spares the exempt databases.
+            let evict =
+                if usage.is_near_exempt_limit() { "" } else { "dsctl cache set-policy evict; or " };
+            warn("the cache is nearly full, and will refuse writes")
+                .with_fix(format!("{evict}delete keys, or {RAISE_LIMIT_FIX}"))
         };
     }
     Check::pass("DS-WRITE-008", format!("the cache has {usage}"))
@@ -84,6 +92,30 @@ fn check_lasting_pins(usage: &Usage, prefixes: &[CommonPrefix]) -> Option<Check>
             .with_evidence_lines(prefixes.iter().map(describe))
             .with_fix(format!(
                 "give such keys a time to live, and delete those that are not needed; or \
+                 {RAISE_LIMIT_FIX}"
+            ))
+    })
+}
+
+fn check_exempt_databases(usage: &Usage, collections: &[(u8, Key)]) -> Option<Check> {
+    let percent = |bytes: u64| bytes.saturating_mul(100).checked_div(usage.size.limit);
+    let (exempt, pinned) = (percent(usage.exempt_bytes)?, percent(usage.pinned_bytes)?);
+    let describe = |(db, key): &(u8, Key)| {
+        format!("database {db} holds the collection {:?}, which has no time to live", key.as_str())
+    };
+    (usage.policy == Policy::Evict && usage.is_near_exempt_limit()).then(|| {
+        let text = format!(
+            "Redis databases that hold a collection without a time to live are never evicted, and \
+             use {exempt} % of the cache"
+        );
+        Check::warn("DS-WRITE-011", text)
+            .with_evidence_lines(collections.iter().map(describe))
+            .with_evidence(format!(
+                "pinned keys use {pinned} %; at {EXEMPT_PERCENT} % together, these databases can be \
+                 drained, but cannot grow"
+            ))
+            .with_fix(format!(
+                "keep cached values in another Redis database than queues; or drain the queues, or \
                  {RAISE_LIMIT_FIX}"
             ))
     })
@@ -125,6 +157,33 @@ mod tests {
         assert_eq!(warnings(Policy::Evict, 400), ["DS-WRITE-010"]);
         assert_eq!(warnings(Policy::Evict, 500), ["DS-WRITE-010"]);
         assert_eq!(warnings(Policy::Refuse, 500), [""; 0]);
+    }
+
+    #[test]
+    fn exempt_databases_have_their_own_warning_before_they_are_refused() {
+        let found = |policy, exempt_bytes, pinned_bytes| {
+            let size = Size { keys: 1, bytes: 950.max(exempt_bytes), limit: 1_000 };
+            let usage = Usage { policy, size, pinned_bytes, ..Usage::default() };
+            checks(&Observations {
+                cache: Some(Usage { exempt_bytes, exempt_databases: 1 << 3, ..usage }),
+                exempting_collections: vec![(3, Key::parse("key", "~3:celery").unwrap())],
+                ..Observations::default()
+            })
+        };
+        let ids = |all: Vec<Check>| all.iter().map(|it| (it.id, it.status)).collect::<Vec<_>>();
+        assert_eq!(ids(found(Policy::Evict, 699, 100)), [("DS-WRITE-008", Status::Pass)]);
+        // A cache that is being drained may exceed its limit.
+        for exempt_bytes in [700, 1_080] {
+            let all = found(Policy::Evict, exempt_bytes, 100);
+            assert!(
+                all[0].evidence[0].starts_with("database 3 holds the collection \"~3:celery\"")
+            );
+            assert_eq!(ids(all), [("DS-WRITE-011", Status::Warn)]);
+        }
+        let advises_eviction =
+            |bytes| format!("{:?}", found(Policy::Refuse, bytes, 0)).contains("set-policy");
+        assert_eq!([100, 900].map(advises_eviction), [true, false]);
+        assert_eq!(ids(found(Policy::Refuse, 900, 0)), [("DS-WRITE-008", Status::Warn)]);
     }
 
     #[test]

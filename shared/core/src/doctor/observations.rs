@@ -385,6 +385,9 @@ pub struct Observations {
     pub cache: Option<Usage>,
     /// The most common prefixes of the cache's lasting pins. Only collected if they near their limit.
     pub lasting_prefixes: Vec<CommonPrefix>,
+    /// The exempt databases, each with a collection that makes it exempt. Only collected if they
+    /// near their limit.
+    pub exempting_collections: Vec<(u8, crate::cache::op::Key)>,
     /// Progress of upgrades, for each role.
     pub upgrades: Vec<Upgrade>,
     /// Containers created by Compose on the machine of `dsctl`, if they can be listed.

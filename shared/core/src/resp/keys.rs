@@ -57,7 +57,7 @@ fn as_text(key: &[u8]) -> Option<&str> {
 /// Fails if the key is too long.
 pub fn encode_cache_key(db: u8, key: &[u8]) -> Result<Key, Reply> {
     let too_long =
-        || Reply::error(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"));
+        || Reply::refusal(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"));
     if key.len() > LONG_KEY_MAX {
         return Err(too_long());
     }
@@ -108,6 +108,22 @@ pub fn prefixes(db: u8, begin: &[u8]) -> Vec<String> {
     all.sort_unstable();
     all.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
     all
+}
+
+/// Returns the prefixes of the cache keys that a token with the prefixes `own` may use. They also
+/// cover the Redis keys that begin with the same text, but are stored in hexadecimal.
+pub fn with_binary_prefixes(own: &[String]) -> Vec<String> {
+    let binary = |prefix: &String| {
+        let Some(rest) = prefix.strip_prefix(ESCAPE) else {
+            return Some(cache_key_for_bytes(0, prefix.as_bytes()));
+        };
+        let (number, begin) = rest.split_once(':')?;
+        let db = (0..DATABASES).find(|db| db.to_string() == number)?;
+        // Database 0 escapes only the text keys that begin with the escape character.
+        let begin = if db == 0 && begin.is_empty() { ESCAPE } else { begin };
+        (db > 0 || begin.starts_with(ESCAPE)).then(|| cache_key_for_bytes(db, begin.as_bytes()))
+    };
+    own.iter().cloned().chain(own.iter().filter_map(binary)).collect()
 }
 
 /// Returns the prefixes of the keys that a flush of a database, or of all, removes for a token with

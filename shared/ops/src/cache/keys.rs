@@ -7,10 +7,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::service::send_request;
-use crate::view::View;
+use crate::view::{Look, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, parse};
 
-/// List keys, sorted by name
+/// List keys with their types and sizes, sorted by name
 #[derive(Debug, Clone, Args, Parameters)]
 pub struct Keys {
     /// Only keys that begin with this text
@@ -69,11 +69,16 @@ pub struct CacheKeyList {
 struct CacheKey {
     key: String,
     version: Long,
-    /// Size of the value.
+    /// Size of the value, or of the elements of a collection.
     bytes: u64,
     /// Time until the key expires.
     ttl_ms: Option<u64>,
     tags: Vec<String>,
+    /// `string`, or the type of a Redis collection: `hash`, `set`, `zset` or `list`.
+    #[serde(rename = "type")]
+    type_name: &'static str,
+    /// Number of elements, if the key holds a collection.
+    length: Option<usize>,
 }
 
 impl CacheKeyList {
@@ -85,6 +90,8 @@ impl CacheKeyList {
             bytes: one.bytes,
             ttl_ms: one.ttl_ms,
             tags: one.tags.iter().map(ToString::to_string).collect(),
+            type_name: one.collection.map_or("string", |(kind, _)| kind.as_str()),
+            length: one.collection.map(|(_, length)| length),
         };
         Self { items: keys.iter().map(item).collect(), more }
     }
@@ -96,7 +103,10 @@ impl Answer for CacheKeyList {
 
     fn view(&self) -> View {
         View::from(self.document())
-            .with_column_table("KEY:key,VERSION:version,BYTES:bytes,TTL:ttl_ms,TAGS:tags")
+            .with_column_table(
+                "KEY:key,VERSION:version,BYTES:bytes,TTL:ttl_ms,TAGS:tags,TYPE:type,LENGTH:length",
+            )
+            .style_columns("LENGTH", Look::IfAny)
             .with_name_field("key")
     }
 }

@@ -1,6 +1,7 @@
 //! The verbs of the cache.
 
 mod delete;
+mod elements;
 mod expiry;
 mod fence;
 mod get;

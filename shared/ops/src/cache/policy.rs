@@ -9,10 +9,13 @@ use serde::Serialize;
 
 use super::service::send_request;
 use crate::parameters::word_parameters;
-use crate::view::View;
+use crate::view::{Look, View};
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route};
 
 /// Show how full the cache is, and what it does when it is full
+///
+/// Two kinds of keys are never evicted: locks, counters and fences (PINNED), and all keys of a
+/// Redis database that holds a collection without a time to live (EXEMPT).
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl cache policy")]
 pub struct Policy;
@@ -106,6 +109,11 @@ pub struct CacheUsage {
     /// Memory that cannot be evicted: fences, loads in progress, and small expiring keys that a
     /// client may be using as locks.
     pinned_bytes: u64,
+    /// Memory of the other keys that cannot be evicted, because their Redis database holds a
+    /// collection without a time to live.
+    exempt_bytes: u64,
+    /// The numbers of those databases.
+    exempt_databases: Vec<u8>,
     /// Number of keys that were evicted so far.
     evicted: u64,
 }
@@ -121,6 +129,8 @@ impl CacheUsage {
             percent: usage.percent(),
             counted_bytes: usage.counted_bytes,
             pinned_bytes: usage.pinned_bytes,
+            exempt_bytes: usage.exempt_bytes,
+            exempt_databases: usage.exempt().collect(),
             evicted: usage.evicted,
         }
     }
@@ -131,7 +141,17 @@ impl Answer for CacheUsage {
 
     fn view(&self) -> View {
         let columns = "POLICY:policy,KEYS:keys,BYTES:bytes,LIMIT:bytes_max,FULL %:percent,\
-                       COUNTED:counted_bytes,PINNED:pinned_bytes,EVICTED:evicted";
-        View::from(self.document()).with_column_table(columns).with_name_field("policy")
+                       COUNTED:counted_bytes,PINNED:pinned_bytes,EVICTED:evicted,\
+                       EXEMPT:exempt_bytes";
+        let view = View::from(self.document()).with_column_table(columns).with_name_field("policy");
+        if self.exempt_databases.is_empty() {
+            return view.style_columns("EXEMPT", Look::Hidden);
+        }
+        let numbers: Vec<_> = self.exempt_databases.iter().map(u8::to_string).collect();
+        view.note(format!(
+            "nothing is evicted from the Redis databases that hold a collection without a time to \
+             live: {}",
+            numbers.join(", ")
+        ))
     }
 }

@@ -51,6 +51,10 @@ pub enum CacheRequest {
     /// `CacheReply::Prefixes`.
     #[doc(hidden)]
     LastingPrefixes,
+    /// Returns the Redis databases that are exempt from eviction, each with a collection that makes
+    /// it so. The reply is `CacheReply::Collections`.
+    #[doc(hidden)]
+    ExemptingCollections,
 }
 
 /// Replies of the cache service.
@@ -102,6 +106,12 @@ pub enum CacheReply {
     /// Reply to `LastingPrefixes`.
     #[doc(hidden)]
     Prefixes(#[doc(hidden)] Vec<dsync_core::cache::statistics::CommonPrefix>),
+    /// Reply to `KeyRequest::Elements`.
+    #[doc(hidden)]
+    Elements(#[doc(hidden)] dsync_core::cache::elements::Contents),
+    /// Reply to `ExemptingCollections`.
+    #[doc(hidden)]
+    Collections(#[doc(hidden)] Vec<(u8, dsync_core::cache::op::Key)>),
 }
 
 /// The result of a read.

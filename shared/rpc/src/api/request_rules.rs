@@ -282,7 +282,7 @@ fn key_request_spec(request: &KeyRequest) -> Spec {
         }
         KeyRequest::Do { .. } => CHANGE_WITH_ID,
         KeyRequest::Run { .. } => CHANGE,
-        KeyRequest::Inspect { .. } => INSPECT,
+        KeyRequest::Inspect { .. } | KeyRequest::Elements { .. } => INSPECT,
         KeyRequest::Line { .. } => LINE,
         KeyRequest::Keys { .. } => KEYS,
         KeyRequest::Lookups => CacheRequest::Stats.spec(),
@@ -330,6 +330,7 @@ impl ServiceRequest for CacheRequest {
             Self::SetPolicy(_) => Spec::new("cache set-policy", Admin, Kind::Change, Idempotent),
             Self::Statistics => read_only_spec("cache statistics", Kind::LookAtCache),
             Self::LastingPrefixes => read_only_spec("cache prefixes", Kind::LookAtCache),
+            Self::ExemptingCollections => read_only_spec("cache collections", Kind::LookAtCache),
             Self::Import => read_only_spec("cache import", Kind::LookAtCache),
             Self::SkipImport => Spec::new("cache import --skip", Admin, Kind::Change, Idempotent),
         }

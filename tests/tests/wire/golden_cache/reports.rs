@@ -1,6 +1,8 @@
 //! Samples of the replies for operators.
 
 use dsync::api::{CacheStats, Inspected, LineView, ViewMember, ViewReport};
+use dsync_core::cache::collection::{Kind, Score};
+use dsync_core::cache::elements::{Contents, Element, Excerpt, Page};
 
 use super::usage;
 
@@ -15,6 +17,14 @@ pub(super) fn sample_inspection() -> Inspected {
         tags: vec!["t".into()],
         lines: vec![("n".into(), Ok(sample_line_view())), ("m".into(), Err("down".into()))],
     }
+}
+
+pub(super) fn contents() -> Contents {
+    let value = Excerpt { bytes: b"v".to_vec().into(), is_truncated: true };
+    let element =
+        Element { index: Some(300), field: Some(value.clone()), value, score: Score::new(1.5) };
+    let elements = vec![element];
+    Contents::Collection(Page { kind: Kind::List, length: 2, bytes: 3, elements, next: Some(400) })
 }
 
 pub(super) fn stats() -> CacheStats {

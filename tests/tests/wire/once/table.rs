@@ -438,6 +438,7 @@ fn cache_cases(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotenc
         | CacheRequest::Stats
         | CacheRequest::Statistics
         | CacheRequest::LastingPrefixes
+        | CacheRequest::ExemptingCollections
         | CacheRequest::Import
         | CacheRequest::View => {
             assert_eq!(kind.rules().idempotency, Idempotency::ReadOnly, "{kind:?}");

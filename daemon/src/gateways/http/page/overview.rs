@@ -9,7 +9,7 @@ use dsync_core::queue::Stats;
 use dsync_core::queue::history::{Point, Selection};
 use dsync_ops::queue::Counts;
 use dsync_ops::view::View;
-use dsync_ops::{Answer, Backend as _, Error, Parameters, Result, Route, human, word_parameters};
+use dsync_ops::{Answer, Error, Parameters, Result, Route, human, word_parameters};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -18,6 +18,7 @@ use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::Endpoint;
 use crate::gateways::node::redaction;
+use crate::gateways::node::scope::NameScope;
 
 /// Maximum number of queues in an answer.
 const LISTED_MAX: u32 = 100;
@@ -222,7 +223,8 @@ pub(super) fn history_endpoint() -> Endpoint {
 async fn history(context: Context) -> Result<Reply> {
     let Past { queue, span } = context.parameters()?;
     let node = &context.backend.node;
-    context.backend.check_names(queue.iter().map(Name::as_str).collect())?;
+    let names = NameScope::Names(queue.iter().map(Name::as_str).collect());
+    context.backend.node.check_name_scope(&names)?;
     let of = queue.as_ref().map_or(Selection::Within(node.prefixes()), Selection::One);
     let read = |found: &Samples, now_ms| found.history.points(of, now_ms, human::millis(span));
     let items = context.sampler.read(node, read).await.into_iter().map(Into::into).collect();

@@ -9,6 +9,7 @@ use dsync::api::{
 };
 use dsync_core::Code;
 use dsync_core::cache::command::{Query, QueryResult};
+use dsync_core::cache::elements::Contents;
 use dsync_core::cache::eviction::Usage;
 use dsync_core::cache::op::{Key, Tag};
 use dsync_core::protocol::error::CausedFault;
@@ -53,13 +54,34 @@ impl Cache {
             return Err(CausedFault::new(Code::Incompatible, UNEXPECTED_REPLY));
         };
         let value = item.value.as_ref();
-        let bytes = |len: usize| u64::try_from(len).unwrap_or(u64::MAX);
+        let mut bytes =
+            value.map(|it| u64::try_from(it.bytes.as_slice().len()).unwrap_or(u64::MAX));
+        // The value of a key that holds a collection is empty.
+        if bytes == Some(0)
+            && let Contents::Collection(page) = self.elements(key.clone(), 0, until).await?
+        {
+            bytes = Some(page.bytes);
+        }
         Ok(Inspected {
-            memory: value.map(|value| (item.version, bytes(value.bytes.as_slice().len()))),
+            memory: bytes.map(|bytes| (item.version, bytes)),
             ttl_ms,
             tags: value.iter().flat_map(|value| value.tags.iter().map(Tag::to_string)).collect(),
             lines: members.into_iter().map(|member| (member.node, member.line)).collect(),
         })
+    }
+
+    /// Returns what a key holds at the leader, with one page if that is a collection.
+    pub(super) async fn elements(
+        &self,
+        key: Key,
+        cursor: u64,
+        until: Instant,
+    ) -> Result<Contents, CausedFault> {
+        let found = self.backing.query(Query::Elements { key, cursor }, until).await?;
+        let QueryResult::Elements(contents) = found else {
+            return Err(CausedFault::new(Code::Incompatible, UNEXPECTED_REPLY));
+        };
+        Ok(contents)
     }
 
     /// Asks all members for their state of a key. The result is sorted by name.

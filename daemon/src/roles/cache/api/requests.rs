@@ -79,6 +79,9 @@ impl Cache {
             CacheRequest::LastingPrefixes => {
                 Box::pin(self.lasting_prefixes()).await.map(CacheReply::Prefixes)
             }
+            CacheRequest::ExemptingCollections => {
+                self.exempting_collections().map(CacheReply::Collections)
+            }
             CacheRequest::Usage => self.evictor.query_usage(until).await.map(CacheReply::Usage),
             CacheRequest::SetPolicy(policy) => Box::pin(self.set_policy(policy, until)).await,
         }
@@ -97,6 +100,9 @@ impl Cache {
             KeyRequest::Do { changes } => return self.serve_changes(head, changes, until).await,
             KeyRequest::Inspect { key } => {
                 return Box::pin(self.inspect(&key, until)).await.map(CacheReply::Inspected);
+            }
+            KeyRequest::Elements { key, cursor } => {
+                return Box::pin(self.elements(key, cursor, until)).await.map(CacheReply::Elements);
             }
             KeyRequest::Line { key } => return Ok(CacheReply::Line(self.cache_line_view(&key))),
             KeyRequest::Lookups => return Ok(CacheReply::Lookups(self.hit_and_miss_counts())),
@@ -199,6 +205,7 @@ fn validate_request(request: &CacheRequest) -> Result<(), CausedFault> {
                 .hint("use a shorter lease and renew it"));
         }
         KeyRequest::Inspect { .. }
+        | KeyRequest::Elements { .. }
         | KeyRequest::Line { .. }
         | KeyRequest::Lookups
         | KeyRequest::Keys { .. }

@@ -1,6 +1,7 @@
 //! Reports about the keys that need only this node's replica, and not the leader.
 
 use dsync_core::cache::machine::BackingMachine;
+use dsync_core::cache::op::Key;
 use dsync_core::cache::statistics::{CommonPrefix, Statistics};
 use dsync_core::protocol::error::CausedFault;
 
@@ -15,6 +16,10 @@ impl Cache {
         let keys = self.read_replica(BackingMachine::pinned_keys)?;
         let found = self.backing.engine().run_blocking(move || keys.lasting_prefixes()).await;
         found.map_err(|error| CausedFault::unavailable(format!("cannot sample the keys: {error}")))
+    }
+
+    pub(super) fn exempting_collections(&self) -> Result<Vec<(u8, Key)>, CausedFault> {
+        self.read_replica(BackingMachine::exempting_collections)
     }
 
     fn read_replica<T>(&self, read: impl FnOnce(&BackingMachine) -> T) -> Result<T, CausedFault> {

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest, Task,
 };
+use dsync_core::cache::elements::Contents;
 use dsync_core::cache::executor::{Expired, Read};
 use dsync_core::cache::readers::Time;
 use dsync_core::cache::stream::{BatchResult, Transaction, WriteBatch};
@@ -200,6 +201,9 @@ fn run_query(state: &BackingState, now: u64, query: &Query) -> Result<(QueryResu
 fn missing_keys(found: &QueryResult) -> Vec<bool> {
     if let QueryResult::Items(items) = found {
         return items.iter().map(|held| held.value.is_none()).collect();
+    }
+    if let QueryResult::Elements(contents) = found {
+        return vec![*contents == Contents::Missing];
     }
     let QueryResult::Item { item, .. } = found else { return Vec::new() };
     vec![item.value.is_none()]

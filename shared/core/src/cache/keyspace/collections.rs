@@ -23,6 +23,11 @@ impl Keyspace<'_> {
         self.record(key).map_or("none", |record| record.kind().map_or("string", Kind::as_str))
     }
 
+    /// Returns the memory that a key uses, or `None` if it is missing.
+    pub(crate) fn memory_bytes(&mut self, key: &Key) -> Option<u64> {
+        self.record(key).map(|record| record.cost(key))
+    }
+
     /// Returns the collection of a key, or `None` if the key is missing.
     ///
     /// # Errors

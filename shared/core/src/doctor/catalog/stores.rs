@@ -220,6 +220,16 @@ pub(super) const CHECKS: &[Entry] = &[
          finding names their most common prefixes.",
     ),
     define_check(
+        "DS-WRITE-011",
+        Write,
+        57,
+        "Redis databases with collections have room to grow",
+        "Nothing is evicted from a Redis database that holds a collection without a time to live, \
+         because it may be a job queue. Such databases and the pinned keys use 80 % of the cache or \
+         more, and at 90 % these databases cannot grow. The finding names a collection of each. \
+         Keep cached values in another database.",
+    ),
+    define_check(
         "DS-QUEUE-001",
         Queue,
         57,

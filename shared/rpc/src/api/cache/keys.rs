@@ -99,6 +99,16 @@ pub enum KeyRequest {
     /// Asks how many of the node's reads have found their key.
     #[doc(hidden)]
     Lookups,
+    /// Returns a page of a collection. The reply is `CacheReply::Elements`.
+    #[doc(hidden)]
+    Elements {
+        /// The key.
+        #[doc(hidden)]
+        key: LongKey,
+        /// Where the page begins: 0, or what the previous page has named.
+        #[doc(hidden)]
+        cursor: u64,
+    },
 }
 
 /// The result of [`KeyRequest::Load`].
