@@ -9,6 +9,7 @@ pub mod app;
 pub mod cluster;
 mod gateways;
 mod inbound;
+mod lua;
 pub mod node;
 mod platform;
 pub mod raft;

@@ -11,23 +11,8 @@ use dsync_core::raft::LogPosition;
 use dsync_core::resp::call::Call;
 use dsync_core::resp::frame::{COMMAND_MAX, Decoder, Frame};
 use dsync_core::resp::reply::{Reply, Version};
-use dsync_core::resp::request::{Context, LoadedScripts, Request, parse};
-use dsync_core::resp::script::Script;
+use dsync_core::resp::request::{Context, Request, parse};
 use dsync_core::resp::{glob, keys, table};
-
-struct NoScripts;
-
-impl LoadedScripts for NoScripts {
-    fn load(&self, _: &[u8], _: &Script) -> String {
-        String::new()
-    }
-
-    fn find(&self, _: &str) -> Option<Script> {
-        None
-    }
-
-    fn flush(&self) {}
-}
 
 /// Decodes a stream that arrives in chunks of `piece` bytes, and returns its commands and error
 /// replies.
@@ -100,8 +85,7 @@ fn run_command(machine: &mut BackingMachine, words: &[Vec<u8>], db: u8) -> Resul
         let is_listed = prefixes.iter().any(|prefix| name.as_str().starts_with(prefix));
         assert!(is_listed || !glob::matches(last, &listed), "a scan would miss {name}");
     }
-    let context =
-        Context { db, now_us: 1 << 50, is_queued: false, discarded: None, scripts: &NoScripts };
+    let context = Context { db, now_us: 1 << 50, is_queued: false, discarded: None };
     match parse(table::resolve_command(&words)?, &words, &context) {
         Request::Keys(call) => execute(machine, &call).map_or(Ok(()), Err),
         Request::Answer(reply) | Request::Refused(reply, _) => Err(reply),

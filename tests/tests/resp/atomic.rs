@@ -78,13 +78,6 @@ async fn non_atomic_commands_are_refused(client: &mut Resp) {
     let other = client.pipeline(&["WATCH x", "MULTI", "SET y 1", "EXEC"]).await;
     assert!(other[3].starts_with("-EXECABORT") && other[3].contains("only the watched key"));
     assert!(client.ask("MSETNX x 1 y 1").await.contains("of several keys is not supported"));
-    assert!(client.call(["EVAL", RELEASE, "2", "x", "y", "v"]).await.contains("exactly one key"));
-    for script in ["return 1", &RELEASE.replace("==", "~="), &format!("{RELEASE} return 1")] {
-        assert!(
-            client.call(["EVAL", script, "1", "x", "v"]).await.contains("docs/clients/redis.md")
-        );
-        assert!(client.call(["SCRIPT", "LOAD", script]).await.contains("docs/clients/redis.md"));
-    }
     client.expect(&[("EXISTS x y", ":0"), ("SET x 1 IFEQ 0", "$-1"), ("SET x 1", "+OK")]).await;
     client
         .expect(&[("SET x 2 IFEQ 1", "+OK"), ("DELEX x IFEQ 1", ":0"), ("DELEX x IFEQ 2", ":1")])

@@ -3,8 +3,10 @@
 
 mod abuse;
 mod atomic;
+mod blocking;
 mod closed;
 mod handovers;
+mod inspection;
 mod keys;
 mod libraries;
 mod like_redis;
@@ -13,10 +15,13 @@ mod log_entries;
 mod neighbours;
 mod order;
 mod pools;
+mod pubsub;
+mod random_collections;
 mod removals;
 mod replica;
 mod reports;
 mod scans;
+mod scripts;
 mod sentinel;
 mod stalls;
 mod times;

@@ -1,17 +1,13 @@
 //! State shared by all Redis connections of a node. It is bounded in size, and may be lost.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Write as _;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dsync_core::cache::op::Key;
 use dsync_core::cache::statistics::Statistics;
-use dsync_core::resp::request::LoadedScripts;
-use dsync_core::resp::script::Script;
 use parking_lot::Mutex;
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -24,7 +20,7 @@ pub(super) const BACKLOG_PER_CONNECTION: usize = 32 * 1024 * 1024;
 const LARGE_BUFFERS: usize = 256;
 /// Memory shared by all connections for encoded replies that have not been sent yet.
 const OUTPUT_BYTES: usize = 16 * 1024 * 1024;
-/// Maximum number of scripts, and of cursors, that are kept.
+/// Maximum number of cursors that are kept.
 const KEPT_MAX: usize = 4_096;
 /// How long a cursor of `SCAN` is valid.
 const CURSOR_LIFE: Duration = Duration::from_secs(600);
@@ -63,7 +59,6 @@ pub(crate) struct Common {
     pub(super) large_buffers: Arc<Semaphore>,
     output: Arc<Semaphore>,
     backlog: Arc<Semaphore>,
-    scripts: Mutex<BTreeMap<String, Script>>,
     /// The `SCAN` cursors, oldest first, each with its creation time and the last key that it
     /// passed.
     cursors: Mutex<VecDeque<(u64, Instant, Key)>>,
@@ -80,7 +75,6 @@ impl Default for Common {
             started: Instant::now(),
             lookups: CounterPair::default(),
             traffic: CounterPair::default(),
-            scripts: Mutex::default(),
             cursors: Mutex::default(),
         }
     }
@@ -155,29 +149,5 @@ impl Common {
         let cursors = self.cursors.lock();
         let (_, since, after) = cursors.iter().rfind(|(number, ..)| *number == cursor)?;
         (since.elapsed() < CURSOR_LIFE).then(|| after.clone())
-    }
-}
-
-impl LoadedScripts for Common {
-    fn load(&self, text: &[u8], script: &Script) -> String {
-        let mut name = String::new();
-        for byte in digest(&SHA1_FOR_LEGACY_USE_ONLY, text).as_ref() {
-            write!(name, "{byte:02x}").unwrap_or_default();
-        }
-        let mut scripts = self.scripts.lock();
-        if scripts.len() >= KEPT_MAX {
-            // A client that uses the evicted script gets NOSCRIPT, and sends the script again.
-            scripts.pop_first();
-        }
-        scripts.insert(name.clone(), script.clone());
-        name
-    }
-
-    fn find(&self, digest: &str) -> Option<Script> {
-        self.scripts.lock().get(digest).cloned()
-    }
-
-    fn flush(&self) {
-        self.scripts.lock().clear();
     }
 }

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use dsync::api::{CacheReply, CacheRequest, KeyRequest, RequestHeader};
 use dsync_core::cache::command::Selector;
+use dsync_core::resp::keys;
 use dsync_core::resp::reply::Failure;
-use dsync_core::resp::{glob, keys};
 use tokio::time::{Instant, sleep};
 
-use super::listing::Walk;
 use super::store::{Caller, Store};
 use crate::gateways::node::ANSWER_TIMEOUT;
 use crate::gateways::node::scope::intersect_prefixes;
@@ -25,26 +24,14 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(10);
 impl Store<'_> {
     /// Deletes the keys of a database, or of all. Returns as soon as no node serves them.
     pub(super) async fn flush(self, db: Option<u8>) -> Result<(), Failure> {
-        let (prefixes, outside) = keys::flush_scope(db, self.node.prefixes());
+        let (prefixes, outside) = keys::flush_scope(db, self.node.key_prefixes());
         self.invalidate(&prefixes, outside.as_deref()).await
-    }
-
-    /// Deletes the keys that match a pattern.
-    pub(super) async fn clear(self, db: u8, pattern: &[u8]) -> Result<(), Failure> {
-        let begin = glob::literal_prefix(pattern);
-        if pattern == b"*" {
-            return self.flush(Some(db)).await;
-        }
-        if pattern.strip_suffix(b"*") == Some(&begin) {
-            return self.invalidate(&keys::prefixes(db, &begin), None).await;
-        }
-        Walk::new(Self { caller: Caller::Ignored, ..self }, db, pattern, None).delete().await
     }
 
     /// Deletes the keys under the `wanted` prefixes that the token may access. If `outside` is set,
     /// also deletes every key that does not start with it.
     async fn invalidate(self, wanted: &[String], outside: Option<&str>) -> Result<(), Failure> {
-        let prefixes = self.node.prefixes().map_or_else(
+        let prefixes = self.node.key_prefixes().map_or_else(
             || wanted.to_vec(),
             |own| {
                 wanted

@@ -5,8 +5,6 @@ use std::collections::VecDeque;
 use dsync::api::KeyRequest;
 use dsync_core::cache::command::{PAGE_MAX, Selector};
 use dsync_core::cache::op::Key;
-use dsync_core::cache::stream::{Rights, Transaction};
-use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::{Listing, scan_reply};
 use dsync_core::resp::{glob, keys};
@@ -22,7 +20,7 @@ const SCAN_PAGES: usize = 50;
 const WORK_AT_ONCE: usize = 1 << 18;
 
 /// A walk through the keys that match a pattern, in the order of their names in the cache.
-pub(super) struct Walk<'a> {
+struct Walk<'a> {
     store: Store<'a>,
     db: u8,
     pattern: &'a [u8],
@@ -35,14 +33,14 @@ pub(super) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    pub(super) fn new(store: Store<'a>, db: u8, pattern: &'a [u8], after: Option<Key>) -> Self {
+    fn new(store: Store<'a>, db: u8, pattern: &'a [u8], after: Option<Key>) -> Self {
         let begin = glob::literal_prefix(pattern);
         let mut prefixes = keys::prefixes(db, &begin);
         prefixes.retain(|prefix| {
             let is_done =
                 |last: &Key| last.as_str() > prefix.as_str() && !last.as_str().starts_with(prefix);
             let is_visible = |own| NameScope::Visible(prefix).is_within(own);
-            !after.as_ref().is_some_and(is_done) && store.node.prefixes().is_none_or(is_visible)
+            !after.as_ref().is_some_and(is_done) && store.node.key_prefixes().is_none_or(is_visible)
         });
         Self { store, db, pattern, prefixes: prefixes.into(), wanted_type: None, after }
     }
@@ -106,29 +104,6 @@ impl<'a> Walk<'a> {
         }
         Ok(count)
     }
-
-    pub(super) async fn delete(mut self) -> Result<(), Failure> {
-        while let Some(page) = self.next().await.map_err(Failure::mark_partially_applied)? {
-            if page.is_empty() {
-                continue;
-            }
-            let names = page.iter().map(|(_, name)| name.as_slice());
-            let call = Call::new(
-                self.db,
-                &[b"del".as_slice()].into_iter().chain(names).collect::<Vec<_>>(),
-            );
-            let rights =
-                Rights { prefixes: self.store.node.prefixes().map(Into::into), may_flush: false };
-            let command = Transaction { rights, ..Transaction::new([call]) };
-            // The results are not sent to the client, so their memory is released after each page.
-            let memory = self.store.reply_memory.account().new_reservation();
-            let store = Store { reply_memory: &memory, ..self.store };
-            for result in store.run_pipeline(vec![command]).await {
-                result.map_err(Failure::mark_partially_applied)?;
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Store<'_> {
@@ -153,7 +128,6 @@ impl Store<'_> {
                 }
             }
             Listing::Count => Reply::count(walk(b"*").count().await?),
-            Listing::Clear(pattern) => self.clear(db, pattern).await.and(Ok(Reply::Nil))?,
             Listing::Flush { is_all } => {
                 self.flush((!is_all).then_some(db)).await.and(Ok(Reply::OK))?
             }

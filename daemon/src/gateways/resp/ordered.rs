@@ -3,10 +3,12 @@
 use std::collections::VecDeque;
 
 use dsync::api::{CacheReply, KeyRequest};
+use dsync_core::access::Right;
 use dsync_core::cache::stream::{Refusal, TRANSACTION_BYTES, Transaction, WriteResult};
 use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
 
+use super::pubsub::Receivers;
 use super::store::{
     Caller, QUICK_TIMEOUT, Store, abandoned_failure, try_grow, unexpected_reply_failure,
 };
@@ -95,6 +97,8 @@ impl Store<'_> {
             let Some(transaction) = rest.pop_front() else { return };
             answers.push(if result == WriteResult::Refused(Refusal::RepliesTooLong) {
                 Box::pin(self.get_in_halves(transaction)).await
+            } else if result == WriteResult::Refused(Refusal::ScriptFlushes) {
+                Box::pin(self.run_flushing_script(transaction)).await
             } else {
                 self.answer_for(&transaction, result)
             });
@@ -119,6 +123,19 @@ impl Store<'_> {
             | WriteResult::Hidden
             | WriteResult::Late => Err(unexpected_reply_failure()),
         }
+    }
+
+    /// Repeats a transaction whose script flushes a database, if the client is an admin. It gets
+    /// that right only now, because every request that has it is audited.
+    async fn run_flushing_script(self, mut transaction: Transaction) -> Answer {
+        let access = &self.node.access;
+        if transaction.rights.may_flush || access.caller().admission.right < Right::Admin {
+            return Err(Refusal::ScriptFlushes.into());
+        }
+        access.audit("FLUSHDB or FLUSHALL in a script");
+        transaction.rights.may_flush = true;
+        let answer = self.run_pipeline(vec![transaction]).await.pop();
+        answer.unwrap_or_else(|| Err(unexpected_reply_failure()))
     }
 
     /// Answers an `MGET` whose values are too long for one reply of the cache. Any other transaction
@@ -159,7 +176,9 @@ impl Store<'_> {
             return Err(abandoned_failure());
         }
         let again = is_read.then(|| transactions.clone());
-        let results = self.send(transactions, None).await?;
+        let receivers = Receivers::count(self, &transactions);
+        let mut results = self.send(transactions, None).await?;
+        receivers.fill_in(&mut results);
         let bytes = results.iter().map(WriteResult::bytes).sum();
         if try_grow(self.reply_memory, bytes) {
             return Ok(results);

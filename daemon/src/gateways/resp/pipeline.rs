@@ -102,7 +102,9 @@ impl Session {
 
     /// Runs a command that only reads on this node's replica, if that is possible without a request.
     pub(super) fn run_at_once(&self, call: &Call) -> Option<Reply> {
-        let store = self.store().ok().filter(|_| call.is_read() && !self.gone.is_cancelled())?;
+        // A pipeline of scripts would keep the event loop for too long.
+        let is_short = call.is_read() && !call.command().runs_script();
+        let store = self.store().ok().filter(|_| is_short && !self.gone.is_cancelled())?;
         let cache = store.node.access.local_cache();
         let transaction = self.new_transaction([call.clone()].into(), Vec::new());
         let result = cache
@@ -181,7 +183,7 @@ impl Session {
         let mut of_keys = match answer {
             Ok(Some(replies)) => replies.into_iter(),
             Ok(None) => return Reply::NilArray,
-            Err(failure) => return self.reply_for(Err(failure)),
+            Err(failure) => return self.fail_exec(commands.len(), failure),
         };
         let mut replies = Vec::with_capacity(commands.len());
         let mut has_memory = true;
@@ -192,7 +194,7 @@ impl Session {
                 Queued::Other(_)
                     if !has_memory || self.reply_memory.bytes() > BACKLOG_PER_CONNECTION =>
                 {
-                    Reply::error("command not executed: the replies are too long")
+                    Reply::refusal("command not executed: the replies are too long")
                 }
                 Queued::Other(request) => {
                     let result = Box::pin(self.execute_queued_command(request)).await;

@@ -14,6 +14,7 @@ use dsync_core::resp::table::{self, Command, Kind};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::pubsub::Listener;
 use super::refusals;
 use super::sentinel::Sentinel;
 use super::store::{Caller, Store};
@@ -54,7 +55,8 @@ pub(super) struct Session {
     /// Whether a write of the last commands has an unknown outcome, and is being finished as a late
     /// write. The rest of its pipeline must then be finished too: it may set the time to live.
     pub(super) has_late_write: bool,
-    sentinel: Sentinel,
+    pub(super) sentinel: Sentinel,
+    pub(super) listener: Listener,
 }
 
 pub(super) fn not_authenticated() -> Reply {
@@ -80,6 +82,7 @@ impl Session {
             known_version: 0,
             has_late_write: false,
             sentinel: Sentinel::default(),
+            listener: Listener::default(),
         };
         session.reset();
         session
@@ -87,7 +90,7 @@ impl Session {
 
     fn reset(&mut self) {
         self.client = Client::new(self.state.connection, self.state.from.to_string());
-        (self.multi, self.sentinel) = Default::default();
+        (self.multi, self.sentinel, self.listener) = Default::default();
         self.set_access(self.state.authenticator.admit(None).ok());
     }
 
@@ -101,14 +104,17 @@ impl Session {
             reply_memory: None,
             delay: std::time::Duration::ZERO,
         });
-        self.prefixes = self.node.as_ref().and_then(ScopedClient::prefixes).map(Into::into);
+        let prefixes = self.node.as_ref().and_then(ScopedClient::key_prefixes).map(Into::into);
+        // The subscriptions were checked against the previous token.
+        self.ends |= self.listener.is_active() && prefixes != self.prefixes;
+        self.prefixes = prefixes;
         self.caller.send_replace(self.node.clone());
     }
 
-    /// Returns whether the client is authenticated and has no subscriptions, so that waiting for
-    /// its input needs no timer.
-    pub(super) fn is_authenticated_non_subscriber(&self) -> bool {
-        self.node.is_some() && self.sentinel.subscriptions.is_empty()
+    /// Returns whether the client is authenticated and wants no Sentinel events, so that waiting
+    /// for its input needs no timer.
+    pub(super) const fn waits_without_timer(&self) -> bool {
+        self.node.is_some() && !self.listener.wants_failovers
     }
 
     pub(super) fn is_writer(&self) -> bool {
@@ -124,14 +130,14 @@ impl Session {
 
     /// Reads a key from this node's replica, if that is possible without a request.
     pub(super) fn read_from_local_cache(&self, key: &[u8]) -> Option<Hit> {
-        if self.multi.is_open() || !self.is_authenticated_non_subscriber() {
+        if self.multi.is_open() || self.is_subscribed_in_resp2() {
             return None;
         }
         let node = self.node.as_ref()?;
         // The replica answers misses too, so this must be exactly the key that a write would use.
         let key = encode_cache_key(self.client.db, key).ok()?;
         let name = key.as_str();
-        let is_allowed = node.prefixes().is_none_or(|all| NameScope::All(name).is_within(all));
+        let is_allowed = node.key_prefixes().is_none_or(|all| NameScope::All(name).is_within(all));
         is_allowed.then(|| node.access.local_cache().hit(name))?
     }
 
@@ -177,13 +183,15 @@ impl Session {
             Ok(command) => command,
             Err(refusal) => return self.refuse(refusal),
         };
+        if command.name == "exec" {
+            self.multi.is_exec_in_capitals = words.first().is_some_and(|name| *name == b"EXEC");
+        }
         let db = self.multi.db().unwrap_or(self.client.db);
         let context = request::Context {
             db,
             now_us: now_us(),
             is_queued: self.multi.is_open(),
             discarded: cut,
-            scripts: &*self.state.common,
         };
         let request = request::parse(command, words, &context);
         if let Request::Refused(refusal, _) = &request {
@@ -216,7 +224,7 @@ impl Session {
     /// operators must be able to see them.
     fn count_refusal(&self, reply: &Reply) {
         if let (Some(node), Reply::Error(text)) = (&self.node, reply)
-            && text.starts_with("ERR")
+            && (text.starts_with("ERR") || text.starts_with("REFUSED"))
         {
             node.access.local_cache().count_refusal();
         }
@@ -228,8 +236,8 @@ impl Session {
             name.ends_with("subscribe") || ["ping", "quit", "reset"].contains(&name);
         if self.is_subscribed_in_resp2() && !is_for_subscribers {
             return Err(Reply::error(format!(
-                "Can't execute '{name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET \
-                 are allowed in this context"
+                "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
+                 RESET are allowed in this context"
             )));
         }
         match &self.node {
@@ -244,21 +252,13 @@ impl Session {
     /// Returns whether the client has subscriptions in RESP2, where messages are indistinguishable
     /// from replies.
     fn is_subscribed_in_resp2(&self) -> bool {
-        self.client.version == Version::Resp2 && !self.sentinel.subscriptions.is_empty()
+        self.client.version == Version::Resp2 && !self.listener.subscriptions.is_empty()
     }
 
     /// Checks the permissions that depend on a command's arguments. All keys are checked before any
     /// key is changed.
     fn check_argument_permissions(&self, request: &Request) -> Result<(), Reply> {
-        if let (Some(node), Request::Listing(db, listing)) = (&self.node, request)
-            && listing.audit_text_if_admin_only(*db).is_some()
-            && node.access.caller().admission.right < Right::Admin
-        {
-            self.state.authenticator.record_permission_denied();
-            let why =
-                "like FLUSHDB, deleting keys by a pattern without a prefix requires an admin token";
-            return Err(Failure::Denied(why.to_owned()).reply());
-        }
+        self.check_channel_permissions(request)?;
         let (Some(node), Request::Keys(command)) = (&self.node, request) else { return Ok(()) };
         if node.prefixes().is_none() {
             return Ok(());
@@ -266,7 +266,7 @@ impl Session {
         command.keys().iter().try_for_each(|key| {
             let denied =
                 |fault: CausedFault| Failure::Denied(format!("{}, not for {key}", fault.message));
-            node.check_name_scope(&NameScope::All(key.as_str()))
+            node.check_key_scope(&NameScope::All(key.as_str()))
                 .map_err(|fault| denied(fault).reply())
         })
     }
@@ -339,7 +339,7 @@ impl Session {
                 self.multi.mark_failed();
                 Reply::error("Command not allowed inside a transaction")
             }
-            Control::Subscribe(change) => return self.sentinel.subscriptions.change(change),
+            Control::Subscribe(change) => return Box::pin(self.change_subscriptions(change)).await,
             Control::Watch(call) => Box::pin(self.watch(call)).await,
             Control::Multi | Control::Discard | Control::Exec => {
                 self.execute_non_key_command(Request::Control(control)).await
@@ -373,6 +373,10 @@ impl Session {
             Request::Ping(message) if self.is_subscribed_in_resp2() => {
                 Reply::Array(vec![Reply::bulk("pong"), message.unwrap_or_else(|| Reply::bulk(""))])
             }
+            Request::PubSub(inquiry) => {
+                let result = Box::pin(self.answer_inquiry(&inquiry)).await;
+                self.reply_for(result)
+            }
             Request::Unwatch => self.multi.unwatch(),
             Request::Ping(_)
             | Request::Role
@@ -399,7 +403,8 @@ impl Session {
         }
         if let Request::Config(patterns) = &request {
             let cache = store.statistics_if_wanted(info::config_needs_usage(patterns)).await;
-            return Ok(info::config(cache.as_ref().map(|cache| &cache.usage), patterns));
+            let usage = cache.as_ref().map(|cache| &cache.usage);
+            return Ok(info::config(usage, self.client.db, patterns));
         }
         store.check_serving().await?;
         if let Request::Ping(message) = request {
@@ -418,7 +423,9 @@ impl Session {
             run_id: store.common.run_id,
             process_id: std::process::id(),
             port: self.state.local.map_or(0, |local| local.port()),
+            db: self.client.db,
             clients: counted.clients,
+            blocked: store.node.access.local_cache().blocking_pops().map_or(0, |it| it.count()),
             clients_max: self.state.limits.clients,
             refused: counted.refused,
             connections: counted.accepted,
@@ -436,7 +443,7 @@ impl Session {
     pub(super) async fn poll_sentinel_events(&mut self) -> Vec<Reply> {
         let Ok(store) = self.store() else { return Vec::new() };
         let members = store.live_member_addresses().await.ok();
-        self.sentinel.failover_events(&self.state, members)
+        self.sentinel.failover_events(&self.state, &self.listener.subscriptions, members)
     }
 
     /// Handles `AUTH`, whose password is the token. A node without a secret behaves like a Redis

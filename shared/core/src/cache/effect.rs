@@ -13,8 +13,10 @@ use super::marks::Mark;
 use super::op::{Bytes, Key, Outcome, VALUE_MAX, Value};
 use super::records::{LastWrite, Record, Traits};
 use super::removal::Removal;
+use super::scripts::SourceChange;
 use super::stream::SenderId;
 use crate::node::RaftId;
+use crate::resp::pubsub::Message;
 
 /// The state for which effects were computed. They are not applied to any other, as after a restore
 /// or a change of leader.
@@ -84,6 +86,10 @@ pub(super) enum Effect {
         accepted_ms: u64,
         results: Bytes,
     },
+    /// Emits a message, which each node delivers to its subscribers. It changes no state.
+    Publish(Message),
+    /// Keeps or drops the sources of scripts.
+    Script(SourceChange),
 }
 
 /// The new content of a key.

@@ -20,13 +20,14 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::fmt;
 
-pub use self::reads::{Expired, Read, read};
+pub use self::reads::{Expired, Read, read, read_with_scripts};
 use super::command::{Command, CommandResult, Task, WriteId};
 use super::effect::{Effects, Guard, Piece};
 use super::keyspace::{Keyspace, Setup, Stop};
 use super::machine::{BackingMachine, Batch, LastBatch};
 use super::op::Outcome;
 use super::records::Clocks;
+use super::scripts::Interpreter;
 use super::stream::BatchResult;
 use crate::limits::tunable_limit::TunableLimit;
 use crate::node::RaftId;
@@ -137,7 +138,7 @@ struct Executor<'a> {
     remembered: BTreeMap<WriteId, (Outcome, u64)>,
 }
 
-/// Executes tasks in order, without changing the machine.
+/// Like [`execute_with_scripts`], without an interpreter. Scripts then get an error reply.
 ///
 /// # Errors
 /// Only with [`Pace::Quick`].
@@ -146,6 +147,20 @@ pub fn execute(
     input: Input,
     tasks: &[Task],
     pace: Pace,
+) -> Result<Proposal, TooSlow> {
+    execute_with_scripts(source, input, tasks, pace, None)
+}
+
+/// Executes tasks in order, without changing the machine.
+///
+/// # Errors
+/// Only with [`Pace::Quick`].
+pub fn execute_with_scripts(
+    source: Source<'_>,
+    input: Input,
+    tasks: &[Task],
+    pace: Pace,
+    interpreter: Option<&dyn Interpreter>,
 ) -> Result<Proposal, TooSlow> {
     let Input { term, now_ms, wall_ms, limit, is_full, seed } = input;
     let (guard, now, clocks) = source.read(|machine| {
@@ -159,6 +174,7 @@ pub fn execute(
     let (senders, remembered) = Default::default();
     let mut executor =
         Executor { source, keyspace: Keyspace::new(source, setup), term, senders, remembered };
+    executor.keyspace.interpreter = interpreter;
     let mut commands = Vec::new();
     let mut answers = Vec::with_capacity(tasks.len());
     for task in tasks {

@@ -6,18 +6,26 @@
 //! - This file: looking keys up, and undoing a transaction.
 //! - `access`, `collections`: the API for the handlers of Redis commands; `write`: changes of keys.
 //! - `room`: the limits of the cache, and eviction; `listing`: all keys, and flushes.
+//! - `scripts`: running scripts; `script_host`: the commands that they send.
+//! - `messages`: pub/sub.
 
 mod access;
 mod collections;
 mod listing;
+mod messages;
 mod room;
+mod script_host;
+mod scripts;
 #[cfg(test)]
 mod tests;
 mod write;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub(crate) use self::access::REPLIES_MAX;
+use self::script_host::Running;
+pub(crate) use self::scripts::ScriptName;
 pub(super) use self::write::Change;
 use super::effect::{Cause, Effect};
 use super::eviction::Policy;
@@ -26,9 +34,11 @@ use super::marks::Mark;
 use super::op::Key;
 use super::records::{Clocks, Record, Sizes, Traits};
 use super::removal::{Removal, covers};
+use super::scripts::{Interpreter, Sources};
 use super::stream::{Refusal, Rights};
 use crate::node::RaftId;
 use crate::resp::reply::Reply;
+use crate::resp::table::Intent;
 
 /// The work that a transaction may do on an event loop, in units of about one lookup.
 pub(super) const QUICK_WORK: usize = 8_192;
@@ -85,6 +95,8 @@ struct Checkpoint {
     removed: usize,
     entries: Vec<(Key, Option<Entry>)>,
     marks: Vec<(Key, Mark)>,
+    sources: Option<Sources>,
+    script_time: Duration,
 }
 
 /// Where and when the current request was accepted, for the [rule for late
@@ -143,6 +155,14 @@ pub(crate) struct Keyspace<'a> {
     command_start: usize,
     pub(super) lists_keys: bool,
     pub(super) expiry: Expired,
+    pub(super) interpreter: Option<&'a dyn Interpreter>,
+    /// The sources of scripts, if they have changed.
+    sources: Option<Sources>,
+    /// The time that all scripts have taken.
+    script_time: Duration,
+    running: Option<Running>,
+    /// While this is set, it collects the keys that scripts replace or remove without reading them.
+    pub(super) blind_writes: Option<Vec<(Key, Intent)>>,
 }
 
 impl<'a> Keyspace<'a> {
@@ -177,6 +197,11 @@ impl<'a> Keyspace<'a> {
             command_start: 0,
             lists_keys: false,
             expiry: Expired::None,
+            interpreter: None,
+            sources: None,
+            script_time: Duration::ZERO,
+            running: None,
+            blind_writes: None,
         }
     }
 
@@ -194,6 +219,9 @@ impl<'a> Keyspace<'a> {
     /// Returns the entry of a key that exists.
     pub(super) fn entry(&mut self, key: &Key) -> Option<&Entry> {
         self.work += 1;
+        if let Some(running) = self.running.as_mut().filter(|_| !self.is_writing) {
+            running.inspected.insert(key.clone());
+        }
         self.stored(key);
         let entry = self.entries.get(key).and_then(Option::as_ref);
         let absence = entry.and_then(|entry| self.absence(key, &entry.record));
@@ -257,7 +285,11 @@ impl<'a> Keyspace<'a> {
             }
             _ => {}
         }
-        if self.stop.is_some() { Err(Reply::error("the transaction has stopped")) } else { Ok(()) }
+        if self.stop.is_some() {
+            Err(Reply::refusal("the transaction has stopped"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Counts the work of copying or scanning bytes. See [`Self::spend`].
@@ -305,6 +337,10 @@ impl<'a> Keyspace<'a> {
         checkpoint.removed = self.removed.len();
         checkpoint.entries.clear();
         checkpoint.marks.clear();
+        checkpoint.sources.clone_from(&self.sources);
+        checkpoint.script_time = self.script_time;
+        // A transaction that has panicked may have left these behind.
+        (self.running, self.blind_writes) = (None, None);
     }
 
     /// Undoes all that the current transaction has done so far.
@@ -316,6 +352,7 @@ impl<'a> Keyspace<'a> {
         self.removed.truncate(checkpoint.removed);
         self.entries.extend(checkpoint.entries.drain(..).rev());
         self.marks.extend(checkpoint.marks.drain(..).rev());
+        self.sources.clone_from(&checkpoint.sources);
     }
 
     /// Returns the effects of the current transaction so far.

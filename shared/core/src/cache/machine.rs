@@ -10,6 +10,7 @@ use std::ops::Bound;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Command, CommandResult, Query, QueryResult, Selector, Size};
+use super::elements::{Contents, Page};
 use super::eviction::{Policy, Usage};
 use super::import::Progress;
 use super::item::{Held, Item};
@@ -17,7 +18,9 @@ use super::marks::{Invalidations, Marks};
 use super::op::{Key, Value};
 use super::records::Records;
 use super::removal::Removal;
+use super::scripts::Sources;
 use super::stream::REPLY_BYTES;
+use super::transient::Transient;
 use crate::compat::format::Format;
 use crate::doctor::{PROBE_NAME, is_probe_name};
 use crate::limits::tunable_limit::TunableLimit;
@@ -26,6 +29,7 @@ use crate::migrate::cache::Directory;
 use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
 use crate::raft::downtime::WallOffset;
+use crate::resp::pubsub::Message;
 
 mod downtime;
 mod effects;
@@ -66,6 +70,7 @@ pub struct BackingMachine {
     pub(crate) streams: Streams,
     pub(super) writes: Writes,
     pub(super) import: Progress,
+    pub(super) scripts: Sources,
     /// The eviction policy. `None` until the cluster has an origin, which shows whether the cluster
     /// is new.
     pub(crate) policy: Option<Policy>,
@@ -78,6 +83,8 @@ pub struct BackingMachine {
     pub(crate) index: u64,
     /// The active format.
     pub(crate) format: Format,
+    /// The messages that the last entry has published.
+    pub(super) messages: Transient<Vec<Message>>,
 }
 
 impl BackingMachine {
@@ -125,9 +132,17 @@ impl BackingMachine {
         self.writes.remembered.bytes()
     }
 
+    /// Returns the memory used by the sources of scripts, which the limit does not count.
+    pub fn script_bytes(&self) -> u64 {
+        self.scripts.bytes()
+    }
+
     /// Returns the approximate size of a snapshot.
     pub fn estimated_snapshot_size(&self) -> u64 {
-        self.records.sizes.bytes + self.marks.bytes() + self.request_id_bytes()
+        self.records.sizes.bytes
+            + self.marks.bytes()
+            + self.request_id_bytes()
+            + self.script_bytes()
     }
 
     /// Returns the memory used by all keys, fences and loads, in bytes.
@@ -244,6 +259,7 @@ impl BackingMachine {
         self.limit = batch.limit;
         self.records.touched.clear();
         self.records.dropped.0.clear();
+        self.messages.0.clear();
         let mut results = Vec::with_capacity(batch.commands.len());
         let mut commands = batch.commands.as_slice();
         // The effects come before the sweep, so that the executor need not predict it.
@@ -303,6 +319,14 @@ impl BackingMachine {
             Query::Keys { of, after, limit } => {
                 let rest = |last| Query::Keys { of: of.clone(), after: Some(last), limit: *limit };
                 self.list_keys_page(now, of, after.as_ref(), *limit).map_err(rest)?
+            }
+            Query::Elements { key, cursor } => {
+                let found = self.visible_record(now, key).map(|it| it.collection.as_deref());
+                QueryResult::Elements(match found {
+                    None => Contents::Missing,
+                    Some(None) => Contents::String,
+                    Some(Some(collection)) => Contents::Collection(Page::of(collection, *cursor)),
+                })
             }
             Query::Size => QueryResult::Size(self.size(now)),
             Query::Usage => QueryResult::Usage(self.usage(now)),

@@ -9,6 +9,8 @@
 //!   [`uses`]: how often keys are used; [`cost`]: the
 //!   memory that keys take.
 //! - [`collection`]: hashes, sets, sorted sets and lists; [`exempt`]: the databases that hold them.
+//! - [`waiters`]: the order in which a node wakes its blocked pops.
+//! - [`scripts`]: Lua scripts, and their sources.
 //! - [`import`]: the one-time import of values from Redis.
 
 pub mod collection;
@@ -16,6 +18,7 @@ pub mod command;
 pub mod cost;
 pub mod edit;
 pub mod effect;
+pub mod elements;
 pub mod eviction;
 pub mod executor;
 pub mod exempt;
@@ -31,6 +34,7 @@ pub mod readers;
 pub(crate) mod records;
 mod remembered;
 pub mod removal;
+pub mod scripts;
 pub mod snapshot;
 pub mod statistics;
 pub mod stream;
@@ -38,3 +42,4 @@ pub mod stream;
 pub(crate) mod testing;
 mod transient;
 pub mod uses;
+pub mod waiters;

@@ -2,6 +2,8 @@
 //!
 //! - A small value that was set on condition that the key is missing may be a lock. It is pinned
 //!   until an unconditional write replaces it.
+//! - So is a token that a script stores with `SET` and a time to live, after it has found the key
+//!   missing.
 //! - A counter is pinned while it has no time to live, because a sequence must not start again.
 //!
 //! Pins without a time to live are *lasting*, and have a share of the cache of their own, beyond
@@ -77,6 +79,11 @@ pub(super) fn pin_after(
         (_, Some(Pin::Counter)) => counter.filter(|_| is_number(value)),
         (_, Some(Pin::Lock)) => Some(Pin::Lock),
     }
+}
+
+/// Returns whether a value is a number that is too short to be a random token.
+pub(super) fn is_count(value: &[u8]) -> bool {
+    value.len() <= 24 && is_number(value)
 }
 
 fn is_number(value: &[u8]) -> bool {

@@ -15,6 +15,8 @@ use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
 use super::records::{Record, Records, Tombstone, Traits};
 use super::removal::Removal;
+use super::scripts::Sources;
+use super::transient::Transient;
 use crate::collections::tree::Tree;
 use crate::compat::format::Format;
 use crate::compat::record::Appendix;
@@ -61,6 +63,7 @@ struct Latest {
     skipped: u64,
     wall_offset: Option<WallOffset>,
     writes: Writes,
+    scripts: Sources,
 }
 
 /// The fields that format 4 stores after the appendix of a snapshot.
@@ -198,6 +201,7 @@ impl BackingMachine {
             skipped,
             wall_offset: self.wall_offset,
             writes: self.writes.clone(),
+            scripts: self.scripts.clone(),
         };
         Snapshot { head, tail, end, streams, latest }
     }
@@ -241,7 +245,7 @@ impl BackingMachine {
         let mut records =
             Records::rebuild(records, gone, snapshot.tail.as_ref().map(|it| &it.traits));
         let End { removals, clock, expired } = snapshot.end;
-        let Latest { import, skipped, wall_offset, writes } = snapshot.latest;
+        let Latest { import, skipped, wall_offset, writes, scripts } = snapshot.latest;
         (records.clock, records.skipped, records.expired) = (clock, skipped, expired);
         records.removed.forget_up_to(last_version);
         let Tail { policy, evicted, marks, invalidations, .. } = snapshot.tail.unwrap_or_default();
@@ -252,6 +256,7 @@ impl BackingMachine {
             version: last_version,
             import,
             writes,
+            scripts,
             records,
             marks,
             invalidations,
@@ -264,6 +269,7 @@ impl BackingMachine {
             wall_offset,
             index,
             format,
+            messages: Transient::default(),
         })
     }
 
@@ -280,6 +286,8 @@ impl BackingMachine {
             removals: Vec::new(),
             streams: self.streams.clone(),
             writes: self.writes.clone(),
+            scripts: self.scripts.clone(),
+            messages: Transient::default(),
             ..*self
         }
     }

@@ -91,6 +91,15 @@ impl Call {
         self.command.key_names(&self.arguments()).into_iter().filter_map(encode).collect()
     }
 
+    /// Returns this call, or one that is refused if this one runs a script.
+    pub(crate) fn without_script(&self) -> Self {
+        if self.command.runs_script() {
+            Self::new(self.db, &[b"dsync.withheld"])
+        } else {
+            self.clone()
+        }
+    }
+
     /// Returns the call that evicts the values that this one outdates, if there are any.
     pub fn eviction(&self) -> Option<Self> {
         self.command.eviction(self.db, &self.arguments())

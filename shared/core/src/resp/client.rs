@@ -3,7 +3,7 @@
 use super::commands::is_keyword;
 use super::info::REDIS_VERSION;
 use super::keys::DATABASES;
-use super::number::{parse_integer_argument, parse_strict_integer};
+use super::number::{parse_strict_integer, parse_within};
 use super::reply::{Reply, Version, argument_excerpt};
 
 /// Maximum length of a name that a client gives itself.
@@ -64,6 +64,11 @@ impl Client {
         Self { id, address, ..Self::default() }
     }
 
+    /// Returns whether the client has neither named its library nor chosen RESP3.
+    pub fn is_anonymous(&self) -> bool {
+        self.version == Version::Resp2 && self.library.0.is_empty()
+    }
+
     /// Executes a command, and returns its reply.
     pub fn execute(&mut self, command: ClientCommand) -> Reply {
         match command {
@@ -120,9 +125,14 @@ fn parse_client_name(text: &[u8]) -> Result<String, Reply> {
     Ok(String::from_utf8_lossy(text).into_owned())
 }
 
+pub(crate) fn parse_database(index: &[u8]) -> Result<u8, Reply> {
+    let db = parse_within(index, i32::MIN.into(), i32::MAX.into())?;
+    let db = u8::try_from(db).ok().filter(|db| *db < DATABASES);
+    db.ok_or_else(|| Reply::error("DB index is out of range"))
+}
+
 pub(super) fn parse_select(index: &[u8]) -> Result<ClientCommand, Reply> {
-    let db = u8::try_from(parse_integer_argument(index)?).ok().filter(|db| *db < DATABASES);
-    db.map(ClientCommand::Select).ok_or_else(|| Reply::error("DB index is out of range"))
+    parse_database(index).map(ClientCommand::Select)
 }
 
 pub(super) fn parse_hello(arguments: &[&[u8]]) -> Result<Hello, Reply> {

@@ -6,13 +6,15 @@
 
 mod arguments;
 mod bits;
+pub mod blocking;
 mod expiry;
 mod hashes;
 mod keys;
-mod known;
 mod lists;
+mod publish;
+mod scripts;
 mod sets;
-mod sort;
+pub(super) mod sort;
 mod sorted_sets;
 mod strings;
 
@@ -31,9 +33,11 @@ pub(super) const FAMILIES: &[&[Command]] = &[
     lists::ROWS,
     bits::ROWS,
     sort::ROWS,
+    scripts::ROWS,
+    publish::ROWS,
 ];
 /// The rows of the commands that only nodes send.
-pub(super) const INTERNAL: &[Command] = &[keys::EVICT, known::ROW];
+pub(super) const INTERNAL: &[Command] = &[keys::EVICT, scripts::EXISTS, scripts::WITHHELD];
 
 /// The arguments of a command, after its name.
 pub(crate) type Arguments<'a> = &'a [&'a [u8]];

@@ -6,8 +6,9 @@
 //! - [`frame`]: commands in the stream of bytes; [`reply`]: replies, and the errors for faults.
 //! - [`table`]: the commands; `commands`: the handlers of those on keys; [`call`]: their arguments.
 //! - [`request`], [`client`]: the commands that the gateway answers.
+//! - [`pubsub`]: messages and subscriptions.
 //! - [`keys`]: Redis keys as keys of the cache; [`glob`]: patterns.
-//! - [`script`]: the scripts that are known; [`sentinel`], [`info`]: how a node describes itself.
+//! - [`sentinel`], [`info`]: how a node describes itself.
 
 pub mod call;
 pub mod client;
@@ -17,11 +18,14 @@ pub mod glob;
 pub mod info;
 pub mod keys;
 pub mod number;
+pub mod pubsub;
 pub mod reply;
 pub mod request;
-pub mod script;
 pub mod sentinel;
 pub mod table;
+pub(crate) mod unsupported;
+
+pub use self::commands::blocking;
 
 #[cfg(test)]
 mod tests;

@@ -81,9 +81,17 @@ impl Reply {
         Self::Status(Cow::Borrowed(text))
     }
 
-    /// Creates an error with the generic code `ERR`.
+    /// Creates an error with the generic code `ERR`, for a command that Redis would reject too.
     pub fn error(text: impl AsRef<str>) -> Self {
         Self::Error(format!("ERR {}", text.as_ref()))
+    }
+
+    /// Creates the error for a command that Redis would have run, but dsync does not.
+    ///
+    /// It has a code of its own, because phpredis returns `false` for `ERR` instead of throwing,
+    /// and Laravel takes that for success.
+    pub fn refusal(text: impl AsRef<str>) -> Self {
+        Self::Error(format!("REFUSED {}", text.as_ref()))
     }
 
     /// Creates a bulk string.
@@ -139,7 +147,7 @@ impl Reply {
     }
 
     pub(crate) fn value_too_long(bytes: usize) -> Self {
-        Self::error(format!("value is {bytes} bytes long: at most {VALUE_MAX} are allowed"))
+        Self::refusal(format!("value is {bytes} bytes long: at most {VALUE_MAX} are allowed"))
     }
 
     /// Appends the encoded reply to `out`, except for the elements of a list. Those are returned,
@@ -304,6 +312,7 @@ fn write_list_header<'a>(
 }
 
 /// Why the cache did not execute a step. Libraries use the error code to decide whether to retry.
+/// No code is `ERR`: see [`Reply::refusal`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
     /// Nothing was done, and another try may succeed.
@@ -364,6 +373,7 @@ impl From<Refusal> for Failure {
             Refusal::RepliesTooLong => Self::TooLong(crate::cache::keyspace::REPLIES_MAX),
             Refusal::Aborted(why) => Self::Refused(format!("command not executed: {why}")),
             Refusal::Denied(why) => Self::Denied(why),
+            Refusal::ScriptFlushes => Self::Denied("flushing requires an admin token".to_owned()),
         }
     }
 }
@@ -402,13 +412,13 @@ impl Failure {
             }
             Self::TooLong(most) => {
                 format!(
-                    "ERR command not executed: the replies are too long, at most {most} bytes are allowed"
+                    "REFUSED command not executed: the replies are too long, at most {most} bytes are allowed"
                 )
             }
-            Self::Unknown(why) => format!("ERR outcome unknown: {why}"),
+            Self::Unknown(why) => format!("UNCERTAIN outcome unknown: {why}"),
             Self::Full(why) => format!("OOM command not allowed when {why}"),
             Self::Denied(why) => format!("NOPERM {why}"),
-            Self::Refused(why) => format!("ERR {why}"),
+            Self::Refused(why) => format!("REFUSED {why}"),
         }
     }
 }

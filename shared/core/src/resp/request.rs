@@ -3,11 +3,10 @@
 use super::call::Call;
 use super::client::{self, ClientCommand, Credentials, Hello};
 use super::commands::is_keyword;
-use super::glob;
 use super::number::parse_integer_argument;
+use super::pubsub::{Inquiry, Subscribe};
 use super::reply::{Reply, argument_excerpt};
-use super::script::{Script, find_by_digest, recognise};
-use super::sentinel::{self, Question, Subscribe};
+use super::sentinel::{self, Question};
 use super::table::{self, COMMANDS, Command};
 use crate::cache::op::VALUE_MAX;
 
@@ -50,6 +49,8 @@ pub enum Request {
     Config(Vec<Vec<u8>>),
     /// `SENTINEL`.
     Sentinel(Question),
+    /// `PUBSUB`.
+    PubSub(Inquiry),
     /// `UNWATCH`.
     Unwatch,
     /// A command that is never queued in a transaction.
@@ -67,7 +68,7 @@ pub enum Control {
     Discard,
     /// `WATCH`.
     Watch(Call),
-    /// `SUBSCRIBE`, `UNSUBSCRIBE` and their variants for patterns.
+    /// `SUBSCRIBE`, `UNSUBSCRIBE` and their variants for patterns and shard channels.
     Subscribe(Subscribe),
     /// `RESET`.
     Reset,
@@ -92,8 +93,6 @@ pub enum Listing {
         /// Whether all databases are flushed (`FLUSHALL`).
         is_all: bool,
     },
-    /// A script that deletes the keys of a pattern.
-    Clear(Vec<u8>),
 }
 
 impl Listing {
@@ -103,27 +102,14 @@ impl Listing {
         match self {
             Self::Flush { is_all: true } => Some("FLUSHALL".to_owned()),
             Self::Flush { .. } => Some(format!("FLUSHDB of database {db}")),
-            Self::Clear(pattern) if glob::literal_prefix(pattern).is_empty() => {
-                Some(format!("clear {} of database {db}", argument_excerpt(pattern)))
-            }
-            Self::Clear(_) | Self::Keys(_) | Self::Scan(..) | Self::Random | Self::Count => None,
+            Self::Keys(_) | Self::Scan(..) | Self::Random | Self::Count => None,
         }
     }
 }
 
-/// The scripts that clients have sent to a node, by their SHA-1 in lower case.
-pub trait LoadedScripts {
-    /// Remembers a script, and returns its digest.
-    fn load(&self, text: &[u8], script: &Script) -> String;
-    /// Returns the script with this digest.
-    fn find(&self, digest: &str) -> Option<Script>;
-    /// Forgets all loaded scripts.
-    fn flush(&self);
-}
-
 /// The connection and node state that is needed to parse a command.
 #[derive(Debug)]
-pub struct Context<'a, S> {
+pub struct Context {
     /// The selected database.
     pub db: u8,
     /// The time, in microseconds since 1970.
@@ -132,17 +118,11 @@ pub struct Context<'a, S> {
     pub is_queued: bool,
     /// The length of an argument that the decoder [discarded](super::frame::Decoder::discarded_length).
     pub discarded: Option<usize>,
-    /// The scripts of the node.
-    pub scripts: &'a S,
 }
 
 /// Parses a command whose argument count was [checked](table::resolve_command). `words` begins
 /// with its name.
-pub fn parse<S: LoadedScripts>(
-    command: &Command,
-    words: &[&[u8]],
-    context: &Context<'_, S>,
-) -> Request {
+pub fn parse(command: &Command, words: &[&[u8]], context: &Context) -> Request {
     let (name, db) = (command.name, context.db);
     let arguments = words.get(1..).unwrap_or_default();
     let longest = arguments.iter().map(|word| word.len()).max().filter(|it| *it > VALUE_MAX);
@@ -155,16 +135,16 @@ pub fn parse<S: LoadedScripts>(
             parse_listing(name, arguments)
                 .map_or_else(Request::Answer, |it| Request::Listing(db, it))
         }
+        "script" if matches!(arguments, [word, _, ..] if is_keyword(word, "exists")) => {
+            let digests = arguments.get(1..).unwrap_or_default();
+            Request::Keys(Call::new(db, &[&[b"dsync.exists-script".as_slice()], digests].concat()))
+        }
         _ if command.has_handler() => Request::Keys(Call::new(db, words)),
         _ => try_parse(name, arguments, context).unwrap_or_else(Request::Answer),
     }
 }
 
-fn try_parse<S: LoadedScripts>(
-    name: &'static str,
-    arguments: &[&[u8]],
-    context: &Context<'_, S>,
-) -> Result<Request, Reply> {
+fn try_parse(name: &'static str, arguments: &[&[u8]], context: &Context) -> Result<Request, Reply> {
     let now_us = context.now_us;
     let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
     let control = |control| Ok(Request::Control(control));
@@ -174,23 +154,14 @@ fn try_parse<S: LoadedScripts>(
         ("discard", _) => control(Control::Discard),
         ("reset", _) => control(Control::Reset),
         ("quit", _) => control(Control::Quit),
-        ("subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe", names) => {
-            control(Control::Subscribe(Subscribe { command: name, names: owned(names) }))
+        (_, names) if name.ends_with("subscribe") => {
+            control(Control::Subscribe(Subscribe::parse(name, names)?))
+        }
+        ("pubsub", [subcommand, rest @ ..]) => {
+            Inquiry::parse(subcommand, rest).map(Request::PubSub)
         }
         ("role", _) => Ok(Request::Role),
         ("unwatch", _) => Ok(Request::Unwatch),
-        ("eval" | "evalsha", [source, keys, rest @ ..]) => {
-            let keys = parse_integer_argument(keys)?;
-            let script = if name == "eval" {
-                load_script(source, context)?.0
-            } else {
-                find_script(source, context)?
-            };
-            parse_script_call(script, keys, rest, context)
-        }
-        ("script", [subcommand, rest @ ..]) => {
-            run_script_subcommand(subcommand, rest, context).map(Request::Answer)
-        }
         ("auth", [password]) => Ok(Request::Auth(Credentials(None, password.to_vec()))),
         ("auth", [user, password]) => {
             Ok(Request::Auth(Credentials(Some(user.to_vec()), password.to_vec())))
@@ -240,6 +211,7 @@ fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
         ("command", [list]) if is_keyword(list, "list") => {
             Reply::Array(COMMANDS.iter().map(|command| Reply::bulk(command.name)).collect())
         }
+        ("command", [keys, words @ ..]) if is_keyword(keys, "getkeys") => table::keys_reply(words),
         ("command", [info]) if is_keyword(info, "info") => return fixed_reply(name, &[], now_us),
         ("command", [info, names @ ..]) if is_keyword(info, "info") => {
             let of = |name: &&[u8]| table::find(name).map_or(Reply::Nil, Command::description);
@@ -256,7 +228,7 @@ pub(super) fn check_pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
     if text.len() > PATTERN_MAX {
         let length = text.len();
         let text = format!("pattern is {length} bytes long: at most {PATTERN_MAX} are allowed");
-        return Err(Reply::error(text));
+        return Err(Reply::refusal(text));
     }
     Ok(text.to_vec())
 }
@@ -304,64 +276,4 @@ fn parse_scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
         }
     }
     Ok(Listing::Scan(cursor, wanted, keys, wanted_type))
-}
-
-fn load_script<S: LoadedScripts>(
-    text: &[u8],
-    context: &Context<'_, S>,
-) -> Result<(Script, String), Reply> {
-    let refusal = "dsync supports only the scripts of well-known lock and cache libraries: see docs/clients/redis.md";
-    let script = recognise(text).ok_or_else(|| Reply::error(refusal))?;
-    let digest = context.scripts.load(text, &script);
-    Ok((script, digest))
-}
-
-fn find_script<S: LoadedScripts>(digest: &[u8], context: &Context<'_, S>) -> Result<Script, Reply> {
-    let digest = argument_excerpt(digest).to_ascii_lowercase();
-    let script = find_by_digest(&digest).or_else(|| context.scripts.find(&digest));
-    script.ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned()))
-}
-
-fn run_script_subcommand<S: LoadedScripts>(
-    subcommand: &[u8],
-    arguments: &[&[u8]],
-    context: &Context<'_, S>,
-) -> Result<Reply, Reply> {
-    let word = argument_excerpt(subcommand).to_ascii_lowercase();
-    match (word.as_str(), arguments) {
-        ("load", [text]) => Ok(Reply::bulk(load_script(text, context)?.1)),
-        ("exists", [_, ..]) => {
-            let exists = |digest: &&[u8]| Reply::count(find_script(digest, context).is_ok());
-            Ok(Reply::Array(arguments.iter().map(exists).collect()))
-        }
-        ("flush", [] | [_]) => {
-            context.scripts.flush();
-            Ok(Reply::OK)
-        }
-        ("load" | "exists" | "flush", _) => Err(Reply::arity_error(&format!("script|{word}"))),
-        _ => Err(Reply::unknown_subcommand("SCRIPT", subcommand)),
-    }
-}
-
-fn parse_script_call(
-    script: Script,
-    keys: i64,
-    words: &[&[u8]],
-    context: &Context<'_, impl LoadedScripts>,
-) -> Result<Request, Reply> {
-    let db = context.db;
-    let count = usize::try_from(keys).map_err(|_| Reply::error("Number of keys can't be negative"));
-    let too_many = || Reply::error("Number of keys can't be greater than number of args");
-    match (script, words.split_at_checked(count?).ok_or_else(too_many)?) {
-        (Script::Clear(_), _) if context.is_queued => {
-            Err(Reply::error("this script cannot run in a transaction"))
-        }
-        (Script::Clear(text), _) => Ok(Request::Listing(db, Listing::Clear(check_pattern(&text)?))),
-        (Script::OnKey(meaning), ([key], arguments)) => {
-            let meaning = postcard::to_stdvec(&meaning).unwrap_or_default();
-            let words = [&[b"dsync.known", *key, &meaning], arguments].concat();
-            Ok(Request::Keys(Call::new(db, &words)))
-        }
-        (Script::OnKey(_), _) => Err(Reply::error("this script needs exactly one key")),
-    }
 }

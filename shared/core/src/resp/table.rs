@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 use super::call::Call;
 use super::commands::{self, Answer, Arguments};
 use super::number::parse_strict_integer;
-use super::reply::{Reply, argument_excerpt};
+use super::reply::Reply;
+use super::unsupported::unknown_command;
 use crate::access::Right;
 use crate::cache::keyspace::Keyspace;
 
@@ -103,12 +104,11 @@ macro_rules! commands {
 
 /// The commands that the gateway answers.
 const OF_GATEWAY: &[Command] = commands! {
-    Write NONE.and_counted(2) => "eval" -3, "evalsha" -3;
-    Write NONE => "script" -2;
     Other NONE => "multi" 1, "exec" 1, "discard" 1, "unwatch" 1, "function" -2,
         "ping" -1, "echo" 2, "time" 1, "wait" 3, "select" 2, "client" -2, "info" -1, "config" -2,
         "command" -1, "role" 1, "cluster" -2, "readonly" 1, "readwrite" 1, "sentinel" -2,
-        "subscribe" -2, "psubscribe" -2, "unsubscribe" -1, "punsubscribe" -1;
+        "subscribe" -2, "psubscribe" -2, "unsubscribe" -1, "punsubscribe" -1,
+        "ssubscribe" -2, "sunsubscribe" -1, "pubsub" -2;
     Entry NONE => "auth" -2, "hello" -1, "quit" -1, "reset" 1;
 };
 
@@ -162,25 +162,32 @@ pub fn is_redis(bytes: &[u8]) -> Option<bool> {
 pub fn resolve_command(words: &[&[u8]]) -> Result<&'static Command, Reply> {
     let (name, arguments) = words.split_first().map_or((&[][..], &[][..]), |(a, b)| (*a, b));
     let Some(command) = find(name) else {
-        let mut first = String::new();
-        for argument in arguments {
-            if first.len() >= 128 {
-                break;
-            }
-            first = format!("{first}'{}' ", argument_excerpt(argument));
-        }
-        let text = format!(
-            "unknown command '{}', with args beginning with: {first}",
-            argument_excerpt(name)
-        );
-        return Err(Reply::error(text));
+        return Err(unknown_command(name, arguments));
     };
     command.check_arity(words.len())?;
-    if command.keys == NONE && words.len() > WORDS_MAX {
+    // After a reconnect, libraries subscribe to all their channels with one command.
+    if command.keys == NONE && words.len() > WORDS_MAX && !command.name.ends_with("subscribe") {
         let name = command.name;
-        return Err(Reply::error(format!("'{name}' takes at most {WORDS_MAX} arguments")));
+        return Err(Reply::refusal(format!("'{name}' takes at most {WORDS_MAX} arguments")));
     }
     Ok(command)
+}
+
+/// Returns the reply to `COMMAND GETKEYS`.
+pub(super) fn keys_reply(words: &[&[u8]]) -> Reply {
+    let Some((name, arguments)) = words.split_first() else {
+        return Reply::arity_error("command|getkeys");
+    };
+    let Some(command) = find(name) else { return Reply::error("Invalid command specified") };
+    if command.check_arity(words.len()).is_err() {
+        return Reply::error("Invalid number of arguments specified for command");
+    }
+    let mut names = command.key_names(arguments);
+    names.extend((command.name == "sort").then(|| commands::sort::target(arguments)).flatten());
+    if names.is_empty() && command.keys.counted.is_none() {
+        return Reply::error("The command has no key arguments");
+    }
+    Reply::Array(names.into_iter().map(Reply::bulk).collect())
 }
 
 impl Command {
@@ -221,11 +228,16 @@ impl Command {
         matches!(self.intent, Intent::Read)
     }
 
+    /// Returns whether the command is `EVAL` or one of its variants.
+    pub fn runs_script(&self) -> bool {
+        self.name.starts_with("eval")
+    }
+
     pub(super) fn has_one_key(&self) -> bool {
         self.keys == ONE
     }
 
-    pub(super) fn intent<'a>(&self, arguments: impl FnOnce() -> Vec<&'a [u8]>) -> Intent {
+    pub(crate) fn intent<'a>(&self, arguments: impl FnOnce() -> Vec<&'a [u8]>) -> Intent {
         self.intent_from.map_or(self.intent, |intent| intent(&arguments()))
     }
 
@@ -252,7 +264,7 @@ impl Command {
         (outdates && words.len() > 1).then(|| Call::new(db, &words))
     }
 
-    fn check_arity(&self, words: usize) -> Result<(), Reply> {
+    pub(crate) fn check_arity(&self, words: usize) -> Result<(), Reply> {
         let least = usize::from(self.arity.unsigned_abs());
         if words < least || (self.arity > 0 && words > least) {
             return Err(Reply::arity_error(self.name));
@@ -263,7 +275,7 @@ impl Command {
     /// Runs the command's handler.
     pub(crate) fn run(&self, keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
         let handler =
-            self.handler.ok_or_else(|| Reply::error("the leader does not know this command"))?;
+            self.handler.ok_or_else(|| Reply::refusal("the leader does not know this command"))?;
         self.check_arity(arguments.len() + 1)?;
         handler(keyspace, arguments)
     }

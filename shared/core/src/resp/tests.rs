@@ -4,12 +4,10 @@
 use proptest::prelude::*;
 
 use super::frame::{ARGUMENT_MAX, Decoder, Frame};
-use super::script::{Script, recognise};
 use super::sentinel::is_neighbour;
 use super::table::is_redis;
 use super::{glob, keys, number};
 use crate::cache::testing::call;
-use crate::migrate::cache::ordered::script::{Meaning, Word};
 
 #[test]
 fn a_failed_command_evicts_only_the_values_that_it_has_outdated() {
@@ -26,21 +24,6 @@ fn a_failed_command_evicts_only_the_values_that_it_has_outdated() {
     ] {
         let expected = evicted.map(|names| call(&format!("dsync.evict {names}")));
         assert_eq!(call(line).eviction(), expected, "{line}");
-    }
-}
-
-#[test]
-fn script_is_recognised_regardless_of_its_layout() {
-    let release = Some(Script::OnKey(Meaning::IfOwned(Word::Del)));
-    let plain =
-        "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
-    assert_eq!(recognise(plain.as_bytes()), release);
-    let spread = plain.replace("'get'", "\"GET\"").replace(" then ", " --[[ a ]] then -- b\r\n\t");
-    assert_eq!(recognise(format!("{spread};").as_bytes()), release);
-    for (from, to) in
-        [("==", "~="), ("KEYS[1]) end", "KEYS[2]) end"), ("'del'", "'incr'"), (" end", " -- end")]
-    {
-        assert_eq!(recognise(plain.replace(from, to).as_bytes()), None, "{to}");
     }
 }
 
@@ -111,6 +94,25 @@ fn second_oversized_argument_is_refused_if_the_command_copies_it() {
             bytes.drain(used);
         }
         assert_eq!(words, wanted, "{name}");
+    }
+}
+
+#[test]
+fn a_token_covers_a_binary_key_exactly_if_it_covers_the_text_that_the_key_begins_with() {
+    for own in ["web/", "w", "~3:web/", "~3:", "~3", "~1", "~0:", "~0:~w", "~0:w", "~03:", "~"] {
+        let all = keys::with_binary_prefixes(&[own.to_owned()]);
+        for (db, text) in [0, 1, 3, 13]
+            .into_iter()
+            .flat_map(|db| ["web/a", "web", "~web/", "pay"].map(|text| (db, text.as_bytes())))
+        {
+            let is_covered = keys::encode_cache_key(db, text).unwrap().as_str().starts_with(own);
+            for end in [&b"\x06\x163"[..], b"\xff", &[0; 2_000]] {
+                let key = keys::encode_cache_key(db, &[text, end].concat()).unwrap();
+                let is_escaped = key.as_str().starts_with(own);
+                let covers = all.iter().any(|prefix| key.as_str().starts_with(prefix));
+                assert_eq!(covers, is_covered || is_escaped, "{own} {key}");
+            }
+        }
     }
 }
 

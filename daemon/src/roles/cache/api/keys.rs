@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use dsync::api::{Changed, Expiry, GetResult, Source};
 use dsync_core::cache::command::{Query, QueryResult};
-use dsync_core::cache::exempt;
 use dsync_core::cache::item::Held;
 use dsync_core::cache::op::{Key, Op, Outcome};
 use dsync_core::cache::removal::Scope;
@@ -18,7 +17,9 @@ use tokio::time::{Instant, sleep};
 use super::loads::check_ticket;
 use super::{Cache, increment_counter};
 use crate::roles::cache::backing::unexpected_reply;
-use crate::roles::cache::eviction::{lasting_limit_error, no_room_error, pinned_limit_error};
+use crate::roles::cache::eviction::{
+    exempt_limit_error, lasting_limit_error, no_room_error, pinned_limit_error,
+};
 use crate::roles::cache::replica::Unfinished;
 use crate::roles::leader::node_stopping_fault;
 
@@ -176,14 +177,14 @@ impl Cache {
             Refusal::NoRoom(bytes) => Err(no_room_error(&self.replica.usage(), bytes)),
             Refusal::PinsFull => Err(pinned_limit_error()),
             Refusal::LastingFull => Err(lasting_limit_error()),
-            Refusal::ExemptFull(key) => Err(CausedFault::new(Code::LimitReached, exempt::full_message(key.as_ref()))),
+            Refusal::ExemptFull(key) => Err(exempt_limit_error(key.as_ref())),
             Refusal::Expired => Err(Expiry::fault()),
             Refusal::TooManyRequests => Err(CausedFault::unavailable(
                 "the cache has no memory for the ids of more changes at this rate",
             )
             .hint("raise CACHE_MEMORY_BYTES, or write through a Redis client, whose commands have no id")),
             Refusal::Aborted(why) => Err(CausedFault::new(Code::Internal, why)),
-            Refusal::RepliesTooLong | Refusal::Denied(_) => Err(unexpected()),
+            Refusal::RepliesTooLong | Refusal::Denied(_) | Refusal::ScriptFlushes => Err(unexpected()),
         }
     }
 

@@ -5,13 +5,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use dsync_core::cache::command::{CommandResult, Task};
-use dsync_core::cache::executor::{self, Input, Pace, Proposal, Source, TooSlow};
+use dsync_core::cache::executor::{Input, Pace, Proposal, Source, TooSlow, execute_with_scripts};
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::collections::priority_queue::{OrderKey, Priority};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::state::{BackingState, noop};
+use crate::lua::Pool;
 use crate::raft::{Engine, ProposeError};
 use crate::roles::leader::LeaderClient;
 use crate::roles::proposer::Batched;
@@ -25,13 +26,20 @@ pub struct Leader {
     budget: u64,
     /// The last term whose first entry this node has applied.
     opened_term: AtomicU64,
+    interpreters: Arc<Pool>,
     /// The number of keys that look like locks, but that there was no room to pin.
     pub(crate) unpinned: AtomicU64,
 }
 
 impl Leader {
     pub(super) fn new(client: LeaderClient<BackingState>, budget: u64) -> Self {
-        Self { client, budget, opened_term: AtomicU64::new(0), unpinned: AtomicU64::new(0) }
+        Self {
+            client,
+            budget,
+            opened_term: AtomicU64::new(0),
+            interpreters: Arc::default(),
+            unpinned: AtomicU64::new(0),
+        }
     }
 
     /// Returns the configured limit on the size of all keys, capped by the memory that a majority
@@ -54,15 +62,16 @@ impl Leader {
             seed: rand::random(),
         };
         let quick = engine.read_state_unless_loading(|state| {
-            executor::execute(Source::Held(&state.machine), input, &tasks, Pace::Quick)
+            let source = Source::Held(&state.machine);
+            execute_with_scripts(source, input, &tasks, Pace::Quick, Some(&*self.interpreters))
         });
         if let Ok(proposal) = quick.map_err(|_| ProposeError::NotAppended)? {
             return Ok(proposal);
         }
-        let shared = engine.clone();
+        let (shared, pool) = (engine.clone(), Arc::clone(&self.interpreters));
         let slow = engine.run_blocking(move || {
             let lock = |look: &mut dyn FnMut(&BackingMachine)| shared.peek(|it| look(&it.machine));
-            executor::execute(Source::Locked(&lock), input, &tasks, Pace::Slow)
+            execute_with_scripts(Source::Locked(&lock), input, &tasks, Pace::Slow, Some(&*pool))
         });
         slow.await?.map_err(|TooSlow| ProposeError::NotAppended)
     }

@@ -14,8 +14,11 @@ use dsync_core::raft::downtime::{ClockRecord, WallOffset};
 use tokio::sync::watch;
 
 use super::published::Published;
+use super::reads::ReadingScripts;
 use super::stable::StableIndex;
+use super::waiters::Registry;
 use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
+use crate::roles::cache::pubsub::Feed;
 
 /// More elements than this are freed on another thread, where that blocks no request.
 const INLINE_DROP_MAX: usize = 10_000;
@@ -28,7 +31,10 @@ pub struct BackingState {
     pub(super) deadline: watch::Sender<Option<u64>>,
     pub(super) published: Arc<Published>,
     changes: Changes,
+    pub(super) blocked: Registry,
     pub(super) stable: Arc<StableIndex>,
+    pub(super) scripts: Arc<ReadingScripts>,
+    pub(in crate::roles::cache) feed: Arc<Feed>,
 }
 
 impl Default for BackingState {
@@ -45,7 +51,10 @@ impl BackingState {
             deadline: watch::Sender::new(None),
             published: Arc::default(),
             changes: Changes::default(),
+            blocked: Registry::default(),
             stable: Arc::default(),
+            scripts: Arc::default(),
+            feed: Arc::default(),
         }
     }
 
@@ -80,6 +89,8 @@ impl Machine for BackingState {
     fn apply(&mut self, at: LogPosition, batch: Batch) -> Vec<CommandResult> {
         let done = self.machine.apply(at, &batch);
         self.changes.record_entry(&self.machine, self.stable.known());
+        self.blocked.record_entry(&self.machine);
+        self.feed.record_entry(at.index, self.machine.take_messages());
         let dropped = self.machine.take_dropped();
         if dropped.iter().map(|collection| collection.len()).sum::<usize>() > INLINE_DROP_MAX {
             std::thread::spawn(move || drop(dropped));
@@ -101,7 +112,7 @@ impl Machine for BackingState {
     }
 
     fn memory(&self) -> u64 {
-        self.machine.memory_bytes() + self.machine.request_id_bytes()
+        self.machine.memory_bytes() + self.machine.request_id_bytes() + self.machine.script_bytes()
     }
 
     fn read(from: &mut Source) -> io::Result<BackingMachine> {
@@ -123,6 +134,8 @@ impl Machine for BackingState {
     fn replace(&mut self, _: u64, machine: BackingMachine) -> BackingMachine {
         let former = std::mem::replace(&mut self.machine, machine);
         self.changes.record_replacement(&self.machine);
+        self.feed.record_replacement(self.machine.index());
+        self.blocked.record_replacement(&self.machine);
         self.publish();
         former
     }

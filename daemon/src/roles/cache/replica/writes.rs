@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{RETRY_PAUSE, Replica};
+use super::{NO_DEADLINE, RETRY_PAUSE, Replica};
 use crate::roles::leader::LeaderCall;
 
 /// How long the leader has to answer a batch before it is resent. The time doubles with each copy,
@@ -57,6 +57,10 @@ impl Writes {
 }
 
 impl State {
+    fn withdraw(&mut self, ticket: Ticket) -> bool {
+        self.outbox.withdraw(ticket) && self.callers.remove(&ticket).is_some()
+    }
+
     fn finish(&mut self, requests: Vec<(Ticket, Vec<WriteResult>)>) {
         for (ticket, results) in requests {
             if let Some(caller) = self.callers.remove(&ticket) {
@@ -104,7 +108,45 @@ impl Drop for Submitted<'_> {
     }
 }
 
+/// A write in the outbox that never becomes late, because its result must not be lost.
+pub(crate) struct WithoutDeadline<'a> {
+    replica: &'a Replica,
+    ticket: Ticket,
+    results: oneshot::Receiver<Finished>,
+}
+
+impl WithoutDeadline<'_> {
+    /// Waits for the result through any number of elections. When `unwanted` completes, the write is
+    /// withdrawn if that is still possible.
+    ///
+    /// Returns `None` if the write was withdrawn, the node has stopped, or the leader no longer has
+    /// the result.
+    pub(crate) async fn finish(
+        self,
+        unwanted: impl Future<Output = ()>,
+    ) -> Option<Vec<WriteResult>> {
+        let Self { replica, ticket, mut results } = self;
+        let until = Instant::now() + NO_DEADLINE;
+        let withdrawn = async {
+            unwanted.await;
+            replica.0.writes.state.lock().withdraw(ticket).then_some(())
+        };
+        let (results, index) = tokio::select! {
+            biased;
+            finished = replica.wait_for(&mut results, until) => finished?,
+            Some(()) = withdrawn => return None,
+        };
+        replica.wait_until_stable(index, until).await.then_some(results)
+    }
+}
+
 impl Replica {
+    /// Queues a write behind all that were submitted so far.
+    pub(crate) fn submit_without_deadline(&self, write: Write) -> WithoutDeadline<'_> {
+        let (caller, results) = oneshot::channel();
+        WithoutDeadline { replica: self, ticket: self.submit(vec![write], caller), results }
+    }
+
     /// Returns a version that the store has certainly reached.
     pub(crate) fn known_version(&self) -> u64 {
         self.0.writes.version.load(Ordering::Relaxed).max(self.0.backing.published.version())
@@ -271,6 +313,11 @@ impl CurrentBatch<'_> {
         let backing = &self.0.0.backing;
         let state = &self.0.0.writes.state;
         let Some(batch) = state.lock().outbox.send(backing.now_ms()) else { return Ok(None) };
+        let term = {
+            let leadership = backing.leader_client().leadership();
+            let leadership = leadership.borrow();
+            leadership.leader.is_some().then_some(leadership.term)
+        };
         match deliver(StoreRequest::Do(Task::Write(batch))).await {
             Ok(StoreReply::Executed(result, stable)) => {
                 backing.stable.advance(stable);
@@ -280,6 +327,8 @@ impl CurrentBatch<'_> {
             Err(fault) => {
                 if fault.effect == Effect::None {
                     state.lock().outbox.record_failed_delivery();
+                } else if let Some(term) = term {
+                    state.lock().outbox.record_missing_answer(term);
                 }
                 Err(fault)
             }

@@ -57,7 +57,7 @@ impl Executor<'_> {
     ) -> Result<Vec<Vec<WriteResult>>, TooSlow> {
         let mut budget = Budget {
             bytes: self.keyspace.totals.effect_bytes + BATCH_BYTES.get(),
-            work: self.keyspace.work + BATCH_WORK,
+            work: self.keyspace.effort() + BATCH_WORK,
         };
         // The offset keeps the times positive at a leader that has only just started.
         let received_ms = batch.received_ms.saturating_add(2 * late::AGE_MAX_MS);
@@ -102,7 +102,7 @@ impl Executor<'_> {
                 break;
             }
             if self.keyspace.totals.effect_bytes >= budget.bytes
-                || self.keyspace.work >= budget.work
+                || self.keyspace.effort() >= budget.work
             {
                 return Err(Stop::Interrupted);
             }

@@ -8,6 +8,7 @@ use crate::cache::machine::BackingMachine;
 use crate::cache::op::Key;
 use crate::cache::readers::Time;
 use crate::cache::records::Clocks;
+use crate::cache::scripts::Interpreter;
 use crate::cache::stream::{REPLY_BYTES, Transaction, WriteResult};
 
 /// Whether a read has met a key that has expired.
@@ -35,8 +36,7 @@ pub struct Read {
     pub expiry: Expired,
 }
 
-/// Runs transactions that only read. Absolute expiry times are compared with the Unix time of
-/// `time`, because the logged offset is outdated after a period without a leader.
+/// Like [`read_with_scripts`], without an interpreter. Scripts then get an error reply.
 ///
 /// # Errors
 /// Only with [`Pace::Quick`], if the first transaction takes long.
@@ -47,6 +47,22 @@ pub fn read(
     seed: u64,
     pace: Pace,
 ) -> Result<Read, TooSlow> {
+    read_with_scripts(machine, time, transactions, seed, pace, None)
+}
+
+/// Runs transactions that only read. Absolute expiry times are compared with the Unix time of
+/// `time`, because the logged offset is outdated after a period without a leader.
+///
+/// # Errors
+/// Only with [`Pace::Quick`], if the first transaction takes long.
+pub fn read_with_scripts(
+    machine: &BackingMachine,
+    time: Time,
+    transactions: &[Transaction],
+    seed: u64,
+    pace: Pace,
+    interpreter: Option<&dyn Interpreter>,
+) -> Result<Read, TooSlow> {
     let now = time.cluster_ms.max(machine.now_ms);
     let logged = machine.now_ms.saturating_add(machine.records.clock);
     let absolute = time.unix_ms.max(logged).saturating_sub(now);
@@ -55,6 +71,7 @@ pub fn read(
     let setup =
         Setup { now, wall_ms, clocks, limit: 0, has_room: false, is_read_only: true, pace, seed };
     let mut keyspace = Keyspace::new(Source::Held(machine), setup);
+    keyspace.interpreter = interpreter;
     let mut results = Vec::with_capacity(transactions.len());
     let mut bytes = 0;
     for transaction in transactions {
@@ -70,7 +87,7 @@ pub fn read(
             keyspace.read_keys.truncate(keys);
             break;
         }
-        let is_last = result.ends_request() || keyspace.work > QUICK_WORK;
+        let is_last = result.ends_request() || keyspace.effort() > QUICK_WORK;
         results.push(result);
         if is_last {
             break;

@@ -51,7 +51,8 @@ impl Keyspace<'_> {
             None => keyspace.run(transaction),
             Some(position) => keyspace.run_late(transaction, position),
         });
-        if matches!(&done, Err(Stop::Refused(why)) if !matches!(why, Refusal::Denied(_))) {
+        if matches!(&done, Err(Stop::Refused(why)) if !matches!(why, Refusal::Denied(_) | Refusal::ScriptFlushes))
+        {
             // Frameworks ignore the error, and would then read the old values.
             self.atomically(|keyspace| {
                 for (key, _) in intents_by_key(transaction).iter().filter(|(_, it)| it.outdates()) {
@@ -71,13 +72,22 @@ impl Keyspace<'_> {
 
     /// Runs a late transaction to see what it does, undoes it, and repeats what is still safe.
     fn run_late(&mut self, transaction: &Transaction, position: Position) -> WriteResult {
-        if self.run(transaction) == WriteResult::WatchFailed {
+        self.blind_writes = Some(Vec::new());
+        let result = self.run(transaction);
+        let blind_writes = self.blind_writes.take().unwrap_or_default();
+        if result == WriteResult::WatchFailed {
             return WriteResult::Late;
         }
         let (changed, has_other_effects) = self.changed_keys();
         let after: Vec<_> = changed.iter().map(|key| self.entry(key).cloned()).collect();
         self.undo();
-        let intents = intents_by_key(transaction);
+        let mut intents = intents_by_key(transaction);
+        // A script's write of a key that it has read is conditional, and so outdates nothing.
+        for (key, intent) in blind_writes {
+            let intents = intents.entry(key).or_default();
+            intents.replaces |= intent == Intent::Replace;
+            intents.removes |= intent == Intent::Remove;
+        }
         // Skipping a key looks like an eviction, which only an evicting cache may do. A transaction
         // that only deletes can always be split.
         let evicts = self.policy == Policy::Evict && !intents.keys().any(|key| self.is_exempt(key));
@@ -119,16 +129,17 @@ impl Keyspace<'_> {
         let mut has_other_effects = false;
         for effect in self.pending_effects() {
             match effect {
-                Effect::Write { content: Content::Edit(_) | Content::Copy(_), .. } => {
+                Effect::Write { content: Content::Edit(_) | Content::Copy(_), .. }
+                | Effect::Hide { .. }
+                | Effect::Remember { .. }
+                | Effect::Results { .. }
+                | Effect::Publish(_) => {
                     has_other_effects = true;
                 }
                 Effect::Write { key, .. } | Effect::Remove { key, cause: Cause::Deleted(_) } => {
                     keys.push(key.clone());
                 }
-                Effect::Remove { .. } | Effect::Mark { .. } => {}
-                Effect::Hide { .. } | Effect::Remember { .. } | Effect::Results { .. } => {
-                    has_other_effects = true;
-                }
+                Effect::Remove { .. } | Effect::Mark { .. } | Effect::Script(_) => {}
             }
         }
         keys.sort();

@@ -84,7 +84,7 @@ impl Keyspace<'_> {
         self.spend(0)?;
         if self.is_writing && is_probe_name(key.as_str()) {
             let text = format!("the name {key} is reserved for `dsctl doctor` (use another name)");
-            return Err(Reply::error(text));
+            return Err(Reply::refusal(text));
         }
         Ok(key)
     }
@@ -163,6 +163,7 @@ impl Keyspace<'_> {
             self.delete(key);
             return;
         }
+        let method = self.method_in_script(key, bytes.as_slice(), method, expiry);
         let is_edit = matches!(method, Method::Count | Method::Edit) && expiry == Expiry::Kept;
         let tags = is_edit.then(|| Some(self.record(key)?.value.tags.clone())).flatten();
         let content = Content::Value(Value { bytes, tags: tags.unwrap_or_default() });
@@ -174,7 +175,7 @@ impl Keyspace<'_> {
         let before = self.string(key)?.map_or(0, |value| value.as_slice().len());
         let length = at.saturating_add(part.len()).max(before);
         if length > VALUE_MAX {
-            return Err(Reply::error(format!(
+            return Err(Reply::refusal(format!(
                 "string exceeds maximum allowed size: {length} bytes, at most {VALUE_MAX} are allowed"
             )));
         }

@@ -57,6 +57,7 @@ impl BackingMachine {
                     }
                 }
                 Effect::Remove { key, cause } => self.apply_removal(&key, cause),
+                Effect::Script(change) => self.scripts.apply(&change),
                 Effect::Mark { key, mark } => self.marks.put(&key, mark),
                 Effect::Hide { removal, is_counted, replaces } => {
                     if let Some(earlier) = replaces {
@@ -69,6 +70,7 @@ impl BackingMachine {
                 Effect::Remember { id, outcome, version } => {
                     self.writes.remembered.insert(self.now_ms, self.index, id, (outcome, version));
                 }
+                Effect::Publish(message) => self.messages.0.push(message),
                 Effect::Results { sender, number, accepted_ms, results } => {
                     let id = (sender.incarnation, number);
                     let executed = (term, self.now_ms);

@@ -9,6 +9,7 @@ use crate::cache::op::{Bytes, Key, Op, Outcome};
 use crate::cache::removal::Scope;
 use crate::node::RaftId;
 use crate::protocol::name::Name;
+use crate::resp::call::Call;
 use crate::resp::reply::Reply;
 
 /// The size of values at which a reply to a read is full, so that it fits into a client's frame.
@@ -148,6 +149,8 @@ pub enum Refusal {
     Aborted(String),
     /// The token does not permit this.
     Denied(String),
+    /// A script flushes a database without the right to. The node may repeat it with that right.
+    ScriptFlushes,
 }
 
 /// The result of a [`WriteBatch`].
@@ -228,6 +231,13 @@ impl Write {
         }
     }
 
+    /// Returns a copy of the write that is refused if it has a script.
+    pub(super) fn without_scripts(&self) -> Self {
+        let Self::Transaction(transaction) = self else { return self.clone() };
+        let calls = transaction.calls.iter().map(Call::without_script).collect();
+        Self::Transaction(Transaction { calls, ..transaction.clone() })
+    }
+
     /// Frees the values of a late write. The write then only evicts the values that it outdates.
     pub(super) fn discard_values(&mut self) {
         match self {
@@ -253,8 +263,8 @@ impl WriteResult {
     }
 
     /// Returns whether the later writes of the request are deferred, because the caller may repeat
-    /// this one in parts.
+    /// this one in another way.
     pub(in crate::cache) fn ends_request(&self) -> bool {
-        *self == Self::Refused(Refusal::RepliesTooLong)
+        matches!(self, Self::Refused(Refusal::RepliesTooLong | Refusal::ScriptFlushes))
     }
 }

@@ -64,6 +64,8 @@ pub struct Outbox {
     /// How many copies of the current batch may have reached a leader. While there is none, the
     /// batch can still change.
     copies: u64,
+    /// The first and the last term whose leader has left the current batch unanswered.
+    unanswered: Option<(u64, u64)>,
     late: Load,
     /// How many late writes were dropped since the last call of `take_dropped`.
     dropped: usize,
@@ -79,6 +81,7 @@ impl Outbox {
             queue: VecDeque::new(),
             batch: Vec::new(),
             copies: 0,
+            unanswered: None,
             late: Load::default(),
             dropped: 0,
         }
@@ -157,13 +160,17 @@ impl Outbox {
             return None;
         }
         self.copies += 1;
+        // A script may be what has ended those leaders. If one of them has executed the batch after
+        // all, the next one answers with the results that were kept.
+        let is_suspect = self.unanswered.is_some_and(|(first, last)| first != last);
+        let copy = if is_suspect { Write::without_scripts } else { Write::clone };
         let request = |(pending, count): (&Pending, &usize)| {
             let count = if pending.is_overdue(now_ms) { 0 } else { *count };
             Request {
                 age_ms: now_ms.saturating_sub(pending.accepted_ms),
                 late: pending.late.map(|_| pending.position),
                 reply_bytes: pending.results.iter().map(WriteResult::size).sum(),
-                writes: pending.writes.iter().take(count).cloned().collect(),
+                writes: pending.writes.iter().take(count).map(copy).collect(),
             }
         };
         let requests = self.queue.iter().zip(&self.batch).map(request).collect();
@@ -182,6 +189,11 @@ impl Outbox {
             .flat_map(|(it, count)| it.writes.iter().take(*count))
             .map(Write::estimated_memory_growth)
             .sum()
+    }
+
+    /// Records that the leader of a term may have received the last copy, but has not answered it.
+    pub fn record_missing_answer(&mut self, term: u64) {
+        self.unanswered.get_or_insert((term, term)).1 = term;
     }
 
     /// Records that the last copy certainly did not reach the log.
@@ -262,7 +274,7 @@ impl Outbox {
     /// Moves on to the next batch number, and takes the requests of the batch out of the queue.
     fn end_batch(&mut self) -> Vec<Pending> {
         let count = std::mem::take(&mut self.batch).len().min(self.queue.len());
-        (self.number, self.copies) = (self.number + 1, 0);
+        (self.number, self.copies, self.unanswered) = (self.number + 1, 0, None);
         self.queue.drain(..count).collect()
     }
 

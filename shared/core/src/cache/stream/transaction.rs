@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::message::WRITE_OVERHEAD;
 use crate::cache::op::Key;
 use crate::resp::call::Call;
+use crate::resp::pubsub::published_channel;
 use crate::resp::table::Intent;
 use crate::{Code, Fault};
 
@@ -69,6 +70,11 @@ impl Transaction {
         self.calls.iter().all(Call::is_read)
     }
 
+    /// Returns whether a command runs a script.
+    pub fn runs_script(&self) -> bool {
+        self.calls.iter().any(|call| call.command().runs_script())
+    }
+
     /// Returns whether a command removes a value unconditionally.
     pub fn removes_value(&self) -> bool {
         self.calls.iter().any(|call| call.intent() == Intent::Remove)
@@ -93,9 +99,10 @@ impl Transaction {
         self.calls.iter().any(|call| matches!(call.intent(), Intent::Edit | Intent::Replace))
     }
 
-    /// Replaces the commands by evictions of the values that they outdate, unless none stores one.
+    /// Replaces the commands by evictions of the values that they outdate, unless none stores or
+    /// publishes one.
     pub(super) fn discard_values(&mut self) {
-        if self.may_add_data() {
+        if self.may_add_data() || self.calls.iter().any(|call| published_channel(call).is_some()) {
             let without_values = |call: &Call| {
                 if call.intent() == Intent::Remove { Some(call.clone()) } else { call.eviction() }
             };

@@ -14,6 +14,5 @@ mod transaction;
 
 pub(crate) use self::batches::LastBatch;
 pub use self::message::{BatchResult, Late, Request, Transaction, Write, WriteBatch, WriteResult};
-pub(crate) use self::plan::in_store;
 pub use self::step::{End, IfTtl, SetReply, Step, When};
 pub use self::step_result::StepResult;

@@ -4,11 +4,11 @@
 
 use super::{Answer, Arguments, exactly, is_keyword, leading};
 use crate::cache::keyspace::Keyspace;
-use crate::resp::keys::DATABASES;
+use crate::resp::client::parse_database;
 use crate::resp::number::{parse_integer_argument, saturating_i64};
 use crate::resp::reply::Reply;
 use crate::resp::request::{self, Listing, scan_reply};
-use crate::resp::table::{ALL, Command, Intent, Kind, NONE, ONE, TWO};
+use crate::resp::table::{ALL, Command, Intent, Keys, Kind, NONE, ONE, TWO};
 
 pub(super) const ROWS: &[Command] = &[
     Command::write("del", -2, ALL, delete).with_intent(Intent::Remove),
@@ -16,6 +16,7 @@ pub(super) const ROWS: &[Command] = &[
     Command::read("exists", -2, ALL, exists),
     Command::read("touch", -2, ALL, exists),
     Command::read("type", 2, ONE, kind),
+    Command::read("memory", -2, Keys::range(2, 2, 1), memory),
     Command::write("rename", 3, TWO, |keyspace, words| {
         rename(keyspace, words, true).and(Ok(Reply::OK))
     }),
@@ -62,6 +63,24 @@ fn kind(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
     Ok(Reply::status(keyspace.type_name(&key)))
 }
 
+/// Answers `MEMORY USAGE`. The size is a running total, so `SAMPLES` changes nothing.
+fn memory(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
+    let ([subcommand], rest) = leading(arguments)?;
+    if !is_keyword(subcommand, "usage") {
+        return Err(Reply::unknown_subcommand("MEMORY", subcommand));
+    }
+    let (name, options) = rest.split_first().ok_or_else(|| Reply::arity_error("memory|usage"))?;
+    for option in options.chunks(2) {
+        match option {
+            [word, count] if is_keyword(word, "samples") && parse_integer_argument(count)? >= 0 => {
+            }
+            _ => return Err(Reply::syntax_error()),
+        }
+    }
+    let key = keyspace.key(name)?;
+    Ok(keyspace.memory_bytes(&key).map_or(Reply::Nil, Reply::count))
+}
+
 fn rename(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, replaces: bool) -> Answer {
     let [from, to] = exactly(arguments)?;
     let (from, to) = (keyspace.key(from)?, keyspace.key(to)?);
@@ -70,11 +89,6 @@ fn rename(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, replaces: bool)
     }
     let moves = from != to && (replaces || !keyspace.exists(&to));
     Ok(Reply::count(moves && keyspace.copy(&from, &to, true) && keyspace.delete(&from)))
-}
-
-fn parse_database(text: &[u8]) -> Result<u8, Reply> {
-    let db = u8::try_from(parse_integer_argument(text)?).ok().filter(|db| *db < DATABASES);
-    db.ok_or_else(|| Reply::error("DB index is out of range"))
 }
 
 /// Copies a key, and returns whether it did. `db` is the database of the copy, if it is another one.
@@ -149,6 +163,5 @@ fn list(keyspace: &mut Keyspace<'_>, name: &str, arguments: Arguments<'_>) -> An
             keyspace.flush(is_all);
             Reply::OK
         }
-        Listing::Clear(_) => return Err(Reply::syntax_error()),
     })
 }

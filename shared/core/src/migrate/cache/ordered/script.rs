@@ -1,13 +1,11 @@
-//! Emulates the scripts of well-known lock, cache and rate limiter libraries. No Lua is run: a
-//! script is recognised, and its effect is applied to its key as one atomic change. Any other
-//! script is refused.
+//! Replays the scripts of well-known lock, cache and rate limiter libraries, which format 6 logged
+//! by their meaning instead of their effects.
 
 mod counter;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::counter::Counter;
-pub(crate) use self::counter::{Answer, Operand, Start};
 use super::parse::parse_step;
 use super::step::Slot;
 use crate::cache::op::Bytes;

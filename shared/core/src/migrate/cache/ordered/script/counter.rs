@@ -54,33 +54,6 @@ pub(crate) enum Answer {
     SumAndTime,
 }
 
-impl Counter {
-    pub(crate) const LIMITS: Self = Self {
-        by: Operand::Argument(2),
-        expire: Word::Expire,
-        window: Operand::Argument(1),
-        start: Start::AtAmount,
-        answer: Answer::Sum,
-    };
-    pub(crate) const CASHEWS: Self = Self {
-        by: Operand::Argument(1),
-        expire: Word::Pexpire,
-        window: Operand::Argument(2),
-        start: Start::AtOne,
-        answer: Answer::Sum,
-    };
-
-    /// Returns the counter script of the rate-limiter-flexible library.
-    pub(crate) const fn rate_limiter_flexible(start: Start) -> Self {
-        Self { expire: Word::Expire, start, answer: Answer::SumAndTime, ..Self::CASHEWS }
-    }
-
-    /// Returns the counter script of rate-limit-redis, the Redis store for express-rate-limit.
-    pub(crate) const fn express_rate_limit(start: Start) -> Self {
-        Self { by: Operand::Literal(1), start, answer: Answer::SumAndTime, ..Self::CASHEWS }
-    }
-}
-
 impl Answer {
     fn into_reply(self, sum: Reply, ttl: Reply) -> Reply {
         match self {
