@@ -138,7 +138,7 @@ pub fn answer(protocol: Protocol, node: &str) -> Vec<u8> {
         Protocol::Redis => {
             let name = if node.is_empty() { String::new() } else { format!("dsd {node}, ") };
             format!(
-                "-ERR this is {name}{NOT_REDIS}; it answers Redis clients only with RESP=true\r\n"
+                "-REFUSED this is {name}{NOT_REDIS}; it answers Redis clients only with RESP=true\r\n"
             )
             .into_bytes()
         }

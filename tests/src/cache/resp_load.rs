@@ -77,9 +77,9 @@ fn classify_error(reply: &Value) -> Option<Failure> {
         return items.iter().find_map(classify_error);
     }
     let Value::ServerError(error) = reply else { return None };
-    match (error.code(), error.details().unwrap_or_default()) {
-        ("MASTERDOWN" | "TRYAGAIN" | "OOM", _) => Some(Failure::NotDone),
-        ("ERR", text) if text.starts_with("outcome unknown") => Some(Failure::Unknown),
+    match error.code() {
+        "MASTERDOWN" | "TRYAGAIN" | "OOM" => Some(Failure::NotDone),
+        "UNCERTAIN" => Some(Failure::Unknown),
         _ => panic!("no fault explains {error:?}"),
     }
 }

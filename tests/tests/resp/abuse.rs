@@ -32,12 +32,14 @@ async fn broken_frames_end_the_connection(nodes: &Nodes) {
 async fn long_commands_are_refused_without_closing_the_connection(nodes: &Nodes) {
     let mut client = connect(nodes, 0).await;
     for bytes in [600_000, 3_000_000] {
-        let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are allowed");
+        let refusal = format!("-REFUSED value is {bytes} bytes long: at most 524288 are allowed");
         assert_eq!(client.call(["SET", "long", &"x".repeat(bytes), "EX", "5"]).await, refusal);
     }
     let value = "x".repeat(500_000);
     let mset = |pairs| ["MSET"].into_iter().chain(["long", &value].repeat(pairs));
-    assert!(client.call(mset(20).chain(["odd"])).await.starts_with("-ERR the command is too long"));
+    assert!(
+        client.call(mset(20).chain(["odd"])).await.starts_with("-REFUSED the command is too long")
+    );
     client.expect(&[("EXISTS long posted", ":0")]).await;
     assert_eq!(client.call(mset(20)).await, "+OK");
 }

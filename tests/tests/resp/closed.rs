@@ -94,5 +94,7 @@ async fn token_rights_prefixes_and_revocation_are_enforced() {
         String::from_utf8(command.output().unwrap().stdout).unwrap()
     };
     assert_eq!(redis_cli(&["--tls", "--cacert", &file("ca.pem"), "-a", reader.expose()]), "9\n");
-    assert!(redis_cli(&[]).starts_with("ERR this cluster is closed: connect by TLS (rediss://)"));
+    assert!(
+        redis_cli(&[]).starts_with("REFUSED this cluster is closed: connect by TLS (rediss://)")
+    );
 }

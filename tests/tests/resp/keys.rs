@@ -59,7 +59,7 @@ async fn redis_clients_and_native_clients_share_the_same_keys() {
 
     let long = "k".repeat(65_537);
     assert_eq!(client.call(["SET", &long[1..], "v"]).await, "+OK");
-    let refusal = "-ERR the key is too long: at most 65536 bytes are allowed";
+    let refusal = "-REFUSED the key is too long: at most 65536 bytes are allowed";
     assert_eq!(client.call(["MSET", "first", "v", &long, "v"]).await, refusal);
     let replies = client.pipeline(&["INCR n", "SET dsync:doctor/x v", "INCR n"]).await;
     assert!(replies[1].contains("reserved") && [&replies[0], &replies[2]] == [":1", ":2"]);

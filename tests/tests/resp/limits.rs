@@ -10,7 +10,7 @@ use super::connect;
 async fn a_value_that_is_too_long_evicts_the_old_one(nodes: &Nodes, bytes: usize) {
     let mut client = connect(nodes, 0).await;
     let mut other = connect(nodes, 1).await;
-    let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are allowed");
+    let refusal = format!("-REFUSED value is {bytes} bytes long: at most 524288 are allowed");
     let cases = [
         ("SET a ? EX 600", "?", "$-1 $3 old"),
         ("SETEX a 600 ?", "?", "$-1 $3 old"),
@@ -36,12 +36,12 @@ async fn unevictable_keys_survive_an_oversized_write(nodes: &Nodes) {
     nodes.client(0).fenced(Token(1)).set("fenced", "1").await.unwrap();
     for (key, policy) in [("plain", Policy::Refuse), ("fenced", Policy::Evict)] {
         nodes.client(0).set_policy(policy).await.unwrap();
-        assert!(client.call(["SET", key, &long]).await.starts_with("-ERR value is"));
+        assert!(client.call(["SET", key, &long]).await.starts_with("-REFUSED value is"));
         assert_eq!(client.call(["GET", key]).await, "$1 1", "{key}");
     }
     // An oversized write removes the old value even if the key is pinned like a lock, because
     // Django's `get_or_set` writes ordinary values in the same way.
-    assert!(client.call(["SET", "lock", &long]).await.starts_with("-ERR value is"));
+    assert!(client.call(["SET", "lock", &long]).await.starts_with("-REFUSED value is"));
     assert_eq!(client.ask("GET lock").await, "$-1");
 }
 

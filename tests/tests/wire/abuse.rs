@@ -267,8 +267,8 @@ async fn clients_of_other_protocols_get_a_readable_error() {
     let server = TestServer::start_with_limits(Limits { resp: false, ..Limits::default() }).await;
     let cases: [(&[u8], &str); 9] = [
         (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "HTTP/1.1 400 Bad Request\r\n"),
-        (b"*1\r\n$4\r\nPING\r\n", "-ERR this is dsd node-1, a dsync node, not Redis"),
-        (b"INFO\r\n", "-ERR this is dsd node-1"),
+        (b"*1\r\n$4\r\nPING\r\n", "-REFUSED this is dsd node-1, a dsync node, not Redis"),
+        (b"INFO\r\n", "-REFUSED this is dsd node-1"),
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "\u{15}\u{3}\u{1}"),
         (b"SSH-2.0-OpenSSH_9.6\r\n", "DSYNC/1 ERR malformed this is dsd node-1"),
         (b"DSYNC/7 plane=client id=a ver=1\r\n", "DSYNC/1 ERR version the peer uses version 7"),

@@ -50,7 +50,7 @@ pub(super) fn record_if_refused(
             (Code::InvalidArgument, "dsync does not support this command", unsupported)
         }
         Some(("NOAUTH" | "NOPERM", why)) => (Code::Denied, why, TOKEN_FIX),
-        Some(("ERR", why)) => (Code::InvalidArgument, why, unsupported),
+        Some(("ERR" | "REFUSED", why)) => (Code::InvalidArgument, why, unsupported),
         Some(_) | None => return,
     };
     record_refusal(authenticator, node, code, &format!("the Redis command {upper}"), why, fix);

@@ -3,7 +3,7 @@
 use dsync_core::cache::stream::{TRANSACTION_BYTES, Transaction, Watch};
 use dsync_core::resp::call::Call;
 use dsync_core::resp::client::ClientCommand;
-use dsync_core::resp::reply::Reply;
+use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::Request;
 
 use super::common::{Backlog, Common};
@@ -28,6 +28,8 @@ pub(super) struct Multi {
     has_failed_watch: bool,
     /// Whether the next request continues the previous command, which is being read in parts.
     pub(super) is_within_command: bool,
+    /// Whether the client wrote its last `EXEC` in capitals.
+    pub(super) is_exec_in_capitals: bool,
 }
 
 /// A queued command.
@@ -116,13 +118,13 @@ impl Queue {
         self.size += if let Request::Keys(call) = request { Transaction::size_of(call) } else { 0 };
         if self.size > TRANSACTION_BYTES {
             let mib = TRANSACTION_BYTES >> 20;
-            return Err(Reply::error(format!(
+            return Err(Reply::refusal(format!(
                 "a transaction or command may have at most {mib} MiB"
             )));
         }
         let answer = if let Request::Answer(reply) = request { reply.bytes() } else { 0 };
         let has_room = self.grow(length + answer, common);
-        has_room.then_some(()).ok_or_else(|| Reply::error("not enough memory for this transaction"))
+        has_room.then_some(()).ok_or_else(|| Failure::OutOfMemory.reply())
     }
 
     fn add_eviction(&mut self, eviction: Option<Call>, common: &Common) {
@@ -205,13 +207,24 @@ impl Multi {
 }
 
 impl Session {
+    /// Returns the reply to an `EXEC` of so many commands that has failed as a whole.
+    ///
+    /// phpredis throws for no error in place of the list of replies, so Laravel would silently lose
+    /// a batch of jobs. It does throw for an error in the list, where ioredis and Jedis do not.
+    /// phpredis does not name itself, so the list goes to every client that behaves like it.
+    pub(super) fn fail_exec(&mut self, commands: usize, failure: Failure) -> Reply {
+        let error = self.reply_for(Err(failure));
+        let may_be_phpredis = self.client.is_anonymous() && self.multi.is_exec_in_capitals;
+        if may_be_phpredis && commands > 0 { Reply::Array(vec![error; commands]) } else { error }
+    }
+
     pub(super) async fn watch(&mut self, call: Call) -> Reply {
         if self.multi.is_open() {
             return Reply::error("WATCH inside MULTI is not allowed");
         }
         let keys = call.keys();
         let reply = if self.multi.watched.len() + keys.len() > WATCHED_MAX {
-            Reply::error(format!("at most {WATCHED_MAX} keys can be watched"))
+            Reply::refusal(format!("at most {WATCHED_MAX} keys can be watched"))
         } else {
             self.run(vec![Work::Call(call)]).await.pop().unwrap_or(Reply::Nil)
         };

@@ -180,7 +180,8 @@ pub(super) async fn detect_dsync_node(redis: &Redis) -> Option<(String, String)>
             .await
             .ok()?;
         let refusal = is_error_from_dsync_node(&said);
-        let refusal = refusal.then(|| said.trim_start_matches("-ERR").trim().to_owned());
+        let refusal =
+            said.split_once(' ').filter(|_| refusal).map(|(_, why)| why.trim().to_owned());
         Some((
             format!("{host}:{port}"),
             refusal.or_else(|| Server::parse(&said, &[]).describe_if_dsync_node())?,

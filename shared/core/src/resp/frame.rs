@@ -324,7 +324,7 @@ fn too_long_error(size: usize) -> Reply {
     if size > ARGUMENT_MAX {
         return Reply::value_too_long(size);
     }
-    Reply::error(format!("the command is too long: at most {COMMAND_MAX} bytes are allowed"))
+    Reply::refusal(format!("the command is too long: at most {COMMAND_MAX} bytes are allowed"))
 }
 
 /// Appends the first word of `line` to `word`, and returns the rest. Returns `None` if a quote is

@@ -86,7 +86,7 @@ async fn failing_commands_of_a_transaction_do_not_each_read_a_large_value() {
         }
     }
     let replies = assert_low_cpu_use(&cluster, redis.ask("EXEC")).await;
-    assert_eq!(replies.matches("-ERR").count(), COMMANDS);
+    assert_eq!(replies.matches("-ERR").count() + replies.matches("-REFUSED").count(), COMMANDS);
 }
 
 #[tokio::test]
