@@ -28,8 +28,19 @@ properties() {
   system_tests -E 'binary(/^(node|fuzz)$/)'
 }
 
+redis_programs() {
+  require redis_programs need_packages 'ruby ruby-sidekiq ruby-actioncable' ruby -e 'gem "sidekiq"; gem "actioncable"'
+  # shellcheck disable=SC2016 # the variable is PHP's
+  require redis_programs need_packages 'php-cli php-redis php-nrk-predis php-laravel-framework php-symfony-cache php-symfony-lock' \
+    php -r 'new Redis(); foreach (["Predis", "Illuminate", "Symfony/Component/Cache", "Symfony/Component/Lock"] as $it) require "$it/autoload.php";'
+  require redis_programs need_packages 'nodejs node-redis' test -d /usr/share/nodejs/redis
+  require redis_programs need_python redis-programs
+  suite redis_programs/run
+}
+
 doors() {
   step "Redis clients" redis_suites
+  step "users of Redis" redis_programs
   step "SQS clients" suite sqs-suite
   NODE_MIB=${NODE_MIB:-24} step "Django and pytest" suite frameworks
   step "outbox example" suite outbox/run

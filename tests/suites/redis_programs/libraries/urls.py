@@ -1,0 +1,4 @@
+import os
+
+HERE = os.environ["REDIS_URL"]
+THERE = os.environ["OTHER_REDIS_URL"]

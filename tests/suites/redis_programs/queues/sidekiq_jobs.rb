@@ -1,0 +1,31 @@
+# frozen_string_literal: true
+
+require 'sidekiq'
+
+# Sidekiq finds its server in REDIS_URL.
+Sidekiq.configure_server do |config|
+  config.logger.level = Logger::WARN
+  (config.respond_to?(:options) ? config.options : config)[:poll_interval_average] = 1
+end
+
+# Appends its number to the file DONE.
+class RecordJob
+  include Sidekiq::Worker
+
+  def perform(number)
+    sleep 0.01
+    File.write(ENV.fetch('DONE'), "#{number}\n", mode: 'a')
+  end
+end
+
+if $PROGRAM_NAME == __FILE__
+  $stdout.sync = true
+  $stdin.each_line do |line|
+    number = Integer(line)
+    number % 10 == 9 ? RecordJob.perform_in(1, number) : RecordJob.perform_async(number)
+    puts 'ok'
+  rescue StandardError => e
+    warn e.full_message
+    puts 'failed'
+  end
+end
