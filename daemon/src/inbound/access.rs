@@ -18,7 +18,7 @@ use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::roles::cache::{CacheState, Hit};
+use crate::roles::cache::{BlockingPops, CacheState, Hit, PubSub};
 use crate::security::Admission;
 
 /// The client or node at the other end of a connection.
@@ -152,6 +152,17 @@ pub trait LocalCache: Send + Sync {
 
     /// Returns the statistics of this node's replica, if it has one.
     fn statistics(&self) -> Option<Statistics> {
+        None
+    }
+
+    /// Returns the service for blocking pops, or `None` if this is not a cache node. The gateway must
+    /// check the client's rights.
+    fn blocking_pops(&self) -> Option<BlockingPops> {
+        None
+    }
+
+    /// Returns the pub/sub service, or `None` if this is not a cache node. It checks no rights.
+    fn pubsub(&self) -> Option<&PubSub> {
         None
     }
 

@@ -21,7 +21,7 @@ use super::hidden::{Listing as _, reserved_key_fault, reserved_name_fault, witho
 use super::refused::Reply;
 use super::{RoleService, RunningRole};
 use crate::inbound::LocalCache;
-use crate::roles::cache::{CacheRole, CacheState, Hit};
+use crate::roles::cache::{BlockingPops, CacheRole, CacheState, Hit, PubSub};
 use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::telemetry::Outcome;
 
@@ -282,6 +282,14 @@ impl LocalCache for RoleService {
 
     fn statistics(&self) -> Option<Statistics> {
         self.parts.role.cache()?.statistics()
+    }
+
+    fn blocking_pops(&self) -> Option<BlockingPops> {
+        self.parts.role.cache().map(CacheRole::blocking_pops)
+    }
+
+    fn pubsub(&self) -> Option<&PubSub> {
+        self.parts.role.cache().map(CacheRole::pubsub)
     }
 
     fn state(&self) -> Option<CacheState> {

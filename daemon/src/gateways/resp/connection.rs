@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use dsync::net::Stream;
 use dsync::transport::run_cooperatively;
+use dsync_core::resp::blocking::BlockingPop;
 use dsync_core::resp::frame::{Decoder, Frame, ProtocolError};
 use dsync_core::resp::reply::{Failure, Reply, ReplyCombiner};
 use dsync_core::resp::request::Request;
@@ -31,8 +32,6 @@ use crate::inbound::memory::{PATIENCE, Share};
 const COMMAND_READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// Once a client has closed its side, a command that takes longer is given up.
 const DISCONNECT_GRACE: Duration = Duration::from_millis(500);
-/// How often the cache membership is polled for a client that subscribes to Sentinel events.
-const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
 /// Size in bytes at which a batch accepts no further commands.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// Maximum number of commands in a batch.
@@ -321,6 +320,11 @@ impl Connection {
         {
             return self.reply(&[reply]).await;
         }
+        if let Request::Keys(call) = &request
+            && let Some(pop) = BlockingPop::parse(call)
+        {
+            return Box::pin(self.block(pop)).await;
+        }
         let work = self.session.work_for(request);
         if !(work.is_ok() && self.batch_has_room()) {
             self.run_batch().await?;
@@ -339,6 +343,13 @@ impl Connection {
                 .await?;
         self.reply(&replies).await?;
         self.drain_buffered_input_after_late_write().await
+    }
+
+    async fn block(&mut self, pop: BlockingPop) -> io::Result<()> {
+        self.run_batch().await?;
+        self.drain_pipeline_after_late_write().await?;
+        self.flush_hit_counts();
+        super::blocking::serve(&mut self.wire, &mut self.session, pop).await
     }
 
     async fn add_to_batch(
@@ -417,9 +428,17 @@ impl Connection {
             self.wire.reply(reply, self.session.client.version).await?;
         }
         self.session.reply_memory.shrink_to(0);
+        self.deliver_messages().await?;
         // The command may have been `AUTH`.
         self.wire.is_writer = self.session.is_writer();
         self.end_if_stopping();
+        Ok(())
+    }
+
+    async fn deliver_messages(&mut self) -> io::Result<()> {
+        if self.session.listener.is_active() {
+            Box::pin(self.session.deliver_messages(&mut self.wire)).await?;
+        }
         Ok(())
     }
 
@@ -432,6 +451,7 @@ impl Connection {
     /// Sends the replies, and waits for more of a partial command, which has at least `length`
     /// bytes.
     async fn receive(&mut self, length: usize, mut stop: Stop<'_, '_>) -> io::Result<()> {
+        self.deliver_messages().await?;
         self.send().await?;
         if self.wire.input.len() >= length || self.session.ends {
             return Ok(());
@@ -441,20 +461,24 @@ impl Connection {
             return Ok(());
         }
         self.wire.release_buffers(length);
-        if self.wire.input.is_empty() && self.session.is_authenticated_non_subscriber() {
+        if self.wire.input.is_empty() && self.session.waits_without_timer() {
             return self.wait_for_input(stop.as_mut()).await;
         }
         Box::pin(self.receive_with_timeout(length, stop)).await
     }
 
-    /// Waits for input, or for the node to stop.
+    /// Waits for input, for a published message, or for the node to stop.
     async fn wait_for_input(&mut self, mut stop: Stop<'_, '_>) -> io::Result<()> {
         poll_fn(|cx| {
             if stop.as_mut().poll(cx).is_ready() {
                 self.session.ends = true;
                 return Poll::Ready(Ok(()));
             }
-            self.wire.poll_receive(cx)
+            // Input comes first, so that a stream of messages cannot starve it.
+            if self.wire.poll_receive(cx)?.is_ready() {
+                return Poll::Ready(Ok(()));
+            }
+            self.session.listener.poll_ready(cx).map(Ok)
         })
         .await
     }
@@ -465,8 +489,9 @@ impl Connection {
         let now = Instant::now();
         if self.wire.input.is_empty() {
             let is_stranger = self.session.node.is_none();
-            let wait = if is_stranger { self.session.state.limits.idle } else { EVENTS_INTERVAL };
-            match tokio::time::timeout(wait, self.wait_for_input(stop)).await {
+            let idle = self.session.state.limits.idle;
+            let until = if is_stranger { now + idle } else { self.session.sentinel.next_poll() };
+            match tokio::time::timeout_at(until, self.wait_for_input(stop)).await {
                 Ok(more) => return more,
                 Err(late) if is_stranger => return Err(late.into()),
                 Err(_) => {}

@@ -8,15 +8,17 @@
 //!
 //! ```text
 //! wire ──▶ connection ──┬─ hit ─────────────────────────────────▶ wire
-//!                       └─ session: token, transaction ──▶ pipeline, listing, sentinel
+//!                       └─ session: token, transaction ──▶ pipeline, listing, pubsub, sentinel
 //! ```
 
+mod blocking;
 mod common;
 mod connection;
 mod flush;
 mod listing;
 mod ordered;
 mod pipeline;
+mod pubsub;
 mod refusals;
 mod sentinel;
 mod session;
@@ -28,7 +30,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dsync::preamble::Refusal;
-use dsync_core::resp::reply::{Reply, Version};
+use dsync_core::resp::reply::{Failure, Reply, Version};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::common::Common;
@@ -64,15 +66,23 @@ pub(crate) struct RespState {
 
 /// Returns the encoded error reply for a refused connection.
 pub(crate) fn refuse(why: &str) -> Vec<u8> {
+    encode(&Reply::refusal(why))
+}
+
+fn encode(reply: &Reply) -> Vec<u8> {
     let mut bytes = Vec::new();
-    Reply::error(why).write(Version::Resp2, &mut bytes);
+    reply.write(Version::Resp2, &mut bytes);
     bytes
 }
 
 /// Returns the encoded error reply of a node that is full or stopping. A full node uses the same
 /// message as Redis, which makes libraries reconnect.
 pub(crate) fn refuse_busy(refusal: &Refusal) -> Vec<u8> {
-    refuse(if refusal.code == "busy" { "max number of clients reached" } else { &refusal.text })
+    encode(&if refusal.code == "busy" {
+        Reply::error("max number of clients reached")
+    } else {
+        Failure::Unavailable(refusal.text.clone()).reply()
+    })
 }
 
 /// The time since 1970, in microseconds.

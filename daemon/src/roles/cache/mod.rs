@@ -3,6 +3,7 @@
 //! `dsync_core::cache` decides; the modules here add messages and time. Each one uses only those
 //! below it in this list:
 //! - `api`: the requests of clients;
+//! - `pubsub`: delivers messages to subscribers, from a feed that `backing` fills;
 //! - `replica`: sends writes to the leader in batches, and reads the node's own replica;
 //! - `import`, `opening`: what the leader does before the cache serves;
 //! - `eviction`: keeps the cache below its size limit;
@@ -13,6 +14,7 @@ mod backing;
 mod eviction;
 mod import;
 mod opening;
+mod pubsub;
 mod replica;
 
 use std::sync::Arc;
@@ -33,12 +35,16 @@ use dsync_core::protocol::name::Name;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub use self::api::BlockingPops;
+pub(crate) use self::api::Popped;
 use self::api::{Cache, to_get_result};
 pub use self::backing::{BackingState, RaftBacking, noop};
 use self::backing::{NOT_STABLE, Peers};
 use self::eviction::Evictor;
 use self::import::Importer;
 pub use self::import::Source;
+pub use self::pubsub::PubSub;
+pub(crate) use self::pubsub::Subscriber;
 use self::replica::Replica;
 use crate::roles::leader::{LeaderClient, reply_deadline};
 use crate::task::spawn;
@@ -137,6 +143,11 @@ impl CacheRole {
         self.0.statistics().ok()
     }
 
+    /// Returns this node's pub/sub service.
+    pub fn pubsub(&self) -> &PubSub {
+        &self.0.pubsub
+    }
+
     /// Returns this node's availability.
     pub fn state(&self) -> CacheState {
         CacheState {
@@ -144,6 +155,11 @@ impl CacheRole {
             is_importing: self.0.is_importing(),
             known_version: self.0.replica.known_version(),
         }
+    }
+
+    /// Returns the service for the blocking pops of Redis clients.
+    pub fn blocking_pops(&self) -> BlockingPops {
+        BlockingPops(Arc::clone(&self.0))
     }
 
     /// Returns a problem if the cache is evicting values before they are read.
@@ -217,6 +233,9 @@ impl CacheRole {
                 CacheAnswer::Store(backing.route(&request, hops, until).await?)
             }
             CacheCall::Reads(keys) => CacheAnswer::Reads(evictor.uses.counts(&keys)),
+            CacheCall::Subscriptions(inquiry) => {
+                CacheAnswer::Subscriptions(self.0.pubsub.answer_locally(&inquiry))
+            }
         })
     }
 

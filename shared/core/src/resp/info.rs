@@ -24,8 +24,12 @@ pub struct About<'a> {
     pub process_id: u32,
     /// The port on which the node accepted the connection.
     pub port: u16,
+    /// The database that the connection has selected.
+    pub db: u8,
     /// Number of connected clients.
     pub clients: u64,
+    /// Number of clients that wait in a blocking pop.
+    pub blocked: usize,
     /// Maximum number of connected clients.
     pub clients_max: usize,
     /// Number of connections that the node has refused because it was full or stopping.
@@ -44,12 +48,10 @@ pub struct About<'a> {
     pub cache: Option<&'a Statistics>,
 }
 
-/// Returns the Redis eviction policy that is closest to the store's.
-const fn redis_eviction_policy(usage: &Usage) -> &'static str {
-    match usage.policy {
-        Policy::Evict => "allkeys-lfu",
-        Policy::Refuse | Policy::Legacy => "noeviction",
-    }
+/// Returns the Redis eviction policy that is closest to how the store treats a database.
+fn redis_eviction_policy(usage: &Usage, db: u8) -> &'static str {
+    let evicts = usage.policy == Policy::Evict && usage.exempt().all(|exempt| exempt != db);
+    if evicts { "allkeys-lfu" } else { "noeviction" }
 }
 
 fn is_wanted(section: &str, wanted: &[Vec<u8>]) -> bool {
@@ -87,14 +89,14 @@ fn format_size(bytes: u64) -> String {
     format!("{}.{:02}{unit}", hundredths / 100, hundredths % 100)
 }
 
-fn format_memory_section(usage: &Usage) -> String {
+fn format_memory_section(usage: &Usage, db: u8) -> String {
     let (used, limit) = (usage.size.bytes, usage.size.limit);
     format!(
         "used_memory:{used}\nused_memory_human:{}\nmaxmemory:{limit}\nmaxmemory_human:{}\n\
          maxmemory_policy:{}\n",
         format_size(used),
         format_size(limit),
-        redis_eviction_policy(usage)
+        redis_eviction_policy(usage, db)
     )
 }
 
@@ -135,13 +137,15 @@ pub fn role() -> Reply {
 
 /// Returns the reply to `INFO` for the `wanted` sections.
 pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
-    let About { clients, clients_max, cache, .. } = about;
-    let memory = cache.map(|cache| format_memory_section(&cache.usage));
+    let About { clients, blocked, clients_max, cache, .. } = about;
+    let memory = cache.map(|cache| format_memory_section(&cache.usage, about.db));
     let sections = [
         ("Server", format_server_section(&about)),
         (
             "Clients",
-            format!("connected_clients:{clients}\nmaxclients:{clients_max}\nblocked_clients:0\n"),
+            format!(
+                "connected_clients:{clients}\nmaxclients:{clients_max}\nblocked_clients:{blocked}\n"
+            ),
         ),
         ("Memory", memory.unwrap_or_default()),
         ("Persistence", "loading:0\naof_enabled:0\n".to_owned()),
@@ -165,14 +169,14 @@ pub fn config_needs_usage(patterns: &[Vec<u8>]) -> bool {
     matches_any_pattern("maxmemory", patterns) || matches_any_pattern("maxmemory-policy", patterns)
 }
 
-/// Returns the reply to `CONFIG GET`.
-pub fn config(usage: Option<&Usage>, patterns: &[Vec<u8>]) -> Reply {
+/// Returns the reply to `CONFIG GET` on a connection that has selected the database `db`.
+pub fn config(usage: Option<&Usage>, db: u8, patterns: &[Vec<u8>]) -> Reply {
     let settings = [
         ("save", Some(String::new())),
         ("appendonly", Some("no".to_owned())),
         ("databases", Some(DATABASES.to_string())),
         ("maxmemory", usage.map(|usage| usage.size.limit.to_string())),
-        ("maxmemory-policy", usage.map(|usage| redis_eviction_policy(usage).to_owned())),
+        ("maxmemory-policy", usage.map(|usage| redis_eviction_policy(usage, db).to_owned())),
         ("timeout", Some("0".to_owned())),
     ];
     let named = settings.into_iter().filter(|(name, _)| matches_any_pattern(name, patterns));

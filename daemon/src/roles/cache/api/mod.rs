@@ -1,5 +1,6 @@
 //! Handles the requests of clients: reads, changes, loads and reports.
 
+mod blocking;
 mod keys;
 mod loads;
 mod redis;
@@ -15,14 +16,19 @@ use dsync_core::protocol::name::Name;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub use self::blocking::BlockingPops;
+pub(crate) use self::blocking::Popped;
 pub(super) use self::keys::to_get_result;
 use self::loads::Watchers;
 use super::backing::RaftBacking;
 use super::eviction::Evictor;
 use super::import::Importer;
+use super::pubsub::PubSub;
 use super::replica::Replica;
 use crate::roles::leader::node_stopping_fault;
 
+const STOPPING: &str = "this node is stopping";
+const CUT_OFF: &str = "this node does not reach a leader of the cache nodes";
 const IMPORTING: &str = "the cache is importing its values from Redis";
 /// More writes than a node can have in flight.
 const WRITES_MAX: u32 = 1 << 28;
@@ -35,6 +41,7 @@ pub(super) struct Cache {
     pub(super) replica: Replica,
     pub(super) evictor: Arc<Evictor>,
     pub(super) importer: Importer,
+    pub(super) pubsub: PubSub,
     /// Cancelled when the node begins to stop.
     pub(super) leaving: CancellationToken,
     /// Cancelled when the node has stopped.
@@ -74,12 +81,14 @@ impl Cache {
     ) -> Self {
         let (leaving, watchers, counters) = Default::default();
         let writes = Semaphore::new(usize::try_from(WRITES_MAX).unwrap_or(Semaphore::MAX_PERMITS));
+        let pubsub = PubSub::start(backing.clone(), replica.clone(), &stop);
         Self {
             node,
             backing,
             replica,
             evictor,
             importer,
+            pubsub,
             leaving,
             stop,
             writes,
@@ -99,13 +108,13 @@ impl Cache {
     /// Returns the reason why clients should use another node, or `None` if this node can serve.
     pub(super) fn unavailable_reason(&self) -> Option<&'static str> {
         if self.leaving.is_cancelled() {
-            Some("this node is stopping")
+            Some(STOPPING)
         } else if self.replica.hears_leader() {
             None
         } else if self.backing.published.is_importing() {
             Some(IMPORTING)
         } else {
-            Some("this node does not reach a leader of the cache nodes")
+            Some(CUT_OFF)
         }
     }
 

@@ -12,6 +12,7 @@ mod reads;
 mod serve;
 mod stable;
 mod state;
+mod waiters;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -36,6 +37,7 @@ use self::published::Published;
 pub(crate) use self::reads::Reading;
 use self::stable::StableIndex;
 pub use self::state::{BackingState, noop};
+pub(crate) use self::waiters::{Turn, Waiter};
 use crate::raft::Engine;
 use crate::roles::leader::{LeaderCall, LeaderClient, no_leader_fault};
 use crate::roles::proposer::Proposer;

@@ -64,6 +64,26 @@ impl Replica {
         self.0.backing.now_ms() < self.0.lease.heard_until_ms.load(Ordering::Relaxed)
     }
 
+    /// Waits until [`Self::hears_leader`] has been false for `patience`, counted from now at the
+    /// earliest. It wakes about once per `patience`, so that thousands of callers are cheap.
+    pub(crate) async fn wait_until_cut_off(&self, patience: Duration) {
+        let mut left = patience;
+        while !left.is_zero() {
+            sleep(left).await;
+            let heard_until_ms = self.0.lease.heard_until_ms.load(Ordering::Relaxed);
+            let silent_ms = self.0.backing.now_ms().saturating_sub(heard_until_ms);
+            left = patience.saturating_sub(Duration::from_millis(silent_ms));
+        }
+    }
+
+    /// Returns the time since the sending of the last request that a leader has answered.
+    pub(crate) fn leaderless_ms(&self) -> u64 {
+        let lease = &self.0.lease;
+        let until_ms = lease.heard_until_ms.load(Ordering::Relaxed);
+        let heard_ms = until_ms.saturating_sub(lease.length_ms.max(HEARD_FOR_MS));
+        self.0.backing.now_ms().saturating_sub(heard_ms)
+    }
+
     /// Gives up the lease for good, so that writes do not wait for this node after it has stopped.
     pub(crate) async fn give_up_lease(&self) {
         let lease = &self.0.lease;

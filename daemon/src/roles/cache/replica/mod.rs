@@ -31,6 +31,9 @@ use crate::task::spawn;
 /// The pause before a failed or refused call to the leader is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
+/// The timeout of a request that its caller cancels by other means.
+pub(crate) const NO_DEADLINE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
 /// One node's access to the replicated cache. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Replica(Arc<Inner>);

@@ -34,6 +34,10 @@ impl Touched {
         self.hashes.push(hash_of(0, key.as_str()));
     }
 
+    pub(in crate::cache) fn hashes(&self) -> &[u64] {
+        &self.hashes
+    }
+
     pub(in crate::cache) fn count(&self) -> usize {
         self.hashes.len()
     }
@@ -106,7 +110,9 @@ impl Changes {
             return self.floor;
         }
         match query {
-            Query::Get(key) | Query::Loading(key) => self.dependency_of_key(machine, key),
+            Query::Get(key) | Query::Loading(key) | Query::Elements { key, .. } => {
+                self.dependency_of_key(machine, key)
+            }
             Query::Items(keys) => {
                 keys.iter().map(|key| self.dependency_of_key(machine, key)).max().unwrap_or(0)
             }

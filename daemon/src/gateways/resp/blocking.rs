@@ -1,0 +1,67 @@
+//! Blocks a connection on a pop, while watching for the client to disconnect.
+
+use std::io;
+
+use dsync_core::resp::blocking::{BlockingPop, KEYS_MAX};
+use dsync_core::resp::reply::Failure;
+use tokio::time::Instant;
+
+use super::session::Session;
+use super::wire::Wire;
+use crate::roles::cache::Popped;
+
+/// Runs a blocking pop outside of a transaction, and sends its reply. All earlier commands must have
+/// been executed.
+pub(super) async fn serve(
+    wire: &mut Wire,
+    session: &mut Session,
+    pop: BlockingPop,
+) -> io::Result<()> {
+    if session.ends || (session.has_late_write && wire.gone.is_cancelled()) {
+        // Only the writes of an abandoned pipeline are still passed to the cache.
+        return Ok(());
+    }
+    wire.send().await?;
+    wire.release_buffers(0);
+    let outcome = tokio::select! {
+        biased;
+        closed = wire.wait_for_client_close(Instant::now()) => {
+            session.ends = true;
+            return closed;
+        }
+        outcome = run(session, pop) => outcome,
+    };
+    let version = session.client.version;
+    let popped = match outcome {
+        Ok(popped) => popped,
+        Err(failure) => {
+            // Libraries only fail over when their connection ends.
+            session.ends |= failure.is_outage();
+            return wire.reply(&failure.reply(), version).await;
+        }
+    };
+    wire.reply(&popped.reply, version).await?;
+    wire.send().await?;
+    if wire.gone.is_cancelled() {
+        session.ends = true;
+    } else {
+        popped.confirm_delivery();
+    }
+    Ok(())
+}
+
+async fn run(session: &Session, pop: BlockingPop) -> Result<Popped, Failure> {
+    let store = session.store()?;
+    let name = pop.call.command().name;
+    if pop.demand.keys.len() > KEYS_MAX {
+        return Err(Failure::Refused(format!("'{name}' can block on at most {KEYS_MAX} keys")));
+    }
+    let Some(pops) = store.node.access.local_cache().blocking_pops() else {
+        let addresses = store.member_addresses().await?.join(", ");
+        return Err(Failure::Refused(format!(
+            "'{name}' needs a node with the cache role: connect to one of {addresses}"
+        )));
+    };
+    let rights = session.new_transaction([].into(), Vec::new()).rights;
+    pops.run(pop, rights, &session.state.stop).await
+}
