@@ -16,8 +16,11 @@ use crate::resp::reply::Reply;
 const QUICK_TIME: Duration = Duration::from_millis(2);
 /// The same for all transactions of one run of the executor.
 const QUICK_TOTAL: Duration = Duration::from_millis(4);
-/// The time that counts as one unit of work.
-const NANOSECONDS_PER_WORK: u128 = 250;
+/// The time that counts as one unit of work on an event loop.
+const QUICK_NANOSECONDS_PER_WORK: u128 = 250;
+/// The same on another thread, where a batch may take a quarter of a second. Otherwise each slow
+/// script would need a commit of its own, and the writes behind it would wait for all of those.
+const SLOW_NANOSECONDS_PER_WORK: u128 = 8_000;
 /// Hashing this many bytes of a source counts as one unit of work.
 const HASHED_BYTES_PER_WORK: usize = 32;
 
@@ -31,7 +34,11 @@ pub(crate) enum ScriptName<'a> {
 impl<'a> Keyspace<'a> {
     /// Returns all work so far, including the time that scripts have taken.
     pub(in crate::cache) fn effort(&self) -> usize {
-        let of_scripts = self.script_time.as_nanos() / NANOSECONDS_PER_WORK;
+        let unit = match self.setup.pace {
+            Pace::Quick => QUICK_NANOSECONDS_PER_WORK,
+            Pace::Slow => SLOW_NANOSECONDS_PER_WORK,
+        };
+        let of_scripts = self.script_time.as_nanos() / unit;
         self.work.saturating_add(of_scripts.try_into().unwrap_or(usize::MAX))
     }
 
