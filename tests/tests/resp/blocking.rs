@@ -171,6 +171,6 @@ async fn a_node_without_the_cache_role_names_the_cache_nodes() {
     let finds_cache = async || (client.ask("SET k x").await == "+OK").then_some(());
     lock.wait_until("the node to find the cache", finds_cache).await;
     let reply = client.ask("BLPOP q 0").await;
-    assert!(reply.starts_with("-ERR 'blpop' needs a node with the cache role"), "{reply}");
+    assert!(reply.starts_with("-REFUSED 'blpop' needs a node with the cache role"), "{reply}");
     assert!(reply.contains(&nodes.cluster.nodes[0].listen), "{reply}");
 }
