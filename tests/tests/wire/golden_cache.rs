@@ -18,6 +18,7 @@ use dsync_core::cache::stream::BatchResult;
 use dsync_core::migrate::cache::{Member, Merged, Session, View, WritePayload, Writer};
 use dsync_core::node::ClusterId;
 use dsync_core::protocol::name::Name;
+use dsync_core::resp::pubsub::{Inquiry, Kind};
 use dsync_core::{Code, Fault};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::{golden, hex};
@@ -126,6 +127,7 @@ fn key_requests() -> Vec<KeyRequest> {
         KeyRequest::Flush { prefixes: vec!["p".into()], outside: Some("~".into()), is_async: true },
         KeyRequest::Run { transactions: vec![executed::transaction()], late: Some(300) },
         KeyRequest::Lookups,
+        KeyRequest::Elements { key: key(), cursor: 300 },
     ]
 }
 
@@ -155,7 +157,7 @@ fn what_format_3_adds() {
         golden(&turns, variants!(LoadTurn: Value Yours Busy)),
         golden(
             &key_requests(),
-            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence Flush Run Lookups),
+            variants!(KeyRequest: Get Do Inspect Line Keys Load RenewLoad ClearFence Flush Run Lookups Elements),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -206,6 +208,7 @@ pub(super) fn all_requests() -> Vec<CacheRequest> {
         CacheRequest::SkipImport,
         CacheRequest::Statistics,
         CacheRequest::LastingPrefixes,
+        CacheRequest::ExemptingCollections,
     ];
     first.into_iter().chain(keys).chain(rest).collect()
 }
@@ -215,7 +218,7 @@ fn requests() {
     let requests = all_requests();
     insta::assert_snapshot!(golden(
         &requests,
-        variants!(CacheRequest: Invalidate Stats View Key Usage SetPolicy Import SkipImport Statistics LastingPrefixes)
+        variants!(CacheRequest: Invalidate Stats View Key Usage SetPolicy Import SkipImport Statistics LastingPrefixes ExemptingCollections)
     ));
 }
 
@@ -248,12 +251,14 @@ fn replies() {
             expired: 400,
         })),
         CacheReply::Prefixes(vec![CommonPrefix { prefix: "p:".to_owned(), percent: 60 }]),
+        CacheReply::Elements(reports::contents()),
+        CacheReply::Collections(vec![(3, key())]),
     ];
     let text = [
         golden(&sources, variants!(Source: Shared Memory Stale)),
         golden(
             &replies,
-            variants!(CacheReply: Read Done Invalidated Inspected Line Stats View Keys Load Found Usage Ran Lookups Import Statistics Prefixes),
+            variants!(CacheReply: Read Done Invalidated Inspected Line Stats View Keys Load Found Usage Ran Lookups Import Statistics Prefixes Elements Collections),
         ),
     ];
     insta::assert_snapshot!(text.concat());
@@ -298,6 +303,7 @@ fn what_the_memory_is_asked() {
         Query::Loading(key()),
         Query::Items(vec![key()]),
         Query::Removal(300),
+        Query::Elements { key: key(), cursor: 300 },
     ];
     let asks = [
         StoreRequest::Do(Task::Log(Command::Open)),
@@ -312,7 +318,10 @@ fn what_the_memory_is_asked() {
             &commands,
             variants!(Command: Write Fence Replace TakeOver Evict SetPolicy Claim RenewLoad Invalidating ClearFence BeginRemoval EndRemoval SetClock Batch RecordLease Open Effects Import),
         ),
-        golden(&queries, variants!(Query: Get Keys Size Usage Sample Loading Items Removal)),
+        golden(
+            &queries,
+            variants!(Query: Get Keys Size Usage Sample Loading Items Removal Elements),
+        ),
         golden(&asks, variants!(StoreRequest: Do Look Report Read)),
     ];
     insta::assert_snapshot!(text.concat());
@@ -373,6 +382,7 @@ fn what_the_memory_tells() {
         QueryResult::Loading { is_claimed: true, expired: Some((item(), 400)) },
         QueryResult::Items(vec![ordered::held()]),
         QueryResult::Removal(300, true),
+        QueryResult::Elements(reports::contents()),
     ];
     let reply = [
         StoreReply::Done(CommandResult::Fenced),
@@ -386,7 +396,10 @@ fn what_the_memory_tells() {
             &done,
             variants!(CommandResult: Written Fenced Full Is NoRoom Evicted Claimed Batch Applied Executed),
         ),
-        golden(&found, variants!(QueryResult: Item Keys Size Usage Sample Loading Items Removal)),
+        golden(
+            &found,
+            variants!(QueryResult: Item Keys Size Usage Sample Loading Items Removal Elements),
+        ),
         golden(&reply, variants!(StoreReply: Done Found Reported Executed Read)),
     ];
     insta::assert_snapshot!(text.concat());
@@ -397,12 +410,16 @@ fn calls_between_nodes() {
     let calls = [
         CacheCall::Store { request: StoreRequest::Look(Query::Size), hops: 1 },
         CacheCall::Reads(vec![key()]),
+        CacheCall::Subscriptions(Inquiry::Subscribers(Kind::Shard, vec![b"c".as_slice().into()])),
     ];
-    let answers =
-        [CacheAnswer::Store(StoreReply::Done(CommandResult::Fenced)), CacheAnswer::Reads(vec![15])];
+    let answers = [
+        CacheAnswer::Store(StoreReply::Done(CommandResult::Fenced)),
+        CacheAnswer::Reads(vec![15]),
+        CacheAnswer::Subscriptions(Some([(b"c".as_slice().into(), 2)].into())),
+    ];
     let text = [
-        golden(&calls, variants!(CacheCall: Store Reads)),
-        golden(&answers, variants!(CacheAnswer: Store Reads)),
+        golden(&calls, variants!(CacheCall: Store Reads Subscriptions)),
+        golden(&answers, variants!(CacheAnswer: Store Reads Subscriptions)),
     ];
     insta::assert_snapshot!(text.concat());
 }

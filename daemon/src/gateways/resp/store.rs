@@ -163,7 +163,7 @@ impl Store<'_> {
         Ok(view.members)
     }
 
-    fn local_cache_state(self) -> Result<Option<CacheState>, Failure> {
+    pub(super) fn local_cache_state(self) -> Result<Option<CacheState>, Failure> {
         let state = self.node.access.local_cache().state();
         let why = state.and_then(|state| state.cannot_serve);
         why.map_or(Ok(state), |why| Err(Failure::Unavailable(why.to_owned())))

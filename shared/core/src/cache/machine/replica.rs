@@ -8,6 +8,7 @@ use crate::cache::item::Held;
 use crate::cache::op::Key;
 use crate::cache::readers::{LeaseLengths, Time, Touched};
 use crate::cache::records::Record;
+use crate::resp::pubsub::Message;
 
 impl BackingMachine {
     /// Reads a key, given an upper bound of the leader's time. Returns `None` if only the leader
@@ -57,6 +58,11 @@ impl BackingMachine {
     /// Returns the collections that the last entry has removed. Freeing a large one takes long.
     pub fn take_dropped(&mut self) -> Vec<Arc<Collection>> {
         std::mem::take(&mut self.records.dropped.0)
+    }
+
+    /// Returns the messages that the last entry has published, in order.
+    pub fn take_messages(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.messages.0)
     }
 
     /// Returns a collection that makes a Redis database exempt from eviction.
