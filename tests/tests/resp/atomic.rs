@@ -1,4 +1,4 @@
-//! Operations are atomic from any node. Scripts that are not known are refused with an explanation.
+//! Operations are atomic from any node.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::cache::nodes::Nodes;
@@ -69,14 +69,7 @@ async fn transaction_writes_become_visible_in_order(nodes: &Nodes) {
     tokio::join!(writing, reading);
 }
 
-async fn unknown_scripts_are_refused(client: &mut Resp) {
-    assert!(client.call(["EVAL", RELEASE, "2", "x", "y", "v"]).await.contains("exactly one key"));
-    for script in ["return 1", &RELEASE.replace("==", "~="), &format!("{RELEASE} return 1")] {
-        assert!(
-            client.call(["EVAL", script, "1", "x", "v"]).await.contains("docs/clients/redis.md")
-        );
-        assert!(client.call(["SCRIPT", "LOAD", script]).await.contains("docs/clients/redis.md"));
-    }
+async fn conditions_compare_the_value(client: &mut Resp) {
     client.expect(&[("EXISTS x y", ":0"), ("SET x 1 IFEQ 0", "$-1"), ("SET x 1", "+OK")]).await;
     client
         .expect(&[("SET x 2 IFEQ 1", "+OK"), ("DELEX x IFEQ 1", ":0"), ("DELEX x IFEQ 2", ":1")])
@@ -88,7 +81,7 @@ async fn changes_are_atomic() {
     let nodes = Nodes::start(false, "").await;
     no_change_is_lost(&nodes).await;
     transaction_writes_become_visible_in_order(&nodes).await;
-    unknown_scripts_are_refused(&mut connect(&nodes, 2).await).await;
+    conditions_compare_the_value(&mut connect(&nodes, 2).await).await;
 }
 
 /// The transactions are too large for one log entry, and compete with each other.

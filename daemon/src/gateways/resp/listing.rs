@@ -5,8 +5,6 @@ use std::collections::VecDeque;
 use dsync::api::KeyRequest;
 use dsync_core::cache::command::{PAGE_MAX, Selector};
 use dsync_core::cache::op::Key;
-use dsync_core::cache::stream::{Rights, Transaction};
-use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::{Listing, scan_reply};
 use dsync_core::resp::{glob, keys};
@@ -22,27 +20,29 @@ const SCAN_PAGES: usize = 50;
 const WORK_AT_ONCE: usize = 1 << 18;
 
 /// A walk through the keys that match a pattern, in the order of their names in the cache.
-pub(super) struct Walk<'a> {
+struct Walk<'a> {
     store: Store<'a>,
     db: u8,
     pattern: &'a [u8],
     /// The prefixes that are left; the first is being listed.
     prefixes: VecDeque<String>,
+    /// The type that the keys must have, as `TYPE` names it.
+    wanted_type: Option<&'a str>,
     /// The last name that was listed.
     after: Option<Key>,
 }
 
 impl<'a> Walk<'a> {
-    pub(super) fn new(store: Store<'a>, db: u8, pattern: &'a [u8], after: Option<Key>) -> Self {
+    fn new(store: Store<'a>, db: u8, pattern: &'a [u8], after: Option<Key>) -> Self {
         let begin = glob::literal_prefix(pattern);
         let mut prefixes = keys::prefixes(db, &begin);
         prefixes.retain(|prefix| {
             let is_done =
                 |last: &Key| last.as_str() > prefix.as_str() && !last.as_str().starts_with(prefix);
             let is_visible = |own| NameScope::Visible(prefix).is_within(own);
-            !after.as_ref().is_some_and(is_done) && store.node.prefixes().is_none_or(is_visible)
+            !after.as_ref().is_some_and(is_done) && store.node.key_prefixes().is_none_or(is_visible)
         });
-        Self { store, db, pattern, prefixes: prefixes.into(), after }
+        Self { store, db, pattern, prefixes: prefixes.into(), wanted_type: None, after }
     }
 
     /// Returns the matching keys of the next page, each with its Redis name, or `None` at the end
@@ -72,7 +72,10 @@ impl<'a> Walk<'a> {
                 work = 0;
                 tokio::task::yield_now().await;
             }
-            if glob::matches(self.pattern, &key) {
+            let type_name = view.collection.map_or("string", |(kind, _)| kind.as_str());
+            if self.wanted_type.is_none_or(|it| it == type_name)
+                && glob::matches(self.pattern, &key)
+            {
                 found.push((view.key, key));
             }
         }
@@ -101,29 +104,6 @@ impl<'a> Walk<'a> {
         }
         Ok(count)
     }
-
-    pub(super) async fn delete(mut self) -> Result<(), Failure> {
-        while let Some(page) = self.next().await.map_err(Failure::mark_partially_applied)? {
-            if page.is_empty() {
-                continue;
-            }
-            let names = page.iter().map(|(_, name)| name.as_slice());
-            let call = Call::new(
-                self.db,
-                &[b"del".as_slice()].into_iter().chain(names).collect::<Vec<_>>(),
-            );
-            let rights =
-                Rights { prefixes: self.store.node.prefixes().map(Into::into), may_flush: false };
-            let command = Transaction { rights, ..Transaction::new([call]) };
-            // The results are not sent to the client, so their memory is released after each page.
-            let memory = self.store.reply_memory.account().new_reservation();
-            let store = Store { reply_memory: &memory, ..self.store };
-            for result in store.run_pipeline(vec![command]).await {
-                result.map_err(Failure::mark_partially_applied)?;
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Store<'_> {
@@ -136,7 +116,9 @@ impl Store<'_> {
             Listing::Keys(pattern) => {
                 Reply::Array(walk(pattern).collect(usize::MAX, usize::MAX).await?)
             }
-            Listing::Scan(cursor, pattern, keys) => self.scan(db, *cursor, pattern, *keys).await?,
+            Listing::Scan(cursor, pattern, keys, wanted) => {
+                self.scan(db, *cursor, pattern, *keys, wanted.as_deref()).await?
+            }
             Listing::Random => {
                 let mut first = walk(b"*").collect(1, usize::MAX).await?;
                 if first.is_empty() {
@@ -146,7 +128,6 @@ impl Store<'_> {
                 }
             }
             Listing::Count => Reply::count(walk(b"*").count().await?),
-            Listing::Clear(pattern) => self.clear(db, pattern).await.and(Ok(Reply::Nil))?,
             Listing::Flush { is_all } => {
                 self.flush((!is_all).then_some(db)).await.and(Ok(Reply::OK))?
             }
@@ -161,6 +142,7 @@ impl Store<'_> {
         cursor: u64,
         pattern: &[u8],
         keys: usize,
+        wanted_type: Option<&str>,
     ) -> Result<Reply, Failure> {
         let after = match self.common.key_for_cursor(cursor) {
             // Behind a load balancer, a connection pool spreads one scan over several nodes.
@@ -172,7 +154,7 @@ impl Store<'_> {
         if cursor != 0 && after.is_none() {
             return Ok(Reply::error("invalid cursor"));
         }
-        let mut walk = Walk::new(self, db, pattern, after);
+        let mut walk = Walk { wanted_type, ..Walk::new(self, db, pattern, after) };
         let found = walk.collect(keys, SCAN_PAGES).await?;
         let after = walk.after.filter(|_| !walk.prefixes.is_empty());
         Ok(scan_reply(after.map_or(0, |after| self.common.new_cursor(after)), found))

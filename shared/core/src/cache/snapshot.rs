@@ -1,11 +1,13 @@
 //! Snapshots of the store in canonical form: equal states give equal bytes.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::de::{self, SeqAccess, Visitor};
-use serde::ser::{self, SerializeTuple as _};
+use serde::ser::{self, SerializeSeq as _, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::collection::Collection;
 use super::eviction::Policy;
 use super::import::Progress;
 use super::machine::{BackingMachine, Batch, Streams, Writes};
@@ -13,6 +15,8 @@ use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
 use super::records::{Record, Records, Tombstone, Traits};
 use super::removal::Removal;
+use super::scripts::Sources;
+use super::transient::Transient;
 use crate::collections::tree::Tree;
 use crate::compat::format::Format;
 use crate::compat::record::Appendix;
@@ -59,6 +63,7 @@ struct Latest {
     skipped: u64,
     wall_offset: Option<WallOffset>,
     writes: Writes,
+    scripts: Sources,
 }
 
 /// The fields that format 4 stores after the appendix of a snapshot.
@@ -92,6 +97,19 @@ struct Tail {
     invalidations: Invalidations,
 }
 
+/// The section of a snapshot that has the keys with collections.
+struct Collections<'a>(&'a Tree<Key, Record>);
+
+impl Serialize for Collections<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let all =
+            || self.0.iter().filter_map(|(key, record)| Some((key, record.collection.as_ref()?)));
+        let mut section = to.serialize_seq(Some(all().count()))?;
+        all().try_for_each(|one| section.serialize_element(&one))?;
+        section.end()
+    }
+}
+
 impl Serialize for Snapshot {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let has_appendix = self.head.version >= APPENDIX_VERSION;
@@ -110,7 +128,7 @@ impl Serialize for Snapshot {
             parts.serialize_element(streams)?;
         }
         if has_latest {
-            parts.serialize_element(&self.latest)?;
+            parts.serialize_element(&(&self.latest, Collections(&self.head.records)))?;
         }
         parts.end()
     }
@@ -139,8 +157,16 @@ impl<'de> Deserialize<'de> for Snapshot {
                 let has_streams = head.version >= STREAMS_VERSION;
                 let streams = if has_streams { parts.next_element()? } else { None };
                 let has_latest = head.version == SNAPSHOT_VERSION;
-                let latest = if has_latest { parts.next_element()? } else { None };
-                Ok(Snapshot { head, tail, end, streams, latest: latest.unwrap_or_default() })
+                let latest: Option<(Latest, Vec<_>)> =
+                    if has_latest { parts.next_element()? } else { None };
+                let (latest, collections) = latest.unwrap_or_default();
+                for stored in collections {
+                    let (key, collection): (Key, Arc<Collection>) = stored;
+                    let record = head.records.get_mut(&key).filter(|_| !collection.is_empty());
+                    let invalid = || de::Error::custom("a collection is empty or has no key");
+                    record.ok_or_else(invalid)?.collection = Some(collection);
+                }
+                Ok(Snapshot { head, tail, end, streams, latest })
             }
         }
         from.deserialize_tuple(5, Parts)
@@ -175,6 +201,7 @@ impl BackingMachine {
             skipped,
             wall_offset: self.wall_offset,
             writes: self.writes.clone(),
+            scripts: self.scripts.clone(),
         };
         Snapshot { head, tail, end, streams, latest }
     }
@@ -218,7 +245,7 @@ impl BackingMachine {
         let mut records =
             Records::rebuild(records, gone, snapshot.tail.as_ref().map(|it| &it.traits));
         let End { removals, clock, expired } = snapshot.end;
-        let Latest { import, skipped, wall_offset, writes } = snapshot.latest;
+        let Latest { import, skipped, wall_offset, writes, scripts } = snapshot.latest;
         (records.clock, records.skipped, records.expired) = (clock, skipped, expired);
         records.removed.forget_up_to(last_version);
         let Tail { policy, evicted, marks, invalidations, .. } = snapshot.tail.unwrap_or_default();
@@ -229,6 +256,7 @@ impl BackingMachine {
             version: last_version,
             import,
             writes,
+            scripts,
             records,
             marks,
             invalidations,
@@ -241,6 +269,7 @@ impl BackingMachine {
             wall_offset,
             index,
             format,
+            messages: Transient::default(),
         })
     }
 
@@ -257,6 +286,8 @@ impl BackingMachine {
             removals: Vec::new(),
             streams: self.streams.clone(),
             writes: self.writes.clone(),
+            scripts: self.scripts.clone(),
+            messages: Transient::default(),
             ..*self
         }
     }

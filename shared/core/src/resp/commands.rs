@@ -4,18 +4,40 @@
 //! A handler gets the arguments after the command's name, whose number the table has checked. It
 //! validates them all before it changes a key, because its error undoes nothing.
 
+mod arguments;
+mod bits;
+pub mod blocking;
 mod expiry;
+mod hashes;
 mod keys;
-mod known;
+mod lists;
+mod publish;
+mod scripts;
+mod sets;
+pub(super) mod sort;
+mod sorted_sets;
 mod strings;
 
 use super::reply::Reply;
 use super::table::Command;
+use crate::cache::op::Bytes;
 
 /// The rows of all commands on keys.
-pub(super) const FAMILIES: &[&[Command]] = &[strings::ROWS, keys::ROWS, expiry::ROWS];
+pub(super) const FAMILIES: &[&[Command]] = &[
+    strings::ROWS,
+    keys::ROWS,
+    expiry::ROWS,
+    hashes::ROWS,
+    sets::ROWS,
+    sorted_sets::ROWS,
+    lists::ROWS,
+    bits::ROWS,
+    sort::ROWS,
+    scripts::ROWS,
+    publish::ROWS,
+];
 /// The rows of the commands that only nodes send.
-pub(super) const INTERNAL: &[Command] = &[keys::EVICT, known::ROW];
+pub(super) const INTERNAL: &[Command] = &[keys::EVICT, scripts::EXISTS, scripts::WITHHELD];
 
 /// The arguments of a command, after its name.
 pub(crate) type Arguments<'a> = &'a [&'a [u8]];
@@ -25,6 +47,10 @@ pub(crate) type Answer = Result<Reply, Reply>;
 /// Returns whether `argument` equals `word`, ignoring ASCII case.
 pub(super) fn is_keyword(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
+}
+
+fn bulk(bytes: &Bytes) -> Reply {
+    Reply::Bulk(bytes.clone())
 }
 
 /// Returns exactly `N` arguments.

@@ -57,7 +57,7 @@ fn as_text(key: &[u8]) -> Option<&str> {
 /// Fails if the key is too long.
 pub fn encode_cache_key(db: u8, key: &[u8]) -> Result<Key, Reply> {
     let too_long =
-        || Reply::error(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"));
+        || Reply::refusal(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"));
     if key.len() > LONG_KEY_MAX {
         return Err(too_long());
     }
@@ -81,13 +81,6 @@ fn shorten_with_hash(key: &[u8]) -> Vec<u8> {
         (0..=KEPT_BYTES).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0)
     });
     [key.get(..kept).unwrap_or(key), format!("#{:x}", Sha256::digest(key)).as_bytes()].concat()
-}
-
-/// Returns the database of a cache key, judging only by how the name begins.
-pub(crate) fn database_of(name: &str) -> Option<u8> {
-    let Some(rest) = name.strip_prefix('~') else { return Some(0) };
-    let (number, _) = rest.split_once([':', '='])?;
-    number.parse().ok().filter(|db| *db < DATABASES)
 }
 
 /// Returns the database and the Redis key that a cache key stands for. Returns `None` if a
@@ -117,6 +110,22 @@ pub fn prefixes(db: u8, begin: &[u8]) -> Vec<String> {
     all
 }
 
+/// Returns the prefixes of the cache keys that a token with the prefixes `own` may use. They also
+/// cover the Redis keys that begin with the same text, but are stored in hexadecimal.
+pub fn with_binary_prefixes(own: &[String]) -> Vec<String> {
+    let binary = |prefix: &String| {
+        let Some(rest) = prefix.strip_prefix(ESCAPE) else {
+            return Some(cache_key_for_bytes(0, prefix.as_bytes()));
+        };
+        let (number, begin) = rest.split_once(':')?;
+        let db = (0..DATABASES).find(|db| db.to_string() == number)?;
+        // Database 0 escapes only the text keys that begin with the escape character.
+        let begin = if db == 0 && begin.is_empty() { ESCAPE } else { begin };
+        (db > 0 || begin.starts_with(ESCAPE)).then(|| cache_key_for_bytes(db, begin.as_bytes()))
+    };
+    own.iter().cloned().chain(own.iter().filter_map(binary)).collect()
+}
+
 /// Returns the prefixes of the keys that a flush of a database, or of all, removes for a token with
 /// the prefixes `own`. The flush also removes all keys that lack the second value as a prefix.
 pub fn flush_scope(db: Option<u8>, own: Option<&[String]>) -> (Vec<String>, Option<String>) {
@@ -140,4 +149,11 @@ pub fn intersect_prefixes<'a>(wanted: &'a str, prefixes: &'a [String]) -> Vec<&'
     all.sort_unstable();
     all.dedup_by(|later, earlier| later.starts_with(*earlier));
     all
+}
+
+/// Returns the database of a cache key, judging only by how the name begins.
+pub(crate) fn database_of(name: &str) -> Option<u8> {
+    let Some(rest) = name.strip_prefix('~') else { return Some(0) };
+    let (number, _) = rest.split_once([':', '='])?;
+    number.parse().ok().filter(|db| *db < DATABASES)
 }

@@ -1,5 +1,7 @@
 //! Parses and formats numbers as Redis does.
 
+use std::time::Duration;
+
 use super::reply::Reply;
 
 /// Maximum number of decimal places that Redis writes.
@@ -47,4 +49,35 @@ pub(crate) fn format_float_sum(one: f64, other: f64) -> Result<String, Reply> {
 /// Converts a length or a count to the integer of a reply, saturating at the maximum.
 pub(crate) fn saturating_i64(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
+}
+
+/// Formats a score with the fewest digits that identify it, and with an exponent where `%.17g` has
+/// one.
+pub(crate) fn format_double(number: f64) -> String {
+    if number.is_nan() {
+        return "nan".to_owned();
+    }
+    if number == 0.0 || number.is_infinite() || (1e-4..1e17).contains(&number.abs()) {
+        return number.to_string();
+    }
+    let text = format!("{number:e}");
+    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
+    format!("{digits}e{:+03}", exponent.parse::<i32>().unwrap_or(0))
+}
+
+/// Parses the timeout of a blocking command, in seconds. `None` means for ever.
+///
+/// # Errors
+/// Fails with the error reply that Redis would send.
+pub fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, Reply> {
+    let seconds = parse_float_argument(text)
+        .map_err(|_| Reply::error("timeout is not a float or out of range"))?;
+    if seconds < 0.0 {
+        return Err(Reply::error("timeout is negative"));
+    }
+    let timeout = Duration::try_from_secs_f64(seconds).ok();
+    let timeout = timeout
+        .filter(|timeout| i64::try_from(timeout.as_millis()).is_ok_and(|ms| ms < i64::MAX / 2));
+    let timeout = timeout.ok_or_else(|| Reply::error("timeout is out of range"))?;
+    Ok((seconds > 0.0).then_some(timeout))
 }

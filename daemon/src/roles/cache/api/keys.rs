@@ -17,7 +17,9 @@ use tokio::time::{Instant, sleep};
 use super::loads::check_ticket;
 use super::{Cache, increment_counter};
 use crate::roles::cache::backing::unexpected_reply;
-use crate::roles::cache::eviction::{lasting_limit_error, no_room_error, pinned_limit_error};
+use crate::roles::cache::eviction::{
+    exempt_limit_error, lasting_limit_error, no_room_error, pinned_limit_error,
+};
 use crate::roles::cache::replica::Unfinished;
 use crate::roles::leader::node_stopping_fault;
 
@@ -52,7 +54,8 @@ impl Cache {
     }
 
     fn read_stale_copy(&self, key: &Key, max_age_ms: u64) -> Option<GetResult> {
-        let (held, age_ms) = self.replica.read_stale(key, max_age_ms)?;
+        let (held, age_ms) =
+            self.replica.read_stale(key, max_age_ms).filter(|(held, _)| held.kind.is_none())?;
         self.count_read(key.as_str(), held.value.is_some(), &self.counters.stale);
         Some(to_get_result(held, Source::Stale(age_ms)))
     }
@@ -77,7 +80,7 @@ impl Cache {
 
     /// Reads a key from the replica, if the node can do so at once.
     pub(in crate::roles::cache) fn read_at_once(&self, key: &str) -> Option<Held> {
-        let held = self.replica.try_read_immediately(key)?;
+        let held = self.replica.try_read_immediately(key).filter(|held| held.kind.is_none())?;
         self.count_read(key, held.value.is_some(), &self.counters.local);
         Some(held)
     }
@@ -101,6 +104,13 @@ impl Cache {
         keys.iter()
             .zip(&items)
             .for_each(|(key, held)| self.count_read(key.as_str(), held.value.is_some(), counter));
+        let mut kinds = keys.iter().zip(&items).filter_map(|(key, held)| Some((key, held.kind?)));
+        if let Some((key, kind)) = kinds.next() {
+            let text = format!("the key {key} holds a Redis {}, not a value", kind.as_str());
+            let hint =
+                "`dsctl cache inspect` shows its elements, and a Redis client can change them";
+            return Err(CausedFault::new(Code::InvalidArgument, text).hint(hint));
+        }
         Ok((items, source))
     }
 
@@ -167,13 +177,14 @@ impl Cache {
             Refusal::NoRoom(bytes) => Err(no_room_error(&self.replica.usage(), bytes)),
             Refusal::PinsFull => Err(pinned_limit_error()),
             Refusal::LastingFull => Err(lasting_limit_error()),
+            Refusal::ExemptFull(key) => Err(exempt_limit_error(key.as_ref())),
             Refusal::Expired => Err(Expiry::fault()),
             Refusal::TooManyRequests => Err(CausedFault::unavailable(
                 "the cache has no memory for the ids of more changes at this rate",
             )
             .hint("raise CACHE_MEMORY_BYTES, or write through a Redis client, whose commands have no id")),
             Refusal::Aborted(why) => Err(CausedFault::new(Code::Internal, why)),
-            Refusal::RepliesTooLong | Refusal::Denied(_) => Err(unexpected()),
+            Refusal::RepliesTooLong | Refusal::Denied(_) | Refusal::ScriptFlushes => Err(unexpected()),
         }
     }
 

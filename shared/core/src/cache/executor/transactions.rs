@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cache::effect::{Cause, Effect};
+use crate::cache::effect::{Cause, Content, Effect};
 use crate::cache::eviction::Policy;
 use crate::cache::keyspace::{Keyspace, Stop};
 use crate::cache::op::Key;
@@ -51,7 +51,8 @@ impl Keyspace<'_> {
             None => keyspace.run(transaction),
             Some(position) => keyspace.run_late(transaction, position),
         });
-        if matches!(&done, Err(Stop::Refused(why)) if !matches!(why, Refusal::Denied(_))) {
+        if matches!(&done, Err(Stop::Refused(why)) if !matches!(why, Refusal::Denied(_) | Refusal::ScriptFlushes))
+        {
             // Frameworks ignore the error, and would then read the old values.
             self.atomically(|keyspace| {
                 for (key, _) in intents_by_key(transaction).iter().filter(|(_, it)| it.outdates()) {
@@ -71,16 +72,26 @@ impl Keyspace<'_> {
 
     /// Runs a late transaction to see what it does, undoes it, and repeats what is still safe.
     fn run_late(&mut self, transaction: &Transaction, position: Position) -> WriteResult {
-        if self.run(transaction) == WriteResult::WatchFailed {
+        self.blind_writes = Some(Vec::new());
+        let result = self.run(transaction);
+        let blind_writes = self.blind_writes.take().unwrap_or_default();
+        if result == WriteResult::WatchFailed {
             return WriteResult::Late;
         }
         let (changed, has_other_effects) = self.changed_keys();
         let after: Vec<_> = changed.iter().map(|key| self.entry(key).cloned()).collect();
         self.undo();
-        let intents = intents_by_key(transaction);
+        let mut intents = intents_by_key(transaction);
+        // A script's write of a key that it has read is conditional, and so outdates nothing.
+        for (key, intent) in blind_writes {
+            let intents = intents.entry(key).or_default();
+            intents.replaces |= intent == Intent::Replace;
+            intents.removes |= intent == Intent::Remove;
+        }
         // Skipping a key looks like an eviction, which only an evicting cache may do. A transaction
         // that only deletes can always be split.
-        let may_skip = self.policy == Policy::Evict || !transaction.may_add_data();
+        let evicts = self.policy == Policy::Evict && !intents.keys().any(|key| self.is_exempt(key));
+        let may_skip = !has_other_effects && (evicts || !transaction.may_add_data());
         let ages: Vec<_> = changed.iter().map(|key| self.age(key, Some(position))).collect();
         let is_safe = |((key, age), after): ((&Key, &Option<Age>), &Option<_>)| {
             *age == Some(Age::Older)
@@ -118,13 +129,17 @@ impl Keyspace<'_> {
         let mut has_other_effects = false;
         for effect in self.pending_effects() {
             match effect {
+                Effect::Write { content: Content::Edit(_) | Content::Copy(_), .. }
+                | Effect::Hide { .. }
+                | Effect::Remember { .. }
+                | Effect::Results { .. }
+                | Effect::Publish(_) => {
+                    has_other_effects = true;
+                }
                 Effect::Write { key, .. } | Effect::Remove { key, cause: Cause::Deleted(_) } => {
                     keys.push(key.clone());
                 }
-                Effect::Remove { .. } | Effect::Mark { .. } => {}
-                Effect::Hide { .. } | Effect::Remember { .. } | Effect::Results { .. } => {
-                    has_other_effects = true;
-                }
+                Effect::Remove { .. } | Effect::Mark { .. } | Effect::Script(_) => {}
             }
         }
         keys.sort();
@@ -135,7 +150,8 @@ impl Keyspace<'_> {
     /// Handles a key on which late commands do not run, and whose value is not newer. Without
     /// `may_delete`, the value stays unless it can be evicted.
     fn skip_late_commands(&mut self, key: &Key, intents: &Intents<'_>, may_delete: bool) {
-        if intents.removes && may_delete {
+        // A collection that is not older has elements that were added after the command was sent.
+        if intents.removes && may_delete && self.held(key).kind.is_none() {
             self.delete(key);
         } else if intents.outdates() {
             self.evict_outdated(key);

@@ -71,7 +71,12 @@ impl Keyspace<'_> {
     /// # Errors
     /// The name is too long or reserved, or the token does not permit it.
     pub(crate) fn key(&mut self, name: &[u8]) -> Result<Key, Reply> {
-        let key = encode_cache_key(self.db, name)?;
+        self.key_in(self.db, name)
+    }
+
+    /// Like [`Self::key`], for any database.
+    pub(crate) fn key_in(&mut self, db: u8, name: &[u8]) -> Result<Key, Reply> {
+        let key = encode_cache_key(db, name)?;
         if !self.may_use(&key) {
             let why = format!("this token is not for the key {key}");
             self.stop(Stop::Refused(Refusal::Denied(why)));
@@ -79,7 +84,7 @@ impl Keyspace<'_> {
         self.spend(0)?;
         if self.is_writing && is_probe_name(key.as_str()) {
             let text = format!("the name {key} is reserved for `dsctl doctor` (use another name)");
-            return Err(Reply::error(text));
+            return Err(Reply::refusal(text));
         }
         Ok(key)
     }
@@ -93,6 +98,15 @@ impl Keyspace<'_> {
     pub(super) fn may_use(&self, key: &Key) -> bool {
         let is_within = |all: &[String]| all.iter().any(|prefix| key.as_str().starts_with(prefix));
         self.rights.prefixes.as_deref().is_none_or(is_within)
+    }
+
+    /// Counts the work of putting elements into a reply. If they cannot fit, the transaction is
+    /// refused before the reply is built.
+    pub(crate) fn spend_on_reply(&mut self, elements: usize) -> Result<(), Reply> {
+        if elements > REPLIES_MAX / Reply::Nil.size() {
+            self.stop(Stop::Refused(Refusal::RepliesTooLong));
+        }
+        self.spend(elements / 2)
     }
 
     /// Returns the Unix time in milliseconds. It stands still during a transaction.
@@ -121,6 +135,7 @@ impl Keyspace<'_> {
             return Held { version: self.totals.version, ..Held::default() };
         };
         Held {
+            kind: record.kind(),
             version: record.version,
             ttl_ms: self.time_left(&record),
             moment: record.until.filter(|_| record.is_moment).and_then(|at| at.try_into().ok()),
@@ -128,10 +143,18 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Returns the value of a key that holds a string.
+    /// Returns the string of a key.
+    ///
+    /// # Errors
+    /// The key holds a collection.
     pub(crate) fn string(&mut self, key: &Key) -> Result<Option<Bytes>, Reply> {
         self.spend(0)?;
-        Ok(self.record(key).map(|record| record.value.bytes.clone()))
+        let Some(record) = self.record(key) else { return Ok(None) };
+        record
+            .collection
+            .is_none()
+            .then(|| Some(record.value.bytes.clone()))
+            .ok_or_else(Reply::wrong_type)
     }
 
     /// Sets a key to a string. A value that builds on the previous one keeps its tags.
@@ -140,6 +163,7 @@ impl Keyspace<'_> {
             self.delete(key);
             return;
         }
+        let method = self.method_in_script(key, bytes.as_slice(), method, expiry);
         let is_edit = matches!(method, Method::Count | Method::Edit) && expiry == Expiry::Kept;
         let tags = is_edit.then(|| Some(self.record(key)?.value.tags.clone())).flatten();
         let content = Content::Value(Value { bytes, tags: tags.unwrap_or_default() });
@@ -151,7 +175,7 @@ impl Keyspace<'_> {
         let before = self.string(key)?.map_or(0, |value| value.as_slice().len());
         let length = at.saturating_add(part.len()).max(before);
         if length > VALUE_MAX {
-            return Err(Reply::error(format!(
+            return Err(Reply::refusal(format!(
                 "string exceeds maximum allowed size: {length} bytes, at most {VALUE_MAX} are allowed"
             )));
         }

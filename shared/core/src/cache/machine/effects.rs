@@ -2,7 +2,7 @@
 //! the executor has decided for exactly this state.
 
 use super::{BackingMachine, LastBatch};
-use crate::cache::effect::{Cause, Effect, Effects, Guard, Piece};
+use crate::cache::effect::{Cause, Content, Effect, Effects, Guard, Piece};
 use crate::cache::op::{Bytes, Key};
 use crate::collections::vec_map::VecMap;
 
@@ -44,13 +44,20 @@ impl BackingMachine {
         for effect in list {
             match effect {
                 Effect::Write { key, content, stamp } => {
-                    let before = content.is_relative().then(|| self.records.take(&key)).flatten();
+                    let before = match &content {
+                        Content::Value(_) => None,
+                        Content::Copy(from) => self.records.by_key.get(from).cloned(),
+                        Content::Patch(..) | Content::Same | Content::Edit(_) => {
+                            self.records.take(&key)
+                        }
+                    };
                     if let Some(mut record) = content.apply(before) {
                         stamp.apply(&mut record);
                         self.records.put(key, &record, stamp.traits);
                     }
                 }
                 Effect::Remove { key, cause } => self.apply_removal(&key, cause),
+                Effect::Script(change) => self.scripts.apply(&change),
                 Effect::Mark { key, mark } => self.marks.put(&key, mark),
                 Effect::Hide { removal, is_counted, replaces } => {
                     if let Some(earlier) = replaces {
@@ -63,6 +70,7 @@ impl BackingMachine {
                 Effect::Remember { id, outcome, version } => {
                     self.writes.remembered.insert(self.now_ms, self.index, id, (outcome, version));
                 }
+                Effect::Publish(message) => self.messages.0.push(message),
                 Effect::Results { sender, number, accepted_ms, results } => {
                     let id = (sender.incarnation, number);
                     let executed = (term, self.now_ms);
