@@ -159,8 +159,11 @@ async fn a_token_reaches_the_binary_keys_of_its_prefix_and_learns_no_other_name(
     assert_eq!(admin.call(["AUTH", secret.token(Right::Admin).expose()]).await, "+OK");
     assert_eq!(limited.call(["AUTH", token]).await, "+OK");
     let bearer = format!("Bearer {token}");
-    let ask =
-        async |line: &str| web::ask_with(address, line, &[("Authorization", &bearer)], b"").await;
+    let ask = async |line: &str| {
+        let mut connection = web::Web::open_tls(address).await;
+        connection.send_request(line, &[("Authorization", &bearer)], b"").await;
+        connection.read_response().await.unwrap()
+    };
 
     admin.expect(&[("RPUSH pay\x06 1", ":1")]).await;
     assert!(limited.ask("LLEN pay\x06").await.starts_with("-NOPERM"));

@@ -166,7 +166,7 @@ proptest! {
             }
             let negative = model.values().filter(|score| score.get() < 0.0).count();
             assert_eq!(set.partition_point(|score, _| score.get() < 0.0), negative);
-            assert_eq!(collection.data_bytes(), model.keys().map(|name| size([*name]) + 8).sum());
+            assert_eq!(collection.data_bytes(), model.keys().map(|name| size([*name]) + 8).sum::<u64>());
         }
     }
 
