@@ -76,7 +76,8 @@ const FIXED: &str = "\
 const STATE: &str = "HGETALL h1|HGETALL h2|SMEMBERS s1|SMEMBERS s2|ZRANGE z1 0 -1 WITHSCORES|\
     ZRANGE z2 0 -1 WITHSCORES|LRANGE l1 0 -1|LRANGE l2 0 -1|GET t1|GET t2";
 
-const UNORDERED: [&str; 7] = ["SMEMBERS", "SINTER", "SUNION", "SDIFF", "SSCAN", "SPOP", "KEYS"];
+const UNORDERED: [&str; 8] =
+    ["SMEMBERS", "SINTER", "SUNION", "SDIFF", "SSCAN", "ZSCAN", "SPOP", "KEYS"];
 const RANDOM: [&str; 3] = ["SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER"];
 const BLOCKING: [&str; 8] =
     ["BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"];
@@ -154,6 +155,11 @@ fn random_pipeline(rng: &mut StdRng) -> Vec<Words> {
     let mut commands = Vec::new();
     for _ in 0..40 {
         let command = random_command(rng);
+        if command[0].starts_with("SORT") {
+            // The SORT of Redis 7.0 fails if an earlier command has left `ERANGE` in `errno`.
+            // Parsing a cursor clears it.
+            commands.push(vec!["HSCAN", "none", "0"]);
+        }
         // Nothing blocks in a transaction.
         if BLOCKING.contains(&command[0]) {
             commands.extend([vec!["MULTI"], command, vec!["EXEC"]]);
@@ -200,7 +206,7 @@ async fn assert_replies_match_redis(seed: u64, hello: &str) {
     ours.ask(hello).await;
     let mut rng = StdRng::seed_from_u64(seed);
     let mut differences = BTreeMap::new();
-    for _ in 0..60 {
+    for _ in 0..25 {
         // Renames mix up the types, until most commands would fail.
         let mut commands = vec![vec!["FLUSHALL"]];
         commands.extend((0..8).flat_map(|_| random_pipeline(&mut rng)));

@@ -26,10 +26,38 @@ pub(crate) fn parse_integer_argument(text: &[u8]) -> Result<i64, Reply> {
     parse_strict_integer(text).ok_or_else(Reply::not_an_integer)
 }
 
+/// Parses a number from `least` to `most`.
+pub(crate) fn parse_within(text: &[u8], least: i64, most: i64) -> Result<i64, Reply> {
+    let number = Some(parse_integer_argument(text)?).filter(|it| (least..=most).contains(it));
+    number.ok_or_else(|| {
+        Reply::error(format!("value is out of range, value must between {least} and {most}"))
+    })
+}
+
 pub(crate) fn parse_float_argument(text: &[u8]) -> Result<f64, Reply> {
     let text = Some(text).filter(|text| text.len() < FLOAT_BYTES_MAX);
-    let number = text.and_then(|text| std::str::from_utf8(text).ok()?.parse::<f64>().ok());
+    let text = text.and_then(|text| std::str::from_utf8(text).ok());
+    let number = text.and_then(|text| text.parse::<f64>().ok().or_else(|| parse_hexadecimal(text)));
     number.filter(|it| !it.is_nan()).ok_or_else(|| Reply::error("value is not a valid float"))
+}
+
+/// Returns whether a text became `number` only because it is too large or too small for a float.
+pub(crate) fn is_out_of_range(text: &[u8], number: f64) -> bool {
+    let mut digits = text.iter().take_while(|byte| !b"eE".contains(byte));
+    (number.is_infinite() || number == 0.0) && digits.any(|digit| (b'1'..=b'9').contains(digit))
+}
+
+/// Parses an integer such as `0x1f`, which Redis accepts as a float.
+fn parse_hexadecimal(text: &str) -> Option<f64> {
+    let digits = text.strip_prefix("0x").filter(|digits| !digits.is_empty())?;
+    digits
+        .chars()
+        .try_fold(0.0_f64, |sum, digit| Some(sum.mul_add(16.0, digit.to_digit(16)?.into())))
+}
+
+/// Parses a float as Redis does for ranges and `SORT`: spaces may precede it, and an empty text is 0.
+pub(crate) fn parse_lenient_float(text: &[u8]) -> Option<f64> {
+    if text.is_empty() { Some(0.0) } else { parse_float_argument(text.trim_ascii_start()).ok() }
 }
 
 /// Adds two floats, and formats the sum. Redis adds with 80 bits, so its 0.1 + 0.2 is 0.3. To match
@@ -53,7 +81,7 @@ pub(crate) fn saturating_i64(number: impl TryInto<i64>) -> i64 {
 
 /// Formats a score with the fewest digits that identify it, and with an exponent where `%.17g` has
 /// one.
-pub(crate) fn format_double(number: f64) -> String {
+pub fn format_double(number: f64) -> String {
     if number.is_nan() {
         return "nan".to_owned();
     }

@@ -5,8 +5,11 @@ use std::ops::Range;
 
 use super::{Arguments, is_keyword, leading};
 use crate::cache::keyspace::Keyspace;
+use crate::cache::op::Key;
 use crate::resp::glob;
-use crate::resp::number::{parse_integer_argument, parse_strict_integer, saturating_i64};
+use crate::resp::number::{
+    parse_integer_argument, parse_strict_integer, parse_within, saturating_i64,
+};
 use crate::resp::reply::{Reply, argument_excerpt};
 use crate::resp::request::check_pattern;
 
@@ -99,13 +102,16 @@ pub(super) fn parse_sample(
     keyword: &str,
 ) -> Result<Option<(i64, bool)>, Reply> {
     let Some((count, rest)) = arguments.split_first() else { return Ok(None) };
-    let count = parse_integer_argument(count)?;
+    if keyword.is_empty() && !rest.is_empty() {
+        return Err(Reply::syntax_error());
+    }
+    let count = parse_within(count, -i64::MAX, i64::MAX)?;
     let has_keyword = match rest {
         [] => false,
-        [word] if is_keyword(word, keyword) && !keyword.is_empty() => true,
+        [word] if is_keyword(word, keyword) => true,
         _ => return Err(Reply::syntax_error()),
     };
-    if count < -i64::MAX / if has_keyword { 2 } else { 1 } {
+    if has_keyword && count.abs() > i64::MAX / 2 {
         return Err(Reply::error("value is out of range"));
     }
     Ok(Some((count, has_keyword)))
@@ -136,6 +142,13 @@ pub(super) fn random_ranks(
     Ok((0..wanted).map(pick).collect())
 }
 
+/// Parses a cursor as C's `strtoul` does, which accepts an empty text and wraps a negative number.
+fn parse_cursor(text: &[u8]) -> Result<u64, Reply> {
+    let text = if text.is_empty() { "0".to_owned() } else { argument_excerpt(text) };
+    let cursor = text.parse::<u64>().or_else(|_| text.parse().map(i64::cast_unsigned));
+    cursor.map_err(|_| Reply::error("invalid cursor"))
+}
+
 /// The arguments of `HSCAN`, `SSCAN` and `ZSCAN` after the key.
 pub(super) struct Scan {
     pub(super) cursor: u64,
@@ -144,11 +157,17 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    pub(super) fn parse(arguments: Arguments<'_>) -> Result<Self, Reply> {
-        let ([cursor], options) = leading(arguments)?;
-        let cursor =
-            argument_excerpt(cursor).parse().map_err(|_| Reply::error("invalid cursor"))?;
-        let mut scan = Self { cursor, count: 10, pattern: None };
+    /// Parses the arguments and opens the collection. As in Redis, the options are ignored if the
+    /// key is missing.
+    pub(super) fn open<T>(
+        keyspace: &mut Keyspace<'_>,
+        arguments: Arguments<'_>,
+        open: impl FnOnce(&mut Keyspace<'_>, Arguments<'_>) -> Result<(Key, T), Reply>,
+    ) -> Result<(Self, T), Reply> {
+        let ([_, cursor], options) = leading(arguments)?;
+        let mut scan = Self { cursor: parse_cursor(cursor)?, count: 10, pattern: None };
+        let (key, collection) = open(keyspace, arguments)?;
+        let options = if keyspace.exists(&key) { options } else { &[] };
         for option in options.chunks(2) {
             match option {
                 [name, text] if is_keyword(name, "match") => {
@@ -162,12 +181,12 @@ impl Scan {
                 _ => return Err(Reply::syntax_error()),
             }
         }
-        Ok(scan)
+        Ok((scan, collection))
     }
 
     /// Returns whether a collection of this length is returned in one page, in its usual order.
-    pub(super) const fn is_whole(&self, length: usize) -> bool {
-        self.cursor == 0 && length <= WHOLE_SCAN_MAX
+    pub(super) const fn is_whole(length: usize) -> bool {
+        length <= WHOLE_SCAN_MAX
     }
 
     /// Builds the reply from the next cursor and the elements of a page, each with its name.

@@ -100,7 +100,7 @@ fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
     let (_, Some(value)) = open(keyspace, name)? else { return Ok(Reply::Integer(0)) };
     let value = value.as_slice();
     match range {
-        [_] => return Err(Reply::syntax_error()),
+        [_] | [_, _, _, _, ..] => return Err(Reply::syntax_error()),
         [from, to, ..]
             if (parse_integer_argument(to)?.saturating_add(1)..0)
                 .contains(&parse_integer_argument(from)?) =>

@@ -148,9 +148,8 @@ fn random(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
 }
 
 fn scan(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
-    let scan = Scan::parse(leading::<1>(arguments)?.1)?;
-    let (_, hash) = open(keyspace, arguments)?;
-    let page = if scan.is_whole(hash.len()) {
+    let (scan, hash) = Scan::open(keyspace, arguments, open)?;
+    let page = if Scan::is_whole(hash.len()) {
         (0, hash.iter().collect())
     } else {
         hash.scan(scan.cursor, scan.count)

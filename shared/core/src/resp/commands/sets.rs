@@ -129,9 +129,8 @@ fn random(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
 }
 
 fn scan(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
-    let scan = Scan::parse(leading::<1>(arguments)?.1)?;
-    let (_, set) = open(keyspace, arguments)?;
-    let page = if scan.is_whole(set.len()) {
+    let (scan, set) = Scan::open(keyspace, arguments, open)?;
+    let page = if Scan::is_whole(set.len()) {
         (0, set.iter().collect())
     } else {
         set.scan(scan.cursor, scan.count)

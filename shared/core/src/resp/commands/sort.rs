@@ -4,7 +4,7 @@ use super::{Answer, Arguments, is_keyword, leading};
 use crate::cache::collection::{Change, Collection, Score};
 use crate::cache::keyspace::Keyspace;
 use crate::cache::op::Bytes;
-use crate::resp::number::{parse_float_argument, parse_integer_argument};
+use crate::resp::number::{is_out_of_range, parse_integer_argument, parse_lenient_float};
 use crate::resp::reply::Reply;
 use crate::resp::table::{Command, ONE};
 
@@ -55,6 +55,11 @@ impl<'a> Options<'a> {
     }
 }
 
+/// Returns the key after `STORE`, whose position the table cannot state.
+pub(in crate::resp) fn target<'a>(arguments: Arguments<'a>) -> Option<&'a [u8]> {
+    Options::parse(arguments.get(1..)?, true).ok()?.store
+}
+
 /// Returns the value that a pattern such as `weight_*` or `user:*->age` names for an element.
 fn look_up(
     keyspace: &mut Keyspace<'_>,
@@ -93,11 +98,10 @@ fn weigh(
     if options.is_alphabetic {
         return Ok(Weight::Text(value));
     }
-    let text =
-        value.as_ref().map(|value| value.as_slice().trim_ascii_start()).filter(|it| !it.is_empty());
-    let number =
-        text.map_or(Some(0.0), |text| parse_float_argument(text).ok()).and_then(Score::new);
-    number
+    let text = value.unwrap_or_default();
+    parse_lenient_float(text.as_slice())
+        .filter(|number| !is_out_of_range(text.as_slice(), *number))
+        .and_then(Score::new)
         .map(Weight::Number)
         .ok_or_else(|| Reply::error("One or more scores can't be converted into double"))
 }
@@ -120,8 +124,8 @@ fn sort(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, may_store: bool) 
     };
     let is_unsorted = |options: &Options<'_>| options.by.is_some_and(|by| !by.contains(&b'*'));
     let is_set = collection.as_deref().and_then(Collection::as_set).is_some();
-    if is_unsorted(&options) && is_set && target.is_some() {
-        // A set has no order, and the stored list must not depend on it.
+    if is_unsorted(&options) && is_set {
+        // Redis sorts a set anyway if the result is stored or goes to a script.
         (options.by, options.is_alphabetic) = (None, true);
     }
     if !is_unsorted(&options) {
@@ -130,7 +134,7 @@ fn sort(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, may_store: bool) 
         weighed.sort_unstable();
         elements = weighed.into_iter().map(|(_, element)| element).collect();
     }
-    if options.is_descending && !(is_set && is_unsorted(&options)) {
+    if options.is_descending {
         elements.reverse();
     }
     let (offset, count) = options.limit.unwrap_or((0, -1));

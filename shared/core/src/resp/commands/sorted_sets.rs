@@ -12,7 +12,7 @@ use super::{Answer, Arguments, bulk, exactly, is_keyword, leading};
 use crate::cache::collection::{Change, Score, SortedSet};
 use crate::cache::keyspace::Keyspace;
 use crate::cache::op::{Bytes, Key};
-use crate::resp::number::{format_double, parse_float_argument, parse_timeout};
+use crate::resp::number::{format_double, is_out_of_range, parse_float_argument, parse_timeout};
 use crate::resp::reply::Reply;
 use crate::resp::table::{ALL_BUT_LAST, Command, Intent, NONE, ONE, TWO};
 
@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Command] = &[
     Command::write("zadd", -4, ONE, add),
     Command::write("zincrby", 4, ONE, |keyspace, words| {
         let [key, by, member] = exactly(words)?;
-        parse_score(by).and_then(|_| add(keyspace, &[key, b"incr", by, member]))
+        add(keyspace, &[key, b"incr", by, member])
     }),
     Command::write("zrem", -3, ONE, remove).with_intent(Intent::Shrink),
     Command::write("zpopmin", -2, ONE, |keyspace, words| pop(keyspace, words, false))
@@ -141,11 +141,8 @@ fn replace(keyspace: &mut Keyspace<'_>, key: &Key, members: Vec<Scored>) -> Answ
 }
 
 fn parse_score(text: &[u8]) -> Result<Score, Reply> {
-    let number = parse_float_argument(text)?;
-    let has_overflowed = number.is_infinite() && text.iter().any(u8::is_ascii_digit);
-    Score::new(number)
-        .filter(|_| !has_overflowed)
-        .ok_or_else(|| Reply::error("value is not a valid float"))
+    let score = parse_float_argument(text).ok().filter(|number| !is_out_of_range(text, *number));
+    score.and_then(Score::new).ok_or_else(|| Reply::error("value is not a valid float"))
 }
 
 /// Returns which of `NX`, `XX`, `GT`, `LT`, `CH` and `INCR` are given, and the scores and members.
@@ -308,9 +305,8 @@ fn random(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
 }
 
 fn scan(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
-    let scan = Scan::parse(leading::<1>(arguments)?.1)?;
-    let (_, set) = open(keyspace, arguments)?;
-    let page = if scan.is_whole(set.len()) {
+    let (scan, set) = Scan::open(keyspace, arguments, open)?;
+    let page = if Scan::is_whole(set.len()) {
         (0, set.iter_from(0).collect())
     } else {
         set.scan(scan.cursor, scan.count)

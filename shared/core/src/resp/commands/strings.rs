@@ -1,5 +1,7 @@
 //! Commands on strings and counters.
 
+mod subsequence;
+
 use std::ops::Range;
 
 use super::expiry::{EX, PX, Unit};
@@ -10,7 +12,7 @@ use crate::cache::op::{Bytes, Key};
 use crate::cache::pins::Method;
 use crate::resp::number::{self, parse_float_argument, parse_integer_argument, saturating_i64};
 use crate::resp::reply::Reply;
-use crate::resp::table::{ALL, Command, Intent, ONE, PAIRS};
+use crate::resp::table::{ALL, Command, Intent, ONE, PAIRS, TWO};
 
 pub(super) const ROWS: &[Command] = &[
     Command::read("get", 2, ONE, get),
@@ -18,6 +20,7 @@ pub(super) const ROWS: &[Command] = &[
     Command::read("strlen", 2, ONE, length),
     Command::read("getrange", 4, ONE, get_range),
     Command::read("substr", 4, ONE, get_range),
+    Command::read("lcs", -3, TWO, subsequence::longest),
     Command::write("set", -3, ONE, set).with_intent_from(set_intent),
     Command::write("setex", 4, ONE, |keyspace, words| set_expiring(keyspace, words, EX, "setex"))
         .with_intent(Intent::Replace),
@@ -248,7 +251,7 @@ fn get_and_expire(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answ
     let ([name], options) = leading(arguments)?;
     let expiry = match options {
         [] => Expiry::Kept,
-        [option] if is_keyword(option, "persist") => Expiry::Never,
+        _ if options.iter().all(|option| is_keyword(option, "persist")) => Expiry::Never,
         [option, time] => {
             let unit = Unit::of_option(option).ok_or_else(Reply::syntax_error)?;
             unit.parse_positive(time, keyspace.wall_ms(), "getex")?

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Scored, list_reply, replace};
+use super::{Scored, list_reply, parse_score, replace};
 use crate::cache::collection::{Score, Set, SortedSet};
 use crate::cache::keyspace::Keyspace;
 use crate::cache::op::Bytes;
 use crate::resp::commands::arguments::{magnitude, parse_limit};
 use crate::resp::commands::{Answer, Arguments, is_keyword, leading};
-use crate::resp::number::{parse_float_argument, parse_integer_argument};
+use crate::resp::number::parse_integer_argument;
 use crate::resp::reply::Reply;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,7 +119,8 @@ impl Operation {
                 let (weights, rest) =
                     rest.split_at_checked(sources.len()).ok_or_else(Reply::syntax_error)?;
                 for (source, weight) in sources.iter_mut().zip(weights) {
-                    source.weight = parse_float_argument(weight)
+                    source.weight = parse_score(weight)
+                        .map(Score::get)
                         .map_err(|_| Reply::error("weight value is not a float"))?;
                 }
                 rest

@@ -7,7 +7,7 @@ use crate::cache::collection::{Change, SortedSet};
 use crate::cache::keyspace::Keyspace;
 use crate::resp::commands::arguments::{resolve_ranks, to_u64};
 use crate::resp::commands::{Answer, Arguments, exactly, is_keyword, leading};
-use crate::resp::number::{parse_float_argument, parse_integer_argument};
+use crate::resp::number::{parse_integer_argument, parse_lenient_float};
 use crate::resp::reply::Reply;
 
 /// What the ends of a range are.
@@ -47,8 +47,8 @@ impl<'a> Cut<'a> {
             (By::Member, _) => Err(Reply::error("min or max not valid string range item")),
             (By::Score | By::Rank, _) => {
                 let exclusive = text.strip_prefix(b"(");
-                let score = parse_float_argument(exclusive.unwrap_or(text));
-                let score = score.map_err(|_| Reply::error("min or max is not a float"))?;
+                let score = parse_lenient_float(exclusive.unwrap_or(text));
+                let score = score.ok_or_else(|| Reply::error("min or max is not a float"))?;
                 Ok(Self::Score(score, is_max != exclusive.is_some()))
             }
         }
