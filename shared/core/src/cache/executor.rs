@@ -10,7 +10,11 @@
 mod batches;
 mod changes;
 #[cfg(test)]
+mod collection_tests;
+#[cfg(test)]
 mod comparison_tests;
+#[cfg(test)]
+mod exempt_tests;
 mod loads;
 mod reads;
 #[cfg(test)]

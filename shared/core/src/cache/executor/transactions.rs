@@ -70,6 +70,14 @@ impl Keyspace<'_> {
         Some(late?.age_of(self.record(key)?))
     }
 
+    /// Returns whether a key holds a collection that a late command can neither delete nor evict,
+    /// because it may have both older and newer elements.
+    fn must_stay(&mut self, key: &Key, position: Position) -> bool {
+        self.record(key).is_some_and(|it| it.collection.is_some())
+            && self.age(key, Some(position)) == Some(Age::Unclear)
+            && !self.may_evict_outdated(key)
+    }
+
     /// Runs a late transaction to see what it does, undoes it, and repeats what is still safe.
     fn run_late(&mut self, transaction: &Transaction, position: Position) -> WriteResult {
         self.blind_writes = Some(Vec::new());
@@ -89,9 +97,11 @@ impl Keyspace<'_> {
             intents.removes |= intent == Intent::Remove;
         }
         // Skipping a key looks like an eviction, which only an evicting cache may do. A transaction
-        // that only deletes can always be split.
+        // that only deletes can be split, unless it would leave a collection behind.
         let evicts = self.policy == Policy::Evict && !intents.keys().any(|key| self.is_exempt(key));
-        let may_skip = !has_other_effects && (evicts || !transaction.may_add_data());
+        let may_skip = !has_other_effects
+            && (evicts || !transaction.may_add_data())
+            && !intents.iter().any(|(key, it)| it.outdates() && self.must_stay(key, position));
         let ages: Vec<_> = changed.iter().map(|key| self.age(key, Some(position))).collect();
         let is_safe = |((key, age), after): ((&Key, &Option<Age>), &Option<_>)| {
             *age == Some(Age::Older)
@@ -126,7 +136,8 @@ impl Keyspace<'_> {
     /// cannot be repeated key by key.
     fn changed_keys(&self) -> (Vec<Key>, bool) {
         let mut keys = Vec::new();
-        let mut has_other_effects = false;
+        // Popping the last element is logged as a delete, but would lose that element for good.
+        let mut has_other_effects = self.drains();
         for effect in self.pending_effects() {
             match effect {
                 Effect::Write { content: Content::Edit(_) | Content::Copy(_), .. }

@@ -51,7 +51,7 @@ impl Keyspace<'_> {
 
     /// Returns whether the transaction has removed elements from a collection. It may then add a
     /// little, so that a full cache can be drained by moving jobs from one key to another.
-    const fn drains(&self) -> bool {
+    pub(in crate::cache) const fn drains(&self) -> bool {
         self.totals.drained > self.checkpoint.totals.drained
     }
 

@@ -11,9 +11,13 @@ use crate::cache::op::{Key, Value};
 use crate::cache::testing::{Cache, key, set, transaction};
 use crate::cache::uses::hash_of;
 
-fn random_line(random: u64) -> String {
+/// The numbers of kinds of commands, without and with those of collections.
+const KINDS: [u64; 2] = [12, 24];
+
+fn random_line(random: u64, kinds: u64) -> String {
     let name = format!("k{}", (random >> 8) % 12);
-    match (random >> 16) % 12 {
+    let (other, member) = (format!("k{}", (random >> 32) % 12), (random >> 40) % 3);
+    match (random >> 16) % kinds {
         0 => set(&name, 900),
         1 => format!("set {name} 1 nx"),
         2 => format!("set {name} me nx px 150"),
@@ -24,13 +28,26 @@ fn random_line(random: u64) -> String {
         7 => format!("pexpireat {name} 2000"),
         8 => format!("persist {name}"),
         9 => format!("get {name}"),
+        12 => format!("hset {name} {member} {other}"),
+        13 => format!("hdel {name} {member}"),
+        14 => format!("sadd {name} {member}"),
+        15 => format!("spop {name}"),
+        16 => format!("zincrby {name} 1 {member}"),
+        17 => format!("zpopmin {name}"),
+        18 => format!("rpush {name} a {member}"),
+        19 => format!("lrem {name} 0 a"),
+        20 => format!("rpoplpush {name} {other}"),
+        21 => format!("rename {name} {other}"),
+        22 => format!("copy {name} {other} db {member} replace"),
+        23 => format!("zunionstore {name} 2 {name} {other}"),
         _ => format!("del {name}"),
     }
 }
 
-fn random_write(keyspace: &mut Keyspace<'_>, random: u64) {
+fn random_write(keyspace: &mut Keyspace<'_>, random: u64, kinds: u64) {
     let key = key(&format!("k{}", (random >> 8) % 12));
-    let lines: Vec<_> = (0..=random >> 62).map(|n| random_line(hash_of(random, &n))).collect();
+    let lines: Vec<_> =
+        (0..=random >> 62).map(|n| random_line(hash_of(random, &n), kinds)).collect();
     match (random >> 16) % 12 {
         0 => {
             let load = Load { ticket: 1, holder: 1, until: keyspace.setup.now + 300 };
@@ -51,7 +68,7 @@ fn random_write(keyspace: &mut Keyspace<'_>, random: u64) {
 #[test]
 fn the_overlay_and_its_totals_equal_the_machine_after_every_entry() {
     let (mut evicted, mut expired) = (0, 0);
-    for seed in 0..200_u64 {
+    for (seed, kinds) in (0..200_u64).flat_map(|seed| KINDS.map(|kinds| (seed, kinds))) {
         let policy = if seed.is_multiple_of(4) { Policy::Refuse } else { Policy::Evict };
         let mut cache = Cache::new(policy, 5_000);
         for number in 0..30 {
@@ -71,7 +88,7 @@ fn the_overlay_and_its_totals_equal_the_machine_after_every_entry() {
             };
             let mut keyspace = Keyspace::new(Source::Held(&before), setup);
             for write in 0..4 {
-                drop(keyspace.atomically(|it| random_write(it, hash_of(random, &write))));
+                drop(keyspace.atomically(|it| random_write(it, hash_of(random, &write), kinds)));
             }
             let Keyspace { effects: list, totals, entries, marks, .. } = keyspace;
             let effects = Effects { version: totals.version, clock: 0, list };
@@ -80,13 +97,15 @@ fn the_overlay_and_its_totals_equal_the_machine_after_every_entry() {
             // The machine's time advances only afterwards, so that its sweep removes nothing.
             cache.apply(vec![Command::Effects(piece)]);
 
-            let (machine, at) = (&cache.machine, format!("seed {seed}, entry {number}"));
+            let (machine, at) = (&cache.machine, format!("seed {seed} of {kinds}, entry {number}"));
             assert_eq!(
                 (totals.version, totals.sizes, totals.mark_bytes),
                 (machine.version, machine.records.sizes, machine.marks.bytes()),
                 "{at}"
             );
-            assert!(machine.used_bytes() <= cache.input.limit, "{at}");
+            // Only a transaction that drains a collection may exceed the limit.
+            let excess = if kinds == KINDS[0] { 0 } else { cache.input.limit / 10 };
+            assert!(machine.used_bytes() <= cache.input.limit + excess, "{at}");
             let stored = |key: &Key| {
                 Some((machine.records.by_key.get(key)?.clone(), machine.records.traits(key)))
             };

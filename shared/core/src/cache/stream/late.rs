@@ -20,6 +20,10 @@
 //! A cache that may not evict runs a transaction that stores values only if all values that it
 //! changes are older.
 //!
+//! A transaction that adds or removes elements of a collection never runs late. A collection of
+//! unclear age may have newer elements, so a delete can only evict it. If it cannot be evicted, the
+//! transaction deletes no other key either.
+//!
 //! # Exceptions
 //! - A fenced key or a pinned counter is not evicted, and no key is unless the policy is `evict`.
 //! - A change with a request id only evicts if another copy of it may have run and been forgotten.
