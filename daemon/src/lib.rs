@@ -20,3 +20,9 @@ pub mod store;
 pub mod task;
 pub mod telemetry;
 pub mod version;
+
+/// Returns the interpreter of Redis scripts, for tests that run the cache's executor without a node.
+#[cfg(feature = "testing")]
+pub fn script_interpreter() -> impl dsync_core::cache::scripts::Interpreter {
+    lua::Pool::default()
+}

@@ -43,6 +43,7 @@ slow='binary(=process) | (test(/^(redis|redis_model)::/) - binary(=doctor))'
 seldom_tests=(
   '(admission::floods::seldom|node::busy|http::quick|redis_topologies)::'
   'import::(.*::)?seldom_'
+  'large_collections::seldom_'
   'admission::floods::values_by_the_redis_protocol'
   '.*::a_prefix_token_sees_only_its_own_skipped'
   # The same test runs on Raft.

@@ -1,5 +1,6 @@
 //! Test support for the cache: clusters, workloads, and a linearizability checker.
 
+pub mod fifo;
 mod impatient;
 pub mod journal;
 pub mod load;

@@ -18,8 +18,10 @@ pub const NAME: &str = "resp";
 
 /// Why a command has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Failure {
+pub enum Failure {
+    /// The command had no effect.
     NotDone,
+    /// The command may take effect.
     Unknown,
 }
 
@@ -41,7 +43,10 @@ impl RespClient {
 
     /// Pipelines the commands, and returns the reply to the last one. Arguments must not contain
     /// spaces.
-    async fn send<T: FromRedisValue>(&mut self, commands: &[&str]) -> Result<T, Failure> {
+    ///
+    /// # Errors
+    /// A fault has kept the last command from succeeding.
+    pub async fn send<T: FromRedisValue>(&mut self, commands: &[&str]) -> Result<T, Failure> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.connect().await?,

@@ -1,5 +1,6 @@
 //! Generates the commands that cache nodes send to their store.
 
+mod collections;
 mod ordered;
 mod pins;
 
@@ -11,7 +12,7 @@ use dsync_core::cache::executor::{self, Answers, Input, Pace, Proposal};
 use dsync_core::cache::import::{Change, Phase, Step};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Condition, Key, Outcome};
-use dsync_core::cache::stream::{BatchResult, Write, WriteResult};
+use dsync_core::cache::stream::{BatchResult, Request, SenderId, Write, WriteBatch, WriteResult};
 use dsync_core::compat::format::Format;
 use dsync_core::migrate::cache::{View, WritePayload, Writer};
 use dsync_core::raft::LogPosition;
@@ -110,6 +111,10 @@ impl Source for Values {
         pins::fill_with_locks(script);
     }
 
+    fn exercise_format_7(script: &mut Script<'_, BackingMachine>) {
+        collections::run_commands(script);
+    }
+
     fn missing(&self) -> Vec<&'static str> {
         let covered = &self.covered;
         [
@@ -197,8 +202,27 @@ impl Values {
 fn propose(machine: &BackingMachine, at: LogPosition, limit: u64, tasks: &[Task]) -> Proposal {
     let LogPosition { index: seed, term, t_ms: now_ms } = at;
     let input = Input { term, now_ms, wall_ms: EPOCH_MS + now_ms, limit, is_full: false, seed };
-    executor::execute(executor::Source::Held(machine), input, tasks, Pace::Slow)
+    let (source, interpreter) = (executor::Source::Held(machine), dsd::script_interpreter());
+    executor::execute_with_scripts(source, input, tasks, Pace::Slow, Some(&interpreter))
         .expect("only a quick run can be too slow")
+}
+
+/// Logs one write in a batch of its own, and returns its result.
+fn execute_write(script: &mut Script<'_, BackingMachine>, write: Write) -> Option<WriteResult> {
+    let machine = script.machine();
+    let task = Task::Write(WriteBatch {
+        // The random clients use other nodes, whose batches have numbers of their own.
+        sender: SenderId { node: 9, incarnation: 1 },
+        number: machine.index(),
+        received_ms: machine.now_ms(),
+        requests: vec![Request { age_ms: 0, late: None, reply_bytes: 0, writes: vec![write] }],
+    });
+    let proposal = propose(machine, script.position(), machine.limit(), &[task]);
+    let mut applied = Vec::new();
+    for entry in &proposal.entries {
+        applied = script.apply(entry);
+    }
+    write_results(&proposal.answers.complete(applied).pop()??).pop()
 }
 
 /// Returns the results of the writes in a batch.

@@ -8,7 +8,7 @@ use dsync_core::raft::LogPosition;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::covered::{FIFTH, SIXTH};
+use super::covered::{FIFTH, SEVENTH, SIXTH};
 use super::machine::Machine;
 use super::recording::{Entry, Input, PART, Part, Recording};
 use super::replay::{Outcome, with_format};
@@ -53,6 +53,8 @@ pub trait Source {
     fn exercise_format_5(script: &mut Script<'_, Self::Machine>);
     /// Exercises the rules of format 6 that random commands do not reliably reach.
     fn exercise_format_6(_script: &mut Script<'_, Self::Machine>) {}
+    /// Exercises the rules of format 7 that random commands do not reliably reach.
+    fn exercise_format_7(_script: &mut Script<'_, Self::Machine>) {}
     /// Returns the commands and outcomes that have not occurred yet.
     fn missing(&self) -> Vec<&'static str>;
 }
@@ -122,6 +124,9 @@ impl<S: Source> Cluster<S> {
         script.start_term(origin);
         if self.format >= SIXTH {
             S::exercise_format_6(&mut script);
+        }
+        if self.format >= SEVENTH {
+            S::exercise_format_7(&mut script);
         }
         S::exercise_format_5(&mut script);
         script.start_term(origin.advanced_to(second_ms));

@@ -4,6 +4,8 @@
 #![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
+mod collections;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

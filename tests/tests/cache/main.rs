@@ -7,6 +7,8 @@ mod errors;
 mod eviction;
 mod expiry;
 mod import;
+mod large_collections;
 mod loads;
 mod nodes;
+mod recorder;
 mod restarts;

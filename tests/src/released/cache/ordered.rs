@@ -12,7 +12,7 @@ use super::version;
 use crate::cache::Random;
 use crate::released::covered::EPOCH_MS;
 
-/// Redis commands with every kind of effect. `KEY` stands for a random key.
+/// Redis commands with every kind of effect on strings. `KEY` stands for a random key.
 const COMMANDS: [&str; 20] = [
     "GET KEY",
     "SET KEY 1",
@@ -34,6 +34,27 @@ const COMMANDS: [&str; 20] = [
     "PEXPIRE KEY 400 XX GT",
     "PEXPIRE KEY 200 LT",
     "PERSIST KEY",
+];
+
+/// Commands of collections and pub/sub. They run in database 1, which they exempt from eviction.
+const COLLECTION_COMMANDS: [&str; 17] = [
+    "HSET hash KEY 1 KEY 2",
+    "HDEL hash KEY KEY",
+    "SADD set KEY KEY",
+    "SPOP set",
+    "ZINCRBY zset 0.5 KEY",
+    "ZREM zset KEY",
+    "ZPOPMIN zset",
+    "ZUNIONSTORE KEY 2 zset set",
+    "LPUSH list KEY KEY",
+    "LSET list -1 KEY",
+    "LREM list 0 KEY",
+    "RPOPLPUSH list KEY",
+    "RENAME list KEY",
+    "COPY hash KEY REPLACE",
+    "PEXPIRE zset 300",
+    "DEL KEY KEY",
+    "PUBLISH KEY KEY",
 ];
 
 /// A node that sends batches, some of them twice or too late.
@@ -99,17 +120,20 @@ fn random_write(random: &mut Random, machine: &BackingMachine) -> Write {
             let op = Op { request: random.below(5).into(), action: Action::Increment { by: 1 } };
             change(random.key(), op)
         }
-        _ => {
-            let calls: Vec<_> = (0..=random.below(4)).map(|_| random_call(random)).collect();
+        kind => {
+            let (db, commands) =
+                if kind < 18 { (0, &COMMANDS[..]) } else { (1, &COLLECTION_COMMANDS[..]) };
+            let calls: Vec<_> =
+                (0..=random.below(4)).map(|_| random_call(random, db, commands)).collect();
             Write::Transaction(Transaction::new(calls))
         }
     }
 }
 
-fn random_call(random: &mut Random) -> Call {
+fn random_call(random: &mut Random, db: u8, commands: &[&str]) -> Call {
     let word = |word: &str, random: &mut Random| {
         if word == "KEY" { random.key().to_string() } else { word.to_owned() }
     };
-    let words: Vec<_> = random.pick(&COMMANDS).split(' ').map(|it| word(it, random)).collect();
-    Call::new(0, &words.iter().map(String::as_bytes).collect::<Vec<_>>())
+    let words: Vec<_> = random.pick(commands).split(' ').map(|it| word(it, random)).collect();
+    Call::new(db, &words.iter().map(String::as_bytes).collect::<Vec<_>>())
 }

@@ -1,14 +1,14 @@
 //! Fills a cache with lock keys, so that a log holds pinned and unpinned ones.
 
-use dsync_core::cache::command::{Command, Task};
+use dsync_core::cache::command::Command;
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Bytes, Condition, Key, Op, Outcome, Value, normalize_tags};
 use dsync_core::cache::pins::PINNED_PERCENT;
-use dsync_core::cache::stream::{Refusal, Request, SenderId, Write, WriteBatch, WriteResult};
+use dsync_core::cache::stream::{Refusal, Write, WriteResult};
 
-use super::{propose, version, write_results};
+use super::{execute_write, version};
 use crate::released::script::Script;
 
 /// The longest time to live with which a lock key may use the reserve.
@@ -64,18 +64,6 @@ fn write(script: &mut Script<'_, BackingMachine>, key: Key, action: Action) -> O
     let machine = script.machine();
     let number = machine.index();
     let op = Op { request: number.into(), action };
-    let writes = vec![Write::Change(key, op, machine.state_before_change(number.into()))];
-    let task = Task::Write(WriteBatch {
-        // The random clients use other nodes, whose batches have numbers of their own.
-        sender: SenderId { node: 9, incarnation: 1 },
-        number,
-        received_ms: machine.now_ms(),
-        requests: vec![Request { age_ms: 0, late: None, reply_bytes: 0, writes }],
-    });
-    let proposal = propose(machine, script.position(), machine.limit(), &[task]);
-    let mut applied = Vec::new();
-    for entry in &proposal.entries {
-        applied = script.apply(entry);
-    }
-    write_results(&proposal.answers.complete(applied).pop()??).pop()
+    let seen = machine.state_before_change(number.into());
+    execute_write(script, Write::Change(key, op, seen))
 }
