@@ -396,12 +396,15 @@ impl Records {
     }
 
     /// Inserts or replaces the record of a key, and updates the indexes.
-    pub(crate) fn put(&mut self, key: Key, record: &Record, traits: Traits) {
-        // Reuse the stored key, so that the tree and the indexes share one allocation for it.
-        let key = self.by_key.get_key_value(&key).map_or(key, |(known, _)| known.clone());
-        if let Some(before) = self.by_key.insert(key.clone(), record.clone()) {
+    pub(crate) fn put(&mut self, mut key: Key, record: &Record, traits: Traits) {
+        if let Some((known, stored)) = self.by_key.get_key_value_mut(&key) {
+            // Reuse the stored key, so that the tree and the indexes share one allocation for it.
+            key = known.clone();
+            let before = std::mem::replace(stored, record.clone());
             self.remove_from_indexes(&key, &before);
             self.dropped.0.extend(before.collection);
+        } else {
+            self.by_key.insert(key.clone(), record.clone());
         }
         self.remove_tombstone(&key);
         self.touched.add(&key);

@@ -135,7 +135,15 @@ impl<K: Ord + Clone, V, S: Slot<V>> Tree<K, V, S> {
     where
         K: Borrow<Q>,
     {
-        Arc::make_mut(self.root.as_mut()?).get_mut(key).map(S::make_mut)
+        self.get_key_value_mut(key).map(|(_, value)| value)
+    }
+
+    /// Like [`Self::get_mut`], but also returns the stored key.
+    pub(crate) fn get_key_value_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(&K, &mut V)>
+    where
+        K: Borrow<Q>,
+    {
+        Arc::make_mut(self.root.as_mut()?).get_mut(key).map(|(key, slot)| (key, slot.make_mut()))
     }
 
     /// Changes the value of a key, starting with the default if it does not exist.

@@ -126,14 +126,14 @@ impl<K: Ord, V> Node<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Node<K, V> {
-    pub(super) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    pub(super) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(&K, &mut V)>
     where
         K: Borrow<Q>,
     {
         match self {
             Self::Leaf(items) => {
                 let at = find(items, key).ok()?;
-                items.get_mut(at).map(|(_, value)| value)
+                items.get_mut(at).map(|(key, value)| (&*key, value))
             }
             Self::Inner { first, rest } => {
                 let place = child_index(rest, key);
