@@ -2,6 +2,9 @@
 
 require 'sidekiq'
 
+# Debian's redis-rb would warn at every pop of Debian's Sidekiq.
+Redis.silence_deprecations = true if defined?(Redis)
+
 # Sidekiq finds its server in REDIS_URL.
 Sidekiq.configure_server do |config|
   config.logger.level = Logger::WARN
@@ -19,6 +22,8 @@ class RecordJob
 end
 
 if $PROGRAM_NAME == __FILE__
+  # Newer versions log their connection to the standard output.
+  Sidekiq.logger.level = Logger::WARN
   $stdout.sync = true
   $stdin.each_line do |line|
     number = Integer(line)
