@@ -83,6 +83,8 @@ fn loaded() -> ([Loaded; 2], [LoadError<Fault>; 2], [Policy; 3]) {
 
 fn usage() -> Usage {
     Usage {
+        exempt_bytes: 0,
+        exempt_databases: 0,
         policy: any::<Policy>(),
         size: any::<Size>(),
         counted_bytes: any::<u64>(),
@@ -190,6 +192,7 @@ fn view_report() -> ViewReport {
 
 fn key_view() -> LongKeyView {
     LongKeyView {
+        collection: None,
         key: any::<LongKey>(),
         version: any::<u64>(),
         bytes: any::<u64>(),

@@ -82,7 +82,7 @@ fn prefix() -> Selector {
 
 fn key_view() -> KeyView {
     let tags: Arc<[Name]> = [name("t")].as_slice().into();
-    KeyView { key: key(), version: 300, bytes: 2, ttl_ms: Some(400), tags }
+    KeyView { key: key(), version: 300, bytes: 2, collection: None, ttl_ms: Some(400), tags }
 }
 
 fn scope() -> Scope {
@@ -102,6 +102,8 @@ fn usage() -> Usage {
         counted_bytes: 301,
         pinned_bytes: 2,
         lasting_bytes: 1,
+        exempt_bytes: 5,
+        exempt_databases: 6,
         evictable: 3,
         evicted: 4,
     }

@@ -164,6 +164,7 @@ impl Reference {
                 };
                 let behind = |one: &Entry| after.as_ref().is_none_or(|after| one.key > *after);
                 let view = |one: &Entry| KeyView {
+                    collection: None,
                     key: one.key.clone(),
                     version: one.version,
                     bytes: u64::try_from(one.value.as_ref().unwrap().bytes.as_slice().len())

@@ -82,6 +82,7 @@ fn executed_writes() {
         Refusal::NodesFull,
         Refusal::PinsFull,
         Refusal::LastingFull,
+        Refusal::ExemptFull(None),
         Refusal::TooManyRequests,
         Refusal::Expired,
         Refusal::RepliesTooLong,
@@ -103,6 +104,10 @@ fn executed_writes() {
         Reply::Map(one()),
         Reply::Set(one()),
         Reply::Push(one()),
+        Reply::Pairs(one()),
+        Reply::double(0.5),
+        Reply::Boolean(true),
+        Reply::BigNumber("1".to_owned()),
     ];
     let answer = proposal().answers.complete(vec![CommandResult::Applied(Some(500))]).remove(0);
     let Some(CommandResult::Executed(done)) = answer else { panic!("{answer:?}") };
@@ -115,11 +120,11 @@ fn executed_writes() {
         ),
         golden(
             &refusals,
-            variants!(Refusal: Full NoRoom NodesFull PinsFull LastingFull TooManyRequests Expired RepliesTooLong Aborted Denied ScriptFlushes),
+            variants!(Refusal: Full NoRoom NodesFull PinsFull LastingFull ExemptFull TooManyRequests Expired RepliesTooLong Aborted Denied ScriptFlushes),
         ),
         golden(
             &replies,
-            variants!(Reply: Ok Status Error Integer Bulk Text Nil NilArray Array Map Set Push),
+            variants!(Reply: Ok Status Error Integer Bulk Text Nil NilArray Array Map Set Push Pairs Double Boolean BigNumber),
         ),
         golden(&[done, BatchResult::Outdated], variants!(BatchResult: Done Outdated)),
     ];

@@ -50,7 +50,7 @@ fn results() -> Vec<WriteResult> {
 }
 
 pub(super) fn held() -> Held {
-    Held { value: Some(value()), version: 300, ttl_ms: Some(400), moment: Some(500) }
+    Held { value: Some(value()), kind: None, version: 300, ttl_ms: Some(400), moment: Some(500) }
 }
 
 /// Returns one or more steps of each kind.
