@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::command::WriteId;
-use super::op::Outcome;
+use super::op::{Key, Outcome};
 use crate::collections::tree::{Slot, Tree};
 use crate::limits::memory::records_size;
 use crate::protocol::expiry::LIFETIME_MS;
@@ -20,6 +20,12 @@ const ENTRY_BYTES: u64 = 52;
 
 /// 96 bits of a hash. Among ten million entries, a new id collides with a probability of 10⁻²².
 type Hash = [u32; 3];
+
+/// Returns the id under which a change is remembered. It includes the key, because callers may use
+/// one request id for several keys.
+pub(super) fn id_for_key(key: &Key, id: WriteId) -> WriteId {
+    id ^ xxhash_rust::xxh3::xxh3_128(key.as_str().as_bytes())
+}
 
 fn hash_of(id: WriteId) -> Hash {
     let hash = xxhash_rust::xxh3::xxh3_128(&id.to_le_bytes());

@@ -80,7 +80,8 @@ impl Cache {
 
     /// Returns a change as a node submits it now.
     pub(crate) fn change(&self, name: &str, request: WriteId, action: Action) -> Write {
-        Write::Change(key(name), Op { request, action }, self.machine.state_before_change(request))
+        let seen = self.machine.state_before_change(&key(name), request);
+        Write::Change(key(name), Op { request, action }, seen)
     }
 
     /// Sets `count` keys, whose names are the prefix and a number.

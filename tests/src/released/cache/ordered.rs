@@ -100,7 +100,7 @@ impl Sender {
 
 fn random_write(random: &mut Random, machine: &BackingMachine) -> Write {
     let change = |key, op: Op| {
-        let seen = machine.state_before_change(op.request);
+        let seen = machine.state_before_change(&key, op.request);
         Write::Change(key, op, seen)
     };
     match random.below(20) {

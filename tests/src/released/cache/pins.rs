@@ -64,6 +64,6 @@ fn write(script: &mut Script<'_, BackingMachine>, key: Key, action: Action) -> O
     let machine = script.machine();
     let number = machine.index();
     let op = Op { request: number.into(), action };
-    let seen = machine.state_before_change(number.into());
+    let seen = machine.state_before_change(&key, number.into());
     execute_write(script, Write::Change(key, op, seen))
 }

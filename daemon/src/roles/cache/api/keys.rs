@@ -129,7 +129,7 @@ impl Cache {
                 Write::Change(
                     key.clone(),
                     op.clone(),
-                    state.machine().state_before_change(op.request),
+                    state.machine().state_before_change(key, op.request),
                 )
             };
             changes.iter().map(write).collect()

@@ -8,6 +8,7 @@ use crate::cache::item::{Changed, Expiry, Item};
 use crate::cache::keyspace::{Change, Keyspace, Stop};
 use crate::cache::op::{Condition, Key, Op, Outcome};
 use crate::cache::pins::{Method, PINNED_PERCENT};
+use crate::cache::remembered::id_for_key;
 use crate::cache::stream::late::{self, Age, Position};
 use crate::cache::stream::{Refusal, Seen, WriteResult};
 
@@ -46,8 +47,9 @@ impl Executor<'_> {
 
     /// Returns the outcome of an earlier copy of a change, and the version that it gave the key.
     fn earlier_outcome(&mut self, key: &Key, id: WriteId) -> Option<(Outcome, u64)> {
-        let applied = || self.source.read(|machine| machine.writes.remembered.get(id));
-        if let Some(known) = self.remembered.get(&id).copied().or_else(applied) {
+        let keyed = id_for_key(key, id);
+        let applied = || self.source.read(|machine| machine.writes.remembered.get(keyed));
+        if let Some(known) = self.remembered.get(&keyed).copied().or_else(applied) {
             return Some(known);
         }
         // A key also remembers its last change, for callers who repeat a request much later.
@@ -118,6 +120,7 @@ impl Executor<'_> {
         };
         let version = self.keyspace.held(key).version;
         if !is_eviction {
+            let id = id_for_key(key, id);
             self.remembered.insert(id, (outcome, version));
             self.keyspace.log(Effect::Remember { id, outcome, version }, 0);
         }

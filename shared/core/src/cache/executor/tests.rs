@@ -82,6 +82,15 @@ fn short_locks_are_refused_beyond_their_share_until_some_expire() {
 }
 
 #[test]
+fn one_request_id_changes_each_key_once() {
+    let mut cache = Cache::new(Policy::Evict, 0);
+    for name in ["a", "b", "a", "b"] {
+        cache.write(cache.change(name, 7, ADD));
+    }
+    assert_eq!([cache.run("get a"), cache.run("get b")], [Reply::bulk("1"), Reply::bulk("1")]);
+}
+
+#[test]
 fn a_value_that_can_never_fit_evicts_no_other_key() {
     let mut cache = Cache::new(Policy::Evict, LIMIT);
     cache.fill("k", 100);

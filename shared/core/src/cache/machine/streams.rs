@@ -6,9 +6,9 @@ use super::BackingMachine;
 use super::hidden::Sweeps;
 use crate::cache::command::WriteId;
 use crate::cache::effect::Guard;
-use crate::cache::op::Bytes;
+use crate::cache::op::{Bytes, Key};
 use crate::cache::readers::LeaseLengths;
-use crate::cache::remembered::Remembered;
+use crate::cache::remembered::{Remembered, id_for_key};
 use crate::cache::stream::{Seen, late};
 use crate::collections::vec_map::VecMap;
 use crate::migrate::cache::ordered;
@@ -80,8 +80,8 @@ impl BackingMachine {
     }
 
     /// Returns the latest state of this replica in which no copy of a change had been executed.
-    pub fn state_before_change(&self, id: WriteId) -> Seen {
-        if self.writes.remembered.get(id).is_some() {
+    pub fn state_before_change(&self, key: &Key, id: WriteId) -> Seen {
+        if self.writes.remembered.get(id_for_key(key, id)).is_some() {
             return Seen::default();
         }
         Seen { index: self.index, version: self.version }

@@ -272,8 +272,8 @@ impl World {
             Action::Submit(lags) => {
                 let (node, mut writes) = setup.requests[self.callers.len()].clone();
                 for write in &mut writes {
-                    if let Write::Change(_, op, seen) = write {
-                        *seen = self.machine.0.state_before_change(op.request);
+                    if let Write::Change(key, op, seen) = write {
+                        *seen = self.machine.0.state_before_change(key, op.request);
                     }
                 }
                 let known = if lags { 0 } else { self.machine.0.latest_version() };
