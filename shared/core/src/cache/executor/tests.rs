@@ -100,6 +100,18 @@ fn a_value_that_can_never_fit_evicts_no_other_key() {
 }
 
 #[test]
+fn a_refused_transaction_keeps_the_value_that_it_reads_and_deletes() {
+    let mut cache = Cache::new(Policy::Evict, 0);
+    for _ in 0..20 {
+        cache.run(&format!("rpush buffer {}", "x".repeat(VALUE_MAX)));
+    }
+    cache.run("expire buffer 600");
+    let result = cache.write(multi(&["lrange buffer 0 -1", "del buffer"]));
+    assert_eq!(result, WriteResult::Refused(Refusal::RepliesTooLong));
+    assert_eq!(cache.run("llen buffer"), Reply::Integer(20));
+}
+
+#[test]
 fn a_large_transaction_is_invisible_until_its_last_piece() {
     let mut cache = Cache::new(Policy::Evict, 0);
     let lines: Vec<_> = (0..5).map(|n| set(&format!("k{n}"), VALUE_MAX)).collect();

@@ -16,6 +16,8 @@ use crate::resp::table::Intent;
 struct Intents<'a> {
     replaces: bool,
     removes: bool,
+    /// Whether a command reads the key.
+    reads: bool,
     /// The last command that sets a time to live.
     expire: Option<&'a Call>,
 }
@@ -24,6 +26,11 @@ impl Intents<'_> {
     /// Returns whether the client expects the previous value to be gone.
     const fn outdates(&self) -> bool {
         self.replaces || self.removes
+    }
+
+    /// Returns whether the client reads the value in order to take it out, as from a buffer.
+    const fn consumes(&self) -> bool {
+        self.reads && self.removes && !self.replaces
     }
 }
 
@@ -37,6 +44,9 @@ fn intents_by_key(transaction: &Transaction) -> BTreeMap<Key, Intents<'_>> {
             intents.removes |= intent == Intent::Remove;
             intents.expire = (intent == Intent::Expire).then_some(call).or(intents.expire);
         }
+    }
+    for key in transaction.calls.iter().filter(|call| call.is_read()).flat_map(Call::keys) {
+        all.entry(key).and_modify(|intents| intents.reads = true);
     }
     all
 }
@@ -53,9 +63,11 @@ impl Keyspace<'_> {
         });
         if matches!(&done, Err(Stop::Refused(why)) if !matches!(why, Refusal::Denied(_) | Refusal::ScriptFlushes))
         {
-            // Frameworks ignore the error, and would then read the old values.
+            // Frameworks ignore the error, and would then read the old values. A value that the
+            // client wanted to take out is not outdated, and evicting it would lose it unread.
             self.atomically(|keyspace| {
-                for (key, _) in intents_by_key(transaction).iter().filter(|(_, it)| it.outdates()) {
+                let intents = intents_by_key(transaction);
+                for (key, _) in intents.iter().filter(|(_, it)| it.outdates() && !it.consumes()) {
                     if keyspace.spend(1).is_ok() && keyspace.age(key, late) != Some(Age::Newer) {
                         keyspace.evict_outdated(key);
                     }
