@@ -36,6 +36,12 @@ async fn a_prefix_token_reaches_only_its_own_keys(client: &mut Resp) {
     for command in ["GET pay", "MGET web/a pay", "MSET web/b 1 pay 1", "TTL pay", "DEL pay"] {
         assert_eq!(client.ask(command).await, denied, "{command}");
     }
+    // A command with this many arguments is read in parts.
+    let pairs = (0..33_000).map(|n| format!("web/{n} 1")).collect::<Vec<_>>().join(" ");
+    for command in [format!("MSET {pairs} pay 1"), format!("MSET pay 1 {pairs}")] {
+        assert_eq!(client.ask(&command).await, denied);
+        assert_eq!(client.ask("EXISTS web/0 web/32999").await, ":0");
+    }
     assert!(client.ask("WATCH pay").await.starts_with("-NOPERM"));
     client.expect(&[("UNWATCH", "+OK"), ("SET web/a 1", "+OK"), ("GET web/a", "$1 1")]).await;
     client.expect(&[("KEYS *", "*1 $5 web/a"), ("KEYS p*", "*0"), ("DBSIZE", ":1")]).await;

@@ -71,6 +71,8 @@ enum Parts {
     /// The combined reply to them.
     Executed(ReplyCombiner),
     Collected(Queue),
+    /// A part of an atomic command was refused with this error, so no part runs.
+    Refused(Reply),
 }
 
 /// Serves the commands on a connection until it ends; `head` was already read. When the node stops, the commands in
@@ -241,15 +243,22 @@ impl Connection {
         let mut parts = self.parts.take().unwrap_or_else(|| {
             let is_delete =
                 matches!(&request, Request::Keys(call) if call.intent() == Intent::Remove);
-            let is_collected =
-                matches!(request, Request::Keys(_) | Request::Refused(..)) && !is_delete;
+            let is_error = matches!(request, Request::Answer(Reply::Error(_)));
+            let is_collected = is_error
+                || (matches!(request, Request::Keys(_) | Request::Refused(..)) && !is_delete);
             Box::new(if is_collected {
                 Parts::Collected(Queue::default())
             } else {
                 Parts::Executed(ReplyCombiner::default())
             })
         });
+        if let Request::Answer(refusal) = &request
+            && matches!(&*parts, Parts::Collected(queue) if queue.is_open())
+        {
+            *parts = Parts::Refused(refusal.clone());
+        }
         match &mut *parts {
+            Parts::Refused(_) => {}
             Parts::Collected(queue) => {
                 drop(queue.push(request, length, true, &self.session.state.common));
             }
@@ -274,6 +283,7 @@ impl Connection {
                 self.run_batch().await
             }
             Parts::Executed(combiner) => self.reply(&[combiner.reply()]).await,
+            Parts::Refused(refusal) => self.reply(&[refusal]).await,
         }
     }
 

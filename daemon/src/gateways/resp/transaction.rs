@@ -66,6 +66,11 @@ enum State {
 }
 
 impl Queue {
+    /// Returns whether nothing has been refused so far.
+    pub(super) const fn is_open(&self) -> bool {
+        matches!(self.state, State::Open)
+    }
+
     fn grow(&mut self, bytes: usize, common: &Common) -> bool {
         self.bytes += bytes + COMMAND_BYTES;
         self.backlog
