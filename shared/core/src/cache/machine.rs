@@ -253,7 +253,7 @@ impl BackingMachine {
     /// Applies a log entry, with one answer per command, in order. Time never goes back, even if
     /// `at` does.
     pub fn apply(&mut self, at: LogPosition, batch: &Batch) -> Vec<CommandResult> {
-        let guard = self.guard(at.term);
+        let (guard, before_ms) = (self.guard(at.term), self.now_ms);
         self.now_ms = self.now_ms.max(at.t_ms);
         self.index = at.index;
         self.limit = batch.limit;
@@ -273,6 +273,9 @@ impl BackingMachine {
         if self.writes.pieces.is_none() {
             self.sweep_expired();
             self.continue_removals();
+        } else {
+            // The buffered effects may renew a key, so reads must not yet see it expire.
+            self.now_ms = before_ms;
         }
         results.extend(commands.iter().map(|command| self.execute_command(at.term, command)));
         if !self.format.has(Replay::CountExpiredKeys) {

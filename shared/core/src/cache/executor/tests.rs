@@ -127,6 +127,22 @@ fn a_large_transaction_is_invisible_until_its_last_piece() {
 }
 
 #[test]
+fn a_key_that_a_large_transaction_renews_does_not_expire_between_its_pieces() {
+    let mut cache = Cache::new(Policy::Evict, 0);
+    cache.run("set lock me px 100");
+    let mut lines: Vec<_> = (0..5).map(|n| set(&format!("k{n}"), VALUE_MAX)).collect();
+    lines.push("pexpire lock 60000".to_owned());
+    cache.outbox.submit(vec![multi(&lines)], 0, 0);
+    let batch = cache.outbox.send(0).unwrap();
+    let entries = cache.propose(&[Task::Write(batch)]).entries;
+    cache.wait(200);
+    for entry in entries {
+        cache.apply(entry.commands);
+        assert!(!cache.machine.has_expired_record(&key("lock")));
+    }
+}
+
+#[test]
 fn a_transaction_beyond_a_limit_is_undone_but_the_writes_around_it_are_not() {
     let too_many_bytes = (0..33).map(|n| set(&format!("k{n}"), VALUE_MAX)).collect();
     let too_much_work = vec![format!("setrange large {} x", VALUE_MAX - 1); 1_000];
