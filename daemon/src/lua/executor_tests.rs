@@ -126,3 +126,12 @@ fn a_snapshot_has_the_sources_except_those_of_refused_scripts() {
     let expected = Reply::Array(vec![Reply::Integer(1), Reply::Integer(0)]);
     assert_eq!(cache.run(&["script", "exists", &kept, &dropped]), replied(expected));
 }
+
+#[test]
+fn scripts_in_one_millisecond_get_different_times() {
+    let mut cache = Cache::new();
+    let add = "local t = redis.call('time') return redis.call('zadd', 'z', t[1], t[1] .. t[2])";
+    for _ in 0..3 {
+        assert_eq!(cache.run(&["eval", add, "0"]), replied(Reply::Integer(1)));
+    }
+}

@@ -9,6 +9,9 @@ use parking_lot::Mutex;
 
 use super::{Interpreter, source};
 
+/// How far the time of scripts may be ahead of the wall clock, which can be set back.
+const AHEAD_MICROSECONDS_MAX: u64 = 1_000_000;
+
 /// Interpreters that are created on demand. No lock is held while a script runs, so a slow script
 /// does not delay a quick one.
 #[derive(Debug)]
@@ -16,11 +19,17 @@ pub(crate) struct Pool {
     idle: Mutex<Vec<Interpreter>>,
     overruns: Mutex<Overruns>,
     started: Instant,
+    last_microseconds: Mutex<u64>,
 }
 
 impl Default for Pool {
     fn default() -> Self {
-        Self { idle: Mutex::default(), overruns: Mutex::default(), started: Instant::now() }
+        Self {
+            idle: Mutex::default(),
+            overruns: Mutex::default(),
+            started: Instant::now(),
+            last_microseconds: Mutex::default(),
+        }
     }
 }
 
@@ -57,6 +66,13 @@ impl scripts::Interpreter for Pool {
 
     fn now(&self) -> Duration {
         self.started.elapsed()
+    }
+
+    fn unique_microseconds(&self, wall_ms: u64) -> u64 {
+        let (now, mut last) = (wall_ms.saturating_mul(1_000), self.last_microseconds.lock());
+        let is_ahead = last.checked_sub(now).is_some_and(|ahead| ahead < AHEAD_MICROSECONDS_MAX);
+        *last = if is_ahead { last.saturating_add(1) } else { now };
+        *last
     }
 
     fn with_overruns(&self, work: &mut dyn FnMut(&mut Overruns)) {

@@ -98,6 +98,9 @@ pub trait Interpreter: fmt::Debug {
     /// Reads a monotonic clock.
     fn now(&self) -> Duration;
 
+    /// Returns a Unix time in microseconds that is close to `wall_ms`, and later than the last one.
+    fn unique_microseconds(&self, wall_ms: u64) -> u64;
+
     /// Calls a function with the recent overruns of this interpreter's scripts.
     fn with_overruns(&self, work: &mut dyn FnMut(&mut Overruns));
 }

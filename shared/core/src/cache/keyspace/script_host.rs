@@ -22,6 +22,8 @@ pub(super) struct Running {
     pub(super) inspected: BTreeSet<Key>,
     /// The name of its current command.
     command: &'static str,
+    /// The result of its first `TIME`.
+    microseconds: Option<u64>,
 }
 
 pub(super) struct ScriptHost<'k, 'a> {
@@ -96,15 +98,27 @@ impl ScriptHost<'_, '_> {
         }
     }
 
+    /// Returns the Unix time of the script. The scripts of a batch share one wall time, but rate
+    /// limiters use `TIME` as a unique member of a sorted set, so each script gets its own.
+    fn microseconds(&mut self) -> u64 {
+        let wall_ms = self.keyspace.wall_ms();
+        let Keyspace { running: Some(running), interpreter: Some(interpreter), .. } =
+            &mut *self.keyspace
+        else {
+            return wall_ms.saturating_mul(1_000);
+        };
+        *running.microseconds.get_or_insert_with(|| interpreter.unique_microseconds(wall_ms))
+    }
+
     /// Executes those commands that scripts may use, and that the gateway answers otherwise.
     fn execute_without_keys(&mut self, name: &str, arguments: &[&[u8]]) -> Result<Reply, Reply> {
-        let now_ms = self.keyspace.wall_ms();
         Ok(match (name, arguments) {
             ("ping", []) => Reply::status("PONG"),
             ("ping" | "echo", [message]) => Reply::bulk(message),
             ("ping", _) => Reply::arity_error(name),
             ("time", _) => {
-                let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
+                let now = self.microseconds();
+                let parts = [now / 1_000_000, now % 1_000_000];
                 Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into())
             }
             ("select", [index]) => {
