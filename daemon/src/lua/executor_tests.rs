@@ -135,3 +135,13 @@ fn scripts_in_one_millisecond_get_different_times() {
         assert_eq!(cache.run(&["eval", add, "0"]), replied(Reply::Integer(1)));
     }
 }
+
+#[test]
+fn a_script_that_ends_at_a_refused_command_has_no_effect() {
+    for refused in ["'set', 'v', string.rep('x', 600000)", "'xadd', 's', '*', 'a', 1"] {
+        let mut cache = Cache::new();
+        let script = format!("redis.call('set', 'k', 1) redis.call({refused})");
+        assert!(matches!(cache.run(&["eval", &script, "0"]), WriteResult::Refused(_)));
+        assert_eq!(cache.run(&["get", "k"]), replied(Reply::Nil));
+    }
+}

@@ -94,6 +94,12 @@ impl Reply {
         Self::Error(format!("REFUSED {}", text.as_ref()))
     }
 
+    /// Returns the text of a [refusal](Self::refusal), or `None` for any other reply.
+    pub(crate) fn refusal_text(&self) -> Option<&str> {
+        let Self::Error(line) = self else { return None };
+        line.strip_prefix("REFUSED ")
+    }
+
     /// Creates a bulk string.
     pub fn bulk(bytes: impl AsRef<[u8]>) -> Self {
         Self::Bulk(bytes.as_ref().into())

@@ -79,6 +79,10 @@ impl<'a> Keyspace<'a> {
             interpreter.run(invocation, &mut ScriptHost { keyspace, may_write })
         });
         (self.running, self.db) = (None, db);
+        // Redis would have run the rest of the script, so its author expects no partial effect.
+        if let Some(why) = reply.as_ref().ok().and_then(Reply::refusal_text) {
+            self.abort(why.to_owned());
+        }
         reply
     }
 
