@@ -145,3 +145,13 @@ fn a_script_that_ends_at_a_refused_command_has_no_effect() {
         assert_eq!(cache.run(&["get", "k"]), replied(Reply::Nil));
     }
 }
+
+#[test]
+fn oversized_data_does_not_pause_a_script() {
+    let mut cache = Cache::new();
+    let script = "return #string.rep('x', tonumber(ARGV[1]))";
+    for _ in 0..2 {
+        assert!(matches!(cache.run(&["eval", script, "0", "99000000"]), WriteResult::Refused(_)));
+    }
+    assert_eq!(cache.run(&["eval", script, "0", "1"]), replied(Reply::Integer(1)));
+}

@@ -119,7 +119,14 @@ impl<'a> Keyspace<'a> {
         done.map_err(|why| {
             self.stop(stop_for(why, self.setup.pace, allowance));
             if matches!(self.stop, Some(Stop::Refused(Refusal::Aborted(_)))) {
-                interpreter.with_overruns(&mut |it| it.record(id, used + elapsed, now));
+                // One caller's oversized data must not pause a script that all callers share.
+                interpreter.with_overruns(&mut |it| {
+                    if why == Stopped::Time {
+                        it.record(id, used + elapsed, now);
+                    } else {
+                        it.charge(used + elapsed, now);
+                    }
+                });
             }
             // The transaction has stopped, so nobody gets this reply.
             Reply::Nil

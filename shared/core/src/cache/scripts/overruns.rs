@@ -1,8 +1,8 @@
 //! Keeps scripts that exceed their limits from using up the leader's time.
 //!
-//! Two rules apply. A script that is stopped repeatedly is refused for a growing pause. And because
-//! a program may send a new source each time, all stopped scripts draw on one budget, which limits
-//! the time of later scripts while it is low.
+//! Two rules apply. A script that keeps running out of time is refused for a growing pause. And
+//! because a program may send a new source each time, all stopped scripts draw on one budget, which
+//! limits the time of later scripts while it is low.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,10 +44,15 @@ impl Overruns {
         Ok(BUDGET.saturating_sub(used).clamp(TIME_MIN, TIME_MAX))
     }
 
-    /// Records that a script was stopped, after its transaction had taken this long.
-    pub(in crate::cache) fn record(&mut self, script: u64, wasted: Duration, now: Duration) {
+    /// Takes the time of a stopped transaction from the budget.
+    pub(in crate::cache) fn charge(&mut self, wasted: Duration, now: Duration) {
         let recovered_at = self.recovered_at.max(now) + wasted * RECOVERY_DIVISOR;
         self.recovered_at = recovered_at.min(now + BUDGET * RECOVERY_DIVISOR);
+    }
+
+    /// Records that a script ran out of time, after its transaction had taken this long.
+    pub(in crate::cache) fn record(&mut self, script: u64, wasted: Duration, now: Duration) {
+        self.charge(wasted, now);
         self.scripts.retain(|_, (at, _)| now.saturating_sub(*at) < REMEMBERED);
         // A single overrun causes no pause, because the node itself may have stalled.
         let grown = |(_, pause): (_, Duration)| (pause * 2).clamp(FIRST_PAUSE, PAUSE_MAX);
