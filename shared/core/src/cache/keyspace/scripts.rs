@@ -79,11 +79,20 @@ impl<'a> Keyspace<'a> {
             interpreter.run(invocation, &mut ScriptHost { keyspace, may_write })
         });
         (self.running, self.db) = (None, db);
+        if reply.is_ok() {
+            let id = self.script_id(&digest);
+            interpreter.with_overruns(&mut |overruns| overruns.record_finished(id));
+        }
         // Redis would have run the rest of the script, so its author expects no partial effect.
         if let Some(why) = reply.as_ref().ok().and_then(Reply::refusal_text) {
             self.abort(why.to_owned());
         }
         reply
+    }
+
+    /// Includes the prefixes, so that no token can cause a pause for another one's script.
+    fn script_id(&self, digest: &str) -> u64 {
+        hash_of(0, &(digest, &self.rights.prefixes))
     }
 
     /// Gives `work` the time that is left for the transaction's scripts, and stops the transaction
@@ -94,8 +103,7 @@ impl<'a> Keyspace<'a> {
         work: impl FnOnce(&mut Self, Duration) -> Result<T, Stopped>,
     ) -> Result<T, Reply> {
         let interpreter = self.interpreter()?;
-        // The prefixes are included, so that no token can cause a pause for another one's script.
-        let id = hash_of(0, &(digest, &self.rights.prefixes));
+        let id = self.script_id(digest);
         let (begun, mut allowance) = (interpreter.now(), Ok(Duration::ZERO));
         interpreter.with_overruns(&mut |overruns| allowance = overruns.allowance(id, begun));
         let allowance = allowance.map_err(|pause| {

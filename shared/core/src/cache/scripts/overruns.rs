@@ -2,9 +2,9 @@
 //!
 //! Two rules apply. A script that keeps running out of time is refused for a growing pause. And
 //! because a program may send a new source each time, all stopped scripts draw on one budget, which
-//! limits the time of later scripts while it is low.
+//! limits the time of later scripts while it is low. Scripts whose last run finished are exempt.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum time for the scripts of a transaction.
@@ -25,6 +25,8 @@ const SCRIPTS_MAX: usize = 1_024;
 pub struct Overruns {
     /// The time of each script's last overrun, and the pause that follows it.
     scripts: BTreeMap<u64, (Duration, Duration)>,
+    /// The scripts that have finished, and have not run out of time since.
+    finished: BTreeSet<u64>,
     /// The time at which the budget is complete again.
     recovered_at: Duration,
 }
@@ -40,8 +42,22 @@ impl Overruns {
         if end > now {
             return Err(end.saturating_sub(now));
         }
+        if self.finished.contains(&script) {
+            return Ok(TIME_MAX);
+        }
         let used = self.recovered_at.saturating_sub(now) / RECOVERY_DIVISOR;
         Ok(BUDGET.saturating_sub(used).clamp(TIME_MIN, TIME_MAX))
+    }
+
+    /// Records that a script has finished, so that other scripts' overruns do not limit it.
+    pub(in crate::cache) fn record_finished(&mut self, script: u64) {
+        if self.finished.insert(script) && self.finished.len() > SCRIPTS_MAX {
+            // The ids are hashes, so this drops an arbitrary script.
+            let next = self.finished.range(script..).nth(1).or(self.finished.first()).copied();
+            if let Some(next) = next {
+                self.finished.remove(&next);
+            }
+        }
     }
 
     /// Takes the time of a stopped transaction from the budget.
@@ -53,6 +69,7 @@ impl Overruns {
     /// Records that a script ran out of time, after its transaction had taken this long.
     pub(in crate::cache) fn record(&mut self, script: u64, wasted: Duration, now: Duration) {
         self.charge(wasted, now);
+        self.finished.remove(&script);
         self.scripts.retain(|_, (at, _)| now.saturating_sub(*at) < REMEMBERED);
         // A single overrun causes no pause, because the node itself may have stalled.
         let grown = |(_, pause): (_, Duration)| (pause * 2).clamp(FIRST_PAUSE, PAUSE_MAX);
@@ -96,6 +113,16 @@ mod tests {
         }
         assert_eq!(overruns.allowance(3, Duration::ZERO), Ok(TIME_MIN));
         assert_eq!(overruns.allowance(3, Duration::from_secs(5)), Ok(TIME_MAX));
+    }
+
+    #[test]
+    fn a_script_that_has_finished_keeps_its_time_until_it_overruns() {
+        let (mut overruns, now) = (Overruns::default(), Duration::ZERO);
+        overruns.record_finished(1);
+        overruns.record(2, BUDGET, now);
+        assert_eq!(overruns.allowance(1, now), Ok(TIME_MAX));
+        overruns.record(1, TIME_MAX, now);
+        assert_eq!(overruns.allowance(1, now), Ok(TIME_MIN));
     }
 
     #[test]
