@@ -70,6 +70,16 @@ fn lasting_pins_take_at_most_half_of_the_cache() {
 }
 
 #[test]
+fn a_later_expire_does_not_bypass_the_share_of_expiring_pins() {
+    let mut cache = Cache::new(Policy::Evict, LIMIT);
+    for n in 0..400 {
+        cache.write(multi(&[format!("setnx s{n} 1"), format!("expire s{n} 86400")]));
+    }
+    assert_eq!(cache.machine.pinned_bytes() / 1_000, 50);
+    assert_eq!(cache.run("set lock me nx px 100"), Reply::OK);
+}
+
+#[test]
 fn short_locks_are_refused_beyond_their_share_until_some_expire() {
     let mut cache = Cache::new(Policy::Evict, LIMIT);
     let refusal = fill_until_refused(&mut cache, |n| format!("set l{n} me nx px 100"));

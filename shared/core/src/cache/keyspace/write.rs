@@ -44,6 +44,9 @@ impl Keyspace<'_> {
             self.remove(key, Cause::Expired);
         }
         let before = source.or(self.take(key)).map(|entry| entry.record);
+        let previous = before.as_ref().filter(|_| exists);
+        let had_ttl = previous.is_some_and(|it| it.until.is_some());
+        let is_committed = previous.is_some_and(|it| it.version <= self.checkpoint.totals.version);
         let Some(mut record) = content.apply(before) else {
             return;
         };
@@ -52,8 +55,12 @@ impl Keyspace<'_> {
         let small =
             Some(value).filter(|it| it.len() <= LOCK_BYTES_MAX && record.collection.is_none());
         let ttl_ms = self.time_left(&record);
-        let pin = pins::pin_after(method, pin, key, small, ttl_ms)
-            .filter(|_| exists || ttl_ms.is_none_or(|ttl_ms| self.may_pin(ttl_ms)));
+        let pin = pins::pin_after(method, pin, key, small, ttl_ms).filter(|_| match ttl_ms {
+            // A lock's first time to live counts against the share of expiring pins. But refusing
+            // the `EXPIRE` after a `SETNX` would leave the lock held forever.
+            Some(ms) => had_ttl || (is_committed && ms <= SHORT_TTL_MAX_MS) || self.may_pin(ms),
+            None => true,
+        });
         (stamp.traits.is_lock, stamp.is_counter) = (pin.is_some(), pin == Some(Pin::Counter));
         record.is_counter = stamp.is_counter;
         self.put(key, content, stamp, record, method != Method::Touch);
