@@ -307,7 +307,7 @@ pub(crate) fn pinned_limit_error() -> CausedFault {
 /// Returns the error for a new counter or lock without a time to live beyond their share.
 pub(crate) fn lasting_limit_error() -> CausedFault {
     let text = "cannot store another counter or NX key without a time to live: such keys are never \
-                evicted, and use half of the cache";
+                evicted, and have used up their share of the cache";
     CausedFault::new(Code::LimitReached, text)
         .hint("give them a time to live or delete some; `dsctl doctor cluster health` names their prefixes")
 }

@@ -29,6 +29,9 @@ pub const PINNED_PERCENT_MAX: u64 = 75;
 pub(crate) const SHORT_TTL_MAX_MS: u64 = 3_600_000;
 /// Once lasting pins use this percentage of the limit, an evicting cache refuses new ones.
 pub const LASTING_PERCENT: u64 = 50;
+/// Once all pins together use this percentage of the limit, only short-lived locks are pinned. The
+/// other shares add up to the whole cache, and would leave no room for such locks or for values.
+pub(crate) const ALL_PINS_PERCENT: u64 = 85;
 
 /// Why a key is pinned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

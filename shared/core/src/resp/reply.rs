@@ -372,7 +372,7 @@ impl From<Refusal> for Failure {
                 "the disks or the memory of the nodes are nearly full: run `dsctl doctor cluster health`",
             ),
             Refusal::LastingFull => full(
-                "counters and NX keys without a time to live take half of 'maxmemory': give such keys a time to live",
+                "counters and NX keys without a time to live have used up their share of 'maxmemory': give such keys a time to live",
             ),
             Refusal::ExemptFull(key) => full(&crate::cache::exempt::full_message(key.as_ref())),
             Refusal::TooManyRequests | Refusal::Expired => Self::OutOfMemory,

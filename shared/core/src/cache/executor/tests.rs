@@ -80,6 +80,17 @@ fn a_later_expire_does_not_bypass_the_share_of_expiring_pins() {
 }
 
 #[test]
+fn counters_and_long_pins_together_leave_room_for_locks_and_values() {
+    let mut cache = Cache::new(Policy::Evict, LIMIT);
+    for n in 0..200 {
+        cache.run(&format!("set s{n} 1 nx ex 86400"));
+    }
+    assert_eq!(fill_until_refused(&mut cache, |n| format!("incr n{n}")), Refusal::LastingFull);
+    assert_eq!(cache.run("set lock me nx px 100"), Reply::OK);
+    assert_eq!(cache.run(&set("page", 5_000)), Reply::OK);
+}
+
+#[test]
 fn short_locks_are_refused_beyond_their_share_until_some_expire() {
     let mut cache = Cache::new(Policy::Evict, LIMIT);
     let refusal = fill_until_refused(&mut cache, |n| format!("set l{n} me nx px 100"));

@@ -5,7 +5,7 @@ use crate::cache::effect::Cause;
 use crate::cache::eviction::Policy;
 use crate::cache::exempt::{self, EXEMPT_PERCENT, Exempt, database_of};
 use crate::cache::op::Key;
-use crate::cache::pins::LASTING_PERCENT;
+use crate::cache::pins::{ALL_PINS_PERCENT, LASTING_PERCENT};
 use crate::cache::stream::Refusal;
 use crate::limits::tunable_limit::TunableLimit;
 
@@ -35,9 +35,8 @@ impl Keyspace<'_> {
     pub(super) fn check_limits(&mut self) {
         self.check_size();
         let before = self.checkpoint.totals;
-        let lasting = self.totals.sizes.lasting;
-        let is_beyond_share = lasting > before.sizes.lasting
-            && self.share(LASTING_PERCENT).is_some_and(|it| lasting > it);
+        let is_beyond_share =
+            self.totals.sizes.lasting > before.sizes.lasting && self.lasting_pins_exceed_share(0);
         if self.totals.additions > before.additions && !self.setup.has_room && !self.drains() {
             self.stop(Stop::Refused(Refusal::NodesFull));
         } else if is_beyond_share && self.has_new_lasting_pin() {
@@ -90,6 +89,18 @@ impl Keyspace<'_> {
         };
         let applied = self.source.read(|machine| machine.records.exempting_collection(db).cloned());
         applied.or_else(|| self.entries.iter().find(is_new).map(|(key, _)| key.clone()))
+    }
+
+    /// Returns whether all pins, with `more` bytes, exceed their common share.
+    pub(super) fn all_pins_exceed_share(&self, more: u64) -> bool {
+        let pinned = self.totals.sizes.pinned + self.totals.mark_bytes + more;
+        self.share(ALL_PINS_PERCENT).is_some_and(|share| pinned > share)
+    }
+
+    /// Returns whether the pins without a time to live, with `more` bytes, have too little room.
+    pub(super) fn lasting_pins_exceed_share(&self, more: u64) -> bool {
+        self.share(LASTING_PERCENT).is_some_and(|share| self.totals.sizes.lasting + more > share)
+            || self.all_pins_exceed_share(more)
     }
 
     /// Returns whether the transaction has given a key a pin without a time to live.

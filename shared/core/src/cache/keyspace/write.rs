@@ -141,7 +141,7 @@ impl Keyspace<'_> {
     /// Returns whether a new lock with this time to live is pinned, and refuses it if it is short
     /// and cannot be.
     fn may_pin(&mut self, ttl_ms: u64) -> bool {
-        if !self.expiring_pins_reach(PINNED_PERCENT) {
+        if !self.expiring_pins_reach(PINNED_PERCENT) && !self.all_pins_exceed_share(0) {
             return true;
         }
         let is_short = ttl_ms <= SHORT_TTL_MAX_MS;
