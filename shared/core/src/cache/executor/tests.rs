@@ -65,6 +65,8 @@ fn lasting_pins_take_at_most_half_of_the_cache() {
     assert_eq!(cache.run("incr n0"), Reply::Integer(2));
     assert_eq!(cache.run("set lock me nx px 100"), Reply::OK);
     assert_eq!(cache.write(multi(&["persist lock"])), WriteResult::Refused(Refusal::LastingFull));
+    cache.run("set plain 7");
+    assert_eq!(cache.run("incr plain"), Reply::Integer(8));
     cache.run("del n0");
     assert_eq!(cache.run("incr new"), Reply::Integer(1));
 }

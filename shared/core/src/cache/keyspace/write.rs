@@ -55,11 +55,13 @@ impl Keyspace<'_> {
         let small =
             Some(value).filter(|it| it.len() <= LOCK_BYTES_MAX && record.collection.is_none());
         let ttl_ms = self.time_left(&record);
+        let was_plain = exists && pin.is_none();
         let pin = pins::pin_after(method, pin, key, small, ttl_ms).filter(|_| match ttl_ms {
             // A lock's first time to live counts against the share of expiring pins. But refusing
             // the `EXPIRE` after a `SETNX` would leave the lock held forever.
             Some(ms) => had_ttl || (is_committed && ms <= SHORT_TTL_MAX_MS) || self.may_pin(ms),
-            None => true,
+            // Refusing to increment an unpinned number would not protect it from eviction either.
+            None => !(was_plain && self.lasting_pins_exceed_share(record.cost(key))),
         });
         (stamp.traits.is_lock, stamp.is_counter) = (pin.is_some(), pin == Some(Pin::Counter));
         record.is_counter = stamp.is_counter;
