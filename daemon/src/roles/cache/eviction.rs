@@ -281,6 +281,17 @@ pub(crate) fn no_room_error(usage: &Usage, bytes: u64) -> CausedFault {
         );
         return exempt_keys_error(text);
     }
+    if usage.is_near_lasting_limit() {
+        let text = format!(
+            "the cache is full: {pinned} of {limit} bytes cannot be evicted, of which counters and NX \
+             keys without a time to live use {}",
+            usage.lasting_bytes
+        );
+        let hint = "give such keys a time to live, delete some, or raise CACHE_MEMORY_BYTES on all \
+                    cache nodes";
+        let fault = CausedFault::new(Code::LimitReached, text).hint(hint);
+        return CausedFault { retryable: true, ..fault };
+    }
     pinned_keys_error(&format!(
         "the cache is full: {pinned} of {limit} bytes are used by lock-like keys (small values set with NX) and fencing tokens"
     ))
