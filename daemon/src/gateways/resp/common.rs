@@ -51,6 +51,8 @@ pub(crate) struct Common {
     pub(super) lookups: CounterPair,
     /// The number of bytes received from clients, and the number sent to them.
     pub(super) traffic: CounterPair,
+    /// The number of commands that clients have sent.
+    pub(super) commands: AtomicU64,
     /// Identifies this run of the node in `INFO`.
     pub(super) run_id: u128,
     /// The latest statistics of the cache, for `INFO` while no newer ones are available.
@@ -75,6 +77,7 @@ impl Default for Common {
             started: Instant::now(),
             lookups: CounterPair::default(),
             traffic: CounterPair::default(),
+            commands: AtomicU64::new(0),
             cursors: Mutex::default(),
         }
     }

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -63,6 +64,8 @@ struct Connection {
     /// those hits that found the key missing.
     hits: u64,
     absent: u64,
+    /// Commands that have not been added to the count for `INFO` yet.
+    commands: u64,
     parts: Option<Box<Parts>>,
 }
 
@@ -98,6 +101,7 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
         due: None,
         hits: 0,
         absent: 0,
+        commands: 0,
         parts: None,
     };
     connection.wire.is_writer = connection.session.is_writer();
@@ -142,6 +146,7 @@ impl Connection {
             if !matches!(frame, Frame::Partial(_) | Frame::Cut(_)) {
                 self.due = None;
             }
+            self.commands += u64::from(matches!(frame, Frame::Command(_)));
             match frame {
                 Frame::Command(length) if self.try_answer_get_locally(length) => {
                     if self.wire.must_send() {
@@ -210,6 +215,9 @@ impl Connection {
     }
 
     fn flush_hit_counts(&mut self) {
+        if let commands @ 1.. = std::mem::take(&mut self.commands) {
+            self.session.state.common.commands.fetch_add(commands, Ordering::Relaxed);
+        }
         if let (Some(node), 1..) = (&self.session.node, self.hits) {
             self.session
                 .state

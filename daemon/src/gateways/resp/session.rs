@@ -429,7 +429,7 @@ impl Session {
             clients_max: self.state.limits.clients,
             refused: counted.refused,
             connections: counted.accepted,
-            requests: counted.requests,
+            requests: store.common.commands.load(std::sync::atomic::Ordering::Relaxed),
             uptime: store.common.started.elapsed().as_secs(),
             lookups: store.common.lookups.get(),
             traffic: store.common.traffic.get(),
