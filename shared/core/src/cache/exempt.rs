@@ -13,6 +13,10 @@ const _: () = assert!(DATABASES == 16);
 /// Exempt databases cannot grow once they and the pins use this percentage of the limit. The rest
 /// is left for draining them, and for the other databases.
 pub const EXEMPT_PERCENT: u64 = 90;
+/// The higher share for transactions that write only hashes, sets and sorted sets. A worker records
+/// there the job that it has just popped, and loses the job if that is refused. The share is above
+/// the level at which a full cache evicts, so that an `HSET` can precede its `EXPIRE`.
+pub(super) const RESERVE_PERCENT: u64 = 98;
 
 /// Returns the database that a key counts for.
 pub(super) fn database_of(key: &Key) -> usize {

@@ -97,6 +97,30 @@ fn a_full_cache_can_be_drained() {
 }
 
 #[test]
+fn a_worker_can_record_its_job_after_producers_have_refilled_the_cache() {
+    let mut cache = Cache::new(Policy::Evict, LIMIT);
+    fill(&mut cache, push);
+    cache.run("rpop queue");
+    fill(&mut cache, push);
+    assert_eq!(cache.run("zadd deadlines 1 job"), Reply::Integer(1));
+    assert_eq!(cache.run(&format!("hset unacked job {:0200}", 1)), Reply::Integer(1));
+    assert_eq!(fill(&mut cache, push).0, 0);
+}
+
+#[test]
+fn a_collection_can_get_its_time_to_live_later_in_a_full_cache() {
+    let mut cache = Cache::new(Policy::Evict, LIMIT);
+    let mut pages = 0;
+    while cache.machine.used_bytes() < LIMIT * 93 / 100 {
+        pages += 1;
+        cache.run(&set(&format!("page{pages}"), 100));
+    }
+    assert_eq!(cache.run("hset session user 7"), Reply::Integer(1));
+    assert_eq!(cache.run("expire session 60"), Reply::Integer(1));
+    assert_eq!(cache.run(&set("another", 100)), Reply::OK);
+}
+
+#[test]
 fn draining_cannot_grow_a_cache_without_bound() {
     for policy in [Policy::Evict, Policy::Refuse] {
         let mut cache = Cache::new(policy, LIMIT);

@@ -1,9 +1,10 @@
 //! Keeps transactions within their limits, and the cache within its own.
 
 use super::{Entry, Keyspace, Stop, Totals};
+use crate::cache::collection::Kind;
 use crate::cache::effect::Cause;
 use crate::cache::eviction::Policy;
-use crate::cache::exempt::{self, EXEMPT_PERCENT, Exempt, database_of};
+use crate::cache::exempt::{self, EXEMPT_PERCENT, Exempt, RESERVE_PERCENT, database_of};
 use crate::cache::op::Key;
 use crate::cache::pins::{ALL_PINS_PERCENT, LASTING_PERCENT};
 use crate::cache::stream::Refusal;
@@ -62,9 +63,9 @@ impl Keyspace<'_> {
     /// Stops a transaction that makes the exempt databases grow beyond their share.
     fn check_exempt_databases(&mut self) {
         let exempt = self.totals.sizes.tallies.exempt();
-        let Some(share) = self.share(EXEMPT_PERCENT).filter(|_| exempt != Exempt::NONE) else {
+        if exempt == Exempt::NONE {
             return;
-        };
+        }
         let (before, after) = (self.checkpoint.totals.sizes.tallies, self.totals.sizes.tallies);
         let has_grown =
             |db: &usize| exempt.contains(*db) && after.unpinned.get(*db) > before.unpinned.get(*db);
@@ -72,6 +73,8 @@ impl Keyspace<'_> {
         let Some(db) = grown.filter(|_| after.bytes_of(exempt) > before.bytes_of(exempt)) else {
             return;
         };
+        let percent = if self.may_use_reserve() { RESERVE_PERCENT } else { EXEMPT_PERCENT };
+        let Some(share) = self.share(percent) else { return };
         let kept =
             |it: &Totals| it.sizes.pinned + it.mark_bytes + it.sizes.tallies.bytes_of(exempt);
         while kept(&self.totals) > share && self.spend(1).is_ok() {
@@ -80,6 +83,14 @@ impl Keyspace<'_> {
                 self.stop(self.wait_for_sweep().unwrap_or_else(refusal));
             }
         }
+    }
+
+    /// Returns whether the transaction has written only hashes, sets and sorted sets.
+    fn may_use_reserve(&self) -> bool {
+        let changed = self.checkpoint.entries.iter();
+        changed
+            .filter_map(|(key, _)| self.entries.get(key)?.as_ref())
+            .all(|entry| entry.record.kind().is_some_and(|kind| kind != Kind::List))
     }
 
     fn exempting_collection(&self, db: usize) -> Option<Key> {
