@@ -87,6 +87,11 @@ pub fn denial(name: &[u8]) -> Reply {
     Failure::Denied(denial_text(name)).reply()
 }
 
+/// Returns whether a channel or pattern asks for keyspace notifications, which would never arrive.
+fn is_notification(name: &[u8]) -> bool {
+    ["__keyspace", "__keyevent", "__key*"].iter().any(|begin| name.starts_with(begin.as_bytes()))
+}
+
 pub(super) fn check_name(name: &[u8]) -> Result<Bytes, Reply> {
     let length = name.len();
     if length > NAME_MAX {
@@ -115,8 +120,12 @@ impl Subscribe {
             "ssubscribe" | "sunsubscribe" => Kind::Shard,
             _ => Kind::Channel,
         };
+        let ends = command.ends_with("unsubscribe");
+        if !ends && names.iter().any(|name| is_notification(name)) {
+            return Err(Reply::refusal("dsync has no keyspace notifications"));
+        }
         let names = names.iter().map(|name| check_name(name)).collect::<Result<_, _>>()?;
-        Ok(Self { command, kind, ends: command.ends_with("unsubscribe"), names })
+        Ok(Self { command, kind, ends, names })
     }
 }
 
@@ -248,5 +257,19 @@ impl Inquiry {
                 Reply::Array(names.iter().flat_map(pair).collect())
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subscriptions_to_keyspace_notifications_are_refused() {
+        for name in ["__keyevent@0__:expired", "__keyspace@*__:user", "__key*__:*"] {
+            assert!(Subscribe::parse("psubscribe", &[name.as_bytes()]).is_err(), "{name}");
+            assert!(Subscribe::parse("punsubscribe", &[name.as_bytes()]).is_ok(), "{name}");
+        }
+        assert!(Subscribe::parse("psubscribe", &[b"*".as_slice()]).is_ok());
     }
 }
