@@ -79,7 +79,8 @@ pub fn may_subscribe(prefixes: Option<&[String]>, kind: Kind, name: &[u8]) -> bo
 
 /// Returns why a token may not use a channel or pattern.
 pub(crate) fn denial_text(name: &[u8]) -> String {
-    format!("this token is not for the channel {}", argument_excerpt(name))
+    let name = argument_excerpt(name);
+    format!("this token is not for the channel {name}; a prefix for channels has no database")
 }
 
 /// Returns the error for a channel or pattern that a token may not use.
