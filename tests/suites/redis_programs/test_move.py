@@ -67,7 +67,8 @@ def copy(site: Site, old_port: int) -> None:
         "token": site.cluster.tokens["writer"],
     }
     commands = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL))
-    subprocess.run(["sh", "-euc", commands], env=environment, cwd=folder, check=True, timeout=120)
+    # No `-e`, because a terminal continues after a failed command.
+    subprocess.run(["sh", "-uc", commands], env=environment, cwd=folder, check=True, timeout=120)
 
 
 def test_the_copy_has_all_types_databases_and_times_to_live(site: Site, old_port: int) -> None:
@@ -83,6 +84,11 @@ def test_the_copy_has_all_types_databases_and_times_to_live(site: Site, old_port
                 assert copied[:2] == original[:2]
                 # The cluster has its own clock, so it rounds a point in time.
                 assert copied[2] == pytest.approx(original[2], abs=1_000 if original[2] > 0 else 0)
+
+
+def test_the_copy_fails_without_a_dump(site: Site) -> None:
+    with pytest.raises(subprocess.CalledProcessError):
+        copy(site, free_port())
 
 
 def test_the_copy_fails_for_a_stream(site: Site, old_port: int) -> None:
