@@ -185,7 +185,7 @@ async fn no_message_is_lost_or_repeated_when_the_leader_dies() {
     let mut sentinel = subscriber(&nodes, first, "subscribe +sdown").await;
     nodes.cluster.node(second).kill();
     assert_eq!(listener.reply().await, "", "a node without a leader disconnects its subscribers");
-    assert!(connect(&nodes, first).await.ask("SUBSCRIBE c").await.starts_with("-MASTERDOWN"));
+    assert_eq!(connect(&nodes, first).await.ask("SUBSCRIBE c").await, "");
     confirm(&mut sentinel, "subscribe +odown", 2).await;
 }
 

@@ -34,11 +34,13 @@ pub(super) async fn serve(
     let version = session.client.version;
     let popped = match outcome {
         Ok(popped) => popped,
-        Err(failure) => {
-            // Libraries only fail over when their connection ends.
-            session.ends |= failure.is_outage();
-            return wire.reply(&failure.reply(), version).await;
+        // Close without a reply, as a Redis that stops does. Workers reconnect when their connection
+        // ends, but Celery's exits on an error.
+        Err(failure) if failure.is_outage() => {
+            session.ends = true;
+            return Ok(());
         }
+        Err(failure) => return wire.reply(&failure.reply(), version).await,
     };
     wire.reply(&popped.reply, version).await?;
     wire.send().await?;

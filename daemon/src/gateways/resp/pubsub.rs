@@ -135,7 +135,15 @@ impl Session {
                 None => confirmations,
             }
         } else {
-            self.subscribe(&change).await.unwrap_or_else(|why| vec![self.reply_for(Err(why))])
+            match self.subscribe(&change).await {
+                Ok(replies) => replies,
+                // Libraries subscribe again after a lost connection, but not after an error.
+                Err(failure) if failure.is_outage() => {
+                    self.ends = true;
+                    Vec::new()
+                }
+                Err(failure) => vec![failure.reply()],
+            }
         };
         self.listener.wants_failovers = sentinel::wants_failovers(&self.listener.subscriptions);
         replies
