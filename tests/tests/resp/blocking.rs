@@ -105,16 +105,20 @@ async fn an_element_is_pushed_back_if_the_client_leaves_during_the_pop() {
     let nodes = Nodes::start(false, "CACHE_LEASE_MS=2000\n").await;
     nodes.make_leader(0).await;
     let mut other = connect(&nodes, 0).await;
-    other.expect(&[("RPUSH q a b", ":2")]).await;
+    other.expect(&[("RPUSH q a b", ":2"), ("RPUSH last x", ":1"), ("EXPIRE last 999", ":1")]).await;
     nodes.wait_for_read_leases(1_000).await;
     // The pop is executed, but its reply waits until the lease of the paused node has ended.
     nodes.cluster.nodes[2].signal(Signal::STOP);
     let client = block(&nodes, 0, "BLPOP q 0", 1).await;
+    let takes_last = block(&nodes, 0, "BLPOP none last 0", 2).await;
     sleep(Duration::from_millis(100)).await;
-    drop(client);
+    drop((client, takes_last));
     other.expect(&[("SET after_the_pop x", "+OK")]).await;
     let is_back = async || (other.ask("LRANGE q 0 -1").await == "*2 $1 a $1 b").then_some(());
     nodes.cluster.wait_until("the element to be pushed back", is_back).await;
+    let exists = async || (other.ask("EXISTS last").await == ":1").then_some(());
+    nodes.cluster.wait_until("the last element to be pushed back", exists).await;
+    assert_ne!(other.ask("TTL last").await, ":-1");
 }
 
 #[tokio::test]

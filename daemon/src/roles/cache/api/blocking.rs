@@ -11,7 +11,6 @@ use std::time::Duration;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::stream::{Rights, Transaction, Write, WriteResult};
 use dsync_core::resp::blocking::{BlockingPop, Probed};
-use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -179,22 +178,27 @@ impl Cache {
         turn.begin().await;
         // The permit makes a stopping node wait for the pop, and for its elements to be pushed back.
         let Ok(_permit) = self.writes.try_acquire() else { return };
-        let write = |call: &Call| {
-            let rights = rights.clone();
-            Write::Transaction(Transaction { rights, ..Transaction::new([call.clone()]) })
+        let write = |transaction: Transaction| {
+            Write::Transaction(Transaction { rights: rights.clone(), ..transaction })
         };
         super::increment_counter(&self.counters.writes);
-        let submitted = self.replica.submit_without_deadline(write(&pop.call));
+        let submitted = self.replica.submit_without_deadline(write(pop.attempt()));
         drop(turn);
+        let mut ttls = Vec::new();
         let reply = match submitted.finish(caller.closed()).await {
-            Some(results) => replies_of(results).map(|mut all| all.pop().unwrap_or(Reply::Nil)),
+            Some(results) => replies_of(results).map(|all| {
+                ttls = all;
+                ttls.pop().unwrap_or(Reply::Nil)
+            }),
             None => Err(Failure::Unknown("the result of the pop did not arrive".to_owned())),
         };
         let (delivered, delivery) = oneshot::channel();
         drop(caller.send(reply.clone().map(|reply| Popped { reply, delivered: Some(delivered) })));
         let (Ok(reply), Err(_)) = (reply, delivery.await) else { return };
+        let expiry = pop.restore_expiry(&reply, &ttls);
         for call in pop.push_back(&reply) {
-            if let Err(why) = self.push_back(write(&call)).await {
+            let calls: Vec<_> = std::iter::once(call.clone()).chain(expiry.clone()).collect();
+            if let Err(why) = self.push_back(write(Transaction::new(calls))).await {
                 tracing::warn!(
                     key = call.keys().first().map(Key::as_str),
                     ?why,
@@ -211,7 +215,7 @@ impl Cache {
             let submitted = self.replica.submit_without_deadline(write.clone());
             let results = submitted.finish(std::future::pending()).await;
             let results = results.ok_or_else(|| Reply::error("the result did not arrive"))?;
-            match replies_of(results).map(|mut all| all.pop()) {
+            match replies_of(results).map(|all| all.into_iter().next()) {
                 Ok(Some(error @ Reply::Error(_))) => return Err(error),
                 Ok(_) => return Ok(()),
                 Err(Failure::Full(_)) if attempts < PUSH_BACK_ATTEMPTS => attempts += 1,

@@ -117,6 +117,25 @@ impl BlockingPop {
         }
     }
 
+    /// Returns the transaction of one attempt. It reads the time to live of each key before the pop,
+    /// because popping the last element deletes the key.
+    pub fn attempt(&self) -> Transaction {
+        let names = self.names.iter().filter(|_| !self.is_move());
+        let reads = names.map(|name| Call::new(self.call.db(), &[b"pttl", name.as_slice()]));
+        Transaction::new(reads.chain([self.call.clone()]).collect::<Vec<_>>())
+    }
+
+    /// Returns the command that restores the time to live of the key in `reply`, if it had one.
+    /// `ttls` are the replies to the reads of [`Self::attempt`].
+    pub fn restore_expiry(&self, reply: &Reply, ttls: &[Reply]) -> Option<Call> {
+        let Reply::Array(parts) = reply else { return None };
+        let Reply::Bulk(key) = parts.first()? else { return None };
+        let position = self.names.iter().position(|name| name.as_slice() == key.as_slice())?;
+        let &Reply::Integer(ttl_ms @ 0..) = ttls.get(position)? else { return None };
+        let ttl_ms = ttl_ms.to_string();
+        Some(Call::new(self.call.db(), &[b"pexpire", key.as_slice(), ttl_ms.as_bytes(), b"nx"]))
+    }
+
     /// Returns the commands that put the elements of `reply` back where they came from.
     pub fn push_back(&self, reply: &Reply) -> Vec<Call> {
         let (command, options, words_per_element): (&[u8], &[&[u8]], _) = match self.source {
