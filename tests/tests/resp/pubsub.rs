@@ -282,3 +282,14 @@ async fn tokens_limit_channels_and_patterns() {
     assert_eq!(writer.call(["AUTH", limited]).await, "+OK");
     assert_eq!(writer.reply().await, "", "the new token does not cover the subscription");
 }
+
+#[tokio::test]
+async fn an_acknowledged_message_arrives_before_a_later_unsubscription() {
+    let nodes = Nodes::start(false, "").await;
+    let mut publisher = connect(&nodes, 0).await;
+    for round in 0..100 {
+        let mut listener = subscriber(&nodes, 1 + round % 2, "subscribe c").await;
+        publisher.expect(&[("PUBLISH c last", ":0")]).await;
+        assert_eq!(listener.ask("UNSUBSCRIBE").await, message("c", "last"));
+    }
+}

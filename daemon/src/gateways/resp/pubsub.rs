@@ -129,6 +129,7 @@ impl Session {
             let confirmations = self.listener.subscriptions.change(&change);
             match &mut self.listener.subscriber {
                 Some(subscriber) => {
+                    subscriber.catch_up().await;
                     subscriber.unsubscribe(&change, confirmations);
                     Vec::new()
                 }

@@ -45,6 +45,8 @@ const WORK_PER_TURN: usize = 2_048;
 const BYTES_PER_WORK: usize = 128;
 /// How long `PUBSUB` waits for another node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long `UNSUBSCRIBE` waits for earlier messages to become stable.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pub/sub service of one cache node. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -216,6 +218,15 @@ impl Subscriber {
         registry.confirm(&self.recipient, confirm());
         self.names.extend(names.into_iter().map(|name| (kind, name)));
         Ok(())
+    }
+
+    /// Queues the messages whose `PUBLISH` has been answered. The publisher's node may learn before
+    /// this one that they are stable. Gives up if there is no leader.
+    pub(crate) async fn catch_up(&self) {
+        let Ok(end) = self.find_start(Instant::now() + CATCH_UP_TIMEOUT).await else { return };
+        while matches!(self.pubsub.deliver_some(), Next::Deliver(index, _) if index <= end) {
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Ends subscriptions, and queues the confirmations behind their last message.
