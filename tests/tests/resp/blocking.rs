@@ -176,3 +176,15 @@ async fn a_node_without_the_cache_role_names_the_cache_nodes() {
     assert!(reply.starts_with("-REFUSED 'blpop' needs a node with the cache role"), "{reply}");
     assert!(reply.contains(&nodes.cluster.nodes[0].listen), "{reply}");
 }
+
+#[tokio::test]
+async fn a_blocked_subscriber_gets_its_messages() {
+    let nodes = Nodes::start(false, "").await;
+    let mut client = connect(&nodes, 1).await;
+    client.ask("HELLO 3").await;
+    client.expect(&[("SUBSCRIBE c", ">3 $9 subscribe $1 c :1")]).await;
+    assert!(client.send(&frame(["BLPOP", "q", "0"])).await);
+    wait_for_blocked_clients(&nodes, 1, 1).await;
+    connect(&nodes, 0).await.expect(&[("PUBLISH c x", ":0")]).await;
+    assert_eq!(client.reply().await, ">3 $7 message $1 c $1 x");
+}

@@ -1,6 +1,8 @@
 //! Blocks a connection on a pop, while watching for the client to disconnect.
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 
 use dsync_core::resp::blocking::{BlockingPop, KEYS_MAX};
 use dsync_core::resp::reply::Failure;
@@ -23,13 +25,9 @@ pub(super) async fn serve(
     }
     wire.send().await?;
     wire.release_buffers(0);
-    let outcome = tokio::select! {
-        biased;
-        closed = wire.wait_for_client_close(Instant::now()) => {
-            session.ends = true;
-            return closed;
-        }
-        outcome = run(session, pop) => outcome,
+    let Some(outcome) = wait(wire, session, pop).await? else {
+        session.ends = true;
+        return Ok(());
     };
     let version = session.client.version;
     let popped = match outcome {
@@ -50,6 +48,25 @@ pub(super) async fn serve(
         popped.confirm_delivery();
     }
     Ok(())
+}
+
+/// Runs the pop, and meanwhile sends the messages of a RESP3 client's subscriptions. Returns `None`
+/// if the client has closed the connection.
+async fn wait(
+    wire: &mut Wire,
+    session: &Session,
+    pop: BlockingPop,
+) -> io::Result<Option<Result<Popped, Failure>>> {
+    let mut running = pin!(run(session, pop));
+    loop {
+        tokio::select! {
+            biased;
+            closed = wire.wait_for_client_close(Instant::now()) => return closed.map(|()| None),
+            outcome = &mut running => return Ok(Some(outcome)),
+            () = poll_fn(|cx| session.listener.poll_ready(cx)) => {}
+        }
+        session.send_messages(wire).await?;
+    }
 }
 
 async fn run(session: &Session, pop: BlockingPop) -> Result<Popped, Failure> {

@@ -184,6 +184,13 @@ impl Session {
     /// # Errors
     /// `ConnectionAborted` if the subscriber may have missed a message.
     pub(super) async fn deliver_messages(&mut self, wire: &mut Wire) -> io::Result<()> {
+        self.send_messages(wire).await?;
+        self.listener.subscriber.take_if(|it| it.count() == 0);
+        Ok(())
+    }
+
+    /// Like [`Self::deliver_messages`], but can run while a blocked pop borrows the session.
+    pub(super) async fn send_messages(&self, wire: &mut Wire) -> io::Result<()> {
         let Some(subscriber) = self.listener.subscriber.as_ref().filter(|_| !self.ends) else {
             return Ok(());
         };
@@ -199,11 +206,9 @@ impl Session {
             biased;
             why = poll_fn(|cx| inbox.poll_closed(cx)) => {
                 tracing::info!(from = %self.state.from, "disconnected a subscriber: {why}");
-                return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
+                Err(io::Error::new(io::ErrorKind::ConnectionAborted, why))
             }
-            sent = sending => sent?,
+            sent = sending => sent,
         }
-        self.listener.subscriber.take_if(|it| it.count() == 0);
-        Ok(())
     }
 }
