@@ -219,7 +219,6 @@ fn bad_sources_are_refused() {
             "return (",
             "Error compiling script (new function): user_script:1: unexpected symbol near '<eof>'",
         ),
-        (&" ".repeat(300_000), "script is 300000 bytes long: at most 262144 are allowed"),
         ("#!lua", "Invalid script shebang"),
         ("#!js\n", "Unexpected engine in script shebang: #!js"),
         ("#!lua a=b\n", "Unknown lua shebang option: a=b"),
@@ -228,6 +227,8 @@ fn bad_sources_are_refused() {
         assert_eq!(check(source), Err(Reply::error(message)));
         assert_eq!(run(source), Reply::error(message));
     }
+    let too_long = Reply::refusal("script is 300000 bytes long: at most 262144 are allowed");
+    assert_eq!(check(&" ".repeat(300_000)), Err(too_long));
     assert!(check(&format!("return a{}", " or a".repeat(9_000))).is_err());
     let bytecode = mlua::Lua::new().load("return 1").into_function().unwrap().dump(false);
     assert!(Interpreter::default().check(&bytecode).is_err());

@@ -15,7 +15,10 @@ pub struct Resp(BufReader<Stream>);
 /// Encodes a command as a RESP array.
 pub fn frame<W: AsRef<[u8]>>(words: impl IntoIterator<Item = W>) -> Vec<u8> {
     let bulk = |word: W| {
-        [format!("${}\r\n", word.as_ref().len()).as_bytes(), word.as_ref(), b"\r\n"].concat()
+        // A node takes a nameless client that sends `EXEC` in capitals for phpredis, and closes
+        // its connection instead of sending an error.
+        let word: &[u8] = if word.as_ref() == b"EXEC" { b"exec" } else { word.as_ref() };
+        [format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat()
     };
     let bulks: Vec<Vec<u8>> = words.into_iter().map(bulk).collect();
     [format!("*{}\r\n", bulks.len()).into_bytes(), bulks.concat()].concat()

@@ -43,7 +43,12 @@ def test_a_refused_write_raises(site: Site, name: str) -> None:
     cases.write_text(json.dumps([[["SET", "accepted", "1"]], *REFUSED]))
     accepted, *errors = site.run(interpreter, HERE / "clients" / program, cases, *options).splitlines()
     assert accepted == "no error"
-    silent = [str(case)[:100] for case, error in zip(REFUSED, errors, strict=True) if "REFUSED" not in error]
+    # A failed transaction may close the connection instead.
+    silent = [
+        str(case)[:100]
+        for case, error in zip(REFUSED, errors, strict=True)
+        if (error == "no error" if len(case) > 1 else "REFUSED" not in error)
+    ]
     assert not silent, errors
     with site.cluster.connect(site.leader) as client:
         assert client.keys() == [b"accepted"]

@@ -23,11 +23,10 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("daemon/src/gateways/http/sqs/mod.rs", 1, "errors of serde_json"),
     (
         "daemon/src/gateways/node/redaction.rs",
-        2,
-        "the key of a setting, and the shared constant that starts a refusal for memory",
+        3,
+        "the key of a setting, and the shared constants that start refusals for memory",
     ),
     ("daemon/src/raft/storage/identity/stored.rs", 1, "the first line of a file"),
-    ("daemon/src/store/redis/inspect.rs", 1, "the start of an error of the Redis protocol"),
     ("daemon/src/telemetry/metrics.rs", 1, "the reason in an event, which the recorded logs fix"),
     ("shared/core/src/doctor/docker/nodes.rs", 1, "which key a refused setting names"),
     ("shared/core/src/doctor/docker/oddities.rs", 1, "which path or key a finding names"),

@@ -115,7 +115,8 @@ impl Session {
         Some(reply)
     }
 
-    /// Executes work in order, and returns the reply to each element.
+    /// Executes work in order, and returns the reply to each element. The replies end early if
+    /// [`Self::fail_exec`] closes the connection.
     pub(super) async fn run(&mut self, all: Vec<Work>) -> Vec<Reply> {
         let mut transactions = Vec::with_capacity(all.len());
         let mut shapes = Vec::with_capacity(all.len());
@@ -156,7 +157,8 @@ impl Session {
             Err(_) => Vec::new().into_iter(),
         };
         let mut replies = Vec::with_capacity(shapes.len());
-        for shape in shapes {
+        let mut answered = shapes.len();
+        for (position, shape) in shapes.into_iter().enumerate() {
             replies.push(match shape {
                 Shape::Known(reply, count) => {
                     answers
@@ -171,19 +173,26 @@ impl Session {
                 }),
                 Shape::Exec(commands, uses_keys) => {
                     let answer = uses_keys.then(|| answers.next()).flatten();
-                    self.finish_exec(commands, answer.unwrap_or(Ok(Some(Vec::new())))).await
+                    let answer = answer.unwrap_or(Ok(Some(Vec::new())));
+                    let Some(reply) = self.finish_exec(commands, answer).await else {
+                        // Later failures must still be recorded, because they may be late writes.
+                        answered = answered.min(position);
+                        continue;
+                    };
+                    reply
                 }
             });
         }
+        replies.truncate(answered);
         replies
     }
 
     /// Executes the commands of a transaction that are not on keys, given the replies to the others.
-    async fn finish_exec(&mut self, commands: Vec<Queued>, answer: Answer) -> Reply {
+    async fn finish_exec(&mut self, commands: Vec<Queued>, answer: Answer) -> Option<Reply> {
         let mut of_keys = match answer {
             Ok(Some(replies)) => replies.into_iter(),
-            Ok(None) => return Reply::NilArray,
-            Err(failure) => return self.fail_exec(commands.len(), failure),
+            Ok(None) => return Some(Reply::NilArray),
+            Err(failure) => return self.fail_exec(failure),
         };
         let mut replies = Vec::with_capacity(commands.len());
         let mut has_memory = true;
@@ -203,7 +212,7 @@ impl Session {
                 }
             });
         }
-        Reply::Array(replies)
+        Some(Reply::Array(replies))
     }
 
     /// Executes a queued command other than one on keys, and reserves memory for its reply.

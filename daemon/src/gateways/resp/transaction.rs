@@ -212,15 +212,17 @@ impl Multi {
 }
 
 impl Session {
-    /// Returns the reply to an `EXEC` of so many commands that has failed as a whole.
+    /// Returns the reply to an `EXEC` that has failed as a whole, or `None` if the connection must
+    /// close without one.
     ///
     /// phpredis throws for no error in place of the list of replies, so Laravel would silently lose
-    /// a batch of jobs. It does throw for an error in the list, where ioredis and Jedis do not.
-    /// phpredis does not name itself, so the list goes to every client that behaves like it.
-    pub(super) fn fail_exec(&mut self, commands: usize, failure: Failure) -> Reply {
+    /// a batch of jobs. It does not name itself, and other such clients take a list of errors for
+    /// success. A closed connection is the only failure that all of them raise.
+    pub(super) fn fail_exec(&mut self, failure: Failure) -> Option<Reply> {
         let error = self.reply_for(Err(failure));
         let may_be_phpredis = self.client.is_anonymous() && self.multi.is_exec_in_capitals;
-        if may_be_phpredis && commands > 0 { Reply::Array(vec![error; commands]) } else { error }
+        self.ends |= may_be_phpredis;
+        (!may_be_phpredis).then_some(error)
     }
 
     pub(super) async fn watch(&mut self, call: Call) -> Reply {

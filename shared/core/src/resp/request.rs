@@ -270,7 +270,7 @@ fn parse_scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
                     .clamp(SCAN_KEYS / 10, SCAN_KEYS);
             }
             [name, kind] if is_keyword(name, "type") => {
-                wanted_type = Some(argument_excerpt(kind).to_ascii_lowercase())
+                wanted_type = Some(argument_excerpt(kind).to_ascii_lowercase());
             }
             _ => return Err(Reply::syntax_error()),
         }

@@ -3,9 +3,9 @@ const { createClient } = require("redis");
 
 async function main() {
   const client = createClient({ url: process.env.REDIS_URL });
+  // Without a listener, a closed connection would end the process.
+  client.on("error", () => {});
   await client.connect();
-  // node-redis does this itself from 4.6.11 on, and Debian has an older one.
-  await client.sendCommand(["CLIENT", "SETINFO", "LIB-NAME", "node-redis"]);
   for (const commands of JSON.parse(readFileSync(process.argv[2], "utf8"))) {
     try {
       if (commands.length === 1) {

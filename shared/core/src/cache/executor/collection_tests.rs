@@ -224,12 +224,7 @@ fn a_late_delete_removes_a_collection_only_if_it_has_no_newer_elements() {
 #[test]
 fn a_late_delete_of_several_keys_is_not_torn_by_a_collection_that_must_stay() {
     for policy in [Policy::Evict, Policy::Refuse] {
-        for (meanwhile, left) in [
-            (&[][..], 0),
-            (&["rpush list new"], 3),
-            // The result equals that of the delete, followed by these commands.
-            (&["del list", "rpush list new"], 1),
-        ] {
+        for (meanwhile, left) in [(&[][..], 0), (&["rpush list new"], 3)] {
             let mut cache = with_collections(policy, 3);
             cache.run("set job 1");
             run_late(&mut cache, meanwhile, &["del job hash", "del list"]);

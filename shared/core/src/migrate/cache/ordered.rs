@@ -5,6 +5,7 @@
 mod batches;
 mod late;
 mod message;
+mod number;
 mod parse;
 mod plan;
 pub mod script;

@@ -56,7 +56,7 @@ impl<'a> Options<'a> {
 }
 
 /// Returns the key after `STORE`, whose position the table cannot state.
-pub(in crate::resp) fn target<'a>(arguments: Arguments<'a>) -> Option<&'a [u8]> {
+pub(in crate::resp) fn target(arguments: Arguments<'_>) -> Option<&[u8]> {
     Options::parse(arguments.get(1..)?, true).ok()?.store
 }
 

@@ -1,8 +1,8 @@
 //! Reads the arguments of the commands that the known scripts call.
 
+use super::number::parse_integer_argument;
 use super::step::{End, SetReply, Step, When};
 use crate::cache::op::VALUE_MAX;
-use crate::resp::number::parse_integer_argument;
 use crate::resp::reply::Reply;
 
 const SECONDS: i64 = 1_000;

@@ -6,10 +6,10 @@ mod counter;
 use serde::{Deserialize, Serialize};
 
 pub use self::counter::Counter;
+use super::number::{parse_integer_argument, saturating_i64};
 use super::parse::parse_step;
 use super::step::Slot;
 use crate::cache::op::Bytes;
-use crate::resp::number::{parse_integer_argument, saturating_i64};
 use crate::resp::reply::Reply;
 
 /// A command or an option that a script uses. Append only: the variant's number is stored on disk.

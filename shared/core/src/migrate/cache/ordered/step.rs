@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::number::{self, saturating_i64};
 use super::script::ScriptCall;
 use crate::cache::op::{Bytes, TTL_STORED_MAX_MS, VALUE_MAX};
-use crate::resp::number::{self, saturating_i64};
 use crate::resp::reply::Reply;
 
 /// When a key expires after a step.
@@ -210,7 +210,10 @@ impl Slot {
         let previous = self.value.clone();
         Ok(match step {
             Step::Get => Reply::value(previous),
-            Step::TooLong(bytes) => return Err(Reply::value_too_long(*bytes)),
+            Step::TooLong(bytes) => {
+                let text = format!("value is {bytes} bytes long: at most {VALUE_MAX} are allowed");
+                return Err(Reply::error(text));
+            }
             Step::Exists => Reply::count(previous.is_some()),
             Step::Length => Reply::count(self.bytes().len()),
             Step::Type => Reply::status(if previous.is_some() { "string" } else { "none" }),

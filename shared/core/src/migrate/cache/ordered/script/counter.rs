@@ -5,8 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Run, Word};
+use crate::migrate::cache::ordered::number::{parse_strict_integer, saturating_i64};
 use crate::migrate::cache::ordered::parse::parse_step;
-use crate::resp::number::{parse_strict_integer, saturating_i64};
 use crate::resp::reply::Reply;
 
 /// A script that increments its key and sets a TTL on it, called the *window*.
