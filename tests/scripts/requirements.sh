@@ -72,7 +72,7 @@ need_namespaces() {
 }
 
 # Usage: need_packages 'PACKAGE…' PROBE…      The packages are installed unless the probe succeeds.
-need_packages() {
+need_packages() (
   local packages
   read -ra packages <<<"$1"
   if "${@:2}" >/dev/null 2>&1; then return; fi
@@ -80,6 +80,9 @@ need_packages() {
     echo "needs packages that only root can install: apt-get install $1"
     return
   fi
+  # The lints run beside the tests, and a second apt-get fails instead of waiting.
+  exec 9<"${BASH_SOURCE[0]}"
+  flock 9
   say "installing $1"
   as_root apt-get update -qq >&2 || return
   # For example, Ubuntu has Chromium only as a snap.
@@ -87,8 +90,8 @@ need_packages() {
     echo "needs packages that this distribution does not offer: $1"
     return
   fi
-  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" </dev/null >/dev/null
-}
+  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" </dev/null >/dev/null 9<&-
+)
 
 # Usage: need_program PROGRAM ['PACKAGE…']
 need_program() { need_packages "${2:-$1}" has_program "$1"; }
