@@ -86,7 +86,7 @@ function too_large(Client $client, string $large): void
     foreach ([fn () => $client->mset($new), fn () => $client->transaction($each)] as $write) {
         $client->mset(array_fill_keys(array_keys($new), 'old'));
         refused($write);
-        same($client->mget(array_keys($new)), ['new', null, 'new']);
+        same($client->mget(array_keys($new)), [null, null, null]);
     }
 }
 

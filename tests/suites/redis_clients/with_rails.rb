@@ -97,6 +97,7 @@ end
 
     cache.write_multi({ "before" => "old", "page" => "old", "after" => "old" })
     refused { cache.write_multi({ "before" => "new", "page" => large, "after" => "new" }, options) }
-    same cache.read_multi("before", "page", "after"), { "before" => "new", "after" => "new" }
+    # Without an expiry Rails sends one MSET, which is refused whole. No old value remains either way.
+    same cache.read_multi("before", "page", "after"), options.empty? ? {} : { "before" => "new", "after" => "new" }
   end
 end

@@ -41,7 +41,10 @@ async fn long_commands_are_refused_without_closing_the_connection(nodes: &Nodes)
         client.call(mset(20).chain(["odd"])).await.starts_with("-REFUSED the command is too long")
     );
     client.expect(&[("EXISTS long posted", ":0")]).await;
-    assert_eq!(client.call(mset(20)).await, "-ERR a transaction or command may have at most 8 MiB");
+    assert_eq!(
+        client.call(mset(20)).await,
+        "-REFUSED a transaction or command may have at most 8 MiB"
+    );
     client.expect(&[("EXISTS long", ":0")]).await;
     assert_eq!(client.call(mset(16)).await, "+OK");
 }

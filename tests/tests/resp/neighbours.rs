@@ -68,7 +68,7 @@ async fn commands_respect_loads_pins_and_transaction_limits() {
     only_lock_style_writes_pin_their_key(&nodes, &mut client).await;
     only_long_replies_exceed_the_limits_of_a_transaction(&mut client).await;
     a_long_transaction_is_applied_completely(&mut client).await;
-    client.ask("HSET h f v").await;
+    assert!(client.ask("XADD s * f v").await.starts_with("-REFUSED"));
     let metrics =
         dsync_tests::process::node::http_get(&nodes.cluster.nodes[0].metrics, "/metrics").await;
     assert!(metrics.contains("outcome=\"invalid_argument\"} 1"), "a refused command is counted");

@@ -4,6 +4,7 @@ use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_core::node::Role;
 use dsync_tests::cache::nodes::Nodes;
+use dsync_tests::process::machines::wait_until_all_roles_serve;
 use dsync_tests::process::resp::{Resp, frame};
 use dsync_tests::process::{Access, Cluster, Plan, dsctl};
 use tempfile::TempDir;
@@ -210,6 +211,7 @@ async fn a_slow_subscriber_is_disconnected_and_delays_nobody() {
     let lines = "WRITE_STALL_MS=600000".to_owned();
     let plan = Plan { size: 1, role: Some(Role::Cache), lines, ..Plan::default() };
     let cluster = Cluster::start_plan(plan).await;
+    wait_until_all_roles_serve(&cluster).await;
     let open = async || Resp::open(&cluster.nodes[0].listen).await;
     let (mut slow, mut quick, mut publisher) = (open().await, open().await, open().await);
     confirm(&mut slow, "subscribe c", 1).await;
@@ -255,6 +257,7 @@ async fn tokens_limit_channels_and_patterns() {
     let lines = format!("CLUSTER_SECRET={}\nTOKENS_FILE={file}", secret.print());
     let plan = Plan { size: 1, role: Some(Role::Cache), lines, ..Plan::default() };
     let cluster = Cluster::start_plan(plan).await;
+    wait_until_all_roles_serve(&cluster).await;
     let open = async |token: &str| {
         let mut client = Resp::open(&cluster.nodes[0].listen).await;
         assert_eq!(client.call(["AUTH", token]).await, "+OK");
