@@ -22,12 +22,12 @@ async fn repeatedly_rejected_requests_are_reported_without_secrets() {
     let cluster =
         Cluster::start_plan(Plan { size: 1, role: Some(Role::Cache), lines, ..Plan::default() })
             .await;
-    let hash = "*4\r\n$4\r\nHSET\r\n$1\r\nk\r\n$1\r\nf\r\n$7\r\nhunter2\r\n";
-    send(&cluster, hash, 2).await;
-    assert!(!Diagnosis::of(&cluster.endpoints()).await.run.stdout.contains("HSET"));
+    let stream = "*4\r\n$4\r\nXADD\r\n$1\r\nk\r\n$1\r\nf\r\n$7\r\nhunter2\r\n";
+    send(&cluster, stream, 2).await;
+    assert!(!Diagnosis::of(&cluster.endpoints()).await.run.stdout.contains("XADD"));
     let sqs = "POST / HTTP/1.1\r\nHost: localhost\r\nX-Amz-Target: AmazonSQS.SendMessage\r\n\r\n";
     for (request, asked, why) in [
-        (hash, "the Redis command HSET from 127.0.0.1", "dsync does not support this command"),
+        (stream, "the Redis command XADD from 127.0.0.1", "dsync does not support this command"),
         (
             "GET /healthz?key=hunter2 HTTP/1.1\r\nHost: localhost\r\n\r\n",
             "GET /healthz from",
