@@ -1,5 +1,4 @@
 //! Checks that large collections and transactions do not disturb the other roles of a node.
-#![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use std::cell::Cell;

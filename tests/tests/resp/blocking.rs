@@ -1,5 +1,4 @@
 //! Blocking pops.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 
@@ -147,7 +146,7 @@ async fn workers_get_every_job_once_although_the_leader_is_killed() {
     tokio::join!(join_all(workers.into_iter().map(&work)), kill);
     let mut done = progress.borrow().clone();
     done.sort_unstable();
-    assert_eq!(done, Vec::from_iter(0..JOBS));
+    assert_eq!(done, (0..JOBS).collect::<Vec<_>>());
     producer.expect(&[("RPUSH idle x", ":1")]).await;
     assert_eq!(idle.reply().await, "*2 $4 idle $1 x");
 }
