@@ -5,6 +5,7 @@ declare(strict_types=1);
 use Predis\Client;
 use Predis\Collection\Iterator\Keyspace;
 use Predis\Response\ServerException;
+use Predis\Transaction\AbortedMultiExecException;
 
 ini_set('display_errors', 'stderr');
 // Predis 1.1 is older than PHP 8.2.
@@ -22,7 +23,7 @@ function refused(callable $write): void
 {
     try {
         $write();
-    } catch (ServerException) {
+    } catch (ServerException | AbortedMultiExecException) {
         return;
     }
     throw new Exception('the write was not refused');
@@ -83,11 +84,12 @@ function too_large(Client $client, string $large): void
     $new = ['before' => 'new', 'page' => $large, 'after' => 'new'];
     // As Laravel's putMany.
     $each = fn ($multi) => $multi->setex('before', 600, 'new')->setex('page', 600, $large)->setex('after', 600, 'new');
-    foreach ([fn () => $client->mset($new), fn () => $client->transaction($each)] as $write) {
-        $client->mset(array_fill_keys(array_keys($new), 'old'));
-        refused($write);
-        same($client->mget(array_keys($new)), [null, null, null]);
-    }
+    $client->mset(array_fill_keys(array_keys($new), 'old'));
+    refused(fn () => $client->transaction($each));
+    // Predis sends DISCARD instead of EXEC, so nothing changes.
+    same($client->mget(array_keys($new)), ['old', 'old', 'old']);
+    refused(fn () => $client->mset($new));
+    same($client->mget(array_keys($new)), [null, null, null]);
 }
 
 $url = $argv[1] ?? throw new Exception('give the URL of a server');

@@ -45,8 +45,14 @@ fn the_store_module_uses_only_file_operations_from_raft() {
 }
 
 /// The modules of the cache role, from the top layer down. `mod.rs` is above all of them.
-const CACHE_LAYERS: [&[&str]; 5] =
-    [&["api"], &["replica", "import", "opening"], &["eviction"], &["backing"], &["pubsub"]];
+const CACHE_LAYERS: [&[&str]; 6] = [
+    &["api"],
+    &["pubsub"],
+    &["replica", "import", "opening"],
+    &["eviction"],
+    &["backing"],
+    &["feed"],
+];
 
 /// A module may use only itself and the layers below its own, and nothing that `mod.rs` defines or
 /// re-exports.

@@ -12,6 +12,7 @@
 mod api;
 mod backing;
 mod eviction;
+mod feed;
 mod import;
 mod opening;
 mod pubsub;

@@ -18,7 +18,7 @@ use super::reads::ReadingScripts;
 use super::stable::StableIndex;
 use super::waiters::Registry;
 use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
-use crate::roles::cache::pubsub::Feed;
+use crate::roles::cache::feed::Feed;
 
 /// More elements than this are freed on another thread, where that blocks no request.
 const INLINE_DROP_MAX: usize = 10_000;

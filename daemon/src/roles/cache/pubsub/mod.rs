@@ -9,7 +9,6 @@
 //!   delivered, or the writes before it are visible to the subscriber's next read.
 //! - A subscriber that may have missed a message is closed.
 
-mod feed;
 mod inbox;
 mod registry;
 
@@ -27,11 +26,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-pub(super) use self::feed::Feed;
-use self::feed::Next;
 use self::inbox::Inbox;
 use self::registry::{Id, Recipient, Registry};
 use super::backing::RaftBacking;
+use super::feed::{Feed, Next};
 use super::replica::Replica;
 use crate::task::spawn;
 

@@ -14,7 +14,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 96;
 /// The messages that the node has applied, but not delivered. Its lock is only held briefly, so the
 /// state machine never waits for a subscriber.
 #[derive(Debug, Default)]
-pub(in crate::roles::cache) struct Feed {
+pub(super) struct Feed {
     state: Mutex<State>,
     /// Wakes the delivery task.
     pub(super) changed: Notify,
@@ -61,7 +61,7 @@ fn memory_of(message: &Message) -> usize {
 
 impl Feed {
     /// Adds the messages of the entry that was just applied.
-    pub(in crate::roles::cache) fn record_entry(&self, index: u64, messages: Vec<Message>) {
+    pub(super) fn record_entry(&self, index: u64, messages: Vec<Message>) {
         if messages.is_empty() {
             return;
         }
@@ -79,7 +79,7 @@ impl Feed {
     }
 
     /// Records that the state as of `index` has replaced the previous one.
-    pub(in crate::roles::cache) fn record_replacement(&self, index: u64) {
+    pub(super) fn record_replacement(&self, index: u64) {
         let mut state = self.state.lock();
         state.last_index = index;
         state.record_gap("the node has loaded a snapshot or a backup");
