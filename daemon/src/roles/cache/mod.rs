@@ -3,11 +3,12 @@
 //! `dsync_core::cache` decides; the modules here add messages and time. Each one uses only those
 //! below it in this list:
 //! - `api`: the requests of clients;
-//! - `pubsub`: delivers messages to subscribers, from a feed that `backing` fills;
+//! - `pubsub`: delivers messages to subscribers;
 //! - `replica`: sends writes to the leader in batches, and reads the node's own replica;
 //! - `import`, `opening`: what the leader does before the cache serves;
 //! - `eviction`: keeps the cache below its size limit;
-//! - `backing`: the state machine on the Raft log, and the route to its leader.
+//! - `backing`: the state machine on the Raft log, and the route to its leader;
+//! - `feed`: the published messages, which `backing` adds and `pubsub` takes.
 
 mod api;
 mod backing;
