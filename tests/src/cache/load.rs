@@ -31,7 +31,7 @@ pub struct Mix {
     /// The longest TTL that a value gets, or 0 if no value gets one.
     pub ttl_ms: u64,
     /// Whether the store evicts. Keys may then disappear at any time, except for counters, which
-    /// are created as locks to pin them.
+    /// have no time to live and are therefore pinned.
     pub evicts: bool,
     /// Clients also hang up, invalidate keys, and send bursts of changes.
     pub impatient: bool,
@@ -206,9 +206,9 @@ pub(super) async fn delete(user: &CacheTestClient, name: &str) -> Option<Observe
     }
 }
 
-/// Makes sure that a counter exists as a lock.
+/// Makes sure that a counter exists. It has no time to live, so it is not evicted.
 async fn pin_counter(user: &CacheTestClient, name: &str) -> bool {
-    let done = user.apply_action(name, set_with("0", Condition::Absent, Some(3_600_000))).await;
+    let done = user.apply_action(name, set_with("0", Condition::Absent, None)).await;
     done.is_ok_and(|done| matches!(done.outcome, Outcome::Set | Outcome::Unmet(_)))
 }
 

@@ -133,8 +133,8 @@ pub async fn work(
                 .await
                 .into_iter()
                 .for_each(|seen| note(&name, seen));
-        } else if user.send::<Value>(&[&format!("SET {name} 0 NX EX 3600")]).await.is_ok() {
-            // The counter now looks like a lock, so it is not evicted.
+        } else if user.send::<Value>(&[&format!("SET {name} 0 NX")]).await.is_ok() {
+            // The counter has no time to live, so it is not evicted.
             pinned.push(which);
         }
         let pause = rng.random_range(0..mix.pause_ms);
