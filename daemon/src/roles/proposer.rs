@@ -268,6 +268,9 @@ impl<M: Batched> Task<M> {
                 Some((done, deadline)) = in_flight.next(), if !in_flight.is_empty() => if let Some(done) = done {
                     self.backlog.record_reply_deliveries(done.heard, done.unheard, self.elapsed_ms(Instant::now()));
                     self.ticks.on_commit(deadline);
+                    if M::IS_SERIAL && let Some(pause) = Pipeline::pause_for_senders(self.engine.last_commit_latency()) {
+                        tokio::time::sleep(pause).await;
+                    }
                     self.drain_channel();
                 } else {
                     // The first entries of a new leader may be refused. Then the first entry of the

@@ -5,6 +5,8 @@ use std::time::Duration;
 /// A commit that takes this long is dominated by disk syncs, which cannot overlap the way network
 /// round trips do.
 const SLOW_COMMIT: Duration = Duration::from_millis(300);
+/// Enough time for a node to get the result of a request, and to send its next one.
+const SENDERS_PAUSE: Duration = Duration::from_millis(60);
 /// Maximum number of entries in progress: one being written, and the next one.
 const IN_FLIGHT: usize = 2;
 
@@ -35,6 +37,14 @@ impl Pipeline {
     pub fn has_room(self) -> bool {
         let should_grow = (1..self.last).contains(&self.waiting) || self.last_commit >= SLOW_COMMIT;
         self.in_flight == 0 || (self.in_flight < IN_FLIGHT && (self.is_full || !should_grow))
+    }
+
+    /// Returns how long the next entry waits for the senders of the last one, if each has one request
+    /// in flight at a time.
+    ///
+    /// Otherwise the senders would take turns, and every request would wait for two commits.
+    pub fn pause_for_senders(last_commit: Duration) -> Option<Duration> {
+        (last_commit >= SLOW_COMMIT).then_some(SENDERS_PAUSE)
     }
 }
 
