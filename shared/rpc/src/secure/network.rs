@@ -322,8 +322,9 @@ fn http_server_config(me: Arc<Credentials>) -> ServerConfig {
         .with_no_client_auth()
         .with_cert_resolver(me);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
+    // The ticket also acknowledges the client's last message of the handshake. A client without
+    // `TCP_NODELAY` would otherwise hold its first request back for a delayed ACK, about 40 ms.
+    config.send_tls13_tickets = 1;
     config
 }
 
