@@ -65,7 +65,7 @@ pub async fn update_metrics_on_each_scrape(service: RoleService) {
     while scrapes.changed().await.is_ok() {
         let begun = Instant::now();
         let (queues, locks) = match role {
-            RunningRole::Lock(role) => (None, role.collect_gauges().await),
+            RunningRole::Lock(role) => (None, role.collect_gauges()),
             RunningRole::Queue(role) => {
                 (role.collect_queue_metrics(begun + QUEUE_METRICS_TIMEOUT).await, None)
             }

@@ -106,12 +106,11 @@ impl LockRole {
         }
     }
 
-    /// Computes the metrics that require a scan of all locks. Returns `None` unless this node is
-    /// the leader, because only the leader knows the current cluster time, which the ages depend
-    /// on.
-    pub async fn collect_gauges(&self) -> Option<LockFigures> {
+    /// Computes the metrics that have ages. Returns `None` unless this node is the leader, because
+    /// only the leader knows the current cluster time.
+    pub fn collect_gauges(&self) -> Option<LockFigures> {
         let (_, now) = self.engine().leader_time()?;
-        let (oldest, findings) = self.engine().peek(|LockState { machine, .. }| {
+        let (oldest_ms, findings) = self.engine().peek(|LockState { machine, .. }| {
             let age = now.saturating_sub(machine.now_ms());
             let (awaited, _) = machine.list("", true, None, page_size(PAGE_MAX));
             let finding = |lock: LockView| {
@@ -123,9 +122,8 @@ impl LockRole {
                 .into_iter()
                 .map(|(_, finding)| finding);
             let findings: Vec<_> = awaited.into_iter().filter_map(finding).chain(skipped).collect();
-            (machine.deferred_oldest_grant_age(now), findings)
+            (machine.oldest_grant_age(now).unwrap_or(0), findings)
         });
-        let oldest_ms = tokio::task::spawn_blocking(oldest).await.ok()?.unwrap_or(0);
         Some(LockFigures {
             oldest_ms,
             warnings: findings.iter().map(|one| u64::from(one.is_warning)).sum(),

@@ -59,6 +59,7 @@ impl LockMachine {
                 is_preemptible: to.uses_wound_wait && self.format.has(Replay::WoundsNeedConsent),
             };
             self.tracked_bytes += held.memory(&want.lock);
+            self.grant_starts.add(&held.note);
             held.note.publish_to_watchers(step, token);
             lock.holders.insert(token, held);
             lock.occupancy.add(want.mode);
@@ -130,6 +131,7 @@ impl LockMachine {
             }
         }
         self.grants = self.grants.saturating_sub(1);
+        self.grant_starts.remove(&held.note);
         step.applied.held_ms.extend(held.note.age_ms(step.now_ms));
         self.tracked_bytes = self.tracked_bytes.saturating_sub(held.memory(name));
         if let Some(until) = held.hold_until_ms {

@@ -6,6 +6,7 @@ use super::check::{check_command, check_key};
 use super::deadlines::{Deadline, Deadlines};
 use super::nested_owners::NestingIndex;
 use super::nested_waiters::Rechecks;
+use super::notes::GrantStarts;
 use super::state::{State, TicketId};
 use super::{
     Applied, Batch, Command, Event, EventKind, Outcome, Request, RequestKey, SessionId, Settings,
@@ -39,6 +40,7 @@ pub struct LockMachine {
     pub(super) reentering: BTreeMap<Name, BTreeSet<TicketId>>,
     /// Total number of grants.
     pub(super) grants: usize,
+    pub(super) grant_starts: GrantStarts,
     /// The estimated memory use of all sessions, grants and tickets, in bytes.
     pub(super) tracked_bytes: u64,
     /// The active format.

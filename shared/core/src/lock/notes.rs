@@ -1,6 +1,9 @@
 //! The note and the age of a grant. They are read by a
 //! separate request, and are not part of any outcome or [`LockView`](super::LockView).
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
 use serde::{Deserialize, Serialize};
 
 use super::machine::{LockMachine, Step};
@@ -20,6 +23,10 @@ pub(crate) struct GrantNote {
     since_ms: Option<i64>,
 }
 
+fn age_ms(since_ms: i64, now_ms: u64) -> u64 {
+    u64::try_from(now_ms.cast_signed().saturating_sub(since_ms)).unwrap_or(0)
+}
+
 impl GrantNote {
     /// Creates the note of a grant that starts at `now_ms`.
     pub(super) fn new(text: &str, now_ms: u64, format: Format) -> Self {
@@ -34,7 +41,7 @@ impl GrantNote {
     }
 
     pub(super) fn age_ms(&self, now_ms: u64) -> Option<u64> {
-        Some(u64::try_from(now_ms.cast_signed().saturating_sub(self.since_ms?)).unwrap_or(0))
+        Some(age_ms(self.since_ms?, now_ms))
     }
 
     /// Records a non-empty note, so that watchers receive it with the `Granted` event for `token`.
@@ -48,6 +55,27 @@ impl GrantNote {
     pub(super) fn shift_time(&mut self, from_ms: u64, to_ms: u64) {
         let by = to_ms.cast_signed().saturating_sub(from_ms.cast_signed());
         self.since_ms = self.since_ms.map(|since| since.saturating_add(by));
+    }
+}
+
+/// The number of grants that began at each time, so that the oldest is found without a scan.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct GrantStarts(BTreeMap<i64, usize>);
+
+impl GrantStarts {
+    pub(super) fn add(&mut self, note: &GrantNote) {
+        if let Some(since_ms) = note.since_ms {
+            *self.0.entry(since_ms).or_default() += 1;
+        }
+    }
+
+    pub(super) fn remove(&mut self, note: &GrantNote) {
+        if let Some(Entry::Occupied(mut count)) = note.since_ms.map(|it| self.0.entry(it)) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
     }
 }
 
@@ -105,19 +133,9 @@ impl Weight for EventDetails {
 }
 
 impl LockMachine {
-    /// Returns a closure that computes the age of the oldest grant in milliseconds, skipping locks
-    /// whose first grant has no start time.
-    ///
-    /// The closure scans a copy of all locks, so the caller can run it without blocking the state
-    /// machine.
-    pub fn deferred_oldest_grant_age(&self, now_ms: u64) -> impl FnOnce() -> Option<u64> + use<> {
-        let locks = self.state.locks.clone();
-        move || {
-            locks
-                .values()
-                .filter_map(|lock| lock.holders.values().next()?.note.age_ms(now_ms))
-                .max()
-        }
+    /// Returns the age of the oldest grant that has a start time, in milliseconds.
+    pub fn oldest_grant_age(&self, now_ms: u64) -> Option<u64> {
+        self.grant_starts.0.first_key_value().map(|(since_ms, _)| age_ms(*since_ms, now_ms))
     }
 
     /// Returns the holders of `locks`, in that order. For each lock, at most `each` holders are

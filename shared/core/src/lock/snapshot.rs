@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::deadlines::{Deadline, Deadlines};
 use super::machine::LockMachine;
 use super::nested_owners::{Nesting, NestingIndex};
+use super::notes::GrantStarts;
 use super::state::{Session, State};
 use crate::compat::format::Format;
 use crate::compat::record::{self, Appendix};
@@ -199,6 +200,7 @@ impl LockMachine {
         let mut deadlines = Deadlines::default();
         self.awaited.clear();
         self.reentering.clear();
+        self.grant_starts = GrantStarts::default();
         self.tracked_bytes = self.state.sessions.values().map(Session::memory).sum();
         self.state.remembered.reindex();
         for (id, session) in &self.state.sessions {
@@ -210,6 +212,7 @@ impl LockMachine {
         for (name, lock) in self.state.locks.iter_mut() {
             for (token, held) in &lock.holders {
                 self.tracked_bytes += held.memory(name);
+                self.grant_starts.add(&held.note);
                 lock.occupancy.add(held.mode);
                 if let Some(until) = held.hold_until_ms {
                     deadlines.add(until, Deadline::Hold(name.clone(), *token));
