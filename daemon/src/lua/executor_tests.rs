@@ -155,3 +155,18 @@ fn oversized_data_does_not_pause_a_script() {
     }
     assert_eq!(cache.run(&["eval", script, "0", "1"]), replied(Reply::Integer(1)));
 }
+
+#[test]
+fn a_pipeline_of_endless_scripts_lets_other_writes_go_first() {
+    let mut cache = Cache::new();
+    let endless = |n: usize| write(&["eval", &format!("while true do end -- {n}"), "0"]);
+    cache.outbox.submit((0..300).flat_map(endless).collect(), 0, 0);
+    let other = cache.outbox.submit(write(&["incr", "n"]), 0, 0);
+    let mut finished = Vec::new();
+    for _ in 0..2 {
+        let results = cache.commit();
+        finished.extend(cache.outbox.handle_batch_results(results));
+    }
+    assert_eq!(finished.pop(), Some((other, vec![replied(Reply::Integer(1))])));
+    assert!(matches!(finished[0].1[..], [WriteResult::Refused(_), WriteResult::Deferred]));
+}

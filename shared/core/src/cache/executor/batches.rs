@@ -16,6 +16,10 @@ const BATCH_WORK: usize = 4 * QUICK_WORK;
 /// A request ends once its results have this size, because its node holds them all in memory.
 const REQUEST_REPLY_BYTES: usize = 256 * 1024;
 
+/// A request also ends after a refused write that took this much work, such as an endless script.
+/// The rest of its pipeline then queues behind the node's other writes.
+const WASTED_WORK: usize = QUICK_WORK / 4;
+
 /// The state of the keyspace at which a batch ends.
 struct Budget {
     bytes: usize,
@@ -106,13 +110,17 @@ impl Executor<'_> {
             {
                 return Err(Stop::Interrupted);
             }
+            let effort = self.keyspace.effort();
             let result = match self.execute_write(write, late) {
                 Ok(_) | Err(Stop::Refused(_)) if late.is_some() => WriteResult::Late,
                 Err(Stop::Refused(refusal)) => WriteResult::Refused(refusal),
                 result => result?,
             };
             let size = result.size();
-            reply_bytes += if result.ends_request() { REQUEST_REPLY_BYTES + 1 } else { size };
+            let is_wasteful = matches!(result, WriteResult::Refused(_))
+                && self.keyspace.effort() - effort >= WASTED_WORK;
+            reply_bytes +=
+                if result.ends_request() || is_wasteful { REQUEST_REPLY_BYTES + 1 } else { size };
             budget.bytes = budget.bytes.saturating_sub(size);
             results.push(result);
         }

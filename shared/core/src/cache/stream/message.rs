@@ -110,7 +110,7 @@ pub enum WriteResult {
     WatchFailed,
     /// The write was refused as a whole.
     Refused(Refusal),
-    /// The results of the request are long enough. Neither this write nor the later ones were
+    /// The request has had enough results or time. Neither this write nor the later ones were
     /// executed, and the caller can submit them again.
     Deferred,
     /// The keys of a removal are hidden.
