@@ -64,7 +64,7 @@ impl Serialize for Bytes {
 
 impl<'de> Deserialize<'de> for Bytes {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        crate::queue::bytes::deserialize(from)
+        crate::queue::bytes::deserialize_as(from, |bytes| bytes.into())
     }
 }
 
@@ -74,7 +74,14 @@ pub struct Value {
     /// The contents of the value.
     pub bytes: Bytes,
     /// The tags of the value, sorted and unique.
+    #[serde(deserialize_with = "deserialize_tags")]
     pub tags: Arc<[Tag]>,
+}
+
+/// Most values have no tags, and share one empty list. Each would otherwise allocate its own.
+fn deserialize_tags<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Arc<[Tag]>, D::Error> {
+    let tags = Vec::<Tag>::deserialize(from)?;
+    Ok(if tags.is_empty() { Arc::default() } else { tags.into() })
 }
 
 /// The condition that a key must meet for a change to be applied.

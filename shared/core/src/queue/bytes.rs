@@ -14,18 +14,27 @@ where
     D: Deserializer<'de>,
     T: From<Vec<u8>>,
 {
-    struct Bytes;
-    impl Visitor<'_> for Bytes {
-        type Value = Vec<u8>;
+    deserialize_as(from, |data| data.to_vec().into())
+}
+
+/// Converts the borrowed bytes, so that a target other than a vector copies them only once.
+pub(crate) fn deserialize_as<'de, D, T>(from: D, convert: fn(&[u8]) -> T) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: From<Vec<u8>>,
+{
+    struct Bytes<T>(fn(&[u8]) -> T);
+    impl<T: From<Vec<u8>>> Visitor<'_> for Bytes<T> {
+        type Value = T;
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("bytes")
         }
-        fn visit_bytes<E>(self, data: &[u8]) -> Result<Vec<u8>, E> {
-            Ok(data.to_vec())
+        fn visit_bytes<E>(self, data: &[u8]) -> Result<T, E> {
+            Ok(self.0(data))
         }
-        fn visit_byte_buf<E>(self, data: Vec<u8>) -> Result<Vec<u8>, E> {
-            Ok(data)
+        fn visit_byte_buf<E>(self, data: Vec<u8>) -> Result<T, E> {
+            Ok(data.into())
         }
     }
-    from.deserialize_byte_buf(Bytes).map(T::from)
+    from.deserialize_byte_buf(Bytes(convert))
 }
