@@ -80,7 +80,7 @@ fn run_command(machine: &mut BackingMachine, words: &[Vec<u8>], db: u8) -> Resul
         let Ok(name) = keys::encode_cache_key(db, word) else { continue };
         let (its_db, listed) = keys::decode_cache_key(name.as_str()).expect("a scan can name it");
         assert_eq!(keys::encode_cache_key(its_db, &listed).as_ref(), Ok(&name));
-        assert!(its_db == db && (listed == *word || word.len() > 500));
+        assert!(its_db == db && (*listed == **word || word.len() > 500));
         let prefixes = keys::prefixes(db, &glob::literal_prefix(last));
         let is_listed = prefixes.iter().any(|prefix| name.as_str().starts_with(prefix));
         assert!(is_listed || !glob::matches(last, &listed), "a scan would miss {name}");

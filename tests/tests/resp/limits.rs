@@ -70,6 +70,12 @@ async fn long_commands_leave_no_old_value(nodes: &Nodes) {
     assert!(reply.starts_with("-EXECABORT"), "{reply}");
     client.expect(&[("EXISTS a b", ":0")]).await;
 
+    // The bad key is in a later part than `a`.
+    let pairs: Vec<_> = absent.iter().take(30).map(|key| format!("{key} 1")).collect();
+    let reply = client.ask(&format!("MSET a 2 {} {} 1", pairs.join(" "), "k".repeat(70_000))).await;
+    assert!(reply.starts_with("-REFUSED the key is too long"), "{reply}");
+    client.expect(&[("EXISTS a", ":0")]).await;
+
     client.pipeline(&["MSET a 1 b 1", "MULTI", "SET a 2"]).await;
     client.pipeline(&vec![format!("SET c {}", "x".repeat(500_000)); 70]).await;
     client.ask("DEL b").await;

@@ -27,6 +27,7 @@ async fn keys_with_a_deadline_expire_while_all_nodes_are_down() {
     client.expect(&[("GET token", "$-1"), ("GET later", "$1 1"), ("GET later", "$1 1")]).await;
 
     let lines = [
+        "connected_clients:1\\r",
         "keyspace_hits:2",
         "keyspace_misses:1",
         "expired_keys:1",

@@ -53,6 +53,8 @@ pub(crate) struct Common {
     pub(super) traffic: CounterPair,
     /// The number of commands that clients have sent.
     pub(super) commands: AtomicU64,
+    /// Each connection holds a clone, so that the clones count the connections.
+    pub(super) presence: Arc<()>,
     /// Identifies this run of the node in `INFO`.
     pub(super) run_id: u128,
     /// The latest statistics of the cache, for `INFO` while no newer ones are available.
@@ -73,6 +75,7 @@ impl Default for Common {
             large_buffers: Arc::new(Semaphore::new(LARGE_BUFFERS)),
             output: Arc::new(Semaphore::new(OUTPUT_BYTES)),
             statistics: Mutex::default(),
+            presence: Arc::default(),
             run_id: rand::random(),
             started: Instant::now(),
             lookups: CounterPair::default(),
@@ -135,6 +138,10 @@ impl OutputShare {
 }
 
 impl Common {
+    pub(super) fn connection_count(&self) -> u64 {
+        u64::try_from(Arc::strong_count(&self.presence) - 1).unwrap_or(u64::MAX)
+    }
+
     /// Creates a cursor for a `SCAN` that continues after this key.
     pub(super) fn new_cursor(&self, after: Key) -> u64 {
         // Stay below 2^53, the limit of exact integers in JavaScript.

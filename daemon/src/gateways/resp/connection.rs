@@ -86,6 +86,7 @@ enum Parts {
 /// it violated the protocol.
 pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> io::Result<()> {
     let wire = Wire::new(stream, head, Arc::clone(&state.common), state.limits.write_stall);
+    let _presence = Arc::clone(&state.common.presence);
     let stop = state.stop.clone();
     let from = state.from;
     let (caller, callers) = watch::channel(None);

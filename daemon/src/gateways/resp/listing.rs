@@ -1,96 +1,59 @@
 //! Commands that go through the keys of a database. The cache lists them by name, a page at a time.
 
-use std::collections::VecDeque;
-
-use dsync::api::KeyRequest;
-use dsync_core::cache::command::{PAGE_MAX, Selector};
 use dsync_core::cache::op::Key;
+use dsync_core::cache::stream::{Rights, Transaction};
+use dsync_core::resp::call::Call;
 use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::{Listing, scan_reply};
-use dsync_core::resp::{glob, keys};
 
 use super::store::{Store, unexpected_reply_failure};
-use crate::gateways::node::ANSWER_TIMEOUT;
-use crate::gateways::node::scope::NameScope;
 
 /// Maximum number of pages that one `SCAN` call reads.
-const SCAN_PAGES: usize = 50;
-/// Amount of matching work after which a walk yields to other tasks. One match may cost the
-/// pattern's length times the key's.
-const WORK_AT_ONCE: usize = 1 << 18;
+const SCAN_PAGES: usize = 10;
 
 /// A walk through the keys that match a pattern, in the order of their names in the cache.
 struct Walk<'a> {
     store: Store<'a>,
     db: u8,
     pattern: &'a [u8],
-    /// The prefixes that are left; the first is being listed.
-    prefixes: VecDeque<String>,
     /// The type that the keys must have, as `TYPE` names it.
     wanted_type: Option<&'a str>,
-    /// The last name that was listed.
+    /// The last key of the previous page. It is `None` before the first page and after the last.
     after: Option<Key>,
 }
 
 impl<'a> Walk<'a> {
-    fn new(store: Store<'a>, db: u8, pattern: &'a [u8], after: Option<Key>) -> Self {
-        let begin = glob::literal_prefix(pattern);
-        let mut prefixes = keys::prefixes(db, &begin);
-        prefixes.retain(|prefix| {
-            let is_done =
-                |last: &Key| last.as_str() > prefix.as_str() && !last.as_str().starts_with(prefix);
-            let is_visible = |own| NameScope::Visible(prefix).is_within(own);
-            !after.as_ref().is_some_and(is_done) && store.node.key_prefixes().is_none_or(is_visible)
-        });
-        Self { store, db, pattern, prefixes: prefixes.into(), wanted_type: None, after }
+    const fn new(store: Store<'a>, db: u8, pattern: &'a [u8], after: Option<Key>) -> Self {
+        Self { store, db, pattern, wanted_type: None, after }
     }
 
-    /// Returns the matching keys of the next page, each with its Redis name, or `None` at the end
-    /// of the walk.
-    async fn next(&mut self) -> Result<Option<Vec<(Key, Vec<u8>)>>, Failure> {
-        let Some(prefix) = self.prefixes.front() else { return Ok(None) };
-        let after = self.after.clone().filter(|last| last.as_str().starts_with(prefix));
-        let request =
-            KeyRequest::Keys { of: Selector::Prefix(prefix.clone()), after, limit: PAGE_MAX };
-        let reply = self
-            .store
-            .send_cache_request(request, ANSWER_TIMEOUT)
-            .await
-            .map_err(Failure::for_read_command)?;
-        let (page, more) = reply.into_page().ok_or_else(unexpected_reply_failure)?;
-        if !more || page.is_empty() {
-            self.prefixes.pop_front();
+    /// Returns the names of the matching keys of the next page.
+    async fn next(&mut self) -> Result<Vec<Reply>, Failure> {
+        let after = self.after.as_ref().map_or("", Key::as_str);
+        let mut words = vec![b"dsync.page", self.pattern, after.as_bytes()];
+        words.extend(self.wanted_type.map(str::as_bytes));
+        let Reply::Array(page) = self.store.read(Call::new(self.db, &words)).await? else {
+            return Err(unexpected_reply_failure());
+        };
+        let Ok([last, Reply::Array(names)]) = <[Reply; 2]>::try_from(page) else {
+            return Err(unexpected_reply_failure());
+        };
+        self.after = None;
+        if let Reply::Bulk(last) = last {
+            let last = Key::parse("key", &String::from_utf8_lossy(last.as_slice()));
+            self.after = Some(last.map_err(|_| unexpected_reply_failure())?);
+            // The replica answers without waiting, so a long walk would keep the thread.
+            tokio::task::yield_now().await;
         }
-        self.after = page.last().map(|view| view.key.clone()).or_else(|| self.after.take());
-        let mut found = Vec::new();
-        let mut work = 0;
-        for view in page {
-            let of_db = keys::decode_cache_key(view.key.as_str()).filter(|(db, _)| *db == self.db);
-            let Some((_, key)) = of_db else { continue };
-            work += self.pattern.len() * key.len();
-            if work > WORK_AT_ONCE {
-                work = 0;
-                tokio::task::yield_now().await;
-            }
-            let type_name = view.collection.map_or("string", |(kind, _)| kind.as_str());
-            if self.wanted_type.is_none_or(|it| it == type_name)
-                && glob::matches(self.pattern, &key)
-            {
-                found.push((view.key, key));
-            }
-        }
-        Ok(Some(found))
+        Ok(names)
     }
 
     /// Collects matching keys until it has found `keys` of them, or has read `pages` pages.
     async fn collect(&mut self, keys: usize, pages: usize) -> Result<Vec<Reply>, Failure> {
         let mut found = Vec::new();
         for _ in 0..pages {
-            let Some(page) = self.next().await? else { break };
-            let bytes = page.iter().map(|(_, key)| size_of::<Reply>() * 2 + key.len()).sum();
-            self.store.reserve_reply_memory(bytes).await?;
-            found.extend(page.into_iter().map(|(_, key)| Reply::bulk(key)));
-            if found.len() >= keys {
+            found.append(&mut self.next().await?);
+            if found.len() >= keys || self.after.is_none() {
                 break;
             }
         }
@@ -98,11 +61,14 @@ impl<'a> Walk<'a> {
     }
 
     async fn count(mut self) -> Result<usize, Failure> {
-        let mut count = 0;
-        while let Some(page) = self.next().await? {
-            count += page.len();
+        let (mut count, reserved) = (0, self.store.reply_memory.bytes());
+        loop {
+            count += self.next().await?.len();
+            self.store.reply_memory.shrink_to(reserved);
+            if self.after.is_none() {
+                return Ok(count);
+            }
         }
-        Ok(count)
     }
 }
 
@@ -127,11 +93,23 @@ impl Store<'_> {
                     first.swap_remove(rand::random_range(0..first.len()))
                 }
             }
-            Listing::Count => Reply::count(walk(b"*").count().await?),
+            Listing::Count => {
+                let known = self.read(Call::new(db, &[b"dsync.count"])).await?;
+                if known == Reply::Nil { Reply::count(walk(b"*").count().await?) } else { known }
+            }
             Listing::Flush { is_all } => {
                 self.flush((!is_all).then_some(db)).await.and(Ok(Reply::OK))?
             }
         })
+    }
+
+    /// Runs a command that only reads, and reserves the memory for its reply.
+    async fn read(self, call: Call) -> Result<Reply, Failure> {
+        let rights =
+            Rights { prefixes: self.node.key_prefixes().map(Into::into), may_flush: false };
+        let transaction = Transaction { rights, ..Transaction::new([call]) };
+        let answer = self.run_pipeline(vec![transaction]).await.pop().transpose()?;
+        answer.flatten().and_then(|mut replies| replies.pop()).ok_or_else(unexpected_reply_failure)
     }
 
     /// Executes one `SCAN` call. A cursor identifies a key instead of an offset, so deleting keys
@@ -156,7 +134,6 @@ impl Store<'_> {
         }
         let mut walk = Walk { wanted_type, ..Walk::new(self, db, pattern, after) };
         let found = walk.collect(keys, SCAN_PAGES).await?;
-        let after = walk.after.filter(|_| !walk.prefixes.is_empty());
-        Ok(scan_reply(after.map_or(0, |after| self.common.new_cursor(after)), found))
+        Ok(scan_reply(walk.after.map_or(0, |after| self.common.new_cursor(after)), found))
     }
 }

@@ -7,7 +7,7 @@ use dsync_core::access::Right;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};
-use dsync_core::resp::keys::encode_cache_key;
+use dsync_core::resp::keys::plain_cache_key;
 use dsync_core::resp::reply::{Failure, Reply, Version};
 use dsync_core::resp::request::{self, Control, Request};
 use dsync_core::resp::table::{self, Command, Kind};
@@ -135,8 +135,8 @@ impl Session {
         }
         let node = self.node.as_ref()?;
         // The replica answers misses too, so this must be exactly the key that a write would use.
-        let key = encode_cache_key(self.client.db, key).ok()?;
-        let name = key.as_str();
+        let mut buffer = String::new();
+        let name = plain_cache_key(self.client.db, key, &mut buffer)?;
         let is_allowed = node.key_prefixes().is_none_or(|all| NameScope::All(name).is_within(all));
         is_allowed.then(|| node.access.local_cache().hit(name))?
     }
@@ -223,9 +223,7 @@ impl Session {
     /// Counts an error reply in the metrics, because many programs ignore cache errors and
     /// operators must be able to see them.
     fn count_refusal(&self, reply: &Reply) {
-        if let (Some(node), Reply::Error(text)) = (&self.node, reply)
-            && (text.starts_with("ERR") || text.starts_with("REFUSED"))
-        {
+        if let Some(node) = self.node.as_ref().filter(|_| reply.rejects_command()) {
             node.access.local_cache().count_refusal();
         }
     }
@@ -424,7 +422,7 @@ impl Session {
             process_id: std::process::id(),
             port: self.state.local.map_or(0, |local| local.port()),
             db: self.client.db,
-            clients: counted.clients,
+            clients: store.common.connection_count(),
             blocked: store.node.access.local_cache().blocking_pops().map_or(0, |it| it.count()),
             clients_max: self.state.limits.clients,
             refused: counted.refused,

@@ -1,7 +1,7 @@
 //! The keys as commands see them: an *overlay* of changed records over the applied state.
 //!
 //! A change updates the overlay, and adds its [effect](super::effect) to a list for the log. Reads
-//! use the same code with an overlay that stays empty.
+//! use the same handlers, and look at the applied state directly.
 //!
 //! - This file: looking keys up, and undoing a transaction.
 //! - `access`, `collections`: the API for the handlers of Redis commands; `write`: changes of keys.
@@ -13,6 +13,7 @@ mod access;
 mod collections;
 mod listing;
 mod messages;
+mod overlay;
 mod room;
 mod script_host;
 mod scripts;
@@ -24,12 +25,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use self::access::REPLIES_MAX;
+use self::overlay::Overlay;
 use self::script_host::Running;
 pub(crate) use self::scripts::ScriptName;
 pub(super) use self::write::Change;
 use super::effect::{Cause, Effect};
 use super::eviction::Policy;
 use super::executor::{Expired, Pace, Source};
+use super::machine::BackingMachine;
 use super::marks::Mark;
 use super::op::Key;
 use super::records::{Clocks, Record, Sizes, Traits};
@@ -132,8 +135,7 @@ pub(crate) struct Keyspace<'a> {
     source: Source<'a>,
     pub(super) setup: Setup,
     pub(super) policy: Policy,
-    /// The keys that were looked up or changed.
-    entries: BTreeMap<Key, Option<Entry>>,
+    entries: Overlay,
     marks: BTreeMap<Key, Mark>,
     /// The pending removals, including the new ones.
     removals: Vec<Removal>,
@@ -180,7 +182,7 @@ impl<'a> Keyspace<'a> {
             source,
             setup,
             policy,
-            entries: BTreeMap::new(),
+            entries: Overlay::new(setup.seed),
             marks: BTreeMap::new(),
             removals,
             removed: Vec::new(),
@@ -208,7 +210,7 @@ impl<'a> Keyspace<'a> {
     /// Returns a key's entry, even if it has expired or is hidden.
     fn stored(&mut self, key: &Key) -> &mut Option<Entry> {
         let source = self.source;
-        self.entries.entry(key.clone()).or_insert_with(|| {
+        self.entries.get_or_insert_with(key, || {
             source.read(|machine| {
                 let record = machine.records.by_key.get(key)?.clone();
                 Some(Entry { record, traits: machine.records.traits(key) })
@@ -216,36 +218,44 @@ impl<'a> Keyspace<'a> {
         })
     }
 
-    /// Returns the entry of a key that exists.
+    /// Returns the entry of a key that exists, for a write.
     pub(super) fn entry(&mut self, key: &Key) -> Option<&Entry> {
         self.work += 1;
         if let Some(running) = self.running.as_mut().filter(|_| !self.is_writing) {
             running.inspected.insert(key.clone());
         }
-        self.stored(key);
-        let entry = self.entries.get(key).and_then(Option::as_ref);
-        let absence = entry.and_then(|entry| self.absence(key, &entry.record));
-        if self.setup.is_read_only {
-            // A command may look at its key several times.
-            if self.read_keys.len() == self.command_start
-                || self.read_keys.last().is_some_and(|(last, _)| last != key)
-            {
-                self.read_keys.push((key.clone(), entry.is_some() && absence.is_none()));
-            }
-            if let (Some(entry), Some(Cause::Expired)) = (entry, absence) {
-                self.expiry = self.expiry.max(self.expiry_of(&entry.record));
-            }
-        } else if let (Some(entry), Some(cause)) = (entry, absence)
-            && (cause == Cause::Hidden || self.is_due(entry))
-        {
+        self.stored(key).as_ref()?;
+        let entry = self.entries.get(key)?;
+        let Some(cause) = self.absence(key, &entry.record) else { return self.entries.get(key) };
+        if cause == Cause::Hidden || self.is_due(entry) {
             self.remove(key, cause);
         }
-        self.entries.get(key).and_then(Option::as_ref).filter(|_| absence.is_none())
+        None
     }
 
     /// Returns the record of a key that exists.
     pub(super) fn record(&mut self, key: &Key) -> Option<&Record> {
-        self.entry(key).map(|entry| &entry.record)
+        match self.source {
+            Source::Held(machine) if self.setup.is_read_only => self.read_record(machine, key),
+            Source::Held(_) | Source::Locked(_) => self.entry(key).map(|entry| &entry.record),
+        }
+    }
+
+    /// Returns the record of a key that exists, and notes what the read depends on.
+    fn read_record(&mut self, machine: &'a BackingMachine, key: &Key) -> Option<&'a Record> {
+        self.work += 1;
+        let record = machine.records.by_key.get(key);
+        let absence = record.and_then(|record| self.absence(key, record));
+        // A command may look at its key several times.
+        if self.read_keys.len() == self.command_start
+            || self.read_keys.last().is_some_and(|(last, _)| last != key)
+        {
+            self.read_keys.push((key.clone(), record.is_some() && absence.is_none()));
+        }
+        if let (Some(record), Some(Cause::Expired)) = (record, absence) {
+            self.expiry = self.expiry.max(self.expiry_of(record));
+        }
+        record.filter(|_| absence.is_none())
     }
 
     /// Returns why a record no longer counts, if it does not.
@@ -350,7 +360,9 @@ impl<'a> Keyspace<'a> {
         self.effects.truncate(checkpoint.effects);
         self.removals.truncate(checkpoint.removals);
         self.removed.truncate(checkpoint.removed);
-        self.entries.extend(checkpoint.entries.drain(..).rev());
+        for (key, entry) in checkpoint.entries.drain(..).rev() {
+            *self.entries.get_or_insert_with(&key, || None) = entry;
+        }
         self.marks.extend(checkpoint.marks.drain(..).rev());
         self.sources.clone_from(&checkpoint.sources);
     }

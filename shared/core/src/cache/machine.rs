@@ -114,12 +114,15 @@ impl BackingMachine {
     /// Returns the number of keys as of the last entry. Excludes the doctor's probe keys, which
     /// listings do not show either.
     pub fn keys(&self) -> u64 {
-        let all = self.records.by_key.range_from::<str>(Bound::Included(PROBE_NAME));
-        let probes =
-            all.take_while(|(key, _)| key.as_str().starts_with(PROBE_NAME)).filter(|(key, _)| {
-                is_probe_name(key.as_str()) && self.records.get(self.now_ms, key).is_some()
-            });
+        let probes = self.probe_keys().filter(|key| self.records.get(self.now_ms, key).is_some());
         self.records.count(self.now_ms).saturating_sub(u64::try_from(probes.count()).unwrap_or(0))
+    }
+
+    /// Returns the doctor's probe keys, including expired ones.
+    pub(super) fn probe_keys(&self) -> impl Iterator<Item = &Key> {
+        let all = self.records.by_key.keys_from(Bound::Included(PROBE_NAME));
+        all.take_while(|key| key.as_str().starts_with(PROBE_NAME))
+            .filter(|key| is_probe_name(key.as_str()))
     }
 
     /// Returns the size of all keys, as counted for the limit.

@@ -1,4 +1,4 @@
-//! All keys of the store in the nodes, sorted by name.
+//! All keys of the store, and their indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,9 +22,11 @@ use crate::node::RaftId;
 
 mod evictable;
 mod listing;
+mod map;
 mod removed;
 
 use self::evictable::Evictable;
+pub(crate) use self::map::{Order, RecordMap, Stored};
 use self::removed::Removed;
 
 /// Overhead of a key in bytes, besides its name, value and tags, as the legacy policy counts it.
@@ -112,7 +114,7 @@ pub(crate) struct Tombstone {
 /// All keys. The indexes made by [`rebuild`](Self::rebuild) are not stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Records {
-    pub(crate) by_key: Tree<Key, Record>,
+    pub(crate) by_key: RecordMap,
     pub(crate) gone: Tree<Key, Tombstone>,
     /// The traits of each key whose traits are not the default.
     pub(crate) traits: Tree<Key, Traits>,
@@ -273,6 +275,16 @@ impl Records {
         (until.saturating_sub(ahead) <= now).then_some(key)
     }
 
+    /// Returns the keys that are due for removal by these clocks.
+    pub(super) fn due_keys(&self, now: u64, clocks: Clocks) -> impl Iterator<Item = &Key> {
+        let indexes = [(&self.due, clocks.relative), (&self.due_absolute, clocks.absolute)];
+        indexes.into_iter().flat_map(move |(due, ahead)| {
+            due.iter().map_while(move |((until, key), ())| {
+                (until.saturating_sub(ahead) <= now).then_some(key)
+            })
+        })
+    }
+
     /// Returns the remaining time to live of `record`.
     pub(crate) fn ttl_ms(&self, now: u64, record: &Record) -> Option<u64> {
         self.expiry_time(record).map(|until| until.saturating_sub(now))
@@ -293,19 +305,18 @@ impl Records {
 
     /// Creates the collection from stored keys, with the traits of format 3 if they were stored.
     pub(crate) fn rebuild(
-        by_key: Tree<Key, Record>,
+        by_key: RecordMap,
         gone: Tree<Key, Tombstone>,
         traits: Option<&Tree<Key, Traits>>,
     ) -> Self {
         let gone_order = gone.iter().map(|(key, one)| (one.number, key.clone())).collect();
         let mut all = Self { gone, gone_order, ..Self::default() };
-        for (key, record) in by_key {
-            let stored = |all: &Tree<Key, Traits>| all.get(&key).copied().unwrap_or_default();
-            let traits = traits.map_or_else(|| Traits::unknown(&record), stored);
-            all.put(key, &record, traits);
-            all.touched.clear();
+        for (key, record) in by_key.unordered() {
+            let stored = |all: &Tree<Key, Traits>| all.get(key).copied().unwrap_or_default();
+            let traits = traits.map_or_else(|| Traits::unknown(record), stored);
+            all.add_to_indexes(key, record, traits);
         }
-        all
+        Self { by_key, ..all }
     }
 
     /// Shifts all times, so that the remaining times stay the same at a new current time.
@@ -398,7 +409,7 @@ impl Records {
     /// Inserts or replaces the record of a key, and updates the indexes.
     pub(crate) fn put(&mut self, mut key: Key, record: &Record, traits: Traits) {
         if let Some((known, stored)) = self.by_key.get_key_value_mut(&key) {
-            // Reuse the stored key, so that the tree and the indexes share one allocation for it.
+            // Reuse the stored key, so that the map and the indexes share one allocation for it.
             key = known.clone();
             let before = std::mem::replace(stored, record.clone());
             self.remove_from_indexes(&key, &before);
@@ -406,10 +417,15 @@ impl Records {
         } else {
             self.by_key.insert(key.clone(), record.clone());
         }
-        self.remove_tombstone(&key);
         self.touched.add(&key);
-        self.sizes.add(&key, record, traits);
-        self.databases.add(&key, record);
+        self.add_to_indexes(&key, record, traits);
+    }
+
+    /// Adds a record to the indexes and the size counters.
+    fn add_to_indexes(&mut self, key: &Key, record: &Record, traits: Traits) {
+        self.remove_tombstone(key);
+        self.sizes.add(key, record, traits);
+        self.databases.add(key, record);
         for tag in record.value.tags.iter() {
             self.by_tag.insert((tag.clone(), Some(key.clone())));
         }
@@ -418,30 +434,42 @@ impl Records {
                 .insert((until.saturating_add(traits.stale_ms), key.clone()), ());
         }
         if !traits.is_lock {
-            self.evictable.insert(&key, record.version);
+            self.evictable.insert(key, record.version);
         }
         if record.is_lasting_collection() {
-            self.lasting_collections.insert((database_of(&key), Some(key.clone())));
+            self.lasting_collections.insert((database_of(key), Some(key.clone())));
         }
         if traits != Traits::default() {
-            self.traits.insert(key, traits);
+            self.traits.insert(key.clone(), traits);
         }
     }
 
     /// Removes the record of a key, and updates the indexes.
     pub(crate) fn remove(&mut self, key: &Key) {
-        if let Some(record) = self.take(key) {
+        if let Some(record) = self.by_key.remove(key) {
+            self.remove_from_indexes(key, &record);
             self.touched.add(key);
             self.removed.add(key, record.version);
             self.dropped.0.extend(record.collection);
         }
     }
 
-    /// Takes the record of a key out, in order to change it and [`put`](Self::put) it back.
-    pub(super) fn take(&mut self, key: &Key) -> Option<Record> {
-        let record = self.by_key.remove(key)?;
-        self.remove_from_indexes(key, &record);
-        Some(record)
+    /// Replaces the record of a key by a function of it, so that a collection changes in place.
+    pub(super) fn update(
+        &mut self,
+        key: Key,
+        traits: Traits,
+        change: impl FnOnce(Option<Record>) -> Option<Record>,
+    ) {
+        let stored = self.by_key.get_key_value_mut(&key);
+        let Some((key, before)) = stored.map(|(key, it)| (key.clone(), std::mem::take(it))) else {
+            return change(None).map_or((), |record| self.put(key, &record, traits));
+        };
+        self.remove_from_indexes(&key, &before);
+        self.touched.add(&key);
+        let Some(record) = change(Some(before)) else { return drop(self.by_key.remove(&key)) };
+        self.add_to_indexes(&key, &record, traits);
+        self.by_key.insert(key, record);
     }
 
     /// Removes a record from the indexes and the size counters.

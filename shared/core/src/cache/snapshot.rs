@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::de::{self, SeqAccess, Visitor};
-use serde::ser::{self, SerializeSeq as _, SerializeTuple as _};
+use serde::ser::{self, SerializeTuple as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::collection::Collection;
@@ -13,7 +13,7 @@ use super::import::Progress;
 use super::machine::{BackingMachine, Batch, Streams, Writes};
 use super::marks::{Invalidations, Mark, Marks};
 use super::op::Key;
-use super::records::{Record, Records, Tombstone, Traits};
+use super::records::{Order, RecordMap, Records, Stored, Tombstone, Traits};
 use super::removal::Removal;
 use super::scripts::Sources;
 use super::transient::Transient;
@@ -83,7 +83,7 @@ struct Head {
     limit: u64,
     directory: Directory,
     last_version: u64,
-    records: Tree<Key, Record>,
+    records: Stored,
     gone: Tree<Key, Tombstone>,
 }
 
@@ -97,16 +97,20 @@ struct Tail {
     invalidations: Invalidations,
 }
 
+const fn record_order(version: u32) -> Order {
+    if version == SNAPSHOT_VERSION { Order::Hash } else { Order::Name }
+}
+
 /// The section of a snapshot that has the keys with collections.
-struct Collections<'a>(&'a Tree<Key, Record>);
+struct Collections<'a>(&'a RecordMap);
 
 impl Serialize for Collections<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let all =
-            || self.0.iter().filter_map(|(key, record)| Some((key, record.collection.as_ref()?)));
-        let mut section = to.serialize_seq(Some(all().count()))?;
-        all().try_for_each(|one| section.serialize_element(&one))?;
-        section.end()
+        let all = self.0.unordered();
+        let mut all: Vec<_> =
+            all.filter_map(|(key, it)| Some((key, it.collection.as_ref()?))).collect();
+        all.sort_unstable_by_key(|(key, _)| *key);
+        all.serialize(to)
     }
 }
 
@@ -121,14 +125,14 @@ impl Serialize for Snapshot {
             parts.serialize_element(tail)?;
         }
         if has_appendix {
-            let appendix = Appendix::from_records(self.head.records.values());
+            let appendix = Appendix::from_records(self.head.records.entries().map(|(_, it)| it));
             parts.serialize_element(&(appendix.map_err(ser::Error::custom)?, &self.end))?;
         }
         if let Some(streams) = &self.streams {
             parts.serialize_element(streams)?;
         }
         if has_latest {
-            parts.serialize_element(&(&self.latest, Collections(&self.head.records)))?;
+            parts.serialize_element(&(&self.latest, Collections(&self.head.records.map)))?;
         }
         parts.end()
     }
@@ -145,6 +149,7 @@ impl<'de> Deserialize<'de> for Snapshot {
             fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Snapshot, A::Error> {
                 let missing = |part| de::Error::invalid_length(part, &self);
                 let mut head: Head = parts.next_element()?.ok_or_else(|| missing(0))?;
+                head.records.order = record_order(head.version);
                 let has_tail = (TAIL_VERSION..=SNAPSHOT_VERSION).contains(&head.version);
                 let tail = if has_tail { parts.next_element()? } else { None };
                 if !(APPENDIX_VERSION..=SNAPSHOT_VERSION).contains(&head.version) {
@@ -153,7 +158,7 @@ impl<'de> Deserialize<'de> for Snapshot {
                 }
                 let (appendix, end): (Appendix, End) =
                     parts.next_element()?.ok_or_else(|| missing(2))?;
-                appendix.restore_into(head.records.values_mut()).map_err(de::Error::custom)?;
+                appendix.restore_into(head.records.records_mut()).map_err(de::Error::custom)?;
                 let has_streams = head.version >= STREAMS_VERSION;
                 let streams = if has_streams { parts.next_element()? } else { None };
                 let has_latest = head.version == SNAPSHOT_VERSION;
@@ -162,9 +167,10 @@ impl<'de> Deserialize<'de> for Snapshot {
                 let (latest, collections) = latest.unwrap_or_default();
                 for stored in collections {
                     let (key, collection): (Key, Arc<Collection>) = stored;
-                    let record = head.records.get_mut(&key).filter(|_| !collection.is_empty());
+                    let record =
+                        head.records.map.get_key_value_mut(&key).filter(|_| !collection.is_empty());
                     let invalid = || de::Error::custom("a collection is empty or has no key");
-                    record.ok_or_else(invalid)?.collection = Some(collection);
+                    record.ok_or_else(invalid)?.1.collection = Some(collection);
                 }
                 Ok(Snapshot { head, tail, end, streams, latest })
             }
@@ -190,7 +196,10 @@ impl BackingMachine {
             limit: self.limit,
             directory: self.directory.clone(),
             last_version: self.version,
-            records: self.records.by_key.clone(),
+            records: Stored {
+                map: self.records.by_key.clone(),
+                order: record_order(self.snapshot_version()),
+            },
             gone: self.records.gone.clone(),
         };
         let Records { clock, expired, skipped, .. } = self.records;
@@ -243,7 +252,7 @@ impl BackingMachine {
             return Err(Fault::new(Code::Incompatible, text));
         }
         let mut records =
-            Records::rebuild(records, gone, snapshot.tail.as_ref().map(|it| &it.traits));
+            Records::rebuild(records.map, gone, snapshot.tail.as_ref().map(|it| &it.traits));
         let End { removals, clock, expired } = snapshot.end;
         let Latest { import, skipped, wall_offset, writes, scripts } = snapshot.latest;
         (records.clock, records.skipped, records.expired) = (clock, skipped, expired);
@@ -389,6 +398,7 @@ impl BackingMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cache::records::Record;
 
     #[test]
     fn snapshot_shares_its_trees_with_the_machine() {
@@ -400,7 +410,7 @@ mod tests {
             machine.records.add_tombstone(0, &key, (0, None));
         }
         assert!(machine.take_snapshot().head.gone.is_shared_with(&machine.records.gone));
-        assert!(machine.take_snapshot().head.records.is_shared_with(&machine.records.by_key));
+        assert!(machine.take_snapshot().head.records.map.is_shared_with(&machine.records.by_key));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::eviction::Usage;
 use super::machine::BackingMachine;
 use super::op::Key;
-use super::records::{Record, Traits};
+use super::records::{Record, RecordMap, Traits};
 use crate::collections::tree::Tree;
 use crate::resp::keys::{DATABASES, database_of};
 
@@ -36,6 +36,10 @@ pub struct KeyCounts {
 pub(super) struct Databases([KeyCounts; 16]);
 
 impl Databases {
+    pub(super) fn keys(&self, db: u8) -> u64 {
+        self.0.get(usize::from(db)).map_or(0, |counts| counts.keys)
+    }
+
     pub(super) fn add(&mut self, key: &Key, record: &Record) {
         self.update(key, record, u64::saturating_add);
     }
@@ -78,7 +82,7 @@ pub struct CommonPrefix {
 #[derive(Debug)]
 pub struct PinnedKeys {
     traits: Tree<Key, Traits>,
-    records: Tree<Key, Record>,
+    records: RecordMap,
 }
 
 impl BackingMachine {

@@ -54,11 +54,16 @@ pub(crate) fn validate_text(
     if text.len() > most {
         return Err(bad(&format!("has {} bytes", text.len())));
     }
-    let is_plain = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
-    if !is_plain && text.chars().any(char::is_control) {
+    if has_control_character(text) {
         return Err(bad("contains a control character"));
     }
     Ok(text.into())
+}
+
+pub(crate) fn has_control_character(text: &str) -> bool {
+    // The fold has no branch, so that the compiler can vectorize it.
+    let is_plain = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    !is_plain && text.chars().any(char::is_control)
 }
 
 /// A serde visitor that validates a borrowed string. Going through a `String` would copy the text

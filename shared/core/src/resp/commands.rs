@@ -37,7 +37,8 @@ pub(super) const FAMILIES: &[&[Command]] = &[
     publish::ROWS,
 ];
 /// The rows of the commands that only nodes send.
-pub(super) const INTERNAL: &[Command] = &[keys::EVICT, scripts::EXISTS, scripts::WITHHELD];
+pub(super) const INTERNAL: &[Command] =
+    &[keys::EVICT, keys::PAGE, keys::COUNT, scripts::EXISTS, scripts::WITHHELD];
 
 /// The arguments of a command, after its name.
 pub(crate) type Arguments<'a> = &'a [&'a [u8]];

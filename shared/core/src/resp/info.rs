@@ -26,7 +26,7 @@ pub struct About<'a> {
     pub port: u16,
     /// The database that the connection has selected.
     pub db: u8,
-    /// Number of connected clients.
+    /// Number of connected Redis clients.
     pub clients: u64,
     /// Number of clients that wait in a blocking pop.
     pub blocked: usize,

@@ -5,12 +5,14 @@
 //! hexadecimal, which preserves their order and their prefixes. A key whose name would be too long
 //! is shortened to a prefix, `#` and the key's SHA-256.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
 
 use super::reply::Reply;
 use crate::cache::op::{KEY_MAX, Key};
+use crate::protocol::name::has_control_character;
 
 /// Number of databases.
 pub const DATABASES: u8 = 16;
@@ -48,7 +50,7 @@ fn cache_key_for_bytes(db: u8, key: &[u8]) -> String {
 
 fn as_text(key: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(key).ok()?;
-    (!text.is_empty() && !text.chars().any(char::is_control)).then_some(text)
+    (!text.is_empty() && !has_control_character(text)).then_some(text)
 }
 
 /// Returns the cache key for a Redis key.
@@ -56,12 +58,22 @@ fn as_text(key: &[u8]) -> Option<&str> {
 /// # Errors
 /// Fails if the key is too long.
 pub fn encode_cache_key(db: u8, key: &[u8]) -> Result<Key, Reply> {
-    let too_long =
-        || Reply::refusal(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"));
     if key.len() > LONG_KEY_MAX {
-        return Err(too_long());
+        return Err(key_too_long());
     }
-    to_cache_key(db, key).or_else(|| to_cache_key(db, &shorten_with_hash(key))).ok_or_else(too_long)
+    let shortened = || to_cache_key(db, &shorten_with_hash(key));
+    to_cache_key(db, key).or_else(shortened).ok_or_else(key_too_long)
+}
+
+pub(super) fn key_too_long() -> Reply {
+    Reply::refusal(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"))
+}
+
+/// Returns the cache key for a Redis key that needs neither hexadecimal digits nor a hash. In
+/// database 0, this usually allocates nothing.
+pub fn plain_cache_key<'a>(db: u8, key: &'a [u8], buffer: &'a mut String) -> Option<&'a str> {
+    let text = as_text(key).filter(|text| text.len() <= KEY_MAX)?;
+    Some(cache_key_for_text(db, text, buffer)).filter(|name| name.len() <= KEY_MAX)
 }
 
 fn to_cache_key(db: u8, key: &[u8]) -> Option<Key> {
@@ -85,16 +97,18 @@ fn shorten_with_hash(key: &[u8]) -> Vec<u8> {
 
 /// Returns the database and the Redis key that a cache key stands for. Returns `None` if a
 /// non-Redis client chose a name with `~` that maps to no Redis key.
-pub fn decode_cache_key(name: &str) -> Option<(u8, Vec<u8>)> {
-    let Some(rest) = name.strip_prefix('~') else { return Some((0, name.into())) };
+pub fn decode_cache_key(name: &str) -> Option<(u8, Cow<'_, [u8]>)> {
+    let Some(rest) = name.strip_prefix('~') else { return Some((0, name.as_bytes().into())) };
     let (number, rest) = rest.split_at(rest.find([':', '='])?);
     let db = number.parse().ok().filter(|db| *db < DATABASES)?;
+    if let Some(text) = rest.strip_prefix(':') {
+        let is_canonical = number.len() == 1 + usize::from(db > 9);
+        let needs_escape = if db == 0 { text.starts_with(ESCAPE) } else { !text.is_empty() };
+        return (is_canonical && needs_escape).then(|| (db, text.as_bytes().into()));
+    }
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    let key: Vec<u8> = match rest.as_bytes().split_first()? {
-        (b':', text) => text.into(),
-        (_, digits) => digits.chunks(2).map(byte).collect::<Option<_>>()?,
-    };
-    encode_cache_key(db, &key).is_ok_and(|again| again.as_str() == name).then_some((db, key))
+    let key: Vec<u8> = rest.as_bytes().get(1..)?.chunks(2).map(byte).collect::<Option<_>>()?;
+    encode_cache_key(db, &key).is_ok_and(|again| again.as_str() == name).then(|| (db, key.into()))
 }
 
 /// Returns sorted, non-overlapping prefixes of cache keys that cover all Redis keys of database

@@ -100,6 +100,13 @@ impl Reply {
         line.strip_prefix("REFUSED ")
     }
 
+    /// Returns whether the reply is an [error](Self::error) or a [refusal](Self::refusal), rather
+    /// than one about the caller's rights or the state of the cache.
+    pub fn rejects_command(&self) -> bool {
+        let Self::Error(line) = self else { return false };
+        matches!(line.split_once(' '), Some(("ERR" | "REFUSED", _)))
+    }
+
     /// Creates a bulk string.
     pub fn bulk(bytes: impl AsRef<[u8]>) -> Self {
         Self::Bulk(bytes.as_ref().into())

@@ -3,6 +3,7 @@
 use super::call::Call;
 use super::client::{self, ClientCommand, Credentials, Hello};
 use super::commands::is_keyword;
+use super::keys::{LONG_KEY_MAX, key_too_long};
 use super::number::parse_integer_argument;
 use super::pubsub::{Inquiry, Subscribe};
 use super::reply::{Reply, argument_excerpt};
@@ -128,6 +129,10 @@ pub fn parse(command: &Command, words: &[&[u8]], context: &Context) -> Request {
     let longest = arguments.iter().map(|word| word.len()).max().filter(|it| *it > VALUE_MAX);
     if let Some(length) = context.discarded.or(longest) {
         return Request::Refused(Reply::value_too_long(length), command.eviction(db, arguments));
+    }
+    // A long command is read in parts, and none of them may run if a later one has a bad key.
+    if name.starts_with("mset") && arguments.iter().step_by(2).any(|it| it.len() > LONG_KEY_MAX) {
+        return Request::Refused(key_too_long(), command.eviction(db, arguments));
     }
     match name {
         "watch" => Request::Control(Control::Watch(Call::new(db, words))),

@@ -126,6 +126,6 @@ proptest! {
         let name = keys::encode_cache_key(db, &key).unwrap();
         let prefixes = keys::prefixes(db, &key[..cut.index(key.len() + 1)]);
         prop_assert_eq!(prefixes.iter().filter(|it| name.as_str().starts_with(*it)).count(), 1);
-        prop_assert_eq!(keys::decode_cache_key(name.as_str()), Some((db, key)));
+        prop_assert_eq!(keys::decode_cache_key(name.as_str()), Some((db, key.into())));
     }
 }

@@ -180,7 +180,7 @@ impl Comparison {
             cache.input.term += elections;
         }
         // A late write does not evict a pinned counter, which format 6 did not know.
-        let has_counter = self.new.machine.records.by_key.values().any(|it| it.is_counter);
+        let has_counter = self.new.machine.records.by_key.unordered().any(|(_, it)| it.is_counter);
         let is_late = self.has_late_writes() && self.below(3) == 0 && !has_counter;
         let (text, old, new) = match self.below(20) {
             0 => self.removal(),

@@ -126,7 +126,7 @@ impl Keyspace<'_> {
     }
 
     pub(crate) fn exists(&mut self, key: &Key) -> bool {
-        self.entry(key).is_some()
+        self.record(key).is_some()
     }
 
     /// Returns a key with its version and its time to live.

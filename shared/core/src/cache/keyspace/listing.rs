@@ -1,11 +1,14 @@
-//! Operations on many keys: listings within a transaction, flushes and invalidations.
+//! Operations on many keys: listings, flushes and invalidations.
 
+use std::borrow::Cow;
 use std::ops::Bound;
 
-use super::{Keyspace, Stop};
+use super::{Keyspace, QUICK_WORK, Stop};
+use crate::cache::collection::Kind;
 use crate::cache::command::Selector;
 use crate::cache::effect::Effect;
 use crate::cache::op::{Key, Value};
+use crate::cache::records::Record;
 use crate::cache::removal::{REMOVALS_MAX, Removal, Scope};
 use crate::cache::stream::Refusal;
 use crate::doctor::is_probe_name;
@@ -13,47 +16,112 @@ use crate::protocol::name::Name;
 use crate::resp::reply::Reply;
 use crate::resp::{glob, keys};
 
+/// Maximum number of names in a page.
+const PAGE_NAMES: usize = 1_000;
+
 impl Keyspace<'_> {
     /// Returns the names of the keys of the current database that match a pattern, and that the
     /// token may use.
     pub(crate) fn matching_keys(&mut self, pattern: &[u8]) -> Result<Vec<Vec<u8>>, Reply> {
         self.lists_keys = true;
-        let mut names = Vec::new();
-        for prefix in keys::prefixes(self.db, &glob::literal_prefix(pattern)) {
-            for key in self.keys_with_prefix(&prefix)? {
-                let Some((db, name)) = keys::decode_cache_key(key.as_str()) else { continue };
-                self.spend_bytes(pattern.len() * name.len())?;
-                let is_visible =
-                    db == self.db && self.may_use(&key) && !is_probe_name(key.as_str());
-                if is_visible && glob::matches(pattern, &name) {
-                    names.push(name);
+        // A copy, so that a long listing does not hold the machine's lock.
+        let applied = self.source.read(|machine| machine.records.by_key.clone());
+        let changed: Vec<_> = self.entries.iter().map(|(key, _)| key.clone()).collect();
+        let mut found = Vec::new();
+        for prefix in self.prefixes_for(pattern) {
+            let has_prefix = |key: &&Key| key.as_str().starts_with(&prefix);
+            self.spend(changed.len())?;
+            let new = changed.iter().filter(has_prefix).filter(|key| applied.get(*key).is_none());
+            let old = applied.keys_from(Bound::Included(&prefix)).take_while(has_prefix);
+            for key in old.chain(new) {
+                let Some(name) = self.name_if_matching(key, pattern)? else { continue };
+                let record = if self.entries.contains_key(key) {
+                    self.entries.get(key).map(|entry| &entry.record)
+                } else {
+                    applied.get(key)
+                };
+                if record.is_some_and(|record| self.absence(key, record).is_none()) {
+                    found.push((key.clone(), name.into_owned()));
                 }
             }
         }
-        Ok(names)
+        found.sort();
+        Ok(found.into_iter().map(|(_, name)| name).collect())
     }
 
-    /// Returns the keys with a prefix that exist.
-    fn keys_with_prefix(&mut self, prefix: &str) -> Result<Vec<Key>, Reply> {
-        // A copy, so that a long listing does not hold the machine's lock.
+    /// Like [`Self::matching_keys`], but only for the next few cache keys behind `after`, and without
+    /// the changes of this run. Also returns the last key that it has examined, if more follow.
+    pub(crate) fn page(
+        &mut self,
+        pattern: &[u8],
+        wanted_type: Option<&[u8]>,
+        after: &str,
+    ) -> Result<(Vec<Reply>, Option<Key>), Reply> {
+        self.lists_keys = true;
         let applied = self.source.read(|machine| machine.records.by_key.clone());
-        let mut found = Vec::new();
-        let all = applied.range_from::<str>(Bound::Included(prefix));
-        for (key, record) in all.take_while(|(key, _)| key.as_str().starts_with(prefix)) {
-            self.spend(1)?;
-            if !self.entries.contains_key(key) && self.absence(key, record).is_none() {
-                found.push(key.clone());
+        let end = self.work + QUICK_WORK / 2;
+        let has_type = |record: &&Record| {
+            let name = record.kind().map_or("string", Kind::as_str);
+            wanted_type.is_none_or(|wanted| wanted == name.as_bytes())
+        };
+        let (mut names, mut last) = (Vec::new(), None::<&Key>);
+        for prefix in self.prefixes_for(pattern) {
+            let from =
+                if after < &*prefix { Bound::Included(&*prefix) } else { Bound::Excluded(after) };
+            for key in applied.keys_from(from).take_while(|key| key.as_str().starts_with(&prefix)) {
+                if names.len() == PAGE_NAMES || self.work >= end {
+                    return Ok((names, last.cloned()));
+                }
+                last = Some(key);
+                if let Some(name) = self.name_if_matching(key, pattern)?
+                    && let Some(record) = applied.get(key).filter(has_type)
+                    && self.absence(key, record).is_none()
+                {
+                    names.push(Reply::bulk(name));
+                }
             }
         }
-        self.spend(self.entries.len())?;
-        for (key, entry) in self.entries.iter().filter(|(key, _)| key.as_str().starts_with(prefix))
-        {
-            if entry.as_ref().is_some_and(|entry| self.absence(key, &entry.record).is_none()) {
-                found.push(key.clone());
-            }
+        Ok((names, None))
+    }
+
+    /// Returns the sorted prefixes of the cache keys that may match, and that the token may use.
+    fn prefixes_for(&self, pattern: &[u8]) -> Vec<String> {
+        let all = keys::prefixes(self.db, &glob::literal_prefix(pattern));
+        let Some(own) = &self.rights.prefixes else { return all };
+        all.iter().flat_map(|it| keys::intersect_prefixes(it, own)).map(str::to_owned).collect()
+    }
+
+    /// Returns the Redis name of a key of the current database that matches a pattern.
+    fn name_if_matching<'k>(
+        &mut self,
+        key: &'k Key,
+        pattern: &[u8],
+    ) -> Result<Option<Cow<'k, [u8]>>, Reply> {
+        self.work += 1;
+        self.spend_bytes(pattern.len() * key.as_str().len())?;
+        let name = keys::decode_cache_key(key.as_str()).filter(|(db, _)| *db == self.db);
+        let is_wanted =
+            |name: &Cow<'_, [u8]>| glob::matches(pattern, name) && !is_probe_name(key.as_str());
+        Ok(name.map(|(_, name)| name).filter(is_wanted))
+    }
+
+    /// Returns the number of keys in the current database, or `None` if only a listing can tell.
+    /// A value that is kept after it has expired counts.
+    pub(crate) fn key_count(&mut self) -> Option<u64> {
+        if self.rights.prefixes.is_some() || !self.removals.is_empty() || !self.effects.is_empty() {
+            return None;
         }
-        found.sort();
-        Ok(found)
+        self.lists_keys = true;
+        let (db, now, clocks) = (self.db, self.setup.now, self.setup.clocks);
+        self.source.read(|machine| {
+            let due: Vec<_> = machine.records.due_keys(now, clocks).take(QUICK_WORK).collect();
+            let is_complete = due.len() < QUICK_WORK;
+            let due = due.into_iter().filter(|key| !is_probe_name(key.as_str()));
+            let unlisted = due.chain(machine.probe_keys());
+            let unlisted = unlisted.filter(|key| keys::database_of(key.as_str()) == Some(db));
+            let all = machine.records.databases.keys(db);
+            all.checked_sub(unlisted.count().try_into().ok()?).filter(|_| is_complete)
+        })
     }
 
     /// Removes the keys of the current database, or of all, as far as the token may use them.

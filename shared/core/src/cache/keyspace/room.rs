@@ -89,7 +89,7 @@ impl Keyspace<'_> {
     fn may_use_reserve(&self) -> bool {
         let changed = self.checkpoint.entries.iter();
         changed
-            .filter_map(|(key, _)| self.entries.get(key)?.as_ref())
+            .filter_map(|(key, _)| self.entries.get(key))
             .all(|entry| entry.record.kind().is_some_and(|kind| kind != Kind::List))
     }
 
@@ -119,10 +119,10 @@ impl Keyspace<'_> {
         let is_lasting = |entry: Option<&Entry>| {
             entry.is_some_and(|entry| entry.traits.is_lock && entry.record.until.is_none())
         };
-        self.checkpoint.entries.iter().any(|(key, before)| {
-            !is_lasting(before.as_ref())
-                && is_lasting(self.entries.get(key).and_then(Option::as_ref))
-        })
+        self.checkpoint
+            .entries
+            .iter()
+            .any(|(key, before)| !is_lasting(before.as_ref()) && is_lasting(self.entries.get(key)))
     }
 
     fn evicts(&self) -> bool {

@@ -109,8 +109,12 @@ fn the_overlay_and_its_totals_equal_the_machine_after_every_entry() {
             let stored = |key: &Key| {
                 Some((machine.records.by_key.get(key)?.clone(), machine.records.traits(key)))
             };
-            for (key, entry) in entries {
-                assert_eq!(entry.map(|it| (it.record, it.traits)), stored(&key), "{at}: {key}");
+            for (key, entry) in entries.iter() {
+                assert_eq!(
+                    entry.clone().map(|it| (it.record, it.traits)),
+                    stored(key),
+                    "{at}: {key}"
+                );
             }
             for (key, mark) in marks {
                 assert_eq!(

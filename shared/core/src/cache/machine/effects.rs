@@ -44,15 +44,20 @@ impl BackingMachine {
         for effect in list {
             match effect {
                 Effect::Write { key, content, stamp } => {
-                    let before = match &content {
+                    let after = |before| {
+                        let mut record = content.apply(before)?;
+                        stamp.apply(&mut record);
+                        Some(record)
+                    };
+                    let source = match &content {
                         Content::Value(_) => None,
                         Content::Copy(from) => self.records.by_key.get(from).cloned(),
                         Content::Patch(..) | Content::Same | Content::Edit(_) => {
-                            self.records.take(&key)
+                            self.records.update(key, stamp.traits, after);
+                            continue;
                         }
                     };
-                    if let Some(mut record) = content.apply(before) {
-                        stamp.apply(&mut record);
+                    if let Some(record) = after(source) {
                         self.records.put(key, &record, stamp.traits);
                     }
                 }

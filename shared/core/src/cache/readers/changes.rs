@@ -1,6 +1,8 @@
 //! Tracks which log index a result depends on.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use hashbrown::HashTable;
 
 use crate::cache::command::{Query, Task};
 use crate::cache::executor::{Expired, Read};
@@ -53,8 +55,8 @@ impl Touched {
 pub struct Changes {
     /// The log index at which every key is assumed to have changed.
     floor: u64,
-    /// The index of the last change, by the hash of the key. A collision only makes a read wait.
-    by_key: BTreeMap<u64, u64>,
+    /// The hash of each key, and the index of its last change. A collision only makes a read wait.
+    by_key: HashTable<(u64, u64)>,
     /// The log index and key hash of each tracked change, oldest first.
     order: VecDeque<(u64, u64)>,
 }
@@ -68,7 +70,7 @@ impl Changes {
             *self = Self { floor: index, ..Self::default() };
         } else if machine.is_open() {
             for hash in &touched.hashes {
-                self.by_key.insert(*hash, index);
+                self.by_key.entry(*hash, |it| it.0 == *hash, |it| it.0).insert((*hash, index));
                 self.order.push_back((index, *hash));
             }
         }
@@ -76,8 +78,8 @@ impl Changes {
             && (index <= stable || self.order.len() > TRACKED_MAX.get())
         {
             self.order.pop_front();
-            if self.by_key.get(&hash) == Some(&index) {
-                self.by_key.remove(&hash);
+            if let Ok(last) = self.by_key.find_entry(hash, |it| *it == (hash, index)) {
+                last.remove();
             }
             if index > stable {
                 self.floor = index;
@@ -101,7 +103,9 @@ impl Changes {
         if self.by_key.is_empty() {
             return self.floor;
         }
-        self.by_key.get(&hash_of(0, key)).map_or(self.floor, |index| self.floor.max(*index))
+        let hash = hash_of(0, key);
+        let last = self.by_key.find(hash, |it| it.0 == hash);
+        last.map_or(self.floor, |(_, index)| self.floor.max(*index))
     }
 
     /// Returns the index that the result of a query depends on.

@@ -22,8 +22,8 @@ impl Records {
     ) -> Box<dyn Iterator<Item = (&'a Key, &'a Record)> + 'a> {
         let after = after.map_or("", Key::as_str);
         let end = format!("{prefix}{}", char::MAX);
-        let before = self.by_key.range_from::<str>(Bound::Excluded(after));
-        let behind = self.by_key.range_from::<str>(Bound::Excluded(after.max(end.as_str())));
+        let before = self.by_key.range_from(Bound::Excluded(after));
+        let behind = self.by_key.range_from(Bound::Excluded(after.max(end.as_str())));
         Box::new(before.take_while(move |(key, _)| key.as_str() < prefix).chain(behind))
     }
 
@@ -41,7 +41,7 @@ impl Records {
                     }
                     Some(_) | None => Bound::Included(prefix.as_str()),
                 };
-                let all = self.by_key.range_from::<str>(from);
+                let all = self.by_key.range_from(from);
                 Box::new(all.take_while(|(key, _)| key.as_str().starts_with(prefix.as_str())))
             }
             Selector::Tag(tag) => {

@@ -1,6 +1,6 @@
 //! Commands on keys of any type, and on whole databases.
 //!
-//! Outside of a transaction, the gateway lists keys page by page, and does not use these handlers.
+//! Outside of a transaction, the gateway lists keys page by page, with [`PAGE`].
 
 use super::{Answer, Arguments, exactly, is_keyword, leading};
 use crate::cache::keyspace::Keyspace;
@@ -39,6 +39,23 @@ pub(super) const ROWS: &[Command] = &[
 /// Takes the place of a write that was refused before it reached the leader.
 pub(super) const EVICT: Command =
     Command::write("dsync.evict", -2, ALL, evict).with_intent(Intent::Replace);
+
+/// Takes a pattern, the last cache key of the previous page, and optionally a type. Replies with the
+/// last cache key of this page or nil, and the names.
+pub(super) const PAGE: Command = Command::read("dsync.page", -3, NONE, page);
+/// Replies like `DBSIZE`, or with nil if the keys must be listed.
+pub(super) const COUNT: Command = Command::read("dsync.count", 1, NONE, |keyspace, _| {
+    Ok(keyspace.key_count().map_or(Reply::Nil, Reply::count))
+});
+
+fn page(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Answer {
+    let [pattern, after, wanted_type @ ..] = arguments else { return Err(Reply::syntax_error()) };
+    let after = std::str::from_utf8(after).map_err(|_| Reply::syntax_error())?;
+    let pattern = request::check_pattern(pattern)?;
+    let (names, last) = keyspace.page(&pattern, wanted_type.first().copied(), after)?;
+    let last = last.map_or(Reply::Nil, |key| Reply::bulk(key.as_str()));
+    Ok(Reply::Array(vec![last, Reply::Array(names)]))
+}
 
 fn delete(keyspace: &mut Keyspace<'_>, names: Arguments<'_>) -> Answer {
     let keys = keyspace.keys(names)?;
@@ -154,7 +171,10 @@ fn list(keyspace: &mut Keyspace<'_>, name: &str, arguments: Arguments<'_>) -> An
             }
             scan_reply(0, replies(names))
         }
-        Listing::Count => Reply::count(keyspace.matching_keys(b"*")?.len()),
+        Listing::Count => match keyspace.key_count() {
+            Some(count) => Reply::count(count),
+            None => Reply::count(keyspace.matching_keys(b"*")?.len()),
+        },
         Listing::Random => {
             let names = keyspace.matching_keys(b"*")?;
             names.get(keyspace.random_below(names.len())).map_or(Reply::Nil, Reply::bulk)
