@@ -19,7 +19,7 @@ import threading
 import time
 import uuid
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -51,12 +51,16 @@ VALUE = "x" * 1000
 WRITERS, PIPELINE, PIPELINES_PER_STEP = 12, 16, 50
 
 
+def encode(commands: Iterable[Command]) -> str:
+    return "".join(f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words) for words in commands)
+
+
 class Connection:
     """A connection with the Redis protocol over TLS."""
 
-    def __init__(self, port: int, context: ssl.SSLContext, token: str) -> None:
+    def __init__(self, port: int, context: ssl.SSLContext, token: str, *, nodelay: bool = True) -> None:
         plain = socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS)
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, nodelay)
         self._socket = context.wrap_socket(plain, server_hostname="127.0.0.1")
         self._replies = self._socket.makefile("rb")
         self.call(("AUTH", token))
@@ -66,9 +70,8 @@ class Connection:
         self._socket.close()
 
     def pipeline(self, commands: Sequence[Command]) -> list[bytes]:
-        """Returns the first line of each reply. No reply may be an array."""
-        encoded = (f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words) for words in commands)
-        self._socket.sendall("".join(encoded).encode())
+        """Returns the first line of each reply."""
+        self._socket.sendall(encode(commands).encode())
         return [self._read_reply() for _ in commands]
 
     def call(self, command: Command) -> tuple[bytes, int]:
@@ -87,47 +90,60 @@ class Connection:
             raise ConnectionError("the node closed the connection")
         if line.startswith(b"$") and line != b"$-1":
             self._replies.read(int(line[1:]) + 2)
+        elif line.startswith(b"*"):
+            for _ in range(int(line[1:])):
+                self._read_reply()
         return line
 
 
 class Cluster:
-    def __init__(self, stage: Stage, programs: Path, settings: dict[str, str]) -> None:
+    def __init__(self, stage: Stage, programs: Path, settings: dict[str, str], route: Callable[[int], int] | None = None) -> None:
+        """`route` maps the port of a node to the port at which the other nodes reach it."""
         self._cleanup = stage.cleanup
-        self.ports = stage.ports(3)
-        self._addresses = [f"127.0.0.1:{port}" for port in self.ports]
+        self.ports, self.metrics_ports = stage.ports(3), stage.ports(3)
+        self._addresses = [f"127.0.0.1:{route(port) if route else port}" for port in self.ports]
         join, secret = ",".join(self._addresses), {"CLUSTER_SECRET_FILE": str(stage.folder / "secret")}
         # HOME is replaced so that dsctl reads no context of the user.
-        self._run = partial(run, programs / "dsctl", env={**secret, "HOME": str(stage.folder), "DSCTL_ENDPOINTS": join})
-        self._run("init", "--secret", stage.folder / "secret", "--no-context", "--quiet")
+        self.dsctl = partial(run, programs / "dsctl", env={**secret, "HOME": str(stage.folder), "DSCTL_ENDPOINTS": join})
+        self.dsctl("init", "--secret", stage.folder / "secret", "--no-context", "--quiet")
         common = {"NODE_TYPE": "all", "NODE_HOST": "127.0.0.1", "JOIN": join, "LOG_LEVEL": "warn", **secret, **settings}
-        self.pids = [
-            stage.start(programs / "dsd", env={**common, "NODE_ID": f"n{at}", "NODE_PORT": str(port), "DATA_DIR": f"n{at}"})
-            for at, port in enumerate(self.ports)
-        ]
-        self._run("cluster", "init", "--timeout", "60s")
-        self._run("cluster", "wait", "--for", "all-up", "--timeout", "60s")
-        self._context = ssl.create_default_context(cadata=self._run("ca"))
-        self._token = self._run("token", "create", "bench", "--role", "admin", "--quiet", "-o", "name").strip()
+        self.pids: list[int] = []
+        for at, port in enumerate(self.ports):
+            own = {"NODE_ID": f"n{at}", "NODE_PORT": str(port), "DATA_DIR": f"n{at}"}
+            addresses = {"NODE_ADVERTISE": self._addresses[at], "METRICS_ADDR": f"127.0.0.1:{self.metrics_ports[at]}"}
+            self.pids.append(stage.start(programs / "dsd", env={**common, **own, **addresses}))
+        self.dsctl("cluster", "init", "--timeout", "60s")
+        self.dsctl("cluster", "wait", "--for", "all-up", "--timeout", "60s")
+        self.ca = self.dsctl("ca")
+        self._context = ssl.create_default_context(cadata=self.ca)
+        self.token = self.dsctl("token", "create", "bench", "--role", "admin", "--quiet", "-o", "name").strip()
 
-    def leader(self) -> int:
-        answer = json.loads(self._run("raft", "leader", "--role", "cache", "-o", "json"))
+    def leader(self, role: str = "cache") -> int:
+        answer = json.loads(self.dsctl("raft", "leader", "--role", role, "-o", "json"))
         return self._addresses.index(answer["leader"]["address"])
 
     def connect(self, node: int) -> Connection:
-        connection = Connection(self.ports[node], self._context, self._token)
+        connection = Connection(self.ports[node], self._context, self.token)
         self._cleanup.callback(connection.close)
         return connection
 
 
 @contextmanager
-def cluster(programs: Path, **settings: str) -> Iterator[Cluster]:
+def temporary_stage() -> Iterator[Stage]:
+    """Prints the logs of its servers after an error."""
     with tempfile.TemporaryDirectory() as folder, ExitStack() as cleanup:
         try:
-            yield Cluster(Stage(Path(folder), cleanup), programs, settings)
+            yield Stage(Path(folder), cleanup)
         except Exception as error:
             logs = "".join(log.read_text()[-2000:] for log in Path(folder).glob("servers.log"))
             print(logs, getattr(error, "stderr", ""), file=sys.stderr)
             raise
+
+
+@contextmanager
+def cluster(programs: Path, **settings: str) -> Iterator[Cluster]:
+    with temporary_stage() as stage:
+        yield Cluster(stage, programs, settings)
 
 
 def probe(connection: Connection, command: Callable[[int], Command], stop: threading.Event) -> tuple[float, int]:

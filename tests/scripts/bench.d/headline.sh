@@ -8,7 +8,8 @@ measure_headline() {
   local peers beside
   peers=$(peers_binary)
   read -ra beside <<<"${BENCH_BESIDE-}"
-  python3 -B tests/scripts/bench.d/headline --generator "$peers" --rounds "$rounds" --seconds "$seconds" "$@" "$target" "${beside[@]}"
+  PYTHONPATH=tests/scripts/bench.d python3 -B -m headline \
+    --generator "$peers" --rounds "$rounds" --seconds "$seconds" "$@" "$target" "${beside[@]}"
 }
 
 section_headline() {

@@ -12,8 +12,8 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-import systems
-from stage import Stage
+from . import systems
+from .stage import Stage
 
 Start = Callable[[Stage], systems.Loads]
 CACHE_PEERS: dict[str, Start] = {"Redis": systems.redis, "Valkey": systems.valkey}

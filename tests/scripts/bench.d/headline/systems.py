@@ -8,7 +8,7 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from stage import CLIENTS, SETTLE_SECONDS, Done, Load, Stage, number, run, until
+from .stage import CLIENTS, SETTLE_SECONDS, Done, Load, Stage, number, run, until
 
 Loads = dict[str, Load]
 CACHE_ROWS = ("hits", "misses", "mixed", "SET", "INCR", "one-client SET")
@@ -108,12 +108,18 @@ def redis(stage: Stage) -> Loads:
     return {**cache_loads(stage, [port]), "jobs": stage.load("redis-list", [port])}
 
 
-def valkey(stage: Stage) -> Loads:
+def start_valkey(stage: Stage) -> int:
+    """Starts a primary and two replicas that sync every write, and returns the port of the primary."""
     program = installed("valkey") / "redis-server"
     primary = start_redis(stage, program, "always", "--repl-diskless-sync-delay", 0)
     for _ in range(2):
         start_redis(stage, program, "always", "--replicaof", "127.0.0.1", primary)
     until(lambda: run("redis-cli", "-p", primary, input="set ready 1\nwaitaof 1 2 500\n").split() == ["OK", "1", "2"])
+    return primary
+
+
+def valkey(stage: Stage) -> Loads:
+    primary = start_valkey(stage)
     return {
         "SET": stage.load("synced-set", [primary]),
         "one-client SET": stage.load("synced-set", [primary], clients=1),

@@ -1,0 +1,1 @@
+"""The sections `headline` and `rates` of tests/bench."""
