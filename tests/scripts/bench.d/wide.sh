@@ -6,6 +6,7 @@ section_wide() {
   need redis-benchmark redis-tools
   need openssl openssl
   need wrk wrk
+  need node nodejs
   local beside
   read -ra beside <<<"${BENCH_BESIDE-}"
   PYTHONPATH=tests/scripts/bench.d python3 -B -m wide --rounds "$rounds" --seconds "${BENCH_SECONDS:-0.75}" \

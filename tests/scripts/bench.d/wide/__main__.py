@@ -14,10 +14,11 @@ from typing import Any
 
 from headline.stage import SETTLE_SECONDS
 
-from . import resp, servers
+from . import clients, resp, scale, servers
 from .inputs import Inputs
-from .rows import Failure, Group, Turn
+from .rows import Group, Turn
 from .servers import Dsync, Server
+from .timing import Failure
 
 ERRORS = (Failure, OSError, subprocess.SubprocessError)
 UNSUPPORTED, FAILED = "–", "failed"
@@ -111,10 +112,12 @@ def main() -> None:
     def is_selected(name: str) -> bool:
         return bool(args.rows.search(name.replace("`", "")))
 
-    every = [*resp.groups(inputs), *resp.delayed(inputs)]
+    every = [*resp.groups(inputs), *clients.groups(inputs), *resp.delayed(inputs)]
     groups = [group._replace(rows=rows) for group in every if (rows := [row for row in group.rows if is_selected(row.name)])]
-    if not groups:
-        parser.error("no row matches. The rows are:\n" + "\n".join(row.name for group in every for row in group.rows))
+    probes = list(filter(is_selected, scale.PROBES))
+    if not groups and not probes:
+        names = dict.fromkeys(row.name for group in every for row in group.rows)
+        parser.error("\n".join(["no row matches. The rows are:", *names, *scale.PROBES]))
     lines: list[list[str]] = []
     with ExitStack() as cleanup:
         builds = start_builds(cleanup, args.programs)
@@ -132,6 +135,10 @@ def main() -> None:
             print(f"seed: {args.seed}, rounds: {args.rounds}, seconds of a turn: {args.seconds}")
             beside = (title for folder in args.programs[1:] for title in (f"{folder.name} to peer", f"dsync to {folder.name}"))
             print_table(["load", "dsync, per second", "peer", "its rate", "ratio", *beside], lines)
+        if probes:
+            count = inputs.vary(scale.N)
+            times = [line for build in builds for line in scale.measure(inputs, build, probes, args.rounds)]
+            print_table(["command", "build", f"ms with {count} keys, jobs and locks", "with ten times as many", "growth"], times)
     if any(FAILED in cells for cells in lines):
         sys.exit("some operations have failed")
 

@@ -12,8 +12,9 @@ from closed_cache import Command, encode
 from headline.systems import installed
 
 from .inputs import Inputs
-from .rows import Failure, Group, Load, Peer, Row, Turn, expect, in_batches, repeat
+from .rows import Group, Load, Peer, Row, Turn, in_batches
 from .servers import Server
+from .timing import Failure, expect, repeat
 
 MANY = 50
 #: How many keys the reads draw from.
@@ -164,12 +165,10 @@ def against_redis(name: str, load: Load, synced: Load | None = None) -> Group:
 
 def strings(inputs: Inputs) -> Iterator[Group]:
     small, large, huge, depth, mget, keys = map(inputs.vary, (100, 10_000, 200_000, 16, 50, 200_000))
-    for name, clients, pipeline in (
-        ("on one connection", 1, 1),
-        (f"at {MANY} connections", MANY, 1),
-        (f"in pipelines of {depth}", MANY, depth),
-    ):
-        write = partial(writes, inputs, small, clients, pipeline)
+    # Valkey is no peer here: without other writers, WAITAOF often waits for the replicas' next periodic report.
+    yield against_redis("`SET` on one connection", writes(inputs, small, clients=1))
+    for name, pipeline in ((f"at {MANY} connections", 1), (f"in pipelines of {depth}", depth)):
+        write = partial(writes, inputs, small, MANY, pipeline)
         yield against_redis(f"`SET` {name}", write(), write(synced=True))
     yield against_redis(f"`SET` of {large / 1000:.3g} kB", writes(inputs, large))
     yield against_redis("`redis-cli --pipe`", partial(mass_insertion, inputs, small))

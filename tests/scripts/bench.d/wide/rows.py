@@ -1,20 +1,16 @@
-"""What a row of the table is, and the timing that its loads share."""
+"""What a row of the table is."""
 
-import time
 from collections.abc import Callable
 from typing import NamedTuple
 
 from .servers import Dsync, Server
+from .timing import repeat
 
 #: Measures once, and returns operations per second. It raises an exception if an operation fails.
 Turn = Callable[[], float]
 #: Writes the data that a load needs, and returns its turn.
 Load = Callable[[Server], Turn]
 OurLoad = Callable[[Dsync], Turn]
-
-
-class Failure(Exception):
-    """An operation has not had its effect."""
 
 
 class Peer(NamedTuple):
@@ -37,23 +33,11 @@ class Group(NamedTuple):
     round_trip_ms: int = 0
 
 
-def expect(found: object, expected: object) -> None:
-    if found != expected:
-        raise Failure(f"expected {expected!r:.200}, found {found!r:.200}")
-
-
-def repeat(seconds: float, operation: Callable[[], object]) -> float:
-    """Returns how often per second the operation runs."""
-    start, count = time.monotonic(), 0
-    while True:
-        operation()
-        count += 1
-        if (elapsed := time.monotonic() - start) >= seconds:
-            return count / elapsed
-
-
 def in_batches(seconds: float, first: int, batch: Callable[[int], object], prepare: Callable[[int], object] = int) -> Turn:
-    """For programs that take a count instead of a duration. A trial of `first` operations gives the count. `prepare` is not timed."""
+    """For programs that take a count instead of a duration. `prepare` is not timed.
+
+    A trial of `first` operations gives the count.
+    """
 
     def rate_of(count: int) -> float:
         prepare(count)

@@ -20,6 +20,7 @@ class Server:
     def __init__(self, stage: Stage, port: int, token: str = "") -> None:
         """With a token, the server uses TLS, and its authority is in the file `ca`."""
         self.folder, self.port, self.token, self.ca = stage.folder, port, token, stage.folder / "ca.pem"
+        self.endpoints = f"127.0.0.1:{port}"
         #: The options of redis-cli and redis-benchmark.
         self.options = ("-p", str(port), *(("--tls", "--cacert", str(self.ca), "-a", token) if token else ()))
 
@@ -35,6 +36,9 @@ class Server:
 
     def pipe(self, commands: Iterable[Command]) -> None:
         self.cli("--pipe", stdin=encode(commands))
+
+    def purge(self) -> None:
+        self.cli("DEL", QUEUE)
 
     def reset(self) -> None:
         """Removes what earlier rows have written, so that a figure does not depend on the selection of rows."""
@@ -57,7 +61,15 @@ class Dsync(Server):
         self.dsctl = self.cluster.dsctl
         super().__init__(stage, self.cluster.ports[0], self.cluster.token)
         self.ca.write_text(self.cluster.ca)
+        self.endpoints = ",".join(f"127.0.0.1:{port}" for port in self.cluster.ports)
+        self.dsctl("queue", "create", QUEUE)
         self.reset()
+
+    def push_lines(self, payload: str, count: int) -> None:
+        self.dsctl("queue", "push", QUEUE, "--lines", input=f"{payload}\n" * count)
+
+    def purge(self) -> None:
+        self.dsctl("queue", "purge", QUEUE, "--confirm", QUEUE)
 
     def reset(self) -> None:
         # Which node leads must not differ between builds.
@@ -65,8 +77,7 @@ class Dsync(Server):
             if self.cluster.leader(role) != 1:
                 self.dsctl("raft", "transfer", "n1", "--role", role)
         super().reset()
-        self.dsctl("queue", "push", QUEUE, "creates the queue")
-        self.dsctl("queue", "purge", QUEUE, "--confirm", QUEUE)
+        self.purge()
 
 
 def redis(cleanup: ExitStack) -> Server:

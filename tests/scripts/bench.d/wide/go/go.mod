@@ -1,0 +1,7 @@
+module example.com/loop
+
+go 1.22
+
+require example.com/dsync v0.0.0
+
+replace example.com/dsync => ../../../../../examples/go
