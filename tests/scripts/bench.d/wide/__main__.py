@@ -64,7 +64,7 @@ def measure(names: dict[Pair, str], may_lack: list[Dsync], rounds: int) -> dict[
 
 
 def rate(result: Result) -> str:
-    return result if isinstance(result, str) else f"{result:,.0f}".replace(",", " ")
+    return result if isinstance(result, str) else f"{result:,.{0 if result >= 10 else 1}f}".replace(",", " ")
 
 
 def ratio(first: Result, second: Result) -> str:

@@ -1,5 +1,5 @@
 -- Runs one feature through wrk, and prints operations per second. clients.py sets the variables.
--- Usage: wrk --threads 1 --script http.lua URL -- FEATURE SECONDS, or -- hold COUNT to acquire that many locks.
+-- Usage: wrk --threads 1 --script http.lua URL -- FEATURE SECONDS, or -- hold COUNT for that many leases of ten locks.
 
 local ffi = require("ffi")
 ffi.cdef([[
@@ -32,6 +32,15 @@ local function acquire()
   return post("lock/acquire/" .. key .. serial .. "?ttl=1h")
 end
 
+local function hold()
+  local names = {}
+  for at = 1, 10 do
+    serial = serial + 1
+    names[at] = '"' .. key .. serial .. '"'
+  end
+  return post("lock/acquire?ttl=1h", '{"names": [' .. table.concat(names, ",") .. "]}")
+end
+
 local function push()
   return post("queue/push/" .. queue, value)
 end
@@ -39,7 +48,7 @@ end
 -- The first request of each feature.
 local first = {
   lock = acquire,
-  hold = acquire,
+  hold = hold,
   push = push,
   job = push,
   get = function() return wrk.format("GET", "/v1/cache/key/" .. key) end,

@@ -42,8 +42,9 @@ def grow(inputs: Inputs, server: Dsync, present: int, total: int) -> None:
     resp.fill_keys(inputs, server, total, size)
     until(lambda: server.cli("DBSIZE") == str(total))
     server.push_lines(inputs.value(size), total - present)
-    locks = Case(inputs, "hold", 0, resp.MANY)
-    locks.run_loop(server, *locks.wrk(server), total - present)
+    # Ten locks share a lease, because the number of sessions is limited.
+    locks = Case(inputs, "hold", 0, 8)
+    locks.run_loop(server, *locks.wrk(server), (total - present) // 10)
 
 
 def measure(inputs: Inputs, server: Dsync, names: list[str], rounds: int) -> list[list[str]]:
