@@ -1,4 +1,4 @@
-//! Checks that large collections and transactions do not disturb the other roles of a node.
+//! Checks that large collections, transactions and scripts do not disturb the other roles of a node.
 #![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use std::cell::Cell;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_tests::process::node::http_get;
-use dsync_tests::process::resp::Resp;
+use dsync_tests::process::resp::{Resp, frame};
 use dsync_tests::process::{Cluster, machines};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -119,4 +119,28 @@ async fn seldom_the_largest_transactions_depose_no_leader() {
         assert!(reply.starts_with("*900 :0 :1"), "{reply}");
     };
     assert_undisturbed(&cluster, "bits", set_bits).await;
+}
+
+#[tokio::test]
+async fn seldom_endless_scripts_delay_no_lock_and_no_other_write() {
+    let cluster = machines::start(3, "").await;
+    let address = &cluster.nodes[0].listen;
+    let (mut looper, mut writer) = (Resp::open(address).await, Resp::open(address).await);
+    let is_done = Cell::new(false);
+    let loops = async {
+        let script = |n| frame(["EVAL", &format!("while true do end -- {n}"), "0"]);
+        looper.send(&(0..300).flat_map(script).collect::<Vec<_>>()).await;
+        for _ in 0..300 {
+            let reply = looper.reply().await;
+            assert!(reply.contains("time limit"), "{reply}");
+        }
+        is_done.set(true);
+    };
+    let writes = async {
+        while !is_done.get() {
+            assert_eq!(writer.ask("SET key value").await, "+OK");
+            cluster.dsctl(&["queue", "push", "jobs", "payload"]).await.expect(0);
+        }
+    };
+    assert_undisturbed(&cluster, "scripts", async { tokio::join!(loops, writes).0 }).await;
 }

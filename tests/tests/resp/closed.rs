@@ -50,6 +50,32 @@ async fn a_prefix_token_reaches_only_its_own_keys(client: &mut Resp) {
     client.expect(&[("FLUSHALL", "+OK"), ("DBSIZE", ":0")]).await;
 }
 
+/// Without a ticket, a client that lacks `TCP_NODELAY` waits for a delayed ACK after its handshake.
+#[tokio::test]
+async fn a_resumed_tls_session_needs_a_token_again() {
+    const CLIENT: &str = r#"
+import socket, ssl, sys
+host, port = sys.argv[1].split(":")
+context, session = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), None
+context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+for command in (f"AUTH {sys.argv[2]}", "GET key"):
+    with context.wrap_socket(socket.create_connection((host, port), 10), session=session) as tls:
+        tls.sendall(f"{command}\r\n".encode())
+        print(tls.recv(100).split()[0].decode(), tls.session_reused)
+        session = tls.session
+"#;
+    let secret = ClusterSecret::new([1; 32]);
+    Access::of(std::slice::from_ref(&secret), Right::Admin).enter();
+    let lines = format!("CLUSTER_SECRET={}", secret.print());
+    let plan = Plan { size: 1, role: Some(Role::Cache), lines, ..Plan::default() };
+    let cluster = Cluster::start_plan(plan).await;
+    let token = secret.token(Right::Reader);
+    let mut python = Command::new("python3");
+    let output = python.args(["-c", CLIENT, &cluster.nodes[0].listen, token.expose()]).output();
+    let output = output.expect("Python starts");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "+OK False\n-NOAUTH True\n", "{output:?}");
+}
+
 #[tokio::test]
 async fn token_rights_prefixes_and_revocation_are_enforced() {
     let folder = TempDir::new().unwrap();

@@ -15,6 +15,8 @@ mod collection_tests;
 mod comparison_tests;
 #[cfg(test)]
 mod exempt_tests;
+#[cfg(test)]
+mod listing_tests;
 mod loads;
 mod reads;
 #[cfg(test)]
