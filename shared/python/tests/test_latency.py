@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
 import math
 import socket
 import unittest
@@ -13,7 +12,7 @@ from unittest import mock
 
 from dsync_client._clock import ATTEMPT, TIMEOUT
 from dsync_client._nodes import Nodes
-from dsync_client._request import Answer, post
+from dsync_client._request import Headers, Response, post
 from dsync_client._retry import SHORTEST_PART, Limits
 from dsync_client._runtime import Threads, run
 from dsync_client._settings import Address, addresses
@@ -39,14 +38,12 @@ class Line(Threads):
     async def open(self, timeout: float) -> None:
         pass
 
-    async def ask(self, method: str, target: str, body: Optional[bytes], headers: Mapping[str, str], timeout: float) -> Answer:
+    async def ask(self, method: str, target: str, body: Optional[bytes], headers: Mapping[str, str], timeout: float) -> Response:
         delay, self.last_limit = self.delays.pop(0), timeout
         self.now += min(delay, timeout)
         if delay > timeout:
             raise socket.timeout
-        fields = http.client.HTTPMessage()
-        fields["Dsync-Request-Id"] = "1"
-        return Answer(200, fields, b"{}")
+        return Response(200, Headers("Dsync-Request-Id: 1"), b"{}")
 
     def close(self) -> None:
         pass

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 import math
 import unittest
@@ -10,7 +9,7 @@ from dataclasses import replace
 
 from dsync_client import Error
 from dsync_client._clock import TIMEOUT
-from dsync_client._request import Answer, Request, post
+from dsync_client._request import Headers, Request, Response, post
 from dsync_client._retry import Attempt, Attempts, Limits, Silence
 
 PUSH = post("queue/push", "q")
@@ -76,7 +75,7 @@ class Causes(unittest.TestCase):
         problem = {"code": "unavailable", "detail": "Redis is loading", "retryable": True, "outcome": "none"}
         attempts = Attempts(PUSH, Limits(1), 1, 0, 0.0)
         attempts.next(0.0)
-        attempts.ended(Answer(503, http.client.HTTPMessage(), json.dumps(problem).encode()), 0.6)
+        attempts.ended(Response(503, Headers(""), json.dumps(problem).encode()), 0.6)
         attempts.next(0.6)
         with self.assertRaisesRegex(Error, "^no answer: node: timed out.*Redis is loading"):
             attempts.ended(Silence("node", "timed out", sent=True, timed_out=True), 1.0)
