@@ -36,7 +36,8 @@ impl Reply for LockReply {
             | Outcome::Acknowledged
             | Outcome::TokenRaised { .. }
             | Outcome::Taken { .. }
-            | Outcome::Waits { .. } => None,
+            | Outcome::Waits { .. }
+            | Outcome::Repeated => None,
         }
     }
 }

@@ -112,6 +112,9 @@ pub struct PendingAcquire {
     ttl: Duration,
     /// The grants, or `Err` if the request is queued.
     pub grants: Result<Vec<Grant>, Waiting>,
+    /// Whether the outcome may be that of an earlier call with the same id, whose lease is older
+    /// and whose options may differ.
+    pub may_be_repeated: bool,
     /// NODE_ID of the node that answered.
     pub served_by: String,
 }
@@ -152,17 +155,12 @@ impl AcquireRequest {
         wait: &mut Wait,
     ) -> Result<PendingAcquire, S::Failure> {
         let sent = waiter.now();
-        let parks = wait.limits().parks;
+        let is_resumable = wait.limits().parks;
         let opened = |session| wait.on_session_opened(session);
-        let pending = if parks {
-            // The ticket with which an HTTP client resumes its wait identifies only the session, so
-            // any node must be able to find the request from the session id.
-            self.open_session_and_acquire(service, id, opened).await
-        } else {
-            self.begin(service, id, opened).await
-        };
+        let pending = self.begin(service, id, may_be_repeated, is_resumable, opened).await;
         let pending =
             pending.inspect_err(|failure| wait.on_request_failed(failure.as_ref().effect))?;
+        let may_be_repeated = pending.may_be_repeated;
         let granted = |grants| Status::Granted { grants, asked: self.ttl, may_be_repeated };
         let take = Take {
             key: pending.key,
@@ -178,45 +176,65 @@ impl AcquireRequest {
 
     /// Sends the request with the idempotency key `id`. Calls `opened` with the session id before
     /// any later step can fail.
+    ///
+    /// The ticket with which an HTTP client resumes its wait identifies only the session. With
+    /// `is_resumable`, any node can find the request from the session id.
     async fn begin<S: Service>(
         &self,
         service: &S,
         id: u128,
+        may_be_repeated: bool,
+        is_resumable: bool,
         mut opened: impl FnMut(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
         let key = RequestKey::Detached(id);
-        let session = NewSession {
-            owner: self.owner.clone(),
-            meta: self.meta.clone(),
-            ttl_ms: millis(self.ttl),
+        let send = |reports_repetition| {
+            let session = NewSession {
+                owner: self.owner.clone(),
+                meta: self.meta.clone(),
+                ttl_ms: millis(self.ttl),
+            };
+            let ask = self.acquire_command(Some(session));
+            change(service, key, Acquire { is_resumable, reports_repetition, ..ask }.into())
         };
-        match change(service, key, self.acquire_command(Some(session))).await? {
-            // An earlier attempt with this key asked for a longer wait, which needs a ticket, and
-            // so it opened a session first.
-            (Outcome::SessionOpened { session, .. }, _) => {
-                opened(session);
-                self.acquire_in_session(service, session).await
-            }
-            answer => {
-                let pending = self.pending_from_outcome(service, key, answer).await;
-                pending.inspect(|pending| opened(pending.session))
-            }
+        let mut answer = send(may_be_repeated || is_resumable).await?;
+        let is_repeated = answer.0 == Outcome::Repeated;
+        if is_repeated {
+            answer = send(false).await?;
         }
+        // An earlier attempt with this key was resumable, and was queued under its session's key.
+        if let Outcome::SessionOpened { session, .. } = answer.0 {
+            opened(session);
+            let key = RequestKey::only_request(session);
+            let answer = change(service, key, self.acquire_command(None).into()).await?;
+            return self.pending_from_outcome(service, key, answer, may_be_repeated).await;
+        }
+        let key = if let Outcome::Waits { session, .. } = answer.0
+            && is_resumable
+            && !is_repeated
+        {
+            RequestKey::only_request(session)
+        } else {
+            key
+        };
+        let pending =
+            self.pending_from_outcome(service, key, answer, may_be_repeated && is_repeated);
+        pending.await.inspect(|pending| opened(pending.session))
     }
 
     /// Builds the acquire command. The command opens `session` if that is set, and otherwise uses
     /// the existing session that its request key names.
-    fn acquire_command(&self, session: Option<NewSession>) -> Command {
+    fn acquire_command(&self, session: Option<NewSession>) -> Acquire {
         let line = self.line.clone();
         let requester = Requester::Take { session, line, self_renewing: self.self_renewing };
-        Command::from(Acquire {
+        Acquire {
             wait_ms: millis(self.wait),
             policy: self.policy,
             waiting_ttl_ms: millis(self.waiting),
             max_hold_ms: self.max_hold.map_or(0, millis),
             note: self.note.clone(),
             ..Acquire::new(self.wants.clone(), requester)
-        })
+        }
     }
 
     /// Converts the outcome of the acquire command to a pending request, or to an error if it was
@@ -226,6 +244,7 @@ impl AcquireRequest {
         service: &S,
         key: RequestKey,
         (outcome, served_by): (Outcome, String),
+        may_be_repeated: bool,
     ) -> Result<PendingAcquire, S::Failure> {
         let (session, ttl_ms, grants) = if let Outcome::Taken { session, ttl_ms, grants } = outcome
         {
@@ -236,54 +255,8 @@ impl AcquireRequest {
             return Err(service.not_granted(&outcome, self).await);
         };
         let ttl = Duration::from_millis(ttl_ms);
-        Ok(PendingAcquire { key, session, ttl, grants, served_by })
+        Ok(PendingAcquire { key, session, ttl, grants, may_be_repeated, served_by })
     }
-
-    /// Like [`Self::begin`], but opens the session with a separate command.
-    ///
-    /// The request's key derives from its session, so any caller that knows the session can resume
-    /// the wait.
-    async fn open_session_and_acquire<S: Service>(
-        &self,
-        service: &S,
-        id: u128,
-        mut opened: impl FnMut(SessionId),
-    ) -> Result<PendingAcquire, S::Failure> {
-        let key = RequestKey::Detached(id);
-        let open = Command::OpenSession {
-            ttl_ms: millis(self.ttl),
-            owner: self.owner.clone(),
-            meta: self.meta.clone(),
-            ephemeral: true,
-        };
-        match change(service, key, open).await? {
-            (Outcome::SessionOpened { session, .. }, _) => {
-                opened(session);
-                self.acquire_in_session(service, session).await
-            }
-            // An earlier attempt with this key needed no ticket and has already made the request,
-            // which keeps its key.
-            answer => self
-                .pending_from_outcome(service, key, answer)
-                .await
-                .inspect(|to| opened(to.session)),
-        }
-    }
-
-    async fn acquire_in_session<S: Service>(
-        &self,
-        service: &S,
-        session: SessionId,
-    ) -> Result<PendingAcquire, S::Failure> {
-        let key = only_request(session);
-        let answer = change(service, key, self.acquire_command(None)).await?;
-        self.pending_from_outcome(service, key, answer).await
-    }
-}
-
-/// Returns the request key for a session that was opened for a single request.
-pub const fn only_request(session: SessionId) -> RequestKey {
-    RequestKey::Session { session, seq: 1 }
 }
 
 /// Schedules the close of a session, and sets its description to `meta`. Returns false if the

@@ -33,7 +33,9 @@ variants! {
     Outcome {
         SessionOpened SessionClosed Granted Queued WouldBlock Timeout Deadlock Wounded Cancelled
         Released Renewed Converted SessionExpired NotHolder LimitReached StaleSeq Invalid
-        Acknowledged TokenRaised Taken Waits
+        Acknowledged TokenRaised Taken Waits;
+        // It only replaces the saved outcome of a repetition, and changes no state.
+        never: Repeated
     }
     EventKind { Granted Released Revoke SessionExpired Deadlock }
     Mode { Exclusive Shared Permits }

@@ -243,12 +243,13 @@ fn outcomes() {
         Outcome::TokenRaised { last: Token(7) },
         Outcome::Taken { session, ttl_ms: 60_000, grants: vec![grant()] },
         Outcome::Waits { session, ttl_ms: 5_000, position: 1, blockers: vec![holder()] },
+        Outcome::Repeated,
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(Outcome: SessionOpened SessionClosed Granted Queued WouldBlock Timeout Deadlock
             Wounded Cancelled Released Renewed Converted SessionExpired NotHolder LimitReached
-            StaleSeq Invalid Acknowledged TokenRaised Taken Waits)
+            StaleSeq Invalid Acknowledged TokenRaised Taken Waits Repeated)
     ));
 }
 

@@ -192,7 +192,7 @@ async fn acquire(
     let pending = ask.start(ctx, waiter, options.id, repeated, wait).await?;
     waiter.served_by.replace(pending.served_by.clone());
     let has_waited = pending.grants.is_err();
-    if let (true, Ok(grants)) = (repeated, &pending.grants) {
+    if let (true, Ok(grants)) = (pending.may_be_repeated, &pending.grants) {
         request_id_reuse::check_request_id_not_reused(ctx, ask, grants).await?;
     }
     for holder in preempted_holders(ctx, ask, &pending).await {

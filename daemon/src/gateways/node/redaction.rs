@@ -91,7 +91,8 @@ fn redact_outcome(outcome: &mut Outcome, limited: &Limited<'_>) {
         | Outcome::Acknowledged
         | Outcome::TokenRaised { .. }
         | Outcome::Taken { .. }
-        | Outcome::Waits { .. } => {}
+        | Outcome::Waits { .. }
+        | Outcome::Repeated => {}
     }
 }
 

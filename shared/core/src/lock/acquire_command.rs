@@ -34,6 +34,15 @@ pub struct Acquire {
     /// requests, including those for locks that the caller may not access.
     #[record(tag = 2, since = 4)]
     pub spares_others: bool,
+    /// For a request that opens its session: if it has to wait, it is queued under the key
+    /// [`RequestKey::only_request`](super::RequestKey::only_request), so that the session id is
+    /// enough to resume the wait. Its own key then has the outcome `SessionOpened`.
+    #[record(tag = 3, since = 7)]
+    pub is_resumable: bool,
+    /// If the key was granted or queued earlier, the answer is `Repeated` instead of `Taken` or
+    /// `Waits`. So these two show that the lease is new, and the caller need not confirm it.
+    #[record(tag = 4, since = 7)]
+    pub reports_repetition: bool,
 }
 
 /// The owner and session on whose behalf locks are requested.
@@ -88,6 +97,8 @@ impl Acquire {
             waiting_ttl_ms: 0,
             note: String::new(),
             spares_others: false,
+            is_resumable: false,
+            reports_repetition: false,
         }
     }
 

@@ -69,6 +69,13 @@ pub enum RequestKey {
     Detached(u128),
 }
 
+impl RequestKey {
+    /// Returns the request key for a session that was opened for a single request.
+    pub const fn only_request(session: SessionId) -> Self {
+        Self::Session { session, seq: 1 }
+    }
+}
+
 /// Mode of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mode {

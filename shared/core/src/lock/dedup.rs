@@ -3,7 +3,7 @@
 use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::release::session_of;
-use super::{HOLDERS_SHOWN_MAX, Holder, Lookup, Outcome, Request, RequestKey};
+use super::{Command, HOLDERS_SHOWN_MAX, Holder, Lookup, Outcome, Request, RequestKey};
 use crate::migrate::Replay;
 use crate::protocol::name::Name;
 
@@ -19,6 +19,13 @@ const fn lock_holders_in_refusal_mut(outcome: &mut Outcome) -> Option<&mut Vec<H
     } else {
         None
     }
+}
+
+/// Returns the answer to a command whose key already has the outcome `known`.
+pub(super) fn repetition_outcome(command: &Command, known: Outcome) -> Outcome {
+    let reports = matches!(command, Command::Acquire(ask) if ask.reports_repetition);
+    let has_lease = matches!(known, Outcome::Taken { .. } | Outcome::Waits { .. });
+    if reports && has_lease { Outcome::Repeated } else { known }
 }
 
 impl LockMachine {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::check::{check_command, check_key};
 use super::deadlines::{Deadline, Deadlines};
+use super::dedup::repetition_outcome;
 use super::nested_owners::NestingIndex;
 use super::nested_waiters::Rechecks;
 use super::state::{State, TicketId};
@@ -186,7 +187,7 @@ impl LockMachine {
             return refusal_outcome(fault);
         }
         if let Some(known) = self.outcome_if_repeated(request) {
-            return known;
+            return repetition_outcome(&request.command, known);
         }
         let outcome = match check_command(&request.command) {
             Ok(()) => self.execute(step, request.key, &request.command),

@@ -91,7 +91,8 @@
 //! - **L6** A request that was cancelled, timed out or ended is in no queue; a free lock leaves no
 //!   data.
 //! - **L7** No lease ends early, whatever clocks show and whoever leads.
-//! - **L8** A repeated request gets the same answer and takes effect once.
+//! - **L8** A repeated request gets the same answer and takes effect once. An [`Acquire`] can ask to
+//!   be told of the repetition instead.
 //! - **L9** Every deadlock is prevented by refusing one request, and no request is refused without
 //!   a cycle.
 //! - **L10** acquire, release and get of a lock are linearizable.

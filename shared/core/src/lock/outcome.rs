@@ -198,6 +198,9 @@ pub enum Outcome {
         /// The holders that block the request. A long list is truncated.
         blockers: Vec<Holder>,
     },
+    /// The key of a request with [`reports_repetition`](super::Acquire::reports_repetition) was
+    /// granted or queued earlier. Without that option, the request gets the earlier outcome.
+    Repeated,
 }
 
 /// An event for waiters, watchers and logs.

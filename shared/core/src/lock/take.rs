@@ -35,18 +35,24 @@ impl LockMachine {
             nesting.renewer = Renewer::Client;
         }
         let age = self.register_nesting(session, nesting);
-        // `Ticket::is_take` recognizes a request that opened its own session by its detached key,
-        // so only a request in an existing session needs `TicketLease::Take`.
-        let lease =
-            if ask.new_session().is_some() { TicketLease::Session } else { TicketLease::Take };
-        let outcome =
-            self.acquire(step, &AcquireRequest { ask, key, session, owner: &owner, age, lease });
+        let is_resumable = ask.is_resumable && ask.new_session().is_some();
+        let queued_as = if is_resumable { RequestKey::only_request(session) } else { key };
+        // `Ticket::is_take` recognizes a detached key, so only the key of a session needs
+        // `TicketLease::Take`.
+        let lease = match queued_as {
+            RequestKey::Detached(_) => TicketLease::Session,
+            RequestKey::Session { .. } => TicketLease::Take,
+        };
+        let request = AcquireRequest { ask, key: queued_as, session, owner: &owner, age, lease };
+        let outcome = self.acquire(step, &request);
         if let Outcome::Granted(grants) = outcome {
             self.keep_alive(session);
             return self.taken_outcome(session, grants);
         }
         if !matches!(outcome, Outcome::Waits { .. }) {
             self.remove_session(step, session, &Outcome::Cancelled);
+        } else if is_resumable {
+            self.save_outcome(key, Outcome::SessionOpened { session, ttl_ms });
         }
         outcome
     }

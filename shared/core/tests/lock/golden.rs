@@ -111,6 +111,7 @@ fn sample_outcomes() -> Vec<Outcome> {
             position: 1,
             blockers: vec![sample_holder()],
         },
+        Outcome::Repeated,
     ]
 }
 
@@ -285,7 +286,7 @@ fn every_variant_has_its_golden_bytes() {
     }
     assert_eq!(
         (sample_commands().len(), sample_outcomes().len(), sample_events().len()),
-        (13, 21, 5)
+        (13, 22, 5)
     );
 }
 
@@ -365,5 +366,6 @@ fn outcome_number(outcome: &Outcome) -> usize {
         Outcome::TokenRaised { .. } => 18,
         Outcome::Taken { .. } => 19,
         Outcome::Waits { .. } => 20,
+        Outcome::Repeated => 21,
     }
 }

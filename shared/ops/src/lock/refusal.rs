@@ -64,7 +64,8 @@ pub fn error_from_outcome(outcome: &Outcome, what: &str) -> Error {
         | Outcome::Acknowledged
         | Outcome::TokenRaised { .. }
         | Outcome::Taken { .. }
-        | Outcome::Waits { .. } => reused_id_error(what),
+        | Outcome::Waits { .. }
+        | Outcome::Repeated => reused_id_error(what),
     }
 }
 

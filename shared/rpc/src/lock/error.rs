@@ -83,7 +83,8 @@ impl LockError {
             | Outcome::Acknowledged
             | Outcome::TokenRaised { .. }
             | Outcome::Taken { .. }
-            | Outcome::Waits { .. }) => odd(format!("unexpected outcome: {other:?}")),
+            | Outcome::Waits { .. }
+            | Outcome::Repeated) => odd(format!("unexpected outcome: {other:?}")),
         }
     }
 }

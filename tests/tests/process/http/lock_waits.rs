@@ -267,3 +267,49 @@ async fn a_repeated_release_names_the_current_holder() {
     let again = post_with_key(&dev.lock, "k", "release/a?token=99").await.text();
     assert!(again.contains("it is held by ann"), "{again}");
 }
+
+async fn last_log_index(node: &str) -> u64 {
+    let status = ask(node, "GET /v1/raft/status?role=lock", b"").await.expect(200);
+    status["last_log_index"].as_str().unwrap().parse().unwrap()
+}
+
+/// The clients send a key with every request, and are ready to wait with a ticket.
+#[tokio::test]
+async fn a_grant_or_a_ticket_takes_one_log_entry() {
+    const ROUNDS: u64 = 20;
+    let dev = Dev::start();
+    let node = &dev.lock;
+    acquire_token(node, "held", "ttl=1h").await;
+    for (case, (line, status)) in [
+        ("acquire/free?ttl=1h", 200),
+        ("acquire/free?ttl=1h&wait=1h&poll=0", 200),
+        ("acquire/held?ttl=1h&wait=1h&poll=0", 202),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let before = last_log_index(node).await;
+        for round in 0..ROUNDS {
+            let answer = post_with_key(node, &format!("{case}-{round}"), line).await.expect(status);
+            post(node, &format!("cancel/{}", answer["session"].as_str().unwrap()))
+                .await
+                .expect(200);
+        }
+        // The leader also appends entries of its own, such as ticks.
+        let entries = last_log_index(node).await - before;
+        assert!(entries < 3 * ROUNDS, "{entries} entries for {ROUNDS} rounds of {line}");
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_request_gets_its_earlier_grant_only_while_that_is_held() {
+    let dev = Dev::start();
+    let node = &dev.lock;
+    for (key, line) in [("now", "acquire/a?ttl=1h"), ("later", "acquire/a?ttl=1h&wait=1h&poll=0")] {
+        let first = post_with_key(node, key, line).await.expect(200);
+        let token = first["token"].as_str().unwrap();
+        assert_eq!(post_with_key(node, key, line).await.expect(200)["token"], token);
+        post(node, &format!("release/a?token={token}")).await.expect(200);
+        assert_eq!(post_with_key(node, key, line).await.expect(410)["code"], "session_expired");
+    }
+}

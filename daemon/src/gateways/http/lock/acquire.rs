@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dsync::oneshot_acquire::{AcquireRequest, Service as _, only_request};
+use dsync::oneshot_acquire::{AcquireRequest, Service as _};
 use dsync::wait::{Waiter as _, drive};
-use dsync_core::lock::SessionId;
 use dsync_core::lock::wait::{End, Wait, Withdrawal};
+use dsync_core::lock::{RequestKey, SessionId};
 use dsync_core::protocol::name::Name;
 use dsync_ops::human::millis;
 use dsync_ops::lock::request_id_reuse;
@@ -137,9 +137,9 @@ async fn acquire(
     let locks = &Locks(backend);
     let pending = request.start(locks, waiter, backend.id, backend.has_key, wait).await?;
     let id = pending.session;
-    if let (true, Ok(grants)) = (backend.has_key, &pending.grants) {
+    if let (true, Ok(grants)) = (pending.may_be_repeated, &pending.grants) {
         request_id_reuse::check_request_id_not_reused(backend, request, grants).await?;
-    } else if backend.has_key {
+    } else if pending.may_be_repeated {
         repeated::check_queued_request(backend, request, &pending).await?;
         // If this request is a retry, the lease has not been renewed since the first attempt ended.
         let asked = waiter.now();
@@ -149,13 +149,15 @@ async fn acquire(
     }
     let preempted = preempted_holders(backend, request, &pending).await;
     let end = drive(waiter, wait).await?;
-    if let (true, End::Held { grants, .. }) = (backend.has_key && pending.grants.is_err(), &end) {
+    if let (true, End::Held { grants, .. }) =
+        (pending.may_be_repeated && pending.grants.is_err(), &end)
+    {
         request_id_reuse::check_request_id_not_reused(backend, request, grants).await?;
     }
     if let End::Decided(outcome) = &end {
         return Err(locks.not_granted(outcome, request).await);
     }
-    if matches!(end, End::Parked { .. }) && pending.key != only_request(id) {
+    if matches!(end, End::Parked { .. }) && pending.key != RequestKey::only_request(id) {
         return Err(refusal::ticket_unavailable_error(&what));
     }
     let session = Session { id, owner: request.owner.clone(), single, preempted };

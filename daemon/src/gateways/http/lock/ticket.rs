@@ -1,9 +1,9 @@
 //! The routes that continue to wait with a ticket, or cancel it.
 
-use dsync::oneshot_acquire::{close, only_request};
+use dsync::oneshot_acquire::close;
 use dsync::wait::{Waiter as _, drive};
 use dsync_core::lock::wait::{Status, Take, Wait};
-use dsync_core::lock::{Outcome, SessionId, SessionView};
+use dsync_core::lock::{Outcome, RequestKey, SessionId, SessionView};
 use dsync_ops::lock::service::{Locks, fetch_outcome, find_session};
 use dsync_ops::lock::{Cancel, LockCancellation, LockGrant, LockGrantList, Ticket};
 use dsync_ops::{Either, Error, Long, Result, Route};
@@ -44,7 +44,7 @@ async fn ticket_session(
 /// Returns the error that explains why a ticket has ended. A ticket's session ends together with
 /// its only request.
 async fn ended_ticket_error(backend: &HttpBackend, id: SessionId, what: &str) -> Result<Error> {
-    let error = match fetch_outcome(backend, only_request(id)).await? {
+    let error = match fetch_outcome(backend, RequestKey::only_request(id)).await? {
         Some(outcome) if backend.is_prefix_limited() => {
             refusal::error_without_names(&outcome, what)
         }
@@ -65,7 +65,7 @@ async fn poll_ticket(mut context: Context) -> Result<Reply> {
     let Some(view) = ticket_session(backend, id, &what).await? else {
         return Err(ended_ticket_error(backend, id, &what).await?);
     };
-    let key = only_request(id);
+    let key = RequestKey::only_request(id);
     let lease = session_lease(&view, asked);
     let status = if view.tickets == 0 { Status::Decided } else { Status::Queued };
     // With `confirm`, still renew the grant with the short lease. Requests by token skip a lock

@@ -80,8 +80,7 @@ pub enum Status {
         grants: Vec<Grant>,
         /// The requested lease duration.
         asked: Duration,
-        /// Whether the caller chose the request id, so that the reply may be from an earlier
-        /// attempt.
+        /// Whether the reply may be that of an earlier call with the same request id.
         may_be_repeated: bool,
     },
 }
