@@ -162,7 +162,7 @@ func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 	ttl, waitUntil := cmp.Or(options.TTL, defaultTTL), time.Now().Add(options.Wait)
 	for ctx.Err() == nil {
 		lock, wait := &heldLock{name: name, id: newID()}, max(0, time.Until(waitUntil))
-		token, err := detach(ctx, cleanupGrace, func() (uint64, error) {
+		granted, err := detach(ctx, cleanupGrace, func() (grant, error) {
 			return c.acquire(ctx, name, chain+lock.id, ttl, min(wait, maxWait))
 		})
 		if wait > maxWait && errors.Is(err, ErrNotAcquired) && !errors.Is(err, ErrDeadlock) {
@@ -170,7 +170,7 @@ func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 		}
 		if err == nil {
 			var started bool
-			started, err = c.hold(ctx, name, token, ttl, func(ctx context.Context, token uint64) error {
+			started, err = c.hold(ctx, name, granted, ttl, func(ctx context.Context, token uint64) error {
 				defer lock.ended.Store(true)
 				return work(context.WithValue(ctx, heldBy{c}, append(enclosing, lock)), token)
 			})
@@ -186,29 +186,32 @@ func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 	return ctx.Err()
 }
 
-// acquire returns the token of a grant that has only the short lease of a waiter.
-func (c *Client) acquire(ctx context.Context, name, chain string, ttl, wait time.Duration) (uint64, error) {
+type grant struct {
+	token uint64
+	since time.Time // when its lease began; zero after a wait, which leaves only the short lease of a waiter
+}
+
+func (c *Client) acquire(ctx context.Context, name, chain string, ttl, wait time.Duration) (grant, error) {
 	var reply struct {
 		Session string
 		Token   uint64 `json:",string"`
 	}
 	waitUntil := time.Now().Add(wait)
-	params := Params{"owner": c.config.Owner, "wait_ms": wait.Milliseconds(), "poll_ms": 0}
-	params["ttl_ms"] = min(ttl, waiterLease).Milliseconds() // a renewal cannot shorten the lease
+	params := Params{"owner": c.config.Owner, "ttl_ms": ttl.Milliseconds(), "wait_ms": wait.Milliseconds(), "poll_ms": 0}
 	// This request is not interrupted, because its response is needed to withdraw it.
 	detached := context.WithoutCancel(ctx)
-	err := c.Do(detached, Request{Route: "lock/acquire", Name: name, Params: params, lockChain: chain}, &reply)
+	since, err := c.do(detached, Request{Route: "lock/acquire", Name: name, Params: params, lockChain: chain}, &reply)
 	for err == nil && reply.Token == 0 {
 		poll := Request{Route: "lock/ticket", Name: reply.Session, Wait: pollWait}
-		poll.Params = Params{"wait_ms": pollWait.Milliseconds()}
+		poll.Params = Params{"wait_ms": pollWait.Milliseconds(), "confirm": true}
 		poll.persistUntil = waitUntil.Add(pollWait + c.config.Timeout)
-		err = c.Do(ctx, poll, &reply)
+		since, err = time.Time{}, c.Do(ctx, poll, &reply)
 	}
 	if ctx.Err() != nil && reply.Session != "" {
 		cancel := Request{Route: "lock/cancel", Name: reply.Session, persistUntil: time.Now().Add(waiterLease)}
-		return 0, errors.Join(ctx.Err(), c.Do(detached, cancel, nil))
+		return grant{}, errors.Join(ctx.Err(), c.Do(detached, cancel, nil))
 	}
-	return reply.Token, err
+	return grant{reply.Token, since}, err
 }
 
 func (c *Client) release(ctx context.Context, name string, token uint64) error {
@@ -223,8 +226,9 @@ func (c *Client) release(ctx context.Context, name string, token uint64) error {
 	return err
 }
 
-func (c *Client) hold(ctx context.Context, name string, token uint64, ttl time.Duration,
+func (c *Client) hold(ctx context.Context, name string, granted grant, ttl time.Duration,
 	work func(context.Context, uint64) error) (started bool, err error) {
+	token := granted.token
 	defer func() {
 		if failure := c.release(ctx, name, token); errors.Is(failure, ErrLost) {
 			err = errors.Join(err, failure)
@@ -232,17 +236,19 @@ func (c *Client) hold(ctx context.Context, name string, token uint64, ttl time.D
 	}()
 	renewal := Request{Route: "lock/renew", Name: name}
 	renewal.Params = Params{"token": fmt.Sprint(token), "ttl_ms": ttl.Milliseconds()}
-	return c.keep(ctx, renewal, ttl, func(ctx context.Context) error { return work(ctx, token) })
+	return c.keep(ctx, renewal, ttl, granted.since, func(ctx context.Context) error { return work(ctx, token) })
 }
 
-// keep renews a lease while work runs, and cancels the work before the lease can end.
-func (c *Client) keep(ctx context.Context, renewal Request, ttl time.Duration,
+// keep renews a lease while work runs, and cancels the work before the lease can end. The lease
+// began at the time renewed, which is zero if that is unknown.
+func (c *Client) keep(ctx context.Context, renewal Request, ttl time.Duration, renewed time.Time,
 	work func(context.Context) error) (started bool, err error) {
-	// After a wait, it is unknown when the lease began. A renewal starts it at a known time.
 	renewal.attemptTimeout = min(attemptTimeout, ttl/4)
-	renewed, err := c.do(ctx, renewal, nil)
-	if err != nil {
-		return false, err
+	// A renewal starts the lease at a known time. One that is due must succeed before the work begins.
+	if time.Since(renewed) >= ttl/3 {
+		if renewed, err = c.do(ctx, renewal, nil); err != nil {
+			return false, err
+		}
 	}
 	workCtx, cancelWork := context.WithCancelCause(ctx)
 	defer cancelWork(nil)
@@ -427,7 +433,7 @@ func (c *Client) process(ctx context.Context, queue string, job delivery, lease 
 			limited, cancel = context.WithTimeoutCause(ctx, limit, errTimeLimit)
 			defer cancel()
 		}
-		started, failure := c.keep(limited, renewal, lease, func(ctx context.Context) error {
+		started, failure := c.keep(limited, renewal, lease, time.Time{}, func(ctx context.Context) error {
 			if err := run(context.WithValue(ctx, insideJob{}, true), handler, job.Job); err != nil {
 				return errors.Join(context.Cause(ctx), err) // ctx.Err() does not say why the context ended
 			}

@@ -158,11 +158,11 @@ export class Client {
       let started = false;
       try {
         signal?.throwIfAborted();
-        const token = await detach(signal, CLEANUP_GRACE, (background) =>
+        const { token, since } = await detach(signal, CLEANUP_GRACE, (background) =>
           this.#acquire({ name, lockChain, signal }, ttl, until, background),
         );
         const renewal = { route: "lock/renew", name, params: { token, ttl_ms: ttl }, signal };
-        return await this.#keep(renewal, ttl, (signal) => {
+        return await this.#keep(renewal, ttl, since, (signal) => {
           started = true;
           return heldLocks.run([...held, lock], () => work(BigInt(token), signal));
         }).finally(() => {
@@ -180,20 +180,23 @@ export class Client {
   }
 
   /**
-   * Returns the token of a grant that has only the short lease of a waiter.
+   * Returns the token, and when the lease began. After a wait that is -Infinity, and the grant has
+   * only the short lease of a waiter.
    * @param {Pick<Request, "name" | "lockChain" | "signal">} request
    * @param {number} ttl
    * @param {number} waitUntil
    * @param {AbortSignal} background Ends the withdrawal of an aborted request.
-   * @returns {Promise<string>}
+   * @returns {Promise<{token: string, since: number}>}
    */
   async #acquire({ signal, ...request }, ttl, waitUntil, background) {
     const left = () => Math.max(0, Math.round(waitUntil - performance.now()));
-    // The lease must not exceed the ttl, because a renewal cannot shorten it.
-    const params = { owner: this.#owner, ttl_ms: Math.min(ttl, WAITER_LEASE), wait_ms: left(), poll_ms: 0 };
+    const params = { owner: this.#owner, ttl_ms: ttl, wait_ms: left(), poll_ms: 0 };
     // This request is not interrupted, because its response is needed to withdraw it.
-    let { session, token } = await this.request({ ...request, route: "lock/acquire", params, signal: background });
-    const poll = { route: "lock/ticket", name: session, params: { wait_ms: POLL_WAIT }, wait: POLL_WAIT };
+    const first = await this.#retry({ ...request, route: "lock/acquire", params, signal: background });
+    let { session, token } = /** @type {{session: string, token: string}} */ (first.reply);
+    const since = token ? first.sent : -Infinity;
+    const polling = { wait_ms: POLL_WAIT, confirm: true };
+    const poll = { route: "lock/ticket", name: session, params: polling, wait: POLL_WAIT };
     try {
       while (!token) {
         ({ token } = await this.request({ ...poll, signal, persist: true, timeout: left() + this.#timeout }));
@@ -206,7 +209,7 @@ export class Client {
       await this.request({ ...cancel, signal: background }).catch(warn("the wait ends with its lease"));
       throw signal.reason;
     }
-    return token;
+    return { token, since };
   }
 
   /**
@@ -230,13 +233,14 @@ export class Client {
    * @template T
    * @param {Request} request The renewal. Its signal is passed on to the work.
    * @param {number} ttl
+   * @param {number} since When the lease began, or -Infinity if that is unknown.
    * @param {(signal: AbortSignal) => T | Promise<T>} work
    * @returns {Promise<T>}
    */
-  async #keep({ signal, ...request }, ttl, work) {
+  async #keep({ signal, ...request }, ttl, since, work) {
     const renewal = { ...request, attemptTimeout: Math.min(ATTEMPT_TIMEOUT, ttl / 4) };
-    // After a wait, it is unknown when the lease began. A renewal starts it at a known time.
-    let { sent } = await this.#retry({ ...renewal, signal });
+    // A renewal starts the lease at a known time. One that is due must succeed before the work begins.
+    let sent = performance.now() < since + ttl / 3 ? since : (await this.#retry({ ...renewal, signal })).sent;
     signal?.throwIfAborted();
     const left = () => sent + 0.9 * ttl - performance.now(); // the rest is the work's time to stop
     const lost = new DsyncError({ detail: "the lease was lost", code: "session_expired", retryable: false });
@@ -390,7 +394,7 @@ export class Client {
       // A longer timer would fire at once. Such a job ends when the cluster refuses to extend its lease.
       const timer = limit > 0 && limit < 2 ** 31 ? setTimeout(expire, limit) : undefined;
       const renewal = { route: "queue/extend", name: queue, params: { receipt, lease_ms: lease } };
-      await this.#keep({ ...renewal, signal: limited.signal }, lease, async (jobSignal) => {
+      await this.#keep({ ...renewal, signal: limited.signal }, lease, -Infinity, async (jobSignal) => {
         try {
           await insideJob.run(true, () => handler({ id, payload, headers, attempt }, jobSignal));
           jobSignal.throwIfAborted(); // an interrupted handler may not have finished

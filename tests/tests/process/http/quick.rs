@@ -160,5 +160,7 @@ fn go_and_node_demos_work_and_mark_follow_up_pushes() {
             .map(|(queue, rest)| (queue, rest.contains("Dsync-Follow-Up: true")))
             .collect();
         assert_eq!(pushes, [("greeted", true), ("greetings", false)].into(), "{demo:?}");
+        // A lock that is granted at once has its whole lease.
+        assert_eq!(sent.matches("POST /v1/lock/").count(), 2, "{demo:?}: {sent}");
     }
 }
