@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::Path;
+use std::{iter, vec};
 
 use dsync_core::text::{BadLine, Decoder, line_content};
 use tokio::sync::mpsc;
@@ -13,8 +14,8 @@ use crate::input::{bad_data_error, open, unreadable_input_error};
 
 /// Maximum length of a line: the longest payload with every byte escaped, and the other fields.
 const LINE_MAX: usize = 4 * 1024 * 1024;
-/// Maximum number of lines that are read ahead.
-const READ_AHEAD_LINES: usize = 64;
+/// Maximum number of chunks of lines that are read ahead.
+const READ_AHEAD_CHUNKS: usize = 8;
 /// Maximum number of bytes that are read at once.
 const READ_BYTES: usize = 8 * 1024;
 
@@ -40,21 +41,44 @@ pub(super) fn open_lines(file: Option<&Path>) -> Result<File> {
     Ok(from)
 }
 
-/// Reads lines on a thread of its own, because a pipe may block for any time. Removes their outer
-/// white space.
-pub(super) fn read_in_background(from: Box<dyn Read + Send>) -> mpsc::Receiver<Line> {
-    let (sender, lines) = mpsc::channel(READ_AHEAD_LINES);
-    // The thread ends with its input, or when nobody receives its lines any more.
-    drop(tokio::task::spawn_blocking(move || {
-        for line in Lines::new(from, LINE_MAX) {
-            let is_last = line.is_err();
-            let line = line.map(|line| line.trim_ascii().to_owned());
-            if sender.blocking_send(line).is_err() || is_last {
-                return;
+/// Lines that are read on a thread of their own, because a pipe may block for any time. They
+/// arrive in chunks, or every line would wake that thread.
+pub(super) struct BackgroundLines {
+    chunks: mpsc::Receiver<io::Result<Vec<String>>>,
+    current: vec::IntoIter<String>,
+}
+
+impl BackgroundLines {
+    pub(super) fn start(from: Box<dyn Read + Send>) -> Self {
+        let (sender, chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
+        // The thread ends with its input, or when nobody receives its lines any more.
+        drop(tokio::task::spawn_blocking(move || {
+            let mut lines = Lines::new(from, LINE_MAX);
+            while let Some(chunk) = lines.next_chunk() {
+                let is_last = chunk.is_err();
+                if sender.blocking_send(chunk).is_err() || is_last {
+                    return;
+                }
+            }
+        }));
+        Self { chunks, current: Vec::new().into_iter() }
+    }
+
+    /// Returns the next line without its outer white space.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<Line> {
+        loop {
+            if let Some(line) = self.current.next() {
+                return Some(Ok(line.trim_ascii().to_owned()));
+            }
+            match self.chunks.recv().await? {
+                Ok(chunk) => self.current = chunk.into_iter(),
+                Err(error) => return Some(Err(error)),
             }
         }
-    }));
-    lines
+    }
 }
 
 /// An iterator over the lines of a text. An error comes after all the lines that precede it.
@@ -79,6 +103,15 @@ impl<R: Read> Lines<R> {
             ready: VecDeque::new(),
             has_ended: false,
         }
+    }
+
+    /// Waits for the next line, and returns it with the lines that have arrived behind it. An error
+    /// comes alone.
+    pub(super) fn next_chunk(&mut self) -> Option<io::Result<Vec<String>>> {
+        Some(self.next()?.map(|first| {
+            let count = self.ready.iter().take_while(|line| line.is_ok()).count();
+            iter::once(first).chain(self.ready.drain(..count).flatten()).collect()
+        }))
     }
 
     /// Reads once, and queues the lines that this completes.
@@ -146,6 +179,15 @@ mod tests {
 
     fn lines(from: impl Read) -> Vec<String> {
         Lines::new(from, 8).map(|line| line.unwrap_or_else(|error| error.to_string())).collect()
+    }
+
+    #[test]
+    fn a_chunk_has_the_lines_of_one_read_up_to_an_error() {
+        let mut lines = Lines::new(b"a\nb\nc".chain(&b"\nd\n123456789\n"[..]), 8);
+        assert_eq!(lines.next_chunk().unwrap().unwrap(), ["a", "b"]);
+        assert_eq!(lines.next_chunk().unwrap().unwrap(), ["c", "d"]);
+        assert!(lines.next_chunk().unwrap().is_err());
+        assert!(lines.next_chunk().is_none());
     }
 
     #[test]

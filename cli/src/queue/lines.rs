@@ -12,7 +12,6 @@ use dsync_ops::queue::service::execute_with_options;
 use dsync_ops::queue::{JobFields, SentJob, blank_job, durability_error, read_job};
 use indicatif::ProgressBar;
 use serde_json::json;
-use tokio::sync::mpsc;
 
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -22,7 +21,7 @@ use crate::output::{View, progress};
 use crate::signals::{INTERRUPTED, Signals, interrupted_error};
 
 use super::imported_letters::ImportedLetters;
-use super::line_reader::{Line, read_in_background};
+use super::line_reader::BackgroundLines;
 use crate::ctx::{Ctx, random_id};
 
 /// How long a job waits to be batched with later jobs before it is pushed.
@@ -48,7 +47,7 @@ pub(super) async fn push_lines(
     others: &mut impl OtherLines,
 ) -> Result<Exit> {
     let template = fields.template(ctx)?;
-    let mut lines = read_in_background(from);
+    let mut lines = BackgroundLines::start(from);
     let mut stream =
         Stream { durability: fields.durability.map(Into::into), ..Stream::new(ctx, queue) };
     let mut signals = Signals::listen_for_termination()?;
@@ -90,7 +89,7 @@ pub(super) async fn restore_lines(
     // The queue was just deleted, so the stored replies of an earlier attempt must not be reused.
     let mut stream =
         Stream { request_id: random_id(), is_restore: true, ..Stream::new(ctx, queue) };
-    let pushed = stream.push_all(&mut read_in_background(from), &blank_job(), others).await;
+    let pushed = stream.push_all(&mut BackgroundLines::start(from), &blank_job(), others).await;
     stream.bar.finish_and_clear();
     pushed
 }
@@ -187,15 +186,15 @@ impl<'a> Stream<'a> {
 
     async fn push_all(
         &mut self,
-        lines: &mut mpsc::Receiver<Line>,
+        lines: &mut BackgroundLines,
         template: &NewJob,
         others: &mut impl OtherLines,
     ) -> Result<()> {
         let mut number = 0_u64;
         loop {
             let line = if self.batch.is_empty() {
-                lines.recv().await
-            } else if let Ok(line) = tokio::time::timeout(LINGER, lines.recv()).await {
+                lines.next().await
+            } else if let Ok(line) = tokio::time::timeout(LINGER, lines.next()).await {
                 line
             } else {
                 self.flush().await?;

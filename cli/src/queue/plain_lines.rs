@@ -12,28 +12,34 @@ use super::line_reader::Lines;
 /// report the right line number.
 pub(super) struct PlainLines {
     from: Lines<Box<dyn Read + Send>>,
-    line: Cursor<String>,
+    jobs: Cursor<String>,
 }
 
 impl PlainLines {
     pub(super) fn new(from: Box<dyn Read + Send>) -> Self {
-        Self { from: Lines::new(from, PAYLOAD_MAX), line: Cursor::default() }
+        Self { from: Lines::new(from, PAYLOAD_MAX), jobs: Cursor::default() }
     }
 
-    fn next_line(&mut self) -> io::Result<String> {
-        Ok(match self.from.next().transpose()?.as_deref() {
-            None => String::new(),
-            Some(blank) if blank.trim().is_empty() => "\n".to_owned(),
-            Some(payload) => format!("{{\"payload_base64\":\"{}\"}}\n", STANDARD.encode(payload)),
-        })
+    /// Converts the lines that have arrived. The result is empty at the end of the input.
+    fn next_lines(&mut self) -> io::Result<String> {
+        let mut jobs = String::new();
+        for payload in self.from.next_chunk().transpose()?.unwrap_or_default() {
+            if !payload.trim().is_empty() {
+                jobs.push_str("{\"payload_base64\":\"");
+                STANDARD.encode_string(payload, &mut jobs);
+                jobs.push_str("\"}");
+            }
+            jobs.push('\n');
+        }
+        Ok(jobs)
     }
 }
 
 impl Read for PlainLines {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.line.fill_buf()?.is_empty() {
-            self.line = Cursor::new(self.next_line()?);
+        if self.jobs.fill_buf()?.is_empty() {
+            self.jobs = Cursor::new(self.next_lines()?);
         }
-        self.line.read(into)
+        self.jobs.read(into)
     }
 }
