@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions, Failure, Job, Producer, QueueError, Status};
 use dsync_core::node::Role;
-use dsync_tests::process::node::{send, shell_code};
+use dsync_tests::process::node::{http_get, send, shell_code};
 use dsync_tests::process::{Background, Cluster, Plan, dsctl};
 use rustix::process::{Pid, Signal, test_kill_process};
 use serde_json::Value;
@@ -377,4 +377,27 @@ async fn a_resumed_worker_does_not_start_a_job_whose_lease_expired() {
     send(frozen.id(), Signal::TERM);
     frozen.code().await;
     assert_eq!(stats(&cluster).await["leased"], 1, "the next holder has it still");
+}
+
+#[tokio::test]
+async fn the_acknowledgements_of_quick_jobs_travel_with_pops() {
+    const JOBS: u32 = 400;
+    let cluster = start().await;
+    let client = cluster.client("producer");
+    let jobs: Vec<_> = (0..JOBS).map(|_| Job::new("x")).collect();
+    Producer::new(&client, "q").unwrap().push_many(&jobs).await.unwrap();
+    let all = JOBS.to_string();
+    let run =
+        cluster.dsctl(&["queue", "work", "q", "-c", "4", "--max-jobs", &all, "--", "true"]).await;
+    assert!(run.stderr.contains("400 done"), "{run}");
+    let mut alone = 0;
+    for node in &cluster.nodes {
+        let page = http_get(&node.metrics, "/metrics").await;
+        let is_ack =
+            |line: &&str| line.starts_with("dsync_requests_total{") && line.contains("\"settle\"");
+        let counts = page.lines().filter(is_ack).filter_map(|line| line.rsplit(' ').next());
+        alone += counts.map(|count| count.parse::<u32>().unwrap()).sum::<u32>();
+    }
+    // The last jobs have no pop after them, and no acknowledgement waits long for a slow pop.
+    assert!((1..JOBS / 10).contains(&alone), "{alone} requests had only acknowledgements");
 }
