@@ -27,8 +27,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Only TLS 1.3 is supported, without session resumption. Host names are not checked: a certificate
-//! identifies the node ([`Member`]).
+//! This protocol uses only TLS 1.3, without session resumption. Host names are not checked: a
+//! certificate identifies the node ([`Member`]).
 
 pub(crate) mod network;
 mod prefixed;

@@ -270,7 +270,7 @@ async fn a_repeated_release_names_the_current_holder() {
 
 async fn last_log_index(node: &str) -> u64 {
     let status = ask(node, "GET /v1/raft/status?role=lock", b"").await.expect(200);
-    status["last_log_index"].as_str().unwrap().parse().unwrap()
+    status["last_log_index"].as_str().and_then(|it| it.parse().ok()).expect("a log index")
 }
 
 /// The clients send a key with every request, and are ready to wait with a ticket.
