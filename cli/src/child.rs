@@ -4,6 +4,7 @@
 
 mod daemon_helpers;
 mod guardian;
+mod idle_guardians;
 mod leftovers;
 mod orphans;
 mod platform;
@@ -14,6 +15,8 @@ mod system;
 mod terminal;
 
 use std::ffi::OsString;
+use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -33,12 +36,14 @@ use crate::output::Output;
 
 use self::guardian::Guardian;
 use self::leftovers::Leftovers;
-use self::platform::{HAS_GUARDIAN, Relay, prepare_guardian};
+use self::platform::{HAS_GUARDIAN, Relay};
 use self::start_errors::start_failure;
 use self::stop::Stop;
+use self::system::Setup;
 use self::terminal::TerminalGuard;
 
 pub(crate) use guardian::GUARDIAN_NAME;
+pub(crate) use idle_guardians::IdleGuardians;
 pub(crate) use leftovers::LeftoverPolicy;
 pub(crate) use orphans::inherit_orphans;
 pub(crate) use stop::SHORT_GRACE;
@@ -64,9 +69,8 @@ pub(crate) struct SpawnOptions<'a> {
 /// A running command.
 #[derive(Debug)]
 pub(crate) struct Child {
-    /// The direct child of dsctl: the guardian process, or the command itself if it has no
-    /// guardian.
-    process: Process,
+    /// The command, if it has no guardian and so is a direct child of dsctl.
+    process: Option<Process>,
     /// The process id of the command.
     pid: Pid,
     /// Whether the command leads a process group of its own.
@@ -100,6 +104,20 @@ struct Warned {
     wants_terminal: bool,
 }
 
+/// The command's ends of the pipes for its stdin, stdout and stderr. It inherits the other streams.
+type Pipes = [Option<OwnedFd>; 3];
+
+/// Everything that is needed to start a command, with or without a guardian.
+#[derive(Debug)]
+struct Launch<'a> {
+    program: &'a OsString,
+    arguments: &'a [OsString],
+    /// The variables that are added to the environment of dsctl.
+    variables: Vec<(&'static str, &'a str)>,
+    pipes: Pipes,
+    setup: Setup,
+}
+
 /// Starts a command without a shell.
 ///
 /// # Errors
@@ -107,15 +125,15 @@ struct Warned {
 /// 125. After the deadline: 73.
 pub(crate) fn start(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Child> {
     let terminal = options.group.then(TerminalGuard::new_if_terminal_unshared).flatten();
-    let mut child =
-        spawn(build_command(command, options)?, command, options, terminal, HAS_GUARDIAN)?;
+    let mut child = spawn(command, options, Pipes::default(), terminal, HAS_GUARDIAN, None)?;
     if has_terminal() {
         child.start_relay();
     }
     Ok(child)
 }
 
-/// Starts a command with pipes for its stdin and stderr, and for its stdout if that is read.
+/// Starts a command with pipes for its stdin and stderr, and for its stdout if that is read. It
+/// gets one of the `idle` guardians, if there is any.
 ///
 /// # Errors
 /// Fails in the same cases as [`start`].
@@ -123,18 +141,16 @@ pub(crate) fn start_piped(
     command: &[OsString],
     options: &SpawnOptions<'_>,
     reads_stdout: bool,
+    idle: &IdleGuardians,
 ) -> Result<(Child, ChildStdin, Option<ChildStdout>, ChildStderr)> {
-    let mut starting = build_command(command, options)?;
-    if reads_stdout {
-        starting.stdout(Stdio::piped());
-    }
-    starting.stdin(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = spawn(starting, command, options, None, HAS_GUARDIAN)?;
-    let stdout = child.process.stdout.take();
-    match (child.process.stdin.take(), child.process.stderr.take()) {
-        (Some(stdin), Some(stderr)) => Ok((child, stdin, stdout, stderr)),
-        _ => Err(run_failed_error("the command has no pipes".to_owned())),
-    }
+    let (their_stdin, stdin) = new_pipe()?;
+    let (stdout, their_stdout) = reads_stdout.then(new_pipe).transpose()?.unzip();
+    let (stderr, their_stderr) = new_pipe()?;
+    let stdin = ChildStdin::from_std(stdin.into()).map_err(|error| pipe_error(&error))?;
+    let stdout = stdout.map(register_stdout).transpose()?;
+    let stderr = ChildStderr::from_std(stderr.into()).map_err(|error| pipe_error(&error))?;
+    let pipes = [Some(their_stdin), their_stdout, Some(their_stderr)];
+    Ok((spawn(command, options, pipes, None, HAS_GUARDIAN, Some(idle))?, stdin, stdout, stderr))
 }
 
 /// Starts a command with a pipe for its stdout.
@@ -145,62 +161,65 @@ pub(crate) fn start_with_stdout_pipe(
     command: &[OsString],
     options: &SpawnOptions<'_>,
 ) -> Result<(Child, ChildStdout)> {
-    let mut starting = build_command(command, options)?;
-    starting.stdout(Stdio::piped());
-    let mut child = spawn(starting, command, options, None, HAS_GUARDIAN)?;
-    let stdout = child.process.stdout.take();
-    Ok((child, stdout.ok_or_else(|| run_failed_error("the command has no pipe".to_owned()))?))
+    let (stdout, theirs) = new_pipe()?;
+    let stdout = register_stdout(stdout)?;
+    Ok((spawn(command, options, [None, Some(theirs), None], None, HAS_GUARDIAN, None)?, stdout))
 }
 
-fn build_command(command: &[OsString], options: &SpawnOptions<'_>) -> Result<Command> {
-    let Some((program, arguments)) = command.split_first() else {
-        return Err(Failure::usage("a command is missing after --"));
-    };
-    let mut starting = Command::new(program);
-    // The command's parent may be a guardian, so `$PPID` does not identify dsctl.
-    starting.env("DSYNC_DSCTL_PID", std::process::id().to_string());
-    starting.args(arguments).envs(options.variables.iter().map(|(name, value)| (name, value)));
-    Ok(starting)
+/// Returns the read end and the write end of a new pipe.
+fn new_pipe() -> Result<(OwnedFd, OwnedFd)> {
+    let (reader, writer) = io::pipe().map_err(|error| pipe_error(&error))?;
+    Ok((reader.into(), writer.into()))
+}
+
+fn register_stdout(reader: OwnedFd) -> Result<ChildStdout> {
+    ChildStdout::from_std(reader.into()).map_err(|error| pipe_error(&error))
+}
+
+fn pipe_error(error: &io::Error) -> Failure {
+    run_failed_error(format!("cannot create a pipe for the command: {error}"))
 }
 
 /// Starts the command. With `terminal`, it runs in the foreground from its start.
 fn spawn(
-    mut starting: Command,
     command: &[OsString],
     options: &SpawnOptions<'_>,
+    pipes: Pipes,
     mut terminal: Option<TerminalGuard>,
     can_guard: bool,
+    idle: Option<&IdleGuardians>,
 ) -> Result<Child> {
-    let program = command.first().map(OsString::as_os_str).unwrap_or_default();
-    // The child checks again before exec, but a guardian whose timer has expired can kill it before
-    // it reports that. The command would then seem to have started.
-    system::check_deadline(options.deadline).map_err(|error| start_failure(program, &error))?;
-    let no_guardian = |error| run_failed_error(format!("cannot supervise the command: {error}"));
-    let has_guardian = options.group && can_guard;
+    let Some((program, arguments)) = command.split_first() else {
+        return Err(Failure::usage("a command is missing after --"));
+    };
+    let cannot_start = |error: io::Error| start_failure(program, &error);
+    // The command's parent may be a guardian, so `$PPID` does not identify dsctl.
+    let own_id = std::process::id().to_string();
+    let mut variables = vec![("DSYNC_DSCTL_PID", own_id.as_str())];
+    variables.extend(options.variables.iter().map(|(name, value)| (*name, value.as_str())));
     if options.group {
-        starting.process_group(0);
+        system::ignore_sigttin_and_sigttou();
     }
-    let prepared = has_guardian.then(|| prepare_guardian(&mut starting, options.deadline));
-    let prepared = prepared.transpose().map_err(no_guardian)?;
-    if terminal.is_some() {
-        system::take_terminal_before_exec(&mut starting);
-    }
-    if options.group {
-        system::ignore_sigttin_and_sigttou(&mut starting, terminal::is_in_foreground());
-    }
-    system::install_pre_exec_hook(&mut starting, has_guardian, options.deadline);
+    let setup = Setup {
+        has_group: options.group,
+        takes_terminal: terminal.is_some(),
+        is_at_terminal: options.group && terminal::is_in_foreground(),
+        deadline: options.deadline,
+    };
+    let launch = Launch { program, arguments, variables, pipes, setup };
     // Install a SIGCHLD handler. If dsctl has inherited SIGCHLD as ignored, the kernel would
     // otherwise discard the exit statuses of its children.
-    drop(signal(SignalKind::child()).map_err(no_guardian)?);
-    let process = starting.spawn().map_err(|error| start_failure(program, &error))?;
-    let pid = process.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
-    let Some(pid) = pid else {
-        return Err(run_failed_error("the command has no process id".to_owned()));
+    let no_handler = |error| run_failed_error(format!("cannot supervise the command: {error}"));
+    drop(signal(SignalKind::child()).map_err(no_handler)?);
+    let (pid, process, guardian) = if options.group && can_guard {
+        let reused = idle.and_then(|idle| idle.take()?.start(&launch).ok());
+        let guardian = reused.map_or_else(|| Guardian::fork_and_start(&launch), Ok);
+        let guardian = guardian.map_err(cannot_start)?;
+        (guardian.command, None, Some(guardian))
+    } else {
+        let (pid, process) = spawn_directly(launch).map_err(cannot_start)?;
+        (pid, Some(process), None)
     };
-    let guardian = prepared.map(|(socket, timer)| Guardian::connect(pid, socket, timer));
-    let guardian = guardian.transpose().map_err(no_guardian)?;
-    orphans::register_child(pid);
-    let pid = guardian.as_ref().map_or(pid, |guardian| guardian.command);
     if let Some(terminal) = &mut terminal {
         terminal.lend(pid);
     }
@@ -223,6 +242,21 @@ fn spawn(
     })
 }
 
+/// Starts a command that has no guardian.
+fn spawn_directly(launch: Launch<'_>) -> io::Result<(Pid, Process)> {
+    let mut starting = Command::new(launch.program);
+    starting.args(launch.arguments).envs(launch.variables);
+    let [stdin, stdout, stderr] =
+        launch.pipes.map(|pipe| pipe.map_or_else(Stdio::inherit, Stdio::from));
+    starting.stdin(stdin).stdout(stdout).stderr(stderr);
+    launch.setup.install(&mut starting);
+    let process = starting.spawn()?;
+    let pid = process.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
+    let pid = pid.ok_or_else(|| io::Error::other("it has no process id"))?;
+    orphans::register_child(pid);
+    Ok((pid, process))
+}
+
 /// Returns the signal that has stopped a direct child since the last call, if any.
 fn poll_stop_signal(child: Pid) -> Option<Signal> {
     let status = waitid(WaitId::Pid(child), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
@@ -237,21 +271,20 @@ fn run_failed_error(message: String) -> Failure {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        let child = self.guardian.as_ref().map_or(self.pid, |guardian| guardian.pid);
         // Once the command has exited, the daemons that it started may keep running, so only the
         // guardian is killed. If the command is still running, the guardian kills it and its
-        // descendants.
-        if self.guardian.is_some() && self.status.is_some() && self.process.start_kill().is_ok() {
-            // Reap the guardian here, because PID 1 of a container may never do so.
-            let until_exit =
-                || waitid(WaitId::Pid(child), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
-            rustix::io::retry_on_intr(until_exit).unwrap_or_default();
-            drop(self.process.try_wait());
+        // descendants when its socket closes.
+        match self.guardian.take() {
+            Some(guardian) if self.status.is_some() => guardian.dismiss(),
+            Some(guardian) => orphans::forget(guardian.pid),
+            None => {}
         }
-        if self.guardian.is_none() && self.has_group && self.status.is_none() {
-            self.send(Signal::KILL).unwrap_or_default();
+        if self.process.is_some() {
+            if self.has_group && self.status.is_none() {
+                self.send(Signal::KILL).unwrap_or_default();
+            }
+            orphans::forget(self.pid);
         }
-        orphans::forget(child);
     }
 }
 
@@ -266,16 +299,17 @@ impl Child {
                 break Ok(status);
             }
             self.continue_if_stopped();
-            let Some(guardian) = &mut self.guardian else {
+            if let Some(process) = &mut self.process {
                 if !self.has_group {
-                    break self.process.wait().await;
+                    break process.wait().await;
                 }
-                match tokio::time::timeout(POLL_INTERVAL, self.process.wait()).await {
+                match tokio::time::timeout(POLL_INTERVAL, process.wait()).await {
                     Ok(ended) => break ended,
                     Err(_) => self.stopped = poll_stop_signal(self.pid).or(self.stopped),
                 }
                 continue;
-            };
+            }
+            let Some(guardian) = &mut self.guardian else { break Err(Errno::CHILD.into()) };
             if let Ok(status) = tokio::time::timeout(POLL_INTERVAL, guardian.next_status()).await {
                 match status.stopped_signal() {
                     Some(signal) => self.stopped = Signal::from_named_raw(signal),

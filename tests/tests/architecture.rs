@@ -78,6 +78,8 @@ const OWNERS: [Owner; 10] = [
             "cli/src/settings",
             // Reads no setting, only whether systemd or Kubernetes has started the node.
             "daemon/src/node/environment.rs",
+            // Reads no setting, but passes the whole environment on to a command.
+            "cli/src/child/platform/linux/launch.rs",
             // Only for a program that calls `Client::from_env`.
             "shared/rpc/src/client/connect.rs",
             "shared/rpc/src/queue/follow_up.rs",

@@ -9,20 +9,29 @@
 //! The two share a timer on the boot clock. `dsctl` moves it after each renewal, so it expires if
 //! `dsctl` is suspended or gets no CPU time.
 //!
+//! The guardian starts the command itself. If the command leaves no process behind, the guardian
+//! can start [another one](super::idle_guardians).
+//!
 //! This module is the side of `dsctl`. The guardian's own process exists only on Linux, and is in
 //! [`platform`](super::platform).
 
 use std::ffi::CStr;
-use std::io::{self, Read as _};
-use std::os::unix::net::UnixStream;
+use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use rustix::io::retry_on_intr;
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, kill_process_group, waitid,
+    waitpid,
+};
 use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinHandle;
 
-use super::platform::LeaseTimer;
+use super::platform::{Launcher, LeaseTimer, fork_guardian};
+use super::system::boot_time;
+use super::{Launch, orphans};
 use crate::signals::raise_signal_unless_received;
 
 /// The guardian's process name and command line. They must not contain "dsctl". Otherwise `pkill
@@ -36,6 +45,8 @@ pub(super) const HAS_CHILDREN: i32 = 1 << 30;
 pub(super) const SIGNALLED: i32 = 1 << 29;
 /// The report that the lease has ended, and that the guardian is killing all processes.
 pub(super) const TIMER_FIRED: i32 = 1 << 28;
+/// A time on the boot clock that no machine reaches.
+const NO_DEADLINE: Duration = Duration::from_secs(1 << 32);
 
 /// The handle through which `dsctl` receives reports from a guardian process.
 #[derive(Debug)]
@@ -49,29 +60,72 @@ pub(super) struct Guardian {
     /// Whether the guardian has received TERM from outside since the command exited.
     pub(super) has_received_term: bool,
     pub(super) timer: LeaseTimer,
+    launcher: Launcher,
     reports: tokio::net::UnixStream,
+    /// When the guardian was forked, on the boot clock.
+    forked_at: Duration,
+    /// How long after that it was asked to start the command.
+    age_at_start: Duration,
     /// The task that raises a signal in `dsctl` after the guardian has reported it.
     raise_task: Option<JoinHandle<()>>,
 }
 
 impl Guardian {
-    /// Connects to the guardian that was spawned as `pid`, and reads the command's process id,
-    /// which the guardian has already sent.
-    pub(super) fn connect(pid: Pid, mut socket: UnixStream, timer: LeaseTimer) -> io::Result<Self> {
-        let mut id = [0; 4];
-        socket.set_nonblocking(true)?;
-        socket.read_exact(&mut id)?;
-        let command = Pid::from_raw(i32::from_ne_bytes(id)).ok_or(io::ErrorKind::InvalidData)?;
-        Ok(Self {
+    /// Forks a guardian, and makes it start a command.
+    pub(super) fn fork_and_start(launch: &Launch<'_>) -> io::Result<Self> {
+        let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        let reports = ours.try_into()?;
+        let (pid, launcher, timer) = fork_guardian(theirs, launch)?;
+        orphans::register_child(pid);
+        let guardian = Self {
             pid,
-            command,
-            has_children: true,
+            command: pid,
+            has_children: false,
             has_expired: false,
             has_received_term: false,
             timer,
-            reports: socket.try_into()?,
+            launcher,
+            reports,
+            forked_at: boot_time(),
+            age_at_start: Duration::ZERO,
             raise_task: None,
-        })
+        };
+        guardian.start(launch)
+    }
+
+    /// Makes an idle guardian start a command, and blocks until the exec. After an error, the
+    /// command has not run, and the guardian is gone.
+    pub(super) fn start(mut self, launch: &Launch<'_>) -> io::Result<Self> {
+        self.age_at_start = boot_time().saturating_sub(self.forked_at);
+        self.timer.set(launch.setup.deadline.unwrap_or(NO_DEADLINE));
+        let started = self.launcher.start(launch).and_then(|()| {
+            // The command's process has reported its own id before its exec, so the id is known
+            // even if the command has killed the guardian at once.
+            let id = self.read_pending_report().and_then(Pid::from_raw);
+            id.ok_or_else(|| io::Error::other("its guardian has ended"))
+        });
+        match started {
+            Ok(command) => Ok(Self { command, has_children: true, ..self }),
+            Err(error) => {
+                self.dismiss();
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns whether the guardian is waiting for another command.
+    pub(super) const fn is_idle(&self) -> bool {
+        !self.has_children && !self.has_expired
+    }
+
+    /// Kills the guardian, but not its descendants.
+    pub(super) fn dismiss(self) {
+        if kill_process(self.pid, Signal::KILL).is_ok() {
+            // Reap the guardian here, because PID 1 of a container may never do so.
+            retry_on_intr(|| waitpid(Some(self.pid), WaitOptions::empty())).unwrap_or_default();
+        }
+        orphans::forget(self.pid);
     }
 
     async fn read_guardian_report(&mut self) -> Option<i32> {
@@ -111,15 +165,19 @@ impl Guardian {
         }
         // The socket closes a moment before the exit status is available.
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        rustix::io::retry_on_intr(|| waitid(WaitId::Pid(self.pid), options)).unwrap_or_default();
+        retry_on_intr(|| waitid(WaitId::Pid(self.pid), options)).unwrap_or_default();
     }
 
     /// Handles the reports that have arrived, even if tokio has not noticed them yet.
     pub(super) fn read_pending_reports(&mut self) {
-        let mut bytes = [0; 4];
-        while rustix::io::read(&self.reports, &mut bytes) == Ok(4) {
-            self.handle_report(i32::from_ne_bytes(bytes));
+        while let Some(report) = self.read_pending_report() {
+            self.handle_report(report);
         }
+    }
+
+    fn read_pending_report(&self) -> Option<i32> {
+        let mut bytes = [0; 4];
+        (rustix::io::read(&self.reports, &mut bytes) == Ok(4)).then(|| i32::from_ne_bytes(bytes))
     }
 
     /// Acts on a report, and returns the command's status if it contains one.
@@ -145,6 +203,6 @@ impl Guardian {
     /// Kills the processes of a guardian that was killed, because nothing enforces their deadline.
     pub(super) fn kill_former_descendants(&self) {
         kill_process_group(self.command, Signal::KILL).unwrap_or_default();
-        super::orphans::kill_orphans_of(self.pid);
+        orphans::kill_orphans_of(self.pid, self.age_at_start);
     }
 }

@@ -2,17 +2,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use rustix::process::{Pid, WaitOptions, getpid, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::platform::become_subreaper;
 use super::process_tree::{Process, descendants, descendants_in, kill_all};
-use super::system::peek_exited_child;
+use super::system::{clock_ticks, peek_exited_child};
 
 // Thread-local state is sufficient, because all commands are supervised on one thread.
 thread_local! {
-    /// The children that `dsctl` has started. tokio reaps these.
+    /// The children that `dsctl` has started. Their handles reap these.
     static SPAWNED_CHILDREN: RefCell<BTreeSet<i32>> = RefCell::default();
     static INHERITS_ORPHANS: Cell<bool> = const { Cell::new(false) };
     static IS_REAPING: Cell<bool> = const { Cell::new(false) };
@@ -24,8 +25,9 @@ pub(crate) fn inherit_orphans() {
 }
 
 /// Kills the former descendants of a guardian that has been killed but not yet reaped. Orphans that
-/// started before the guardian cannot be its descendants, and are spared.
-pub(super) fn kill_orphans_of(guardian: Pid) {
+/// started before its last command, which it started at the age `age`, cannot be its descendants,
+/// and are spared.
+pub(super) fn kill_orphans_of(guardian: Pid, age: Duration) {
     let [Some(me), Some(guardian)] =
         [getpid(), guardian].map(|pid| Process::read(pid.as_raw_pid()))
     else {
@@ -33,17 +35,18 @@ pub(super) fn kill_orphans_of(guardian: Pid) {
     };
     let is_other_command =
         |id| id != guardian.id && SPAWNED_CHILDREN.with_borrow(|own| own.contains(&id));
+    let since = guardian.started + clock_ticks(age);
     kill_all(|| {
         let all = descendants(getpid());
         let mut roots = all.clone();
-        roots.retain(|one| one.parent == me.id && one.started >= guardian.started);
+        roots.retain(|one| one.parent == me.id && one.started >= since);
         roots.retain(|one| one.group != me.group && !is_other_command(one.id));
         let rest = descendants_in(&all, roots.iter().map(|one| one.id).collect());
         [roots, rest].concat()
     });
 }
 
-/// Registers a child that tokio will reap, and starts the task that reaps orphans if needed.
+/// Registers a child that its handle will reap, and starts the task that reaps orphans if needed.
 pub(super) fn register_child(child: Pid) {
     SPAWNED_CHILDREN.with_borrow_mut(|own| own.insert(child.as_raw_pid()));
     if INHERITS_ORPHANS.get() && !IS_REAPING.replace(true) {
@@ -69,7 +72,7 @@ fn reap_orphans() {
     while IS_REAPING.get()
         && let Some(ended) = peek_exited_child()
     {
-        // Stop at a child that tokio must reap. `forget` resumes reaping afterwards.
+        // Stop at a child that its handle must reap. `forget` resumes reaping afterwards.
         if SPAWNED_CHILDREN.with_borrow(|own| own.contains(&ended.as_raw_pid()))
             || waitpid(Some(ended), WaitOptions::NOHANG).is_err()
         {

@@ -14,6 +14,6 @@ use self::linux as current;
 use self::portable as current;
 
 pub(super) use self::current::{
-    BOOT_CLOCK, HAS_GUARDIAN, LeaseTimer, Relay, become_subreaper, die_with_parent,
-    for_each_process_id, prepare_guardian,
+    BOOT_CLOCK, HAS_GUARDIAN, Launcher, LeaseTimer, Relay, become_subreaper, die_with_parent,
+    for_each_process_id, fork_guardian,
 };

@@ -8,7 +8,7 @@ use std::ptr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use rustix::process::{Pid, Resource, Rlimit, getpid};
+use rustix::process::{Pid, Resource, Rlimit, getpid, setpgid};
 use rustix::time::clock_gettime;
 use tokio::process::Command;
 
@@ -22,67 +22,79 @@ pub(super) fn boot_time() -> Duration {
     Duration::try_from(clock_gettime(BOOT_CLOCK)).unwrap_or(Duration::MAX)
 }
 
-/// Fails with [`TOO_LATE`] if the boot clock has passed `deadline`. It allocates no memory, so it
-/// may be called between fork and exec.
-pub(super) fn check_deadline(deadline: Option<Duration>) -> io::Result<()> {
-    match deadline {
-        Some(deadline) if boot_time() >= deadline => Err(io::Error::from_raw_os_error(TOO_LATE)),
-        _ => Ok(()),
-    }
+/// Converts a duration to the clock ticks in which `/proc` counts, rounding down.
+pub(super) fn clock_ticks(time: Duration) -> u64 {
+    // SAFETY: sysconf takes a plain number.
+    let per_second = u128::try_from(unsafe { libc::sysconf(libc::_SC_CLK_TCK) }).unwrap_or(0);
+    u64::try_from(time.as_millis() * per_second / 1_000).unwrap_or(0)
 }
 
-/// Installs a hook that runs between fork and exec. A child without a guardian is set to die with
-/// dsctl. The command does not start if the boot clock has passed `deadline`, which can happen
-/// after a suspend.
-pub(super) fn install_pre_exec_hook(
-    command: &mut Command,
-    has_guardian: bool,
-    deadline: Option<Duration>,
-) {
-    let parent = getpid();
-    // SAFETY: between fork and exec only async-signal-safe calls are allowed. This closure makes
-    // plain system calls, allocates no memory and takes no lock.
-    unsafe {
-        command.pre_exec(move || {
-            if !has_guardian {
-                die_with_parent(parent)?;
-            }
-            check_deadline(deadline)
-        });
-    }
-}
+/// The dispositions of SIGTTIN and SIGTTOU that dsctl has inherited, once it ignores these signals.
+static INHERITED: OnceLock<[(libc::c_int, libc::sighandler_t); 2]> = OnceLock::new();
 
 /// Ignores SIGTTIN and SIGTTOU in dsctl, as timeout(1) does. The terminal stops a whole pipeline if
 /// one of its processes uses it from the background. The command is in another process group, so it
 /// would keep running without lease renewals.
-///
-/// The command gets the dispositions that dsctl inherited, except at a terminal. There the signals
-/// show that it needs the terminal, and a shell ignores them in `$(…)`.
-pub(super) fn ignore_sigttin_and_sigttou(command: &mut Command, is_at_terminal: bool) {
-    static INHERITED: OnceLock<[(libc::c_int, libc::sighandler_t); 2]> = OnceLock::new();
-    // SAFETY: signal takes plain numbers, and is async-signal-safe. dsctl has no handlers for these two.
-    unsafe {
-        let ignore = |signal| (signal, libc::signal(signal, libc::SIG_IGN));
-        let inherited = *INHERITED.get_or_init(|| [libc::SIGTTIN, libc::SIGTTOU].map(ignore));
-        command.pre_exec(move || {
-            for (signal, action) in inherited {
-                libc::signal(signal, if is_at_terminal { libc::SIG_DFL } else { action });
-            }
-            Ok(())
-        });
-    }
+pub(super) fn ignore_sigttin_and_sigttou() {
+    // SAFETY: signal takes plain numbers. dsctl has no handlers for these two.
+    let ignore = |signal| (signal, unsafe { libc::signal(signal, libc::SIG_IGN) });
+    INHERITED.get_or_init(|| [libc::SIGTTIN, libc::SIGTTOU].map(ignore));
 }
 
-/// Makes the command take the terminal on its stdin before it starts, because some programs check
-/// only once whether they are in the foreground.
-pub(super) fn take_terminal_before_exec(command: &mut Command) {
-    // SAFETY: the closure makes plain system calls, allocates no memory and takes no lock.
-    unsafe {
-        command.pre_exec(|| {
+/// What the process of a command does before its exec.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Setup {
+    /// Whether it leads a new process group.
+    pub(super) has_group: bool,
+    /// Whether it takes the terminal on its stdin. Some programs check only once whether they are
+    /// in the foreground.
+    pub(super) takes_terminal: bool,
+    /// At a terminal, SIGTTIN and SIGTTOU get their default action: they show that the command
+    /// needs the terminal, and a shell ignores them in `$(…)`. Elsewhere, the command gets the
+    /// dispositions that dsctl inherited.
+    pub(super) is_at_terminal: bool,
+    /// The command does not start if the boot clock has passed this time, which can happen after a
+    /// suspend.
+    pub(super) deadline: Option<Duration>,
+}
+
+impl Setup {
+    /// Prepares the calling process, which then dies with `parent`. Fails with [`TOO_LATE`] after
+    /// the deadline.
+    ///
+    /// It makes plain system calls, allocates no memory and takes no lock, so it may be called
+    /// between fork and exec.
+    pub(super) fn apply(self, parent: Pid) -> io::Result<()> {
+        if self.has_group {
+            setpgid(None, None)?;
+        }
+        die_with_parent(parent)?;
+        if self.takes_terminal {
+            // SAFETY: stdin stays open.
+            let stdin = unsafe { BorrowedFd::borrow_raw(libc::STDIN_FILENO) };
             // Without the terminal, the command still runs, and gets it when it reads from it.
-            give_terminal(BorrowedFd::borrow_raw(libc::STDIN_FILENO), getpid()).unwrap_or_default();
-            Ok(())
-        });
+            give_terminal(stdin, getpid()).unwrap_or_default();
+        }
+        for &(signal, action) in INHERITED.get().into_iter().flatten() {
+            // SAFETY: signal takes plain numbers, and is async-signal-safe.
+            unsafe {
+                libc::signal(signal, if self.is_at_terminal { libc::SIG_DFL } else { action })
+            };
+        }
+        match self.deadline {
+            Some(deadline) if boot_time() >= deadline => {
+                Err(io::Error::from_raw_os_error(TOO_LATE))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Makes a direct child of dsctl apply this setup.
+    pub(super) fn install(self, command: &mut Command) {
+        let parent = getpid();
+        // SAFETY: between fork and exec only async-signal-safe calls are allowed, and `apply` makes
+        // no others.
+        unsafe { command.pre_exec(move || self.apply(parent)) };
     }
 }
 

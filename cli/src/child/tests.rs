@@ -77,7 +77,7 @@ fn script_with_a_missing_interpreter_gets_a_specific_hint() {
     let hint = |name: &str, text: &str| {
         let file = folder.path().join(name);
         std::fs::write(&file, text).unwrap();
-        let missing = std::io::Error::from_raw_os_error(Errno::NOENT.raw_os_error());
+        let missing = io::Error::from_raw_os_error(Errno::NOENT.raw_os_error());
         let failure = start_failure(file.as_os_str(), &missing);
         assert_eq!(failure.exit.number(), 127);
         failure.fault.hint.unwrap_or_default()
@@ -95,8 +95,8 @@ async fn a_command_whose_lease_is_over_does_not_start() {
     let out = Output::new(Format::Table, Style::default());
     let options =
         SpawnOptions { variables: &[], group: true, deadline: Some(POLL_INTERVAL), out: &out };
-    // Repeated, because a guardian that is started with an expired timer would only sometimes kill
-    // the child before it can report why it does not start.
+    // Repeated, because the guardian's timer has expired too. If the guardian killed the child
+    // before that reports why it does not start, the command would seem to have started.
     for _ in 0..1_000 {
         assert_eq!(start(&command, &options).unwrap_err().exit.number(), 73);
     }
@@ -117,10 +117,9 @@ async fn start_in_plain_group(script: &str) -> (Child, BufReader<ChildStdout>) {
     let command = ["sh", "-c", script].map(OsString::from);
     let out = Output::new(Format::Table, Style::default());
     let options = SpawnOptions { variables: &[], group: true, deadline: None, out: &out };
-    let mut starting = build_command(&command, &options).unwrap();
-    starting.stdout(Stdio::piped());
-    let mut child = spawn(starting, &command, &options, None, false).unwrap();
-    let mut stdout = BufReader::new(child.process.stdout.take().unwrap());
+    let (stdout, theirs) = new_pipe().unwrap();
+    let child = spawn(&command, &options, [None, Some(theirs), None], None, false, None).unwrap();
+    let mut stdout = BufReader::new(register_stdout(stdout).unwrap());
     stdout.read_line(&mut String::new()).await.unwrap();
     (child, stdout)
 }

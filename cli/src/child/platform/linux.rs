@@ -1,6 +1,7 @@
 //! Process supervision with Linux-specific system calls.
 
 mod guardian;
+mod launch;
 mod relay;
 
 use std::io;
@@ -14,7 +15,8 @@ use rustix::time::ClockId;
 
 use crate::child::process_tree::parse_number;
 
-pub(in crate::child) use self::guardian::{LeaseTimer, prepare_guardian};
+pub(in crate::child) use self::guardian::{LeaseTimer, fork_guardian};
+pub(in crate::child) use self::launch::Launcher;
 pub(in crate::child) use self::relay::Relay;
 
 pub(in crate::child) const HAS_GUARDIAN: bool = true;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getppid};
 use rustix::time::ClockId;
-use tokio::process::Command;
+
+use crate::child::Launch;
 
 pub(in crate::child) const HAS_GUARDIAN: bool = false;
 /// On macOS, this clock continues while the machine is suspended.
@@ -36,10 +37,20 @@ impl Relay {
     }
 }
 
-pub(in crate::child) fn prepare_guardian(
-    _command: &mut Command,
-    _deadline: Option<Duration>,
-) -> io::Result<(UnixStream, LeaseTimer)> {
+/// An uninhabited stand-in for the channel that makes a guardian start commands.
+#[derive(Debug)]
+pub(in crate::child) enum Launcher {}
+
+impl Launcher {
+    pub(in crate::child) fn start(&self, _launch: &Launch<'_>) -> io::Result<()> {
+        match *self {}
+    }
+}
+
+pub(in crate::child) fn fork_guardian(
+    _reports: UnixStream,
+    _first: &Launch<'_>,
+) -> io::Result<(Pid, Launcher, LeaseTimer)> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

@@ -16,8 +16,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
 use tokio::sync::watch;
 
+use super::ack_gate::AckGate;
 use super::args::Work;
-use crate::child::{self, Child, LeftoverPolicy, SHORT_GRACE, SpawnOptions};
+use crate::child::{self, Child, IdleGuardians, LeftoverPolicy, SHORT_GRACE, SpawnOptions};
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -104,6 +105,8 @@ enum Verdict {
 pub(super) async fn run_job(
     ctx: &Ctx,
     args: &Work,
+    guardians: &IdleGuardians,
+    gate: &AckGate,
     job: JobGuard,
     mut place: Place,
     stage: watch::Receiver<Stage>,
@@ -115,7 +118,7 @@ pub(super) async fn run_job(
         deadline: Some(job.deadline()),
         out: &ctx.out,
     };
-    let started = child::start_piped(&args.command, &how, args.result);
+    let started = child::start_piped(&args.command, &how, args.result, guardians);
     let (mut child, stdin, stdout, stderr) = match started {
         Ok(started) => started,
         Err(_) if ctx.net().boot_time() >= job.deadline() => {
@@ -137,6 +140,7 @@ pub(super) async fn run_job(
         Box::pin(talking),
     )
     .await;
+    guardians.reclaim(&mut child);
     let delivered = job.delivered();
     let end = match end {
         Ok(End::Itself(status)) if ended_by_shutdown_signal(status, &mut hurried).await => {
@@ -177,6 +181,10 @@ pub(super) async fn run_job(
     };
     if matches!(verdict, Verdict::Done) {
         place.done();
+        // A time limit runs until the acknowledgement arrives.
+        if job.time_limit().is_none() {
+            gate.pass().await;
+        }
     }
     let result = args.result.then(|| printed.take());
     // Settling is retried while the lease lasts. A second signal only shortens that time, because

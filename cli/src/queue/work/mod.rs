@@ -1,5 +1,6 @@
 //! `dsctl queue work`.
 
+mod ack_gate;
 pub(super) mod args;
 mod job;
 mod outage;
@@ -20,11 +21,13 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::child::IdleGuardians;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::signals::{Signals, exit_code_for_signal};
 use crate::{connect, hints};
 
+use self::ack_gate::AckGate;
 use self::args::Work;
 use crate::ctx::Ctx;
 use crate::verbs::Execute;
@@ -67,12 +70,15 @@ struct Tally {
 }
 
 type Taken = std::result::Result<Vec<JobGuard>, QueueError>;
-type Taking = Pin<Box<dyn Future<Output = Taken>>>;
+/// A pop, which also returns whether it got as many jobs as it asked for.
+type Taking<'a> = Pin<Box<dyn Future<Output = (Taken, bool)> + 'a>>;
 
 /// The state of the worker.
 struct Worker<'a> {
     args: &'a Work,
     ctx: &'a Ctx,
+    guardians: &'a IdleGuardians,
+    gate: &'a AckGate,
     consumer: Consumer,
     intake: Intake,
     stage: watch::Sender<Stage>,
@@ -87,6 +93,8 @@ struct Worker<'a> {
     failure: Option<Failure>,
     /// Whether the last pop found no job, and no command has ended since.
     dry: bool,
+    /// Whether the last pop got as many jobs as it asked for, so that more are probably ready.
+    has_backlog: bool,
     /// Whether a command has ended since the last pop began. If so, an empty reply to that pop may
     /// be outdated.
     has_ended: bool,
@@ -117,9 +125,12 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     for queue in &args.queues {
         hints::warn_if_queue_mistyped(ctx, queue, Unknown::Remark).await;
     }
+    let (guardians, gate) = (IdleGuardians::default(), AckGate::default());
     let mut worker = Worker {
         args: &args,
         ctx,
+        guardians: &guardians,
+        gate: &gate,
         consumer,
         intake: Intake::new(args.concurrency, args.prefetch),
         stage: watch::Sender::new(Stage::Take),
@@ -129,6 +140,7 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
         stops_at: None,
         failure: None,
         dry: false,
+        has_backlog: false,
         has_ended: false,
         ends: watch::Sender::new(()),
     };
@@ -136,6 +148,7 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     tokio::select! {
         () = worker.work(&mut signals) => {}
         never = outage::report_outages(client, &first, &ctx.out) => match never {},
+        never = guardians.expire() => match never {},
     }
     let given_back =
         futures::future::join(worker.consumer.given_back(), worker.intake.given_back());
@@ -162,10 +175,10 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     }
 }
 
-impl Worker<'_> {
+impl<'a> Worker<'a> {
     async fn work(&mut self, signals: &mut Signals) {
         let mut working = FuturesUnordered::new();
-        let mut taking: Option<Taking> = None;
+        let mut taking: Option<Taking<'a>> = None;
         loop {
             let is_taking = *self.stage.borrow() == Stage::Take;
             if !is_taking {
@@ -174,7 +187,9 @@ impl Worker<'_> {
             while let Some((job, place)) = self.intake.start() {
                 self.tally.taken += 1;
                 let delivered = job.delivered();
-                let running = run_job(self.ctx, self.args, job, place, self.stage.subscribe());
+                let stage = self.stage.subscribe();
+                let running =
+                    run_job(self.ctx, self.args, self.guardians, self.gate, job, place, stage);
                 working.push(running.map(|ended| (delivered, ended)));
             }
             if taking.is_none() {
@@ -192,7 +207,7 @@ impl Worker<'_> {
                     None => std::future::pending().await,
                 }
             };
-            let taken = tokio::select! {
+            let (taken, is_full) = tokio::select! {
                 signal = signals.next_ending() => {
                     self.handle_signal(signal);
                     taking = None;
@@ -215,7 +230,7 @@ impl Worker<'_> {
                 }
                 taken = taken => taken,
             };
-            taking = None;
+            (taking, self.has_backlog) = (None, is_full);
             self.handle_pop_result(taken);
         }
     }
@@ -257,7 +272,7 @@ impl Worker<'_> {
     }
 
     /// Returns a future for the next pop, or `None` if the worker cannot take more jobs now.
-    fn next_pop(&self, working: usize) -> Option<Taking> {
+    fn next_pop(&self, working: usize) -> Option<Taking<'a>> {
         let taken = self.tally.taken + u64::from(self.intake.waiting());
         let rest = self.args.max_jobs.map_or(u64::MAX, |most| most - taken);
         let max = self.intake.room().min(u32::try_from(rest).unwrap_or(u32::MAX));
@@ -268,16 +283,23 @@ impl Worker<'_> {
         }
         let consumer = self.consumer.clone();
         let mut ends = self.ends.subscribe();
-        let wait = if self.args.drain { 0 } else { POP_WAIT_MAX_MS };
+        // With a backlog, a pop need not wait for jobs, and so may hold back acknowledgements.
+        let gate = (self.has_backlog && self.args.concurrency > 1).then_some(self.gate);
+        let wait = if self.args.drain || gate.is_some() { 0 } else { POP_WAIT_MAX_MS };
         Some(Box::pin(async move {
             if pauses {
                 drop(tokio::time::timeout(LIMITED_QUEUE_DELAY, ends.changed()).await);
             }
-            let taken = consumer.next_batch(max, Duration::from_millis(wait)).await;
+            let pop = consumer.next_batch(max, Duration::from_millis(wait));
+            let taken = match gate {
+                Some(gate) => gate.close_during(pop).await,
+                None => pop.await,
+            };
             if taken.as_ref().is_err_and(QueueError::is_retryable) {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            taken
+            let is_full = taken.as_ref().is_ok_and(|jobs| u32::try_from(jobs.len()) == Ok(max));
+            (taken, is_full)
         }))
     }
 

@@ -1,5 +1,6 @@
 //! No process of a command outlives a killed `dsctl`, or `--stop-leftovers`.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use super::shell_doubts::Shell;
@@ -67,4 +68,53 @@ async fn a_signal_to_the_guardian_reaches_dsctl_once() {
     );
     let run = shell.run(&both).await;
     assert!(run.stderr.contains("1 job: 1 done"), "{run}");
+}
+
+#[tokio::test]
+async fn a_guardian_starts_one_job_after_the_other() {
+    let shell = Shell::start();
+    // The long header of the last job does not fit into the buffer of the earlier guardian.
+    let script = r#"seq 20 | dsctl queue push q --lines >/dev/null
+        dsctl queue push q 21 --header long=$(printf %08000d 0 | tr 0 '\001') >/dev/null
+        dsctl queue work q --drain -- sh -c 'echo $PPID $(cat) $DSYNC_JOB_ID >&9' 9> log; cat log"#;
+    let run = shell.run(script).await;
+    let distinct = |column| {
+        run.stdout.lines().filter_map(|line| line.split(' ').nth(column)).collect::<BTreeSet<_>>()
+    };
+    assert_eq!((distinct(1).len(), distinct(2).len()), (21, 21), "{run}");
+    // A guardian ends if the machine stalls for a second between two jobs.
+    assert!((2..10).contains(&distinct(0).len()), "{run}");
+}
+
+#[tokio::test]
+async fn a_guardian_that_is_killed_or_suspended_between_two_jobs_is_replaced() {
+    let shell = Shell::start();
+    for signal in ["KILL", "STOP", "TERM"] {
+        let script = format!(
+            "rm -f guardian; dsctl queue push q x --id a{signal} >/dev/null
+            dsctl queue work q --max-jobs 2 -- sh -c 'echo $PPID > guardian' &
+            dsctl queue job wait q a{signal} >/dev/null; kill -{signal} $(cat guardian)
+            dsctl queue push q y >/dev/null; wait $!"
+        );
+        let run = shell.run(&script).await;
+        assert!(run.stderr.contains("2 jobs: 2 done"), "{run}");
+    }
+}
+
+#[tokio::test]
+async fn a_reused_guardian_kills_its_job_but_not_the_daemon_of_an_earlier_one() {
+    let shell = Shell::start();
+    fs::write(shell.folder().join("stays"), JOB).unwrap();
+    fs::write(shell.folder().join("quick"), "").unwrap();
+    let daemon = "setsid sleep 40 >/dev/null 2>&1 & echo $! > pid";
+    fs::write(shell.folder().join("daemon"), daemon).unwrap();
+    for (queue, victim) in [("a", "$!"), ("b", "$(cat guardian)")] {
+        let script = format!(
+            "rm -f began; printf '%s\\n' daemon quick stays | dsctl queue push {queue} --lines >/dev/null
+            dsctl queue work {queue} --max-jobs 3 -- sh -c 'exec sh $(cat)' >/dev/null 2>&1 &
+            until [ -e began ]; do sleep 0.05; done; kill -KILL {victim}
+            flock -w 20 busy true && kill $(cat pid)"
+        );
+        shell.run(&script).await.expect(0);
+    }
 }

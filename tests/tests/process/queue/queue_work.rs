@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dsync::queue::{Consumer, ConsumerOptions, Failure, Job, Producer, QueueError, Status};
 use dsync_core::node::Role;
-use dsync_tests::process::node::{send, shell_code};
+use dsync_tests::process::node::{http_get, send, shell_code};
 use dsync_tests::process::{Background, Cluster, Plan, dsctl};
 use rustix::process::{Pid, Signal, test_kill_process};
 use serde_json::Value;
@@ -377,4 +377,30 @@ async fn a_resumed_worker_does_not_start_a_job_whose_lease_expired() {
     send(frozen.id(), Signal::TERM);
     frozen.code().await;
     assert_eq!(stats(&cluster).await["leased"], 1, "the next holder has it still");
+}
+
+#[tokio::test]
+async fn the_acknowledgements_of_quick_jobs_travel_with_pops() {
+    const JOBS: u64 = 400;
+    let cluster = start().await;
+    let client = cluster.client("producer");
+    let jobs: Vec<_> = (0..JOBS).map(|_| Job::new("x")).collect();
+    Producer::new(&client, "q").unwrap().push_many(&jobs).await.unwrap();
+    let logged = async || cluster.raft().await.iter().flatten().map(|it| it.last_log_index).max();
+    let before = logged().await.unwrap();
+    let all = JOBS.to_string();
+    let run =
+        cluster.dsctl(&["queue", "work", "q", "-c", "4", "--max-jobs", &all, "--", "true"]).await;
+    assert!(run.stderr.contains("400 done"), "{run}");
+    let entries = logged().await.unwrap() - before;
+    let mut pops = 0;
+    for node in &cluster.nodes {
+        let page = http_get(&node.metrics, "/metrics").await;
+        let is_pop =
+            |line: &&str| line.starts_with("dsync_requests_total") && line.contains("\"pop\"");
+        let counts = page.lines().filter(is_pop).filter_map(|line| line.rsplit(' ').next());
+        pops += counts.map(|count| count.parse::<u64>().unwrap()).sum::<u64>();
+    }
+    // The last jobs have no pop after them, and no acknowledgement waits long for a slow pop.
+    assert!(entries < pops + JOBS / 10, "{entries} log entries for {pops} pops");
 }

@@ -1,14 +1,15 @@
 //! The guardian's own process. [`crate::child::guardian`] describes what it does.
 //!
-//! It is forked without an exec, which keeps short jobs cheap. It must therefore not allocate memory
+//! It is forked without an exec, which keeps short commands cheap. It must therefore not allocate memory
 //! or take a lock.
 #![expect(unsafe_code, reason = "forks between dsctl and the command that it starts")]
 
-use std::os::fd::{AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
+use std::cell::Cell;
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::sync::LazyLock;
 use std::time::Duration;
-use std::{io, iter, mem, ptr};
+use std::{fs, io, iter, mem, ptr};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{
@@ -18,15 +19,16 @@ use rustix::process::{
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
 };
-use tokio::process::Command;
 
-use super::die_with_parent;
+use super::launch::{Launcher, Starter, channel, send_number};
+use crate::child::Launch;
 use crate::child::guardian::{GUARDIAN_NAME, HAS_CHILDREN, SIGNALLED, TIMER_FIRED};
 use crate::child::process_tree::{self, Process, parse_number, stat_fields};
 
 /// The address and length of the command line, which a forked process overwrites with its title.
-pub(super) static COMMAND_LINE: LazyLock<Option<(usize, usize)>> =
-    LazyLock::new(argv_address_and_length);
+static COMMAND_LINE: LazyLock<Option<(usize, usize)>> = LazyLock::new(argv_address_and_length);
+/// The file descriptors that `dsctl` has inherited, and that its commands inherit in turn.
+static INHERITED_FILES: LazyLock<Vec<RawFd>> = LazyLock::new(inherited_files);
 /// The pause between two searches for processes to kill.
 const KILL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 5_000_000 };
 
@@ -50,66 +52,118 @@ impl LeaseTimer {
     }
 }
 
-/// Configures `command` to run as the child of a guardian, in a new process group.
-/// Returns the socket and the timer to pass to `Guardian::connect`.
-pub(in crate::child) fn prepare_guardian(
-    command: &mut Command,
-    deadline: Option<Duration>,
-) -> io::Result<(UnixStream, LeaseTimer)> {
-    let (ours, theirs) = UnixStream::pair()?;
+/// Forks a guardian in a new process group. It writes to `reports`, and can start `first` and other
+/// commands of about that size.
+pub(in crate::child) fn fork_guardian(
+    reports: UnixStream,
+    first: &Launch<'_>,
+) -> io::Result<(Pid, Launcher, LeaseTimer)> {
+    let reports = OwnedFd::from(reports);
+    let (launcher, mut starter) = channel(first)?;
     let timer = LeaseTimer::new()?;
-    if let Some(deadline) = deadline {
-        timer.set(deadline);
-    }
-    let timer_fd = timer.0.as_raw_fd();
+    let signals = all_signals_fd()?;
+    let watched = [reports.as_fd(), signals.as_fd(), timer.0.as_fd()];
+    let mut kept = INHERITED_FILES.clone();
+    kept.extend(watched.iter().chain([&starter.socket()]).map(BorrowedFd::as_raw_fd));
     let dsctl = getpid();
-    let command_line = *COMMAND_LINE;
-    // SAFETY: the closure runs in a process with one thread, makes only system calls, and does not allocate.
-    // The signal sets are initialised by sigfillset and sigprocmask.
-    unsafe {
-        command.pre_exec(move || {
-            let (mut all, mut inherited) = (mem::zeroed(), mem::zeroed());
-            libc::sigfillset(&raw mut all);
-            libc::sigprocmask(libc::SIG_BLOCK, &raw const all, &raw mut inherited);
-            let guardian = getpid();
-            // Some emulators do not support subreapers. The guardian can still kill the
-            // command's process group there.
-            set_child_subreaper(Some(guardian)).unwrap_or_default();
-            let signals = check_syscall(libc::signalfd(
-                -1,
-                &raw const all,
-                libc::SFD_CLOEXEC | libc::SFD_NONBLOCK,
-            ))?;
-            if let Some(command) = Pid::from_raw(check_syscall(libc::fork())?) {
-                let [socket, signals, timer] =
-                    [theirs.as_raw_fd(), signals, timer_fd].map(|fd| BorrowedFd::borrow_raw(fd));
-                set_process_title(command_line);
-                GuardianProcess { dsctl, command, socket, signals, timer }.run();
-                libc::_exit(0);
-            }
-            setpgid(None, None)?;
-            libc::sigprocmask(libc::SIG_SETMASK, &raw const inherited, ptr::null_mut());
-            die_with_parent(guardian)
-        });
-    }
-    Ok((ours, timer))
+    let pid = fork_with_signals_blocked(|_, inherited_mask| {
+        close_all_except(&mut kept);
+        reset_signal_handlers();
+        // Some emulators do not support subreapers. The guardian can still kill the command's
+        // process group there.
+        set_child_subreaper(Some(getpid())).unwrap_or_default();
+        if setpgid(None, None).is_ok() {
+            serve(dsctl, watched, &mut starter, inherited_mask);
+        }
+        0
+    })?;
+    Ok((pid, launcher, timer))
 }
 
-/// The state of the forked guardian process.
+/// Forks a process that has the title of a guardian, and exits with the result of `run`. That gets
+/// the set of all signals, which are blocked, and the earlier signal mask. It must not allocate
+/// memory or take a lock.
+pub(super) fn fork_with_signals_blocked(
+    run: impl FnOnce(&libc::sigset_t, &libc::sigset_t) -> libc::c_int,
+) -> io::Result<Pid> {
+    let command_line = *COMMAND_LINE;
+    // SAFETY: the signal sets are initialised by sigfillset and pthread_sigmask. The child makes
+    // only system calls, does not allocate, and never returns.
+    let forked = unsafe {
+        let (mut all, mut before) = (mem::zeroed(), mem::zeroed());
+        libc::sigfillset(&raw mut all);
+        libc::pthread_sigmask(libc::SIG_BLOCK, &raw const all, &raw mut before);
+        let forked = check_syscall(libc::fork());
+        if matches!(forked, Ok(0)) {
+            set_process_title(command_line);
+            libc::_exit(run(&all, &before));
+        }
+        libc::pthread_sigmask(libc::SIG_SETMASK, &raw const before, ptr::null_mut());
+        forked
+    };
+    Pid::from_raw(forked?).ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+/// Returns a signalfd for all signals. It yields those of the process that reads it.
+fn all_signals_fd() -> io::Result<OwnedFd> {
+    // SAFETY: the set is initialised by sigfillset, and nothing else owns the new descriptor.
+    unsafe {
+        let mut all = mem::zeroed();
+        libc::sigfillset(&raw mut all);
+        let flags = libc::SFD_CLOEXEC | libc::SFD_NONBLOCK;
+        Ok(OwnedFd::from_raw_fd(check_syscall(libc::signalfd(-1, &raw const all, flags))?))
+    }
+}
+
+/// Removes the signal handlers of `dsctl`, which must not run in a command before its exec. Signals
+/// that are ignored stay so, except for SIGPIPE, which the Rust runtime has ignored.
+fn reset_signal_handlers() {
+    for signal in 1..=libc::SIGSYS {
+        // SAFETY: both calls take plain numbers, and the guardian has blocked all signals.
+        unsafe {
+            if libc::signal(signal, libc::SIG_DFL) == libc::SIG_IGN && signal != libc::SIGPIPE {
+                libc::signal(signal, libc::SIG_IGN);
+            }
+        }
+    }
+}
+
+/// Starts and supervises one command after the other, until one leaves a process behind.
+fn serve(
+    dsctl: Pid,
+    [socket, signals, timer]: [BorrowedFd<'_>; 3],
+    starter: &mut Starter,
+    inherited_mask: &libc::sigset_t,
+) {
+    while let Some(request) = starter.receive() {
+        // Signals that arrived while no command was running concern none.
+        while next_signal(signals).is_some() {}
+        let Some(command) = starter.start(request, socket, inherited_mask) else { return };
+        let is_idle = Cell::new(false);
+        let guardian = GuardianProcess { dsctl, command, socket, signals, timer, is_idle };
+        guardian.run();
+        if !guardian.is_idle.get() {
+            return;
+        }
+    }
+}
+
+/// The state of the guardian process while it supervises one command.
 struct GuardianProcess<'a> {
     dsctl: Pid,
     command: Pid,
     socket: BorrowedFd<'a>,
     signals: BorrowedFd<'a>,
     timer: BorrowedFd<'a>,
+    /// Set once `dsctl` was told that the command has ended and left no process. Otherwise `dsctl`
+    /// learns of the last process's end by the guardian's exit.
+    is_idle: Cell<bool>,
 }
 
 impl GuardianProcess<'_> {
     /// Supervises the command until no descendant is left that the guardian could kill.
     fn run(&self) {
-        self.send_report_to_parent(self.command.as_raw_pid());
         let watched = [self.socket, self.signals, self.timer];
-        close_all_except(&mut watched.map(|fd| fd.as_raw_fd()));
         loop {
             let mut events = watched.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
             poll(&mut events, None).unwrap_or_default();
@@ -119,19 +173,13 @@ impl GuardianProcess<'_> {
             self.forward_signals();
             // The timer is read last, so that a command that has exited in time keeps its status.
             if self.reap() && rustix::io::read(self.timer, &mut [0; 8]).is_ok() {
-                self.send_report_to_parent(TIMER_FIRED);
+                send_number(self.socket, TIMER_FIRED);
                 self.kill_descendants();
             }
             if !self.reap() {
                 return;
             }
         }
-    }
-
-    fn send_report_to_parent(&self, number: i32) {
-        // Write errors can be ignored: if `dsctl` has died, the next poll detects the closed
-        // socket.
-        rustix::io::write(self.socket, &number.to_ne_bytes()).unwrap_or_default();
     }
 
     /// Reaps exited children, and reports any change of the command's status to `dsctl`. Returns
@@ -151,7 +199,8 @@ impl GuardianProcess<'_> {
         if let Some(status) = command_status {
             // The command may have signalled its parent just before it ended.
             self.forward_signals();
-            self.send_report_to_parent(status | if has_children { HAS_CHILDREN } else { 0 });
+            send_number(self.socket, status | if has_children { HAS_CHILDREN } else { 0 });
+            self.is_idle.set(!has_children);
         }
         has_children
     }
@@ -162,7 +211,9 @@ impl GuardianProcess<'_> {
     /// on directly. Other senders, such as systemd, may have signalled `dsctl` too, so their
     /// signals are only reported, and `dsctl` decides whether to raise them.
     fn forward_signals(&self) {
-        for info in iter::from_fn(|| self.next_signal()).filter(|it| it.ssi_code == libc::SI_USER) {
+        for info in
+            iter::from_fn(|| next_signal(self.signals)).filter(|it| it.ssi_code == libc::SI_USER)
+        {
             let Some(signal) = Signal::from_named_raw(info.ssi_signo.cast_signed()) else {
                 continue;
             };
@@ -174,22 +225,12 @@ impl GuardianProcess<'_> {
             let mut lineage = iter::successors(sender, |one| Process::read(one.parent));
             if signal == Signal::TTIN {
                 // The relay or a nested `dsctl` reports that some process needs the terminal.
-                self.send_report_to_parent(libc::W_STOPCODE(libc::SIGTTIN) | HAS_CHILDREN);
+                send_number(self.socket, libc::W_STOPCODE(libc::SIGTTIN) | HAS_CHILDREN);
             } else if lineage.any(|one| one.parent == getpid().as_raw_pid()) {
                 kill_process(self.dsctl, signal).unwrap_or_default();
             } else {
-                self.send_report_to_parent(SIGNALLED | signal.as_raw());
+                send_number(self.socket, SIGNALLED | signal.as_raw());
             }
-        }
-    }
-
-    fn next_signal(&self) -> Option<libc::signalfd_siginfo> {
-        // SAFETY: the struct consists of plain numbers, and read is given its size.
-        unsafe {
-            let mut signal: libc::signalfd_siginfo = mem::zeroed();
-            let size = size_of::<libc::signalfd_siginfo>();
-            (libc::read(self.signals.as_raw_fd(), (&raw mut signal).cast(), size) > 0)
-                .then_some(signal)
         }
     }
 
@@ -208,13 +249,22 @@ impl GuardianProcess<'_> {
     }
 }
 
+fn next_signal(signals: BorrowedFd<'_>) -> Option<libc::signalfd_siginfo> {
+    // SAFETY: the struct consists of plain numbers, and read is given its size.
+    unsafe {
+        let mut signal: libc::signalfd_siginfo = mem::zeroed();
+        let size = size_of::<libc::signalfd_siginfo>();
+        (libc::read(signals.as_raw_fd(), (&raw mut signal).cast(), size) > 0).then_some(signal)
+    }
+}
+
 pub(super) fn check_syscall(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
 /// Sets the name of this process, and overwrites its command line. `command_line` is the address
 /// and length of the arguments in memory.
-pub(super) fn set_process_title(command_line: Option<(usize, usize)>) {
+fn set_process_title(command_line: Option<(usize, usize)>) {
     // SAFETY: the name ends with a zero byte. The kernel has reported the range, which is on the initial stack, and
     // the guardian never reads its arguments.
     unsafe {
@@ -252,9 +302,22 @@ pub(super) fn close_all_except(kept: &mut [RawFd]) {
     }
 }
 
+/// Returns the open file descriptors that an exec keeps. Without `/proc`, it finds only low numbers.
+fn inherited_files() -> Vec<RawFd> {
+    let mut open: Vec<RawFd> = match fs::read_dir("/proc/self/fd") {
+        Ok(entries) => entries
+            .filter_map(|one| parse_number(one.ok()?.file_name().as_encoded_bytes()))
+            .collect(),
+        Err(_) => (0..1024).collect(),
+    };
+    // SAFETY: fcntl takes plain numbers, and fails for a descriptor that is not open.
+    open.retain(|fd| unsafe { libc::fcntl(*fd, libc::F_GETFD) } == 0);
+    open
+}
+
 /// Returns the address and length of this process's command line in memory.
 fn argv_address_and_length() -> Option<(usize, usize)> {
-    let stat = std::fs::read("/proc/self/stat").ok()?;
+    let stat = fs::read("/proc/self/stat").ok()?;
     // arg_start and arg_end are fields 48 and 49 in proc_pid_stat(5).
     let mut range = stat_fields(&stat).skip(48 - 3).map(parse_number::<usize>);
     let (start, end) = (range.next()??, range.next()??);

@@ -9,12 +9,12 @@
 use std::{io, mem, ptr};
 
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, kill_current_process_group, kill_process, kill_process_group,
-    setpgid, waitpid,
+    Pid, Signal, WaitOptions, getpgrp, getpid, kill_current_process_group, kill_process,
+    kill_process_group, setpgid, waitpid,
 };
 
 use super::die_with_parent;
-use super::guardian::{COMMAND_LINE, check_syscall, close_all_except, set_process_title};
+use super::guardian::{close_all_except, fork_with_signals_blocked};
 use crate::child::{orphans, process_tree};
 
 /// How many times the command's process group is resumed after Ctrl-Z, and at which interval.
@@ -31,28 +31,13 @@ impl Relay {
     /// Starts a relay in the process group `command`.
     pub(in crate::child) fn start(command: Pid, guardian: Pid) -> io::Result<Self> {
         let dsctl = getpid();
-        let command_line = *COMMAND_LINE;
-        // SAFETY: the signal sets are initialised by sigfillset and pthread_sigmask. The child makes
-        // only system calls, does not allocate, and never returns.
-        let forked = unsafe {
-            let mut all = mem::zeroed();
-            let mut before = mem::zeroed();
-            let callers = libc::getpgrp();
-            libc::sigfillset(&raw mut all);
-            libc::pthread_sigmask(libc::SIG_BLOCK, &raw const all, &raw mut before);
-            let forked = check_syscall(libc::fork());
-            if matches!(forked, Ok(0)) {
-                set_process_title(command_line);
-                close_all_except(&mut []);
-                let is_ready =
-                    die_with_parent(dsctl).is_ok() && setpgid(None, Some(command)).is_ok();
-                let process = RelayProcess { dsctl, guardian, callers, blocked: all };
-                libc::_exit(if is_ready { process.run() } else { 0 });
-            }
-            libc::pthread_sigmask(libc::SIG_SETMASK, &raw const before, ptr::null_mut());
-            forked
-        };
-        let pid = Pid::from_raw(forked?).ok_or(io::ErrorKind::InvalidData)?;
+        let callers = getpgrp().as_raw_pid();
+        let pid = fork_with_signals_blocked(|all, _| {
+            close_all_except(&mut []);
+            let is_ready = die_with_parent(dsctl).is_ok() && setpgid(None, Some(command)).is_ok();
+            let process = RelayProcess { dsctl, guardian, callers, blocked: *all };
+            if is_ready { process.run() } else { 0 }
+        })?;
         orphans::register_child(pid);
         let relay = Self(Some(pid));
         // Both the parent and the relay set the process group, so that neither continues before it
