@@ -77,7 +77,7 @@ fn script_with_a_missing_interpreter_gets_a_specific_hint() {
     let hint = |name: &str, text: &str| {
         let file = folder.path().join(name);
         std::fs::write(&file, text).unwrap();
-        let missing = std::io::Error::from_raw_os_error(Errno::NOENT.raw_os_error());
+        let missing = io::Error::from_raw_os_error(Errno::NOENT.raw_os_error());
         let failure = start_failure(file.as_os_str(), &missing);
         assert_eq!(failure.exit.number(), 127);
         failure.fault.hint.unwrap_or_default()

@@ -381,23 +381,26 @@ async fn a_resumed_worker_does_not_start_a_job_whose_lease_expired() {
 
 #[tokio::test]
 async fn the_acknowledgements_of_quick_jobs_travel_with_pops() {
-    const JOBS: u32 = 400;
+    const JOBS: u64 = 400;
     let cluster = start().await;
     let client = cluster.client("producer");
     let jobs: Vec<_> = (0..JOBS).map(|_| Job::new("x")).collect();
     Producer::new(&client, "q").unwrap().push_many(&jobs).await.unwrap();
+    let logged = async || cluster.raft().await.iter().flatten().map(|it| it.last_log_index).max();
+    let before = logged().await.unwrap();
     let all = JOBS.to_string();
     let run =
         cluster.dsctl(&["queue", "work", "q", "-c", "4", "--max-jobs", &all, "--", "true"]).await;
     assert!(run.stderr.contains("400 done"), "{run}");
-    let mut alone = 0;
+    let entries = logged().await.unwrap() - before;
+    let mut pops = 0;
     for node in &cluster.nodes {
         let page = http_get(&node.metrics, "/metrics").await;
-        let is_ack =
-            |line: &&str| line.starts_with("dsync_requests_total{") && line.contains("\"settle\"");
-        let counts = page.lines().filter(is_ack).filter_map(|line| line.rsplit(' ').next());
-        alone += counts.map(|count| count.parse::<u32>().unwrap()).sum::<u32>();
+        let is_pop =
+            |line: &&str| line.starts_with("dsync_requests_total") && line.contains("\"pop\"");
+        let counts = page.lines().filter(is_pop).filter_map(|line| line.rsplit(' ').next());
+        pops += counts.map(|count| count.parse::<u64>().unwrap()).sum::<u64>();
     }
     // The last jobs have no pop after them, and no acknowledgement waits long for a slow pop.
-    assert!((1..JOBS / 10).contains(&alone), "{alone} requests had only acknowledgements");
+    assert!(entries < pops + JOBS / 10, "{entries} log entries for {pops} pops");
 }

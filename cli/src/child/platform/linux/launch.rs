@@ -122,8 +122,8 @@ impl Launcher {
         let header = Header { length: words.len(), arguments, setup: launch.setup };
         let message = [header.encode().as_flattened(), &words].concat();
 
-        let own = (io::stdin(), io::stdout(), io::stderr());
-        let mut streams = [own.0.as_fd(), own.1.as_fd(), own.2.as_fd()];
+        // SAFETY: the standard streams stay open.
+        let mut streams = [0, 1, 2].map(|fd| unsafe { BorrowedFd::borrow_raw(fd) });
         for (stream, pipe) in streams.iter_mut().zip(&launch.pipes) {
             *stream = pipe.as_ref().map_or(*stream, AsFd::as_fd);
         }
