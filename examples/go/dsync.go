@@ -188,7 +188,7 @@ func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 
 type grant struct {
 	token uint64
-	since time.Time // when its lease began; zero after a wait, which leaves only the short lease of a waiter
+	since time.Time // when its lease began; zero if it has only the short lease of a waiter
 }
 
 func (c *Client) acquire(ctx context.Context, name, chain string, ttl, wait time.Duration) (grant, error) {
@@ -197,10 +197,17 @@ func (c *Client) acquire(ctx context.Context, name, chain string, ttl, wait time
 		Token   uint64 `json:",string"`
 	}
 	waitUntil := time.Now().Add(wait)
-	params := Params{"owner": c.config.Owner, "ttl_ms": ttl.Milliseconds(), "wait_ms": wait.Milliseconds(), "poll_ms": 0}
+	lease := ttl
+	if ttl > defaultTTL {
+		lease = waiterLease // a grant whose response is lost stays held for this long
+	}
+	params := Params{"owner": c.config.Owner, "ttl_ms": lease.Milliseconds(), "wait_ms": wait.Milliseconds(), "poll_ms": 0}
 	// This request is not interrupted, because its response is needed to withdraw it.
 	detached := context.WithoutCancel(ctx)
 	since, err := c.do(detached, Request{Route: "lock/acquire", Name: name, Params: params, lockChain: chain}, &reply)
+	if lease != ttl {
+		since = time.Time{}
+	}
 	for err == nil && reply.Token == 0 {
 		poll := Request{Route: "lock/ticket", Name: reply.Session, Wait: pollWait}
 		poll.Params = Params{"wait_ms": pollWait.Milliseconds(), "confirm": true}

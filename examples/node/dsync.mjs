@@ -180,8 +180,8 @@ export class Client {
   }
 
   /**
-   * Returns the token, and when the lease began. After a wait that is -Infinity, and the grant has
-   * only the short lease of a waiter.
+   * Returns the token, and when the lease began. That is -Infinity if the grant has only the short
+   * lease of a waiter.
    * @param {Pick<Request, "name" | "lockChain" | "signal">} request
    * @param {number} ttl
    * @param {number} waitUntil
@@ -190,11 +190,13 @@ export class Client {
    */
   async #acquire({ signal, ...request }, ttl, waitUntil, background) {
     const left = () => Math.max(0, Math.round(waitUntil - performance.now()));
-    const params = { owner: this.#owner, ttl_ms: ttl, wait_ms: left(), poll_ms: 0 };
+    // A grant whose response is lost stays held for this lease, so a long one begins with a renewal.
+    const lease = ttl > DEFAULT_TTL ? WAITER_LEASE : ttl;
+    const params = { owner: this.#owner, ttl_ms: lease, wait_ms: left(), poll_ms: 0 };
     // This request is not interrupted, because its response is needed to withdraw it.
     const first = await this.#retry({ ...request, route: "lock/acquire", params, signal: background });
     let { session, token } = /** @type {{session: string, token: string}} */ (first.reply);
-    const since = token ? first.sent : -Infinity;
+    const since = token && lease === ttl ? first.sent : -Infinity;
     const polling = { wait_ms: POLL_WAIT, confirm: true };
     const poll = { route: "lock/ticket", name: session, params: polling, wait: POLL_WAIT };
     try {

@@ -97,9 +97,9 @@ impl Guardian {
     /// Makes an idle guardian start a command, and blocks until the exec. After an error, the
     /// command has not run, and the guardian is gone.
     pub(super) fn start(mut self, launch: &Launch<'_>) -> io::Result<Self> {
-        self.age_at_start = boot_time().saturating_sub(self.forked_at);
+        self.age_at_start = self.age();
         self.timer.set(launch.setup.deadline.unwrap_or(NO_DEADLINE));
-        let started = self.launcher.start(launch).and_then(|()| {
+        let started = self.launcher.start(self.pid, launch).and_then(|()| {
             // The command's process has reported its own id before its exec, so the id is known
             // even if the command has killed the guardian at once.
             let id = self.read_pending_report().and_then(Pid::from_raw);
@@ -112,6 +112,10 @@ impl Guardian {
                 Err(error)
             }
         }
+    }
+
+    pub(super) fn age(&self) -> Duration {
+        boot_time().saturating_sub(self.forked_at)
     }
 
     /// Returns whether the guardian is waiting for another command.

@@ -6,52 +6,47 @@ use std::cell::RefCell;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
+use super::Child;
 use super::guardian::Guardian;
-use super::{Child, poll_stop_signal};
 
-/// How long a guardian may be idle. Each holds a copy of the memory that `dsctl` had at the fork.
-const IDLE_MAX: Duration = Duration::from_secs(1);
+/// The age at which a guardian gets no further command. Its commands inherit the priority, limits
+/// and cgroup that `dsctl` had at the fork, and it holds a copy of the memory of that time.
+const AGE_MAX: Duration = Duration::from_secs(1);
 
-/// The guardians that wait for a command, each with the time since when. They end on drop.
+/// The guardians that wait for a command. They end on drop.
 #[derive(Debug, Default)]
-pub(crate) struct IdleGuardians(RefCell<Vec<(Instant, Guardian)>>);
+pub(crate) struct IdleGuardians(RefCell<Vec<Guardian>>);
 
 impl IdleGuardians {
     /// Takes the guardian of a command that has ended, unless processes were left behind.
     pub(crate) fn reclaim(&self, child: &mut Child) {
-        if let Some(guardian) = child.guardian.take_if(|guardian| guardian.is_idle()) {
-            self.0.borrow_mut().push((Instant::now(), guardian));
-        }
+        self.0.borrow_mut().extend(child.guardian.take_if(|guardian| guardian.is_idle()));
     }
 
-    /// Returns the guardian that was used last, so that the others can expire.
+    /// Returns the guardian that was used last.
     pub(super) fn take(&self) -> Option<Guardian> {
-        let (_, guardian) = self.0.borrow_mut().pop()?;
-        // A suspended guardian would block `dsctl`, which waits for its answer.
-        if poll_stop_signal(guardian.pid).is_some() {
-            guardian.dismiss();
-            return None;
-        }
-        Some(guardian)
+        self.dismiss_old();
+        self.0.borrow_mut().pop()
     }
 
-    /// Keeps ending the guardians that have been idle for too long.
+    /// Keeps ending the guardians that are too old.
     pub(crate) async fn expire(&self) -> Infallible {
         loop {
-            sleep(IDLE_MAX).await;
-            let mut idle = self.0.borrow_mut();
-            for (_, guardian) in idle.extract_if(.., |(since, _)| since.elapsed() >= IDLE_MAX) {
-                guardian.dismiss();
-            }
+            sleep(AGE_MAX).await;
+            self.dismiss_old();
         }
+    }
+
+    fn dismiss_old(&self) {
+        self.0.borrow_mut().extract_if(.., |it| it.age() >= AGE_MAX).for_each(Guardian::dismiss);
     }
 }
 
 impl Drop for IdleGuardians {
     fn drop(&mut self) {
-        for (_, guardian) in self.0.take() {
+        for guardian in self.0.take() {
             guardian.dismiss();
         }
     }

@@ -42,7 +42,7 @@ impl Relay {
 pub(in crate::child) enum Launcher {}
 
 impl Launcher {
-    pub(in crate::child) fn start(&self, _launch: &Launch<'_>) -> io::Result<()> {
+    pub(in crate::child) fn start(&self, _guardian: Pid, _launch: &Launch<'_>) -> io::Result<()> {
         match *self {}
     }
 }

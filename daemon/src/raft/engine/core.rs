@@ -301,8 +301,8 @@ impl Core {
             let reading = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(
                 |error| match error {
                     RaftError::APIError(E::ForwardToLeader(_)) => ProposeError::NotLeader,
-                    RaftError::APIError(E::QuorumNotEnough(e)) => {
-                        ProposeError::NoQuorum(e.to_string())
+                    RaftError::APIError(E::QuorumNotEnough(_)) => {
+                        ProposeError::NoQuorum("too few members have answered".to_owned())
                     }
                     RaftError::Fatal(fatal) => {
                         ProposeError::Stopped(self.stop_reason(&fatal).message)

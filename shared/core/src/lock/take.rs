@@ -47,7 +47,11 @@ impl LockMachine {
         let outcome = self.acquire(step, &request);
         if let Outcome::Granted(grants) = outcome {
             self.keep_alive(session);
-            return self.taken_outcome(session, grants);
+            let taken = self.taken_outcome(session, grants);
+            if is_resumable {
+                self.save_outcome(queued_as, taken.clone());
+            }
+            return taken;
         }
         if !matches!(outcome, Outcome::Waits { .. }) {
             self.remove_session(step, session, &Outcome::Cancelled);

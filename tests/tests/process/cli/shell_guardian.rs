@@ -74,20 +74,20 @@ async fn a_signal_to_the_guardian_reaches_dsctl_once() {
 async fn a_guardian_starts_one_job_after_the_other() {
     let shell = Shell::start();
     // The long header of the last job does not fit into the buffer of the earlier guardian.
-    let script = r#"seq 20 | dsctl queue push q --lines >/dev/null
+    let script = r"seq 20 | dsctl queue push q --lines >/dev/null
         dsctl queue push q 21 --header long=$(printf %08000d 0 | tr 0 '\001') >/dev/null
-        dsctl queue work q --drain -- sh -c 'echo $PPID $(cat) $DSYNC_JOB_ID >&9' 9> log; cat log"#;
+        dsctl queue work q --drain -- sh -c 'echo $PPID $(cat) $DSYNC_JOB_ID >&9' 9> log; cat log";
     let run = shell.run(script).await;
     let distinct = |column| {
         run.stdout.lines().filter_map(|line| line.split(' ').nth(column)).collect::<BTreeSet<_>>()
     };
     assert_eq!((distinct(1).len(), distinct(2).len()), (21, 21), "{run}");
-    // A guardian ends if the machine stalls for a second between two jobs.
-    assert!((2..10).contains(&distinct(0).len()), "{run}");
+    // A guardian is replaced every second.
+    assert!((2..20).contains(&distinct(0).len()), "{run}");
 }
 
 #[tokio::test]
-async fn a_guardian_that_is_killed_or_suspended_between_two_jobs_is_replaced() {
+async fn a_guardian_that_is_killed_or_suspended_between_two_jobs_stops_no_job() {
     let shell = Shell::start();
     for signal in ["KILL", "STOP", "TERM"] {
         let script = format!(
@@ -99,6 +99,15 @@ async fn a_guardian_that_is_killed_or_suspended_between_two_jobs_is_replaced() {
         let run = shell.run(&script).await;
         assert!(run.stderr.contains("2 jobs: 2 done"), "{run}");
     }
+}
+
+#[tokio::test]
+async fn later_jobs_get_the_new_priority_of_a_busy_worker() {
+    let script = r"seq 8 | dsctl queue push q --lines >/dev/null
+        dsctl queue work q --drain -- sh -c 'nice >&9; renice -n 19 -p $DSYNC_DSCTL_PID; sleep 0.2' \
+            9> log >/dev/null; tail -n 1 log";
+    let run = Shell::start().run(script).await;
+    assert_eq!(run.stdout.trim(), "19", "{run}");
 }
 
 #[tokio::test]

@@ -302,6 +302,14 @@ async fn a_grant_or_a_ticket_takes_one_log_entry() {
 }
 
 #[tokio::test]
+async fn a_poll_returns_a_grant_that_needed_no_wait() {
+    let dev = Dev::start();
+    let first = post(&dev.lock, "acquire/a?ttl=1h&wait=1h&poll=0").await.expect(200);
+    let poll = format!("ticket/{}", first["session"].as_str().unwrap());
+    assert_eq!(post(&dev.lock, &poll).await.expect(200)["token"], first["token"]);
+}
+
+#[tokio::test]
 async fn a_repeated_request_gets_its_earlier_grant_only_while_that_is_held() {
     let dev = Dev::start();
     let node = &dev.lock;

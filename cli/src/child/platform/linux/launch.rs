@@ -14,17 +14,19 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 use std::{env, iter, ptr};
 
-use rustix::io::retry_on_intr;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
-use rustix::process::{Pid, WaitOptions, getpid, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 
 use super::guardian::check_syscall;
-use crate::child::Launch;
 use crate::child::system::Setup;
+use crate::child::{Launch, poll_stop_signal};
 
+const STOP_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 /// By how many bytes the words of a later command may exceed those of a guardian's first.
 const SPARE_BYTES: usize = 16 * 1024;
 /// The stack of a command before its exec, in addition to the copy of the argument list that
@@ -113,7 +115,7 @@ pub(in crate::child) struct Launcher {
 impl Launcher {
     /// Sends a command to the guardian, and blocks until its exec has succeeded or failed, or until
     /// the guardian has died.
-    pub(in crate::child) fn start(&self, launch: &Launch<'_>) -> io::Result<()> {
+    pub(in crate::child) fn start(&self, guardian: Pid, launch: &Launch<'_>) -> io::Result<()> {
         let words = encode_words(launch)?;
         if words.len() > self.capacity {
             return Err(io::ErrorKind::ArgumentListTooLong.into());
@@ -135,6 +137,14 @@ impl Launcher {
             retry_on_intr(|| sendmsg(&self.socket, &parts, &mut control, SendFlags::NOSIGNAL))?;
         (&self.socket).write_all(message.get(sent..).unwrap_or_default())?;
 
+        // A suspended guardian would block `dsctl`, and with it the renewals for other commands.
+        while poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], Some(&STOP_CHECK_INTERVAL))
+            .map_or_else(|error| error == Errno::INTR, |ready| ready == 0)
+        {
+            if poll_stop_signal(guardian).is_some() {
+                kill_process(guardian, Signal::CONT).unwrap_or_default();
+            }
+        }
         let mut answer = [0; 4];
         match (&self.socket).read_exact(&mut answer).map(|()| i32::from_ne_bytes(answer)) {
             Ok(error @ 1..) => Err(io::Error::from_raw_os_error(error)),
