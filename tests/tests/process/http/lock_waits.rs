@@ -268,9 +268,9 @@ async fn a_repeated_release_names_the_current_holder() {
     assert!(again.contains("it is held by ann"), "{again}");
 }
 
-async fn last_log_index(node: &str) -> u64 {
+async fn last_log_index(node: &str) -> Option<u64> {
     let status = ask(node, "GET /v1/raft/status?role=lock", b"").await.expect(200);
-    status["last_log_index"].as_str().and_then(|it| it.parse().ok()).expect("a log index")
+    status["last_log_index"].as_str()?.parse().ok()
 }
 
 /// The clients send a key with every request, and are ready to wait with a ticket.
@@ -288,7 +288,7 @@ async fn a_grant_or_a_ticket_takes_one_log_entry() {
     .into_iter()
     .enumerate()
     {
-        let before = last_log_index(node).await;
+        let before = last_log_index(node).await.unwrap();
         for round in 0..ROUNDS {
             let answer = post_with_key(node, &format!("{case}-{round}"), line).await.expect(status);
             post(node, &format!("cancel/{}", answer["session"].as_str().unwrap()))
@@ -296,7 +296,7 @@ async fn a_grant_or_a_ticket_takes_one_log_entry() {
                 .expect(200);
         }
         // The leader also appends entries of its own, such as ticks.
-        let entries = last_log_index(node).await - before;
+        let entries = last_log_index(node).await.unwrap() - before;
         assert!(entries < 3 * ROUNDS, "{entries} entries for {ROUNDS} rounds of {line}");
     }
 }

@@ -4,7 +4,7 @@ use super::{Pace, read};
 use crate::cache::eviction::Policy;
 use crate::cache::readers::Time;
 use crate::cache::stream::{Transaction, WriteResult};
-use crate::cache::testing::Cache;
+use crate::cache::testing::{Cache, multi, transaction};
 use crate::resp::call::Call;
 use crate::resp::reply::Reply;
 
@@ -31,6 +31,21 @@ fn keys_are_counted_without_a_listing_and_without_expired_ones() {
     cache.wait(100);
     assert_eq!(counts(&cache), [10_001, 10_001].map(Reply::Integer));
     assert_eq!(read_quickly(&cache, Some("k"), &[b"dsync.count"]), Reply::Nil);
+}
+
+#[test]
+fn a_slow_read_and_a_transaction_with_changes_count_keys_too() {
+    let mut cache = Cache::new(Policy::Evict, 0);
+    cache.fill("k", 10);
+    let (copy, time) = (cache.machine.clone_for_reads(), Time { cluster_ms: 0, unix_ms: 0 });
+    let slow = read(&copy, time, &[transaction(&["dbsize"])], 0, Pace::Slow).unwrap();
+    assert_eq!(slow.results, [WriteResult::Replies(vec![Reply::Integer(10)])]);
+
+    cache.request(["a", "b", "c"].map(|key| multi(&[format!("set {key} 1 px 100")])).into());
+    cache.wait(100);
+    let lines = ["set a 2", "get b", "set k1 2", "del k2 k3", "set new 1", "move k4 1", "dbsize"];
+    let WriteResult::Replies(replies) = cache.write(multi(&lines)) else { panic!("refused") };
+    assert_eq!(replies.last(), Some(&Reply::Integer(9)));
 }
 
 #[test]

@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 use std::ops::Bound;
 
-use super::{Keyspace, QUICK_WORK, Stop};
+use super::{Keyspace, QUICK_WORK, Setup, Stop};
 use crate::cache::collection::Kind;
 use crate::cache::command::Selector;
 use crate::cache::effect::Effect;
+use crate::cache::executor::Pace;
 use crate::cache::op::{Key, Value};
 use crate::cache::records::Record;
 use crate::cache::removal::{REMOVALS_MAX, Removal, Scope};
@@ -107,21 +108,32 @@ impl Keyspace<'_> {
 
     /// Returns the number of keys in the current database, or `None` if only a listing can tell.
     /// A value that is kept after it has expired counts.
-    pub(crate) fn key_count(&mut self) -> Option<u64> {
-        if self.rights.prefixes.is_some() || !self.removals.is_empty() || !self.effects.is_empty() {
+    pub(crate) fn key_count(&mut self) -> Option<usize> {
+        let Setup { now, clocks, is_read_only, pace, .. } = self.setup;
+        // A slow read runs on a copy of the state that has no counters.
+        let has_counters = !(is_read_only && pace == Pace::Slow);
+        if !has_counters || self.rights.prefixes.is_some() || !self.removals.is_empty() {
             return None;
         }
         self.lists_keys = true;
-        let (db, now, clocks) = (self.db, self.setup.now, self.setup.clocks);
-        self.source.read(|machine| {
-            let due: Vec<_> = machine.records.due_keys(now, clocks).take(QUICK_WORK).collect();
-            let is_complete = due.len() < QUICK_WORK;
-            let due = due.into_iter().filter(|key| !is_probe_name(key.as_str()));
-            let unlisted = due.chain(machine.probe_keys());
-            let unlisted = unlisted.filter(|key| keys::database_of(key.as_str()) == Some(db));
-            let all = machine.records.databases.keys(db);
-            all.checked_sub(unlisted.count().try_into().ok()?).filter(|_| is_complete)
-        })
+        let is_of_db = |key: &&Key| keys::database_of(key.as_str()) == Some(self.db);
+        let is_listed = |key: &&Key| is_of_db(key) && !is_probe_name(key.as_str());
+        let (count, work) = self.source.read(|machine| {
+            let records = &machine.records;
+            let due: Vec<_> = records.due_keys(now, clocks).take(QUICK_WORK).collect();
+            let is_unchanged = |key: &&Key| !self.entries.contains_key(key);
+            let expired = due.iter().copied().filter(is_listed).filter(is_unchanged).count();
+            // The keys of the overlay are counted as it has them, instead of as they were applied.
+            let changed = || self.entries.iter().filter(|(key, _)| is_listed(key));
+            let before = changed().filter(|(key, _)| records.by_key.get(*key).is_some()).count();
+            let after = changed().filter_map(|(_, it)| it.as_ref()).filter(|it| !self.is_due(it));
+            let unlisted = expired + before + machine.probe_keys().filter(is_of_db).count();
+            let all = usize::try_from(records.databases.keys(self.db)).ok()? + after.count();
+            let work = due.len() + self.entries.iter().count();
+            Some((all.checked_sub(unlisted)?, work)).filter(|_| due.len() < QUICK_WORK)
+        })?;
+        self.work += work / 2;
+        Some(count)
     }
 
     /// Removes the keys of the current database, or of all, as far as the token may use them.
