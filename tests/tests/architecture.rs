@@ -17,15 +17,16 @@ mod public_api;
 mod texts;
 
 /// The workspace crates that each crate may depend on, in any kind of dependency.
-const ARROWS: [(&str, &[&str]); 8] = [
+const ARROWS: [(&str, &[&str]); 9] = [
     ("dsync-commit", &[]),
     ("dsync-core", &["dsync-derive"]),
     ("dsync", &["dsync-core"]),
     ("dsync-derive", &[]),
-    ("dsync-ops", &["dsync", "dsync-core", "dsync-derive"]),
-    ("dsd", &["dsync", "dsync-commit", "dsync-core", "dsync-ops"]),
-    ("dsctl", &["dsync", "dsync-commit", "dsync-core", "dsync-ops"]),
-    ("dsync-tests", &["dsync", "dsync-core", "dsync-ops", "dsd"]),
+    ("dsync-doctor", &["dsync-core"]),
+    ("dsync-ops", &["dsync", "dsync-core", "dsync-derive", "dsync-doctor"]),
+    ("dsd", &["dsync", "dsync-commit", "dsync-core", "dsync-doctor", "dsync-ops"]),
+    ("dsctl", &["dsync", "dsync-commit", "dsync-core", "dsync-doctor", "dsync-ops"]),
+    ("dsync-tests", &["dsync", "dsync-core", "dsync-doctor", "dsync-ops", "dsd"]),
 ];
 
 /// The only dependencies allowed for the pure core. No crate that opens files or sockets may be
@@ -222,7 +223,10 @@ fn the_programs_have_no_test_code() {
 }
 
 #[test]
-fn the_core_depends_only_on_crates_without_io() {
+fn the_core_and_the_doctor_depend_only_on_crates_without_io() {
+    for dependency in &dependencies_by_crate()["dsync-doctor"] {
+        assert!(["dsync-core", "serde"].contains(&dependency.name.as_str()), "{}", dependency.name);
+    }
     for dependency in &dependencies_by_crate()["dsync-core"] {
         assert!(
             dependency.dev || CORE_DEPENDENCIES.contains(&dependency.name.as_str()),

@@ -16,6 +16,7 @@ use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, RestoreCheck};
 use dsync::backup::{HEADER_MAX, Header};
 use dsync_core::node::Role;
+use dsync_core::problem::CheckId;
 use dsync_core::{Code, Effect};
 use dsync_ops::Backend as _;
 use dsync_ops::cluster::survey;
@@ -107,7 +108,7 @@ async fn is_role_absent(role: Role, ctx: &Ctx) -> Result<bool> {
     let Ok(AdminReply::Report(report)) = answer.map(|served| served.reply) else {
         return Ok(false);
     };
-    Ok(report.local_problems.iter().all(|it| it.check != "DS-WRITE-006"))
+    Ok(report.local_problems.iter().all(|it| it.check_id() != CheckId::Forwarding))
 }
 
 /// Writes a backup to `file`. If any role cannot be saved, the whole backup fails and an existing

@@ -1,10 +1,10 @@
 //! Removes application data from a bundle: the errors, ids and groups of jobs, cache keys, and the
 //! reasons that users give. Any of them may quote a payload, or identify a customer.
 
-use dsync_core::doctor::Observations;
 use dsync_core::logs::{MASKED, NodeEvent};
 use dsync_core::protocol::name::Name;
 use dsync_core::work::{Holder, Obstacle};
+use dsync_doctor::Observations;
 use serde_json::Value;
 
 /// The texts after which a warning, a finding or an admin action continues with a cache key or a pattern.

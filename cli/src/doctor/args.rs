@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-
-use dsync_core::doctor::parse_check_or_family;
+use dsync_doctor::parse_check_or_family;
 use dsync_ops::parse;
 
 /// `doctor`, with a verb or without.

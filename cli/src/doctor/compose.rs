@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::doctor::{Build, Compose, Port, Service, expand_variables};
+use dsync_doctor::{Build, Compose, Port, Service, expand_variables};
 use serde_norway::{Mapping, Value};
 
 /// The maximum nesting depth of YAML merge keys (`<<`) that is resolved.

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use dsync_core::config::Key;
-use dsync_core::doctor::{Check, ContainerObservation, DialResult, check_containers};
+use dsync_doctor::{Check, ContainerObservation, DialResult, check_containers};
 use futures::future::join_all;
 use serde_json::Value;
 use tokio::time::Instant;

@@ -6,16 +6,15 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use dsync_core::doctor::{
+use dsync_core::text;
+use dsync_doctor::{
     Compose, DockerObservation, DockerfileObservation, Tool, is_ignored, parse_copy_sources,
     parse_locked_packages,
 };
-use dsync_core::text;
 use tokio::process::Command;
 
-use crate::settings::{node_file, read_env_var};
-
 use super::{compose, containers, host};
+use crate::settings::{node_file, read_env_var};
 
 /// Timeout for one Docker command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);

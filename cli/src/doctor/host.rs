@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, ToSocketAddrs as _};
 use std::path::Path;
 
-use dsync_core::doctor::{Dial, DialClass, HostObservation, Occupied};
+use dsync_core::problem::DialClass;
+use dsync_doctor::{Dial, HostObservation, Occupied};
 use dsync_ops::doctor::observations;
 use futures::future::join_all;
 use rustix::process::{Resource, getrlimit};
 
+use super::observe;
 use crate::connect;
 use crate::settings::access::Access;
 use crate::settings::env_file::Expected;
-
-use super::observe;
 
 /// Collects the observations for `dsctl doctor host`.
 pub(super) async fn observe_host(

@@ -14,8 +14,11 @@ mod writes;
 
 use std::time::Duration;
 
-use dsync_core::doctor::{self, Observations, Report, Scope, Verdict};
+use dsync_doctor::{self as doctor, Observations, Report, Scope, Verdict};
 
+use self::args::{Doctor, DoctorArgs, DoctorCluster, DoctorOptions, FailOn};
+use self::observe::Plan;
+pub(crate) use self::observe::client_hello;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
@@ -23,10 +26,6 @@ use crate::output::progress;
 use crate::output::style::Format;
 use crate::settings::node_file;
 use crate::verbs::Execute as _;
-
-use self::args::{Doctor, DoctorArgs, DoctorCluster, DoctorOptions, FailOn};
-use self::observe::Plan;
-pub(crate) use self::observe::client_hello;
 
 /// Time between two checks with `--wait`.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

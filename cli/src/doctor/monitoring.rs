@@ -1,6 +1,6 @@
 //! The doctor's report in formats for monitoring.
 
-use dsync_core::doctor::{Check, Report, Status, Verdict};
+use dsync_doctor::{Check, Report, Status, Verdict};
 use dsync_ops::doctor::DoctorReport;
 
 /// Formats the report as a JUnit test suite, with one test case per check.
@@ -23,8 +23,7 @@ pub(crate) fn format_junit(report: &Report) -> String {
 
 fn junit_test_case(check: &Check) -> String {
     let node = check.node.as_deref().unwrap_or("cluster");
-    let head =
-        format!("  <testcase classname=\"{}\" name=\"{}\"", escape_xml(check.id), escape_xml(node));
+    let head = format!("  <testcase classname=\"{}\" name=\"{}\"", check.id, escape_xml(node));
     let summary = escape_xml(&check.summary);
     let fix = check.fix.as_ref().map(ToString::to_string);
     let body = check.evidence.iter().chain(&fix).map(String::as_str).collect::<Vec<_>>();

@@ -9,22 +9,21 @@ use std::time::Duration;
 use dsync::api::NodeInfo;
 use dsync::preamble::{ClientHello, Plane};
 use dsync_core::config::installed::NODE_FILE;
-use dsync_core::doctor::{
-    self, AddressSource, Check, Dial, DialClass, DialResult, ExitReport, NodeObservation,
-    Observations, Scope, Unanswered,
-};
 use dsync_core::node::Role;
-use dsync_core::problem::About;
+use dsync_core::problem::{About, DialClass, ExitReport};
+use dsync_doctor::{
+    self as doctor, AddressSource, Check, Dial, DialResult, NodeObservation, Observations, Scope,
+    Unanswered,
+};
 use dsync_ops::doctor::collect::{self, NodeSamples};
 use dsync_ops::doctor::{notes, observations as seen, work};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use crate::ctx::Ctx;
-use crate::settings::{Installed, local_endpoints, node_file};
-
 use super::node_client::{ReachedNode, RemoteNode, Route};
 use super::{containers, writes};
+use crate::ctx::Ctx;
+use crate::settings::{Installed, local_endpoints, node_file};
 
 /// Timeout of each request that the doctor sends to a node.
 pub(super) const EACH: Duration = collect::REQUEST_TIMEOUT;

@@ -1,14 +1,13 @@
 //! The output of the doctor.
 
-use dsync_core::doctor::Report;
+use dsync_doctor::Report;
 use dsync_ops::Answer as _;
 use dsync_ops::doctor::DoctorReport;
 
+use super::monitoring;
 use crate::error::Result;
 use crate::output::style::Format;
 use crate::output::{self, Output};
-
-use super::monitoring;
 
 /// Prints a report in the requested format.
 pub(crate) fn show(report: &Report, out: &Output) -> Result<()> {

@@ -7,19 +7,19 @@ use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, CacheReply, CacheRequest};
 use dsync::cache::{LongKey, Usage};
 use dsync_core::cache::statistics::CommonPrefix;
-use dsync_core::doctor::{
-    ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, ProbeRequest, WriteObservation,
-};
 use dsync_core::node::Role;
+use dsync_core::problem::ProbeRequest;
 use dsync_core::{Code, Fault};
+use dsync_doctor::{
+    ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, WriteObservation,
+};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use crate::ctx::Ctx;
-use crate::output::human;
-
 use super::node_client::{ReachedNode, call_options};
 use super::observe::EACH;
+use crate::ctx::Ctx;
+use crate::output::human;
 
 /// Number of test writes.
 const TEST_WRITE_COUNT: usize = 3;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::config::installed::NODE_FILE;
-use dsync_core::doctor::DialClass;
+use dsync_core::problem::DialClass;
 use futures::future::join_all;
 
 use super::access::Access;

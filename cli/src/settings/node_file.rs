@@ -5,8 +5,8 @@ use std::io::{self, Read as _};
 
 use dsync::secure::ClusterSecret;
 use dsync_core::config::{EnvFile, EnvLine, Inputs, Problem, dotenv, files_to_read, installed};
-use dsync_core::doctor::NodeFile;
 use dsync_core::text;
+use dsync_doctor::NodeFile;
 
 /// Reads one node file. A read error is recorded in the `problems` of the result instead of being
 /// returned.

@@ -12,9 +12,8 @@ use std::time::Duration;
 use dsync::net::{Net, TcpNetwork};
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
-use dsync_core::doctor::{DialClass, ExitReport, UNNAMED};
 use dsync_core::logs::MASKED;
-use dsync_core::problem::{Condition, Explanation};
+use dsync_core::problem::{Condition, DialClass, ExitReport, Explanation, UNNAMED};
 use dsync_ops::doctor::notes;
 
 use crate::app::bootstrap::network_for_role;

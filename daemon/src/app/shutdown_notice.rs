@@ -7,9 +7,8 @@ use dsync::PeerConnection;
 use dsync::net::Net;
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
-use dsync_core::doctor::ExitReport;
 use dsync_core::node::{DirectoryEntry, Role};
-use dsync_core::problem::{Condition, Explanation};
+use dsync_core::problem::{Condition, ExitReport, Explanation};
 use dsync_core::protocol::name::Name;
 
 use crate::cluster::directory::OwnHello;

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dsync_core::config::NodeConfig;
-use dsync_core::doctor::restarts::Start;
+use dsync_core::problem::restarts::Start;
 
 use crate::telemetry::wall_ms;
 

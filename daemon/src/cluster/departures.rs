@@ -1,7 +1,7 @@
 //! The exit reports of other nodes, kept until those nodes come back.
 
-use dsync_core::doctor::ExitReport;
 use dsync_core::node::Hello;
+use dsync_core::problem::ExitReport;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

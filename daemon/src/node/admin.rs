@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeAnswer, RequestHeader, ServiceRequest as _};
 use dsync_core::compat::format::Format;
-use dsync_core::doctor::{NodeReport, ProbeReport, ProbeRequest};
 use dsync_core::node::same_node;
+use dsync_core::problem::{NodeReport, ProbeReport, ProbeRequest};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use futures::future::join;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::NodeEnvironment;
 use dsync_core::config::{Redis, Store};
-use dsync_core::doctor::{RedisObservation, Supervisor};
+use dsync_core::problem::{RedisObservation, Supervisor};
 use dsync_core::raft::disk_space::Space;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;

@@ -6,8 +6,8 @@ use dsync::api::{
     QueueRequest, ServiceRequest,
 };
 use dsync_core::Code;
-use dsync_core::doctor::is_probe_name;
 use dsync_core::lock::EventKind;
+use dsync_core::problem::is_probe_name;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::{Query, QueryResult};
 

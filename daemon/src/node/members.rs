@@ -4,9 +4,10 @@
 use dsync::api::{AdminReply, Setting};
 use dsync_core::Code;
 use dsync_core::config::Address;
-use dsync_core::doctor::{ExitReport, PEERS_IN_FORCE};
 use dsync_core::node::Hello;
-use dsync_core::problem::{Condition, Explanation, Fix, Problem};
+use dsync_core::problem::{
+    CheckId, Condition, ExitReport, Explanation, Fix, PEERS_IN_FORCE, Problem,
+};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::admission::{NAME_PEERS, NO_PEERS};
 use dsync_core::raft::change::MemberRequest;
@@ -162,7 +163,7 @@ impl RoleService {
             format!("{NAME_PEERS} (JOIN={})", peers.join(","))
         });
         (config.peers.is_empty() && !config.has_join_addresses())
-            .then(|| Problem::warning("DS-RAFT-017", NO_PEERS).fix(fix))
+            .then(|| Problem::warning(CheckId::PeersConfigured, NO_PEERS).fix(fix))
     }
 
     /// Returns a problem if a process with all roles was removed from this role's Raft group. The
@@ -176,7 +177,7 @@ impl RoleService {
                 "this node was removed from the {} nodes, but not from all roles",
                 config.role
             );
-            Problem::failure("DS-RAFT-016", what)
+            Problem::failure(CheckId::MembershipChange, what)
                 .fix(format!("dsctl cluster remove {}", config.node_id))
         })
     }

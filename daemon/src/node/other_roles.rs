@@ -7,7 +7,7 @@ use std::path::Path;
 use dsync::api::{AdminReply, NodeAnswer, RequestHeader, ServiceRequest};
 use dsync_core::config::NodeConfig;
 use dsync_core::node::{Clusters, Role, Route};
-use dsync_core::problem::Problem;
+use dsync_core::problem::{CheckId, Problem};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
@@ -227,7 +227,8 @@ impl RoleService {
                         "no {role} node answers this node; the voters were last seen at {}",
                         voters.join(", ")
                     );
-                    Problem::failure("DS-WRITE-006", what).fix(format!("start the {role} nodes"))
+                    Problem::failure(CheckId::Forwarding, what)
+                        .fix(format!("start the {role} nodes"))
                 },
             )
         };

@@ -13,9 +13,9 @@ use dsync::api::{
 };
 use dsync_core::Code;
 use dsync_core::cache::op::{self, Action, Condition, Value, cache_full_message};
-use dsync_core::doctor::PROBE_NAME;
 use dsync_core::lock::{self, Acquire, LockSpec, Mode, NewSession, Request, RequestKey, Requester};
 use dsync_core::node::Role;
+use dsync_core::problem::PROBE_NAME;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{self, Backoff, JobId, NewJob, Pushed};

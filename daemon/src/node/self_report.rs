@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use dsync_core::collections::vec_map::VecMap;
 use dsync_core::config::Store;
-use dsync_core::doctor::restarts::detect_crash_loop;
-use dsync_core::doctor::{NodeLoad, NodeReport, PeerReport};
-use dsync_core::problem::{Condition, Explanation, Fix, Problem};
+use dsync_core::problem::restarts::detect_crash_loop;
+use dsync_core::problem::{
+    CheckId, Condition, Explanation, Fix, NodeLoad, NodeReport, PeerReport, Problem,
+};
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
@@ -71,7 +72,8 @@ impl RoleService {
             parts.storage.cluster().borrow().map(|cluster| Condition::DataLeftBehind { cluster });
         let mut mistakes = parts.telemetry.recent.config_warnings();
         mistakes.retain(|what| Some(&what.condition) != back.as_ref());
-        let at_start = |what| Problem { since_ms, ..Problem::warning("DS-CONF-002", what) };
+        let at_start =
+            |what| Problem { since_ms, ..Problem::warning(CheckId::SuspiciousSettings, what) };
         let mut local_problems: Vec<Problem> = mistakes.into_iter().map(at_start).collect();
         local_problems.extend(
             self.missing_log_problem(&disk).into_iter().chain(self.resource_limit_warnings(&disk)),
@@ -91,7 +93,10 @@ impl RoleService {
             let what = Explanation::new(format!("this warning is logged repeatedly: {text}")).fix(
                 "fix the cause of the warning; `dsctl logs --level warn` lists each occurrence",
             );
-            Problem { since_ms: millis(lasting), ..Problem::warning("DS-HOST-006", what) }
+            Problem {
+                since_ms: millis(lasting),
+                ..Problem::warning(CheckId::RepeatedWarning, what)
+            }
         }));
         let problems = self.problems_with_ages();
         let exits = parts.discovery.exit_reports();
@@ -151,7 +156,7 @@ impl RoleService {
             let cause = format!(
                 "the log in DATA_DIR {dir} was deleted or moved while the node was running"
             );
-            Problem::failure("DS-RAFT-013", cause).fix(fix)
+            Problem::failure(CheckId::LostData, cause).fix(fix)
         })
     }
 
@@ -163,11 +168,11 @@ impl RoleService {
         let dir = &parts.me.config.data_dir;
         if let Some(fix) = disk.inode_hint {
             let cause = format!("the disk of its DATA_DIR {dir} is running out of inodes");
-            found.push(Problem::warning("DS-RAFT-009", cause).fix(fix));
+            found.push(Problem::warning(CheckId::DiskSpace, cause).fix(fix));
         }
         if let Some(files) = getrlimit(Resource::Nofile).current.filter(|it| *it < OPEN_FILES_MIN) {
             let cause = format!("the node may open only {files} files, and each client needs one");
-            found.push(Problem::warning("DS-HOST-002", cause).fix(Fix::restart(MORE_FILES)));
+            found.push(Problem::warning(CheckId::OpenFiles, cause).fix(Fix::restart(MORE_FILES)));
         }
         if clients.saturating_mul(100)
             >= u64::try_from(most).unwrap_or(0).saturating_mul(NEAR_LIMIT_PERCENT)
@@ -182,7 +187,7 @@ impl RoleService {
             let cause = format!(
                 "the node has {clients} of the {most} clients that {limit} allows{largest}"
             );
-            found.push(Problem::warning("DS-NET-019", cause).fix(fix));
+            found.push(Problem::warning(CheckId::ClientLimit, cause).fix(fix));
         }
         found
     }

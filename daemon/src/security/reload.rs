@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::TlsFiles;
-use dsync_core::problem::Problem;
+use dsync_core::problem::{CheckId, Problem};
 use dsync_ops::human;
 use parking_lot::Mutex;
 
@@ -108,7 +108,7 @@ impl Security {
     pub fn problem(&self) -> Option<Problem> {
         let why = self.files.as_ref()?.refused.lock().clone()?;
         Some(
-            Problem::warning("DS-CONF-002", why)
+            Problem::warning(CheckId::SuspiciousSettings, why)
                 .fix("correct that file; the earlier certificates stay in use"),
         )
     }

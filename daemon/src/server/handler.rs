@@ -14,8 +14,8 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader, TokenNews,
 };
 use dsync::peer::{CacheAnswer, CacheCall, Destination, RaftCall, RaftReply};
-use dsync_core::doctor::ExitReport;
 use dsync_core::node::{ClusterId, Hello};
+use dsync_core::problem::ExitReport;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::follow_ups::FollowUpNews;
 use futures::future::BoxFuture;

@@ -49,7 +49,7 @@ pub struct Recent {
     series: Arc<Mutex<Vec<Series>>>,
     mistakes: Arc<Mutex<Vec<Explanation>>>,
     /// The times at which the node has started since its last clean shutdown.
-    pub(crate) starts: Arc<std::sync::OnceLock<Vec<dsync_core::doctor::restarts::Start>>>,
+    pub(crate) starts: Arc<std::sync::OnceLock<Vec<dsync_core::problem::restarts::Start>>>,
     lines: Lines,
     /// The recent warnings of each node, by node id, if the process runs several nodes.
     nodes: Arc<Mutex<VecMap<String, Self>>>,

@@ -13,7 +13,6 @@ pub mod collections;
 pub mod compat;
 pub mod config;
 pub mod did_you_mean;
-pub mod doctor;
 pub mod limits;
 pub mod lock;
 pub mod logs;

@@ -229,6 +229,15 @@ impl DirectoryEntry {
     }
 }
 
+/// Whether only its own machine can reach a `host:port`.
+pub fn is_loopback(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.eq_ignore_ascii_case("localhost")
+        || host.starts_with("127.")
+        || host == "[::1]"
+        || host == "::1"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,8 +3,8 @@
 //! Append only: the position of a method or variant is its number on the wire (golden-byte tests).
 
 use dsync_core::compat::format::{Format, Upgrade};
-use dsync_core::doctor;
 use dsync_core::node::{ALL_ROLES, ClusterId, DirectoryEntry, RaftId, Role};
+use dsync_core::problem;
 use dsync_core::raft::change::{MemberList, MemberRequest};
 use serde::{Deserialize, Serialize};
 
@@ -153,7 +153,7 @@ pub enum AdminRequest {
     Report,
     /// Tests a role by sending typical client requests through this node, under a reserved name.
     #[doc(hidden)]
-    ClientProbe(doctor::ProbeRequest),
+    ClientProbe(problem::ProbeRequest),
     /// Creates the clusters of the nodes that are listed in the receiver's `JOIN`.
     #[doc(hidden)]
     Init,
@@ -217,10 +217,10 @@ pub enum AdminReply {
     Members(Box<MemberList>),
     /// Reply to `Report`.
     #[doc(hidden)]
-    Report(Box<doctor::NodeReport>),
+    Report(Box<problem::NodeReport>),
     /// Reply to `ClientProbe`.
     #[doc(hidden)]
-    ClientProbe(Box<doctor::ProbeReport>),
+    ClientProbe(Box<problem::ProbeReport>),
     /// Reply to `Tokens`.
     #[doc(hidden)]
     Tokens(TokenReport),
@@ -318,7 +318,7 @@ impl NodeInfo {
 /// The result of a connection attempt from a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DialReport {
-    /// The name of a [`dsync_core::doctor::DialClass`]; later versions may add others.
+    /// The name of a [`dsync_core::problem::DialClass`]; later versions may add others.
     pub class: String,
     /// A human-readable description of the result.
     pub detail: String,

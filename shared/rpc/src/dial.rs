@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use dsync_core::compat::format::Format;
-pub use dsync_core::doctor::DialClass as Class;
-use dsync_core::doctor::LookUp;
+pub use dsync_core::problem::DialClass as Class;
+use dsync_core::problem::LookUp;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dsync_core::doctor::LookUp;
 use dsync_core::node::Role;
+use dsync_core::problem::LookUp;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::secure::Token;

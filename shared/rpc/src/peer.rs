@@ -8,8 +8,8 @@ use bytes::Bytes;
 use dsync_core::cache::op::Key;
 #[cfg(doc)]
 use dsync_core::compat::format::Rule;
-use dsync_core::doctor::ExitReport;
 use dsync_core::node::{ClusterId, Hello, RaftId};
+use dsync_core::problem::ExitReport;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::follow_ups::FollowUpNews;
 use dsync_core::raft::replicas::StateHash;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dsync::secure::{ClusterSecret, Fingerprint, Token, member_in};
 use dsync_core::access::{Member, TokenList};
 use dsync_core::config::{Address, Inputs, Key, resolve};
-use dsync_core::doctor::{
+use dsync_doctor::{
     Build, Compose, DockerObservation, DockerfileObservation, Service, Tool, check_docker,
     is_ignored, parse_copy_sources, parse_locked_packages,
 };

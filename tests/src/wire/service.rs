@@ -13,9 +13,9 @@ use dsync::api::{
 use dsync::net::{Listener, Net, Network, TcpNetwork};
 use dsync::peer::{CacheAnswer, CacheCall, Destination, RaftCall, RaftReply};
 use dsync::preamble::{ClientHello, Plane};
-use dsync_core::doctor::ExitReport;
 use dsync_core::lock::{LockView, Lookup, Outcome, Request, RequestKey, SessionId};
 use dsync_core::node::{ClusterId, Hello, Role};
+use dsync_core::problem::ExitReport;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Effect};

@@ -8,7 +8,7 @@ use dsync_tests::source::{Source, blank_test_items, blank_texts, root, sources};
 
 /// The modules that may parse messages: exit messages in the log of a container, and the errors of
 /// Redis.
-const READERS: [&str; 2] = ["shared/core/src/doctor/exit_message", "shared/core/src/redis/errors"];
+const READERS: [&str; 2] = ["shared/doctor/src/exit_message", "shared/core/src/redis/errors"];
 
 /// Other files that may search text: the path, the number of such lines, and what they search.
 const OTHER_TEXTS: &[(&str, usize, &str)] = &[
@@ -28,8 +28,8 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ),
     ("daemon/src/raft/storage/identity/stored.rs", 1, "the first line of a file"),
     ("daemon/src/telemetry/metrics.rs", 1, "the reason in an event, which the recorded logs fix"),
-    ("shared/core/src/doctor/docker/nodes.rs", 1, "which key a refused setting names"),
-    ("shared/core/src/doctor/docker/oddities.rs", 1, "which path or key a finding names"),
+    ("shared/doctor/src/docker/nodes.rs", 1, "which key a refused setting names"),
+    ("shared/doctor/src/docker/oddities.rs", 1, "which path or key a finding names"),
     ("shared/core/src/queue/jobs_memory.rs", 2, "the cause of a dead letter, which is stored data"),
     ("shared/core/src/queue/redis/decode.rs", 1, "an outcome that this file has just made"),
     ("shared/core/src/work/refusals.rs", 1, "the quotes in a message, to hide a client's input"),

@@ -6,9 +6,9 @@
 
 use dsync::api::*;
 use dsync::peer::*;
-use dsync_core::doctor::{ProbeReport, ProbeRequest};
 use dsync_core::lock::*;
 use dsync_core::node::{ClusterId, DirectoryEntry, Hello, Role};
+use dsync_core::problem::{ProbeReport, ProbeRequest};
 use dsync_core::protocol::name::Name;
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::{Code, Effect, Fault};

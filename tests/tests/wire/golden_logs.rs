@@ -2,10 +2,11 @@
 
 use dsync::api::*;
 use dsync_core::compat::format::{Format, Member, Upgrade};
-use dsync_core::doctor::{ExitReport, LookUp, NodeReport, PeerReport};
-use dsync_core::doctor::{RedisClass, RedisObservation};
 use dsync_core::node::{ClusterId, Role};
-use dsync_core::problem::{Condition, Explanation, Fix, FixKind, Problem};
+use dsync_core::problem::{
+    CheckId, Condition, ExitReport, Explanation, Fix, FixKind, LookUp, NodeReport, PeerReport,
+    Problem, RedisClass, RedisObservation,
+};
 use dsync_core::raft::change::{MemberList, MemberState, MemberView};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::golden;
@@ -111,12 +112,20 @@ pub(super) fn node_report() -> NodeReport {
         look_up: Some(look_up),
     };
     NodeReport {
-        load: dsync_core::doctor::NodeLoad::default(),
-        supervisor: Some(dsync_core::doctor::Supervisor::Systemd { unit: "u".to_owned() }),
+        load: dsync_core::problem::NodeLoad::default(),
+        supervisor: Some(dsync_core::problem::Supervisor::Systemd { unit: "u".to_owned() }),
         problems: conditions
-            .map(|it| Problem::failure("c", Explanation::new("w").with_condition(it)))
+            .map(|it| Problem {
+                check: "c".into(),
+                ..Problem::failure(CheckId::Leader, Explanation::new("w").with_condition(it))
+            })
             .into(),
-        local_problems: kinds.map(|it| Problem::warning("c", "w").fix(Fix::new(it, "f"))).into(),
+        local_problems: kinds
+            .map(|it| Problem {
+                check: "c".into(),
+                ..Problem::warning(CheckId::Leader, "w").fix(Fix::new(it, "f"))
+            })
+            .into(),
         exits: vec![exit()],
         peers: look_ups.map(peer).into(),
     }

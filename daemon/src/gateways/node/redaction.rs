@@ -7,10 +7,9 @@ use dsync::api::{AdminReply, Explained, LockReply, QueueReply};
 use dsync_core::Code;
 use dsync_core::cache::exempt;
 use dsync_core::config::Key;
-use dsync_core::doctor::{NodeReport, PEERS_IN_FORCE};
 use dsync_core::limits::memory::MEMORY_IS_FULL;
 use dsync_core::lock::{EventKind, LockView, Lookup, Outcome};
-use dsync_core::problem::{Condition, Explanation, Problem};
+use dsync_core::problem::{Condition, Explanation, NodeReport, PEERS_IN_FORCE, Problem};
 use dsync_core::protocol::error::{Cause, CausedFault};
 use dsync_core::work::Obstacle;
 

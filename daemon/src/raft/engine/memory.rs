@@ -11,7 +11,7 @@ use dsync_core::limits::memory::{
     LargestUse, MEMORY_IS_FULL, Reclaim, Shortage, Usage, bytes_to_mib,
 };
 use dsync_core::node::RaftId;
-use dsync_core::problem::Problem;
+use dsync_core::problem::{CheckId, Problem};
 use dsync_core::protocol::error::CausedFault;
 
 use super::{Core, ProposeError};
@@ -168,7 +168,7 @@ impl Core {
 
     /// Returns the problem to report if this node is short of memory.
     pub(crate) fn memory_problem(&self) -> Option<Problem> {
-        const CHECK: &str = "DS-RAFT-018";
+        const CHECK: CheckId = CheckId::NodeMemory;
         let usage = self.memory();
         let shortage = match usage.shortage()? {
             Shortage::NearlyFull | Shortage::Full => {

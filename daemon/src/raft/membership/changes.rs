@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::doctor::is_loopback;
 use dsync_core::logs::NodeEvent;
-use dsync_core::node::{Hello, RaftId};
-use dsync_core::problem::Problem;
+use dsync_core::node::{Hello, RaftId, is_loopback};
+use dsync_core::problem::{CheckId, Problem};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::admission::Admission;
 use dsync_core::raft::change::{Blocker, MemberList, Pending, Seat, Seats, Step};
@@ -29,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// that receives an entry within this time counts as caught up.
 const WITHIN: Duration = Duration::from_secs(2);
 /// The doctor check under which problems with membership changes are reported.
-const CHECK: &str = "DS-RAFT-016";
+const CHECK: CheckId = CheckId::MembershipChange;
 
 /// A membership request from an operator.
 #[derive(Debug, Clone, Copy)]

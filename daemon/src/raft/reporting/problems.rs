@@ -1,7 +1,7 @@
 //! Problems that do not stop a node. They appear in its status, where the doctor reads them.
 
 use dsync_core::collections::vec_map::VecMap;
-use dsync_core::problem::{Explanation, Problem};
+use dsync_core::problem::{CheckId, Explanation, Problem};
 use parking_lot::Mutex;
 
 /// The fix for a full disk.
@@ -52,17 +52,18 @@ impl Problems {
     pub(crate) fn list(&self) -> Vec<Problem> {
         let typed = |(kind, what): (&ProblemKind, &Explanation)| match kind {
             ProblemKind::Room | ProblemKind::Received => {
-                Problem::failure("DS-RAFT-009", what.clone()).fix(FREE_SPACE)
+                Problem::failure(CheckId::DiskSpace, what.clone()).fix(FREE_SPACE)
             }
             ProblemKind::Snapshot | ProblemKind::Log => {
-                Problem::warning("DS-RAFT-012", what.clone()).fix(
+                Problem::warning(CheckId::DiskCorruption, what.clone()).fix(
                     "replace the disk of its DATA_DIR: docs/operate/recovery.md, \"Damaged disks\"",
                 )
             }
-            ProblemKind::Packets => Problem::failure("DS-NET-009", what.clone()).fix(
-                "check the MTU of its machine and of its routes to the other nodes (ip link, \
+            ProblemKind::Packets => Problem::failure(CheckId::NodesReachEachOther, what.clone())
+                .fix(
+                    "check the MTU of its machine and of its routes to the other nodes (ip link, \
                  tracepath), and that no firewall drops ICMP",
-            ),
+                ),
         };
         self.0.lock().iter().map(typed).collect()
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{Probe, RaftStatus, Replication};
 use dsync_core::Code;
 use dsync_core::node::{Hello, RaftId};
-use dsync_core::problem::{About, Explanation, Problem};
+use dsync_core::problem::{About, CheckId, Explanation, Problem};
 use dsync_core::protocol::error::CausedFault;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
@@ -135,7 +135,7 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
     let mut found = Vec::new();
     if let Err(fatal) = &m.running_state {
         found.push(Problem::failure(
-            "DS-NET-017",
+            CheckId::NodeExited,
             engine.stop_reason(fatal).with_consequence("raft has stopped"),
         ));
     }
@@ -147,15 +147,15 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
         let cause = format!("its disk hangs: a write has not finished after {} ms", millis(since));
         let fix =
             "check the disk of its DATA_DIR (dmesg, its mount); if it does not recover, stop it";
-        found.push(Problem::failure("DS-RAFT-011", cause).fix(fix));
+        found.push(Problem::failure(CheckId::DiskHangs, cause).fix(fix));
     }
     if engine.is_disk_low() {
         let cause = Explanation::new("its disk is nearly full")
             .with_fix_in_message("free space on the disk of DATA_DIR");
-        found.push(Problem::failure("DS-RAFT-009", cause).fix(FREE_SPACE));
+        found.push(Problem::failure(CheckId::DiskSpace, cause).fix(FREE_SPACE));
     }
     found.extend(engine.active_problems().list().into_iter().chain(engine.memory_problem()));
-    let differs = |cause| Problem::failure("DS-RAFT-015", cause).about(About::Group);
+    let differs = |cause| Problem::failure(CheckId::ReplicasAgree, cause).about(About::Group);
     found.extend(engine.divergence_problems().into_iter().map(differs));
     let patience = Duration::from_millis(2 * engine.timers().election_max_ms);
     if m.state == ServerState::Leader {

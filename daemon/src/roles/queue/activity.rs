@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dsync_core::doctor::is_probe_name;
+use dsync_core::problem::is_probe_name;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome};
 use dsync_core::work::{ActivityLog, ActivityReport};

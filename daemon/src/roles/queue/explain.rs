@@ -7,7 +7,7 @@ use std::time::Duration;
 use dsync::api::{Explain, Explained, QueueReply};
 use dsync_core::Code;
 use dsync_core::did_you_mean::closest_name;
-use dsync_core::doctor::is_probe_name;
+use dsync_core::problem::is_probe_name;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Query, QueryResult, Stats};

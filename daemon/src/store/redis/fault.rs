@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use dsync::net::NameError;
+use dsync_core::problem::CheckId;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::{KnownError, RedisFailure, effective_error_code};
 use dsync_core::{Code, Effect};
@@ -51,7 +52,8 @@ pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
         Some(known) => {
             // Retrying does not help with permissions, passwords or missing commands, which an
             // operator must fix.
-            let retryable = !matches!(known.check_id(), "DS-REDIS-003" | "DS-REDIS-006");
+            let retryable =
+                !matches!(known.check_id(), CheckId::RedisPassword | CheckId::RedisAccess);
             (
                 CausedFault { retryable, ..outage_fault_with_hint(known.at(server)).detail(said) },
                 BREAKING.contains(&code),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync_core::collections::vec_map::VecMap;
 use dsync_core::config::Redis;
-use dsync_core::doctor::{RedisClass, RedisObservation};
+use dsync_core::problem::{RedisClass, RedisObservation};
 use dsync_core::redis::errors::is_error_from_dsync_node;
 use futures::future::select_ok;
 use redis::RedisError;

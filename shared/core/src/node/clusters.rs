@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ClusterId, DIRECTORY_MAX, DirectoryEntry, FORGET_MS, Hello, RaftId, Role};
 use crate::collections::vec_map::VecMap;
-use crate::problem::{About, Condition, Explanation, Problem};
+use crate::problem::{About, CheckId, Condition, Explanation, Problem};
 use crate::protocol::fault::{Code, Fault};
 use crate::raft::admission::VOTERS_MAX;
 
@@ -313,7 +313,7 @@ impl Clusters {
         ));
         Some(
             Problem::failure(
-                "DS-NET-008",
+                CheckId::PeerRoleAndCluster,
                 what.with_condition(Condition::TwoClusters).with_fix_in_message(fix),
             )
             .about(About::Group),

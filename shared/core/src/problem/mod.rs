@@ -1,16 +1,30 @@
 //! Problems that a node reports, with their explanations and fixes. Every layer creates them, and
 //! the doctor turns them into findings.
 
+mod absence;
+mod check_id;
+mod dial;
 mod explanation;
 pub mod phrases;
+mod probe;
+mod redis;
+mod report;
+pub mod restarts;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::absence::Absence;
+pub use self::check_id::CheckId;
+pub use self::dial::{DialClass, LookUp};
 pub use self::explanation::{Condition, Explanation, Fix, FixKind};
+pub use self::probe::{PROBE_NAME, ProbeReport, ProbeRequest, is_probe_name};
+pub use self::redis::{
+    RedisClass, RedisObservation, suggest_fix_for_redis_error, suggest_redis_config_set,
+};
+pub use self::report::{
+    ExitReport, NodeLoad, NodeReport, PEERS_IN_FORCE, PeerReport, Supervisor, UNNAMED,
+};
 use crate::compat::record::Record;
-
-/// The fallback check id for a node that is not serving, used if no specific check applies.
-pub const NOT_SERVING: &str = "DS-NET-014";
 
 /// The component that a problem concerns, relative to the node that reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +41,8 @@ pub enum About {
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 #[record(reply)]
 pub struct Problem {
-    /// The id of the failing check, such as `DS-RAFT-009`.
+    /// The id of the failing check, such as `DS-RAFT-009`. It is sent as text, because a later
+    /// version may have more checks.
     pub check: String,
     /// Whether the problem concerns the node, its store or its group.
     pub about: About,
@@ -42,25 +57,25 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a failure that concerns the node itself.
-    pub fn failure(check: &str, what: impl Into<Explanation>) -> Self {
-        let check = check.to_owned();
+    pub fn failure(check: CheckId, what: impl Into<Explanation>) -> Self {
+        let check = check.to_string();
         let what = what.into();
         Self { check, about: About::Node, is_failure: true, since_ms: 0, what }
     }
 
     /// Creates a warning that concerns the node itself.
-    pub fn warning(check: &str, what: impl Into<Explanation>) -> Self {
+    pub fn warning(check: CheckId, what: impl Into<Explanation>) -> Self {
         Self { is_failure: false, ..Self::failure(check, what) }
     }
 
     /// Creates the problem of a node that is waiting for the other nodes of its role.
     pub fn waiting(what: impl Into<Explanation>) -> Self {
-        Self::failure(NOT_SERVING, what).about(About::Group)
+        Self::failure(CheckId::NodesServe, what).about(About::Group)
     }
 
     /// Creates the problem of a node that uses a different store than other nodes of its role.
     pub fn other_store(what: Explanation) -> Self {
-        Self::failure("DS-REDIS-013", what).about(About::Group)
+        Self::failure(CheckId::SameRedis, what).about(About::Group)
     }
 
     /// Creates the problem of a node whose NODE_ID is taken by another node on the same store.
@@ -72,7 +87,7 @@ impl Problem {
 
     /// Creates the problem reported when two running nodes have the same NODE_ID.
     pub fn duplicate_node_id(what: Explanation) -> Self {
-        Self::failure("DS-NET-006", what).about(About::Group)
+        Self::failure(CheckId::UniqueNodeId, what).about(About::Group)
     }
 
     /// Returns a problem if a certificate has expired or expires soon.
@@ -93,8 +108,16 @@ impl Problem {
         let verb = if is_failure { "expired" } else { "expires" };
         let what = format!("{which} {verb} at {date}");
         let fix = format!("renew {which}; the node reloads it automatically");
-        (now + notice > until)
-            .then(|| Self { is_failure, ..Self::failure("DS-SEC-004", what).fix(fix) })
+        (now + notice > until).then(|| Self {
+            is_failure,
+            ..Self::failure(CheckId::CertificateValidity, what).fix(fix)
+        })
+    }
+
+    /// Returns the failing check. One that this version does not know counts as the general check
+    /// that nodes serve requests.
+    pub fn check_id(&self) -> CheckId {
+        CheckId::parse(&self.check).unwrap_or(CheckId::NodesServe)
     }
 
     /// Sets the subject of the problem.

@@ -4,8 +4,7 @@ use super::change::{Blocker, Seat, Seats};
 use super::formation::PeerAnswer;
 use super::roster::{Intent, Newcomer, Roster};
 use crate::compat::format::Format;
-use crate::doctor::is_loopback;
-use crate::node::{Hello, same_node};
+use crate::node::{Hello, is_loopback, same_node};
 use crate::protocol::fault::{Code, Fault};
 
 /// Maximum number of voters. Each additional voter slows down every write, and adds almost no

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use self::table::{Entry, KNOWN, SILENT};
 use crate::compat::record::Record;
+use crate::problem::CheckId;
 
 /// A known kind of Redis failure. Only append variants, because the variant index is sent over the
 /// network and the name appears in HTTP responses.
@@ -181,7 +182,7 @@ impl KnownError {
     }
 
     /// Returns the id of the doctor check that reports this error.
-    pub fn check_id(self) -> &'static str {
+    pub fn check_id(self) -> CheckId {
         self.entry().check
     }
 
@@ -218,11 +219,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_error_has_an_entry_and_a_check() {
+    fn every_error_has_an_entry() {
         let all = (0..).map_while(|number| postcard::from_bytes::<KnownError>(&[number]).ok());
         let checked = all.inspect(|kind| {
             assert_eq!(kind.entry().kind, *kind);
-            assert!(crate::doctor::find_catalog_entry(kind.check_id()).is_some(), "{kind:?}");
         });
         assert_eq!(checked.count(), KNOWN.len() + 1);
     }

@@ -32,6 +32,7 @@ pub use self::skipped::SkippedLocks;
 pub use self::turnover::Turnover;
 pub use self::workers::Worker;
 use crate::compat::record::Record;
+use crate::problem::CheckId;
 use crate::protocol::name::Name;
 use crate::queue::{QueueMemory, Rate, Stats};
 
@@ -239,30 +240,30 @@ pub struct Survey {
 impl Obstacle {
     /// Returns the obstacle's name in JSON and metrics, and the id of the doctor check that reports
     /// it.
-    pub const fn name_and_check_id(&self) -> (&'static str, &'static str) {
+    pub const fn name_and_check_id(&self) -> (&'static str, CheckId) {
         match self {
-            Self::Paused { .. } => ("paused", "DS-WORK-001"),
-            Self::NoConsumer { .. } => ("no_consumer", "DS-WORK-001"),
-            Self::Busy { .. } => ("busy", "DS-WORK-001"),
-            Self::InFlightLimit { .. } => ("in_flight_limit", "DS-WORK-001"),
-            Self::RateLimit { .. } => ("rate_limit", "DS-WORK-001"),
-            Self::Group { .. } => ("group", "DS-WORK-001"),
-            Self::NotDue { .. } => ("not_due", "DS-WORK-001"),
-            Self::NoProgress { .. } => ("no_progress", "DS-WORK-001"),
-            Self::LongJob { .. } => ("long_job", "DS-WORK-003"),
-            Self::WorkerFails { .. } => ("worker_fails", "DS-WORK-004"),
-            Self::Full { .. } => ("full", "DS-WORK-002"),
-            Self::Duplicates { .. } => ("duplicates", "DS-WORK-002"),
-            Self::LeasesRunOut { .. } => ("leases_run_out", "DS-WORK-003"),
-            Self::SilentConsumer { .. } => ("silent_consumer", "DS-WORK-003"),
-            Self::JobsDie { .. } => ("jobs_die", "DS-WORK-004"),
-            Self::DeadDuplicates { .. } => ("dead_duplicates", "DS-WORK-004"),
-            Self::JobsFail { .. } => ("jobs_fail", "DS-WORK-004"),
-            Self::SchedulePaused { .. } => ("schedule_paused", "DS-WORK-005"),
-            Self::ScheduleOverdue { .. } => ("schedule_overdue", "DS-WORK-005"),
-            Self::ScheduleAhead { .. } => ("schedule_ahead", "DS-WORK-005"),
-            Self::LockSkipped { .. } => ("lock_skipped", "DS-WORK-006"),
-            Self::LockHeld { .. } => ("lock_held", "DS-WORK-006"),
+            Self::Paused { .. } => ("paused", CheckId::JobsDelivered),
+            Self::NoConsumer { .. } => ("no_consumer", CheckId::JobsDelivered),
+            Self::Busy { .. } => ("busy", CheckId::JobsDelivered),
+            Self::InFlightLimit { .. } => ("in_flight_limit", CheckId::JobsDelivered),
+            Self::RateLimit { .. } => ("rate_limit", CheckId::JobsDelivered),
+            Self::Group { .. } => ("group", CheckId::JobsDelivered),
+            Self::NotDue { .. } => ("not_due", CheckId::JobsDelivered),
+            Self::NoProgress { .. } => ("no_progress", CheckId::JobsDelivered),
+            Self::LongJob { .. } => ("long_job", CheckId::JobLeases),
+            Self::WorkerFails { .. } => ("worker_fails", CheckId::JobsSucceed),
+            Self::Full { .. } => ("full", CheckId::QueueFull),
+            Self::Duplicates { .. } => ("duplicates", CheckId::QueueFull),
+            Self::LeasesRunOut { .. } => ("leases_run_out", CheckId::JobLeases),
+            Self::SilentConsumer { .. } => ("silent_consumer", CheckId::JobLeases),
+            Self::JobsDie { .. } => ("jobs_die", CheckId::JobsSucceed),
+            Self::DeadDuplicates { .. } => ("dead_duplicates", CheckId::JobsSucceed),
+            Self::JobsFail { .. } => ("jobs_fail", CheckId::JobsSucceed),
+            Self::SchedulePaused { .. } => ("schedule_paused", CheckId::Schedules),
+            Self::ScheduleOverdue { .. } => ("schedule_overdue", CheckId::Schedules),
+            Self::ScheduleAhead { .. } => ("schedule_ahead", CheckId::Schedules),
+            Self::LockSkipped { .. } => ("lock_skipped", CheckId::LocksReleased),
+            Self::LockHeld { .. } => ("lock_held", CheckId::LocksReleased),
         }
     }
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use crate::Code;
 use crate::logs::{mask, mask_tokens};
-use crate::problem::{Explanation, Problem};
+use crate::problem::{CheckId, Explanation, Problem};
 use crate::text::{abridged, duration};
 
 /// The id of the doctor check that reports repeated refusals.
-pub const REFUSED: &str = "DS-WORK-007";
+pub const REFUSED: CheckId = CheckId::ClientsRefused;
 /// Maximum number of distinct kinds of refusal that a node tracks.
 const TRACKED_MAX: usize = 64;
 /// Maximum number of kinds of refusal that a node reports.

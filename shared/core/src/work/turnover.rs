@@ -1,6 +1,6 @@
 //! Detects when the cache evicts values before they are read.
 
-use crate::problem::Problem;
+use crate::problem::{CheckId, Problem};
 use crate::text::duration;
 
 /// A cache that evicts its entire contents within this time is too small, unless the keys are read
@@ -39,8 +39,10 @@ impl Turnover {
     /// Returns a warning if a recent round found almost all sampled keys unread.
     pub fn problem(&self, now: u64) -> Option<Problem> {
         let (_, took) = self.last.filter(|(end, took)| now < end + (2 * took).max(60_000))?;
-        let mut problem =
-            Problem::warning("DS-WORK-008", "the cache evicts its values before they are read");
+        let mut problem = Problem::warning(
+            CheckId::EarlyEviction,
+            "the cache evicts its values before they are read",
+        );
         problem.what = problem
             .what
             .detail(&format!("The entire contents were replaced within {}", duration(took)));

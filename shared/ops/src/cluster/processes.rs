@@ -1,9 +1,9 @@
 //! Combines the roles of nodes with `NODE_TYPE=all` into one row for each process.
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, RaftStatus};
-use dsync_core::doctor::NodeLoad;
 use dsync_core::limits::memory::bytes_to_mib;
 use dsync_core::node::Role;
+use dsync_core::problem::NodeLoad;
 use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -87,10 +87,10 @@ impl NodeProcess {
         let mut problems = Vec::<String>::new();
         for problem in roles.iter().flat_map(|(one, _)| one.problems()) {
             // For a node that is down, keep only the first error instead of one per role.
-            if problems.iter().all(|known| {
-                info.is_some()
-                    && !dsync_core::doctor::eq_ignoring_roles_and_numbers(known, &problem)
-            }) {
+            if problems
+                .iter()
+                .all(|known| info.is_some() && !eq_ignoring_roles_and_numbers(known, &problem))
+            {
                 problems.push(problem);
             }
         }
@@ -163,4 +163,10 @@ async fn fetch_load_and_raft_status(
     let load =
         if let Ok(AdminReply::Report(report)) = report { report.load } else { NodeLoad::default() };
     (load, if let Ok(AdminReply::Raft(raft)) = raft { Some(raft) } else { None })
+}
+
+/// Returns whether two texts are equal after removing the words that are numbers or role names.
+fn eq_ignoring_roles_and_numbers(one: &str, other: &str) -> bool {
+    let is_fixed = |word: &&str| Role::parse(word).is_none() && word.parse::<f64>().is_err();
+    one.split(' ').filter(is_fixed).eq(other.split(' ').filter(is_fixed))
 }

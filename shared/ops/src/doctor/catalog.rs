@@ -4,7 +4,8 @@ use std::future::ready;
 
 use clap::Args;
 use dsync_core::Code;
-use dsync_core::doctor::{Category, Entry, catalog, find_catalog_entry};
+use dsync_core::problem::CheckId;
+use dsync_doctor::{Category, Entry, catalog, entry};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -39,11 +40,13 @@ impl Operation for Explain {
     type Answer = DoctorCheck;
 
     fn run(self, _: &dyn Backend) -> impl Future<Output = Result<DoctorCheck>> + Send {
-        ready(find_catalog_entry(self.id.trim()).map(DoctorCheck::from_entry).ok_or_else(|| {
-            Error::new(Code::NotFound, format!("there is no check {:?}", self.id))
-                .hint("`dsctl doctor list` lists all of them")
-                .http_hint("GET /v1/doctor/list lists all of them")
-        }))
+        ready(CheckId::parse(self.id.trim()).map(entry).map(DoctorCheck::from_entry).ok_or_else(
+            || {
+                Error::new(Code::NotFound, format!("there is no check {:?}", self.id))
+                    .hint("`dsctl doctor list` lists all of them")
+                    .http_hint("GET /v1/doctor/list lists all of them")
+            },
+        ))
     }
 }
 
@@ -82,7 +85,12 @@ pub struct DoctorCheck {
 
 impl DoctorCheck {
     const fn from_entry(entry: &Entry) -> Self {
-        Self { id: entry.id, category: entry.category, title: entry.title, page: entry.page }
+        Self {
+            id: entry.id.as_str(),
+            category: entry.category,
+            title: entry.title,
+            page: entry.page,
+        }
     }
 }
 

@@ -5,12 +5,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsync::api::{AdminReply, AdminRequest, NodeEnvironment, NodeInfo};
 use dsync_core::compat::format::Upgrade;
-use dsync_core::doctor::{
-    Dial, ExitReport, NodeObservation, NodeReport, QueuesObservation, RaftObservation,
-};
 use dsync_core::node::Role;
+use dsync_core::problem::{ExitReport, NodeReport};
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};
+use dsync_doctor::{Dial, NodeObservation, QueuesObservation, RaftObservation};
 use futures::future::join_all;
 use tokio::time::Instant;
 

@@ -6,9 +6,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dsync_core::doctor::{ExitReport, parse_exit_reason};
 use dsync_core::node::Role;
-use dsync_core::problem::Explanation;
+use dsync_core::problem::{ExitReport, Explanation};
+use dsync_doctor::parse_exit_reason;
 use serde::{Deserialize, Serialize};
 
 /// The contents of the file that a node writes when it exits.

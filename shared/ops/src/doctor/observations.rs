@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use dsync::api::{DialReport, NodeEnvironment, NodeInfo, RaftStatus};
-use dsync_core::doctor::{
-    Dial, DialClass, ExitReport, NodeObservation, NodeReport, PeerReport, RaftObservation,
+use dsync_core::problem::{
+    About, Condition, DialClass, ExitReport, NodeReport, PeerReport, Problem,
 };
-use dsync_core::problem::{About, Condition, Problem};
+use dsync_doctor::{Dial, NodeObservation, RaftObservation};
 
 /// Converts the result of a connection test. Returns `None` if its class is unknown.
 pub fn convert_dial_report(report: DialReport) -> Option<Dial> {

@@ -1,6 +1,7 @@
 //! The report of the doctor, as JSON and as text.
 
-use dsync_core::doctor::{Check, Report, RootCause, Status, Subject, Verdict};
+use dsync_core::problem::CheckId;
+use dsync_doctor::{Check, Report, RootCause, Status, Subject, Verdict};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -64,7 +65,7 @@ impl DoctorReport {
     /// Builds the answer from the doctor's report.
     pub fn from_report(report: &Report) -> Self {
         let cause = |RootCause { id, node, summary, fix, evidence, effects }| DoctorRootCause {
-            id,
+            id: CheckId::as_str(id),
             node,
             summary,
             fix,
@@ -79,6 +80,7 @@ impl DoctorReport {
             let lock =
                 if let Subject::Lock(name) = &subject { Some(name.to_string()) } else { None };
             let fix = fix.map(|fix| fix.to_string());
+            let id = id.as_str();
             DoctorResult { id, status, node, summary, evidence, fix, queue, lock, is_finding }
         };
         let Report { verdict, root_cause, checks } = report.clone();

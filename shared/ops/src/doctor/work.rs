@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use dsync::api::{Explain, Explained, NodeInfo};
-use dsync_core::doctor::WorkObservation;
 use dsync_core::node::Role;
 use dsync_core::work::Survey;
+use dsync_doctor::WorkObservation;
 
 use crate::lock::holders::fetch_failed_acquire_findings;
 use crate::lock::{Holders, List};

@@ -1,6 +1,6 @@
 //! The environment of a node: its machine, and the Redis that it uses.
 
-use dsync_core::doctor::RedisObservation;
+use dsync_core::problem::RedisObservation;
 use serde::{Deserialize, Serialize};
 
 /// The environment of a node at the time of the request.

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync_core::access::any_token_hint;
-use dsync_core::doctor::{Absence, DialClass};
 use dsync_core::node::Role;
+use dsync_core::problem::{Absence, DialClass};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};

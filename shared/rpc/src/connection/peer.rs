@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync_core::cache::op::Key;
-use dsync_core::doctor::ExitReport;
 use dsync_core::node::{ClusterId, Hello};
+use dsync_core::problem::ExitReport;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::follow_ups::FollowUpNews;
 use futures::FutureExt as _;

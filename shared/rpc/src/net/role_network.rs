@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dsync_core::doctor::LookUp;
 use dsync_core::node::Role;
+use dsync_core::problem::LookUp;
 
 use super::{Listener, Net, Network, Stream};
 

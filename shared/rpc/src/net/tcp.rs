@@ -5,15 +5,14 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dsync_core::doctor::LookUp;
+use dsync_core::problem::LookUp;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 
-use crate::dial::format_rounded_ms;
-
 use super::resolver::{Query, Resolver};
 use super::{Listener, Network, Stream};
+use crate::dial::format_rounded_ms;
 
 /// The process-wide cache of DNS lookups.
 static RESOLVER: Resolver = Resolver::new();

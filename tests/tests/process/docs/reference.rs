@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use dsync_core::doctor::catalog;
+use dsync_doctor::catalog;
 use dsync_tests::process::Dev;
 use dsync_tests::process::web::ask;
 use dsync_tests::source::root;

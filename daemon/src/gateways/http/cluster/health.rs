@@ -7,11 +7,12 @@ use async_trait::async_trait;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest, RequestHeader};
 use dsync_core::Fault;
 use dsync_core::collections::vec_map::VecSet;
-use dsync_core::doctor::{
-    AddressSource, Dial, DialClass, DialResult, Observations, Scope, Unanswered, diagnose,
+use dsync_core::problem::DialClass;
+use dsync_core::queue::{Query, QueryResult};
+use dsync_doctor::{
+    AddressSource, Dial, DialResult, Observations, Scope, Unanswered, diagnose,
     parse_check_or_family,
 };
-use dsync_core::queue::{Query, QueryResult};
 use dsync_ops::cluster::survey;
 use dsync_ops::doctor::collect::{self, Examinee, FORWARDED_TIMEOUT, NodeSamples};
 use dsync_ops::doctor::{DoctorReport, observations, work};

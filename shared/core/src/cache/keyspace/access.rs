@@ -8,7 +8,7 @@ use crate::cache::pins::Method;
 use crate::cache::records::LastWrite;
 use crate::cache::stream::{Refusal, Transaction, Watch, WriteResult};
 use crate::cache::uses::hash_of;
-use crate::doctor::is_probe_name;
+use crate::problem::is_probe_name;
 use crate::resp::keys::encode_cache_key;
 use crate::resp::reply::Reply;
 use crate::resp::table::Command;

@@ -12,7 +12,7 @@ use crate::cache::op::{Key, Value};
 use crate::cache::records::Record;
 use crate::cache::removal::{REMOVALS_MAX, Removal, Scope};
 use crate::cache::stream::Refusal;
-use crate::doctor::is_probe_name;
+use crate::problem::is_probe_name;
 use crate::protocol::name::Name;
 use crate::resp::reply::Reply;
 use crate::resp::{glob, keys};

@@ -1,11 +1,12 @@
 //! Each known error: how Redis reports it, what it means, and how to fix it.
 
 use super::KnownError;
+use crate::problem::CheckId;
 
 pub(super) struct Entry {
     pub(super) kind: KnownError,
     /// The id of the doctor check that reports this error.
-    pub(super) check: &'static str,
+    pub(super) check: CheckId,
     /// The Redis error codes that identify this error.
     pub(super) codes: &'static [&'static str],
     /// Phrases that identify this error in messages from Redis, the client library or the system.
@@ -18,7 +19,7 @@ pub(super) struct Entry {
 
 const fn entry(
     kind: KnownError,
-    check: &'static str,
+    check: CheckId,
     codes: &'static [&'static str],
     phrases: &'static [&'static str],
     what: &'static str,
@@ -31,7 +32,7 @@ const fn entry(
 pub(super) const KNOWN: &[Entry] = &[
     entry(
         KnownError::DataLost,
-        "DS-REDIS-016",
+        CheckId::RedisData,
         &[],
         &[],
         "has lost all its data",
@@ -42,7 +43,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::SentinelRefuses,
-        "DS-REDIS-017",
+        CheckId::Sentinels,
         &[],
         &[],
         "is monitored by a Sentinel whose failover events the node cannot subscribe to",
@@ -51,7 +52,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::MasterDown,
-        "DS-REDIS-001",
+        CheckId::RedisAnswers,
         &[],
         &[],
         "does not answer",
@@ -60,7 +61,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Failover,
-        "DS-REDIS-001",
+        CheckId::RedisAnswers,
         &[],
         &[],
         "is being replaced as master in a failover",
@@ -69,7 +70,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::NoMaster,
-        "DS-REDIS-001",
+        CheckId::RedisAnswers,
         &[],
         &[],
         "is unknown to the Sentinels",
@@ -77,7 +78,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Replica,
-        "DS-REDIS-005",
+        CheckId::RedisAcceptsWrites,
         &["READONLY"],
         &[],
         "is a replica: it accepts no writes",
@@ -86,7 +87,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Replaced,
-        "DS-REDIS-016",
+        CheckId::RedisData,
         &["REPLACED"],
         &[],
         "may have had its data replaced",
@@ -94,7 +95,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::RolledBack,
-        "DS-REDIS-016",
+        CheckId::RedisData,
         &["ROLLEDBACK"],
         &[],
         "was rolled back to older data",
@@ -102,7 +103,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::LaterFormat,
-        "DS-NET-016",
+        CheckId::UpgradeFinished,
         &["DSYNCFORMAT"],
         &[],
         "has data of a later format",
@@ -110,7 +111,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::EarlierFormat,
-        "DS-NET-016",
+        CheckId::UpgradeFinished,
         &[crate::redis::fence::UNFENCED],
         &[],
         "does not have the format of this version yet",
@@ -119,7 +120,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Loading,
-        "DS-REDIS-007",
+        CheckId::RedisLoaded,
         &["LOADING"],
         &[],
         "is still loading its data",
@@ -127,7 +128,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::CannotServe,
-        "DS-REDIS-005",
+        CheckId::RedisAcceptsWrites,
         &["MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK"],
         &[],
         "cannot serve this request now",
@@ -137,7 +138,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::ClusterMode,
-        "DS-REDIS-005",
+        CheckId::RedisAcceptsWrites,
         &[],
         &["CROSSSLOT", "not allowed in cluster mode"],
         "is part of a Redis Cluster",
@@ -145,7 +146,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Sentinel,
-        "DS-REDIS-005",
+        CheckId::RedisAcceptsWrites,
         &[],
         &["redis_mode:sentinel"],
         "is a Sentinel, which holds no data",
@@ -153,7 +154,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Busy,
-        "DS-REDIS-005",
+        CheckId::RedisAcceptsWrites,
         &["BUSY"],
         &[],
         "is busy with a script from another program",
@@ -161,7 +162,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::DiskFull,
-        "DS-REDIS-009",
+        CheckId::RedisDisk,
         &["MISCONF"],
         &[],
         "cannot write to its disk and accepts no writes",
@@ -170,7 +171,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::OutOfMemory,
-        "DS-REDIS-008",
+        CheckId::RedisMemory,
         &["OOM"],
         &[],
         "is out of memory (maxmemory) and accepts no writes",
@@ -178,7 +179,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::TooFewReplicas,
-        "DS-REDIS-005",
+        CheckId::RedisAcceptsWrites,
         &["NOREPLICAS"],
         &[],
         "has too few replicas to accept writes",
@@ -186,7 +187,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Forbidden,
-        "DS-REDIS-006",
+        CheckId::RedisAccess,
         &["NOPERM"],
         &["ACL failure", "executing the script can't"],
         "denies this node access",
@@ -196,7 +197,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Unauthenticated,
-        "DS-REDIS-003",
+        CheckId::RedisPassword,
         &["NOAUTH", "WRONGPASS"],
         &["uthentication failed", "without any password configured"],
         "denies this node access",
@@ -206,7 +207,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::ProtectedMode,
-        "DS-REDIS-006",
+        CheckId::RedisAccess,
         &["DENIED"],
         &[],
         "is in protected mode",
@@ -215,7 +216,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::NoScript,
-        "DS-REDIS-001",
+        CheckId::RedisAnswers,
         &["NOSCRIPT"],
         &[],
         "no longer has the script in its cache",
@@ -223,7 +224,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::TooManyClients,
-        "DS-REDIS-006",
+        CheckId::RedisAccess,
         &[],
         &["max number of clients"],
         "accepts no more connections",
@@ -232,7 +233,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::MissingCommand,
-        "DS-REDIS-006",
+        CheckId::RedisAccess,
         &[],
         &["unknown command", "nknown Redis command"],
         "lacks a command that this node needs",
@@ -241,7 +242,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::NoDatabase,
-        "DS-REDIS-001",
+        CheckId::RedisAnswers,
         &[],
         &["DB index is out of range", "switch database"],
         "has no such database",
@@ -249,16 +250,23 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Evicts,
-        "DS-REDIS-011",
+        CheckId::RedisEviction,
         &[],
         &[],
         "evicts data when its memory is full",
         "{cli} CONFIG SET maxmemory-policy noeviction, and the same in redis.conf or on its command line",
     ),
-    entry(KnownError::TooOld, "DS-REDIS-012", &[], &[], "is too old", "run Redis 6.2 or later"),
+    entry(
+        KnownError::TooOld,
+        CheckId::RedisVersion,
+        &[],
+        &[],
+        "is too old",
+        "run Redis 6.2 or later",
+    ),
     entry(
         KnownError::Certificate,
-        "DS-REDIS-001",
+        CheckId::RedisAnswers,
         &[],
         &["certificate"],
         "has a certificate that is not trusted",
@@ -267,7 +275,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Foreign,
-        "DS-REDIS-004",
+        CheckId::ServerIsRedis,
         &[],
         &[],
         "does not answer like Redis",
@@ -275,7 +283,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Rejected,
-        "DS-REDIS-005",
+        CheckId::RedisAcceptsWrites,
         &[],
         &[],
         "rejects a command",
@@ -284,7 +292,7 @@ pub(super) const KNOWN: &[Entry] = &[
     ),
     entry(
         KnownError::Unreachable,
-        "DS-REDIS-001",
+        CheckId::RedisAnswers,
         &[],
         &["failed to lookup", "onnection refused"],
         "cannot be reached",
@@ -296,7 +304,7 @@ pub(super) const KNOWN: &[Entry] = &[
 /// The fallback for errors that match no entry in `KNOWN`.
 pub(super) const SILENT: Entry = entry(
     KnownError::Silent,
-    "DS-REDIS-001",
+    CheckId::RedisAnswers,
     &[],
     &[],
     "does not answer",
