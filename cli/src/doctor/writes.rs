@@ -11,7 +11,7 @@ use dsync_core::node::Role;
 use dsync_core::problem::ProbeRequest;
 use dsync_core::{Code, Fault};
 use dsync_doctor::{
-    ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, WriteObservation,
+    ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, SLOW_PROBE_MS, WriteObservation,
 };
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -47,18 +47,38 @@ pub(super) async fn probe_roles(
     let all = roles.flat_map(|role| met.iter().map(move |one| (one, role)));
     let all = all.filter(|(one, role)| one.route.role.is_none_or(|its| its == *role));
     let probes = all.map(async |(one, role)| {
-        let request =
-            AdminRequest::ClientProbe(ProbeRequest { role, within_ms: human::millis(within) });
-        let reply = one.route.ask(ctx, request, within + REPLY_MARGIN).await;
-        let Ok(AdminReply::ClientProbe(report)) = reply else { return None };
-        Some(ClientProbe {
-            by: one.info.node.clone(),
-            role,
-            fault: report.into_fault(),
-            is_hurried: within < PROBE_TIMEOUT,
-        })
+        let first = probe_role(ctx, one, role, within).await?;
+        let left = within.min(until.saturating_duration_since(Instant::now() + REPLY_MARGIN));
+        if first.fault.is_some() || first.took_ms < SLOW_PROBE_MS || left < EACH {
+            return Some(first);
+        }
+        // One slow probe may only have met an election.
+        let second = probe_role(ctx, one, role, left).await;
+        Some(second.filter(|it| it.fault.is_none() && it.took_ms < first.took_ms).unwrap_or(first))
     });
     join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// Runs one probe. Returns `None` if the node refuses it.
+async fn probe_role(
+    ctx: &Ctx,
+    one: &ReachedNode,
+    role: Role,
+    within: Duration,
+) -> Option<ClientProbe> {
+    let begun = Instant::now();
+    let request =
+        AdminRequest::ClientProbe(ProbeRequest { role, within_ms: human::millis(within) });
+    let (fault, is_hurried) = match one.route.ask(ctx, request, within + REPLY_MARGIN).await {
+        Ok(AdminReply::ClientProbe(report)) => (report.into_fault(), within < PROBE_TIMEOUT),
+        // The node has not said what failed, so the result is unknown.
+        Err(fault) if begun.elapsed() >= within => {
+            (Some(Fault { code: Code::Timeout, ..fault }.into()), true)
+        }
+        Ok(_) | Err(_) => return None,
+    };
+    let took_ms = human::millis(begun.elapsed());
+    Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried, took_ms })
 }
 
 /// How full the cache is, and which keys fill the shares that near their limit.

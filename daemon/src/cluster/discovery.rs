@@ -14,9 +14,11 @@ use dsync_core::collections::vec_map::VecMap;
 use dsync_core::compat::format::{Format, Member};
 use dsync_core::config::NodeConfig;
 use dsync_core::node::{DirectoryEntry, Hello, Role};
+use dsync_core::problem::pace::RoundTrips;
 use dsync_core::problem::{Condition, DialClass, ExitReport};
 use dsync_core::raft::advertise::{is_itself, observed_address};
 use dsync_core::raft::formation::PeerAnswer;
+use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -38,6 +40,8 @@ struct Slot {
     /// The format that the node announced with its last answer.
     format: Option<Format>,
     error: Option<HelloError>,
+    /// The durations of the hellos since the node was last down.
+    round_trips: RoundTrips,
 }
 
 /// Why an exchange of hellos failed.
@@ -72,6 +76,7 @@ struct Inner {
     /// answer.
     seeds: Mutex<BTreeSet<String>>,
     ended: Departures,
+    started: Instant,
     /// The address that the others use for this node, once it was verified.
     called: watch::Sender<Option<String>>,
 }
@@ -90,6 +95,7 @@ impl Discovery {
             moved: Mutex::new(BTreeSet::new()),
             seeds: Mutex::default(),
             ended: Departures::default(),
+            started: Instant::now(),
             called: watch::Sender::new(None),
         };
         Self { inner: Arc::new(inner) }
@@ -190,7 +196,8 @@ impl Discovery {
     }
 
     async fn send_hello(&self, address: &str, me: &Hello) {
-        let asked = Some(Instant::now());
+        let begun = Instant::now();
+        let asked = Some(begun);
         let open = self.inner.slots.lock().get(address).and_then(|slot| slot.connection.clone());
         let answer = self.exchange_hellos(address, open, me).await;
         let mut slots = self.inner.slots.lock();
@@ -200,6 +207,12 @@ impl Discovery {
             return;
         }
         slot.asked = asked;
+        // One missing answer may be a lost packet. Two in a row mean that the node is down.
+        if answer.is_err() && slot.error.is_some() {
+            slot.round_trips = RoundTrips::default();
+        } else {
+            slot.round_trips.record(self.now_ms(), millis(begun.elapsed()));
+        }
         match answer {
             Ok((connection, hello)) => {
                 self.record_hello(&hello);
@@ -216,6 +229,19 @@ impl Discovery {
                 slot.error = Some(why);
             }
         }
+    }
+
+    /// Returns the time on the clock of [`Self::round_trips`].
+    pub fn now_ms(&self) -> u64 {
+        millis(self.inner.started.elapsed())
+    }
+
+    /// Returns the durations of the recent hellos to each node, by NODE_ID.
+    pub fn round_trips(&self) -> Vec<(String, RoundTrips)> {
+        let slots = self.inner.slots.lock();
+        let of =
+            |slot: &Slot| Some((slot.hello.as_ref()?.1.node.to_string(), slot.round_trips.clone()));
+        slots.values().filter_map(of).collect()
     }
 
     async fn reuse_or_dial(

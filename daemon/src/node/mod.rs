@@ -45,6 +45,7 @@ mod interrupted_changes;
 mod logs;
 mod members;
 mod other_roles;
+mod pace;
 mod probes;
 mod refused;
 mod roles;
@@ -56,6 +57,7 @@ mod upgrade;
 
 pub use self::info::CATCHING_UP;
 pub use self::other_roles::ServedFile;
+pub use self::pace::Pace;
 pub use self::roles::RoleDispatcher;
 pub use self::storage::Storage;
 
@@ -143,6 +145,8 @@ pub struct Parts {
     pub clients_max: usize,
     /// When each of the node's current problems began.
     pub problem_ages: self_report::ProblemAges,
+    /// How punctually the node runs.
+    pub pace: Pace,
     /// Authentication of callers. With `None`, anyone may connect.
     pub security: Option<Arc<Security>>,
     /// Cancelled when the node stops accepting requests. Long polls end then.

@@ -16,6 +16,7 @@ use super::disk::DiskFacts;
 use super::environment::{resident_memory, supervisor};
 use super::{RoleService, RunningRole};
 use crate::roles::cache::CacheRole;
+use crate::store::redis::RedisLink;
 use crate::task::join_few;
 
 const FEWER_CLIENTS: &str = "stop the program that holds the connections (`ss -tnp` on its machine \
@@ -85,6 +86,8 @@ impl RoleService {
             parts.security.iter().flat_map(|it| [it.problem(), it.certificate_expiry_problem()]);
         local_problems.extend(of_certificates.flatten());
         local_problems.extend(parts.counters.refusals.problems());
+        local_problems.extend(self.pace_problems());
+        local_problems.extend(parts.storage.redis().and_then(RedisLink::slowness_problem));
         let starts = parts.telemetry.recent.starts.get();
         local_problems.extend(starts.and_then(|starts| detect_crash_loop(starts, since_ms)));
         local_problems.extend(parts.role.cache().and_then(CacheRole::early_eviction_problem));

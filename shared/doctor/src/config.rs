@@ -226,5 +226,5 @@ fn check_possible_port_conflict(nodes: &[Node]) -> Option<Check> {
          start",
         one.file, other.file, one.config.port
     );
-    Some(Check::unknown(CheckId::FileAddresses, text))
+    Some(Check::skip(CheckId::FileAddresses, text))
 }

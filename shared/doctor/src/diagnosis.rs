@@ -5,8 +5,8 @@ use dsync_core::problem::CheckId;
 use super::observations::{NodeObservation, Observations};
 use super::{
     Category, Check, Report, Status, add_or_merge_check, all_roles, category, clusters, disks,
-    fixes, host, network, queues, raft, redis, reported, root_cause, security, settings, stores,
-    upgrade, write,
+    fixes, host, network, queues, raft, redis, reported, root_cause, security, settings, speed,
+    stores, upgrade, write,
 };
 
 /// The group of checks to run.
@@ -53,6 +53,7 @@ fn run_machine_rules(machines: &Observations) -> Vec<Check> {
     let mut checks = network::checks(machines);
     checks.extend(disks::checks(machines));
     checks.extend(settings::check_versions_and_tokens(machines));
+    checks.extend(speed::check_packet_loss(machines));
     checks.extend(host::check_clocks(machines));
     checks.extend(security::checks(machines));
     checks
@@ -79,6 +80,7 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
         add_or_merge_check(&mut checks, check.clone());
     }
     checks.extend(network::passed_checks(&machines, &checks));
+    speed::attribute_to_cpu(&mut checks);
     security::refine_certificate_findings(&machines, &mut checks);
     fixes::adapt_to_deployment(&machines, &mut checks);
     root_cause::inherit_fixes(observed, &mut checks);

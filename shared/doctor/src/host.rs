@@ -134,7 +134,7 @@ fn check_ports(observed: &HostObservation) -> Vec<Check> {
                     .with_fix(format!("give one of them another NODE_PORT, or stop {there}")),
             ),
             Occupied::Closed(why) => Some(
-                Check::unknown(
+                Check::skip(
                     CheckId::HostPorts,
                     format!("a dsd uses the port of {name}, and does not identify itself"),
                 )

@@ -1,7 +1,7 @@
 //! Finds out what is wrong with a cluster, and how to fix it: turns observations into findings.
 //!
 //! `dsctl` collects [`Observations`] from its own machine and from each node; [`diagnose`]
-//! evaluates them. Anything that could not be observed is unknown, not unhealthy.
+//! evaluates them. A check that does not finish is unknown, and the cluster then is not healthy.
 //!
 //! Observations made by nodes take priority over those of `dsctl`, because container names do not
 //! resolve on the host. Only a completed handshake proves that a node is up, because Docker's proxy
@@ -40,6 +40,7 @@ mod reported;
 mod root_cause;
 mod security;
 mod settings;
+mod speed;
 mod stores;
 mod upgrade;
 mod work;
@@ -65,7 +66,8 @@ pub use host::{HostObservation, Occupied, check_host};
 pub use installed_file::check_installed_file;
 pub use observations::{
     ClientProbe, ForwardedWrite, NodeObservation, Observations, ProbeObservation,
-    QueuesObservation, RaftObservation, WorkObservation, WriteObservation, is_any_node_unreachable,
+    QueuesObservation, RaftObservation, SLOW_PROBE_MS, WorkObservation, WriteObservation,
+    is_any_node_unreachable,
 };
 pub use root_cause::Subject;
 
@@ -77,7 +79,7 @@ pub enum Status {
     Pass,
     /// The check was skipped; the summary has the reason.
     Skip,
-    /// The state could not be determined.
+    /// The check did not finish, usually because an answer came too late.
     Unknown,
     /// The checked part works, but is at risk or does not work for everyone.
     Warn,
@@ -149,9 +151,12 @@ impl Check {
         Self::new(id, Status::Skip, why)
     }
 
-    /// Creates a check with an unknown result.
+    /// Creates a check that did not finish.
     pub fn unknown(id: CheckId, why: impl Into<String>) -> Self {
-        Self::new(id, Status::Unknown, why)
+        Self::new(id, Status::Unknown, why).with_fix(
+            "run the doctor again; if the check still does not finish, look at the CPU load, disks \
+             and network of the nodes",
+        )
     }
 
     /// Creates a warning.
@@ -221,9 +226,9 @@ impl Check {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// No findings.
+    /// Every check that applies has passed.
     Healthy,
-    /// Only warnings.
+    /// There are warnings, or checks that did not finish.
     Degraded,
     /// At least one failure.
     Failed,
@@ -269,8 +274,8 @@ impl Report {
         let worst = checks.iter().map(|check| check.status).max().unwrap_or(Status::Pass);
         let verdict = match worst {
             Status::Fail => Verdict::Failed,
-            Status::Warn => Verdict::Degraded,
-            Status::Pass | Status::Skip | Status::Unknown => Verdict::Healthy,
+            Status::Warn | Status::Unknown => Verdict::Degraded,
+            Status::Pass | Status::Skip => Verdict::Healthy,
         };
         let root_cause = (verdict != Verdict::Healthy)
             .then(|| root_cause::find(observed, &checks, worst))

@@ -95,6 +95,8 @@ pub struct NodeObservation {
     pub raft: Vec<RaftObservation>,
     /// The node's view of its Redis, if it uses one.
     pub redis: Option<RedisObservation>,
+    /// Whether the caller may not see the machine and the Redis of the node.
+    pub is_restricted: bool,
     /// Free bytes on the disk of the node's DATA_DIR.
     pub disk_free: Option<u64>,
     /// How far the node's clock is ahead of this machine's, within the accuracy of the request.
@@ -213,6 +215,9 @@ pub struct WriteObservation {
     pub timeout_ms: u64,
 }
 
+/// A probe that takes this long is slow: its three requests usually need a few milliseconds.
+pub const SLOW_PROBE_MS: u64 = 1_000;
+
 /// The result of a probe, which sends a client's typical requests for one role through one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientProbe {
@@ -224,6 +229,8 @@ pub struct ClientProbe {
     pub fault: Option<CausedFault>,
     /// Whether the probe had a shortened timeout, because earlier checks took too long.
     pub is_hurried: bool,
+    /// How long the probe took. A slow probe is repeated, and the shorter time counts.
+    pub took_ms: u64,
 }
 
 impl ClientProbe {

@@ -36,7 +36,7 @@ fn summarize_audit(queues: &QueuesObservation) -> Option<Check> {
                  it with {}",
                 dsync_core::text::dsctl_command("queue audit", &[queue.as_str()], "")
             );
-            return Some(Check::unknown(CheckId::QueueCounts, text));
+            return Some(Check::skip(CheckId::QueueCounts, text));
         }
         (None, 0) => return None,
         (Some(queue), _) => format!("; there was no time to check {queue} and those after it"),

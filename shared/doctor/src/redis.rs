@@ -1,6 +1,7 @@
 //! Checks Redis from the point of view of each node.
 
 use dsync_core::node::is_loopback;
+use dsync_core::problem::slow_redis::slow_redis_fix;
 use dsync_core::problem::{
     About, CheckId, Fix, FixKind, RedisClass, RedisObservation, suggest_fix_for_redis_error,
     suggest_redis_config_set,
@@ -50,20 +51,22 @@ fn is_connected(node: &NodeObservation) -> bool {
     node.state == "serving" && !problems.any(|one| one.about == About::Store && one.is_failure)
 }
 
-/// Returns the result of the node's Redis check, which uses a new connection. A timeout is ignored
-/// while the existing connection works, because a busy machine can cause one.
+/// Returns the result of the node's Redis check, which uses a new connection. A timeout is no failure
+/// while the existing connection works.
 fn redis_check_result(node: &NodeObservation) -> Option<&RedisObservation> {
     node.redis.as_ref().filter(|redis| redis.class != RedisClass::Timeout || !is_connected(node))
 }
 
 fn summarize_connectivity(users: &[&NodeObservation]) -> Option<Check> {
-    let late = users.iter().filter(|node| redis_check_result(node).is_none());
+    if users.iter().any(|node| node.is_restricted) {
+        let text = "Redis was not examined: that needs a token without a prefix";
+        return Some(Check::skip(CheckId::RedisAnswers, text));
+    }
+    let late = users.iter().filter(|node| node.redis.is_none());
     let late: Vec<String> = late.map(|node| node.node.clone()).collect();
     if !late.is_empty() {
-        let text = format!(
-            "the Redis of {} was not examined: the request timed out or was not permitted",
-            format_list(&late)
-        );
+        let text =
+            format!("the Redis of {} was not examined: the request timed out", format_list(&late));
         return Some(Check::unknown(CheckId::RedisAnswers, text));
     }
     let all = users.iter().filter_map(|node| redis_check_result(node));
@@ -72,9 +75,10 @@ fn summarize_connectivity(users: &[&NodeObservation]) -> Option<Check> {
     let ping = all.clone().filter_map(|redis| redis.ping_us).max();
     let ping = ping.map_or(String::new(), |us| format!("; a PING takes {us} µs at most"));
     let text = format!("Redis{valkey} answers all {} nodes that use it{ping}", users.len());
-    all.clone()
-        .all(|redis| redis.class == RedisClass::Ok)
-        .then(|| Check::pass(CheckId::RedisAnswers, text))
+    let answers = |node: &&NodeObservation| {
+        node.redis.as_ref().is_some_and(|redis| redis.class == RedisClass::Ok)
+    };
+    users.iter().all(answers).then(|| Check::pass(CheckId::RedisAnswers, text))
 }
 
 /// Returns one node's Redis findings: first those of its existing connection, then those of a new
@@ -86,9 +90,17 @@ fn findings_of_node(node: &NodeObservation) -> Vec<Check> {
     match redis_check_result(node) {
         Some(redis) if redis.class == RedisClass::Ok => found.extend(check_server(node, redis)),
         Some(redis) => found.push(failed_check_finding(node, redis)),
-        None => {}
+        None => found.extend(node.redis.as_ref().map(|redis| slow_check_finding(node, redis))),
     }
     found
+}
+
+/// Creates the finding for a Redis that serves the node, but did not answer the doctor in time.
+fn slow_check_finding(node: &NodeObservation, redis: &RedisObservation) -> Check {
+    let at = &redis.address;
+    let check = Check::warn(CheckId::RedisSpeed, format!("Redis at {at} is slow"))
+        .with_evidence(format!("{}: {}", node.node, redis.detail));
+    Check { is_vague: true, ..check }.with_fix(slow_redis_fix(at))
 }
 
 /// Attributes a Redis failure to the node itself if another node of its role can use Redis.

@@ -4,11 +4,12 @@
 use dsync_core::node::Role;
 use dsync_core::problem::{About, CheckId, Condition, DialClass, Explanation, Problem};
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::text::duration;
 use dsync_core::{Code, Effect};
 
 use super::all_roles::merge_node_findings;
 use super::disks::SLOW_FLUSH_US;
-use super::observations::{ClientProbe, NodeObservation, Observations};
+use super::observations::{ClientProbe, NodeObservation, Observations, SLOW_PROBE_MS};
 use super::{Category, Check, Status, Subject, add_or_merge_check, category, format_list};
 
 /// The finding for a problem of a node.
@@ -46,6 +47,10 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
     let mut of_nodes = Vec::new();
     for node in &observed.nodes {
         for problem in node.problems.iter().filter(|problem| problem.about != About::Store) {
+            // Another rule sees both ends of the link.
+            if problem.check_id() == CheckId::PacketLoss {
+                continue;
+            }
             let check = problem_finding(node, problem);
             if category(&check) == Category::Work {
                 add_workload_finding(check, problem, found);
@@ -212,6 +217,16 @@ fn summarize_probes(role: Role, probes: &[&ClientProbe]) -> Option<Check> {
     if let Some(late) = probes.iter().find(is_late) {
         let text = format!("there was no time to {} through {}", probe_steps(role), late.by);
         return Some(Check::unknown(CheckId::ClientRequests, text));
+    }
+    let slow = probes.iter().filter(|one| one.fault.is_none() && one.took_ms >= SLOW_PROBE_MS);
+    if let Some(slowest) = slow.clone().max_by_key(|one| one.took_ms) {
+        let ClientProbe { by, took_ms, .. } = slowest;
+        let text = format!("it takes {} to {} through {by}", duration(*took_ms), probe_steps(role));
+        let said = slow.map(|one| format!("through {}: {}", one.by, duration(one.took_ms)));
+        let check = Check::warn(CheckId::ClientRequests, text).at(by).with_evidence_lines(said);
+        return Some(check.with_subject(Subject::Group(role)).with_fix(format!(
+            "check the CPU load, the disks and the network of the {role} nodes"
+        )));
     }
     let count = probes.iter().filter(|one| one.fault.is_none()).count();
     let nodes = if count == 1 { "node" } else { "nodes" };

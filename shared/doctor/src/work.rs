@@ -44,10 +44,8 @@ fn stuck_work_checks(
     let mut checks: Vec<Check> = found.collect();
     if *unchecked > 0 {
         let rest = count_with_noun(*unchecked, &format!("more {noun}"));
-        checks.push(Check::unknown(
-            id,
-            format!("the report omits {rest}: see dsctl {noun} show NAME"),
-        ));
+        checks
+            .push(Check::skip(id, format!("the report omits {rest}: see dsctl {noun} show NAME")));
     } else if checks.is_empty() && *checked > 0 {
         checks.push(Check::pass(id, format!("no {noun} is stuck: {checked} checked")));
     }

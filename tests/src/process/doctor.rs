@@ -4,9 +4,19 @@ use serde_json::Value;
 
 use super::dsctl::{self, Run};
 
-/// The ids of warnings about slow flushes and writes.
-const SPEED: [&str; 5] =
-    ["DS-RAFT-008", "DS-WRITE-002", "DS-WRITE-003", "DS-WRITE-005", "DS-WRITE-006"];
+/// The ids of warnings about speed.
+const SPEED: [&str; 10] = [
+    "DS-NET-020",
+    "DS-RAFT-008",
+    "DS-REDIS-018",
+    "DS-WRITE-002",
+    "DS-WRITE-003",
+    "DS-WRITE-005",
+    "DS-WRITE-006",
+    "DS-WRITE-007",
+    "DS-HOST-008",
+    "DS-HOST-009",
+];
 
 /// The report and exit status of one `dsctl doctor` run.
 #[derive(Debug)]
@@ -81,7 +91,7 @@ impl Diagnosis {
         self
     }
 
-    /// Asserts that there are no findings except warnings about speed, which are legitimate on a
+    /// Asserts that there are no findings except warnings about speed and unfinished checks, which are legitimate on a
     /// loaded test machine.
     ///
     /// # Panics
@@ -94,7 +104,9 @@ impl Diagnosis {
             .partition(|(id, status, _)| status == "warn" && SPEED.contains(&id.as_str()));
         assert_eq!(others, Vec::new(), "{}", self.run);
         assert_eq!(self.run.code, 0, "{}", self.run);
-        if slow.is_empty() {
+        let checks = self.document.get("checks").and_then(Value::as_array);
+        let is_unfinished = checks.into_iter().flatten().any(|it| text(it, "/status") == "unknown");
+        if slow.is_empty() && !is_unfinished {
             assert_eq!(self.verdict, "healthy", "{}", self.run);
             assert_eq!(self.document.get("root_cause"), Some(&Value::Null), "{}", self.run);
         }

@@ -297,6 +297,7 @@ async fn build_role_service(
         telemetry: telemetry.clone(),
         counters,
         clients_max: host.limits.clients,
+        pace: crate::node::Pace::default(),
         problem_ages: ProblemAges::default(),
         redis_probes: RedisProbeCache::default(),
         security: host.security.clone(),

@@ -366,6 +366,7 @@ impl StartedRole {
         let _runtime = self.runtime.as_ref().map(|runtime| runtime.handle.enter());
         let _span = self.span().entered();
         spawn(discovery::run_discovery(self.service.clone(), until.clone()));
+        spawn(until.clone().run_until_cancelled_owned(self.service.clone().measure_pace()));
         spawn(until.clone().run_until_cancelled_owned(gauges::update_metrics_on_each_scrape(
             self.service.clone(),
         )));

@@ -36,6 +36,7 @@ mod durable_write;
 mod format;
 mod reconnect;
 mod slot_migration;
+mod slowness;
 
 pub use self::data_loss::LastUsed;
 use self::durable_write::Durable;
@@ -67,6 +68,7 @@ struct Shared {
     /// The servers that have lost their data, by run id, each with the error that describes the
     /// loss.
     losses: Mutex<BTreeMap<String, CausedFault>>,
+    slowness: slowness::Slowness,
     stop: CancellationToken,
 }
 
@@ -158,6 +160,7 @@ impl RedisLink {
             me: Mutex::default(),
             last_used,
             losses: Mutex::default(),
+            slowness: slowness::Slowness::default(),
             stop: stop.clone(),
         };
         let link = Self { shared: Arc::new(shared) };

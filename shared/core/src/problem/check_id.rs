@@ -45,6 +45,7 @@ check_ids! {
     NodeExited = "DS-NET-017",
     AdvertisedAddress = "DS-NET-018",
     ClientLimit = "DS-NET-019",
+    PacketLoss = "DS-NET-020",
     Leader = "DS-RAFT-001",
     Majority = "DS-RAFT-002",
     VoterCount = "DS-RAFT-003",
@@ -90,6 +91,7 @@ check_ids! {
     SharedRedisDatabase = "DS-REDIS-015",
     RedisData = "DS-REDIS-016",
     Sentinels = "DS-REDIS-017",
+    RedisSpeed = "DS-REDIS-018",
     WriteCommits = "DS-WRITE-001",
     LeaderDisk = "DS-WRITE-002",
     FollowerAcks = "DS-WRITE-003",
@@ -150,6 +152,8 @@ check_ids! {
     Clocks = "DS-HOST-005",
     RepeatedWarning = "DS-HOST-006",
     CrashLoop = "DS-HOST-007",
+    Stalls = "DS-HOST-008",
+    Cpu = "DS-HOST-009",
 }
 
 impl CheckId {

@@ -57,6 +57,11 @@ pub enum Condition {
     TwoClusters,
     /// The node was removed from its Raft group.
     Removed,
+    /// Packets between the node and another member are lost.
+    LosesPackets {
+        /// The NODE_ID of the other member.
+        member: String,
+    },
 }
 
 impl Condition {
@@ -222,8 +227,9 @@ impl Explanation {
     #[must_use]
     pub fn map_texts(mut self, edit: impl Fn(&str) -> String) -> Self {
         let mut texts = vec![&mut self.message, &mut self.summary];
-        if let Condition::DataDirOfNode { node: name } | Condition::StateDiffers { member: name } =
-            &mut self.condition
+        if let Condition::DataDirOfNode { node: name }
+        | Condition::StateDiffers { member: name }
+        | Condition::LosesPackets { member: name } = &mut self.condition
         {
             texts.push(name);
         }

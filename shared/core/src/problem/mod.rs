@@ -5,11 +5,13 @@ mod absence;
 mod check_id;
 mod dial;
 mod explanation;
+pub mod pace;
 pub mod phrases;
 mod probe;
 mod redis;
 mod report;
 pub mod restarts;
+pub mod slow_redis;
 
 use serde::{Deserialize, Serialize};
 

@@ -173,6 +173,15 @@ pub(super) const CHECKS: &[Entry] = &[
          limit is MAX_CLIENTS, or less if the process may not open enough files.",
     ),
     define_check(
+        CheckId::PacketLoss,
+        Network,
+        41,
+        "no packets are lost between nodes",
+        "Several recent messages between two nodes were at least 200 ms late, while their machine \
+         retransmitted at least 1 % of its TCP segments. Requests then take long at random. The \
+         usual causes are a faulty cable or interface, a saturated link, and a full conntrack table.",
+    ),
+    define_check(
         CheckId::Leader,
         Raft,
         50,

@@ -312,4 +312,22 @@ pub(super) const CHECKS: &[Entry] = &[
          apart. The finding clears once the node has stayed up for twice the interval between \
          those restarts, and for at least a minute. Reboots of its machine count in the same way.",
     ),
+    define_check(
+        CheckId::Stalls,
+        Host,
+        41,
+        "nodes run without pauses",
+        "A node has stood still for 300 ms or more at least three times in the last minute, and \
+         its requests waited meanwhile. Either its process was paused, by swapping, a hypervisor or \
+         a signal, or single requests kept it busy.",
+    ),
+    define_check(
+        CheckId::Cpu,
+        Host,
+        40,
+        "nodes get CPU time",
+        "A node was ready to run, but had to wait for a CPU: other programs overload its machine, \
+         or its container has reached its CPU limit. Everything is slow then, so the other warnings \
+         about speed become evidence of this one.",
+    ),
 ];

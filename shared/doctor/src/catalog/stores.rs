@@ -141,6 +141,15 @@ pub(super) const CHECKS: &[Entry] = &[
          Sentinel leads: writes that the old master acknowledges meanwhile are lost.",
     ),
     define_check(
+        CheckId::RedisSpeed,
+        Redis,
+        30,
+        "Redis answers quickly",
+        "Redis has repeatedly taken over half a second to answer a node. It runs one command at a \
+         time, so a slow command of any application, such as KEYS, delays every job. A slow disk \
+         under `appendfsync always` has the same effect.",
+    ),
+    define_check(
         CheckId::WriteCommits,
         Write,
         55,

@@ -188,7 +188,7 @@ fn check_port_mapping(node: &Node) -> Option<Check> {
              only if the port is forwarded",
             node.file
         );
-        Check::unknown(CheckId::FilePeerLists, text).at(id)
+        Check::skip(CheckId::FilePeerLists, text).at(id)
     })
 }
 
@@ -276,9 +276,9 @@ mod tests {
     #[test]
     fn checks_are_unknown_if_files_do_not_determine_addresses() {
         let alone = check(&["0.0.0.0 8001 -", "0.0.0.0 8001 -"]);
-        assert_eq!(status(&alone, CheckId::FileAddresses), Status::Unknown, "{alone:#?}");
+        assert_eq!(status(&alone, CheckId::FileAddresses), Status::Skip, "{alone:#?}");
         let mapped = check(&["a 8001 b:9001", "0.0.0.0 8001 a:8001"]);
-        assert_eq!(status(&mapped, CheckId::FilePeerLists), Status::Unknown, "{mapped:#?}");
+        assert_eq!(status(&mapped, CheckId::FilePeerLists), Status::Skip, "{mapped:#?}");
         assert!(mapped.is_healthy());
         let unlisted = findings(&["0.0.0.0 8001 b:8002", "0.0.0.0 8002 -"]);
         let fix = "add the address of lock-1 (port 8001) to PEER_ADDRESSES in lock-2.env";

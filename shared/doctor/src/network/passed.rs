@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dsync_core::problem::{CheckId, DialClass};
 
 use super::super::observations::{NodeObservation, Observations};
-use super::super::{Check, Status, format_list};
+use super::super::{Check, format_list};
 
 /// Returns a result for each network check without a finding: passed, or unknown if it could not be
 /// performed.
@@ -62,10 +62,10 @@ fn summarize_connections(observed: &Observations) -> Check {
             .count()
     };
     let left: usize = observed.nodes.iter().map(left).sum();
-    let (status, text) = match (checked, left) {
-        (0, 0) => (Status::Skip, "no node has others to connect to".to_owned()),
-        (_, 0) => (Status::Pass, format!("nodes reach their peers: {good} connections checked")),
-        _ => (Status::Unknown, format!("{left} connections between nodes could not be checked")),
-    };
-    Check::new(CheckId::NodesReachEachOther, status, text)
+    let id = CheckId::NodesReachEachOther;
+    match (checked, left) {
+        (0, 0) => Check::skip(id, "no node has others to connect to"),
+        (_, 0) => Check::pass(id, format!("nodes reach their peers: {good} connections checked")),
+        _ => Check::unknown(id, format!("{left} connections between nodes could not be checked")),
+    }
 }

@@ -19,6 +19,7 @@ fn probes(role: Role, results: &[(&str, Option<&CausedFault>)]) -> Vec<ClientPro
         role,
         fault: fault.cloned(),
         is_hurried: false,
+        took_ms: 5,
     };
     results.iter().map(probe).collect()
 }

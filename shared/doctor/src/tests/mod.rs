@@ -85,6 +85,7 @@ fn node(number: usize) -> NodeObservation {
         dials: others.iter().map(|n| (address(*n), successful_dial(&name(*n)))).collect(),
         raft: vec![raft(number == 1); 2],
         redis: None,
+        is_restricted: false,
         disk_free: Some(1 << 40),
         clock_ahead_ms: Some(0),
     }

@@ -100,8 +100,9 @@ async fn observe(examinee: &dyn Examinee, writes: bool) -> (NodeObservation, Opt
     );
     node.dials = dials.into_iter().flatten().collect();
     node.raft.extend(raft);
-    if let Some(environment) = environment {
-        observations::add_environment(&mut node, environment, asked, answered);
+    match environment {
+        Ok(environment) => observations::add_environment(&mut node, environment, asked, answered),
+        Err(code) => node.is_restricted = code == Code::Denied,
     }
     (node, if let Ok(AdminReply::Report(report)) = report { Some(*report) } else { None })
 }
@@ -119,14 +120,17 @@ async fn sample_raft(examinee: &dyn Examinee) -> Option<RaftObservation> {
     if let AdminReply::Raft(status) = reply { Some(observations::raft(*status)) } else { None }
 }
 
-async fn fetch_environment(examinee: &dyn Examinee, writes: bool) -> Option<NodeEnvironment> {
+async fn fetch_environment(examinee: &dyn Examinee, writes: bool) -> Result<NodeEnvironment, Code> {
     let ask = |writes| examinee.ask(AdminRequest::Surroundings { writes }, FORWARDED_TIMEOUT);
     let mut reply = ask(writes).await;
     // A read-only caller may not run the write test, so retry without it.
     if writes && reply.as_ref().is_err_and(|fault| fault.code == Code::Denied) {
         reply = ask(false).await;
     }
-    if let AdminReply::Surroundings(environment) = reply.ok()? { Some(*environment) } else { None }
+    let AdminReply::Surroundings(environment) = reply.map_err(|fault| fault.code)? else {
+        return Err(Code::Internal);
+    };
+    Ok(*environment)
 }
 
 /// Returns the progress of the upgrade for each role.

@@ -138,6 +138,7 @@ pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
             .collect(),
         raft: Vec::new(),
         redis: None,
+        is_restricted: false,
         disk_free: None,
         clock_ahead_ms: None,
     }

@@ -11,7 +11,7 @@ use crate::view::{Cell, Severity, Table, View};
 /// What is wrong, and how to fix it.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct DoctorReport {
-    /// `healthy`; `degraded` if there are only warnings; else `failed`.
+    /// `healthy`; `degraded` if there are only warnings or checks that did not finish; else `failed`.
     #[schemars(with = "String")]
     verdict: Verdict,
     /// The finding to fix first.
@@ -98,6 +98,10 @@ impl DoctorReport {
         let passed = count(Status::Pass, "check");
         match self.verdict {
             Verdict::Healthy => format!("healthy: {passed} passed."),
+            Verdict::Degraded if self.checks.iter().any(|it| it.status == Status::Unknown) => {
+                let unknown = count(Status::Unknown, "unfinished check");
+                format!("degraded: {warned}, {unknown}; {passed} passed.")
+            }
             Verdict::Degraded => format!("degraded: {warned}; {passed} passed."),
             Verdict::Failed => {
                 format!("failed: {}, {warned}; {passed} passed.", count(Status::Fail, "failure"))

@@ -114,7 +114,7 @@ impl RedisLink {
                 self.track_cluster_servers_and_outages(up, &mut outages);
                 self.wait_until_check_is_due(up).await;
                 count = count.wrapping_add(1);
-                if !self.is_usable(up, count).await {
+                if !self.time_check(Box::pin(self.is_usable(up, count))).await {
                     return;
                 }
             }

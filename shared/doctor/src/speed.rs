@@ -1,0 +1,60 @@
+//! Names the cause when a cluster works but is slow: a lossy link, or a lack of CPU time.
+
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::problem::{CheckId, Condition};
+
+use super::observations::Observations;
+use super::{Check, Status, format_list};
+
+/// The checks whose warnings say only that something is slow.
+const OF_SPEED: [CheckId; 8] = [
+    CheckId::PacketLoss,
+    CheckId::DiskSpeed,
+    CheckId::RedisSpeed,
+    CheckId::LeaderDisk,
+    CheckId::FollowerAcks,
+    CheckId::ClientTimeout,
+    CheckId::ClientRequests,
+    CheckId::Stalls,
+];
+
+/// Reports lost packets at the node that most lossy links have in common.
+pub(super) fn check_packet_loss(machines: &Observations) -> Option<Check> {
+    let mut links: VecMap<&str, Vec<String>> = VecMap::new();
+    let mut evidence: VecMap<(&str, &str), String> = VecMap::new();
+    for node in &machines.nodes {
+        for problem in &node.problems {
+            let Condition::LosesPackets { member } = &problem.what.condition else { continue };
+            evidence.insert((&node.node, member), format!("{}: {}", node.node, problem.what));
+            for (one, other) in [(&node.node, member), (member, &node.node)] {
+                let others = links.get_or_default(one);
+                if !others.contains(other) {
+                    others.push(other.clone());
+                }
+            }
+        }
+    }
+    let (node, others) = links.into_iter().max_by_key(|(_, others)| others.len())?;
+    let others = format_list(&others);
+    let fix = format!(
+        "check the interfaces (ip -s link), the cables and the firewalls between {node} and \
+         {others}; mtr shows where the packets are lost"
+    );
+    let text = format!("packets are lost between {node} and {others}");
+    let check = Check::warn(CheckId::PacketLoss, text).at(node).with_fix(fix);
+    Some(check.with_evidence_lines(evidence.into_values()))
+}
+
+/// Turns the warnings about speed into evidence if a node lacks CPU time. They would send the
+/// operator to disks and networks that are in order.
+pub(super) fn attribute_to_cpu(checks: &mut Vec<Check>) {
+    if checks.iter().all(|check| check.id != CheckId::Cpu) {
+        return;
+    }
+    let is_slowness =
+        |check: &mut Check| check.status == Status::Warn && OF_SPEED.contains(&check.id);
+    let effects = checks.extract_if(.., is_slowness).map(|check| check.summary).collect();
+    if let Some(cause) = checks.iter_mut().find(|check| check.id == CheckId::Cpu) {
+        cause.add_new_evidence(effects);
+    }
+}
