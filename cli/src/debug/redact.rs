@@ -18,8 +18,8 @@ const BEFORE_CACHE_KEY: [&str; 5] = [
 
 /// Redacts what the doctor has observed, before it writes its findings.
 pub(super) fn observations(seen: &mut Observations) {
-    for (_, found) in seen.work.queues.iter_mut().flatten().flat_map(|it| &mut it.warnings) {
-        obstacle(found);
+    for survey in seen.work.queues.iter_mut().flatten() {
+        survey.warnings.iter_mut().chain(&mut survey.notes).for_each(|(_, found)| obstacle(found));
     }
 }
 
@@ -28,6 +28,10 @@ fn obstacle(found: &mut Obstacle) {
         Obstacle::JobsDie { error, .. } => *error = error.as_deref().map(error_class),
         Obstacle::JobsFail { error, .. } | Obstacle::WorkerFails { error, .. } => {
             *error = error_class(error);
+        }
+        Obstacle::JobReturns { id, error, .. } => {
+            MASKED.clone_into(id);
+            *error = error.as_deref().map(error_class);
         }
         Obstacle::Paused { reason: text, .. }
         | Obstacle::Duplicates { id: text, .. }
@@ -54,7 +58,8 @@ fn obstacle(found: &mut Obstacle) {
         | Obstacle::ScheduleAhead { .. }
         | Obstacle::LockHeld { .. }
         | Obstacle::LockSkipped { .. }
-        | Obstacle::NoProgress { .. } => {}
+        | Obstacle::NoProgress { .. }
+        | Obstacle::PassedOver { .. } => {}
     }
 }
 

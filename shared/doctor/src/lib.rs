@@ -260,6 +260,8 @@ pub struct Report {
     pub root_cause: Option<RootCause>,
     /// All checks, in the order of the catalogue.
     pub checks: Vec<Check>,
+    /// What an operator would want to know, although it needs no action yet.
+    pub notes: Vec<String>,
 }
 
 impl Report {
@@ -280,7 +282,7 @@ impl Report {
         let root_cause = (verdict != Verdict::Healthy)
             .then(|| root_cause::find(observed, &checks, worst))
             .flatten();
-        Self { verdict, root_cause, checks }
+        Self { verdict, root_cause, checks, notes: work::notes(observed) }
     }
 
     /// True if there are no findings.

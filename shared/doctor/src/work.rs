@@ -51,3 +51,11 @@ fn stuck_work_checks(
     }
     checks
 }
+
+/// Describes the obstacles that are no warnings yet, and the queues that were not examined.
+pub(super) fn notes(observed: &Observations) -> Vec<String> {
+    let Some(Ok(survey)) = &observed.work.queues else { return Vec::new() };
+    let notes = survey.notes.iter().map(|(name, it)| format!("queue {name}: {}", it.summary()));
+    let omitted = count_with_noun(survey.unchecked, "more queue");
+    notes.chain((survey.unchecked > 0).then(|| format!("the report omits {omitted}"))).collect()
+}

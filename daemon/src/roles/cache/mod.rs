@@ -164,9 +164,9 @@ impl CacheRole {
         BlockingPops(Arc::clone(&self.0))
     }
 
-    /// Returns a problem if the cache is evicting values before they are read.
+    /// Returns a problem if the cache evicts values too early.
     pub fn early_eviction_problem(&self) -> Option<Problem> {
-        self.0.evictor.early_eviction_problem()
+        self.0.early_eviction_problem()
     }
 
     /// Updates the metrics.

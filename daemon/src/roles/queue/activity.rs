@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dsync_core::problem::is_probe_name;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{Command, Outcome};
+use dsync_core::queue::{Command, JobId, Outcome};
 use dsync_core::work::{ActivityLog, ActivityReport};
 use dsync_ops::human::millis;
 use parking_lot::Mutex;
@@ -53,6 +53,10 @@ impl Activities {
                 metrics.work.observe_job_timing(time);
             });
         }
+    }
+
+    pub(super) fn forget_returns(&self, queue: &Name, id: &JobId) {
+        self.log.lock().forget_returns(queue, id);
     }
 
     pub(super) fn report(&self, queues: &[Name]) -> ActivityReport {

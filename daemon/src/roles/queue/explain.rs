@@ -12,7 +12,8 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_core::work::{
-    Activity, ActivityReport, QueueReport, Survey, WARN_AFTER_MS, explain_queue,
+    Activity, ActivityReport, Finding, QueueReport, Survey, WARN_AFTER_MS, explain_queue,
+    explain_returns,
 };
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
@@ -31,6 +32,8 @@ const BATCH_SIZE: usize = 25;
 const SURVEY_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// A survey of all queues includes no further queue once it has this many warnings.
 const WARNINGS_MAX: usize = 50;
+/// Maximum number of notes in a survey of all queues.
+const NOTES_MAX: usize = 5;
 /// Maximum number of name prefixes in a survey (a check of all queues). It is limited because each
 /// prefix is compared with every queue name.
 const PREFIXES_MAX: usize = 1_000;
@@ -123,7 +126,18 @@ async fn fetch_queue_report(
     } else {
         Vec::new()
     };
-    Ok(Some(explain_queue(&facts, &activity, of_schedules)))
+    let mut of_jobs = Vec::new();
+    for returns in activity.returned_jobs() {
+        let query = Query::Job { queue: queue.clone(), id: returns.id.clone() };
+        let QueryResult::Job(job) = host.query(&query, until).await? else {
+            return Err(unexpected_reply());
+        };
+        match job.and_then(|job| explain_returns(returns, &job, &activity, facts.warn_after_ms)) {
+            Some(finding) => of_jobs.push(finding),
+            None => host.service().activities.forget_returns(queue, &returns.id),
+        }
+    }
+    Ok(Some(explain_queue(&facts, &activity, of_schedules, of_jobs)))
 }
 
 /// Returns the queue with a similar name that consumers poll although it never had a job, if any.
@@ -228,8 +242,12 @@ async fn diagnose_all_queues(
         let Some(mut report) = report else { continue };
         report.point_to_unused_queues(&unused);
         let QueueReport { stats, findings, .. } = report;
-        for finding in findings.into_iter().filter(|one| one.is_warning) {
-            survey.warnings.push((stats.queue.clone(), finding.obstacle));
+        for Finding { obstacle, is_warning } in findings {
+            if is_warning {
+                survey.warnings.push((stats.queue.clone(), obstacle));
+            } else if obstacle.is_noteworthy() && survey.notes.len() < NOTES_MAX {
+                survey.notes.push((stats.queue.clone(), obstacle));
+            }
         }
     }
     Ok(survey)

@@ -10,6 +10,7 @@ use std::ops::Bound;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Command, CommandResult, Query, QueryResult, Selector, Size};
+use super::early_evictions::EarlyEvictions;
 use super::elements::{Contents, Page};
 use super::eviction::{Policy, Usage};
 use super::import::Progress;
@@ -85,6 +86,7 @@ pub struct BackingMachine {
     pub(crate) format: Format,
     /// The messages that the last entry has published.
     pub(super) messages: Transient<Vec<Message>>,
+    pub(super) early_evictions: Transient<EarlyEvictions>,
 }
 
 impl BackingMachine {

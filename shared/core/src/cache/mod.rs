@@ -16,6 +16,7 @@
 pub mod collection;
 pub mod command;
 pub mod cost;
+mod early_evictions;
 pub mod edit;
 pub mod effect;
 pub mod elements;

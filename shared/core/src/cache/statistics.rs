@@ -9,6 +9,7 @@ use super::machine::BackingMachine;
 use super::op::Key;
 use super::records::{Record, RecordMap, Traits};
 use crate::collections::tree::Tree;
+use crate::problem::Problem;
 use crate::resp::keys::{DATABASES, database_of};
 
 /// Maximum number of keys in a sample.
@@ -92,6 +93,12 @@ impl BackingMachine {
         Statistics { usage: self.usage(0), databases, expired: self.records.expired }
     }
 
+    /// Returns a warning if keys are evicted long before they expire.
+    pub fn early_eviction_problem(&self) -> Option<Problem> {
+        let keys = u64::try_from(self.records.by_key.len()).unwrap_or(u64::MAX);
+        self.early_evictions.0.problem(self.now_ms, keys)
+    }
+
     /// Returns each exempt database, with a collection that makes it exempt.
     pub fn exempting_collections(&self) -> Vec<(u8, Key)> {
         (0..DATABASES).filter_map(|db| Some((db, self.exempting_collection(db)?))).collect()
@@ -128,7 +135,7 @@ fn prefixes_of(key: &str) -> Vec<&str> {
 }
 
 /// Groups the keys by their longest common prefix, and returns the largest groups.
-fn common_prefixes(keys: &[&str]) -> Vec<CommonPrefix> {
+pub fn common_prefixes(keys: &[&str]) -> Vec<CommonPrefix> {
     let least = keys.len().div_ceil(COMMON_ONE_IN).max(2);
     let counts = count(keys.iter().flat_map(|key| prefixes_of(key)));
     let is_common = |prefix: &&str| counts.get(prefix).is_some_and(|count| *count >= least);

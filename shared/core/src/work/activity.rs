@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use self::recorder::CommandRecorder;
+use super::returns::ReturnLog;
 use super::workers::{Results, Worker};
 use crate::compat::record::Record;
 use crate::protocol::name::Name;
@@ -82,6 +83,12 @@ pub(super) struct Tally {
     pub(super) last_lease_ms: u64,
     /// The shortest delay of any pushed job. This part of a job's age does not count as waiting.
     pub(super) least_delay_ms: Option<u64>,
+    /// The longest delay of any pushed job.
+    pub(super) longest_delay_ms: u64,
+    /// The priorities of the pushed jobs, as a bit for each.
+    pub(super) priorities: u16,
+    /// How long the job that was last delivered had waited.
+    pub(super) last_wait_ms: u64,
     /// The longest run time of a successful job. The value decays as more jobs complete.
     pub(super) longest_run_ms: u64,
 }
@@ -129,6 +136,9 @@ pub struct Activity {
     /// The longest run time of any successful job, once enough jobs have run to judge by it.
     #[record(tag = 4, since = 6)]
     pub(super) run_time_record_ms: Option<u64>,
+    /// The jobs that have come back most often.
+    #[record(tag = 5, since = 7)]
+    pub(super) returns: ReturnLog,
 }
 
 impl Activity {
@@ -146,6 +156,8 @@ impl Activity {
             earlier: own.earlier.plus(theirs.earlier),
             current: own.current.plus(theirs.current),
             longest_run_ms: own.longest_run_ms.max(theirs.longest_run_ms),
+            longest_delay_ms: own.longest_delay_ms.max(theirs.longest_delay_ms),
+            priorities: own.priorities | theirs.priorities,
             least_delay_ms: own.least_delay_ms.into_iter().chain(theirs.least_delay_ms).min(),
             ..if weight(&theirs) > weight(&own) { theirs } else { own }
         };
@@ -158,6 +170,7 @@ impl Activity {
         self.dead_duplicates = self.dead_duplicates.take().max(other.dead_duplicates);
         self.unfinished_in_a_row = self.unfinished_in_a_row.max(other.unfinished_in_a_row);
         self.run_time_record_ms = self.run_time_record_ms.max(other.run_time_record_ms);
+        self.returns.merge(other.returns);
         self.workers.extend(other.workers);
         self.workers.sort_by(|a, b| a.name.cmp(&b.name));
         self.workers.dedup_by(|later, first| {
@@ -222,6 +235,7 @@ struct QueueState {
     timed_runs: u64,
     /// The longest of those run times. It does not decay, so that a rare long job is remembered.
     run_time_record_ms: u64,
+    returns: ReturnLog,
 }
 
 #[derive(Debug)]
@@ -353,6 +367,7 @@ impl ActivityLog {
             (Command::Purge | Command::Delete, _) => {
                 recorder.known.tally = Tally::default();
                 recorder.known.unfinished_in_a_row = 0;
+                recorder.known.returns = ReturnLog::default();
                 let key = queue_key(queue);
                 recorder.running.retain(|_, run| run.queue != key);
             }
@@ -362,6 +377,13 @@ impl ActivityLog {
                 recorder.known.dead_duplicates = None;
             }
             _ => {}
+        }
+    }
+
+    /// Stops following a job that has left its queue or no longer comes back.
+    pub fn forget_returns(&mut self, queue: &Name, id: &JobId) {
+        if let Some(known) = self.queues.get_mut(queue) {
+            known.returns.forget(id);
         }
     }
 
@@ -417,6 +439,7 @@ impl ActivityLog {
             dead_duplicates: queue.dead_duplicates.clone(),
             workers: queue.consumers.iter().map(|(name, seen)| seen.results.report(name)).collect(),
             unfinished_in_a_row: queue.unfinished_in_a_row,
+            returns: queue.returns.clone(),
             run_time_record_ms: (queue.timed_runs >= TIMED_RUNS_MIN)
                 .then_some(queue.run_time_record_ms),
         }

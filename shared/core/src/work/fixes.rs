@@ -87,6 +87,29 @@ impl Obstacle {
                 free(holders),
                 raise("max-per-group", (*limit).into())
             ),
+            Self::SilentConsumer { holder: Holder { consumer: Some(consumer), .. }, jobs: 2.., .. } => {
+                let release = dsctl_command(
+                    "queue job force-release-all",
+                    &[name, consumer.as_str()],
+                    "--reason stuck",
+                );
+                format!("if the consumer is gone or hangs, run {release}; otherwise wait for it")
+            }
+            Self::JobReturns { id, is_dead: true, .. } => format!(
+                "look for a crash or an OOM kill in the worker's log; {} shows the job, and {} runs it \
+                 again",
+                item("job show", id),
+                item("dlq redrive", id)
+            ),
+            Self::JobReturns { id, expired, .. } => format!(
+                "{}{} shows the job and its errors, and {} removes it",
+                if *expired > 0 { "look for a crash or an OOM kill in the worker's log; " } else { "" },
+                item("job show", id),
+                item("job cancel", id)
+            ),
+            Self::PassedOver { .. } => "start more workers, or give the jobs of a low priority a queue \
+                and workers of their own"
+                .to_owned(),
             Self::SilentConsumer { holder, .. } => holder.fix(name) + "wait for the consumer",
             Self::Full { limit, .. } => {
                 format!("start more workers, or {}", raise("max-jobs", *limit))

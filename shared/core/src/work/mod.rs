@@ -15,6 +15,7 @@ mod locks;
 mod misspelled;
 mod queues;
 pub mod refusals;
+mod returns;
 mod skipped;
 mod summary;
 #[cfg(test)]
@@ -28,6 +29,7 @@ pub use self::activity::{Activity, ActivityLog, ActivityReport, Consumer, Timing
 pub use self::locks::explain_lock;
 pub(crate) use self::queues::is_stalled_in_retries;
 pub use self::queues::{explain_job, explain_queue, explain_schedule};
+pub use self::returns::{Returns, explain_returns};
 pub use self::skipped::SkippedLocks;
 pub use self::turnover::Turnover;
 pub use self::workers::Worker;
@@ -85,10 +87,11 @@ pub enum Obstacle {
         waiting: u64,
         holders: Vec<Holder>,
     },
-    /// A job is leased to a consumer that has been inactive for `for_ms`.
+    /// A job is leased to a consumer that has been inactive for `for_ms`, and holds `jobs` in all.
     SilentConsumer {
         for_ms: u64,
         holder: Holder,
+        jobs: u64,
     },
     /// The queue is at or near its job limit. `refused` counts the pushes refused in the last few
     /// minutes.
@@ -182,6 +185,23 @@ pub enum Obstacle {
         deliveries: u64,
         for_ms: u64,
     },
+    /// `returns` deliveries of one job have ended without finishing it, `expired` of them because
+    /// the lease expired.
+    JobReturns {
+        id: String,
+        returns: u64,
+        expired: u64,
+        age_ms: u64,
+        is_dead: bool,
+        error: Option<String>,
+    },
+    /// The oldest job has waited for `oldest_ms`, while jobs of a higher priority wait only about
+    /// `others_ms`.
+    PassedOver {
+        waiting: u64,
+        oldest_ms: u64,
+        others_ms: u64,
+    },
 }
 
 /// A job that occupies a slot under a concurrency limit.
@@ -235,6 +255,9 @@ pub struct Survey {
     pub checked: u64,
     /// The number of queues or locks omitted because time ran out or the reply was full.
     pub unchecked: u64,
+    /// A few obstacles that an operator would want to know of, although they are no warnings.
+    #[record(tag = 1, since = 7)]
+    pub notes: Vec<(Name, Obstacle)>,
 }
 
 impl Obstacle {
@@ -250,6 +273,9 @@ impl Obstacle {
             Self::Group { .. } => ("group", CheckId::JobsDelivered),
             Self::NotDue { .. } => ("not_due", CheckId::JobsDelivered),
             Self::NoProgress { .. } => ("no_progress", CheckId::JobsDelivered),
+            Self::PassedOver { .. } => ("passed_over", CheckId::JobsDelivered),
+            Self::JobReturns { expired: 0, .. } => ("job_returns", CheckId::JobsSucceed),
+            Self::JobReturns { .. } => ("job_returns", CheckId::JobLeases),
             Self::LongJob { .. } => ("long_job", CheckId::JobLeases),
             Self::WorkerFails { .. } => ("worker_fails", CheckId::JobsSucceed),
             Self::Full { .. } => ("full", CheckId::QueueFull),
@@ -265,6 +291,18 @@ impl Obstacle {
             Self::LockSkipped { .. } => ("lock_skipped", CheckId::LocksReleased),
             Self::LockHeld { .. } => ("lock_held", CheckId::LocksReleased),
         }
+    }
+
+    /// Returns whether the doctor mentions the obstacle even if it is no warning.
+    pub const fn is_noteworthy(&self) -> bool {
+        matches!(
+            self,
+            Self::Paused { .. }
+                | Self::JobsDie { .. }
+                | Self::JobReturns { .. }
+                | Self::SilentConsumer { .. }
+                | Self::LongJob { .. }
+        )
     }
 
     const fn into_finding(self, is_warning: bool) -> Finding {

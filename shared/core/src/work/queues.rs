@@ -15,6 +15,8 @@ const FIRST_RUN_MS: u64 = 600_000;
 /// [`HANG_MIN_MS`].
 const HANG_FACTOR: u64 = 10;
 const HANG_MIN_MS: u64 = 300_000;
+/// Minimum silence of a consumer that is suspect because the jobs of its queue are short.
+const SILENCE_MIN_MS: u64 = 60_000;
 /// Minimum number of failures or refusals for a problem to count as recurring.
 const PATTERN_MIN: u64 = 3;
 /// The number of consecutive failures or successes that counts as a trend.
@@ -35,11 +37,13 @@ pub(crate) fn is_stalled_in_retries(job: &JobDetails, threshold_ms: u64) -> bool
         && (job.view.time_ms >= threshold_ms || u64::from(job.view.attempts) >= PATTERN_MIN)
 }
 
-/// Builds the report for a queue, including the given findings for its schedules.
+/// Builds the report for a queue, including the given findings for its schedules and for the jobs
+/// that keep coming back.
 pub fn explain_queue(
     facts: &QueueFacts,
     activity: &Activity,
     mut schedule_findings: Vec<Finding>,
+    mut job_findings: Vec<Finding>,
 ) -> QueueReport {
     let queue = QueueChecker { facts, stats: &facts.stats, activity };
     let found = [
@@ -56,6 +60,11 @@ pub fn explain_queue(
         facts.next_due.as_ref().filter(|_| facts.stats.ready == 0).map(not_due_finding),
     ];
     let mut findings: Vec<Finding> = found.into_iter().flatten().collect();
+    // If no job succeeds, the cause is not in single jobs.
+    if activity.tally.recent_counts().done == 0 && findings.iter().any(|one| one.is_warning) {
+        job_findings.clear();
+    }
+    findings.splice(..0, job_findings);
     if !findings.iter().any(|one| one.is_warning) {
         findings.extend(queue.check_silent_consumer().or_else(|| queue.check_long_job()));
     }
@@ -89,9 +98,11 @@ pub fn explain_job(job: &JobDetails, queue_findings: Vec<Finding>) -> Vec<Findin
         Obstacle::NoConsumer { .. }
         | Obstacle::Busy { .. }
         | Obstacle::NoProgress { .. }
+        | Obstacle::PassedOver { .. }
         | Obstacle::InFlightLimit { .. }
         | Obstacle::RateLimit { .. } => is_due,
         Obstacle::Group { .. } => job.waits_for_group,
+        Obstacle::JobReturns { id, .. } => id == job.view.id.as_str(),
         Obstacle::SilentConsumer { holder, .. } | Obstacle::LongJob { holder, .. } => {
             holder.id == job.view.id.as_str()
         }
@@ -227,9 +238,31 @@ impl QueueChecker<'_> {
         if let Some(finding) = self.check_progress(|still_ms| is_late(age, still_ms)) {
             return Some(finding);
         }
+        if let Some(finding) = self.check_passed_over(age) {
+            return Some(finding);
+        }
         let is_known = activity.tally.longest_run_ms > 0 || activity.asked_ms_ago >= FIRST_RUN_MS;
         let is_warning = is_late(age, if is_known { activity.asked_ms_ago } else { 0 });
         Some(Obstacle::Busy { waiting, oldest_ms, is_growing, holders }.into_finding(is_warning))
+    }
+
+    /// Reports that jobs of a higher priority keep overtaking the oldest job, whose age is `age_ms`.
+    fn check_passed_over(&self, age_ms: u64) -> Option<Finding> {
+        let Self { stats, activity, .. } = self;
+        let tally = &activity.tally;
+        let oldest_ms = age_ms.saturating_sub(tally.longest_delay_ms);
+        let others_ms = tally.last_wait_ms;
+        // A job that has just become ready for a retry is old without having waited.
+        let has_retries = activity.workers.iter().any(|worker| worker.failed > 0);
+        (tally.priorities.count_ones() > 1
+            && !has_retries
+            && activity.delivered_ms_ago < self.busy_warning_threshold_ms().max(POLL_MS)
+            && oldest_ms >= self.busy_warning_threshold_ms()
+            && oldest_ms / HANG_FACTOR > others_ms)
+            .then(|| {
+                Obstacle::PassedOver { waiting: stats.ready, oldest_ms, others_ms }
+                    .into_finding(true)
+            })
     }
 
     /// Reports workers that take jobs but finish none. `is_late` decides from the time since the last
@@ -298,17 +331,24 @@ impl QueueChecker<'_> {
     }
 
     /// Reports a leased job whose consumer is inactive. A consumer with a long lease may be silent
-    /// while it works, so by default this only warns once the silence has lasted as long as the
-    /// remaining lease, or an hour.
+    /// while it works. So by default this only warns once the silence is far longer than any job of
+    /// the queue has run, or has lasted as long as the remaining lease, or an hour.
     fn check_silent_consumer(&self) -> Option<Finding> {
+        let record =
+            self.activity.run_time_record_ms.filter(|_| self.facts.warn_after_ms.is_none());
+        let unusual_ms = record.map(|ms| ms.saturating_mul(HANG_FACTOR).max(SILENCE_MIN_MS));
         self.facts.leased.iter().map(to_holder).find_map(|holder| {
-            let silence = self.activity.inactive_for_ms(holder.consumer.as_ref()?);
-            let for_ms = silence.min(holder.leased_for_ms);
-            let is_overdue =
-                for_ms >= holder.left_ms.min(HOUR_MS) || self.facts.warn_after_ms.is_some();
-            (for_ms >= self.busy_warning_threshold_ms().max(POLL_MS)
+            let consumer = holder.consumer.as_ref()?;
+            let for_ms = self.activity.inactive_for_ms(consumer).min(holder.leased_for_ms);
+            let is_unusual = unusual_ms.is_some_and(|ms| for_ms >= ms);
+            let is_overdue = is_unusual
+                || for_ms >= holder.left_ms.min(HOUR_MS)
+                || self.facts.warn_after_ms.is_some();
+            let worker = self.activity.workers.iter().find(|worker| worker.name == *consumer);
+            let jobs = worker.map_or(1, |worker| worker.running.max(1));
+            ((is_unusual || for_ms >= self.busy_warning_threshold_ms().max(POLL_MS))
                 && holder.left_ms >= WARN_AFTER_MS)
-                .then(|| Obstacle::SilentConsumer { for_ms, holder }.into_finding(is_overdue))
+                .then(|| Obstacle::SilentConsumer { for_ms, holder, jobs }.into_finding(is_overdue))
         })
     }
 

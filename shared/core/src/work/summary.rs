@@ -92,9 +92,34 @@ impl Obstacle {
                     .first()
                     .map_or_else(|| "a lease has not ended yet".to_owned(), Holder::to_string)
             ),
-            Self::SilentConsumer { for_ms, holder } => {
-                format!("{holder}, and has been inactive for {}", time(for_ms))
+            Self::SilentConsumer { for_ms, holder, jobs } => format!(
+                "{holder}, and has been inactive for {}{}",
+                time(for_ms),
+                prefix_if_some("; it holds ", (*jobs > 1).then(|| format!("{jobs} jobs in all")))
+            ),
+            Self::JobReturns { id, expired: expired @ 1.., returns, age_ms, is_dead, .. }
+                if 2 * expired > *returns =>
+            {
+                format!(
+                    "job {id} has lost its worker {} in {}{}: it may crash the worker, hang, or run \
+                 beside a job that does",
+                    count_with_noun(*expired, "time"),
+                    time(age_ms),
+                    if *is_dead { ", and is now a dead letter" } else { "" }
+                )
             }
+            Self::JobReturns { id, returns, age_ms, error, .. } => format!(
+                "job {id} has come back unfinished {returns} times in {}{}",
+                time(age_ms),
+                prefix_if_some(": ", error.as_ref())
+            ),
+            Self::PassedOver { waiting, oldest_ms, others_ms } => format!(
+                "{}, the oldest for {}, because jobs of a higher priority keep overtaking it after \
+                 waiting only {}",
+                jobs(waiting),
+                time(oldest_ms),
+                time(others_ms)
+            ),
             Self::Full { limit, drops_oldest: true, .. } => {
                 format!(
                     "the queue is full (max jobs {limit}): each push turns the oldest job into a \

@@ -52,6 +52,10 @@ impl Work {
     }
 
     fn push(&mut self, count: usize, delay_ms: u64) {
+        self.push_with_priority(count, delay_ms, 5);
+    }
+
+    fn push_with_priority(&mut self, count: usize, delay_ms: u64, priority: u8) {
         for _ in 0..count {
             let id = JobId::random(self.index.into());
             let backoff = Backoff::default();
@@ -59,7 +63,7 @@ impl Work {
             let job = NewJob {
                 id,
                 payload,
-                priority: 5,
+                priority,
                 delay_ms,
                 max_attempts: 0,
                 backoff,
@@ -105,7 +109,12 @@ impl Work {
         let QueryResult::Facts(Some(facts)) = self.machine.query(self.now, &query) else {
             return vec!["no queue"];
         };
-        let mut report = explain_queue(&facts, &activity, Vec::new());
+        let of_jobs = activity.returned_jobs().filter_map(|returns| {
+            let query = Query::Job { queue: name("q"), id: returns.id.clone() };
+            let QueryResult::Job(job) = self.machine.query(self.now, &query) else { return None };
+            explain_returns(returns, &job?, &activity, None)
+        });
+        let mut report = explain_queue(&facts, &activity, Vec::new(), of_jobs.collect());
         report.point_to_unused_queues(&self.unused_queues);
         let findings = report.findings;
         findings
@@ -451,4 +460,44 @@ fn released_and_expired_jobs_are_not_counted_as_running() {
     assert_eq!(work.workers()[0].running, 1);
     work.now += MINUTE;
     assert_eq!(work.workers()[0].running, 0);
+}
+
+#[test]
+fn a_job_that_keeps_losing_its_worker_warns_among_jobs_that_succeed() {
+    let mut work = Work::with_jobs(1);
+    for (lost, warnings) in [(1, &[][..]), (2, &[]), (3, &[]), (4, &["job_returns"])] {
+        assert_eq!(work.pop(1, 30_000).len(), 1, "{lost}");
+        work.push(30, 0);
+        work.finish(30, 100);
+        assert_eq!(work.warnings_after(30_000), warnings, "{lost}");
+        work.now += 10_000;
+    }
+    work.finish(1, 100);
+    assert_eq!(work.warnings_after(0), NONE);
+}
+
+#[test]
+fn a_silent_consumer_warns_after_a_minute_if_jobs_are_short() {
+    for (usual_ms, warnings) in [(1_000, ["silent_consumer"].as_slice()), (MINUTE, &[])] {
+        let mut work = Work::with_jobs(14);
+        work.finish(10, usual_ms);
+        work.pop(4, 60 * MINUTE);
+        assert_eq!(work.warnings_after(MINUTE - 1), NONE);
+        assert_eq!(work.warnings_after(1), warnings);
+    }
+}
+
+#[test]
+fn a_job_that_higher_priorities_keep_overtaking_warns() {
+    let mut work = Work::with_jobs(0);
+    work.push_with_priority(1, 0, 0);
+    let mut warnings_after = |seconds| {
+        for _ in 0..seconds {
+            work.push_with_priority(1, 0, 9);
+            work.finish(1, 1_000);
+        }
+        work.warnings_after(0)
+    };
+    assert_eq!(warnings_after(119), NONE);
+    assert_eq!(warnings_after(2), ["passed_over"]);
 }

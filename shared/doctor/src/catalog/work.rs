@@ -12,7 +12,8 @@ pub(super) const CHECKS: &[Entry] = &[
         55,
         "queues deliver their jobs",
         "Jobs have been stalled for two minutes, or their backlog keeps growing: the queue is \
-         paused, has no free consumer, finishes no job, or a limit holds them back. `dsctl queue show Q` shows the \
+         paused, has no free consumer, finishes no job, or a limit or jobs of a higher priority \
+         hold them back. `dsctl queue show Q` shows the \
          reason immediately. If the wait is intended, `dsctl queue limit Q --warn-after 1h` \
          allows more time, and 0 disables all warnings for the queue.",
     ),
@@ -30,8 +31,9 @@ pub(super) const CHECKS: &[Entry] = &[
         55,
         "jobs finish before their leases expire",
         "Work is done twice: a fifth of the recent deliveries were redeliveries after an expired \
-         lease, or one in a hundred was acknowledged too late. This check also reports an \
-         inactive consumer with a long lease, whose job is blocked until the lease expires, and a \
+         lease, or one in a hundred was acknowledged too late. This check also reports a \
+         job whose lease has expired three times, an inactive consumer whose jobs are blocked until \
+         their long leases expire, and a \
          job that has run for five minutes, and ten times as long as any before it.",
     ),
     define_check(
@@ -42,7 +44,7 @@ pub(super) const CHECKS: &[Entry] = &[
         "A fifth of the recent jobs, or of all jobs, became dead letters; or ten recent jobs \
          and one in a hundred did; or the last job died, and none has succeeded since; or ten \
          deliveries in a row have failed; or one worker has failed ten jobs in a row while others \
-         succeed.",
+         succeed; or one job has come back five times, and is two minutes old.",
     ),
     define_check(
         CheckId::Schedules,
@@ -76,7 +78,9 @@ pub(super) const CHECKS: &[Entry] = &[
         CheckId::EarlyEviction,
         Work,
         55,
-        "the cache keeps values until they are read",
-        "Within minutes, the cache has evicted as much as it holds, and hardly any of its keys had been read.",
+        "the cache does not evict values early",
+        "Within two minutes, the cache has evicted a tenth of its keys in the first twentieth of \
+         their time to live. Or it has evicted as much as it holds within minutes, and hardly any \
+         of its keys had been read.",
     ),
 ];

@@ -18,6 +18,8 @@ pub struct DoctorReport {
     root_cause: Option<DoctorRootCause>,
     /// Every check, once for each node that it has found something at.
     checks: Vec<DoctorResult>,
+    /// What needs no action yet, such as a few dead letters.
+    notes: Vec<String>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -83,9 +85,9 @@ impl DoctorReport {
             let id = id.as_str();
             DoctorResult { id, status, node, summary, evidence, fix, queue, lock, is_finding }
         };
-        let Report { verdict, root_cause, checks } = report.clone();
+        let Report { verdict, root_cause, checks, notes } = report.clone();
         let checks = checks.into_iter().map(result).collect();
-        Self { verdict, root_cause: root_cause.map(cause), checks }
+        Self { verdict, root_cause: root_cause.map(cause), checks, notes }
     }
 
     /// Returns the verdict and the numbers of failed and passed checks as one sentence.
@@ -132,6 +134,7 @@ impl DoctorReport {
                 fix.into_iter().flat_map(|fix| wrap_with_label("", &format!("fix: {fix}"), width)),
             );
         }
+        lines.extend(self.notes.iter().flat_map(|note| wrap_with_label("note", note, width)));
         self.append_lines_and_summary(View::from(self.document()), lines)
     }
 
@@ -180,6 +183,7 @@ impl DoctorReport {
             lines.extend(check.evidence.iter().map(|line| format!("  {line}")));
             lines.extend(check.fix.iter().map(|fix| format!("  fix: {fix}")));
         }
+        lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
         self.append_lines_and_summary(view, lines)
     }
 }

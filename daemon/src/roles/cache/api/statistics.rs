@@ -3,6 +3,7 @@
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::statistics::{CommonPrefix, Statistics};
+use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
 
 use super::Cache;
@@ -20,6 +21,12 @@ impl Cache {
 
     pub(super) fn exempting_collections(&self) -> Result<Vec<(u8, Key)>, CausedFault> {
         self.read_replica(BackingMachine::exempting_collections)
+    }
+
+    /// Returns a warning if keys are evicted long before they expire, or before they are read.
+    pub(in crate::roles::cache) fn early_eviction_problem(&self) -> Option<Problem> {
+        let young = self.read_replica(BackingMachine::early_eviction_problem);
+        young.ok().flatten().or_else(|| self.evictor.early_eviction_problem())
     }
 
     fn read_replica<T>(&self, read: impl FnOnce(&BackingMachine) -> T) -> Result<T, CausedFault> {

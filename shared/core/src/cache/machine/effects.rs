@@ -39,6 +39,7 @@ impl BackingMachine {
         (self.streams.term_start, self.streams.term) = (self.term_start(term), term);
         self.streams.old_senders = VecMap::default();
         self.records.clock = clock;
+        self.early_evictions.0.mark(self.now_ms, self.version);
         self.record_version(version);
         let mut begun = Vec::new();
         for effect in list {
@@ -94,7 +95,14 @@ impl BackingMachine {
             Cause::Deleted(None) => {}
             Cause::Deleted(Some(last)) => self.records.add_tombstone(self.now_ms, key, last),
             Cause::Expired => self.records.expired = self.records.expired.saturating_add(1),
-            Cause::Evicted => self.evicted = self.evicted.saturating_add(1),
+            Cause::Evicted => {
+                self.evicted = self.evicted.saturating_add(1);
+                if let Some(record) = self.records.by_key.get(key)
+                    && let Some(until) = self.records.clock.expiry_time(record)
+                {
+                    self.early_evictions.0.record(self.now_ms, key, record.version, until);
+                }
+            }
             Cause::Hidden => drop(self.count_hidden(key)),
         }
         self.records.remove(key);

@@ -17,7 +17,14 @@ pub(super) struct CommandRecorder<'a> {
 }
 
 impl CommandRecorder<'_> {
-    pub(super) fn record_push(&mut self, NewJob { id, delay_ms, .. }: &NewJob, how: &Pushed) {
+    pub(super) fn record_push(
+        &mut self,
+        NewJob { id, delay_ms, priority, .. }: &NewJob,
+        how: &Pushed,
+    ) {
+        let tally = &mut self.known.tally;
+        tally.longest_delay_ms = tally.longest_delay_ms.max(*delay_ms);
+        tally.priorities |= 1_u16.checked_shl((*priority).into()).unwrap_or(0);
         let earlier = self.known.dead_duplicates.take_if(|(_, dead)| dead == id.as_str());
         if matches!(how, Pushed::Duplicate { state: crate::queue::State::Dead }) {
             self.known.dead_duplicates = Some((earlier.map_or(0, |it| it.0) + 1, id.to_string()));
@@ -36,6 +43,7 @@ impl CommandRecorder<'_> {
         self.known.tally.current.delivered += 1;
         self.known.delivered_ms = Some(self.now);
         self.known.tally.last_lease_ms = job.lease_ms;
+        self.known.tally.last_wait_ms = job.age_ms;
         if job.attempt == 1 {
             (self.timed)(Timing::Waited(job.age_ms));
         }
@@ -68,6 +76,7 @@ impl CommandRecorder<'_> {
             tally.current.expired += 1;
             (tally.done_since_expiry, tally.expired_lease_ms) = (0, run.lease_ms);
             self.known.unfinished_in_a_row += 1;
+            self.known.returns.record(&job.receipt.id, true);
             if let Some(state) = self.known.consumers.get_mut(&run.consumer) {
                 state.results.record_failure(key, "the lease expired");
             }
@@ -96,6 +105,7 @@ impl CommandRecorder<'_> {
             Command::Ack(ack) if !ack.is_late => {
                 for one in ack.receipts.iter().zip(all) {
                     if is_valid(&one) {
+                        self.known.returns.forget(&one.0.id);
                         let run = self.finish_delivery(one.0);
                         let ran_ms = run.as_ref().map_or(0, |(_, ran_ms)| *ran_ms);
                         self.record_success(run.as_ref().map(|(consumer, _)| consumer), ran_ms);
@@ -109,7 +119,12 @@ impl CommandRecorder<'_> {
                 // as a failure.
                 let is_failure = !matches!(command, Command::Nack { delay_ms: Some(1..), .. });
                 let error = failure::masked_summary(error);
-                for (receipt, _) in receipts.iter().zip(all).filter(is_valid) {
+                for (receipt, how) in receipts.iter().zip(all).filter(is_valid) {
+                    if *how == Settled::Dead {
+                        self.known.returns.forget(&receipt.id);
+                    } else if is_failure {
+                        self.known.returns.record(&receipt.id, false);
+                    }
                     let run = self.finish_delivery(receipt).filter(|_| is_failure);
                     if let Some(state) =
                         run.and_then(|(name, _)| self.known.consumers.get_mut(&name))
@@ -130,6 +145,7 @@ impl CommandRecorder<'_> {
             Command::Release { receipts } => {
                 for (receipt, _) in receipts.iter().zip(all).filter(is_valid) {
                     self.running.remove(&delivery_key(self.queue, &receipt.id));
+                    self.known.returns.record(&receipt.id, false);
                 }
             }
             Command::Extend { receipts, lease_ms } => {

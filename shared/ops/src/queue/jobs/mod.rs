@@ -1,10 +1,12 @@
 //! The verbs that act on a single job, which is selected by its id.
 
 mod change;
+mod release_all;
 mod show;
 mod status;
 
 pub use change::{Cancel, ForceRelease, QueueJobChange, Reschedule, Run};
+pub use release_all::ForceReleaseAll;
 pub(super) use show::{Generation, send_lookup, wait_until_ended};
 pub use show::{QueueJobEnd, Show, Wait};
 pub use status::QueueJobStatus;
@@ -48,6 +50,7 @@ macro_rules! job_verbs {
             Run          derived  derived  Changes   Fails;
             Reschedule   derived  derived  Changes   Fails;
             ForceRelease derived  derived  Changes   Fails;
+            ForceReleaseAll derived derived Changes  Fails;
         }
     };
 }
