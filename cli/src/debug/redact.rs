@@ -18,6 +18,11 @@ const BEFORE_CACHE_KEY: [&str; 5] = [
 
 /// Redacts what the doctor has observed, before it writes its findings.
 pub(super) fn observations(seen: &mut Observations) {
+    seen.usage.prefixes.clear();
+    seen.usage.keys.clear();
+    for redis in seen.nodes.iter_mut().filter_map(|node| node.redis.as_mut()) {
+        redis.foreign_prefixes.clear();
+    }
     for survey in seen.work.queues.iter_mut().flatten() {
         survey.warnings.iter_mut().chain(&mut survey.notes).for_each(|(_, found)| obstacle(found));
     }

@@ -56,7 +56,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let lacks_redis =
         |node: &NodeObservation| node.problems.iter().any(|it| it.about == About::Store);
     let is_missed = doctor::is_any_node_unreachable(&reach, nodes) || nodes.iter().any(lacks_redis);
-    let (work, write, probes, cache, queues, upgrades, containers, again) = tokio::join!(
+    let (work, write, probes, cache, queues, upgrades, containers, again, usage) = tokio::join!(
         run_if(plan.scope == Scope::Cluster, work::find_stuck_work(ctx, &infos)),
         run_if(
             plan.writes && covers(Scope::Write),
@@ -68,6 +68,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         run_if(covers(Scope::Network), collect::fetch_upgrades(&examinees)),
         run_if(is_missed || plan.containers, containers::find_cluster_containers(&reach, until)),
         samples.take_second_sample(&examinees),
+        collect::fetch_usage(&examinees),
     );
     samples.add_second_sample(again);
     let NodeSamples { nodes, exits, .. } = samples;
@@ -93,6 +94,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         of_containers,
         probes,
         exits,
+        usage,
     }
 }
 

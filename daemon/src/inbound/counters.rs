@@ -8,7 +8,7 @@ macro_rules! counters {
         #[derive(Debug, Default)]
         pub struct Counters {
             $(pub(crate) $name: AtomicU64,)+
-            pub(crate) origins: super::client_origins::ClientOrigins,
+            pub(crate) users: super::clients::Clients,
             pub(crate) refusals: super::refusals::Refusals,
         }
 

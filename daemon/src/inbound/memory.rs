@@ -37,6 +37,8 @@ pub(crate) struct Accounts {
     pub(crate) replies: Arc<Account>,
     /// Number of requests on the connection that are still being handled.
     pub(crate) in_flight: Arc<AtomicU64>,
+    /// Counts what the connection sends.
+    pub(crate) meter: Arc<super::clients::Meter>,
 }
 
 impl Budgets {
@@ -67,6 +69,7 @@ impl Budgets {
             requests: of(&self.requests),
             replies: of(&self.replies),
             in_flight: Arc::default(),
+            meter: Arc::default(),
         }
     }
 }

@@ -3,7 +3,7 @@
 
 mod access;
 pub(crate) mod arrival;
-mod client_origins;
+pub(crate) mod clients;
 mod counters;
 pub(crate) mod handshake_slots;
 mod identity;

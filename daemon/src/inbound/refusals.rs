@@ -9,9 +9,10 @@ use dsync::api::{
 };
 use dsync::lock::cycle::describe_cycle;
 use dsync_core::cache::op as cache;
-use dsync_core::problem::Problem;
+use dsync_core::problem::{Problem, is_probe_name};
 use dsync_core::protocol::name::Name;
 use dsync_core::work::refusals::{RefusalLog, Refused};
+use dsync_core::work::usage::Amount;
 use dsync_core::{Code, Fault, lock, queue};
 use dsync_ops::human::millis;
 use parking_lot::Mutex;
@@ -61,6 +62,11 @@ pub(crate) trait Named {
     fn name(&self) -> Option<&Name> {
         None
     }
+
+    /// Returns the queue of a push, with its jobs and the bytes of their payloads.
+    fn pushed(&self) -> Option<(&Name, Amount)> {
+        None
+    }
 }
 
 impl Named for AdminRequest {}
@@ -78,6 +84,13 @@ impl Named for QueueRequest {
     fn name(&self) -> Option<&Name> {
         let (Self::Do { queue, .. } | Self::Schedule { queue, .. }) = self else { return None };
         Some(queue)
+    }
+
+    fn pushed(&self) -> Option<(&Name, Amount)> {
+        let Self::Do { queue, command: queue::Command::Push(push), .. } = self else { return None };
+        let sizes = push.jobs.iter().map(|job| u64::try_from(job.payload.len()).unwrap_or(0));
+        let jobs = sizes.map(|total| Amount { count: 1, total }).reduce(Amount::plus)?;
+        (!is_probe_name(queue.as_str())).then_some((queue, jobs))
     }
 }
 

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use dsync_core::cache::scripts::{self, Flags, Host, Invocation, Overruns, Stopped};
 use dsync_core::resp::reply::Reply;
+use dsync_core::work::usage::{Amount, Largest, ScriptUsage};
+use dsync_ops::human::{micros, millis};
 use parking_lot::Mutex;
 
 use super::{Interpreter, source};
@@ -12,12 +14,16 @@ use super::{Interpreter, source};
 /// How far the time of scripts may be ahead of the wall clock, which can be set back.
 const AHEAD_MICROSECONDS_MAX: u64 = 1_000_000;
 
+/// A run of this length is slow. It is above the time limit of a first attempt, which is repeated.
+const SLOW_RUN: Duration = Duration::from_millis(5);
+
 /// Interpreters that are created on demand. No lock is held while a script runs, so a slow script
 /// does not delay a quick one.
 #[derive(Debug)]
 pub(crate) struct Pool {
     idle: Mutex<Vec<Interpreter>>,
     overruns: Mutex<Overruns>,
+    slow: Mutex<Largest<String>>,
     started: Instant,
     last_microseconds: Mutex<u64>,
 }
@@ -27,6 +33,7 @@ impl Default for Pool {
         Self {
             idle: Mutex::default(),
             overruns: Mutex::default(),
+            slow: Mutex::default(),
             started: Instant::now(),
             last_microseconds: Mutex::default(),
         }
@@ -34,6 +41,12 @@ impl Default for Pool {
 }
 
 impl Pool {
+    /// Returns the scripts that have run slowly in the last minute.
+    pub(crate) fn slow_scripts(&self) -> Vec<ScriptUsage> {
+        let all = self.slow.lock().list(millis(self.started.elapsed()));
+        all.into_iter().map(|(digest, runs)| ScriptUsage { digest, runs }).collect()
+    }
+
     fn lend<T>(&self, work: impl FnOnce(&mut Interpreter) -> T) -> T {
         let mut interpreter = self.idle.lock().pop().unwrap_or_default();
         let result = work(&mut interpreter);
@@ -61,7 +74,14 @@ impl scripts::Interpreter for Pool {
 
     fn run(&self, invocation: Invocation<'_>, host: &mut dyn Host) -> Result<Reply, Stopped> {
         let Invocation { script, keys, arguments, seed, time_limit } = invocation;
-        self.lend(|interpreter| interpreter.run(script, keys, arguments, seed, time_limit, host))
+        let begun = Instant::now();
+        let result = self.lend(|it| it.run(script, keys, arguments, seed, time_limit, host));
+        let took = begun.elapsed();
+        if took >= SLOW_RUN {
+            let run = Amount { count: 1, total: micros(took) };
+            self.slow.lock().add(millis(self.started.elapsed()), &script.digest.to_owned(), run);
+        }
+        result
     }
 
     fn now(&self) -> Duration {

@@ -8,12 +8,14 @@ use dsync_core::compat::format::Format;
 use dsync_core::node::same_node;
 use dsync_core::problem::{NodeReport, ProbeReport, ProbeRequest};
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::work::usage::UsageReport;
 use dsync_core::{Code, Effect};
 use futures::future::join;
 use tokio::time::Instant;
 
 use super::{RoleService, RunningRole, environment};
 use crate::raft::{RaftNode, backup};
+use crate::roles::cache::CacheRole;
 use crate::roles::leader::no_leader_fault;
 use crate::security::Security;
 use crate::store::redis::RedisLink;
@@ -200,6 +202,12 @@ impl RoleService {
         ))
     }
 
+    pub(super) fn usage(&self) -> AdminReply {
+        let of_cache = self.parts.role.cache().map(CacheRole::largest_users);
+        let reports = of_cache.into_iter().chain([self.parts.counters.users.report()]);
+        AdminReply::Usage(Box::new(UsageReport::combine(reports)))
+    }
+
     async fn report(&self) -> NodeReport {
         let (mut report, peers) = join(self.self_report(), self.peer_reports()).await;
         report.exits.extend(self.removed_members());
@@ -258,6 +266,7 @@ impl RoleService {
                 Ok(AdminReply::Logs(self.logs(filter, wait_ms, until).await))
             }
             AdminRequest::Report => Ok(AdminReply::Report(Box::pin(self.report()).await.into())),
+            AdminRequest::Usage => Ok(self.usage()),
             AdminRequest::ClientProbe(ProbeRequest { role, within_ms }) => {
                 let within = within.min(Duration::from_millis(within_ms));
                 let fault = Box::pin(self.probe(role, within)).await.err();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dsync_core::problem::Problem;
 use dsync_core::problem::pace::{PaceLog, TICK_MS, Tick};
+use dsync_core::work::usage::SLOT_MS;
 use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -40,7 +41,7 @@ fn growth(before: [u64; 2], after: [u64; 2]) -> [u64; 2] {
 }
 
 impl RoleService {
-    /// Records a tick every [`TICK_MS`], and never returns.
+    /// Records a tick every [`TICK_MS`], and collects the counts of the clients. Never returns.
     pub async fn measure_pace(self) {
         let parts = self.parts();
         let (mut times, mut tcp) = (read_thread_times(), read_tcp_counts());
@@ -59,6 +60,10 @@ impl RoleService {
                 let before = std::mem::replace(&mut tcp, read_tcp_counts());
                 [tick.segments, tick.retransmitted] =
                     before.zip(tcp).map_or([0; 2], |(before, after)| growth(before, after));
+            }
+            if number.is_multiple_of(SLOT_MS / TICK_MS) && parts.me.config.runs_process_wide_tasks()
+            {
+                parts.counters.users.collect();
             }
             parts.pace.0.lock().record(parts.discovery.now_ms(), tick);
         }

@@ -98,6 +98,7 @@ impl RoleDispatcher {
                 Ok(AdminReply::Directory(entries.collect()))
             }
             AdminRequest::Init => self.init(until).await,
+            AdminRequest::Usage => Ok(self.service_for(Role::Cache).usage()),
             AdminRequest::Accept(_) => Ok(AdminReply::Done(
                 "runs all roles, so it does not forward to another cluster".to_owned(),
             )),

@@ -185,7 +185,7 @@ impl RoleService {
             } else {
                 ("MAX_CLIENTS", Fix::from(FEWER_CLIENTS))
             };
-            let largest = parts.counters.origins.describe_largest();
+            let largest = parts.counters.users.describe_largest();
             let largest = largest.map(|text| format!("; {text}")).unwrap_or_default();
             let cause = format!(
                 "the node has {clients} of the {most} clients that {limit} allows{largest}"

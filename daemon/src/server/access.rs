@@ -156,8 +156,7 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
             return Ok(Arc::clone(open));
         };
         let admission = security.admit_http_client(token)?;
-        self.first_token
-            .call_once(|| self.counters.origins.set_token(self.connection, admission.token_name()));
+        self.first_token.call_once(|| self.memory.meter.set_token(admission.token_name()));
         Ok(self.access(admission))
     }
 

@@ -115,8 +115,11 @@ async fn serve_rpc_connection<N: NodeHandler, P: PeerHandler>(
         Plane::Client | Plane::Forward => &shared.counters.clients,
         Plane::Peer | Plane::Bulk => &shared.counters.peers,
     });
+    let memory = shared.budgets.open(connection);
     let _tracked = (plane == Plane::Client).then(|| {
-        shared.counters.origins.track(connection, from.ip(), caller.admission.token_name())
+        memory.meter.set_name_once(&caller.id);
+        memory.meter.set_token(caller.admission.token_name());
+        shared.counters.users.track(connection, "dsync", from, &memory.meter)
     });
     let inbound_budget =
         (plane == Plane::Client).then(|| shared.intake.budget_for_right(caller.admission.right));
@@ -126,7 +129,7 @@ async fn serve_rpc_connection<N: NodeHandler, P: PeerHandler>(
         caller: Arc::clone(&caller),
         identity: Arc::clone(&shared.identity),
         counters: Arc::clone(&shared.counters),
-        memory: shared.budgets.open(connection),
+        memory,
         conversions: Arc::default(),
         placement,
         accepted,

@@ -130,6 +130,10 @@ impl Scope {
             return Ok(None);
         }
         let size = Size::of(request);
+        // The gateways count the requests of their own protocols.
+        if self.protocol == "dsync" {
+            self.memory.meter.count(1, size.bytes);
+        }
         // The bytes of a long message stay charged to `MAX_ARRIVING_BYTES` until it is answered.
         let bytes = if size.bytes > LONG { size.overhead } else { size.memory_bytes() };
         if bytes <= UNCOUNTED_BYTES_MAX {
@@ -193,6 +197,9 @@ impl Scope {
             Ok(memory) => memory,
             Err(fault) => return self.record_if_refused::<R>(spec.name, name, self.refuse(fault)),
         };
+        if let Some((queue, jobs)) = request.pushed() {
+            self.memory.meter.count_push(queue, jobs);
+        }
         let is_local = role.is_some_and(|role| self.placement.record_request(role));
         let span = if is_local { Span::none() } else { self.placement.node_span() };
         // Forwarding may open a connection to the leader, which stays on the thread that opens it. Only HTTP waits
@@ -359,6 +366,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for ClientService<N> {
         let answer = AssertUnwindSafe(|| self.handler.cache_at_once(head, request));
         let answer = std::panic::catch_unwind(answer).ok()??;
         increment_counter(&self.scope.counters.requests);
+        self.scope.memory.meter.count(1, 0);
         self.scope.placement.record_request(Role::Cache);
         Some(Box::new(NodeResponse::Cache(answer)))
     }

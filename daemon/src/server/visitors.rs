@@ -84,8 +84,8 @@ pub(super) async fn serve_http_connection<N: NodeHandler, P>(
     let HttpConnection { stream, head, slot_permit } = http_connection;
     tracing::debug!(%from, connection, "connected by HTTP");
     let _open = slot_permit.is_some().then(|| Gauge::increment(&shared.counters.clients));
-    let _tracked = shared.counters.origins.track(connection, from.ip(), None);
     let memory = shared.budgets.open(connection);
+    let _tracked = shared.counters.users.track(connection, "http", from, &memory.meter);
     let state = http::HttpState {
         authenticator: authenticator(shared, "http", from, connection, &memory, &placement),
         node: Arc::clone(&shared.identity),
@@ -97,6 +97,7 @@ pub(super) async fn serve_http_connection<N: NodeHandler, P>(
         sqs: http::LastAttributes::default(),
         intake: shared.intake.clone(),
         replies: Arc::clone(&memory.replies),
+        meter: Arc::clone(&memory.meter),
         keep_alive: slot_permit.is_some(),
         stop: shared.stop.clone(),
     };
@@ -123,8 +124,8 @@ pub(super) async fn resp<N: NodeHandler, P>(
     let RespConnection { stream, head, local, slot_permit } = resp_connection;
     tracing::debug!(%from, connection, "connected by the Redis protocol");
     let _open = Gauge::increment(&shared.counters.clients);
-    let _tracked = shared.counters.origins.track(connection, from.ip(), None);
     let memory = shared.budgets.open(connection);
+    let _tracked = shared.counters.users.track(connection, "resp", from, &memory.meter);
     let state = resp::RespState {
         authenticator: authenticator(shared, "resp", from, connection, &memory, &placement),
         node: Arc::clone(shared.identity_of(Some(Role::Cache))),

@@ -75,6 +75,15 @@ pub fn duration(ms: u64) -> String {
     }
 }
 
+/// Formats a size in whole units: "900 B", "12 KiB", "340 MiB".
+pub fn bytes(count: u64) -> String {
+    match count {
+        ..10_240 => format!("{count} B"),
+        10_240..10_485_760 => format!("{} KiB", count >> 10),
+        _ => format!("{} MiB", count >> 20),
+    }
+}
+
 /// Formats a count with a singular or plural noun: "1 job", "2 jobs".
 pub fn count_with_noun(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

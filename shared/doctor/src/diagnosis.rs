@@ -6,7 +6,7 @@ use super::observations::{NodeObservation, Observations};
 use super::{
     Category, Check, Report, Status, add_or_merge_check, all_roles, category, clusters, disks,
     fixes, host, network, queues, raft, redis, reported, root_cause, security, settings, speed,
-    stores, upgrade, write,
+    stores, upgrade, users, write,
 };
 
 /// The group of checks to run.
@@ -81,6 +81,7 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
     }
     checks.extend(network::passed_checks(&machines, &checks));
     speed::attribute_to_cpu(&mut checks);
+    users::name_largest_users(observed, &mut checks);
     security::refine_certificate_findings(&machines, &mut checks);
     fixes::adapt_to_deployment(&machines, &mut checks);
     root_cause::inherit_fixes(observed, &mut checks);

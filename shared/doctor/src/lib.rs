@@ -43,6 +43,7 @@ mod settings;
 mod speed;
 mod stores;
 mod upgrade;
+mod users;
 mod work;
 mod write;
 

@@ -13,6 +13,7 @@ use dsync_core::problem::{
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::work::Survey;
+use dsync_core::work::usage::UsageReport;
 
 use super::docker::ContainerObservation;
 use super::{Check, Dial, DialResult};
@@ -299,6 +300,8 @@ pub struct Observations {
     pub probes: Vec<ClientProbe>,
     /// The exit reasons that nodes sent to their peers or saved on this machine.
     pub exits: Vec<ExitReport>,
+    /// The largest clients, producers, keys and scripts.
+    pub usage: UsageReport,
 }
 
 impl Observations {

@@ -178,6 +178,9 @@ pub enum AdminRequest {
     /// Tells the nodes that share this node's Redis that a backup has replaced its lost data.
     #[doc(hidden)]
     ClearDataLoss,
+    /// Returns the largest clients, producers, keys and scripts of the node.
+    #[doc(hidden)]
+    Usage,
 }
 
 /// Replies of the admin service.
@@ -229,6 +232,9 @@ pub enum AdminReply {
         /// The number of locks, jobs or keys that were restored.
         count: u64,
     },
+    /// Reply to `Usage`.
+    #[doc(hidden)]
+    Usage(Box<dsync_core::work::usage::UsageReport>),
 }
 
 /// A configuration value and its source.

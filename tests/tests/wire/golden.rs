@@ -351,6 +351,7 @@ pub(super) fn all_admin_requests() -> Vec<AdminRequest> {
         AdminRequest::CheckRestore(RestoreCheck { bytes: 1, end: vec![2], import_memory: 0 }),
         AdminRequest::CheckDataLoss,
         AdminRequest::ClearDataLoss,
+        AdminRequest::Usage,
     ]
 }
 
@@ -362,7 +363,7 @@ fn admin_requests() {
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
             SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade
             Members Report ClientProbe Init Found Accept Tokens CheckRestore
-            CheckDataLoss ClearDataLoss)
+            CheckDataLoss ClearDataLoss Usage)
     ));
 }
 
@@ -413,11 +414,12 @@ fn admin_replies() {
         )))),
         AdminReply::Tokens(TokenReport { list: "l".into(), accepted: "a".into() }),
         AdminReply::Restored { count: 1 },
+        AdminReply::Usage(Box::default()),
     ];
     insta::assert_snapshot!(golden(
         &samples,
         variants!(AdminReply: Pong Node Directory Raft Probe Done Snapshot Dial Surroundings Logs
-            Formats Members Report ClientProbe Tokens Restored)
+            Formats Members Report ClientProbe Tokens Restored Usage)
     ));
 }
 

@@ -88,6 +88,10 @@ impl AdmittedRequest {
         let (body, space) =
             request::receive_body(&arrivals, &head.headers, body, max_bytes).await?;
         progress.mark_request_received();
+        state.meter.count(1, body.len());
+        if let Some(agent) = head.headers.get(http::header::USER_AGENT) {
+            state.meter.set_name_once(agent.to_str().unwrap_or_default());
+        }
         let is_read = head.method == Method::GET || head.method == Method::HEAD;
         // After a pause, a node may read requests whose callers gave up long ago. Do not execute
         // such writes.

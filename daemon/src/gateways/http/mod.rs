@@ -65,6 +65,7 @@ use self::slow_client::{Progress, TimeoutStream};
 pub(crate) use self::sqs::{FollowUps, LastAttributes};
 pub(crate) use self::used_keys::UsedKeys;
 use crate::inbound::arrival::ArrivalWatch;
+use crate::inbound::clients::Meter;
 use crate::inbound::memory::Account;
 use crate::inbound::{Authenticator, Identity, Limits, MessageBudget};
 
@@ -95,6 +96,8 @@ pub(crate) struct HttpState {
     pub(crate) intake: MessageBudget,
     /// The memory account for this connection's replies.
     pub(crate) replies: Arc<Account>,
+    /// Counts what the connection sends.
+    pub(crate) meter: Arc<Meter>,
     /// Whether further requests may follow the first one.
     pub(crate) keep_alive: bool,
     /// Cancelled when the node stops.

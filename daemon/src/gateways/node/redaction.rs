@@ -138,6 +138,7 @@ pub(super) fn redact_admin_reply(reply: &mut AdminReply) {
         | AdminReply::Restored { .. }
         | AdminReply::ClientProbe(_)
         | AdminReply::Tokens(_)
+        | AdminReply::Usage(_)
         | AdminReply::Logs(_) => *reply = AdminReply::Pong,
     }
 }

@@ -138,6 +138,7 @@ pub(super) const fn admin_request_scope(request: &AdminRequest) -> NameScope<'_>
         | AdminRequest::Members(MemberRequest::Show)
         | AdminRequest::Formats => NameScope::Nothing,
         AdminRequest::Logs { .. }
+        | AdminRequest::Usage
         | AdminRequest::DialCheck { .. }
         | AdminRequest::Surroundings { .. }
         | AdminRequest::ClientProbe(_)

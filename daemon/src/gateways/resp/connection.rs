@@ -218,6 +218,11 @@ impl Connection {
     fn flush_hit_counts(&mut self) {
         if let commands @ 1.. = std::mem::take(&mut self.commands) {
             self.session.state.common.commands.fetch_add(commands, Ordering::Relaxed);
+            self.session
+                .state
+                .memory
+                .meter
+                .count(commands, std::mem::take(&mut self.wire.received));
         }
         if let (Some(node), 1..) = (&self.session.node, self.hits) {
             self.session

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dsync_core::Code;
 use dsync_core::access::Right;
 use dsync_core::protocol::error::CausedFault;
-use dsync_core::resp::client::{Client, Credentials};
+use dsync_core::resp::client::{Client, ClientCommand, Credentials, Filter};
 use dsync_core::resp::info::{self, About};
 use dsync_core::resp::keys::plain_cache_key;
 use dsync_core::resp::reply::{Failure, Reply, Version};
@@ -92,6 +92,24 @@ impl Session {
         self.client = Client::new(self.state.connection, self.state.from.to_string());
         (self.multi, self.sentinel, self.listener) = Default::default();
         self.set_access(self.state.authenticator.admit(None).ok());
+        self.publish_client();
+    }
+
+    /// Shows the client's current settings to `CLIENT LIST` and to reports of usage.
+    fn publish_client(&self) {
+        self.state.memory.meter.set_redis_client(&self.client, self.listener.subscriptions.len());
+    }
+
+    /// Handles `CLIENT LIST`. A token with a prefix sees only its own connection.
+    fn list_clients(&self, filter: &Filter) -> Reply {
+        let mut all = self.state.counters.users.redis_connections();
+        all.retain(|it| self.prefixes.is_none() || it.client.id == self.client.id);
+        let text = filter.list(&all);
+        if self.reply_memory.try_grow(text.len()) {
+            Reply::Text(text)
+        } else {
+            Failure::OutOfMemory.reply()
+        }
     }
 
     fn set_access(&mut self, access: Option<Arc<dyn AuthorizedHandler>>) {
@@ -337,7 +355,11 @@ impl Session {
                 self.multi.mark_failed();
                 Reply::error("Command not allowed inside a transaction")
             }
-            Control::Subscribe(change) => return Box::pin(self.change_subscriptions(change)).await,
+            Control::Subscribe(change) => {
+                let replies = Box::pin(self.change_subscriptions(change)).await;
+                self.publish_client();
+                return replies;
+            }
             Control::Watch(call) => Box::pin(self.watch(call)).await,
             Control::Multi | Control::Discard | Control::Exec => {
                 self.execute_non_key_command(Request::Control(control)).await
@@ -357,7 +379,12 @@ impl Session {
     pub(super) async fn execute_non_key_command(&mut self, request: Request) -> Reply {
         match request {
             Request::Answer(reply) => reply,
-            Request::Client(command) => self.client.execute(command),
+            Request::Client(ClientCommand::List(filter)) => self.list_clients(&filter),
+            Request::Client(command) => {
+                let reply = self.client.execute(command);
+                self.publish_client();
+                reply
+            }
             Request::Auth(credentials) => {
                 self.authenticate(&credentials).err().unwrap_or(Reply::OK)
             }
@@ -365,7 +392,11 @@ impl Session {
                 match hello.credentials.as_ref().map(|it| self.authenticate(it)) {
                     Some(Err(refusal)) => refusal,
                     None if self.node.is_none() => Reply::Error(HELLO_WITHOUT_AUTH.to_owned()),
-                    Some(Ok(())) | None => self.client.hello(hello),
+                    Some(Ok(())) | None => {
+                        let reply = self.client.hello(hello);
+                        self.publish_client();
+                        reply
+                    }
                 }
             }
             Request::Ping(message) if self.is_subscribed_in_resp2() => {

@@ -65,6 +65,8 @@ pub(super) struct Wire {
     pub(super) output: Vec<u8>,
     /// A value that follows the output, but for whose copy the node had no memory.
     deferred: Option<Bytes>,
+    /// The bytes that were read, and have not been added to the client's usage yet.
+    pub(super) received: usize,
     /// How much of the output was written.
     sent: usize,
     output_share: OutputShare,
@@ -88,6 +90,7 @@ impl Wire {
         Self {
             stream,
             common,
+            received: input.len(),
             input,
             is_closed: false,
             gone: CancellationToken::new(),
@@ -198,6 +201,7 @@ impl Wire {
         };
         let read = read.or_else(|error| self.mark_gone_on_disconnect_error(error).and(Ok(0)))?;
         self.common.traffic.add([read, 0]);
+        self.received += read;
         self.is_closed = read == 0;
         Poll::Ready(Ok(()))
     }

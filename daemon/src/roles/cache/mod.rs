@@ -34,6 +34,7 @@ use dsync_core::node::ClusterId;
 use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
+use dsync_core::work::usage::UsageReport;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -167,6 +168,11 @@ impl CacheRole {
     /// Returns a problem if the cache evicts values too early.
     pub fn early_eviction_problem(&self) -> Option<Problem> {
         self.0.early_eviction_problem()
+    }
+
+    /// Returns the largest prefixes and keys, and the slow scripts.
+    pub fn largest_users(&self) -> UsageReport {
+        self.0.largest_users()
     }
 
     /// Updates the metrics.

@@ -241,6 +241,7 @@ async fn diagnose_all_queues(
         (survey.checked, survey.unchecked) = (survey.checked + 1, survey.unchecked - 1);
         let Some(mut report) = report else { continue };
         report.point_to_unused_queues(&unused);
+        survey.memory_bytes += report.memory.bytes.total();
         let QueueReport { stats, findings, .. } = report;
         for Finding { obstacle, is_warning } in findings {
             if is_warning {

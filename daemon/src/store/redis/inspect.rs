@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use dsync_core::cache::statistics::common_prefixes;
 use dsync_core::collections::vec_map::VecMap;
 use dsync_core::config::Redis;
 use dsync_core::problem::{RedisClass, RedisObservation};
@@ -31,6 +32,9 @@ const SCRATCH: &str = "dsync:doctor";
 /// The hash in which `reserve.lua` keeps the reservations of the queues. Its empty field has their
 /// sum. A Redis Cluster has no such sum.
 const RESERVED: &str = "dsync:reserved";
+
+/// The number of random keys that show who else uses a Redis.
+const SAMPLED_KEYS: usize = 100;
 
 /// Fields of `INFO` about the last writes to the disk.
 const DISK: [&str; 3] =
@@ -112,6 +116,7 @@ async fn observe(
             return if writes { test_write(&mut all, &mut observed).await } else { Ok(()) };
         }
         add_reserved_memory(&mut to, &mut observed).await;
+        sample_foreign_keys(&mut to, &mut observed).await;
         if writes { test_write(&mut to, &mut observed).await } else { Ok(()) }
     };
     if let Err(error) = asked.await {
@@ -281,6 +286,25 @@ async fn add_reserved_memory(to: &mut MultiplexedConnection, observed: &mut Redi
     observed.used = observed.used.map(|used| used.saturating_add(reserved.unwrap_or(0)));
 }
 
+/// Finds out whose keys fill a Redis that is nearly full.
+async fn sample_foreign_keys(to: &mut MultiplexedConnection, observed: &mut RedisObservation) {
+    let limit = observed.limit.filter(|limit| *limit > 0);
+    if observed.used.zip(limit).is_none_or(|(used, limit)| used < limit / 5 * 4) {
+        return;
+    }
+    let mut sample = redis::pipe();
+    for _ in 0..SAMPLED_KEYS {
+        sample.cmd("RANDOMKEY");
+    }
+    // Ignore errors, because the node's user may lack the right.
+    let keys: Vec<Option<Vec<u8>>> = sample.query_async(to).await.unwrap_or_default();
+    let keys = keys.iter().flatten().filter_map(|key| str::from_utf8(key).ok());
+    let mut keys: Vec<&str> = keys.filter(|key| !key.starts_with("dsync:")).collect();
+    keys.sort_unstable();
+    keys.dedup();
+    observed.foreign_prefixes = common_prefixes(&keys).into_iter().map(|it| it.prefix).collect();
+}
+
 /// Examines all masters of a Redis Cluster. Reports the least safe values, because each master
 /// holds some of the keys.
 async fn inspect_cluster(
@@ -384,6 +408,11 @@ fn parse_info(info: &str, observed: &mut RedisObservation) {
     observed.eviction = get("maxmemory_policy");
     observed.used = number("used_memory");
     observed.limit = number("maxmemory");
+    let database = |(name, counts): (&&str, &&str)| {
+        let keys = counts.strip_prefix("keys=")?.split(',').next()?;
+        Some((name.strip_prefix("db")?.parse().ok()?, keys.parse().ok()?))
+    };
+    observed.databases = fields.iter().filter_map(database).collect();
     let failed = DISK.iter().find(|name| fields.get(*name).is_some_and(|status| *status == "err"));
     observed.disk_fault = failed.map(|name| format!("{name}:err"));
 }

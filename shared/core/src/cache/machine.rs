@@ -15,6 +15,7 @@ use super::elements::{Contents, Page};
 use super::eviction::{Policy, Usage};
 use super::import::Progress;
 use super::item::{Held, Item};
+use super::largest::LargeKeys;
 use super::marks::{Invalidations, Marks};
 use super::op::{Key, Value};
 use super::records::Records;
@@ -87,6 +88,7 @@ pub struct BackingMachine {
     /// The messages that the last entry has published.
     pub(super) messages: Transient<Vec<Message>>,
     pub(super) early_evictions: Transient<EarlyEvictions>,
+    pub(super) large_keys: Transient<LargeKeys>,
 }
 
 impl BackingMachine {

@@ -27,6 +27,7 @@ pub mod import;
 pub mod item;
 mod key;
 pub(crate) mod keyspace;
+mod largest;
 pub mod machine;
 pub mod marks;
 pub mod op;

@@ -134,12 +134,22 @@ fn prefixes_of(key: &str) -> Vec<&str> {
     ends.into_iter().filter_map(|end| key.get(..end)).collect()
 }
 
-/// Groups the keys by their longest common prefix, and returns the largest groups.
-pub fn common_prefixes(keys: &[&str]) -> Vec<CommonPrefix> {
+/// Returns the shortest prefix of a key that has more than separators and digits, as in `:1:user:`.
+pub(super) fn first_prefix(key: &str) -> Option<&str> {
+    prefixes_of(key).into_iter().find(|prefix| prefix.contains(char::is_alphabetic))
+}
+
+/// Returns for each key its longest prefix that is common among the keys, if it has one.
+pub(super) fn longest_common_prefixes<'a>(keys: &[&'a str]) -> Vec<Option<&'a str>> {
     let least = keys.len().div_ceil(COMMON_ONE_IN).max(2);
     let counts = count(keys.iter().flat_map(|key| prefixes_of(key)));
     let is_common = |prefix: &&str| counts.get(prefix).is_some_and(|count| *count >= least);
-    let longest = keys.iter().filter_map(|key| prefixes_of(key).into_iter().rfind(is_common));
+    keys.iter().map(|key| prefixes_of(key).into_iter().rfind(is_common)).collect()
+}
+
+/// Groups the keys by their longest common prefix, and returns the largest groups.
+pub fn common_prefixes(keys: &[&str]) -> Vec<CommonPrefix> {
+    let longest = longest_common_prefixes(keys).into_iter().flatten();
     let mut groups: Vec<_> = count(longest).into_iter().collect();
     groups.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let share = |(prefix, count): (&str, usize)| CommonPrefix {

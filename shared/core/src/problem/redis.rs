@@ -118,6 +118,10 @@ pub struct RedisObservation {
     pub refuses_writes: Option<String>,
     /// Duration of a PING.
     pub ping_us: Option<u64>,
+    /// If the memory is nearly full, the common prefixes of the keys that are not dsync's.
+    pub foreign_prefixes: Vec<String>,
+    /// The databases that have keys, each with their number.
+    pub databases: Vec<(u8, u64)>,
 }
 
 /// Returns the fix for a known error of the Redis at `server`.

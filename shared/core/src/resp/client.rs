@@ -1,5 +1,7 @@
 //! The settings of a Redis client's connection, and the commands that change them.
 
+use std::fmt;
+
 use super::commands::is_keyword;
 use super::info::REDIS_VERSION;
 use super::keys::DATABASES;
@@ -24,6 +26,78 @@ pub struct Client {
     library: (String, String),
 }
 
+/// A connection, as `CLIENT LIST` shows it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Connection {
+    /// The settings of the connection.
+    pub client: Client,
+    /// Seconds since it was opened.
+    pub age_s: u64,
+    /// Seconds since its last command, to within ten.
+    pub idle_s: u64,
+    /// The number of its subscriptions, including patterns.
+    pub subscriptions: u64,
+}
+
+impl fmt::Display for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { client, age_s, idle_s, subscriptions } = self;
+        let Client { id, address, db, name, library: (library, release), version } = client;
+        let (flags, resp) = (if *subscriptions > 0 { 'P' } else { 'N' }, protocol_number(*version));
+        writeln!(
+            f,
+            "id={id} addr={address} name={name} age={age_s} idle={idle_s} flags={flags} db={db} \
+             sub={subscriptions} psub=0 multi=-1 user=default resp={resp} lib-name={library} \
+             lib-ver={release}"
+        )
+    }
+}
+
+/// The connections that `CLIENT LIST` asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Filter {
+    /// All connections.
+    All,
+    /// `TYPE pubsub` if true, and `TYPE normal` if false.
+    Subscribed(bool),
+    /// The connections with these ids. Masters and replicas select none.
+    Ids(Vec<u64>),
+}
+
+impl Filter {
+    fn parse(words: &[&[u8]]) -> Result<Self, Reply> {
+        match words {
+            [] => Ok(Self::All),
+            [by, kind] if is_keyword(by, "type") => {
+                match argument_excerpt(kind).to_ascii_lowercase().as_str() {
+                    "normal" => Ok(Self::Subscribed(false)),
+                    "pubsub" => Ok(Self::Subscribed(true)),
+                    "master" | "replica" | "slave" => Ok(Self::Ids(Vec::new())),
+                    other => Err(Reply::error(format!("Unknown client type '{other}'"))),
+                }
+            }
+            [by, ids @ ..] if is_keyword(by, "id") && !ids.is_empty() => {
+                let ids = ids.iter().map(|id| str::from_utf8(id).ok()?.parse().ok());
+                let mut ids: Vec<u64> =
+                    ids.collect::<Option<_>>().ok_or_else(|| Reply::error("Invalid client ID"))?;
+                ids.sort_unstable();
+                Ok(Self::Ids(ids))
+            }
+            _ => Err(Reply::syntax_error()),
+        }
+    }
+
+    /// Returns the reply to `CLIENT LIST`.
+    pub fn list(&self, all: &[Connection]) -> String {
+        let is_selected = |one: &&Connection| match self {
+            Self::All => true,
+            Self::Subscribed(is) => (one.subscriptions > 0) == *is,
+            Self::Ids(ids) => ids.binary_search(&one.client.id).is_ok(),
+        };
+        all.iter().filter(is_selected).map(Connection::to_string).collect()
+    }
+}
+
 /// A user name, if there is one, and a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credentials(pub Option<Vec<u8>>, pub Vec<u8>);
@@ -46,8 +120,10 @@ pub enum ClientCommand {
     Id,
     /// `CLIENT GETNAME`.
     Name,
-    /// `CLIENT INFO` and `CLIENT LIST`.
+    /// `CLIENT INFO`.
     Describe,
+    /// `CLIENT LIST`.
+    List(Filter),
     /// `CLIENT SETNAME`.
     SetName(String),
     /// `CLIENT SETINFO LIB-NAME`.
@@ -64,6 +140,11 @@ impl Client {
         Self { id, address, ..Self::default() }
     }
 
+    /// Returns the name that the client has given itself, or else that of its library.
+    pub fn name_or_library(&self) -> &str {
+        if self.name.is_empty() { &self.library.0 } else { &self.name }
+    }
+
     /// Returns whether the client has neither named its library nor chosen RESP3.
     pub fn is_anonymous(&self) -> bool {
         self.version == Version::Resp2 && self.library.0.is_empty()
@@ -76,13 +157,10 @@ impl Client {
             ClientCommand::Id => return Reply::count(self.id),
             ClientCommand::Name if self.name.is_empty() => return Reply::Nil,
             ClientCommand::Name => return Reply::bulk(&self.name),
-            ClientCommand::Describe => {
-                let Self { id, address, db, name, library: (library, release), .. } = self;
-                let resp = protocol_number(self.version);
-                return Reply::Text(format!(
-                    "id={id} addr={address} name={name} age=0 idle=0 flags=N db={db} sub=0 psub=0 \
-                     multi=-1 user=default resp={resp} lib-name={library} lib-ver={release}\n"
-                ));
+            // Only the gateway knows the other connections.
+            ClientCommand::Describe | ClientCommand::List(_) => {
+                let own = Connection { client: self.clone(), ..Connection::default() };
+                return Reply::Text(own.to_string());
             }
             ClientCommand::SetName(name) => self.name = name,
             ClientCommand::SetLibrary(name) => self.library.0 = name,
@@ -169,7 +247,8 @@ pub(super) fn command(subcommand: &[u8], arguments: &[&[u8]]) -> Result<ClientCo
     Ok(match (word.as_str(), arguments) {
         ("id", []) => ClientCommand::Id,
         ("getname", []) => ClientCommand::Name,
-        ("info", []) | ("list", _) => ClientCommand::Describe,
+        ("info", []) => ClientCommand::Describe,
+        ("list", words) => ClientCommand::List(Filter::parse(words)?),
         ("setname", [text]) => ClientCommand::SetName(parse_client_name(text)?),
         ("setinfo", [of, text]) if is_keyword(of, "lib-name") => {
             ClientCommand::SetLibrary(parse_client_name(text)?)

@@ -21,6 +21,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 mod turnover;
+pub mod usage;
 mod workers;
 
 use serde::{Deserialize, Serialize};
@@ -258,6 +259,9 @@ pub struct Survey {
     /// A few obstacles that an operator would want to know of, although they are no warnings.
     #[record(tag = 1, since = 7)]
     pub notes: Vec<(Name, Obstacle)>,
+    /// The memory that the checked queues use.
+    #[record(tag = 2, since = 7)]
+    pub memory_bytes: u64,
 }
 
 impl Obstacle {

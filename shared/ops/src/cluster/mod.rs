@@ -12,6 +12,7 @@ pub mod survey;
 mod topology;
 mod upgrade;
 mod upgrade_progress;
+mod usage;
 
 pub use accept::Accept;
 pub use init::Init;
@@ -23,6 +24,7 @@ pub use status::{
 pub use topology::{ClusterTopology, Topology};
 pub use upgrade::{FinishUpgrade, Upgrade};
 pub use upgrade_progress::ClusterUpgrade;
+pub use usage::{ClusterUsage, Usage};
 
 /// The verbs of `cluster`, in the order of `--help`: see the [crate's documentation](crate).
 #[macro_export]
@@ -33,6 +35,7 @@ macro_rules! cluster_verbs {
             Status        derived  derived  Reads     Unnamed;
             Topology      derived  derived  Reads     Unnamed;
             Members       derived  derived  Reads     Unnamed;
+            Usage         derived  derived  Reads     Unnamed;
             Init          own      derived  Creates   Unnamed;
             Add           own      derived  Changes   Fails;
             Remove        own      derived  Destroys  Fails;

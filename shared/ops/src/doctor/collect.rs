@@ -1,5 +1,6 @@
 //! Collects the observations of the nodes that have answered, for both `dsctl` and HTTP.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,6 +9,7 @@ use dsync_core::compat::format::Upgrade;
 use dsync_core::node::Role;
 use dsync_core::problem::{ExitReport, NodeReport};
 use dsync_core::queue::{Query, QueryResult};
+use dsync_core::work::usage::UsageReport;
 use dsync_core::{Code, Fault};
 use dsync_doctor::{Dial, NodeObservation, QueuesObservation, RaftObservation};
 use futures::future::join_all;
@@ -131,6 +133,17 @@ async fn fetch_environment(examinee: &dyn Examinee, writes: bool) -> Result<Node
         return Err(Code::Internal);
     };
     Ok(*environment)
+}
+
+/// Returns the largest users of the cluster, as far as the caller may see them.
+pub async fn fetch_usage(examinees: &[impl Examinee]) -> UsageReport {
+    let mut addresses = BTreeSet::new();
+    let processes = examinees.iter().filter(|one| addresses.insert(one.address()));
+    let replies =
+        join_all(processes.map(|one| one.ask(AdminRequest::Usage, REQUEST_TIMEOUT))).await;
+    UsageReport::combine(replies.into_iter().filter_map(|reply| {
+        if let Ok(AdminReply::Usage(report)) = reply { Some(*report) } else { None }
+    }))
 }
 
 /// Returns the progress of the upgrade for each role.

@@ -121,6 +121,7 @@ impl ServiceRequest for AdminRequest {
                 spec("node environment", Writer, ReadOnly).slow()
             }
             Self::Report => read_only_spec("node report", Kind::Admin),
+            Self::Usage => read_only_spec("cluster usage", Kind::Admin),
             Self::ClientProbe(_) => spec("client probe", Writer, ReadOnly).slow(),
             Self::RaftProbe => spec("raft probe", Writer, ReadOnly).slow(),
             // Only admins may send this, because the node connects to any address that the caller

@@ -43,17 +43,26 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
     let met = answering_members(&served, &by);
     let members: Vec<_> = met.iter().map(|(known, info)| Member { backend, known, info }).collect();
     let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
-    let (work, reach, mut samples, queues, upgrades) = tokio::join!(
+    let (work, reach, mut samples, queues, upgrades, usage) = tokio::join!(
         work::find_stuck_work(backend, &infos),
         join_few(served.iter().map(|one| check_reachability(backend, one, &by))),
         NodeSamples::observe_nodes(&members, false),
         async { if quick { None } else { collect::audit_queues(&members).await } },
         collect::fetch_upgrades(&members),
+        collect::fetch_usage(&members),
     );
     samples.add_second_sample(samples.take_second_sample(&members).await);
     let NodeSamples { nodes, exits, .. } = samples;
-    let seen =
-        Observations { reach, nodes, queues, work, upgrades, exits, ..Observations::default() };
+    let seen = Observations {
+        reach,
+        nodes,
+        queues,
+        work,
+        upgrades,
+        exits,
+        usage,
+        ..Observations::default()
+    };
     let report = diagnose(&seen, Scope::Cluster).without_checks(&seen, &skip);
     Ok(Reply::from_document(DoctorReport::from_report(&report).document(), by))
 }

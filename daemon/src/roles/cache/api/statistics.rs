@@ -5,6 +5,7 @@ use dsync_core::cache::op::Key;
 use dsync_core::cache::statistics::{CommonPrefix, Statistics};
 use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::work::usage::UsageReport;
 
 use super::Cache;
 
@@ -27,6 +28,12 @@ impl Cache {
     pub(in crate::roles::cache) fn early_eviction_problem(&self) -> Option<Problem> {
         let young = self.read_replica(BackingMachine::early_eviction_problem);
         young.ok().flatten().or_else(|| self.evictor.early_eviction_problem())
+    }
+
+    /// Returns the largest prefixes and keys of this replica, and the scripts that ran slowly here.
+    pub(in crate::roles::cache) fn largest_users(&self) -> UsageReport {
+        let keys = self.read_replica(BackingMachine::largest_users).unwrap_or_default();
+        UsageReport { scripts: self.backing.slow_scripts(), ..keys }
     }
 
     fn read_replica<T>(&self, read: impl FnOnce(&BackingMachine) -> T) -> Result<T, CausedFault> {

@@ -25,6 +25,7 @@ use dsync_core::cache::command::{
 };
 use dsync_core::node::Role;
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::work::usage::ScriptUsage;
 use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -59,6 +60,13 @@ pub struct RaftBacking {
 }
 
 impl RaftBacking {
+    /// Returns the scripts that have run slowly at this node.
+    pub(crate) fn slow_scripts(&self) -> Vec<ScriptUsage> {
+        let mut all = self.leader.interpreters.slow_scripts();
+        all.extend(self.engine().peek(|state| state.scripts.interpreters.slow_scripts()));
+        all
+    }
+
     /// Starts the store on a running engine. `budget` applies while this node is the leader, capped
     /// by the available memory.
     pub(crate) fn start(

@@ -26,7 +26,7 @@ pub struct Leader {
     budget: u64,
     /// The last term whose first entry this node has applied.
     opened_term: AtomicU64,
-    interpreters: Arc<Pool>,
+    pub(super) interpreters: Arc<Pool>,
     /// The number of keys that look like locks, but that there was no room to pin.
     pub(crate) unpinned: AtomicU64,
 }

@@ -15,7 +15,7 @@ use crate::raft::Engine;
 /// What the scripts of `EVAL_RO` need.
 #[derive(Debug, Default)]
 pub(crate) struct ReadingScripts {
-    interpreters: Pool,
+    pub(super) interpreters: Pool,
     /// Held while a slow script runs, so that such scripts use one core and the memory of one.
     turn: Arc<Mutex<()>>,
 }

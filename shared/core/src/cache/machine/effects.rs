@@ -2,8 +2,10 @@
 //! the executor has decided for exactly this state.
 
 use super::{BackingMachine, LastBatch};
-use crate::cache::effect::{Cause, Content, Effect, Effects, Guard, Piece};
+use crate::cache::effect::{Cause, Content, Effect, Effects, Guard, Piece, Stamp};
+use crate::cache::largest::LargeKeys;
 use crate::cache::op::{Bytes, Key};
+use crate::cache::records::Record;
 use crate::collections::vec_map::VecMap;
 
 impl BackingMachine {
@@ -44,24 +46,7 @@ impl BackingMachine {
         let mut begun = Vec::new();
         for effect in list {
             match effect {
-                Effect::Write { key, content, stamp } => {
-                    let after = |before| {
-                        let mut record = content.apply(before)?;
-                        stamp.apply(&mut record);
-                        Some(record)
-                    };
-                    let source = match &content {
-                        Content::Value(_) => None,
-                        Content::Copy(from) => self.records.by_key.get(from).cloned(),
-                        Content::Patch(..) | Content::Same | Content::Edit(_) => {
-                            self.records.update(key, stamp.traits, after);
-                            continue;
-                        }
-                    };
-                    if let Some(record) = after(source) {
-                        self.records.put(key, &record, stamp.traits);
-                    }
-                }
+                Effect::Write { key, content, stamp } => self.apply_write(key, &content, &stamp),
                 Effect::Remove { key, cause } => self.apply_removal(&key, cause),
                 Effect::Script(change) => self.scripts.apply(&change),
                 Effect::Mark { key, mark } => self.marks.put(&key, mark),
@@ -90,6 +75,32 @@ impl BackingMachine {
         }
     }
 
+    fn apply_write(&mut self, key: Key, content: &Content, stamp: &Stamp) {
+        let mut large = None;
+        let name = key.clone();
+        let mut after = |before| {
+            let mut record: Record = content.apply(before)?;
+            stamp.apply(&mut record);
+            large = Some(record.cost(&name)).filter(|bytes| LargeKeys::is_large(*bytes));
+            Some(record)
+        };
+        match content {
+            Content::Patch(..) | Content::Same | Content::Edit(_) => {
+                self.records.update(key, stamp.traits, after);
+            }
+            Content::Value(_) | Content::Copy(_) => {
+                let source = if let Content::Copy(from) = content { Some(from) } else { None };
+                let source = source.and_then(|from| self.records.by_key.get(from).cloned());
+                if let Some(record) = after(source) {
+                    self.records.put(key, &record, stamp.traits);
+                }
+            }
+        }
+        if let Some(bytes) = large {
+            self.large_keys.0.record(name, bytes);
+        }
+    }
+
     fn apply_removal(&mut self, key: &Key, cause: Cause) {
         match cause {
             Cause::Deleted(None) => {}
@@ -105,6 +116,7 @@ impl BackingMachine {
             }
             Cause::Hidden => drop(self.count_hidden(key)),
         }
+        self.large_keys.0.forget(key);
         self.records.remove(key);
     }
 }
