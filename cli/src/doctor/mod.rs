@@ -8,6 +8,7 @@ mod docker;
 mod host;
 mod monitoring;
 mod node_client;
+mod node_files;
 mod observe;
 pub(crate) mod view;
 mod writes;

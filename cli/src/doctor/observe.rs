@@ -21,7 +21,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::node_client::{ReachedNode, RemoteNode, Route};
-use super::{containers, writes};
+use super::{containers, node_files, writes};
 use crate::ctx::Ctx;
 use crate::settings::{Installed, local_endpoints, node_file};
 
@@ -81,6 +81,7 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let cache = cache.unwrap_or_default();
     Observations {
         of_installed_file: of_installed_file.flatten().unwrap_or_default(),
+        startable: node_files::find_startable_nodes(&reach, &nodes),
         reach,
         nodes,
         write,

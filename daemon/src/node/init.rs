@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, RequestHeader, RoleRequest};
+use dsync_core::compat::format::Format;
 use dsync_core::node::{Hello, Role, Standing};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::advertise::is_itself;
+use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::raft::founding::{self, Founders};
 use dsync_core::{Code, Effect};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::RoleService;
 use crate::roles::leader::reply_deadline;
@@ -23,7 +25,7 @@ const FOUNDER_UPTIME_MIN: Duration = Duration::from_millis(3_500);
 impl RoleService {
     /// Asks the first founding member of each role to create that role's cluster.
     pub(super) async fn init(&self, until: Instant) -> Result<AdminReply, CausedFault> {
-        let (_, plan) = self.choose_founding_members().await?;
+        let (_, plan) = self.choose_founding_members(until).await?;
         let asked = plan.iter().map(|Founders { role, first, .. }| async {
             let head = RequestHeader::default();
             let request = AdminRequest::Found(RoleRequest { role: *role });
@@ -58,7 +60,7 @@ impl RoleService {
         until: Instant,
     ) -> Result<AdminReply, CausedFault> {
         tokio::time::sleep_until(self.parts.me.started + FOUNDER_UPTIME_MIN).await;
-        let (me, plan) = self.choose_founding_members().await?;
+        let (me, plan) = self.choose_founding_members(until).await?;
         let is_mine = |founders: &Founders| {
             founders.role == role
                 && founders.first.hello.as_ref().is_ok_and(|first| is_itself(&me, first))
@@ -89,7 +91,12 @@ impl RoleService {
         Ok(AdminReply::Done(text))
     }
 
-    async fn choose_founding_members(&self) -> Result<(Hello, Vec<Founders>), CausedFault> {
+    /// Fails before `until` if an address is silent. A caller that got no answer could not know that
+    /// nothing was founded.
+    async fn choose_founding_members(
+        &self,
+        until: Instant,
+    ) -> Result<(Hello, Vec<Founders>), CausedFault> {
         let parts = &*self.parts;
         let me = self.own_hello().await;
         if !parts.me.config.has_join_addresses() {
@@ -100,17 +107,20 @@ impl RoleService {
             return Err(CausedFault::new(Code::Conflict, text)
                 .hint("`dsctl cluster status` shows whether the cluster has formed"));
         }
-        let answers = join_few(
-            parts
-                .me
-                .config
-                .join
-                .iter()
-                .map(|address| parts.discovery.exchange_hellos_once(address, &me)),
-        )
-        .await;
+        let until = reply_deadline(until);
+        let greet = async |address: &String| {
+            let answer =
+                timeout_at(until, parts.discovery.exchange_hellos_once(address, &me)).await;
+            answer.unwrap_or_else(|_| PeerAnswer {
+                address: address.clone(),
+                hello: Err("no answer in time".to_owned()),
+                format: Format::FIRST,
+                is_outdated: false,
+            })
+        };
+        let answers = join_few(parts.me.config.join.iter().map(greet)).await;
         // The nodes in `JOIN` may know of members that are not listed, so contact those too.
-        self.contact_untried_addresses().await;
+        let has_asked_all = timeout_at(until, self.contact_untried_addresses()).await.is_ok();
         let member = |role| {
             let (voter, _) = parts
                 .nodes
@@ -120,6 +130,10 @@ impl RoleService {
             Some(format!("{} at {}", voter.node, voter.address))
         };
         let plan = founding::plan_new_clusters(&me, &answers, member)?;
+        if !has_asked_all {
+            let text = format!("{} had no time to contact all nodes that it has heard of", me.node);
+            return Err(CausedFault::unavailable(text).hint("nothing was founded; try again"));
+        }
         Ok((me, plan))
     }
 }

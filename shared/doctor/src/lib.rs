@@ -37,6 +37,7 @@ mod raft;
 mod redis;
 mod replicas;
 mod reported;
+mod restore;
 mod root_cause;
 mod security;
 mod settings;
@@ -67,8 +68,8 @@ pub use host::{HostObservation, Occupied, check_host};
 pub use installed_file::check_installed_file;
 pub use observations::{
     ClientProbe, ForwardedWrite, NodeObservation, Observations, ProbeObservation,
-    QueuesObservation, RaftObservation, SLOW_PROBE_MS, WorkObservation, WriteObservation,
-    is_any_node_unreachable,
+    QueuesObservation, RaftObservation, SLOW_PROBE_MS, StartableNode, WorkObservation,
+    WriteObservation, is_any_node_unreachable,
 };
 pub use root_cause::Subject;
 

@@ -111,7 +111,7 @@ impl NodeObservation {
     }
 
     /// Returns whether the node runs with `NODE_TYPE=all`.
-    pub(super) fn has_all_roles(&self) -> bool {
+    pub fn has_all_roles(&self) -> bool {
         self.setting("NODE_TYPE") == ALL_ROLES
     }
 
@@ -268,6 +268,17 @@ pub struct WorkObservation {
     pub locks: Option<Result<Survey, String>>,
 }
 
+/// A node that is down, and whose file is on the machine of `dsctl`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StartableNode {
+    /// The address at which the node would listen.
+    pub address: String,
+    /// The path of its file.
+    pub file: String,
+    /// The role that the command line must give, because the file has none.
+    pub role: Option<Role>,
+}
+
 /// Everything that the doctor has observed about a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observations {
@@ -300,6 +311,8 @@ pub struct Observations {
     pub probes: Vec<ClientProbe>,
     /// The exit reasons that nodes sent to their peers or saved on this machine.
     pub exits: Vec<ExitReport>,
+    /// The missing nodes that can be started on this machine.
+    pub startable: Vec<StartableNode>,
     /// The largest clients, producers, keys and scripts.
     pub usage: UsageReport,
 }

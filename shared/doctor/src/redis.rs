@@ -37,12 +37,34 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
             add_or_merge_check(&mut found, attribute_failure(observed, node, check));
         }
     }
+    point_to_master(observed, &mut found);
     if found.iter().all(|check| check.id != CheckId::RedisAnswers) {
         found.extend(summarize_connectivity(
             &users.iter().map(|(node, _)| *node).collect::<Vec<_>>(),
         ));
     }
     found
+}
+
+/// Names the master of a server that was demoted. Promoting the replica again would leave two.
+fn point_to_master(observed: &Observations, found: &mut [Check]) {
+    for node in observed.nodes.iter().filter(|node| !node.setting("REDIS_HOST").is_empty()) {
+        let Some(RedisObservation { address, master: Some((host, port)), .. }) = &node.redis else {
+            continue;
+        };
+        let store = node.redis_address().map(Subject::Store);
+        let is_it = |check: &&mut Check| {
+            check.id == CheckId::RedisAcceptsWrites && Some(&check.subject) == store.as_ref()
+        };
+        for check in found.iter_mut().filter(is_it) {
+            check.summary =
+                format!("Redis at {address} is a replica of {host}:{port}, and accepts no writes");
+            check.fix = Some(Fix::from(format!(
+                "set REDIS_HOST={host} and REDIS_PORT={port} on every node that uses {address}, and \
+                 restart them; with REDIS_SENTINELS, they follow the next failover by themselves"
+            )));
+        }
+    }
 }
 
 /// Returns whether the node reports that its existing connection to Redis works.

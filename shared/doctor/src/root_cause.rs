@@ -12,7 +12,7 @@ use dsync_core::protocol::name::Name;
 
 use super::network::node_id_or_address;
 use super::observations::{NodeObservation, Observations};
-use super::{Check, RootCause, Status, entry};
+use super::{Check, RootCause, Status, entry, restore};
 
 /// The ids of the checks that find symptoms: they show what no longer works, but not why.
 const SYMPTOMS: [CheckId; 10] = [
@@ -163,9 +163,14 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
     let candidates = checks.iter().filter(|check| {
         check.status == worst || gravest().any(|grave| explains(observed, check, grave))
     });
-    let root = most_likely_cause(observed, checks, candidates)?;
+    let (earlier, current): (Vec<&Check>, Vec<&Check>) =
+        candidates.partition(|check| restore::is_about_earlier_loss(observed, check));
+    let root = most_likely_cause(observed, checks, current.into_iter())
+        .or_else(|| most_likely_cause(observed, checks, earlier.iter().copied()))?;
     let is_alike = |check: &&Check| {
-        check.id == root.id && check.status == root.status && check.node != root.node
+        (check.id, check.status) == (root.id, root.status)
+            && check.node != root.node
+            && !earlier.contains(check)
     };
     let mut other_nodes = Vec::new();
     // List each node once: a node that runs all roles can have the same finding for each role.
@@ -188,15 +193,27 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
             fixes.push(fix);
         }
     }
+    let start = restore::start_advice(observed, checks);
+    if let Some(start) = start.filter(|_| root.id == CheckId::NodesRun && earlier.is_empty()) {
+        fixes = vec![start.to_string()];
+    }
     let fails = |id: CheckId| checks.iter().any(|it| it.id == id && it.status == Status::Fail);
     // Lost data has its own recovery advice, and the other causes leave the data intact.
     if fails(CheckId::Majority)
         && !fails(CheckId::ClusterFormed)
+        && earlier.is_empty()
+        && observed.startable.is_empty()
         && !matches!(root.id, CheckId::LostData | CheckId::SameSecret | CheckId::OtherProgram)
     {
         fixes.push(RECOVERY_FIX.to_owned());
     }
-    let effects = checks.iter().filter(|check| explains(observed, root, check));
+    // Members can only be removed while there is a majority.
+    let lost =
+        if fails(CheckId::Majority) || !earlier.is_empty() { earlier.clone() } else { vec![root] };
+    fixes.extend(restore::removal_advice(observed, lost.into_iter()));
+    let causes: Vec<&Check> = checks.iter().filter(is_alike).chain([root]).collect();
+    let effects =
+        checks.iter().filter(|check| causes.iter().any(|cause| explains(observed, cause, check)));
     Some(RootCause {
         id: root.id,
         node: root.node.clone(),

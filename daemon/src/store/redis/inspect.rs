@@ -404,6 +404,9 @@ fn parse_info(info: &str, observed: &mut RedisObservation) {
     observed.version = get("redis_version");
     observed.valkey_version = get("valkey_version");
     observed.replica = get("role").map(|role| role == "slave");
+    let port = fields.get("master_port").and_then(|port| port.parse().ok());
+    observed.master =
+        get("master_host").zip(port).filter(|_| fields.get("master_link_status") == Some(&"up"));
     observed.aof = get("aof_enabled").map(|on| on == "1");
     observed.eviction = get("maxmemory_policy");
     observed.used = number("used_memory");

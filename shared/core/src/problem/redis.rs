@@ -100,6 +100,8 @@ pub struct RedisObservation {
     pub valkey_version: Option<String>,
     /// Whether the server is a replica.
     pub replica: Option<bool>,
+    /// The host and port of its master, if it is a replica and is connected to that master.
+    pub master: Option<(String, u16)>,
     /// Whether the server keeps an append-only file.
     pub aof: Option<bool>,
     /// Whether the server is configured with `appendfsync no`.

@@ -7,7 +7,7 @@ use dsync_core::problem::{Absence, CheckId, DialClass};
 use super::super::Check;
 use super::super::dial::Dial;
 use super::super::docker::ContainerObservation;
-use super::super::observations::Observations;
+use super::super::observations::{NodeObservation, Observations};
 use super::super::security::access_failure_finding;
 use super::{exit_reason, links, unanswered};
 
@@ -134,7 +134,11 @@ pub(super) fn absent_node_finding(
     let ended =
         exit_reason::exit_reason_finding(observed, name, address).filter(|_| may_have_ended);
     ended.unwrap_or_else(|| {
-        add_container_state(observed, address, failed_dial_finding(name, address, dial).at(name))
+        add_container_state(
+            observed,
+            address,
+            failed_dial_finding(observed, name, address, dial).at(name),
+        )
     })
 }
 
@@ -154,7 +158,7 @@ pub(in super::super) fn add_container_state(
         .with_fix(fix)
 }
 
-fn failed_dial_finding(name: &str, address: &str, dial: &Dial) -> Check {
+fn failed_dial_finding(observed: &Observations, name: &str, address: &str, dial: &Dial) -> Check {
     if let Some(check) = access_failure_finding(name, dial) {
         return check;
     }
@@ -189,7 +193,13 @@ let doubt = if name == address { "check that this is the address of a dsd, and n
         }
         _ => {
             // If no node knows a name for this address, the missing node may be using another port.
-            let keys = if name == address { "NODE_PORT" } else { "JOIN and NODE_HOST" };
+            let keys = if name == address {
+                "NODE_PORT"
+            } else if observed.nodes.iter().any(NodeObservation::has_join_setting) {
+                "JOIN and NODE_HOST"
+            } else {
+                "NODE_HOST and NODE_PORT"
+            };
             Check::fail(CheckId::NodesRun, format!("{name}{where_} is down")).with_fix(format!(
                 "start {name}; if it stops again, the last lines of its log say why; if it is running, correct its {keys}"
             ))

@@ -121,6 +121,10 @@ impl DoctorReport {
                 (root.id, &root.node) == (check.id, &check.node)
                     && root.summary.starts_with(&check.summary)
                     || root.effects.contains(&check.summary)
+                    // The root cause lists all nodes that are down.
+                    || root.id == CheckId::NodesRun.as_str()
+                        && check.id == root.id
+                        && check.node.as_ref().is_some_and(|node| root.summary.contains(node))
             })
         };
         let others =

@@ -82,8 +82,8 @@ pub(super) const KNOWN: &[Entry] = &[
         &["READONLY"],
         &[],
         "is a replica: it accepts no writes",
-        "REDIS_HOST must point to the master, or use REDIS_SENTINELS; if this server should be the \
-         master: {cli} REPLICAOF NO ONE",
+        "REDIS_HOST must point to the master ({cli} ROLE names it), or use REDIS_SENTINELS; only if \
+         that master is gone for good: {cli} REPLICAOF NO ONE",
     ),
     entry(
         KnownError::Replaced,
