@@ -27,7 +27,7 @@ const BACKGROUND_MAX = 2;
 const entries = new Map();
 /** @type {Set<string>} */
 const needed = new Set();
-/** @type {WeakMap<object, {at: number, value: number}[]>} */
+/** @type {WeakMap<object, {at: number, value: any}[]>} */
 const trails = new WeakMap();
 
 export const live = { isPaused: false, redraw: () => {} };
@@ -126,13 +126,15 @@ export function problemWith(/** @type {number} */ status) {
 
 /**
  * A figure of the answers that have come since the view was opened.
- * @template T
+ * @template T, F
  * @param {Live<T>} one
- * @param {(data: T) => number} figure
+ * @param {(data: T) => F} figure
+ * @param {number} [kept] the number of values
+ * @returns {{at: number, value: F}[]}
  */
-export function trail(one, figure) {
+export function trail(one, figure, kept = TRAIL) {
   const values = trails.get(one) ?? [];
   if (one.data && values.at(-1)?.at !== one.at) values.push({ at: one.at, value: figure(one.data) });
-  trails.set(one, values.slice(-TRAIL));
+  trails.set(one, values.slice(-kept));
   return values;
 }

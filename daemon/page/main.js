@@ -14,6 +14,8 @@ import { overview } from "./views/overview.js";
 import { queue } from "./views/queue.js";
 import { queues } from "./views/queues.js";
 import { signIn, signOut } from "./views/sign-in.js";
+import { usage } from "./views/usage.js";
+import { workers } from "./views/workers.js";
 
 /** @typedef {(me: Caller, place: import("./place.js").Place) => import("./dom.js").Content} View */
 
@@ -22,7 +24,9 @@ const SECTIONS = [
   { path: "", title: "Overview", all: overview },
   { path: "locks", title: "Locks", role: "lock", all: locks, one: lock },
   { path: "queues", title: "Queues", role: "queue", all: queues, one: queue },
+  { path: "workers", title: "Workers", role: "queue", all: workers },
   { path: "cache", title: "Cache", role: "cache", all: cache, one: key },
+  { path: "usage", title: "Usage", all: usage },
   { path: "nodes", title: "Nodes", all: nodes },
 ];
 

@@ -63,8 +63,9 @@ export const figure = (number, tone) => h("span", { class: number ? tone : "mute
  * @param {string} section
  * @param {string} name
  * @param {import("./api.js").Query} [query]
+ * @param {string} [text] if it is not the name
  */
-export const named = (section, name, query) => h("a", { href: href(section, name, query) }, code(name));
+export const named = (section, name, query, text = name) => h("a", { href: href(section, name, query) }, code(text));
 
 /**
  * @param {Content} title

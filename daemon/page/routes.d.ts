@@ -12,16 +12,18 @@ interface Routes {
   "lock/deadlocks": Page<LockWait>;
   "queue/overview": QueueOverview;
   "queue/history": { items: Step[] };
+  "queue/workers": { items: QueueWorker[] };
   "queue/show": Queue;
   "queue/peek": Page<Job>;
   "queue/search": Scan<Job>;
   "queue/dlq-errors": Scan<ErrorGroup>;
   "queue/job-show": JobStatus;
   "queue/cron-list": Page<Schedule>;
-  "cache/stats": { items: CacheStats[]; usage: { keys: number; bytes: number; bytes_max: number } | null };
+  "cache/stats": { items: CacheStats[]; usage: Record<"keys" | "bytes" | "bytes_max" | "evicted", number> | null };
   "cache/keys": Page<CacheKey>;
   "cache/inspect": CacheInspection;
   "cluster/status": { items: NodeStatus[]; processes?: NodeProcess[] };
+  "cluster/usage": ClusterUsage;
   "raft/peers": { items: { node: string; state: string | null; lag: number | null }[] };
   "doctor/cluster/health": DoctorReport;
   events: { items: NodeEvent[] };
@@ -60,12 +62,27 @@ interface LockView {
 type Counts = Record<JobState, number> & { queue: string; oldest_ms: number | null; paused: string | null };
 type QueueTrend = Counts & { trend: number[]; memory?: { total_bytes: number } };
 type QueueOverview = Record<JobState, number> & { age_ms: number | null; queues: number; items: QueueTrend[] };
-type Step = Record<"ago_ms" | "length_ms" | "pushed" | "done" | "failed" | "ready", number>;
+type Span = Record<"ago_ms" | "length_ms", number>;
+type Step = Span &
+  Record<"pushed" | "done" | "failed" | "ready", number> &
+  Record<"waited_ms" | "ran_ms", number | null>;
 type ErrorGroup = { job_kind?: string; error: string; ids: string[] };
 type Consumer = { name: string; seen_ms_ago: number; waiting: boolean } & Record<
   "running" | "oldest_lease_ms" | "done" | "failed",
   number | null
 >;
+
+type QueueWorker = Consumer & { queue: string };
+type UsageClient = { name: string | null; address: string; protocol: string; token: string | null };
+
+interface ClusterUsage {
+  clients: (UsageClient & Record<"connections" | "subscriptions" | "requests" | "bytes", number>)[];
+  producers: (UsageClient & { queue: string; jobs: number; bytes: number })[];
+  prefixes: { prefix: string; keys: number; bytes: number }[];
+  keys: { key: string; type: string; bytes: number }[];
+  scripts: { sha: string; runs: number; total_ms: number }[];
+  unreachable: string[];
+}
 
 interface Limits extends Record<"max_jobs" | "max_in_flight" | "rate_per_s", number> {
   overflow: string;

@@ -36,11 +36,14 @@ pub(crate) enum Tab {
     Queues,
     /// Statistics of the cache nodes
     Cache,
+    /// The largest clients, producers and keys
+    Usage,
 }
 
 impl Tab {
     /// All views, in the order of their keys.
-    pub(crate) const ALL: [Self; 4] = [Self::Cluster, Self::Locks, Self::Queues, Self::Cache];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Cluster, Self::Locks, Self::Queues, Self::Cache, Self::Usage];
 
     /// Returns the name of the view.
     pub(crate) const fn as_str(self) -> &'static str {
@@ -49,6 +52,7 @@ impl Tab {
             Self::Locks => "locks",
             Self::Queues => "queues",
             Self::Cache => "cache",
+            Self::Usage => "usage",
         }
     }
 }

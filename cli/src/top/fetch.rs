@@ -7,7 +7,9 @@ use dsync_core::lock::LockView;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Assignment, Stats, partition_of};
 
-use dsync_ops::cluster::survey;
+use dsync_doctor::Report;
+use dsync_ops::Operation as _;
+use dsync_ops::cluster::{ClusterUsage, Usage, survey};
 use dsync_ops::lock::waiter_count;
 use dsync_ops::node::NodeRef;
 use dsync_ops::queue::service::QueryReply;
@@ -15,6 +17,7 @@ use dsync_ops::raft::group;
 use dsync_ops::{cache, lock, queue};
 
 use crate::ctx::Ctx;
+use crate::doctor;
 use crate::error::Result;
 use crate::survey::list_known_nodes;
 
@@ -96,6 +99,16 @@ fn queue_owners(queues: &[Stats], ring: &Ring) -> BTreeMap<Name, String> {
 /// Fetches the statistics of every cache node.
 pub(super) async fn fetch_caches(ctx: &Ctx) -> Result<Caches> {
     Ok(Caches { nodes: cache::Stats::fetch(ctx).await?, rates: BTreeMap::new() })
+}
+
+/// Fetches the largest users.
+pub(super) async fn fetch_usage(ctx: &Ctx) -> Result<ClusterUsage> {
+    Ok(Usage.run(ctx).await?)
+}
+
+/// Runs the checks of the doctor that do not write.
+pub(super) async fn diagnose(ctx: &Ctx) -> Report {
+    Box::pin(doctor::diagnose_without_writes(ctx, |_| {})).await
 }
 
 #[cfg(test)]

@@ -20,6 +20,8 @@ use super::{Fetched, PartUpdate, Sample, fetch};
 
 /// Maximum number of updates that wait to be drawn.
 const UPDATE_QUEUE_CAPACITY: usize = 4;
+/// Minimum time between two runs of the doctor, which makes every node test its connections.
+const DOCTOR_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs the live view until the user quits or a signal arrives.
 pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
@@ -71,6 +73,12 @@ async fn draw(
     }
 }
 
+fn timer(period: Duration) -> Interval {
+    let mut pace = tokio::time::interval(period);
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pace
+}
+
 /// The state shared by the loops that fetch the data for each view.
 struct FetchContext<'a> {
     ctx: &'a Ctx,
@@ -87,6 +95,8 @@ impl FetchContext<'_> {
             Box::pin(self.poll_locks()),
             Box::pin(self.poll_queues()),
             Box::pin(self.poll_caches()),
+            Box::pin(self.poll_usage()),
+            Box::pin(self.poll_doctor()),
         );
     }
 
@@ -137,10 +147,22 @@ impl FetchContext<'_> {
         }
     }
 
+    async fn poll_usage(&self) {
+        let mut pace = self.refresh_timer();
+        while let Some(ctx) = self.next_refresh(&mut pace).await {
+            self.send_update(PartUpdate::Usage(Fetched::now(fetch::fetch_usage(&ctx).await))).await;
+        }
+    }
+
+    async fn poll_doctor(&self) {
+        let mut pace = timer(self.interval.max(DOCTOR_INTERVAL));
+        while let Some(ctx) = self.next_refresh(&mut pace).await {
+            self.send_update(PartUpdate::Diagnosis(fetch::diagnose(&ctx).await)).await;
+        }
+    }
+
     fn refresh_timer(&self) -> Interval {
-        let mut pace = tokio::time::interval(self.interval);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        pace
+        timer(self.interval)
     }
 
     /// Waits for the next refresh. Each one has its own client, so that it is not affected by an

@@ -35,11 +35,13 @@ pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
 /// Prints one sample. Exit code 69 if no node answers.
 async fn print_once(args: &Top, ctx: &Ctx) -> Result<Exit> {
     let wanted = |tab| args.view.is_none_or(|view| view == tab);
-    let (cluster, locks, queues, caches) = tokio::join!(
+    let (cluster, locks, queues, caches, usage, diagnosis) = tokio::join!(
         fetch::cluster(ctx, &[]),
         fetch::fetch_if_shown(wanted(Tab::Locks), fetch::fetch_locks(ctx)),
         fetch::fetch_if_shown(wanted(Tab::Queues), fetch::fetch_queues(ctx)),
         fetch::fetch_if_shown(wanted(Tab::Cache), fetch::fetch_caches(ctx)),
+        fetch::fetch_if_shown(wanted(Tab::Usage), fetch::fetch_usage(ctx)),
+        fetch::diagnose(ctx),
     );
     // If the cluster cannot be reached, this is reported once, and not for each part.
     let cluster = cluster?;
@@ -50,6 +52,8 @@ async fn print_once(args: &Top, ctx: &Ctx) -> Result<Exit> {
         locks.map(PartUpdate::Locks),
         queues.map(PartUpdate::Queues),
         caches.map(PartUpdate::Caches),
+        usage.map(PartUpdate::Usage),
+        Some(PartUpdate::Diagnosis(diagnosis)),
     ];
     news.into_iter().flatten().for_each(|one| sample.apply_update(one));
     ctx.out.show(&view::once(&sample, args.view))?;

@@ -8,7 +8,9 @@ use dsync::cache::CacheStats;
 use dsync_core::lock::LockView;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::Stats;
+use dsync_doctor::Report;
 use dsync_ops::cache as caches;
+use dsync_ops::cluster::ClusterUsage;
 use dsync_ops::lock::Holders;
 use dsync_ops::node::NodeReply;
 use dsync_ops::queue as queues;
@@ -26,6 +28,8 @@ pub(crate) struct Sample {
     pub(crate) locks: Option<Fetched<Locks>>,
     pub(crate) queues: Option<Fetched<Queues>>,
     pub(crate) caches: Option<Fetched<Caches>>,
+    pub(crate) usage: Option<Fetched<ClusterUsage>>,
+    pub(crate) diagnosis: Option<Report>,
 }
 
 /// Newly fetched data for one view.
@@ -35,6 +39,8 @@ pub(crate) enum PartUpdate {
     Locks(Fetched<Locks>),
     Queues(Fetched<Queues>),
     Caches(Fetched<Caches>),
+    Usage(Fetched<ClusterUsage>),
+    Diagnosis(Report),
 }
 
 /// The result of fetching the data for a view, and when it was fetched.
@@ -103,6 +109,8 @@ impl Sample {
             PartUpdate::Locks(fetched) => self.locks = Some(fetched),
             PartUpdate::Queues(fetched) => self.queues = Some(fetched),
             PartUpdate::Caches(fetched) => self.caches = Some(fetched),
+            PartUpdate::Usage(fetched) => self.usage = Some(fetched),
+            PartUpdate::Diagnosis(report) => self.diagnosis = Some(report),
         }
     }
 
@@ -113,6 +121,7 @@ impl Sample {
             Tab::Locks => self.locks.as_ref().map(|fetched| fetched.at),
             Tab::Queues => self.queues.as_ref().map(|fetched| fetched.at),
             Tab::Cache => self.caches.as_ref().map(|fetched| fetched.at),
+            Tab::Usage => self.usage.as_ref().map(|fetched| fetched.at),
         }
     }
 }

@@ -2,9 +2,10 @@
 
 import { h } from "../dom.js";
 import { bytes, count, duration, NONE, percent } from "../format.js";
-import { watch } from "../live.js";
+import { trail, watch } from "../live.js";
 import * as parts from "../parts.js";
 import { href } from "../place.js";
+import { plot } from "../plot.js";
 
 const { badge, card, code, facts, heading, loaded, muted, named, note, table } = parts;
 
@@ -22,9 +23,60 @@ export function sums(stats) {
   const reads = sum("local") + sum("forwarded") + sum("stale");
   return {
     reads,
+    hits: sum("hits"),
+    misses: sum("misses"),
     localPercent: share(sum("local"), reads),
     hitPercent: share(sum("hits"), sum("hits") + sum("misses")),
   };
+}
+
+/** The answers of ten minutes. */
+const SAMPLES = 300;
+
+/**
+ * What has happened between the answers since the view was opened.
+ * @param {import("../live.js").Live<Routes["cache/stats"]>} stats
+ */
+export function cacheSteps(stats) {
+  const samples = trail(stats, (all) => ({ ...sums(all), usage: all.usage }), SAMPLES);
+  const now = Date.now();
+  // Counts fall when a node restarts.
+  const more = (/** @type {number} */ before, /** @type {number} */ after) => Math.max(0, after - before);
+  return samples.flatMap(({ at, value }, place) => {
+    const earlier = samples[place - 1];
+    if (!earlier) return [];
+    const before = earlier.value;
+    const [hits, misses] = [more(before.hits, value.hits), more(before.misses, value.misses)];
+    return {
+      ago_ms: now - at,
+      length_ms: Math.max(1, at - earlier.at),
+      reads: more(before.reads, value.reads),
+      hitPercent: share(hits, hits + misses),
+      bytes: value.usage?.bytes ?? null,
+      evicted: value.usage && before.usage && more(before.usage.evicted, value.usage.evicted),
+    };
+  });
+}
+
+function cachePlots() {
+  const steps = cacheSteps(cacheStats());
+  /**
+   * @param {string} title
+   * @param {import("../plot.js").Line<(typeof steps)[number]>} line
+   * @param {(value: number) => string} [format]
+   */
+  const one = (title, line, format) => card(title, plot(title, steps, [line], format));
+  return h(
+    "div.tiles.plots",
+    { key: "plots" },
+    one("Hit rate", { name: "hits", tone: "good", of: (step) => step.hitPercent }, percent),
+    one("Memory", { name: "used", tone: "held", of: (step) => step.bytes }, bytes),
+    one("Evictions per second", {
+      name: "evicted",
+      tone: "bad",
+      of: (step) => step.evicted && (step.evicted * 1_000) / step.length_ms,
+    }),
+  );
 }
 
 /**
@@ -93,6 +145,7 @@ export function cache(me, { query: { q, after } }) {
   return [
     heading("Cache"),
     h("section.card", {}, loaded(cacheStats(), nodeTable)),
+    cachePlots(),
     card("Keys", list, parts.search("Key begins with")),
   ];
 }

@@ -6,7 +6,7 @@ import { trail, watch } from "../live.js";
 import { card, heading, loaded, muted, note, table } from "../parts.js";
 import { href } from "../place.js";
 import { history, perSecond, plots, sparkline } from "../plot.js";
-import { cacheStats, sums } from "./cache.js";
+import { cacheStats, cacheSteps, sums } from "./cache.js";
 import { diagnosis } from "./doctor.js";
 import { LOCK } from "./locks.js";
 import { lacking } from "./nodes.js";
@@ -59,13 +59,9 @@ function queueTile(all) {
 /** @param {Caller} me */
 function cacheTile(me) {
   const stats = cacheStats();
-  const reads = trail(stats, (all) => sums(all).reads);
-  const rates = reads.flatMap(({ at, value }, place) => {
-    const before = reads[place - 1];
-    return before ? [Math.max(0, value - before.value) / (at - before.at)] : [];
-  });
+  const recent = cacheSteps(stats).slice(-60);
   const line = sparkline(
-    rates.map((perMs) => perMs * 1_000),
+    recent.map((step) => (step.reads * 1_000) / step.length_ms),
     "later",
   );
   return loaded(stats, (all) => {

@@ -6,10 +6,11 @@ import { clock, count, duration, NONE } from "../format.js";
 import { watch } from "../live.js";
 import * as parts from "../parts.js";
 import { href, nearby } from "../place.js";
-import { plots } from "../plot.js";
+import { plots, timePlots } from "../plot.js";
 import { job } from "./job.js";
 import { jobs, STATES } from "./jobs.js";
 import { obstacles } from "./obstacles.js";
+import { WORKER } from "./workers.js";
 
 const { badge, card, code, figure, heading, loaded, muted, note, table } = parts;
 
@@ -126,20 +127,7 @@ function limits({ limits, schedules }) {
 /** @param {Queue} queue */
 function workers({ consumers }) {
   if (!consumers) return null;
-  /** @type {parts.Column<Consumer>[]} */
-  const columns = [
-    ["Consumer", (one) => code(one.name)],
-    [
-      "Last seen",
-      (one) => (one.waiting ? badge("good", "waits for a job") : `${duration(one.seen_ms_ago)} ago`),
-      "figure",
-    ],
-    ["Running", (one) => (one.running === null ? NONE : figure(one.running)), "figure"],
-    ["Oldest lease", (one) => (one.oldest_lease_ms === null ? NONE : duration(one.oldest_lease_ms)), "figure"],
-    ["Recently done", (one) => (one.done === null ? NONE : figure(one.done)), "figure"],
-    ["Recently failed", (one) => (one.failed === null ? NONE : figure(one.failed, parts.JOB_TONES.dead)), "figure"],
-  ];
-  const list = (/** @type {Consumer[]} */ some) => table("Workers", columns, some, (one) => one.name);
+  const list = (/** @type {Consumer[]} */ some) => table("Workers", WORKER, some, (one) => one.name);
   const [first, rest] = [consumers.slice(0, WORKERS), consumers.slice(WORKERS)];
   return card("Workers", [
     first.length ? list(first) : note("No workers seen."),
@@ -169,6 +157,7 @@ export function queue(me, { name, query }) {
   const draw = (/** @type {Queue} */ data) => [
     obstacles(data.obstacles),
     plots(name),
+    timePlots(name),
     contents(me, data, query),
     h("div.pair", { key: "settings" }, workers(data), limits(data)),
     totals(data),

@@ -5,7 +5,7 @@ import { bytes, duration, NONE, rate } from "../format.js";
 import { isStale, watch } from "../live.js";
 import * as parts from "../parts.js";
 import { href, nearby } from "../place.js";
-import { plots, sparkline } from "../plot.js";
+import { plots, sparkline, timePlots } from "../plot.js";
 
 const { badge, figure, heading, loaded, muted, named, note, table } = parts;
 
@@ -102,5 +102,6 @@ export function queues(me, { query: { q, sort = "name" } }) {
     heading("Queues", Boolean(list.data?.queues) && muted(figure(list.data?.queues ?? 0))),
     plots(),
     h("section.card", {}, tools, counted(list, draw)),
+    timePlots(),
   ];
 }

@@ -174,6 +174,7 @@ pub(super) fn sample_explanation() -> Explained {
     Explained::Queue(Some(Box::new(QueueReport {
         memory: QueueMemory::default(),
         workers: Vec::new(),
+        timings: dsync_core::work::Timings::default(),
         has_unlimited_groups: false,
         stats: super::golden_queue::stats(),
         waiting_for_group: 1,

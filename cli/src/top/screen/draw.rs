@@ -12,7 +12,7 @@ use crate::top::{Sample, view as top};
 use super::grid::{self, truncate_to_width};
 use super::state::{Extent, State};
 
-/// The minimum screen height at which the footer and the line of leaders are shown.
+/// The minimum screen height at which the footer, the leaders and the verdict are shown.
 const FULL_LAYOUT_HEIGHT: usize = 10;
 /// The maximum number of notes shown above the table, and the maximum number of lines per note on a
 /// tall screen.
@@ -21,7 +21,7 @@ const LINES_PER_NOTE: usize = 3;
 
 /// The keyboard shortcuts and their descriptions.
 const KEYS: [(&str, &str); 9] = [
-    ("1 2 3 4", "cluster, locks, queues, cache"),
+    ("1 to 5", "cluster, locks, queues, cache, usage"),
     ("Tab", "the next view"),
     ("arrows", "a row up or down"),
     ("PgUp PgDn", "a page up or down"),
@@ -91,7 +91,7 @@ fn wrap(text: &str, width: usize, lines_max: usize) -> Vec<String> {
     lines
 }
 
-/// Returns the header lines: the state of the cluster, the leaders and the tabs.
+/// Returns the header lines: the state of the cluster, the leaders, the doctor's verdict and the tabs.
 fn header_lines(sample: &Sample, state: &State, width: usize, height: usize) -> Vec<Line<'static>> {
     let (nodes, leaders) = top::cluster_summary(sample);
     let time = match (state.paused, sample.fetched_at(state.tab)) {
@@ -107,6 +107,7 @@ fn header_lines(sample: &Sample, state: &State, width: usize, height: usize) -> 
         vec![Line::from(vec![Span::raw(truncate_to_width(&nodes, width)).bold(), Span::raw(time)])];
     if height >= FULL_LAYOUT_HEIGHT {
         lines.push(Line::from(truncate_to_width(&leaders, width)));
+        lines.push(Line::from(truncate_to_width(&top::verdict_line(sample), width)));
     }
     lines.push(tab_bar(state.tab, width));
     lines

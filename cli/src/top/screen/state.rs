@@ -113,6 +113,7 @@ pub(crate) fn handle_key(state: &State, key: KeyEvent, extent: Extent) -> Step {
         KeyCode::Char('2') => state.with_tab(Tab::Locks),
         KeyCode::Char('3') => state.with_tab(Tab::Queues),
         KeyCode::Char('4') => state.with_tab(Tab::Cache),
+        KeyCode::Char('5') => state.with_tab(Tab::Usage),
         KeyCode::Tab => state.cycle_tab(1),
         KeyCode::BackTab => state.cycle_tab(Tab::ALL.len() - 1),
         KeyCode::Up => state.with_cursor(scrolled(above.saturating_sub(1))),
@@ -151,9 +152,9 @@ mod tests {
             (&[KeyCode::Char('1')][..], Tab::Cluster),
             (&[KeyCode::Char('4')], Tab::Cache),
             (&[KeyCode::Tab], Tab::Queues),
-            (&[KeyCode::Tab, KeyCode::Tab, KeyCode::Tab], Tab::Cluster),
+            (&[KeyCode::Tab; 4], Tab::Cluster),
             (&[KeyCode::BackTab], Tab::Cluster),
-            (&[KeyCode::BackTab, KeyCode::BackTab], Tab::Cache),
+            (&[KeyCode::BackTab, KeyCode::BackTab], Tab::Usage),
         ] {
             assert_eq!(press_keys(&start, keys).tab, tab, "{keys:?}");
         }

@@ -2,11 +2,12 @@
 
 use dsync::api::NodeInfo;
 use dsync_core::queue::Stats;
+use dsync_doctor::Verdict;
 use dsync_ops::documents::{Document, merge_objects};
 use serde_json::{Value, json};
 
 use dsync_ops::cache as caches;
-use dsync_ops::cluster::{self, ClusterStatus};
+use dsync_ops::cluster::{self, ClusterStatus, ClusterUsage};
 use dsync_ops::node::NodeReply;
 use dsync_ops::queue as queues;
 use dsync_ops::raft::group::Group;
@@ -84,6 +85,9 @@ fn tab_with_row_per_role(sample: &Sample, tab: Tab) -> ViewContent {
                            LOCAL %:local_percent,READS/S:reads_per_s,WRITES/S:writes_per_s";
             ViewContent::from_fetched(sample.caches.as_ref(), columns, caches_content)
         }
+        Tab::Usage => ViewContent::from_fetched(sample.usage.as_ref(), "CLIENT", |found, _| {
+            ViewContent { table: found.client_table(), notes: found.headlines() }
+        }),
     }
 }
 
@@ -100,6 +104,18 @@ pub(crate) fn cluster_summary(sample: &Sample) -> (String, String) {
             (cluster::summary(&found.nodes), format!("leaders: {led}"))
         }
     }
+}
+
+/// Returns the doctor's verdict and its root cause as one line.
+pub(crate) fn verdict_line(sample: &Sample) -> String {
+    let Some(report) = &sample.diagnosis else { return "doctor: looking…".to_owned() };
+    let verdict = match report.verdict {
+        Verdict::Healthy => "healthy",
+        Verdict::Degraded => "degraded",
+        Verdict::Failed => "failed",
+    };
+    let cause = report.root_cause.as_ref().map(|root| format!(": {} ({})", root.summary, root.id));
+    human::printable(&format!("doctor: {verdict}{}", cause.unwrap_or_default()))
 }
 
 fn leader_label(group: &Group) -> &str {
@@ -123,11 +139,14 @@ pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
         "locks": section_json(sample.locks.as_ref(), locks_document),
         "queues": section_json(sample.queues.as_ref(), queues_document),
         "cache": section_json(sample.caches.as_ref(), caches_document),
+        "usage": section_json(sample.usage.as_ref(), ClusterUsage::document),
+        "verdict": sample.diagnosis.as_ref().map(|report| report.verdict),
     });
     let (nodes_up, leaders) = cluster_summary(sample);
     let view = View::document("Top", document)
         .note(nodes_up)
         .note(leaders)
+        .note(verdict_line(sample))
         .names(sampled_nodes(sample).iter().map(|one| one.known.label().to_owned()));
     let tabs = Tab::ALL.into_iter().filter(|tab| only.is_none_or(|only| only == *tab));
     let with_tabs = |content: fn(&Sample, Tab) -> ViewContent| {

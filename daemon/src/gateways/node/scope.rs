@@ -71,7 +71,9 @@ pub(super) fn queue_request_scope(request: &QueueRequest) -> NameScope<'_> {
             query.queue().map_or(NameScope::All(""), |queue| NameScope::Names(vec![queue.as_str()]))
         }
         QueueRequest::Explain(Explain::All { .. }) => NameScope::Visible(""),
-        QueueRequest::Explain(Explain::Activity(_)) => NameScope::All(""),
+        QueueRequest::Explain(Explain::Activity(_) | Explain::Summaries { .. }) => {
+            NameScope::All("")
+        }
         QueueRequest::Ring { .. } | QueueRequest::Clock => NameScope::Nothing,
     }
 }

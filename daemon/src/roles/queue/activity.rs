@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dsync_core::problem::is_probe_name;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobId, Outcome};
-use dsync_core::work::{ActivityLog, ActivityReport};
+use dsync_core::work::{ActivityLog, ActivityReport, QueueSummary};
 use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -57,6 +57,12 @@ impl Activities {
 
     pub(super) fn forget_returns(&self, queue: &Name, id: &JobId) {
         self.log.lock().forget_returns(queue, id);
+    }
+
+    pub(super) fn summarize(&self) -> Vec<QueueSummary> {
+        let mut all = self.log.lock().summarize(self.now());
+        all.retain(|one| !is_probe_name(one.queue.as_str()));
+        all
     }
 
     pub(super) fn report(&self, queues: &[Name]) -> ActivityReport {

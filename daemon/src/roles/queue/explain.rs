@@ -12,8 +12,8 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_core::work::{
-    Activity, ActivityReport, Finding, QueueReport, Survey, WARN_AFTER_MS, explain_queue,
-    explain_returns,
+    Activity, ActivityReport, Finding, QueueReport, QueueSummary, Survey, WARN_AFTER_MS,
+    explain_queue, explain_returns,
 };
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
@@ -40,12 +40,9 @@ const PREFIXES_MAX: usize = 1_000;
 
 /// The operations that queue diagnostics need from a store, in addition to [`ScheduleHost`].
 pub(super) trait Explains: ScheduleHost {
-    /// Fetches activity reports from the other nodes that serve consumers. An entry is `None` if
-    /// that node did not respond.
-    fn fetch_peer_activity<'a>(
-        &'a self,
-        queues: &'a [Name],
-    ) -> BoxFuture<'a, Vec<Option<ActivityReport>>>;
+    /// Sends a request to the other nodes that serve consumers. An entry is `None` if that node did
+    /// not respond.
+    fn ask_peers(&self, request: Explain) -> BoxFuture<'_, Vec<Option<Explained>>>;
 
     /// Returns whether this node exports the per-queue metrics. Only one node should, so that sums
     /// across nodes are correct.
@@ -75,7 +72,20 @@ pub(super) async fn handle_explain_request(
         Explain::Activity(queues) => Explained::Activity(
             host.service().activities.report(queues.get(..BATCH_SIZE).unwrap_or(queues)),
         ),
+        Explain::Summaries { is_local } => Explained::Summaries(summarize(host, *is_local).await),
     }))
+}
+
+async fn summarize(host: &impl Explains, is_local: bool) -> Vec<QueueSummary> {
+    let mut all = host.service().activities.summarize();
+    if !is_local {
+        for reply in host.ask_peers(Explain::Summaries { is_local: true }).await {
+            if let Some(Explained::Summaries(theirs)) = reply {
+                all.extend(theirs);
+            }
+        }
+    }
+    QueueSummary::merge(all)
 }
 
 /// Collects the per-queue metrics. Returns `None` if another node exports them, or if the store
@@ -99,9 +109,16 @@ fn unexpected_reply() -> CausedFault {
 }
 
 async fn collect_activity(host: &impl Explains, queues: &[Name]) -> ActivityReport {
-    let others = host.fetch_peer_activity(queues).await;
+    let others =
+        host.ask_peers(Explain::Activity(queues.to_vec())).await.into_iter().map(|reply| {
+            if let Some(Explained::Activity(seen)) = reply {
+                seen
+            } else {
+                ActivityReport::default()
+            }
+        });
     let mut all = host.service().activities.report(queues);
-    for ActivityReport { queues, starved } in others.into_iter().map(Option::unwrap_or_default) {
+    for ActivityReport { queues, starved } in others {
         let mut theirs = queues.into_iter();
         all.queues.iter_mut().for_each(|own| own.merge(theirs.next().unwrap_or_default()));
         all.starved.extend(starved);

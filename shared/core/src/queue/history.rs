@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 
 use super::Stats;
 use crate::protocol::name::Name;
+use crate::work::{QueueSummary, Timings};
 
 /// How long the history is kept.
 const KEPT_MS: u64 = 3_600_000;
-/// Maximum number of stored changes (about 20 MB). Beyond it, the oldest intervals are dropped.
+/// Maximum number of stored changes (about 30 MB). Beyond it, the oldest intervals are dropped.
 const CHANGES_MAX: usize = 300_000;
 /// Minimum pause between two samples.
 const PAUSE_MS: u64 = 5_000;
@@ -34,6 +35,8 @@ pub struct StatsHistory {
     pub at_ms: Option<u64>,
     /// The latest sample, sorted by queue name.
     pub queues: Vec<Stats>,
+    /// The timings and workers at the latest sample, sorted by queue name.
+    pub summaries: Vec<QueueSummary>,
     /// Whether a sample has failed since `at_ms`.
     has_gap: bool,
     /// The intervals between samples, newest first.
@@ -59,6 +62,7 @@ struct Change {
     failed: u32,
     /// How much the number of ready jobs has grown.
     grown: i64,
+    timings: Timings,
 }
 
 /// Selects the queues to report on.
@@ -85,6 +89,8 @@ pub struct Point {
     pub failed: u64,
     /// Number of ready jobs at the end of the interval.
     pub ready: u64,
+    /// How long the jobs of the interval have waited and run.
+    pub timings: Timings,
 }
 
 impl Selection<'_> {
@@ -117,6 +123,7 @@ impl Change {
             done: more(old.acked, new.acked),
             failed: more(old.failed, new.failed),
             grown: ready(now) - ready(before),
+            timings: Timings::default(),
         }
     }
 }
@@ -156,6 +163,18 @@ impl StatsHistory {
         }
     }
 
+    /// Adds the summaries that belong to the latest sample. They must be sorted by name.
+    pub fn add_summaries(&mut self, summaries: Vec<QueueSummary>) {
+        let timings = |all: &[QueueSummary], name: &Name| {
+            let found = Selection::One(name).select_from(all, |one| &one.queue);
+            found.first().map(|one| one.timings).unwrap_or_default()
+        };
+        for (name, change) in self.steps.front_mut().into_iter().flat_map(|it| &mut it.changes) {
+            change.timings = timings(&summaries, name).since(timings(&self.summaries, name));
+        }
+        self.summaries = summaries;
+    }
+
     /// Records that a sample has failed.
     pub const fn record_failed_sample(&mut self) {
         self.has_gap = true;
@@ -173,12 +192,21 @@ impl StatsHistory {
             if ago_ms > span_ms {
                 break;
             }
-            let mut point = Point { ago_ms, length_ms, pushed: 0, done: 0, failed: 0, ready };
+            let mut point = Point {
+                ago_ms,
+                length_ms,
+                pushed: 0,
+                done: 0,
+                failed: 0,
+                ready,
+                timings: Timings::default(),
+            };
             let mut grown = 0;
             for (_, change) in of.select_from(&step.changes, |(name, _)| name) {
                 point.pushed += u64::from(change.pushed);
                 point.done += u64::from(change.done);
                 point.failed += u64::from(change.failed);
+                point.timings = point.timings.plus(change.timings);
                 grown += change.grown;
             }
             ready = ready.saturating_add_signed(-grown);

@@ -3,6 +3,7 @@
 //! The data is not replicated, because a poll must not cost a write.
 
 mod recorder;
+mod summary;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use self::recorder::CommandRecorder;
+pub use self::summary::{QueueSummary, Timings};
 use super::returns::ReturnLog;
 use super::workers::{Results, Worker};
 use crate::compat::record::Record;
@@ -53,6 +55,7 @@ pub(super) struct Counts {
     pub(super) expired: u64,
     /// Acknowledgements that arrived after the lease had ended.
     pub(super) late: u64,
+    pub(super) timings: Timings,
 }
 
 impl Counts {
@@ -64,6 +67,7 @@ impl Counts {
             done: self.done + other.done,
             expired: self.expired + other.expired,
             late: self.late + other.late,
+            timings: self.timings.plus(other.timings),
         }
     }
 }
@@ -236,6 +240,7 @@ struct QueueState {
     /// The longest of those run times. It does not decay, so that a rare long job is remembered.
     run_time_record_ms: u64,
     returns: ReturnLog,
+    timings: Timings,
 }
 
 #[derive(Debug)]

@@ -26,7 +26,9 @@ mod workers;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::activity::{Activity, ActivityLog, ActivityReport, Consumer, Timing};
+pub use self::activity::{
+    Activity, ActivityLog, ActivityReport, Consumer, QueueSummary, Timing, Timings,
+};
 pub use self::locks::explain_lock;
 pub(crate) use self::queues::is_stalled_in_retries;
 pub use self::queues::{explain_job, explain_queue, explain_schedule};
@@ -245,6 +247,8 @@ pub struct QueueReport {
     pub has_unlimited_groups: bool,
     /// The running and finished jobs of each consumer, sorted by name.
     pub workers: Vec<Worker>,
+    /// How long the jobs of the last minutes have waited and run.
+    pub timings: Timings,
 }
 
 /// The result of checking many queues or locks for warnings.

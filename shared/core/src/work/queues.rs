@@ -84,6 +84,7 @@ pub fn explain_queue(
         consumers: activity.consumers.clone(),
         memory: facts.memory,
         workers: activity.workers.clone(),
+        timings: activity.tally.recent_counts().timings,
         has_unlimited_groups: facts.has_groups
             && facts.settings.is_none_or(|settings| settings.max_per_group == 0),
     }

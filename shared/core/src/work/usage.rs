@@ -39,6 +39,19 @@ impl Amount {
         }
     }
 
+    #[must_use]
+    pub const fn minus(self, other: Self) -> Self {
+        Self {
+            count: self.count.saturating_sub(other.count),
+            total: self.total.saturating_sub(other.total),
+        }
+    }
+
+    /// Returns the total for one item, if there is any.
+    pub const fn mean(self) -> Option<u64> {
+        self.total.checked_div(self.count)
+    }
+
     const fn weight(self) -> u64 {
         self.total.saturating_add(self.count.saturating_mul(Self::ITEM_WEIGHT))
     }

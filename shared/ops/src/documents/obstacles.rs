@@ -43,6 +43,14 @@ impl Obstacle {
         findings.iter().map(of).collect()
     }
 
+    pub(crate) const fn is_warning(&self) -> bool {
+        self.warning
+    }
+
+    pub(crate) fn summary(&self) -> &str {
+        &self.summary
+    }
+
     /// Appends the obstacles to `view` as notes, because notes are never truncated and do not
     /// affect `-o plain`.
     pub(crate) fn append_notes(view: View, obstacles: &[Self]) -> View {

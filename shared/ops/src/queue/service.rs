@@ -6,7 +6,7 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, Outcome, Query, QueryResult, QueueDetails, SettingsChange, Stats, check,
 };
-use dsync_core::work::QueueReport;
+use dsync_core::work::{QueueReport, QueueSummary};
 
 use crate::{Backend, Call, Error, Result, Served, human};
 
@@ -133,6 +133,13 @@ pub(crate) async fn explain(backend: &dyn Backend, what: Explain) -> Result<Serv
         backend.queue(QueueRequest::Explain(what), Call::for_backend(backend)).await?;
     let QueueReply::Explained(reply) = reply else { return Err(Error::unexpected_reply(&by)) };
     Ok(Served { reply, by })
+}
+
+/// Fetches the timings and workers of the queues, sorted by name.
+pub async fn fetch_summaries(backend: &dyn Backend) -> Result<Vec<QueueSummary>> {
+    let Served { reply, by } = explain(backend, Explain::Summaries { is_local: false }).await?;
+    let Explained::Summaries(all) = reply else { return Err(Error::unexpected_reply(&by)) };
+    Ok(all)
 }
 
 /// Fetches the diagnostic report of a queue, including `group` if given. Returns `None` if the

@@ -15,7 +15,7 @@ use super::memory::{QueueMemory, fill_in_memory_usage, with_memory_columns};
 use super::service::{QueryReply, fetch_details, fetch_report, get};
 use crate::documents::obstacles::Obstacle;
 use crate::documents::{Document, round_to_tenths};
-use crate::view::{Cell, Look, Severity, Table, View};
+use crate::view::{Cell, Look, Section, Severity, Table, View};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route, human, parse};
 
 /// Count the jobs of a queue
@@ -250,6 +250,10 @@ struct Diagnostics {
     /// Present if jobs have groups although the queue has no `max_per_group`, so that they overlap.
     #[serde(skip_serializing_if = "Option::is_none")]
     groups_overlap: Option<bool>,
+    /// Mean time from the push to the first delivery, in the last 5 to 10 minutes.
+    waited_ms: Option<u64>,
+    /// Mean run time of the deliveries in that time.
+    ran_ms: Option<u64>,
     #[serde(skip)]
     queue: Name,
 }
@@ -309,8 +313,39 @@ impl Diagnostics {
             consumers: report.consumers.into_iter().map(consumer).collect(),
             oldest_due_ms: report.oldest_ms,
             groups_overlap: report.has_unlimited_groups.then_some(true),
+            waited_ms: report.timings.waited.mean(),
+            ran_ms: report.timings.ran.mean(),
             queue: report.stats.queue,
         }
+    }
+
+    /// Returns five lines that say whether the queue is well, and why not.
+    fn headline(&self, counts: &Counts) -> [String; 5] {
+        let Counts { queue, ready, delayed, leased, dead, .. } = counts;
+        let warning = self.obstacles.iter().find(|one| one.is_warning());
+        let active: Vec<_> = self.consumers.iter().filter(|it| it.seen_ms_ago < 60_000).collect();
+        let sum = |of: fn(&QueueConsumer) -> Option<u64>| {
+            self.consumers.iter().filter_map(of).sum::<u64>()
+        };
+        let (done, failed) = (sum(|it| it.done), sum(|it| it.failed));
+        let time = |ms: Option<u64>| ms.map_or_else(|| "-".to_owned(), human::ms);
+        let idle = active.iter().filter(|it| it.waiting).count();
+        [
+            match (warning, self.obstacles.first()) {
+                (Some(warning), _) => format!("{queue} needs attention: {}", warning.summary()),
+                (None, Some(note)) => format!("{queue} has no warning; {}", note.summary()),
+                (None, None) => format!("{queue} is well"),
+            },
+            format!("jobs:     {ready} ready, {leased} running, {delayed} delayed, {dead} dead"),
+            format!("workers:  {} seen in the last minute, {idle} waiting for a job", active.len()),
+            format!("recently: {done} done, {failed} failed"),
+            format!(
+                "times:    mean wait {}, mean run {}, oldest waiting {}",
+                time(self.waited_ms),
+                time(self.ran_ms),
+                time(self.oldest_due_ms)
+            ),
+        ]
     }
 
     fn append_notes(&self, view: View) -> View {
@@ -425,6 +460,10 @@ impl Answer for Queue {
         let view = View::from(document).with_vertical_table(fields).with_name_field("queue");
         let view =
             counts.memory.iter().fold(view, |view, memory| view.note("").note(memory.summary()));
-        self.diagnostics.iter().fold(view, |view, diagnostics| diagnostics.append_notes(view))
+        let Some(diagnostics) = &self.diagnostics else { return view };
+        let view = diagnostics.append_notes(view);
+        let headline = diagnostics.headline(counts).into_iter().chain([String::new()]);
+        let sections = headline.map(Section::Note).chain(view.sections.iter().cloned()).collect();
+        view.with_terminal_sections(sections)
     }
 }

@@ -6,7 +6,7 @@ use dsync_core::compat::record::Record;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue;
 use dsync_core::schedule::{ScheduleReply, ScheduleRequest};
-use dsync_core::work::{ActivityReport, QueueReport, Survey};
+use dsync_core::work::{ActivityReport, QueueReport, QueueSummary, Survey};
 use serde::{Deserialize, Serialize};
 
 /// Maximum wait of one pop in milliseconds. To wait longer, repeat the pop.
@@ -70,6 +70,9 @@ pub enum Explain {
     /// Reports the activity that the receiving node has observed on these queues. Nodes that share
     /// a Redis send this request to each other.
     Activity(Vec<Name>),
+    /// Reports the timings and workers of the queues. `is_local` leaves out the other nodes that share
+    /// a Redis.
+    Summaries { is_local: bool },
 }
 
 /// The replies to [`Explain`].
@@ -80,6 +83,7 @@ pub enum Explained {
     Queue(Option<Box<QueueReport>>),
     All(Survey),
     Activity(ActivityReport),
+    Summaries(Vec<QueueSummary>),
 }
 
 /// The maximum wait of a pop that carries acknowledgements, which are not confirmed until the pop

@@ -22,6 +22,7 @@ const FILES: &[(&str, &str)] = embedded! {
     "act.js" "api.js" "dom.js" "format.js" "live.js" "main.js" "parts.js" "place.js" "plot.js"
     "views/cache.js" "views/doctor.js" "views/job.js" "views/jobs.js" "views/locks.js"
     "views/nodes.js" "views/obstacles.js" "views/overview.js" "views/queue.js" "views/queues.js" "views/sign-in.js"
+    "views/usage.js" "views/workers.js"
 };
 
 /// Returns the static file that a request asks for, if any.

@@ -196,11 +196,16 @@ struct QueueHistoryStep {
     failed: u64,
     /// Jobs that were ready at the end of the step.
     ready: u64,
+    /// Mean time from the push to the first delivery, of the jobs that began during the step.
+    waited_ms: Option<u64>,
+    /// Mean run time of the deliveries that ended during the step.
+    ran_ms: Option<u64>,
 }
 
 impl From<Point> for QueueHistoryStep {
-    fn from(Point { ago_ms, length_ms, pushed, done, failed, ready }: Point) -> Self {
-        Self { ago_ms, length_ms, pushed, done, failed, ready }
+    fn from(Point { ago_ms, length_ms, pushed, done, failed, ready, timings }: Point) -> Self {
+        let (waited_ms, ran_ms) = (timings.waited.mean(), timings.ran.mean());
+        Self { ago_ms, length_ms, pushed, done, failed, ready, waited_ms, ran_ms }
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::history::{StatsHistory, pause_ms};
 use dsync_core::queue::{Query, QueryResult, Stats};
-use dsync_ops::queue::service::query;
+use dsync_ops::queue::service::{fetch_summaries, query};
 use dsync_ops::{Result, human};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -114,11 +114,15 @@ impl Sampler {
                 }
                 let begun = Instant::now();
                 let counted = fetch_queue_counts(&node).await;
+                let summaries = fetch_summaries(&new_backend(&node)).await;
                 let queues = counted.as_ref().map_or(0, Vec::len);
                 let pause = pause_ms(queues, human::millis(begun.elapsed()));
                 self.found.send_modify(|found| match counted {
                     Ok(queues) => {
                         found.history.add(self.now_ms(), queues);
+                        if let Ok(summaries) = summaries {
+                            found.history.add_summaries(summaries);
+                        }
                         found.fault = None;
                     }
                     Err(error) => {
@@ -137,6 +141,10 @@ impl Sampler {
     }
 }
 
+fn new_backend(node: &ScopedClient) -> HttpBackend {
+    HttpBackend::new(node.clone(), rand::random::<u128>().max(1))
+}
+
 /// Fetches the counts of all queues, sorted by name.
 async fn fetch_queue_counts(node: &ScopedClient) -> Result<Vec<Stats>> {
     let read = |result| {
@@ -146,8 +154,7 @@ async fn fetch_queue_counts(node: &ScopedClient) -> Result<Vec<Stats>> {
     loop {
         let after = all.last().map(|stats| stats.queue.clone());
         let page = Query::Queues { prefix: String::new(), after, limit: PAGE };
-        let backend = HttpBackend::new(node.clone(), rand::random::<u128>().max(1));
-        let (items, more) = query(&backend, page, read).await?.found;
+        let (items, more) = query(&new_backend(node), page, read).await?.found;
         let is_last = !more || items.is_empty();
         all.extend(items);
         if is_last {

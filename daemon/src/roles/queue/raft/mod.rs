@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dsync::api::{
-    Durability, Expiry, NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember,
-    ServiceRequest as _,
+    Durability, Expiry, Explain, Explained, NodeAnswer, QueueReply, QueueRequest, RequestHeader,
+    Ring, RingMember, ServiceRequest as _,
 };
 use dsync_core::config::Store as StoreKind;
 use dsync_core::protocol::error::CausedFault;

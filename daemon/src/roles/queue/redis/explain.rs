@@ -28,28 +28,21 @@ impl RedisQueues {
         handle_explain_request(self, &request, until).await
     }
 
-    async fn fetch_activity_from(
-        &self,
-        address: String,
-        queues: &[Name],
-    ) -> Option<ActivityReport> {
+    async fn ask_peer(&self, address: String, request: Explain) -> Option<Explained> {
         let head = RequestHeader::default();
         let until = Instant::now() + PEER_TIMEOUT;
-        let request = QueueRequest::Explain(Explain::Activity(queues.to_vec()));
+        let request = QueueRequest::Explain(request);
         let asking = self.forwarder.forward_request(&address, &head, request, until);
         let reply = timeout_at(until, asking).await.ok()?.ok()?.result.ok()?;
-        if let QueueReply::Explained(Explained::Activity(seen)) = reply { Some(seen) } else { None }
+        if let QueueReply::Explained(seen) = reply { Some(seen) } else { None }
     }
 }
 
 impl Explains for RedisQueues {
-    fn fetch_peer_activity<'a>(
-        &'a self,
-        queues: &'a [Name],
-    ) -> BoxFuture<'a, Vec<Option<ActivityReport>>> {
+    fn ask_peers(&self, request: Explain) -> BoxFuture<'_, Vec<Option<Explained>>> {
         let members = self.ring(None).members.into_iter();
         let others = members.filter(|one| one.live && one.node != self.forwarder.node());
-        Box::pin(join_all(others.map(|one| self.fetch_activity_from(one.address, queues))))
+        Box::pin(join_all(others.map(|one| self.ask_peer(one.address, request.clone()))))
     }
 
     fn exports_metrics(&self) -> bool {

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{InFlightDelivery, QueueState, RUNNING_MAX, Tally, Timing, delivery_key, queue_key};
+use super::{
+    InFlightDelivery, QueueState, RUNNING_MAX, Tally, Timing, Timings, delivery_key, queue_key,
+};
 use crate::protocol::name::Name;
 use crate::queue::{Command, Delivery, NewJob, Pushed, Receipt, Settled};
 use crate::work::failure;
+use crate::work::usage::Amount;
 
 /// Records the effects of one command in the activity of its queue.
 pub(super) struct CommandRecorder<'a> {
@@ -45,7 +48,7 @@ impl CommandRecorder<'_> {
         self.known.tally.last_lease_ms = job.lease_ms;
         self.known.tally.last_wait_ms = job.age_ms;
         if job.attempt == 1 {
-            (self.timed)(Timing::Waited(job.age_ms));
+            self.record_timing(Timing::Waited(job.age_ms));
         }
         if is_done {
             return self.record_success(Some(consumer), 0);
@@ -81,6 +84,18 @@ impl CommandRecorder<'_> {
                 state.results.record_failure(key, "the lease expired");
             }
         }
+    }
+
+    fn record_timing(&mut self, timing: Timing) {
+        let one = |total| Amount { count: 1, total };
+        let timings = match timing {
+            Timing::Waited(ms) => Timings { waited: one(ms), ..Timings::default() },
+            Timing::Ran(ms) => Timings { ran: one(ms), ..Timings::default() },
+        };
+        let known = &mut *self.known;
+        known.timings = known.timings.plus(timings);
+        known.tally.current.timings = known.tally.current.timings.plus(timings);
+        (self.timed)(timing);
     }
 
     fn record_success(&mut self, consumer: Option<&Name>, ran_ms: u64) {
@@ -177,7 +192,7 @@ impl CommandRecorder<'_> {
         self.mark_consumer_seen(receipt);
         let run = self.running.remove(&delivery_key(self.queue, &receipt.id))?;
         let ran_ms = self.now.saturating_sub(run.since_ms);
-        (self.timed)(Timing::Ran(ran_ms));
+        self.record_timing(Timing::Ran(ran_ms));
         Some((run.consumer, ran_ms))
     }
 }
