@@ -35,7 +35,8 @@ pub(super) fn check_packet_loss(machines: &Observations) -> Option<Check> {
         }
     }
     let (node, others) = links.into_iter().max_by_key(|(_, others)| others.len())?;
-    let others = format_list(&others);
+    let each = if others.len() > 1 { "each of " } else { "" };
+    let others = format!("{each}{}", format_list(&others));
     let fix = format!(
         "check the interfaces (ip -s link), the cables and the firewalls between {node} and \
          {others}; mtr shows where the packets are lost"

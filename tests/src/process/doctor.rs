@@ -1,6 +1,9 @@
 //! Runs `dsctl doctor`, and makes assertions about its report.
 
+use std::time::Duration;
+
 use serde_json::Value;
+use tokio::time::{Instant, sleep};
 
 use super::dsctl::{self, Run};
 
@@ -48,6 +51,51 @@ impl Diagnosis {
             })
         };
         cluster.wait_until(&format!("the finding {text:?}"), found).await
+    }
+
+    /// Waits until the summary of the root cause has that text, and returns the report.
+    pub async fn wait_for_root_cause(endpoints: &str, summary: &str, within: Duration) -> Self {
+        let until = Instant::now() + within;
+        loop {
+            let found = Self::of(endpoints).await;
+            if found.root_text("summary").contains(summary) {
+                return found;
+            }
+            assert!(Instant::now() < until, "no root cause {summary:?}: {}", found.run);
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+
+    /// Returns the `summary`, `fix` or `evidence` of the root cause as text.
+    pub fn root_text(&self, field: &str) -> String {
+        match self.document.pointer(&format!("/root_cause/{field}")) {
+            Some(Value::Array(lines)) => {
+                lines.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("\n")
+            }
+            other => other.and_then(Value::as_str).unwrap_or_default().to_owned(),
+        }
+    }
+
+    /// Waits for a finding whose summary has that text, and returns its evidence and its fix.
+    pub async fn wait_for_evidence(
+        endpoints: &str,
+        summary: &str,
+        within: Duration,
+    ) -> (String, String) {
+        let until = Instant::now() + within;
+        loop {
+            let found = Self::of(endpoints).await;
+            let checks = found.document.get("checks").and_then(Value::as_array);
+            if let Some(check) =
+                checks.into_iter().flatten().find(|it| text(it, "/summary").contains(summary))
+            {
+                let lines = check.get("evidence").and_then(Value::as_array).into_iter().flatten();
+                let evidence: Vec<&str> = lines.filter_map(Value::as_str).collect();
+                return (evidence.join("\n"), text(check, "/fix"));
+            }
+            assert!(Instant::now() < until, "no finding {summary:?}: {}", found.run);
+            sleep(Duration::from_millis(500)).await;
+        }
     }
 
     /// Runs `dsctl doctor cluster health` against these endpoints.

@@ -9,4 +9,8 @@ mod lock;
 mod machine;
 mod membership_changes;
 mod redis;
+mod restoring;
+mod slowness;
+mod users;
+mod victims;
 mod work;

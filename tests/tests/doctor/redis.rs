@@ -14,7 +14,7 @@ use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::sleep;
 
-fn durable_redis_plan() -> RedisPlan {
+pub(super) fn durable_redis_plan() -> RedisPlan {
     RedisPlan { append_only: true, ..RedisPlan::default() }
 }
 
@@ -37,6 +37,15 @@ async fn start(cluster: &mut Cluster) {
     }
 }
 
+/// Starts three queue nodes on `redis`, and waits until the doctor finds them healthy.
+pub(super) async fn start_healthy(redis: &Redis) -> Cluster {
+    let mut cluster = prepare_nodes(redis.port());
+    start(&mut cluster).await;
+    let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
+    Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
+    cluster
+}
+
 /// Waits until the nodes' cached observations of Redis have expired.
 async fn wait_for_fresh_observations() {
     sleep(Duration::from_millis(400)).await;
@@ -51,11 +60,9 @@ async fn set_redis_config(redis: &Redis, key: &str, value: &str) {
 #[tokio::test]
 async fn unsafe_redis_settings_and_full_memory_are_diagnosed() {
     let redis = Redis::start(durable_redis_plan()).await;
-    let mut cluster = prepare_nodes(redis.port());
-    start(&mut cluster).await;
+    let cluster = start_healthy(&redis).await;
     let endpoints = cluster.endpoints();
     let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
-    Diagnosis::run_command(&endpoints, &healthy).await.expect_healthy();
     set_redis_config(&redis, "appendonly", "no").await;
     Diagnosis::of(&endpoints).await.expect("degraded", "DS-REDIS-010", "node-queue-1");
     set_redis_config(&redis, "appendonly", "yes").await;

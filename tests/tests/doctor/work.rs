@@ -88,7 +88,7 @@ impl Queues {
 }
 
 /// Runs the `dsctl` command in `fix` that contains `verb`, with its arguments parsed by a shell.
-async fn run_suggested_fix(cluster: &Cluster, fix: &str, verb: &str) {
+pub(super) async fn run_suggested_fix(cluster: &Cluster, fix: &str, verb: &str) {
     let command =
         fix.split('`').find(|part| part.starts_with("dsctl ") && part.contains(verb)).unwrap();
     let read =

@@ -37,7 +37,7 @@ fn check_group_blocked_by_retry_is_reported(store: &mut dyn Store) {
     else {
         panic!("the queue does not exist")
     };
-    let findings = explain_queue(&facts, &Activity::default(), Vec::new()).findings;
+    let findings = explain_queue(&facts, &Activity::default(), Vec::new(), Vec::new()).findings;
     let mut warnings = findings.iter().filter(|finding| finding.is_warning);
     assert!(
         warnings.any(

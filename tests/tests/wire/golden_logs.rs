@@ -139,6 +139,9 @@ pub(super) fn sample_node_environment() -> NodeEnvironment {
         open_files: Some(3),
         wall_ms: 4,
         redis: Some(RedisObservation {
+            master: Some(("h".into(), 1)),
+            foreign_prefixes: vec!["p".into()],
+            databases: vec![(0, 1)],
             address: "r:1".into(),
             class: RedisClass::Ok,
             detail: "d".into(),

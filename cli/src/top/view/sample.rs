@@ -8,8 +8,11 @@ use dsync::cache::{CacheStats, Policy, Size, Usage};
 use dsync_core::Fault;
 use dsync_core::lock::{Holder, LockView, Mode, SessionId, Token};
 use dsync_core::node::Role;
+use dsync_core::problem::CheckId;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Limits, Stats, Totals};
+use dsync_core::work::usage::{Amount, ClientName, ClientUsage, ProducerUsage, UsageReport};
+use dsync_doctor::{Check, Report};
 
 use dsync_ops::cache as caches;
 use dsync_ops::cluster;
@@ -30,6 +33,22 @@ fn name(text: &str) -> Name {
 /// Wraps a result with the fixed fetch time 19:16:44.
 pub(crate) fn fetched<T>(found: Result<T>) -> Fetched<T> {
     Fetched { at: Duration::from_secs(20_000 * 86_400 + 69_404), found }
+}
+
+fn usage() -> cluster::ClusterUsage {
+    let (address, protocol) = ("10.0.0.7".to_owned(), "http".to_owned());
+    let client = ClientName { address, protocol, name: "shop".to_owned(), token: None };
+    let sent = Amount { count: 1_200, total: 3 << 20 };
+    let report = UsageReport {
+        producers: vec![ProducerUsage {
+            client: client.clone(),
+            queue: name("mails"),
+            pushed: sent,
+        }],
+        clients: vec![ClientUsage { client, connections: 8, subscriptions: 0, sent }],
+        ..UsageReport::default()
+    };
+    cluster::ClusterUsage::from_report(report, Vec::new())
 }
 
 /// Returns a lock with one holder.
@@ -153,6 +172,11 @@ pub(crate) fn sample() -> Sample {
     let queues = [queue("mails"), Stats { paused: Some("maintenance".to_owned()), ..queue("pdf") }];
     let rate = queues::Rate { pushed: 120.0, acked: 118.5 };
     Sample {
+        usage: Some(fetched(Ok(usage()))),
+        diagnosis: Some(Report::from_checks(vec![Check::fail(
+            CheckId::NodesRun,
+            "node-lock-3 is down",
+        )])),
         cluster: Some(fetched(Ok(Cluster {
             nodes,
             processes: Vec::new(),
@@ -175,6 +199,8 @@ pub(crate) fn unreachable_cluster_sample() -> Sample {
     let why = "no node answers\n127.0.0.1:8001: connection refused";
     let failed = || Failure::from(Fault::unavailable(why));
     Sample {
+        usage: None,
+        diagnosis: None,
         cluster: Some(fetched(Err(failed()))),
         locks: Some(fetched(Err(failed()))),
         queues: None,

@@ -279,6 +279,8 @@ impl BackingMachine {
             index,
             format,
             messages: Transient::default(),
+            early_evictions: Transient::default(),
+            large_keys: Transient::default(),
         })
     }
 
@@ -297,6 +299,8 @@ impl BackingMachine {
             writes: self.writes.clone(),
             scripts: self.scripts.clone(),
             messages: Transient::default(),
+            early_evictions: Transient::default(),
+            large_keys: Transient::default(),
             ..*self
         }
     }

@@ -20,7 +20,6 @@ use dsync_core::protocol::spec::Spec;
 use dsync_core::queue::{
     Audit, Command, Outcome, PARTITIONS, Popped, Query, QueryResult, Request, partition_of,
 };
-use dsync_core::work::ActivityReport;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -235,7 +234,7 @@ impl RaftQueues {
 }
 
 impl Explains for RaftQueues {
-    fn fetch_peer_activity(&self, _: &[Name]) -> BoxFuture<'_, Vec<Option<ActivityReport>>> {
+    fn ask_peers(&self, _: Explain) -> BoxFuture<'_, Vec<Option<Explained>>> {
         Box::pin(std::future::ready(Vec::new()))
     }
 

@@ -7,8 +7,6 @@ use dsync::api::{
     Explain, Explained, QueueReply, QueueRequest, RequestHeader, ServiceRequest as _,
 };
 use dsync_core::protocol::error::CausedFault;
-use dsync_core::protocol::name::Name;
-use dsync_core::work::ActivityReport;
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout_at};
 

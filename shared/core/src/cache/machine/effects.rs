@@ -109,7 +109,7 @@ impl BackingMachine {
             Cause::Evicted => {
                 self.evicted = self.evicted.saturating_add(1);
                 if let Some(record) = self.records.by_key.get(key)
-                    && let Some(until) = self.records.clock.expiry_time(record)
+                    && let Some(until) = self.records.clocks().expiry_time(record)
                 {
                     self.early_evictions.0.record(self.now_ms, key, record.version, until);
                 }
