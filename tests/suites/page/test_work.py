@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import subprocess
+import time
 
 from nodes import PROGRAMS, dev
 from test_page import PageTest
@@ -38,6 +39,33 @@ class Stuck(PageTest):
         self.page.click("z/hot")
         self.page.sees("3 requests wait", "o1 is next")
         assert node.ask("lock/list", sort="held", limit=1)["items"][0]["name"] == "a/000"
+
+
+class Questions(PageTest):
+    def test_times_workers_and_users_are_shown(self) -> None:
+        node, page = self.enterContext(dev()), self.page
+        self.show(node, "queues", "Mean time from push to start", "Mean run time")
+        # Jobs count from the node's first sample on.
+        while not any(step["ran_ms"] is not None for step in node.ask("queue/history")["items"]):
+            node.do("queue/push", "mails", "hello")
+            receipt = node.do("queue/pop", "mails", owner="mailer-1")["items"][0]["receipt"]
+            node.do("queue/ack", "mails", receipt=receipt)
+            time.sleep(0.1)
+        page.until(f"{plot_path('Mean run time')}?.getAttribute('d').includes('L')")
+        self.show(node, "workers", "mailer-1", "mails")
+        page.click("mails")
+        page.sees("Mean run time")
+        for number in range(3):
+            node.do("cache/set", f"session:{number}", "x")
+        self.show(node, "usage", "Python-urllib", "127.0.0.1", "mails", "session:")
+        page.click("session:")
+        page.sees("session:2", "Evictions per second")
+        page.until(f"{plot_path('Memory')}?.getAttribute('d').includes('L')")
+
+
+def plot_path(title: str) -> str:
+    """Returns a script that finds the line of a plot."""
+    return f"document.querySelector('svg[aria-label^={json.dumps(title)}] path:last-child')"
 
 
 class Findings(PageTest):
