@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use dsync_core::node::is_loopback;
+use dsync_core::node::{Role, is_loopback};
 use dsync_core::problem::DialClass;
 use dsync_doctor::{DialResult, NodeObservation, StartableNode};
 
@@ -40,11 +40,20 @@ pub(super) fn find_startable_nodes(
         if let Some(dialed) = down.iter().find(|one| one.address == own.address)
             && found.iter().all(|known| known.address != own.address)
         {
-            let role = dialed.role.filter(|_| {
+            let role = dialed.role.or_else(|| role_of_peer(&own.address, nodes)).filter(|_| {
                 own.role.is_none() && !nodes.iter().any(NodeObservation::has_all_roles)
             });
             found.push(StartableNode { address: own.address, file, role });
         }
     }
     found
+}
+
+/// Returns the role of the running nodes that have `address` among their peers.
+fn role_of_peer(address: &str, nodes: &[NodeObservation]) -> Option<Role> {
+    let lists_it = |node: &&NodeObservation| {
+        let peers = node.settings.get("PEER_ADDRESSES");
+        peers.is_some_and(|peers| peers.split(',').any(|peer| peer.trim() == address))
+    };
+    nodes.iter().find(lists_it).map(|node| node.role)
 }

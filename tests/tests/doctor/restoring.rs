@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::namespace::Namespace;
-use dsync_tests::process::{Redis, binaries, dsctl, machines};
+use dsync_tests::process::{Node, Redis, binaries, dsctl, machines};
 use dsync_tests::source::root;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
@@ -19,7 +19,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[tokio::test]
 async fn the_node_that_stopped_last_comes_before_a_member_that_was_replaced() {
     let mut cluster = machines::prepare(4, 3, "");
-    machines::start_and_initialize(&mut cluster).await;
+    cluster.nodes[..3].iter_mut().for_each(Node::spawn);
+    cluster.dsctl(&["cluster", "init", "--timeout", "30s"]).await.expect(0);
+    machines::wait_until_all_roles_serve(&cluster).await;
+    cluster.nodes[3].spawn();
     // A suspended process answers nothing, like a machine that is off.
     cluster.nodes[2].signal(Signal::STOP);
     let [first, added] = [0, 3].map(|at| cluster.nodes[at].listen.clone());

@@ -262,6 +262,15 @@ pub struct Delivery {
     pub last_error: Option<String>,
 }
 
+impl Delivery {
+    /// Returns whether the lease of the last failed delivery expired. Both stores keep only the
+    /// text of that error, which is part of the stored format.
+    pub(crate) fn follows_expired_lease(&self) -> bool {
+        let is_expiry = |text: &str| text.starts_with("the lease ") && text.ends_with(" ran out");
+        self.last_error.as_deref().is_some_and(is_expiry)
+    }
+}
+
 /// The result of a command for one receipt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Settled {

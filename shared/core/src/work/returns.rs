@@ -26,6 +26,8 @@ pub struct Returns {
     count: u64,
     /// Those of them whose lease expired.
     expired: u64,
+    /// The attempt that followed the last expired lease.
+    attempt: u32,
 }
 
 /// The jobs of a queue that have come back most often, those with the most returns first.
@@ -33,15 +35,23 @@ pub struct Returns {
 pub(super) struct ReturnLog(Vec<Returns>);
 
 impl ReturnLog {
-    /// Records that a delivery has ended without finishing its job.
-    pub(super) fn record(&mut self, id: &JobId, has_expired: bool) {
-        self.add(Returns { id: id.clone(), count: 1, expired: has_expired.into() });
+    /// Records that a consumer has failed or released a job.
+    pub(super) fn record(&mut self, id: &JobId) {
+        self.add(Returns { id: id.clone(), count: 1, expired: 0, attempt: 0 });
+    }
+
+    /// Records that `attempt` follows an expired lease. A job that is released repeats its attempt.
+    pub(super) fn record_expiry(&mut self, id: &JobId, attempt: u32) {
+        if !self.0.iter().any(|known| known.id == *id && known.attempt == attempt) {
+            self.add(Returns { id: id.clone(), count: 1, expired: 1, attempt });
+        }
     }
 
     fn add(&mut self, more: Returns) {
         if let Some(known) = self.0.iter_mut().find(|known| known.id == more.id) {
             known.count += more.count;
             known.expired += more.expired;
+            known.attempt = known.attempt.max(more.attempt);
         } else {
             self.0.truncate(FOLLOWED_MAX - 1);
             self.0.push(more);

@@ -579,7 +579,7 @@ fn host_check_reports_occupied_ports_and_low_resources() {
     taken.ports[1].2 = Occupied::Closed("the dsd there refused the connection".to_owned());
     let report = check_host(&taken);
     assert!(report.is_healthy(), "{report:#?}");
-    assert_eq!(report.checks[0].status, Status::Unknown, "{report:#?}");
+    assert_eq!(report.checks[0].status, Status::Skip, "{report:#?}");
     let poor =
         HostObservation { open_files: Some(100), disk_free: Some(1), memory_free: Some(1), ..good };
     let ids: Vec<CheckId> =

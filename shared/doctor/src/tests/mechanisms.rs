@@ -62,18 +62,16 @@ fn failed_probe_reports_the_error_that_a_client_would_get() {
 }
 
 #[test]
-fn timed_out_checks_are_unknown_and_do_not_hide_a_stopped_node() {
+fn timed_out_checks_are_not_healthy_and_do_not_hide_a_stopped_node() {
     let mut observed = with_redis(|_| {});
     observed.nodes[3].redis.as_mut().unwrap().class = RedisClass::Timeout;
     observed.probes = probes(Role::Lock, &[("lock-1", Some(&CausedFault::unknown("no answer")))]);
     observed.probes[0].is_hurried = true;
     let report = diagnose_and_validate(&observed);
     let unknown = report.checks.iter().filter(|check| check.status == Status::Unknown);
-    assert_eq!(
-        unknown.map(|check| check.id).collect::<Vec<_>>(),
-        [CheckId::RedisAnswers, CheckId::ClientRequests]
-    );
-    assert!(report.is_healthy());
+    assert_eq!(unknown.map(|check| check.id).collect::<Vec<_>>(), [CheckId::ClientRequests]);
+    assert_eq!(report.verdict, Verdict::Degraded);
+    assert_eq!(report.root_cause.map(|cause| cause.id), Some(CheckId::RedisSpeed));
     take_node_down(&mut observed, 3, DialClass::Refused);
     assert_failed_root_cause(&observed, CheckId::NodesRun, "lock-3");
 }

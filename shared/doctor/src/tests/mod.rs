@@ -290,7 +290,7 @@ fn incomplete_queue_audit_reports_what_was_skipped() {
         ),
         (
             QueuesObservation { late, ..QueuesObservation::default() },
-            Status::Unknown,
+            Status::Skip,
             "queue audit mails",
         ),
     ] {

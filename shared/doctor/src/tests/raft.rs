@@ -143,7 +143,7 @@ fn a_slow_disk_explains_a_write_that_does_not_end() {
 fn skipped_test_write_is_not_a_failure() {
     let mut observed = healthy_cluster();
     observed.write = Some(WriteObservation { timeout_ms: 5_000, ..WriteObservation::default() });
-    assert!(diagnose_and_validate(&observed).is_healthy());
+    assert_eq!(diagnose_and_validate(&observed).verdict, Verdict::Degraded);
     // A read-only caller cannot run the test write, which is not a problem of the cluster.
     observed.write = Some(WriteObservation { denied: true, ..WriteObservation::default() });
     assert!(diagnose_and_validate(&observed).is_healthy());

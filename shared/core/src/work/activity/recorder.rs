@@ -68,6 +68,13 @@ impl CommandRecorder<'_> {
         };
         let key = delivery_key(self.queue, &job.receipt.id);
         let before = self.running.insert(key, run);
+        if before.as_ref().is_some_and(|run| run.lease_ms < lease_ms) {
+            // The longer lease may be the cure.
+            self.known.returns.forget(&job.receipt.id);
+        } else if job.follows_expired_lease() {
+            // With Redis, another node may have made the previous delivery.
+            self.known.returns.record_expiry(&job.receipt.id, attempt);
+        }
         let has_expired =
             |run: &InFlightDelivery| run.attempt < attempt && job.last_error.is_some();
         if let Some(run) = before.filter(has_expired).filter(|run| {
@@ -79,7 +86,6 @@ impl CommandRecorder<'_> {
             tally.current.expired += 1;
             (tally.done_since_expiry, tally.expired_lease_ms) = (0, run.lease_ms);
             self.known.unfinished_in_a_row += 1;
-            self.known.returns.record(&job.receipt.id, true);
             if let Some(state) = self.known.consumers.get_mut(&run.consumer) {
                 state.results.record_failure(key, "the lease expired");
             }
@@ -138,7 +144,7 @@ impl CommandRecorder<'_> {
                     if *how == Settled::Dead {
                         self.known.returns.forget(&receipt.id);
                     } else if is_failure {
-                        self.known.returns.record(&receipt.id, false);
+                        self.known.returns.record(&receipt.id);
                     }
                     let run = self.finish_delivery(receipt).filter(|_| is_failure);
                     if let Some(state) =
@@ -160,7 +166,7 @@ impl CommandRecorder<'_> {
             Command::Release { receipts } => {
                 for (receipt, _) in receipts.iter().zip(all).filter(is_valid) {
                     self.running.remove(&delivery_key(self.queue, &receipt.id));
-                    self.known.returns.record(&receipt.id, false);
+                    self.known.returns.record(&receipt.id);
                 }
             }
             Command::Extend { receipts, lease_ms } => {
