@@ -151,9 +151,8 @@ fn prepare_line(raw: &str) -> Result<Option<String>, LineError> {
     if !is_key(key) {
         return report_missing_equals(key);
     }
-    let value = match value.trim_start() {
-        bare if bare.starts_with('\'') => parse_single_quoted(key, bare)?,
-        bare if bare.starts_with('"') => parse_double_quoted(key, bare)?,
+    let value = match value.trim_start().split_at_checked(1) {
+        Some((quote @ ("'" | "\""), inside)) => parse_quoted(key, quote, inside)?,
         _ => parse_unquoted(key, value)?,
     };
     Ok(Some(format!("{key}=\"{value}\"")))
@@ -189,81 +188,45 @@ fn parse_unquoted(key: &str, text: &str) -> Result<String, LineError> {
     if text.starts_with('#') {
         return line_error(format!("the value of {key} begins with #"), QUOTE_FIX);
     }
-    let mut end = text.len();
-    let mut after_space = false;
-    for (at, c) in text.char_indices() {
-        match c {
-            '#' if after_space => {
-                end = at;
-                break;
-            }
-            '\'' | '"' => {
-                return line_error(format!("the value of {key} has a quote inside"), QUOTE_FIX);
-            }
-            '\\' => {
-                return line_error(format!("the value of {key} has a bare backslash"), QUOTE_FIX);
-            }
-            ' ' | '\t' => {}
-            c if c.is_whitespace() => {
-                return line_error(
-                    format!("the value of {key} contains the space {c:?}"),
-                    QUOTE_FIX,
-                );
-            }
-            _ => {}
-        }
-        after_space = matches!(c, ' ' | '\t');
+    let comment = [" #", "\t#"].into_iter().filter_map(|start| text.find(start)).min();
+    let value = comment.and_then(|at| text.get(..at)).unwrap_or(text);
+    let ambiguity = value.chars().find_map(|c| match c {
+        '\'' | '"' => Some("has a quote inside".to_owned()),
+        '\\' => Some("has a bare backslash".to_owned()),
+        ' ' | '\t' => None,
+        _ => c.is_whitespace().then(|| format!("contains the space {c:?}")),
+    });
+    match ambiguity {
+        Some(why) => line_error(format!("the value of {key} {why}"), QUOTE_FIX),
+        None => Ok(escape(value.trim())),
     }
-    Ok(escape(text.get(..end).unwrap_or_default().trim()))
 }
 
-/// Parses a value in single quotes: its content is literal.
-fn parse_single_quoted(key: &str, text: &str) -> Result<String, LineError> {
-    let inside = text.strip_prefix('\'').unwrap_or(text);
-    let Some((value, rest)) = inside.split_once('\'') else {
-        return line_error(
-            format!("the quote before the value of {key} is never closed"),
-            QUOTE_FIX,
-        );
+/// Parses what follows an opening `quote`. A value in single quotes is literal. In double quotes,
+/// the parser resolves the escapes, and only `$` is made literal.
+fn parse_quoted(key: &str, quote: &str, inside: &str) -> Result<String, LineError> {
+    let has_escapes = quote == "\"";
+    // Blanks of the same length hide an escaped quote, and keep the offsets.
+    let blanked = has_escapes.then(|| inside.replace(r"\\", "  ").replace("\\\"", "  "));
+    let end = blanked.as_deref().unwrap_or(inside).find(quote);
+    let Some((value, rest)) = end.and_then(|end| inside.get(..end).zip(inside.get(end + 1..)))
+    else {
+        let message = format!("the quote before the value of {key} is never closed");
+        return line_error(message, QUOTE_FIX);
     };
-    check_after_closing_quote(key, rest)?;
-    Ok(escape(value))
-}
-
-/// Parses a value in double quotes: the parser resolves the escapes; `$` is made literal.
-fn parse_double_quoted(key: &str, text: &str) -> Result<String, LineError> {
-    let mut value = String::new();
-    let mut escaped = false;
-    for (at, c) in text.char_indices().skip(1) {
-        match c {
-            '"' if !escaped => {
-                check_after_closing_quote(key, text.get(at + 1..).unwrap_or_default())?;
-                return Ok(value);
-            }
-            '$' if !escaped => value.push_str("\\$"),
-            _ => value.push(c),
-        }
-        escaped = c == '\\' && !escaped;
+    let is_comment = rest.starts_with([' ', '\t']) && rest.trim_start().starts_with('#');
+    if !rest.is_empty() && !is_comment {
+        let message = format!("unexpected text after the closing quote of the value of {key}");
+        return line_error(message, QUOTE_FIX);
     }
-    line_error(format!("the quote before the value of {key} is never closed"), QUOTE_FIX)
-}
-
-/// Checks that nothing but a comment follows a closing quote.
-fn check_after_closing_quote(key: &str, rest: &str) -> Result<(), LineError> {
-    let comment = rest.starts_with([' ', '\t']) && rest.trim_start().starts_with('#');
-    if rest.trim().is_empty() || comment {
-        return Ok(());
+    if !has_escapes {
+        return Ok(escape(value));
     }
-    line_error(format!("unexpected text after the closing quote of the value of {key}"), QUOTE_FIX)
+    // A `$` may be escaped already, but not by the second half of `\\`.
+    let parts = value.split(r"\\").map(|part| part.replace(r"\$", "$").replace('$', r"\$"));
+    Ok(parts.collect::<Vec<_>>().join(r"\\"))
 }
 
 fn escape(literal: &str) -> String {
-    let mut text = String::with_capacity(literal.len());
-    for c in literal.chars() {
-        if matches!(c, '\\' | '"' | '$') {
-            text.push('\\');
-        }
-        text.push(c);
-    }
-    text
+    literal.replace('\\', r"\\").replace('"', "\\\"").replace('$', r"\$")
 }
