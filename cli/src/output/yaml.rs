@@ -1,68 +1,38 @@
 //! Formats a JSON document as YAML, in block style. Texts that could be read as another type are
 //! quoted.
+//!
+//! `serde_norway` cannot do this. It leaves `no`, `1_000`, `12:30` and dates unquoted, which YAML
+//! 1.1 readers take for other types, and does not escape characters that reorder text on a screen.
 
 use dsync_ops::human::printable_json;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 /// Formats a JSON object as YAML.
 pub(super) fn format_yaml(value: &Value) -> String {
-    let mut out = String::new();
-    if let Value::Object(map) = value {
-        write_object(&mut out, map, 0, false);
-    }
-    out
+    block_lines(value).join("\n") + "\n"
 }
 
-/// Writes an object with this indentation; `inline` if the first key follows a dash on the same
-/// line.
-fn write_object(out: &mut String, map: &Map<String, Value>, indent: usize, inline: bool) {
-    for (at, (key, value)) in map.iter().enumerate() {
-        if at > 0 || !inline {
-            write_indent(out, indent);
-        }
-        out.push_str(&format_string(key));
-        out.push(':');
-        write_field_value(out, value, indent);
-    }
-}
-
-/// Writes the value after `key:`.
-fn write_field_value(out: &mut String, value: &Value, indent: usize) {
-    match value {
-        Value::Object(map) if !map.is_empty() => {
-            out.push('\n');
-            write_object(out, map, indent + 2, false);
-        }
-        Value::Array(items) if !items.is_empty() => {
-            out.push('\n');
-            write_array(out, items, indent);
-        }
-        Value::Null
-        | Value::Bool(_)
-        | Value::Number(_)
-        | Value::String(_)
-        | Value::Array(_)
-        | Value::Object(_) => {
-            out.push(' ');
-            out.push_str(&format_scalar(value));
-            out.push('\n');
-        }
-    }
-}
-
-/// Writes items, each with a dash.
-fn write_array(out: &mut String, items: &[Value], indent: usize) {
-    for item in items {
-        write_indent(out, indent);
-        out.push_str("- ");
-        if let Some(map) = item.as_object().filter(|map| !map.is_empty()) {
-            write_object(out, map, indent + 2, true);
+/// Returns the lines of an object or a list. Other values, and empty ones, have none.
+fn block_lines(value: &Value) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (key, field) in value.as_object().into_iter().flatten() {
+        let key = format_string(key);
+        let nested = block_lines(field);
+        if nested.is_empty() {
+            lines.push(format!("{key}: {}", format_scalar(field)));
         } else {
-            // Lists in lists do not occur in dsync's documents. JSON is valid YAML.
-            out.push_str(&format_scalar(item));
-            out.push('\n');
+            let indent = if field.is_object() { "  " } else { "" };
+            lines.push(format!("{key}:"));
+            lines.extend(nested.iter().map(|line| format!("{indent}{line}")));
         }
     }
+    for item in value.as_array().into_iter().flatten() {
+        // Lists in lists do not occur in dsync's documents. JSON is valid YAML.
+        let mut nested = if item.is_object() { block_lines(item) } else { Vec::new() }.into_iter();
+        lines.push(format!("- {}", nested.next().unwrap_or_else(|| format_scalar(item))));
+        lines.extend(nested.map(|line| format!("  {line}")));
+    }
+    lines
 }
 
 fn format_scalar(value: &Value) -> String {
@@ -89,10 +59,6 @@ fn quote_string(text: &str) -> String {
     printable_json(&json).replace('\u{fffe}', "\\ufffe").replace('\u{ffff}', "\\uffff")
 }
 
-fn write_indent(out: &mut String, indent: usize) {
-    out.extend(std::iter::repeat_n(' ', indent));
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -106,6 +72,13 @@ mod tests {
             format_yaml(&json!({"a": "x\u{7f}\u{85}\u{2028}é"})),
             "a: \"x\\u007f\\u0085\\u2028é\"\n"
         );
+    }
+
+    #[test]
+    fn texts_that_yaml_1_1_reads_as_other_types_are_quoted() {
+        for text in ["no", "On", "1_000", "12:30", "2026-01-31", "=", "<<"] {
+            assert_eq!(format_yaml(&json!({"a": text})), format!("a: \"{text}\"\n"));
+        }
     }
 
     #[test]
