@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 pub use dsync_core::text::duration as ms;
 use dsync_core::text::is_deceptive;
+use textwrap::{Options, WordSplitter};
 
 /// The end of the year 9999 in Unix milliseconds, the latest time that RFC 3339 can represent.
 const LAST_MS: u64 = 253_402_300_799_999;
@@ -60,6 +61,12 @@ pub fn printable_json(json: &str) -> Cow<'_, str> {
         safe
     };
     json.chars().fold(String::with_capacity(json.len() + 8), escape).into()
+}
+
+/// Wraps text at spaces, into at least one line. A long word, such as a path, is never split.
+pub fn wrap(text: &str, width: usize) -> Vec<Cow<'_, str>> {
+    let options = Options::new(width).break_words(false);
+    textwrap::wrap(text, options.word_splitter(WordSplitter::NoHyphenation))
 }
 
 /// Formats a size in bytes: `512 B`, `1.5 MiB`.

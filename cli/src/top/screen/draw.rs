@@ -76,19 +76,12 @@ pub(super) fn draw_screen(
 
 /// Breaks a text between words into at most `lines_max` lines. What does not fit is cut off.
 fn wrap(text: &str, width: usize, lines_max: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut rest = text;
-    while lines.len() + 1 < lines_max && rest.width() > width {
-        let breaks = rest.match_indices(' ').filter_map(|(at, _)| rest.split_at_checked(at));
-        let Some((line, after)) = breaks.take_while(|(line, _)| line.width() <= width).last()
-        else {
-            break;
-        };
-        lines.push(line.to_owned());
-        rest = after.trim_start();
+    let mut lines = human::wrap(text, width);
+    if lines.len() > lines_max {
+        let rest = lines.split_off(lines_max.saturating_sub(1)).join(" ");
+        lines.push(rest.into());
     }
-    lines.push(truncate_to_width(rest, width));
-    lines
+    lines.iter().map(|line| truncate_to_width(line, width)).collect()
 }
 
 /// Returns the header lines: the state of the cluster, the leaders, the doctor's verdict and the tabs.

@@ -200,22 +200,13 @@ impl Answer for DoctorReport {
     }
 }
 
-/// Formats `text` next to its label, wrapped between words at `width` columns. A long word, such as
-/// a path, is never split.
+/// Formats `text` next to its label, wrapped between words at `width` columns.
 fn wrap_with_label(label: &str, text: &str, width: usize) -> Vec<String> {
     const MARGIN: usize = 11;
-    let mut lines = Vec::new();
-    let mut line = format!("{label:MARGIN$}");
-    for word in text.split_whitespace() {
-        let length = line.chars().count();
-        if length > MARGIN && length + 1 + word.chars().count() > width {
-            lines.push(std::mem::replace(&mut line, " ".repeat(MARGIN)));
-        }
-        line.push(' ');
-        line.push_str(word);
-    }
-    lines.push(line);
-    lines
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let lines = crate::human::wrap(&text, width.saturating_sub(MARGIN + 1));
+    let labels = std::iter::once(label).chain(std::iter::repeat(""));
+    labels.zip(lines).map(|(label, line)| format!("{label:MARGIN$} {line}")).collect()
 }
 
 fn status_cell(status: Status) -> Cell {
