@@ -1,4 +1,7 @@
 //! Sorts, truncates and aligns a table to fit the width of the screen. This module performs no I/O.
+//!
+//! ratatui's `Table` would need the same widths from here. By itself it does not measure its cells,
+//! and it clips them without a mark, so that a number can lose digits.
 
 use std::cmp::Ordering;
 
