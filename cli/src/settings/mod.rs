@@ -443,27 +443,14 @@ fn verbosity(global: &Global, vars: Vars<'_>) -> Result<Verbosity> {
     })
 }
 
-/// Returns `user@host`. The user comes from `USER`, `LOGNAME` or `/etc/passwd`, or else is the
-/// numeric user id.
+/// Returns `user@host`. The user comes from `USER` or `LOGNAME`. Services and containers may set
+/// neither; then it comes from the system's user database, or else is the numeric user id.
 fn user_at_host(vars: Vars<'_>) -> String {
-    let number = rustix::process::getuid().as_raw().to_string();
-    let named = || {
-        let users = std::fs::read_to_string("/etc/passwd").ok()?;
-        user_name_from_passwd(&users, &number)
-    };
-    let user = vars("USER").or_else(|| vars("LOGNAME")).or_else(named).unwrap_or(number.clone());
+    let named = || uzers::get_current_username()?.into_string().ok();
+    let user = vars("USER").or_else(|| vars("LOGNAME")).or_else(named);
+    let user = user.unwrap_or_else(|| uzers::get_current_uid().to_string());
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{}@{}", user.trim(), host)
-}
-
-/// Looks up a user's name in the contents of `/etc/passwd`, because services and containers may not
-/// set `USER`.
-fn user_name_from_passwd(users: &str, number: &str) -> Option<String> {
-    let mut users = users.lines().map(|line| line.split(':'));
-    users.find_map(|mut user| {
-        let name = user.next()?;
-        (user.nth(1)? == number).then(|| name.to_owned())
-    })
 }
 
 #[cfg(test)]

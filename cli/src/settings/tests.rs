@@ -60,14 +60,6 @@ fn invalid_environment_variables_exit_64() {
 }
 
 #[test]
-fn user_name_is_looked_up_in_passwd_by_uid() {
-    let users =
-        "root:x:0:0:root:/root:/bin/bash\n# a comment\nada:x:1000:1000::/home/ada:/bin/sh\n";
-    assert_eq!(user_name_from_passwd(users, "1000").as_deref(), Some("ada"));
-    assert_eq!(user_name_from_passwd(users, "100"), None);
-}
-
-#[test]
 fn context_supplies_endpoints_and_timeout_from_an_owner_only_file() {
     use std::os::unix::fs::PermissionsExt as _;
     let home = tempfile::tempdir().unwrap();
