@@ -1,7 +1,7 @@
 //! Checks this machine.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr, ToSocketAddrs as _};
+use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 
 use dsync_core::problem::DialClass;
@@ -20,8 +20,8 @@ pub(super) async fn observe_host(
     expected: &[Expected],
     access: Option<&Access>,
 ) -> HostObservation {
-    let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
-    let own = parse_local_addresses(&read("/proc/net/fib_trie"), &read("/proc/net/if_inet6"));
+    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+    let own: Vec<IpAddr> = interfaces.iter().map(if_addrs::Interface::ip).collect();
     let is_here = |address: &str| {
         let mut resolved = address.to_socket_addrs().into_iter().flatten();
         resolved.any(|at| at.ip().is_loopback() || own.contains(&at.ip()))
@@ -50,23 +50,6 @@ pub(super) fn free_disk_space(folder: &Path) -> (Option<u64>, Option<u64>) {
     let Ok(stat) = rustix::fs::statvfs(folder) else { return (None, None) };
     let files = (stat.f_files > 0).then_some(stat.f_favail);
     (Some(stat.f_bavail.saturating_mul(stat.f_frsize)), files)
-}
-
-/// Returns the addresses of this machine, from the kernel's routes and its IPv6 interfaces.
-fn parse_local_addresses(routes: &str, interfaces: &str) -> Vec<IpAddr> {
-    let mut found = Vec::new();
-    let mut last: Option<IpAddr> = None;
-    for line in routes.lines().map(str::trim) {
-        if let Some(address) = line.strip_prefix("|-- ") {
-            last = address.parse().ok();
-        } else if line == "/32 host LOCAL" {
-            found.extend(last);
-        }
-    }
-    let digits = interfaces.lines().filter_map(|line| line.split_whitespace().next());
-    let numbers = digits.filter_map(|digits| u128::from_str_radix(digits, 16).ok());
-    found.extend(numbers.map(|number| IpAddr::from(Ipv6Addr::from(number))));
-    found
 }
 
 /// Returns the local addresses that the node files need, each with the nodes that may listen there.
@@ -189,14 +172,5 @@ mod tests {
         assert_eq!(of(DialClass::Refused, None), (Some("l1".to_owned()), Occupied::Free));
         assert_eq!(of(DialClass::Ok, Some("l3")), (Some("l3".to_owned()), node("l3")));
         assert_eq!(of(DialClass::Ok, Some("x")), (Some("l1".to_owned()), node("x")));
-    }
-
-    #[test]
-    fn local_addresses_are_parsed_from_routes_and_ipv6_interfaces() {
-        let routes = "Main:\n  +-- 10.0.0.0/24 2 0 2\n     |-- 10.0.0.0\n        /24 link UNICAST\n     \
-                      |-- 10.0.0.1\n        /32 host LOCAL\n     |-- 10.0.0.255\n        /32 link BROADCAST\n";
-        let interfaces = "fd000000000000000000000000000002 04 40 00 82     eth0\n";
-        let wanted: Vec<IpAddr> = ["10.0.0.1", "fd00::2"].map(|ip| ip.parse().unwrap()).into();
-        assert_eq!(parse_local_addresses(routes, interfaces), wanted);
     }
 }

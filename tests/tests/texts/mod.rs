@@ -15,7 +15,6 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("cli/src/access/ca.rs", 2, "the head of an HTTP response"),
     ("cli/src/debug/redact.rs", 1, "the error of a job, to hide all but its class"),
     ("cli/src/doctor/docker.rs", 2, "the output of docker"),
-    ("cli/src/doctor/host.rs", 1, "a file in /proc"),
     ("cli/src/output_snapshots.rs", 1, "it is a test"),
     ("cli/src/queue/import.rs", 1, "errors of serde_json"),
     ("daemon/src/app/demo/fencing.rs", 1, "a value in the cache"),
