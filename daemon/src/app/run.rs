@@ -10,6 +10,7 @@ use dsync::net::TcpNetwork;
 use dsync_core::config::{Key, LimitsConfig};
 use dsync_core::logs::NodeEvent;
 use dsync_core::problem::{Condition, Explanation, Fix};
+use dsync_ops::human::millis;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::bootstrap::{CannotStart, Host, RunningNode};
@@ -129,9 +130,7 @@ pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
         engine: EngineOptions::for_production(),
         security: None,
         seed: rand::random(),
-        started_ms: std::time::UNIX_EPOCH
-            .elapsed()
-            .map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(0)),
+        started_ms: std::time::UNIX_EPOCH.elapsed().map_or(0, millis),
     }
 }
 

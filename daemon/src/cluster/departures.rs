@@ -2,6 +2,7 @@
 
 use dsync_core::node::Hello;
 use dsync_core::problem::ExitReport;
+use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -65,7 +66,7 @@ impl Departures {
 
     pub(super) fn list(&self) -> Vec<ExitReport> {
         let aged = |Entry { at, exit, .. }: &Entry| ExitReport {
-            ms_ago: u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX),
+            ms_ago: millis(at.elapsed()),
             ..exit.clone()
         };
         self.0.lock().iter().map(aged).collect()

@@ -9,6 +9,7 @@ use dsync_core::node::{
     ClusterId, Clusters, Directory, DirectoryEntry, Greeted, Hello, Role, same_node,
 };
 use dsync_core::raft::roster::Roster;
+use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -41,7 +42,7 @@ impl Nodes {
     }
 
     fn now_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+        millis(self.started.elapsed())
     }
 
     /// Calls `work` with the cluster information from other nodes' hellos, and the current time.

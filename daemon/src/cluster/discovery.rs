@@ -481,8 +481,7 @@ impl Discovery {
             PeerView {
                 address: address.clone(),
                 node: hello.map(|(_, h)| h.node.to_string()),
-                last_hello_ms_ago: hello
-                    .map(|(at, _)| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
+                last_hello_ms_ago: hello.map(|(at, _)| millis(at.elapsed())),
                 last_error: slot.and_then(|s| Some(s.error.as_ref()?.detail.clone())).map(|why| {
                     self.shutdown_reason(address)
                         .map_or(why.clone(), |words| format!("{why}; {words}"))

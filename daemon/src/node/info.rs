@@ -6,6 +6,7 @@ use dsync::api::{DialReport, NodeInfo, Setting};
 use dsync::preamble::Plane as HailPlane;
 use dsync_core::compat::format::pending_upgrade_message;
 use dsync_core::config::Key;
+use dsync_ops::human::millis;
 
 use super::RoleService;
 use crate::cluster::directory::OwnHello;
@@ -71,7 +72,7 @@ impl RoleService {
             version: hello.version,
             cluster: hello.cluster,
             incarnation: me.incarnation,
-            uptime_ms: u64::try_from(me.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            uptime_ms: millis(me.started.elapsed()),
             state: state.to_owned(),
             problems,
             pending_format,

@@ -8,6 +8,7 @@ use dsync_core::problem::restarts::detect_crash_loop;
 use dsync_core::problem::{
     CheckId, Condition, Explanation, Fix, NodeLoad, NodeReport, PeerReport, Problem,
 };
+use dsync_ops::human::millis;
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
@@ -194,8 +195,4 @@ impl RoleService {
         }
         found
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -20,6 +20,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use dsync_core::node::Role;
+use dsync_ops::human::millis;
 
 pub use cache::CacheMetrics;
 pub use http::{CannotListen, HttpServer};
@@ -108,5 +109,5 @@ impl Telemetry {
 /// Returns the wall-clock time in milliseconds since 1970. It may be wrong, and it may jump.
 pub fn wall_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    since.map_or(0, millis)
 }

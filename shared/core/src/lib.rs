@@ -28,6 +28,7 @@ pub mod redis;
 pub mod resp;
 pub mod schedule;
 pub mod text;
+pub mod time;
 #[doc(hidden)]
 pub mod work;
 

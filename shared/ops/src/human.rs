@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 pub use dsync_core::text::duration as ms;
 use dsync_core::text::is_deceptive;
+pub use dsync_core::time::{micros, millis};
 use textwrap::{Options, WordSplitter};
 
 /// The end of the year 9999 in Unix milliseconds, the latest time that RFC 3339 can represent.
@@ -74,11 +75,6 @@ pub fn bytes(count: u64) -> String {
     indicatif::HumanBytes(count).to_string()
 }
 
-/// Converts a duration to milliseconds, saturating at `u64::MAX`.
-pub fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
 /// Returns the time since the Unix epoch, according to this machine's clock.
 pub fn since_1970() -> Duration {
     std::time::SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
@@ -94,11 +90,6 @@ pub fn format_utc(at_ms: u64) -> String {
 pub fn time_of_day(since_1970: Duration) -> String {
     let seconds = since_1970.as_secs() % 86_400;
     format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds % 3_600 / 60, seconds % 60)
-}
-
-/// Converts a duration to microseconds, saturating at `u64::MAX`.
-pub fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use dsync_core::compat::format::Format;
 pub use dsync_core::problem::DialClass as Class;
 use dsync_core::problem::LookUp;
+use dsync_core::time::millis;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
@@ -59,11 +60,6 @@ impl ConnectError {
             elapsed_ms: millis(self.elapsed),
         }
     }
-}
-
-/// Converts a duration to milliseconds, saturating at `u64::MAX`.
-pub(crate) fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Formats a timeout for messages, rounded to whole milliseconds.

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use dsync_core::lock::{GrantStatus, Lease, SessionId, Token};
 use dsync_core::protocol::name::Name;
+use dsync_core::time::millis;
 use dsync_core::{Code, Fault};
 
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
-use crate::dial::millis;
 
 /// Maximum time between two checks of the clock: tokio's timers stop while the machine is
 /// suspended, but the lease does not.

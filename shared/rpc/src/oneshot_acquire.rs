@@ -11,9 +11,9 @@ use dsync_core::lock::{
     RequestKey, Requester, SessionId,
 };
 use dsync_core::protocol::name::Name;
+use dsync_core::time::millis;
 
 use crate::api::{LockReply, LockRequest};
-use crate::dial::millis;
 use crate::wait::Waiter;
 
 /// Maximum lease of a waiting request, which its caller renews. A shorter one would cancel waits on

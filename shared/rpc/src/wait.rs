@@ -8,11 +8,11 @@ use std::time::Duration;
 use dsync_core::Fault;
 use dsync_core::lock::wait::{Call, End, Next, Reply, Wait};
 use dsync_core::lock::{Command, Grant, Request, SessionId};
+use dsync_core::time::millis;
 use futures::FutureExt as _;
 use futures::future::{Fuse, try_join_all};
 
 use crate::api::{LockReply, LockRequest};
-use crate::dial::millis;
 use crate::lease::{CLOCK_CHECK_INTERVAL, has_ended, unexpected_reply_error};
 use crate::oneshot_acquire::new_key;
 

@@ -14,6 +14,7 @@ use dsync_core::problem::Explanation;
 use dsync_core::protocol::unique_numbers::CountFrom;
 use dsync_core::raft::LeaderClock;
 use dsync_core::raft::downtime::ClockRun;
+use dsync_ops::human::millis;
 use futures::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
@@ -389,7 +390,7 @@ pub(super) fn unexpected_response() -> ProposeError {
 
 impl Inner {
     fn local_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+        millis(self.started.elapsed())
     }
 
     /// Returns the time since a quorum last acknowledged this leader. A single voter is always its
@@ -423,9 +424,7 @@ impl Inner {
         let leader = self.raft.as_leader().ok()?;
         let term = Some(leader.term()).filter(|term| !self.log.has_term_ended(*term))?;
         let local = self.local_ms();
-        let acked = self
-            .quorum_ack_age()
-            .map(|age| local.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)));
+        let acked = self.quorum_ack_age().map(|age| local.saturating_sub(millis(age)));
         let mut clock = self.clock.lock();
         let mut seen = self.shared.time.lock();
         let now = match clock.as_mut() {

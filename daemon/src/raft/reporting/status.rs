@@ -7,6 +7,7 @@ use dsync_core::Code;
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::problem::{About, CheckId, Explanation, Problem};
 use dsync_core::protocol::error::CausedFault;
+use dsync_ops::human::{micros, millis};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
@@ -17,14 +18,6 @@ use crate::raft::types::LogId;
 
 /// A flush that takes longer than this counts as hanging, not as slow.
 const DISK_HANG_THRESHOLD: Duration = Duration::from_secs(2);
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-}
 
 fn flushed_index(engine: &Core) -> u64 {
     index(engine.log().status().flushed.as_ref())

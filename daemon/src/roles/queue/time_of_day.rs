@@ -6,6 +6,7 @@ use std::time::Duration;
 use dsync::api::{QueueReply, QueueRequest, RequestHeader};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::schedule::{has_majority_agreement, median_wall_clock_ms};
+use dsync_ops::human::millis;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -60,7 +61,7 @@ impl Sample {
     }
 
     fn now_ms(self) -> u64 {
-        self.ms.saturating_add(u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX))
+        self.ms.saturating_add(millis(self.at.elapsed()))
     }
 }
 

@@ -18,6 +18,7 @@ use dsync_core::redis::Call;
 use dsync_core::redis::fence::{self, FENCE};
 use dsync_core::redis::formats::{self, HEARTBEAT_KEYS, Heartbeat};
 use dsync_core::redis::old_nodes::OldNodes;
+use dsync_ops::human::millis;
 use futures::future::join_all;
 use redis::{RedisError, RedisResult};
 use tokio::time::Instant;
@@ -70,7 +71,7 @@ impl Wait {
         (address, run): (&str, &str),
     ) -> Result<(), NotServed> {
         let heartbeats = read_old_heartbeats(connection).await?;
-        let now_ms = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now_ms = millis(self.begun.elapsed());
         self.nodes.observe(run, now_ms, heartbeats);
         self.nodes.check_stopped(address).map_err(|fault| NotServed::Waiting(fault, Box::new(self)))
     }

@@ -11,6 +11,8 @@
 use std::ops::Sub;
 use std::time::Duration;
 
+use crate::time::millis;
+
 /// The maximum time between the sending of a change and its execution. It covers the 10 s for which
 /// a node waits for its store, and the two check intervals by which [`ArrivalBound`] lags.
 pub const LIFETIME: Duration = Duration::from_millis(LIFETIME_MS);
@@ -39,7 +41,7 @@ impl<T: Copy + Ord + Sub<Output = Duration>> RemoteClock<T> {
     /// `local` precedes it. Like leases, this allows for clock rates that differ by 5 %.
     pub fn time_at(&self, local: T) -> u64 {
         let elapsed = local.max(self.received) - self.received;
-        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        let elapsed_ms = millis(elapsed);
         self.remote_ms.saturating_add(elapsed_ms - elapsed_ms.div_ceil(20))
     }
 }

@@ -6,6 +6,7 @@ use dsync_core::compat::record::Record;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue;
 use dsync_core::schedule::{ScheduleReply, ScheduleRequest};
+use dsync_core::time::millis;
 use dsync_core::work::{ActivityReport, QueueReport, QueueSummary, Survey};
 use serde::{Deserialize, Serialize};
 
@@ -126,7 +127,7 @@ impl AckAndPop {
             return None;
         };
         let queue = queue.clone();
-        let wait_ms = crate::dial::millis(wait.min(ACK_AND_POP_WAIT));
+        let wait_ms = millis(wait.min(ACK_AND_POP_WAIT));
         let both = Self { queue, done, request, max, lease_ms, consumer, wait_ms };
         Some(QueueRequest::AckAndPop(Box::new(both)))
     }

@@ -7,6 +7,7 @@ use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::item::Expiry;
 use dsync_core::cache::op::{Action, Condition, Key, Outcome, Tag, check};
 use dsync_core::lock::Token;
+use dsync_core::time::millis;
 use dsync_core::{Code, Fault};
 
 use super::answer::{Changed, Deleted, IncrementResult, Read};
@@ -15,7 +16,6 @@ use super::error::CacheError;
 use super::set::Set;
 use crate::api::{self, CacheReply, CacheRequest, KEYS_MAX, KeyRequest};
 use crate::client::{CallOptions, Client};
-use crate::dial::millis;
 
 /// Reads and changes keys; clones share the connections of the client.
 ///

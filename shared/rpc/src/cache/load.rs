@@ -6,6 +6,7 @@ use std::time::Duration;
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::item::Expiry;
 use dsync_core::cache::op::{Action, Bytes, Key, Tag, Value, check, normalize_tags};
+use dsync_core::time::millis;
 use dsync_core::{Code, Fault};
 use tokio::time::{Instant, sleep};
 
@@ -13,7 +14,6 @@ use super::answer::{Changed, Read};
 use super::client::{CacheClient, to_set_result, unexpected_reply};
 use super::error::CacheError;
 use crate::api::{CacheReply, KeyRequest, LoadTurn};
-use crate::dial::millis;
 
 /// The lease of a load. If the loader dies, another caller takes over after this time.
 const LEASE: Duration = Duration::from_secs(5);

@@ -6,8 +6,7 @@ use dsync_core::Fault;
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::item::Expiry;
 use dsync_core::cache::op::{Action, Bytes, Condition, Tag, Value, normalize_tags};
-
-use crate::dial::millis;
+use dsync_core::time::millis;
 
 /// A value with its options. By default it is set unconditionally and does not expire. The previous
 /// tags and time to live of the key are replaced.

@@ -10,6 +10,7 @@ use dsync_core::node::Role;
 use dsync_core::problem::{Absence, DialClass};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::unknown_outcome::UnknownOutcome;
+use dsync_core::time::millis;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
@@ -18,7 +19,7 @@ use super::route::Routes;
 use super::{Client, DEFAULT_TIMEOUT, GivesUp};
 use crate::api::{Affinity, NodeAnswer, RequestHeader, Rules, ServiceRequest};
 use crate::connection::CallError;
-use crate::dial::{Class, ConnectError, format_rounded_ms, millis};
+use crate::dial::{Class, ConnectError, format_rounded_ms};
 
 /// Maximum timeout of a call.
 pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -9,6 +9,7 @@ use dsync_core::lock::{
     self, Command, DAY_MS, DEFAULT_TTL_MS, Grant, LockSpec, Mode, Outcome, Requester,
 };
 use dsync_core::protocol::name::Name;
+use dsync_core::time::millis;
 use tokio::time::Instant;
 
 use super::error::LockError;
@@ -16,7 +17,6 @@ use super::guard::LockGuard;
 use super::holders::holders;
 use super::pending::send_and_await_outcome;
 use super::session::{Acquire, Session};
-use crate::dial::millis;
 use crate::oneshot_acquire::WAITING;
 
 /// If a grant arrives within this time, its `max_hold` is counted from the request. For a slower

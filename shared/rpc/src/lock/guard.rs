@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use dsync_core::lock::{Command, Grant, GrantStatus, Mode, Outcome, Request, Token};
 use dsync_core::protocol::name::Name;
+use dsync_core::time::millis;
 
 use super::error::LockError;
 use super::inner::{Inner, send_lock_command};
 use super::owners::Owner;
 use super::pending::send_and_await_outcome;
-use crate::dial::millis;
 use crate::lease::{CLOCK_CHECK_INTERVAL, await_change};
 
 /// How a lock was lost.

@@ -9,6 +9,7 @@ use dsync_core::lock::{
     Token,
 };
 use dsync_core::protocol::name::Name;
+use dsync_core::time::millis;
 use dsync_core::{Code, Fault};
 
 use super::close_on_drop::CloseOnDrop;
@@ -18,7 +19,6 @@ use super::inner::{Inner, send_lock_command};
 use super::keepalive::keep_alive;
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};
-use crate::dial::millis;
 use crate::lease::unexpected_reply_error;
 
 /// Options of a new session.

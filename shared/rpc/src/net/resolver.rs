@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::problem::LookUp;
+use dsync_core::time::millis;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::NameError;
-use crate::dial::millis;
 
 /// How long to wait for a lookup if addresses are already known. This is enough for a healthy name
 /// server, and only a small part of a Raft vote's timeout.

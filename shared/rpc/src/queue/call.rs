@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobId, JobLookup, Outcome, Query, QueryResult, Stats};
+use dsync_core::time::millis;
 use dsync_core::{Code, Fault};
 
 use super::error::QueueError;
 use crate::api::{Durability, QueueReply, QueueRequest};
 use crate::client::{CallOptions, Client};
-use crate::dial::millis;
 
 /// Options of a command.
 #[derive(Debug, Clone, Copy, Default)]

@@ -12,6 +12,7 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, Delivery, GROUP_HEADER, JobId, JobResult, Outcome, Receipt, Settled, check,
 };
+use dsync_core::time::millis;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -23,7 +24,6 @@ use super::heartbeat::{self, Heartbeat};
 use super::stop::{StopReason, TimeLimit};
 use crate::api::ACK_AND_POP_WAIT;
 use crate::client::Client;
-use crate::dial::millis;
 
 /// Maximum sleep before the clock is checked again: tokio's timers stop while the machine is
 /// suspended, but the lease continues.

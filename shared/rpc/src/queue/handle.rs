@@ -7,6 +7,7 @@ use dsync_core::queue::{
     Command, JobChange, JobEnd, JobId, JobLookup, JobResult, Outcome, Query, QueryResult, Settings,
     SettingsChange, State, Stats,
 };
+use dsync_core::time::millis;
 use tokio::time::Instant;
 
 use super::call::{
@@ -15,7 +16,6 @@ use super::call::{
 use super::error::QueueError;
 use super::job::system_time_to_unix_ms;
 use crate::client::Client;
-use crate::dial::millis;
 
 /// The initial interval between polls of an awaited job. It doubles after each poll.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);

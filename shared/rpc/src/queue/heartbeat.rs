@@ -5,13 +5,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dsync_core::queue::Command;
+use dsync_core::time::millis;
 use tokio::sync::oneshot;
 
 use super::call::CommandOptions;
 use super::error::QueueError;
 use super::guard::{CLOCK_CHECK_INTERVAL, JobLease};
 use super::stop::StopReason;
-use crate::dial::millis;
 
 /// Keeps the lease of a job renewed until this value is dropped.
 pub(super) struct Heartbeat {

@@ -6,8 +6,7 @@ use dsync_core::Fault;
 use dsync_core::lock::Token;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Backoff, Fence, IfExists, JobId, LONG_DELAY_MAX_MS, NewJob};
-
-use crate::dial::millis;
+use dsync_core::time::millis;
 
 /// Converts a time to milliseconds since 1970, or to 0 if it is earlier.
 pub(super) fn system_time_to_unix_ms(time: SystemTime) -> u64 {

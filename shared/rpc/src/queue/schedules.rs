@@ -8,13 +8,13 @@ use dsync_core::schedule::{
     Missed, Schedule, ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleStatus, ScheduleView,
     Timing,
 };
+use dsync_core::time::millis;
 
 use super::call::unexpected_reply_error;
 use super::error::QueueError;
 use super::job::Job;
 use crate::api::{QueueReply, QueueRequest};
 use crate::client::{CallOptions, Client};
-use crate::dial::millis;
 
 /// A job and the schedule on which it is pushed. The job's id is ignored, and it cannot have a
 /// delay or a fence. Its payload is limited to 64 KiB.

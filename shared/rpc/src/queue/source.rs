@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Delivery, LEASE_MIN_MS, Outcome, Popped, Settled};
+use dsync_core::time::millis;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -17,7 +18,6 @@ use super::gather::{Gatherer, Piggybacked};
 use super::guard::JobGuard;
 use crate::api::{ACK_AND_POP_WAIT, AckAndPop};
 use crate::client::Client;
-use crate::dial::millis;
 
 /// Pause after an empty answer that came before the end of the wait, for example from a paused
 /// queue.

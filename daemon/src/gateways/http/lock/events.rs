@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dsync::api::{EventPage, LockRequest, RequestHeader};
 use dsync_core::lock::{EventDetails, EventKind};
+use dsync_ops::human::millis;
 use dsync_ops::lock::{Events, LockEvent};
 use dsync_ops::{Answer as _, Error, Result, Route};
 use futures::stream;
@@ -165,7 +166,7 @@ impl Watch {
     async fn fetch(&mut self, wait: Duration) -> Result<()> {
         // The previous page has been sent, so release the memory reserved for it.
         self.node.reply_memory.iter().for_each(|share| share.shrink_to(0));
-        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(0);
+        let wait_ms = millis(wait);
         let request = LockRequest::Events { from_index: self.next.index, wait_ms };
         let until = Instant::now() + wait + ANSWER_TIMEOUT;
         let served = self.node.ask(request, &self.head, until).await?;

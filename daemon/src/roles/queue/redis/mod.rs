@@ -27,6 +27,7 @@ use dsync_core::protocol::spec::Spec;
 use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Command, Query, QueryResult, Stats, partition_of};
+use dsync_ops::human::millis;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -360,7 +361,7 @@ impl RedisQueues {
         let request = QueueRequest::Do {
             queue: pending.queue.clone(),
             command: pending.command.clone(),
-            wait_ms: u64::try_from(wait.as_millis()).unwrap_or(0),
+            wait_ms: millis(wait),
             durability: pending.durability,
         };
         let confirm = pending.durability.map_or(Duration::ZERO, |_| CONFIRM);

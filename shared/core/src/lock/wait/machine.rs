@@ -7,6 +7,7 @@ use crate::lock::{
     Command, Grant, Lease, LockSpec, Lookup, Outcome, Request, RequestKey, SessionId,
 };
 use crate::protocol::fault::{Effect, Fault};
+use crate::time::millis;
 
 /// Maximum duration of one long poll. It is short so that an unresponsive node is noticed soon.
 const POLL_MAX: Duration = Duration::from_secs(3);
@@ -177,7 +178,7 @@ impl Wait {
             Stage::Confirm(grants, check) => {
                 // Prefer to confirm a new grant, because a re-entered one is held in any case.
                 let Grant { lock, token, .. } = grants.iter().min_by_key(|g| g.count)?.clone();
-                let ttl_ms = self.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+                let ttl_ms = self.ttl.map(millis);
                 let session = self.session;
                 match check {
                     ConfirmStep::Group => Call::Validate(grants.clone()),

@@ -14,6 +14,7 @@ use std::time::Duration;
 use dsync::api::Durability;
 use dsync_core::config::Redis;
 use dsync_core::protocol::error::CausedFault;
+use dsync_ops::human::millis;
 use redis::{RedisResult, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -313,8 +314,4 @@ async fn waitaof(wire: &mut RedisConnection, copies: u8) -> RedisResult<bool> {
     let mut wait = redis::cmd("WAITAOF");
     let counts: Vec<Value> = wait.arg(copies).arg(0).arg(millis(CONFIRM)).query_async(wire).await?;
     Ok(matches!(counts.first(), Some(Value::Int(1..))))
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(1_000)
 }
