@@ -23,6 +23,7 @@ use dsync_core::cache::pins::LOCK_BYTES_MAX;
 use dsync_core::cache::uses::hash_of;
 use dsync_core::problem::Problem;
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::time::ExponentialBackoff;
 use dsync_core::work::Turnover;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -156,7 +157,7 @@ impl Evictor {
     /// evicts down to the low watermark.
     async fn make_room(&self, rounds: &mut u64) {
         let mut mark = HIGH_PERCENT;
-        let mut pause = PAUSE;
+        let mut backoff = ExponentialBackoff::new(PAUSE, PAUSE_MAX);
         let mut evicted = None;
         loop {
             let Ok(usage) = self.query_usage(Instant::now() + STORE_TIMEOUT).await else {
@@ -173,8 +174,7 @@ impl Evictor {
                 return;
             }
             if is_stuck {
-                sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                sleep(backoff.advance()).await;
             }
             (mark, *rounds) = (LOW_PERCENT, *rounds + 1);
             self.evict(&usage, needed, hash_of(self.seed, rounds)).await;

@@ -10,7 +10,7 @@ use dsync_core::node::Role;
 use dsync_core::problem::{Absence, DialClass};
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::unknown_outcome::UnknownOutcome;
-use dsync_core::time::millis;
+use dsync_core::time::{ExponentialBackoff, millis};
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
@@ -67,7 +67,7 @@ pub(super) struct CallInProgress<'a> {
     /// The number of failed attempts so far, which selects the next link to try.
     pub(super) turn: usize,
     /// The pause before the next attempt after every link was tried.
-    pause: Duration,
+    backoff: ExponentialBackoff,
     /// The last connection error of each endpoint.
     failures: Vec<ConnectError>,
     /// The endpoints that reported that they cannot reach the request's role.
@@ -107,7 +107,7 @@ impl<'a> CallInProgress<'a> {
             sent: Duration::ZERO,
             unknown_outcome: UnknownOutcome::new(rules.known_for()),
             turn: 0,
-            pause: PAUSE_MIN,
+            backoff: ExponentialBackoff::new(PAUSE_MIN, PAUSE_MAX),
             failures: Vec::new(),
             excluded: Vec::new(),
             refusal: None,
@@ -373,11 +373,10 @@ impl<'a> CallInProgress<'a> {
             return false;
         }
         if self.turn.is_multiple_of(self.client.routes.config.endpoints.len().max(1)) {
-            if left <= self.pause {
+            if left <= self.backoff.current() {
                 return false;
             }
-            tokio::time::sleep(self.pause).await;
-            self.pause = (self.pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(self.backoff.advance()).await;
         }
         true
     }

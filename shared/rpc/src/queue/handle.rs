@@ -7,7 +7,7 @@ use dsync_core::queue::{
     Command, JobChange, JobEnd, JobId, JobLookup, JobResult, Outcome, Query, QueryResult, Settings,
     SettingsChange, State, Stats,
 };
-use dsync_core::time::millis;
+use dsync_core::time::{ExponentialBackoff, millis};
 use tokio::time::Instant;
 
 use super::call::{
@@ -198,7 +198,7 @@ impl Queue {
         wait: Duration,
     ) -> Result<Option<Finished>, QueueError> {
         let begun = Instant::now();
-        let mut pause = POLL_INTERVAL_MIN;
+        let mut backoff = ExponentialBackoff::new(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
         loop {
             let query = Query::lookup_awaited_job(self.name.clone(), id.clone(), generation);
             let found = find(&self.client, query).await;
@@ -215,9 +215,9 @@ impl Queue {
                 }
                 Ok(JobLookup::Present(_)) if left.is_zero() => return Ok(None),
                 Err(error) if left.is_zero() || !error.is_retryable() => return Err(error),
-                Ok(JobLookup::Present(_)) | Err(_) => tokio::time::sleep(pause.min(left)).await,
+                Ok(JobLookup::Present(_)) | Err(_) => {}
             }
-            pause = (pause * 2).min(POLL_INTERVAL_MAX);
+            tokio::time::sleep(backoff.advance().min(left)).await;
         }
     }
 

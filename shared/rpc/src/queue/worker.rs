@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::queue::DELAY_MAX_MS;
+use dsync_core::time::ExponentialBackoff;
 use futures::FutureExt as _;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -91,7 +92,7 @@ struct Pops<'a> {
     consumer: &'a Consumer,
     when_empty: WhenEmpty,
     in_flight: Option<PopInFlight>,
-    pause: Duration,
+    backoff: ExponentialBackoff,
     /// Whether the last pop found no ready job.
     is_empty: bool,
     /// Set if a job has ended or was requeued since the last pop began, which may have made a job
@@ -102,8 +103,8 @@ struct Pops<'a> {
 impl<'a> Pops<'a> {
     fn new(consumer: &'a Consumer, when_empty: WhenEmpty) -> Self {
         let in_flight = None;
-        let pause = RETRY_MIN;
-        Self { consumer, when_empty, in_flight, pause, is_empty: false, has_changed: false }
+        let backoff = ExponentialBackoff::new(RETRY_MIN, RETRY_MAX);
+        Self { consumer, when_empty, in_flight, backoff, is_empty: false, has_changed: false }
     }
 
     const fn is_drained(&self) -> bool {
@@ -122,13 +123,13 @@ impl<'a> Pops<'a> {
         self.in_flight = None;
         match taken {
             Ok(jobs) => {
-                (self.is_empty, self.pause) = (jobs.is_none(), RETRY_MIN);
+                self.is_empty = jobs.is_none();
+                self.backoff.reset();
                 Ok(jobs.unwrap_or_default())
             }
             Err(error) if error.is_retryable() => {
                 tracing::warn!(%error, "cannot pop jobs; retrying");
-                self.in_flight = Some(empty_pop_after(self.pause));
-                self.pause = (self.pause * 2).min(RETRY_MAX);
+                self.in_flight = Some(empty_pop_after(self.backoff.advance()));
                 Ok(Vec::new())
             }
             Err(error) => Err(error),

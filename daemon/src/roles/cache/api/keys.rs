@@ -11,6 +11,7 @@ use dsync_core::cache::removal::Scope;
 use dsync_core::cache::stream::{REPLY_BYTES, Refusal, Write, WriteResult};
 use dsync_core::cache::uses::hash_of;
 use dsync_core::protocol::error::{Cause, CausedFault};
+use dsync_core::time::ExponentialBackoff;
 use dsync_core::{Code, Effect};
 use tokio::time::{Instant, sleep};
 
@@ -206,7 +207,7 @@ impl Cache {
 
     async fn wait_for_removal(&self, id: u64, until: Instant) -> Result<u64, CausedFault> {
         let mut deleted = 0;
-        let mut pause = PAUSE;
+        let mut backoff = ExponentialBackoff::new(PAUSE, PAUSE_MAX);
         while Instant::now() < until && !self.stop.is_cancelled() {
             let by = until.min(Instant::now() + PROGRESS_TIMEOUT);
             match self.backing.query(Query::Removal(id), by).await {
@@ -214,8 +215,7 @@ impl Cache {
                 Ok(QueryResult::Removal(so_far, false)) => deleted = so_far,
                 Ok(_) | Err(_) => {}
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            sleep(backoff.advance()).await;
         }
         let cause = Cause::PartlyInvalidated { deleted };
         let text = format!("{cause}: the request timed out; the other keys are hidden already");

@@ -11,6 +11,7 @@ use dsync_core::cache::command::{CommandResult, Query, QueryResult, Task};
 use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::op::{Action, Key, Op};
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::time::ExponentialBackoff;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -93,7 +94,7 @@ impl Cache {
         let Ok(_turn) = tokio::time::timeout_at(load.waits_until, watcher.turn.lock()).await else {
             return Ok(LoadTurn::Busy);
         };
-        let mut pause = PAUSE;
+        let mut backoff = ExponentialBackoff::new(PAUSE, PAUSE_MAX);
         while Instant::now() < load.waits_until {
             if self.leaving.is_cancelled() {
                 return Err(node_stopping_fault());
@@ -101,8 +102,7 @@ impl Cache {
             if let Some(turn) = self.try_load(load, until).await? {
                 return Ok(turn);
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(backoff.advance()).await;
         }
         Ok(LoadTurn::Busy)
     }

@@ -9,6 +9,7 @@ use dsync_core::Effect;
 use dsync_core::cache::command::{StoreReply, StoreRequest, Task};
 use dsync_core::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Write, WriteResult};
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::time::ExponentialBackoff;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -211,7 +212,7 @@ impl Replica {
 
     pub(super) async fn send_writes(self) {
         let backing = &self.0.backing;
-        let mut timeout = FIRST_TIMEOUT;
+        let mut timeout = ExponentialBackoff::new(FIRST_TIMEOUT, TIMEOUT_MAX);
         loop {
             while self.0.writes.state.lock().outbox.is_empty() {
                 self.0.writes.submitted.notified().await;
@@ -220,17 +221,17 @@ impl Replica {
             tokio::task::yield_now().await;
             self.wait_for_eviction().await;
             let begun = Instant::now();
-            let until = begun + timeout + backing.engine().extra_commit_timeout();
+            let until = begun + timeout.current() + backing.engine().extra_commit_timeout();
             let sent = backing.leader_client().call(&CurrentBatch(&self), until).await.result;
             let callers = self.0.writes.state.lock().callers.len();
             let is_executed = match sent {
                 Ok(result) => {
-                    timeout = FIRST_TIMEOUT;
+                    timeout.reset();
                     result.is_none_or(|result| self.handle_result(&result))
                 }
                 Err(fault) => {
                     if fault.effect != Effect::None && Instant::now() + FIRST_TIMEOUT / 2 > until {
-                        timeout = (timeout * 2).min(TIMEOUT_MAX);
+                        timeout.advance();
                     }
                     *self.0.last_failure.lock() = Some(fault);
                     false

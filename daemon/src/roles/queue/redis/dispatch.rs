@@ -11,6 +11,7 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Kind, ScriptResult, StoredAnswers};
 use dsync_core::queue::{Command, Outcome};
+use dsync_core::time::ExponentialBackoff;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -193,8 +194,8 @@ struct Task {
     looked: Instant,
     used: Instant,
     look: bool,
-    /// Number of consecutive failed calls.
-    failed: u32,
+    /// The pause after a failed call if no consumers are waiting.
+    backoff: ExponentialBackoff,
     /// Approximate size of a delivered job.
     each: usize,
     answers: StoredAnswers,
@@ -214,7 +215,7 @@ impl Task {
             looked: now,
             used: now,
             look: false,
-            failed: 0,
+            backoff: ExponentialBackoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX),
             each: 0,
             answers: StoredAnswers::default(),
         }
@@ -367,14 +368,13 @@ impl Task {
 
     fn handle_result(&mut self, result: CallResult) {
         let CallResult::Done { done, looked, each, kept } = result else {
-            let longer = RETRY_PAUSE.saturating_mul(1 << self.failed.min(8)).min(RETRY_PAUSE_MAX);
-            self.failed = self.failed.saturating_add(1);
+            let longer = self.backoff.advance();
             self.due = Some(
                 Instant::now() + if self.has_waiting_consumers() { RETRY_PAUSE } else { longer },
             );
             return;
         };
-        self.failed = 0;
+        self.backoff.reset();
         if let Some(at_ms) = done.alarm_ms {
             self.inner.alarms.lock().record(&self.queue, at_ms);
         }

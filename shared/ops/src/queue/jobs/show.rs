@@ -7,6 +7,7 @@ use clap::Args;
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, JobLookup, Query, QueryResult, State};
+use dsync_core::time::ExponentialBackoff;
 use dsync_core::work::explain_job;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -188,7 +189,7 @@ pub(in crate::queue) async fn wait_until_ended(
     wait: Duration,
 ) -> Result<QueueJobStatus> {
     let until = Instant::now() + wait;
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = ExponentialBackoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     loop {
         backend.renew_time();
         let lookup =
@@ -202,7 +203,6 @@ pub(in crate::queue) async fn wait_until_ended(
         if !goes_on || left.is_zero() {
             return found;
         }
-        tokio::time::sleep(pause.min(left)).await;
-        pause = LONGEST_PAUSE.min(pause * 2);
+        tokio::time::sleep(backoff.advance().min(left)).await;
     }
 }
