@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dsync::net::{Net, TcpNetwork};
-use dsync_core::config::Redis;
+use dsync_core::config::{Redis, format_host_port};
 use redis::RedisFuture;
 use redis::io::AsyncDNSResolver;
 
@@ -21,9 +21,7 @@ impl Names {
 
     /// Resolves `host` to its socket addresses.
     pub(super) async fn find(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        let address =
-            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        let found = self.0.addresses(&address).await?;
+        let found = self.0.addresses(&format_host_port(host, port)).await?;
         Ok(found.iter().filter_map(|address| address.parse().ok()).collect())
     }
 }

@@ -241,7 +241,8 @@ async fn query_master_info(place: (String, u16), redis: Redis) -> RedisResult<Op
     Ok(master.map(|master| MasterInfo::parse(master, &fields)))
 }
 
-/// Splits `host:port`, with IPv6 in brackets.
+/// Splits `host:port`. Unlike in dsync's own addresses, IPv6 may lack the brackets, because Redis
+/// Cluster reports it that way.
 pub(super) fn split_host_port(address: &str) -> Option<(String, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::node_config::format_host_port;
 use super::problem::quote_value;
 
 /// Maximum number of addresses in a list.
@@ -77,14 +76,20 @@ fn strip_url_syntax(text: &str) -> Result<&str, String> {
     Ok(rest)
 }
 
-/// Splits at the colon before the port; `None` if there is none.
-fn split_host_port(text: &str) -> Option<(&str, &str)> {
+/// Splits `host:port` or `[v6]:port`, and removes the brackets. Returns `None` if there is no port,
+/// or an IPv6 address has no brackets. Neither part is validated.
+pub fn split_host_port(text: &str) -> Option<(&str, &str)> {
     if text.starts_with('[') {
         let (host, port) = text.rsplit_once("]:")?;
         return Some((host.strip_prefix('[')?, port));
     }
     let (host, port) = text.rsplit_once(':')?;
     if host.contains(':') { None } else { Some((host, port)) }
+}
+
+/// Formats `host:port`, with brackets for IPv6 addresses.
+pub fn format_host_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// Parses a port from 1 to 65535.

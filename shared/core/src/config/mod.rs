@@ -35,7 +35,7 @@ pub mod installed;
 #[cfg(test)]
 mod tests;
 
-pub use address::{ADDRESSES_MAX, Address};
+pub use address::{ADDRESSES_MAX, Address, format_host_port, split_host_port};
 pub use agreement::Agreement;
 pub use all_roles::{DEFAULT_PORT, ips_needing_route_lookup};
 pub use build::{AUTO, Resolved, resolve, resolve_partial_config};

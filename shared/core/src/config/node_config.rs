@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::address::format_host_port;
 use super::{CacheConfig, LimitsConfig, Security};
 use crate::node::{ALL_ROLES, Role};
 use crate::protocol::unique_numbers::CountFrom;
@@ -272,9 +273,4 @@ pub fn normalize_member_address(address: &str) -> String {
         Some(port) => format!("127.0.0.1:{port}"),
         None => address.to_owned(),
     }
-}
-
-/// Formats `host:port`, with brackets for IPv6 addresses.
-pub(super) fn format_host_port(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

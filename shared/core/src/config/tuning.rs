@@ -1,8 +1,7 @@
 //! Reads the settings for the store, timers, logging and metrics.
 
-use super::address::{is_unspecified, parse_port};
+use super::address::{format_host_port, is_unspecified, parse_port};
 use super::cache::read_choice;
-use super::node_config::format_host_port;
 use super::problem::quote_value;
 use super::security::check_insecure_listener;
 use super::values::Values;

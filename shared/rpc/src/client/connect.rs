@@ -8,7 +8,7 @@ use dsync_core::access::any_token_hint;
 use dsync_core::{Code, Fault};
 
 use super::{Client, ClientConfig, GivesUp};
-use crate::net::{Net, TcpNetwork};
+use crate::net::{Net, TcpNetwork, split_address};
 use crate::secure::{Fingerprint, SecureNetwork, Token, Trust};
 
 /// The connect timeout. It is much shorter than a call's timeout, to leave time for other
@@ -140,16 +140,11 @@ pub fn endpoint(text: &str) -> Result<String, String> {
     let bare = text.trim();
     let bare = bare.strip_prefix("http://").or_else(|| bare.strip_prefix("tcp://")).unwrap_or(bare);
     let bare = bare.strip_suffix('/').unwrap_or(bare);
-    let bad = || format!("{text:?} is not an endpoint; write HOST:PORT, such as 127.0.0.1:8001");
-    let (host, port) = bare.rsplit_once(':').ok_or_else(bad)?;
-    let bracketed = host.starts_with('[') && host.ends_with(']');
-    let host_ok = !host.is_empty()
-        && (bracketed || !host.contains(':'))
-        && !host.contains('/')
-        && !host.chars().any(|c| c.is_control() || c.is_whitespace());
-    match port.parse::<u16>() {
-        Ok(number) if number > 0 && host_ok && !port.starts_with('+') => Ok(bare.to_owned()),
-        _ => Err(bad()),
+    let is_stray = |c: char| c == '/' || c.is_control() || c.is_whitespace();
+    match split_address(bare) {
+        // Rust's parser of numbers accepts a plus sign.
+        Ok((host, 1..)) if !host.contains(is_stray) && !bare.contains(":+") => Ok(bare.to_owned()),
+        _ => Err(format!("{text:?} is not an endpoint; write HOST:PORT, such as 127.0.0.1:8001")),
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use dsync_core::config::split_host_port;
 use dsync_core::problem::LookUp;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -153,14 +154,11 @@ pub fn split_address(address: &str) -> io::Result<(&str, u16)> {
         let text: String = address.chars().take(64).collect();
         io::Error::new(io::ErrorKind::InvalidInput, format!("{text:?} {why}"))
     };
-    let (host, port) = address.rsplit_once(':').ok_or_else(|| bad("has no :port"))?;
+    let (host, port) = split_host_port(address).ok_or_else(|| {
+        let is_bare_ipv6 = address.contains(':') && !address.starts_with('[');
+        bad(if is_bare_ipv6 { "is IPv6 without [brackets]" } else { "has no :port" })
+    })?;
     let port: u16 = port.parse().map_err(|_| bad("has a port that is not 1 to 65535"))?;
-    let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-    let host = match bracketed {
-        Some(inner) => inner,
-        None if host.contains(':') => return Err(bad("is IPv6 without [brackets]")),
-        None => host,
-    };
     if host.is_empty() {
         return Err(bad("has no host"));
     }
