@@ -1,8 +1,8 @@
 //! The source of a script: its digest, its `#!lua` line and its limits.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
+use dsync_core::access::hex;
 use dsync_core::cache::scripts::Flags;
 use dsync_core::resp::reply::Reply;
 use ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
@@ -18,11 +18,7 @@ const CHAINED_WORDS: [&[u8]; 4] = [b"and", b"or", b"elseif", b"break"];
 
 /// Returns the SHA-1 of `bytes` in lowercase hexadecimal, which is how Redis names a script.
 pub(super) fn digest(bytes: &[u8]) -> String {
-    let hash = ring::digest::digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
-    hash.as_ref().iter().fold(String::with_capacity(40), |mut text, byte| {
-        write!(text, "{byte:02x}").ok();
-        text
-    })
+    hex(ring::digest::digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref())
 }
 
 /// Returns the flags of a script, or `None` if it has no `#!` line.

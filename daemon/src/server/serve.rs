@@ -1,6 +1,5 @@
 //! Passes the requests of one connection to their handlers: checks rights, counts, and survives panics.
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -43,7 +42,7 @@ use crate::inbound::replies::{
     UNCOUNTED_BYTES_MAX, call_within_reply_memory_budget, out_of_memory_fault,
 };
 use crate::inbound::{AuthorizedHandler, Caller, Counters, Gauge, Identity, increment_counter};
-use crate::telemetry::ADMIN;
+use crate::telemetry::{ADMIN, panic_message};
 
 /// Number of lock conversions remembered per connection. `dsctl` only runs one at a time.
 const CONVERSIONS_KEPT: usize = 8;
@@ -164,7 +163,7 @@ impl Scope {
         result.unwrap_or_else(|panic| {
             increment_counter(&self.counters.panics);
             let request = request_id.map(|id| format!("{id:032x}"));
-            let why = panic_text(&*panic);
+            let why = panic_message(&*panic);
             tracing::error!(
                 what,
                 request,
@@ -271,14 +270,6 @@ fn panic_fault(what: &str, request: Option<&str>) -> CausedFault {
         ..CausedFault::new(Code::Internal, format!("the node failed while processing {what}{name}"))
             .hint("this is a bug in dsync; the node's log has the details")
     }
-}
-
-fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    panic
-        .downcast_ref::<&str>()
-        .copied()
-        .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("(no text)")
 }
 
 /// Counts a handler that is dropped before it has answered.

@@ -137,7 +137,8 @@ fn gap_notice(count: u64, format: LogFormat) -> String {
     line + "\n"
 }
 
-fn panic_message(payload: &(dyn Any + Send)) -> &str {
+/// Returns the text of a panic.
+pub(crate) fn panic_message(payload: &(dyn Any + Send)) -> &str {
     payload
         .downcast_ref::<&str>()
         .copied()

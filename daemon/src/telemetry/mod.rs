@@ -30,6 +30,7 @@ pub use labels::{
     TurnedAway,
 };
 pub use lines::{Lines, LogFilter};
+pub(crate) use logging::panic_message;
 pub use logging::{ADMIN, CannotLog, flush_log, init, init_quiet, write_to_stderr};
 pub use metrics::Metrics;
 pub use process::{OptionalGauge, ProcessMetrics};

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use dsync_core::Fault;
 use dsync_core::queue::{
     DELAY_MAX_MS, JobId, LEASE_MIN_MS, LONG_DELAY_MAX_MS, PRIORITY_MAX, Receipt,
 };
 
-use super::{ZERO, duration, ttl, unbounded_duration};
+use super::{ZERO, duration, message_with_hint, ttl, unbounded_duration};
 
 /// Maximum length of an error message or a reason.
 const TEXT_MAX: usize = 8 * 1024;
@@ -159,13 +158,6 @@ fn zero_padded(text: &str) -> String {
         format!("{}{part}", if is_short { "0" } else { "" })
     };
     text.split_inclusive(|c: char| !c.is_ascii_digit()).map(pad).collect()
-}
-
-fn message_with_hint(fault: Fault) -> String {
-    match fault.hint {
-        Some(hint) => format!("{}; {hint}", fault.message),
-        None => fault.message,
-    }
 }
 
 #[cfg(test)]
