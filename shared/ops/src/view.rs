@@ -250,12 +250,6 @@ impl View {
         Document::list(kind, item_kind, items).into()
     }
 
-    /// Adds fields to the document.
-    #[must_use]
-    pub fn with_document_fields(self, fields: Value) -> Self {
-        Self { document: self.document.with_fields(fields), ..self }
-    }
-
     /// Adds a table of the document, or of the items of a list: see [`Table::from_documents`].
     #[must_use]
     pub fn with_column_table(self, columns: &'static str) -> Self {

@@ -93,11 +93,6 @@ impl Changes {
         *self = Self { floor, ..Self::default() };
     }
 
-    /// Returns the index that every result depends on.
-    pub const fn dependency_of_all_keys(&self) -> u64 {
-        self.floor
-    }
-
     /// Returns the index that a key depends on, unless the key has expired.
     pub fn dependency_of_unexpired_key(&self, key: &str) -> u64 {
         if self.by_key.is_empty() {
