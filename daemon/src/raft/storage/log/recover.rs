@@ -20,7 +20,6 @@ pub(super) struct SealedSegment {
     pub(super) sequence: u64,
     /// The highest index of its entries.
     pub(super) highest: Option<u64>,
-    pub(super) bytes: usize,
 }
 
 /// The log as found on disk.
@@ -91,7 +90,7 @@ pub(super) fn replay(
         if bad.is_some() || file.len_without_trailing_zeros() > end {
             return Err(file.invalid_record_error(end, bad));
         }
-        complete.push_back(SealedSegment { sequence, highest, bytes: file.bytes.len() });
+        complete.push_back(SealedSegment { sequence, highest });
     }
     let newest = SegmentBytes::read(fs, dir, last)?;
     newest.check_length(known)?;

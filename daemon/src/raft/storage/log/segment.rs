@@ -174,11 +174,6 @@ impl Segment {
     pub(super) const fn has_unsynced_data(&self) -> bool {
         self.synced < self.end
     }
-
-    /// Returns the size of the file in bytes, including preallocated space.
-    pub(super) const fn allocated(&self) -> usize {
-        self.allocated
-    }
 }
 
 #[cfg(test)]

@@ -112,7 +112,6 @@ pub(super) struct Disk {
     pub(super) voted_at: Option<Instant>,
     pub(super) flushed: Option<peer::LogId>,
     pub(super) segments: usize,
-    pub(super) bytes: usize,
 }
 
 impl Shared {
@@ -158,12 +157,11 @@ impl Shared {
         disk.flushed = last;
     }
 
-    /// Ends a batch, and records the number and size of the segments.
-    pub(super) fn finish_batch(&self, segments: usize, bytes: usize) {
+    /// Ends a batch, and records the number of segments.
+    pub(super) fn finish_batch(&self, segments: usize) {
         let mut disk = self.disk.lock();
         disk.syncing = None;
         disk.segments = segments;
-        disk.bytes = bytes;
     }
 
     pub(super) fn record_saved_vote(&self, vote: &peer::Vote) {
@@ -233,13 +231,8 @@ impl LogStore {
         let known = keeper.as_ref().and_then(|keeper| keeper.known());
         let found = recover(fs.as_ref(), dir, known, options.tail_bytes)?;
         let state = found.memory.build_segment_header(found.active.sequence);
-        let bytes = found.complete.iter().map(|s| s.bytes).sum::<usize>();
-        let disk = Disk {
-            flushed: state.last,
-            segments: found.complete.len() + 1,
-            bytes: bytes + found.active.allocated(),
-            ..Disk::default()
-        };
+        let disk =
+            Disk { flushed: state.last, segments: found.complete.len() + 1, ..Disk::default() };
         let shared = Arc::new(Shared {
             fs: Arc::clone(&fs),
             dir: dir.to_path_buf(),

@@ -31,8 +31,6 @@ pub struct LogStatus {
     pub bytes: usize,
     /// Number of segment files.
     pub segments: usize,
-    /// Total size of the segment files in bytes.
-    pub disk_bytes: usize,
     /// Duration of the current sync so far.
     pub syncing: Option<Duration>,
     /// Why the store has stopped, if it has.
@@ -59,7 +57,6 @@ impl LogWatch {
             memory_bytes,
             bytes: memory_bytes + memory.spans.weight(),
             segments: disk.segments,
-            disk_bytes: disk.bytes,
             syncing,
             failed: self.0.failure(),
         }

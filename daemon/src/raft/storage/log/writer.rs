@@ -308,11 +308,8 @@ impl Writer {
         self.state.sequence = sequence;
         let next = Segment::create(self.fs.as_ref(), &self.dir, &self.state)?;
         let old = std::mem::replace(&mut self.active, next);
-        self.complete.push_back(SealedSegment {
-            sequence: old.sequence,
-            highest: self.highest.take(),
-            bytes: old.allocated(),
-        });
+        self.complete
+            .push_back(SealedSegment { sequence: old.sequence, highest: self.highest.take() });
         self.store_log_end();
         Ok(())
     }
@@ -355,8 +352,7 @@ impl Writer {
         if batch.purge {
             self.remove_purged()?;
         }
-        let older: usize = self.complete.iter().map(|segment| segment.bytes).sum();
-        self.shared.finish_batch(self.complete.len() + 1, older + self.active.allocated());
+        self.shared.finish_batch(self.complete.len() + 1);
         Ok(())
     }
 
