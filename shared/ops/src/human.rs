@@ -6,6 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 pub use dsync_core::text::duration as ms;
 use dsync_core::text::is_deceptive;
+pub use dsync_core::time::{micros, millis};
+use textwrap::{Options, WordSplitter};
 
 /// The end of the year 9999 in Unix milliseconds, the latest time that RFC 3339 can represent.
 const LAST_MS: u64 = 253_402_300_799_999;
@@ -62,14 +64,15 @@ pub fn printable_json(json: &str) -> Cow<'_, str> {
     json.chars().fold(String::with_capacity(json.len() + 8), escape).into()
 }
 
+/// Wraps text at spaces, into at least one line. A long word, such as a path, is never split.
+pub fn wrap(text: &str, width: usize) -> Vec<Cow<'_, str>> {
+    let options = Options::new(width).break_words(false);
+    textwrap::wrap(text, options.word_splitter(WordSplitter::NoHyphenation))
+}
+
 /// Formats a size in bytes: `512 B`, `1.5 MiB`.
 pub fn bytes(count: u64) -> String {
     indicatif::HumanBytes(count).to_string()
-}
-
-/// Converts a duration to milliseconds, saturating at `u64::MAX`.
-pub fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Returns the time since the Unix epoch, according to this machine's clock.
@@ -87,11 +90,6 @@ pub fn format_utc(at_ms: u64) -> String {
 pub fn time_of_day(since_1970: Duration) -> String {
     let seconds = since_1970.as_secs() % 86_400;
     format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds % 3_600 / 60, seconds % 60)
-}
-
-/// Converts a duration to microseconds, saturating at `u64::MAX`.
-pub fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
