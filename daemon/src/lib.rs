@@ -2,6 +2,18 @@
 //!
 //! A request enters at [`server`] (or one of the `gateways`), is routed by [`node`] to one of the
 //! [`roles`], and is stored by [`raft`] or an external [`store`]. [`app`] builds and runs all that.
+//!
+//! # What may block
+//! - Connection tasks, the proposer and openraft's tasks never block. A handler can be dropped at
+//!   any await, so it only sends messages and waits.
+//! - A state machine is locked for one step, never across an await.
+//! - The writers of the Raft log and of stderr block on their own threads. So do the checks of free
+//!   space and of file modes (`task::disk_probe`).
+//! - A runtime's thread waits for the disk only to record a rare change in a small file, such as
+//!   the node's identity.
+//! - A scan is paged, and the work of one log entry has a budget, so that no request delays a
+//!   heartbeat. For the same reason, snapshots are encoded on another thread, and sent on separate
+//!   connections.
 // Proving that the nested futures of a request are `Send` exceeds the default recursion limit.
 #![recursion_limit = "256"]
 

@@ -1,4 +1,8 @@
 //! `cluster init`: carries out the plan of [`dsync_core::raft::founding`].
+//!
+//! The node that receives the request contacts every address in `JOIN`, and asks the first founder
+//! of each role to act. That founder repeats the checks, stores a cluster id, initializes Raft with
+//! all founders, and waits for a leader.
 
 use std::time::Duration;
 

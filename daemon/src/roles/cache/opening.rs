@@ -1,4 +1,8 @@
 //! Opens the store of a new or upgraded cache, and keeps its size limit current.
+//!
+//! Until the leader has logged `Open`, the nodes refuse requests and say why. After an upgrade, the
+//! leader first waits for the longest lease of the old nodes, and the entry skips the versions of
+//! any changes that they had not stored.
 
 use std::time::Duration;
 

@@ -7,6 +7,24 @@
 //!
 //! Each process keeps the expiry on its own monotonic clock, whose instants are the `T` below. All
 //! estimates err on the early side: a copy may expire too soon, but never too late.
+//!
+//! # The path of an expiry
+//! 1. A native client, or a node that forwards, writes the expiry into the request in the
+//!    *receiver's* time, which it knows from the handshake and from earlier replies
+//!    ([`RemoteClock`]). So any delay on the way counts.
+//! 2. HTTP and SQS requests carry no time. They count from when the node last knew their socket, or
+//!    the listener, to be empty ([`ArrivalBound`]).
+//! 3. The leader checks the expiry after it has read the time for the log entry. With Redis, the
+//!    script checks it against Redis's clock. An expired copy is refused without effect.
+//!
+//! A node waits at most 10 s for its store, so a request outlasts the same elections and outages as
+//! it would without an expiry. A waiting pop that leases its jobs lives longer by its wait.
+//!
+//! # Assumptions
+//! - Clocks keep running while a process is frozen, and their rates differ by at most 5 %. A
+//!   suspended machine breaks this, and so does a backward step of Redis's clock.
+//! - An HTTP request reaches a node's socket within its retry window. The node cannot see how long
+//!   it waited in a proxy or the network.
 
 use std::ops::Sub;
 use std::time::Duration;
