@@ -1,4 +1,5 @@
-//! The request handlers of all connections.
+//! The request handlers of all connections. Each passes a request to the role that serves it, and
+//! records the request in the metrics.
 
 use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest,
@@ -49,7 +50,8 @@ impl RoleService {
         answer
     }
 
-    /// Counts each key of the Redis commands in one request as a request, as the directory does.
+    /// Records a request with Redis commands in the metrics. Each key that the commands read or
+    /// change counts as one request.
     fn record_redis_key_metrics(
         &self,
         kind: RequestKind,
@@ -131,8 +133,8 @@ impl NodeHandler for RoleService {
             return self.handle_queue_request(&call, &head, request).await;
         };
         // Submit the ack and the pop together, so that they share a log entry or a Redis script
-        // call. The ack goes first, because it may let more jobs pass a limit. As separate
-        // requests, they keep their own priorities and metrics.
+        // call. The ack goes first, because it may free capacity under a limit of the queue, which
+        // the pop can then use. As separate requests, they keep their own priorities and metrics.
         let pop = both.pop();
         let one = |request| self.handle_queue_request(&call, &head, request);
         let (acked, mut answer) = Box::pin(join(one(both.into_ack()), one(pop))).await;

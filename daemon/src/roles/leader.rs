@@ -35,8 +35,8 @@ pub trait LeaderCall: Sync {
     /// Returns whether the request only waits for an event. A stopping node aborts such requests.
     fn is_long_poll(&self) -> bool;
 
-    /// Returns whether another node forwarded the request. That node then looks for the leader
-    /// itself.
+    /// Returns whether another node forwarded the request. If this node knows no leader, such a
+    /// request fails at once, because the forwarding node looks for the leader itself.
     fn was_forwarded(&self) -> bool;
 
     /// Returns how long after its execution the request can be retried without a second effect.
@@ -163,8 +163,8 @@ impl<M: Machine> LeaderClient<M> {
         let or_no_leader =
             |last: Option<CausedFault>| last.unwrap_or_else(|| self.missing_leader_fault());
         let mut leadership = self.leadership.clone();
-        // The directory may have the address of the leader's earlier process. Then the address in
-        // the log is used.
+        // The directory of known nodes may have an outdated address for the leader. While `astray`
+        // is set, the address from the Raft membership is used instead.
         let mut astray = false;
         let begun = Instant::now();
         let mut unknown = UnknownOutcome::new(call.known_for());
@@ -186,8 +186,9 @@ impl<M: Machine> LeaderClient<M> {
                             Err(answer.result.err())
                         }
                         Err(fault) => {
-                            // Nothing answers at this address. Either the directory or the log may
-                            // be wrong, so try the other one next.
+                            // If the request had no effect, nothing may be listening at this
+                            // address. Either the directory or the Raft membership may be outdated,
+                            // so try the other one's address next.
                             astray ^= fault.effect == Effect::None;
                             Err(Some(fault))
                         }
@@ -239,8 +240,8 @@ impl<M: Machine> LeaderClient<M> {
         }
     }
 
-    /// Returns whether this node is cut off, so that the caller should try another node. Requests
-    /// still wait briefly, because some callers retry without a pause.
+    /// Returns whether this node is cut off from the majority, so that the caller should try
+    /// another node. Requests still wait briefly, because some callers retry without a pause.
     fn should_stop_waiting(&self, begun: Instant) -> bool {
         self.isolation.is_cut_off()
             && begun.elapsed() >= POLL_INTERVAL
@@ -262,8 +263,9 @@ impl<M: Machine> LeaderClient<M> {
         let address = around.unwrap_or(address);
         let deposed = async {
             self.wait_until_deposed(leader, leadership).await;
-            // After a handover, the old leader's answer is in flight. Without it, the outcome of a
-            // request that cannot be repeated would be unknown.
+            // After a handover of the leadership, the old leader's answer may still be in flight.
+            // Wait for it if the request cannot be retried safely, because its outcome would
+            // otherwise be unknown.
             if call.known_for().is_zero() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -279,8 +281,9 @@ impl<M: Machine> LeaderClient<M> {
             }
             () = transport.await_relay(leader), if may_go_around => Err(unanswered_fault()),
         };
-        // The cache has connections of its own. If it cannot open one, reconnect, so that old
-        // connections that still answer pings do not hide the failure.
+        // The cache sends its requests on separate connections. If it cannot open one, reconnect
+        // the forwarder too, so that its old connections, which still answer pings, do not hide the
+        // failure.
         let is_unsent = |fault: &CausedFault| fault.retryable && fault.effect == Effect::None;
         if self.role == Role::Cache && told.as_ref().is_err_and(is_unsent) {
             self.forwarder.reconnect(&address);

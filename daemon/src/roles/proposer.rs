@@ -31,7 +31,8 @@ use crate::telemetry::Metrics;
 /// Maximum requests in one entry, not counting delayable ones such as keep-alives.
 pub(super) static BATCH_REQUESTS: TunableLimit =
     TunableLimit::new("requests of an entry", 1, 1_024);
-/// Maximum size of an entry: a full one, plus a last command with a thousand jobs.
+/// Maximum size of a log entry in bytes. It allows for a full batch plus one last command with a
+/// thousand jobs.
 pub const COMMAND_MAX: usize = 3 * 512 * 1024;
 /// How long keep-alives wait to be batched.
 const LINGER: Duration = Duration::from_millis(50);
@@ -42,7 +43,8 @@ const TERM_OPEN_RETRY_PAUSE: Duration = Duration::from_millis(25);
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
 /// Minimum size charged to [`QUEUE_BYTES`] per request, which allows 16 384 requests per priority.
 const REQUEST_BYTES_MIN: usize = 4 * 1024;
-/// Interval at which empty entries are proposed while the memory budget is exhausted.
+/// Interval at which empty entries are proposed while the memory budget is exhausted. Applying them
+/// frees expired replies.
 pub const CLEANUP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A machine whose log entries are batches of requests. An empty batch is a tick: it advances time,
@@ -50,8 +52,8 @@ pub const CLEANUP_INTERVAL: Duration = Duration::from_secs(2);
 pub trait Batched: Machine + Sized {
     /// The size in bytes at which a log entry is full and accepts no further request.
     const ENTRY_BYTES: usize = 256 * 1024;
-    /// True if the machine restarts its clock with each term: a new leader then proposes an entry
-    /// at once, a tick if necessary.
+    /// True if a new leader must propose an entry at once, even an empty one, because the machine
+    /// acts on the first entry of each term.
     const OPENS_TERMS: bool = false;
     /// True if an entry can be built only after the previous one has been applied.
     const IS_SERIAL: bool = false;
@@ -72,7 +74,8 @@ pub trait Batched: Machine + Sized {
     }
     /// Returns the priority and ordering key that determine the request's position in the queue.
     fn queue_position(item: &Self::Item) -> (Priority, OrderKey);
-    /// Returns true if the request adds data, and may be dropped from a [`Backlog`].
+    /// Returns true if the request adds data, such as a push. Only such requests are dropped under
+    /// overload: see [`Backlog`].
     fn is_new_work(item: &Self::Item) -> bool;
     /// Proposes `items` unless `deadline` has passed, and returns the outcome of each, in order.
     fn propose(
@@ -82,7 +85,8 @@ pub trait Batched: Machine + Sized {
         deadline: Option<Instant>,
         metrics: &Metrics,
     ) -> impl Future<Output = Result<Vec<Self::Outcome>, ProposeError>> + Send;
-    /// Returns a receiver for the cluster time at which an empty entry would have an effect.
+    /// Returns a receiver for the next cluster time at which something expires, so that an entry is
+    /// due even without requests.
     fn deadlines(&self) -> watch::Receiver<Option<u64>>;
 }
 
@@ -96,7 +100,7 @@ struct Job<M: Batched> {
     submitted: Instant,
     /// The time after which the request is rejected instead of being added to an entry.
     deadline: Option<Instant>,
-    /// The request's share of the memory limit, held until its entry has been answered.
+    /// The request's share of `QUEUE_BYTES`, held until the request has been answered.
     memory: OwnedSemaphorePermit,
 }
 
@@ -230,7 +234,8 @@ struct Task<M: Batched> {
     leadership: watch::Receiver<Leadership>,
     deadlines: watch::Receiver<Option<u64>>,
     settings: M::Settings,
-    /// Requests such as keep-alives that wait to be batched, until `lingering_until`.
+    /// Requests such as keep-alives that are held back until `lingering_until`, so that they can
+    /// share an entry with others.
     lingering: VecDeque<Job<M>>,
     lingering_until: Option<Instant>,
     waiting: Lanes<Job<M>>,
@@ -362,8 +367,9 @@ impl<M: Batched> Task<M> {
 
     /// Returns the requests for the next entry, or `None` if no entry is due.
     ///
-    /// An entry is due if requests are waiting, the delay of keep-alives has ended, a term must be
-    /// opened, a deadline has passed, the log's time is behind, or memory must be freed.
+    /// An entry is due if requests are waiting, keep-alives have been held back long enough, a new
+    /// term needs its first entry, something has expired, the cluster time should be recorded in
+    /// the log, or memory must be freed.
     fn next_entry(&mut self) -> Option<Vec<Job<M>>> {
         let (term, t) = self.engine.leader_time().unzip();
         let now_ms = self.elapsed_ms(Instant::now());
@@ -428,7 +434,8 @@ impl<M: Batched> Task<M> {
     }
 }
 
-/// Counts the replies to new work that reached their callers, and those that did not.
+/// Counts the replies to new work (see `Batched::is_new_work`) that reached their callers, and
+/// those whose callers had given up.
 #[derive(Default)]
 struct Answers {
     heard: usize,

@@ -1,4 +1,5 @@
-//! Passes the requests of one connection to their handlers: checks rights, counts, and survives panics.
+//! Passes the requests of one connection to their handlers. On the way it checks the caller's
+//! rights, updates the request counters, and turns a handler's panic into an error reply.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -45,7 +46,8 @@ use crate::inbound::replies::{
 use crate::inbound::{AuthorizedHandler, Caller, Counters, Gauge, Identity, increment_counter};
 use crate::telemetry::ADMIN;
 
-/// Number of lock conversions remembered per connection. `dsctl` only runs one at a time.
+/// Number of lock conversions (changes between shared and exclusive mode) that are remembered per
+/// connection. `dsctl` only runs one at a time.
 const CONVERSIONS_KEPT: usize = 8;
 /// Timeout for cancelling one lock conversion.
 const CANCEL_CONVERSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,7 +65,8 @@ pub(super) struct Scope {
     /// they would outlive the caller's access token unless they were cancelled.
     pub(super) conversions: Arc<Mutex<VecDeque<RequestKey>>>,
     pub(super) placement: Placement,
-    /// The instant from which the expiries of this connection's requests are counted.
+    /// When this node accepted the handshake. A client sends the expiry of a request as a time
+    /// since this instant.
     pub(super) accepted: Instant,
 }
 
@@ -134,7 +137,8 @@ impl Scope {
         if self.protocol == "dsync" {
             self.memory.meter.count(1, size.bytes);
         }
-        // The bytes of a long message stay charged to `MAX_ARRIVING_BYTES` until it is answered.
+        // A long message is already charged to `MAX_ARRIVING_BYTES` until it is answered, so charge
+        // only the overhead of its decoded form here.
         let bytes = if size.bytes > LONG { size.overhead } else { size.memory_bytes() };
         if bytes <= UNCOUNTED_BYTES_MAX {
             return Ok(None);
@@ -147,8 +151,8 @@ impl Scope {
         }
     }
 
-    /// Runs a handler, counts it, and answers the request if it panics. The future is passed
-    /// pinned, so that each layer does not copy it.
+    /// Runs a handler and updates the request counters. If the handler panics, returns the reply
+    /// that `failed` builds. The future is passed pinned, so that each layer does not copy it.
     async fn run_handler_catching_panics<T>(
         &self,
         what: &str,
@@ -202,8 +206,9 @@ impl Scope {
         }
         let is_local = role.is_some_and(|role| self.placement.record_request(role));
         let span = if is_local { Span::none() } else { self.placement.node_span() };
-        // Forwarding may open a connection to the leader, which stays on the thread that opens it. Only HTTP waits
-        // for the move, because in other protocols a later request could overtake this one.
+        // If this connection is about to move to its role's thread, let it move first: forwarding
+        // may open a connection to the leader, which stays on the thread that opens it. Only HTTP
+        // yields, because in other protocols a later request could overtake this one.
         if self.placement.is_thread_move_pending() && self.protocol == "http" {
             tokio::task::yield_now().await;
         }
@@ -331,8 +336,9 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for ClientService<N> {
                     let expiry = $head.expiry.received(self.scope.accepted);
                     let head = RequestHeader { expiry, ..$head };
                     let ask = |request| self.$service(until, head.clone(), request);
-                    // This refusal is not counted as a failed request, because after a long silence
-                    // it only tells the caller the time.
+                    // An expired request is not counted as a failure. After a long silence the
+                    // client's estimate of this node's clock is too early, and the refusal only
+                    // corrects that estimate.
                     let mut answer = if expiry.has_passed() {
                         self.scope.refuse(Expiry::fault())
                     } else {

@@ -3,8 +3,9 @@
 //! - It connects on the first call. Each node that is used gets one connection, and more only when
 //!   that one has as many requests in flight as a node allows. Waits (`Await`, `Events`) use
 //!   separate connections, so that they never delay a keep-alive.
-//! - A call goes directly to the node that last answered as the one in charge, if its address is
-//!   reachable from here; otherwise to the last endpoint that worked, which forwards it.
+//! - A call goes directly to the node that last served such a call, such as the leader, if its
+//!   address is reachable from here. Otherwise it goes to the last endpoint that worked, which
+//!   forwards it.
 //! - A call is retried within its timeout if it was not executed, or if a repetition is harmless:
 //!   it has the same request id, and comes while the cluster still knows that id.
 //! - If an endpoint cannot reach the role that a call needs, the client tries the next endpoint.
@@ -148,7 +149,7 @@ impl Client {
     /// wait plus 5 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        // In the options of a call, zero means the default.
+        // Use at least 1 ms, because a timeout of zero in `CallOptions` selects the default.
         self.timeout = Some(timeout.clamp(Duration::from_millis(1), retry::DAY));
         self
     }
@@ -181,7 +182,7 @@ impl Client {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn agree(&self) -> Result<(), Fault> {
-        // Use at most half of the time, and leave the rest for the request.
+        // Use at most half of the connect timeout, and leave the rest for the caller's request.
         let agreed =
             self.routes.check_endpoints_share_cluster(self.routes.config.connect_timeout / 2).await;
         agreed.map_err(|error| {

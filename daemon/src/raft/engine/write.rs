@@ -20,7 +20,8 @@ impl Core {
         self.write_before(data, None).await
     }
 
-    /// Like [`Self::write`], but fails if the entry would get a time after `deadline`.
+    /// Like [`Self::write`], but fails without effect if `deadline` passes before the entry is
+    /// handed to Raft.
     pub(crate) async fn write_before(
         &self,
         data: Vec<u8>,
@@ -32,7 +33,9 @@ impl Core {
         self.append(data, true, deadline).await
     }
 
-    /// Like [`Self::write_before`], in any format. Old formats may not have an origin.
+    /// Like [`Self::write_before`], but also works while the log has an old format. If
+    /// `with_origin` is set, the entry may carry the cluster's `Origin`, the starting point of its
+    /// counters, which old formats may lack.
     pub(super) async fn append(
         &self,
         data: Vec<u8>,
@@ -92,9 +95,9 @@ impl Core {
         result
     }
 
-    /// Waits until the log can take another entry, and has the time that passed in an outage. The
-    /// followers may commit without this node's disk, so nothing else keeps the entries from piling
-    /// up in memory.
+    /// Waits until the log can take another entry, and until the length of any outage has been
+    /// recorded in it. The followers may commit without this node's disk, so nothing else keeps the
+    /// entries from piling up in memory.
     async fn wait_for_turn(&self) -> Result<(), ProposeError> {
         let (term, _) = self.inner.require_leadership()?;
         let _turn = self.inner.proposal_order.lock().await;

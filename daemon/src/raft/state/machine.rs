@@ -62,8 +62,8 @@ type Answer = oneshot::Sender<Response>;
 
 /// Proposals of this node that wait for their entry to be applied.
 ///
-/// An entry belongs to a proposal if both term and number match: only one node proposes in a term,
-/// and it never uses a number twice.
+/// An entry belongs to a proposal if both the term and the nonce match: only one node proposes in a
+/// term, and it never uses a nonce twice.
 #[derive(Default)]
 pub(crate) struct Pending {
     waiting: Mutex<HashMap<u64, (Term, Answer)>>,
@@ -94,19 +94,21 @@ impl Pending {
 /// State shared by the engine and openraft's state-machine worker.
 pub(crate) struct Shared<M: ?Sized = dyn AnyMachine> {
     pub(crate) pending: Pending,
-    /// Cluster time, from applied entries and the leader's appends.
+    /// This node's estimate of cluster time, from the entries that it has applied and the times in
+    /// the leader's append requests.
     pub(crate) time: Mutex<ObservedTime>,
     pub(crate) applied: watch::Sender<AppliedState>,
-    /// The cluster, whose id contains the format at which it was formed.
+    /// The id of the cluster, which includes the format at which the cluster was formed.
     cluster: watch::Receiver<Option<ClusterId>>,
     pub(crate) snapshots: SnapshotMaintenance,
     pub(crate) hashes: Hashes,
     pub(crate) migration: Migration,
     /// Why this machine has failed, as a message for operators.
     pub(crate) failed: OnceLock<Explanation>,
-    /// Run blocking work in place, as needed by simulations.
+    /// Whether blocking work runs on the calling thread, which keeps simulations reproducible.
     pub(crate) in_place: bool,
-    /// The term of the last applied entry with an origin.
+    /// The term of the last applied entry that carried an `Origin`, the starting point of the
+    /// cluster's counters.
     origin_term: AtomicU64,
     /// How long the last entry took from its proposal until it was applied here.
     pub(crate) commit_ms: AtomicU64,
@@ -188,6 +190,8 @@ impl Shared {
         Ok(Frozen { meta, state: machine.frozen(), estimate: machine.estimated_snapshot_bytes() })
     }
 
+    /// Applies a committed entry. If this node proposed it, also sends the response to the
+    /// proposer.
     fn apply(&self, entry: Entry) -> io::Result<()> {
         let id = entry.log_id;
         let _snapshot_guard =
@@ -273,7 +277,8 @@ impl Shared {
         let _snapshot_guard = self.snapshot_lock.lock();
         let state = self.freeze()?;
         frozen();
-        // openraft ignores a snapshot that covers nothing, and keeps the log.
+        // If there was no space to save the snapshot, report an empty one. openraft ignores that,
+        // and keeps the log.
         let meta = if self.snapshots.save_if_space(&state)? {
             state.meta
         } else {
@@ -308,7 +313,8 @@ impl Shared {
             roster: Arc::clone(&machine.roster),
         });
         self.migration.record_format(machine.format());
-        // The role's thread needs the machine, and must not wait for this sync.
+        // Release the machine before the snapshot is synced to disk, because the role's thread
+        // needs it to serve requests.
         drop(machine);
         self.snapshots.publish(written)
     }
@@ -416,7 +422,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         while let Some((entry, responder)) = entries.try_next().await? {
             let applied = if replica::is_last_restore_entry(&entry) {
-                // The last piece of a large backup takes seconds. Heartbeats must not wait for it.
+                // The last entry of a restore decodes the whole backup, which can take seconds.
+                // Heartbeats must not wait for it.
                 self.run_blocking(|machine| machine.apply(entry)).await
             } else {
                 self.0.apply(entry)

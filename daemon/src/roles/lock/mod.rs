@@ -28,7 +28,7 @@ use super::proposer::Proposer;
 use crate::raft::Engine;
 use crate::telemetry::Metrics;
 
-/// Maximum time that a request waits here for a leader or for its entry.
+/// Maximum time that a request waits at this node for a leader, or for its log entry to be applied.
 const BUDGET: Duration = Duration::from_secs(10);
 
 /// The lock service of one node.
@@ -146,8 +146,9 @@ impl LockRole {
             if f.effect == Effect::Unknown { add_retry_hint(f, &request.key) } else { f }
         })?;
         self.count_if_blocked(&request.command, &reply);
-        // A client that renews by token does not watch for revocations, so limit its lease to the
-        // grace period. This is done outside the state machine, whose outcomes are part of its
+        // A client that renews by token is not told when an older request preempts its grant
+        // (wound-wait), so limit the lease in the reply to the grace period of a preemption. This
+        // is done outside the state machine, because the outcomes that it saves are replicated
         // state.
         if let Command::Renew { lock, token, .. } | Command::RenewLevel { lock, token, .. } =
             &request.command

@@ -68,6 +68,8 @@ impl LockRole {
         }
     }
 
+    /// Serves a long poll: returns the outcome of the request `key` as soon as it is decided, or
+    /// its current status when the wait ends.
     async fn wait_for_request_outcome(
         &self,
         key: RequestKey,
@@ -92,9 +94,9 @@ impl LockRole {
         }))
     }
 
-    /// Backdates events that this node applied late, as when it replays its log. An event normally
-    /// has the wall-clock time at which it was applied. If that time is missing or too late, it is
-    /// estimated from the event's age in cluster time, which excludes outages.
+    /// Corrects the timestamps of events that this node applied late, as when it replays its log.
+    /// An event normally has the wall-clock time at which it was applied. If that time is missing
+    /// or too late, it is estimated from the event's age in cluster time, which excludes outages.
     fn backdate_late_applied_events(&self, page: &mut EventPage) {
         const SLACK_MS: u64 = 1_000;
         let wall = wall_ms();
@@ -106,8 +108,9 @@ impl LockRole {
         }
     }
 
-    /// Computes the metrics that have ages. Returns `None` unless this node is the leader, because
-    /// only the leader knows the current cluster time.
+    /// Computes the lock metrics that depend on the current time, such as the age of the oldest
+    /// grant. Returns `None` unless this node is the leader, because only the leader knows the
+    /// current cluster time.
     pub fn collect_gauges(&self) -> Option<LockFigures> {
         let (_, now) = self.engine().leader_time()?;
         let (oldest_ms, findings) = self.engine().peek(|LockState { machine, .. }| {
@@ -160,8 +163,8 @@ impl LockRole {
         slice: Duration,
     ) -> Result<GrantStatus, CausedFault> {
         let until = Instant::now() + slice;
-        // This guard is dropped after the receiver below, so it finds the channel closed and
-        // removes it.
+        // This guard is dropped after the receiver below, so it finds the watcher's channel closed
+        // and removes the watcher.
         let _watching = StopWatching { role: self, of };
         let same = |now: &GrantStatus| std::mem::discriminant(now) == std::mem::discriminant(known);
         loop {
@@ -179,7 +182,7 @@ impl LockRole {
     }
 }
 
-/// Answers a plain read as of cluster time `now`.
+/// Answers a read that does not wait, as of cluster time `now`. Returns `None` for other requests.
 fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockReply> {
     let age = now.saturating_sub(machine.now_ms());
     match request {
@@ -220,7 +223,8 @@ fn page_size(limit: u32) -> usize {
     usize::try_from(limit.clamp(1, PAGE_MAX)).unwrap_or(1)
 }
 
-/// Removes a waiting request when its poll ends, for whatever reason.
+/// Unregisters a long poll for a request's outcome when the poll ends, for whatever reason. The
+/// request itself stays queued.
 struct StopWaiting<'a> {
     role: &'a LockRole,
     key: RequestKey,

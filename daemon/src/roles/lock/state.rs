@@ -33,14 +33,16 @@ pub struct LockState {
     waiting: HashMap<RequestKey, Vec<oneshot::Sender<Outcome>>>,
     watching: Watchers,
     events: VecDeque<EventDetails>,
-    /// The offset from a log index to an event index, taken from the cluster's origin. It ensures
-    /// that a watcher of an earlier cluster asks for events that are not kept.
+    /// The offset that is added to a log index to get an event index. It comes from the cluster's
+    /// `Origin`, the starting point of its counters. A watcher that resumes with an index from an
+    /// earlier cluster therefore sees a gap, and not unrelated events.
     base: u64,
     /// The first event index from which all events are still stored.
     events_from: u64,
     /// The event index of the last applied entry. Watchers are notified when it changes.
     applied: watch::Sender<u64>,
-    /// Cluster time at which an empty entry would have an effect.
+    /// The next cluster time at which something expires, so that the leader must propose an entry
+    /// even without requests.
     pub(super) deadline: watch::Sender<Option<u64>>,
 }
 
@@ -135,10 +137,11 @@ impl LockState {
     /// rest is left out and reported as a gap, because an index cannot point into an entry.
     pub(super) fn events_page(&self, index: u64, most: usize) -> (Vec<EventDetails>, u64, bool) {
         let next = *self.applied.borrow() + 1;
-        // Index 1 means the beginning of the log. Watchers also get it before the origin is known.
+        // Index 1 stands for the beginning of the log. Watchers are also given that index while
+        // `base` is not known yet.
         let index = if index == 1 { self.base + 1 } else { index };
         if index > next {
-            // The index belongs to an earlier log.
+            // The index is ahead of this log, so it must come from an earlier one. Report a gap.
             return (Vec::new(), next, true);
         }
         let gap = index < self.events_from;
@@ -161,6 +164,8 @@ impl LockState {
         (items, next, gap)
     }
 
+    /// Passes the results of an applied entry to the long polls, the watchers, the metrics and the
+    /// proposer.
     fn publish(&mut self, index: u64, applied: &Applied) {
         let index = self.base.saturating_add(index);
         for (key, outcome) in &applied.settled {
@@ -209,8 +214,8 @@ impl LockState {
     /// Resets events and watchers after the state was replaced at log index `index`. Waiting
     /// requests are answered if the new state has their outcome.
     fn reset_after_restore(&mut self, index: u64) {
-        // The events up to this index are unknown, so watchers start again. The index in the
-        // machine counts only commands, and is 0 in a backup.
+        // The events up to this index are unknown, so watchers must start again. The machine's own
+        // index cannot be used here: it counts only commands, and is 0 in a backup.
         let index = self.base.saturating_add(index).max(*self.applied.borrow());
         self.applied.send_replace(index);
         self.events.clear();

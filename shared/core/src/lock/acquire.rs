@@ -46,8 +46,8 @@ impl LockMachine {
         age: u64,
     ) -> Outcome {
         let RequestKey::Session { session, seq } = key else { return Outcome::SessionExpired };
-        // A nested `Take` may make no other request, so that each level of a shared grant
-        // corresponds to exactly one session.
+        // The session of a nested command (a `Take` inside another) may make no other request, so
+        // that each of the nested holds of a grant belongs to exactly one session.
         if self.format.has(Replay::Levels) && self.has_ancestors(session) {
             let text = "a Take with ids makes no other request in its session: send another Take";
             return Outcome::Invalid(text.to_owned());
@@ -164,7 +164,8 @@ impl LockMachine {
                 session.held + session.positions,
             ));
         }
-        // Counting names takes a lookup each, so do it only near the limit.
+        // Counting the locks that do not exist yet takes a lookup each, so do it only near the
+        // limit.
         if self.state.locks.len() + wants.len() > LOCKS_MAX {
             let fresh = wants.iter().filter(|w| !self.state.locks.contains_key(&w.want.lock));
             if self.state.locks.len() + fresh.count() > LOCKS_MAX {

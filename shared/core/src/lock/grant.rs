@@ -25,7 +25,8 @@ pub(super) struct Grantee<'a> {
 pub(super) struct EndReason {
     /// Why the grant ended, as reported to watchers.
     pub(super) why: String,
-    /// The reason of the lock delay; `None`: there is no delay.
+    /// The reason for the lock delay, which keeps the lock blocked for a while after a grant was
+    /// taken away. `None` if there is no delay.
     pub(super) delay: Option<String>,
 }
 
@@ -158,8 +159,8 @@ impl LockMachine {
         self.end_dependent_request(step, held.session, &held.owner, name, None);
     }
 
-    /// Ends the pending request of an owner that depends on its grant of `lock`, because that grant
-    /// has ended, or now has an unsuitable mode (`Some`).
+    /// Ends the pending request of an owner that depends on its grant of `lock`, if that grant has
+    /// ended (`now` is `None`) or was converted to a mode `now` that does not cover the request.
     pub(super) fn end_dependent_request(
         &mut self,
         step: &mut Step,
@@ -193,8 +194,8 @@ impl LockMachine {
         self.end_grant(step, lock, token, &end);
     }
 
-    /// Handles the end of the grace period of a wounded grant. There is no further delay, because
-    /// the holder had time to release it.
+    /// Ends a grant that an older request has preempted (wounded), once its grace period is over.
+    /// There is no lock delay, because the holder had time to release it.
     pub(super) fn handle_wound_grace_expiry(&mut self, step: &mut Step, lock: &Name, token: Token) {
         if self.format.has(Replay::LiftWounds) && self.lift_wound(lock, token) {
             return;

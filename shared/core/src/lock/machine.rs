@@ -1,4 +1,7 @@
-//! The state machine: handles time, keep-alives, expired deadlines and requests, in this order.
+//! The lock state machine. For each log entry it advances the time, and then handles keep-alives,
+//! expired deadlines and requests, in this order.
+//!
+//! Labels such as T3 and L8 refer to the specification in the parent module.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,10 +33,11 @@ const EXPIRY_BUDGET: usize = 5_000;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LockMachine {
     pub(crate) state: State,
-    /// Tickets, by the keys of their requests.
+    /// The ticket of each waiting request, by request key. A ticket is the request's place in the
+    /// queues of its locks.
     pub(super) pending: BTreeMap<RequestKey, TicketId>,
     pub(super) deadlines: Deadlines,
-    /// Indexes of the sessions of nested commands.
+    /// Indexes of the sessions of nested commands, which run inside another command's lock.
     pub(super) nested: NestingIndex,
     /// Locks with waiters.
     pub(super) awaited: BTreeSet<Name>,
@@ -59,7 +63,7 @@ pub(crate) struct Step {
     pub(super) touched: BTreeSet<Name>,
     /// Ephemeral sessions that may have no grants or waiting requests left.
     pub(super) maybe_idle: BTreeSet<SessionId>,
-    /// Waiting requests that may be affected by a change of levels.
+    /// Waiting requests to check again, because a nested command has entered or left a grant.
     pub(super) rechecks: Rechecks,
 }
 
@@ -158,8 +162,8 @@ impl LockMachine {
         }
     }
 
-    /// Processes expired deadlines before it serves the queues, so that nothing is granted to an
-    /// owner that ends in the same entry.
+    /// Ends whatever has expired, and only then grants locks to waiters, so that nothing is granted
+    /// to an owner that ends in the same entry.
     fn end_what_is_due(&mut self, step: &mut Step) {
         let clock = self.state.now_ms;
         let budget = if self.format.has(Replay::ExpiryBudget) { EXPIRY_BUDGET } else { usize::MAX };
@@ -183,7 +187,7 @@ impl LockMachine {
         self.finish(step);
     }
 
-    /// Executes a request once (L8).
+    /// Executes a request. A repeated request gets its saved outcome instead (L8).
     fn handle_request(&mut self, step: &mut Step, request: &Request) -> Outcome {
         if let Err(fault) = check_key(request) {
             return refusal_outcome(fault);
@@ -248,8 +252,8 @@ impl LockMachine {
         }
     }
 
-    /// Derives the name that identifies this cluster's history from the request key of its first
-    /// session.
+    /// Gives this cluster's history a unique name, which is derived from the request key of its
+    /// first session. Does nothing if the history has a name already.
     pub(super) fn initialize_history_name(&mut self, key: RequestKey) {
         if let RequestKey::Detached(id) = key
             && self.state.history.name == 0

@@ -132,7 +132,8 @@ impl LockMachine {
         self.deadlines.add(ticket.until_ms, Deadline::Wait(id));
     }
 
-    /// Removes a ticket from all queues and indexes (L6); its locks are served later.
+    /// Removes a ticket from all queues and indexes (L6), and marks its locks so that `serve` looks
+    /// at their remaining waiters.
     pub(super) fn remove_ticket(&mut self, step: &mut Step, id: TicketId) -> Option<Ticket> {
         let ticket = self.state.tickets.remove(&id)?;
         self.tracked_bytes = self.tracked_bytes.saturating_sub(ticket.memory());
@@ -186,16 +187,18 @@ impl LockMachine {
 
     /// Grants waiting requests after locks were released, in the order of tickets (L5).
     ///
-    /// One pass is usually enough, because the compatible prefix of each queue already counts a
-    /// grantable ticket as a holder. But a ticket that is refused, or that re-enters a grant, frees
-    /// its queue positions for the tickets behind it.
+    /// One pass is usually enough, because the *compatible prefix* of a queue (the leading waiters
+    /// that conflict neither with the holders nor with each other) already counts a grantable
+    /// ticket as a holder. But a ticket that is refused, or that re-enters a grant, frees its queue
+    /// positions for the tickets behind it.
     pub(super) fn serve(&mut self, step: &mut Step) {
         while !step.touched.is_empty() && self.serve_queues_once(step) {}
         step.touched.clear();
     }
 
-    /// Serves the touched locks once. Returns whether the locks that remain touched need another
-    /// pass, because a request left a queue position unused, or others wait to re-enter them.
+    /// Grants what it can of the locks in `step.touched`, in one pass. Returns whether another pass
+    /// is needed, because a request left a queue position unused, or others wait to re-enter a
+    /// lock.
     fn serve_queues_once(&mut self, step: &mut Step) -> bool {
         let mut candidates = BTreeSet::new();
         for name in &std::mem::take(&mut step.touched) {
@@ -228,7 +231,8 @@ impl LockMachine {
         self.state.tickets.get(&id).is_some_and(|t| self.has_turn(t.owner_key(), &t.wants))
     }
 
-    /// Returns whether the ticket is in the compatible prefix of every queue that it waits in.
+    /// Returns whether the ticket conflicts with no holder and no earlier waiter of any lock that
+    /// it waits for.
     fn is_grantable(&self, id: TicketId) -> bool {
         self.state.tickets.get(&id).is_some_and(|ticket| {
             ticket.positions(id).all(|(name, _, position)| self.is_grantable_at(name, position))
@@ -296,7 +300,7 @@ impl LockMachine {
         let outcome = want.and_then(|want| {
             let token =
                 self.state.sessions.get(&ticket.session)?.token(&ticket.owner, &want.lock)?;
-            // A sibling may have entered the grant while the upgrade waited.
+            // Another nested command may have entered the grant while the upgrade waited.
             self.refuse_if_shared_by_siblings(&want.lock, token)
                 .or_else(|| self.upgrade(step, &want.lock, token).map(Outcome::Converted))
         });

@@ -1,4 +1,5 @@
-//! Turns the options of a request for locks into commands, and its grants into guards.
+//! Acquires locks for a `Session`: builds the `Acquire` command from the caller's options, and
+//! wraps each grant in a `LockGuard`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -58,8 +59,9 @@ impl Session {
         owner: &Name,
         how: &Acquire,
     ) -> Result<Vec<Grant>, LockError> {
-        // Waiting with a short lease costs an extra round trip to confirm the grant, so do it only
-        // if the session's lease is long.
+        // While a request is queued it can use a short lease, so that a dead waiter soon leaves the
+        // queue. Confirming the grant then costs an extra round trip, so ask for that only if the
+        // session's own lease is long.
         let is_short = millis(self.ttl()) > DEFAULT_TTL_MS && !how.wait.is_zero();
         let began = Instant::now();
         let mut wait = how.wait;
@@ -69,8 +71,8 @@ impl Session {
                 .await
             {
                 Ok(Outcome::Granted(grants)) => return Ok(grants),
-                // This program was paused for longer than the short lease, and has lost its queue
-                // position.
+                // This program was paused for longer than the short lease of its queued request, so
+                // the cluster has cancelled the request. Queue again for the rest of the wait.
                 Ok(Outcome::Cancelled) if is_short => {
                     wait = how.wait.min(Duration::from_millis(DAY_MS));
                     wait = wait.saturating_sub(began.elapsed());

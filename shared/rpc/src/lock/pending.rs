@@ -29,7 +29,8 @@ struct Pending<'a> {
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
         if self.wait.withdrawal().is_some() {
-            // The request stays outstanding until the withdrawal completes.
+            // Do not mark the request as answered yet: the cluster must keep its outcome until the
+            // withdrawal completes.
             self.session.withdraw(self.key, self.converting);
         } else {
             self.session.mark_answered(self.key);
@@ -59,7 +60,8 @@ pub(super) async fn send_and_await_outcome(
     let time = wait.min(Duration::from_millis(DAY_MS))
         + if wait.is_zero() { session.client.call_timeout() } else { GRACE };
     let until = session.now() + time;
-    // An owner can wait for only one thing at a time, so earlier requests must be withdrawn first.
+    // An owner can wait for only one request at a time, so let the withdrawals of earlier requests
+    // finish first.
     tokio::select! {
         () = session.wait_for_background_requests() => {}
         () = session.wait_until_lost() => return Err(LockError::SessionLost),
@@ -68,8 +70,8 @@ pub(super) async fn send_and_await_outcome(
     let converting = if let Command::Convert { token, .. } = command { Some(token) } else { None };
     let request = session.new_request(command);
     let lease = waiting.map(|ttl| Lease { confirmed: session.now(), ttl });
-    // `patience` is unlimited, because the session's lease already ends the wait if the cluster
-    // stops answering.
+    // Failed polls are retried without a limit of their own (`patience`), because the session's
+    // lease already ends the wait if the cluster stops answering.
     let limits = Limits { until, parks: false, deadline: until, patience: Duration::MAX };
     let key = request.key;
     let wait = Wait::with_unsent_request(request, session.id, lease, limits);

@@ -1,5 +1,5 @@
-//! The writer: takes all waiting commands, writes them at once, syncs once, and then answers in
-//! order.
+//! The writer of the Raft log. It takes all waiting commands, writes them at once, syncs once, and
+//! then answers in order (group commit).
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,14 +24,15 @@ use super::store::Shared;
 use crate::raft::storage::fs::{Fs, FsLock};
 use crate::raft::types::TypeConfig;
 
-/// Maximum number of bytes per sync, unless a single call has more.
+/// Maximum number of bytes per sync. A single larger command is still written whole.
 const BATCH_MAX: usize = 4 << 20;
-/// Interval at which the end of the log is stored separately while it is written.
+/// Interval at which a busy writer saves the position of the log's end in a separate file, by which
+/// a later start detects a truncated log.
 const STORE_END_INTERVAL: Duration = Duration::from_secs(30);
-/// The writer counts as idle after this long without a command, and then stores the committed
-/// position and the end of the log.
+/// The writer counts as idle after this long without a command. It then saves the committed
+/// position and the position of the log's end.
 const IDLE_AFTER: Duration = Duration::from_millis(500);
-/// Minimum interval at which an idle writer stores the end of the log.
+/// Minimum interval at which an idle writer saves the position of the log's end.
 const STORE_END_IDLE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A change to write.
@@ -90,7 +91,8 @@ pub(super) struct Writer {
     /// The highest index in the active segment.
     pub(super) highest: Option<u64>,
     pub(super) complete: VecDeque<SealedSegment>,
-    /// The state after all written records.
+    /// The vote and the log positions after all written records. The next segment starts with this
+    /// header.
     pub(super) state: SegmentHeader,
     pub(super) segment_bytes: usize,
     pub(super) step: usize,
@@ -123,7 +125,7 @@ struct Batch {
     vote: Option<peer::Vote>,
     purge: bool,
     sync: bool,
-    /// Whether to store the end of the log after this batch.
+    /// Whether to save the position of the log's end after this batch.
     keep: bool,
     written: Instant,
 }
@@ -156,7 +158,8 @@ impl Writer {
         }
     }
 
-    /// Runs as a task, for files that do not block; each sync takes `sync_takes`.
+    /// Runs the writer as a task instead of a thread, for a simulated file system that never
+    /// blocks. Each sync takes `sync_takes`.
     pub(super) async fn run_as_task(
         mut self,
         mut queue: mpsc::Receiver<Command>,
@@ -317,7 +320,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Stores the end of the log separately.
+    /// Saves the position of the log's end in a separate file, by which a later start detects a
+    /// truncated log.
     fn store_log_end(&mut self) {
         self.end_file.store(self.active.synced_log_end());
     }
@@ -327,7 +331,8 @@ impl Writer {
         match self.sync_batch(&batch) {
             Ok(()) => {
                 batch.done.into_iter().for_each(|done| done.notify(Ok(())));
-                // Store the end of the log after replying, so that no caller waits for it.
+                // Save the position of the log's end after replying, so that no caller waits for
+                // it.
                 if batch.keep || batch.sync && self.end_file.is_update_due(STORE_END_INTERVAL) {
                     self.store_log_end();
                 }
