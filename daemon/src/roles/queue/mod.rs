@@ -73,7 +73,7 @@ impl QueueRole {
         if head.expiry.has_passed() {
             return self.forwarder().wrap_local_result(Err(Expiry::fault()));
         }
-        // The node's own requests have no expiry yet.
+        // A request that this node has created itself has no expiry yet, so give it one.
         let expires = head.expiry.instant().or_else(|| Some(Instant::now() + request.lifetime()?));
         let mut head =
             RequestHeader { expiry: expires.map_or(Expiry::Unset, Expiry::At), ..head.clone() };
@@ -92,8 +92,9 @@ impl QueueRole {
     /// Answers a pop that waits for jobs. An auto-acknowledging pop waits in slices of
     /// [`ACK_WAIT`]. Empty answers are not stored, so all slices can use the same request id.
     ///
-    /// An empty answer renews the pop's expiry. It shows that no copy had taken jobs when the slice
-    /// began, and the store remembers any later one for the retry window plus [`LIFETIME`].
+    /// An empty answer extends the pop's expiry. That is safe: the answer shows that no copy of the
+    /// request had taken jobs when the slice began, and the store remembers any later copy for the
+    /// retry window plus [`LIFETIME`].
     async fn wait_for_jobs(
         &self,
         head: &mut RequestHeader,
@@ -131,7 +132,8 @@ impl QueueRole {
             Self::Redis(queues) => queues.call(head, request, within).await,
         };
         if acknowledges && let Err(fault) = &mut answer.result {
-            // Clients retry for as long as the fault permits, and a late retry would take more jobs.
+            // Clients retry for as long as the fault is retryable. Once the store has forgotten the
+            // request id, a retry would take more jobs, so forbid retries before then.
             unknown.record_failed_attempt(Duration::ZERO, fault);
             fault.retryable &= unknown.may_repeat(begun.elapsed() + FINAL_POP_TIMEOUT);
         }
@@ -195,10 +197,12 @@ impl QueueRole {
         }
     }
 
-    /// Leaves the ring, so that other nodes take over this node's queues.
+    /// Leaves the ring that assigns queues to nodes, so that other nodes take over this node's
+    /// queues.
     pub async fn leave(&self) {
         match self {
-            // Leadership is transferred with the Raft group.
+            // There is no ring to leave: the Raft group transfers the leadership when the node
+            // stops.
             Self::Raft(_) => {}
             Self::Redis(queues) => queues.leave().await,
         }
@@ -232,8 +236,8 @@ fn validate_request(request: &QueueRequest, within: Duration) -> Result<Instant,
     Ok(Instant::now() + within.min(budget))
 }
 
-/// Returns the fault for a request that is newer than the active format: nodes of the earlier
-/// version could not read it in the log, or do not keep its rules in Redis.
+/// Returns the fault for a request that is newer than the active format. Nodes of the earlier
+/// version could not read it from the log, or would not follow its rules in Redis.
 fn upgrade_required_fault(Spec { name, .. }: Spec) -> CausedFault {
     let text =
         format!("{name} needs the latest format: finish the upgrade of the queue nodes first");

@@ -16,7 +16,8 @@ use crate::task::spawn;
 
 /// A store that executes queue commands: the Raft log or Redis.
 pub(super) trait Store: Clone + Send + Sync + 'static {
-    /// Executes a command that does no harm if it is executed late.
+    /// Executes a command without an expiry. Use it only for commands that do no harm if they are
+    /// executed late.
     fn submit(
         &self,
         queue: Name,
@@ -63,7 +64,7 @@ pub(super) struct Pop {
     pub(super) command: Command,
     /// When the caller stops waiting for the reply.
     pub(super) deadline: Instant,
-    /// When the pop expires.
+    /// The time from which the store must not execute the pop.
     pub(super) expires: Instant,
 }
 

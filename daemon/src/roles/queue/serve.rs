@@ -1,4 +1,4 @@
-//! Executes commands and waiting pops, on any store.
+//! Executes queue commands on either store, Raft or Redis, and lets pops wait for jobs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const CONCURRENT_SURVEYS_MAX: usize = 4;
 /// Number of queues that are trimmed concurrently.
 const TRIM_CONCURRENCY: usize = 32;
 
-/// The copy of a client's request that a command comes from.
+/// The id and the expiry of the client request that a command comes from.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Attempt {
     /// The request id, which stays the same when the request is forwarded or retried.
@@ -67,7 +67,8 @@ impl<S: Store> QueueService<S> {
     }
 
     /// Executes a command, deduplicated by `request` if that is set. A pop waits up to `wait` for a
-    /// job, and is answered by `until`. Without a request, the command also expires then.
+    /// job. The answer comes by `until`, which is also the command's expiry if there is no
+    /// `request`.
     ///
     /// # Errors
     /// Any error of the store; `InvalidArgument` and `LimitReached` if the command breaks a rule.
@@ -130,6 +131,7 @@ impl<S: Store> QueueService<S> {
         done.unwrap_or_else(|_| Err(self.timeout_fault())).map_err(super::without_effect)
     }
 
+    /// Pops jobs. While there are none, waits until `wait_until`, and tries again at each wake-up.
     async fn pop(&self, pop: &Pop, wait_until: Instant) -> Result<Popped, CausedFault> {
         // Stop retrying well before the deadline. An attempt that timed out would turn an empty
         // reply into an unknown outcome.
@@ -140,7 +142,8 @@ impl<S: Store> QueueService<S> {
         let mut popped = self.try_pop_once(pop).await?;
         loop {
             if popped.jobs.is_empty() && popped.next_ms == Some(0) && Instant::now() < last_step {
-                // More jobs were due than one step processes, so pop again to get the rest.
+                // More jobs were due than the store processes for one command, so pop again at
+                // once.
                 popped = self.try_pop_once(pop).await?;
                 continue;
             }

@@ -24,6 +24,7 @@ pub(super) struct PopOptions<'a> {
 pub(super) const HEADER_WEIGHT: usize = 3;
 
 impl Queue {
+    /// Leases the next ready jobs, and remembers them under the request id for a retry.
     pub(super) fn pop(&mut self, step: &mut Step<'_>, options: &PopOptions<'_>) -> Popped {
         if self.pops.get(&options.request).is_some_and(|pop| pop.is_overdue && !self.has_lease(pop))
         {
@@ -167,6 +168,7 @@ impl Queue {
         count
     }
 
+    /// Leases one job and counts the attempt. Returns the delivery and its new token.
     fn deliver(
         &mut self,
         step: &mut Step<'_>,
@@ -220,8 +222,8 @@ impl Queue {
 
     /// Returns the time until another pop may get a job without a new push.
     fn retry_after_ms(&self, step: &Step<'_>) -> Option<u64> {
-        // If the bucket allows a delivery, another limit holds back the jobs: wait until a lease
-        // ends.
+        // If the rate limit's token bucket allows a delivery, another limit holds back the jobs, so
+        // only the next deadline counts, such as the end of a lease.
         let level = self.bucket.level;
         let rate = self.rate().filter(|rate| level < rate.per_ms && !self.order.ready.is_empty());
         let by_rate = rate.map(|rate| (rate.per_ms - level).div_ceil(u64::from(rate.jobs.max(1))));

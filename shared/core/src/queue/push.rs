@@ -32,8 +32,9 @@ impl Queue {
         )
     }
 
-    /// Pushes one job. If a leased job with the same id is being cancelled and has no successor,
-    /// the new job becomes its successor instead of a duplicate, unless `is_format1` is set.
+    /// Pushes one job. If a leased job with the same id is being cancelled, the new job is not a
+    /// duplicate: it becomes the *successor*, which is queued when that job ends. This does not
+    /// apply if there is a successor already, or if `is_format1` is set.
     pub(super) fn submit(&mut self, step: &mut Step<'_>, job: &NewJob, is_format1: bool) -> Pushed {
         let found = self.order.find(&job.id);
         let leased = found.filter(|_| !is_format1 && !self.order.leases.is_empty());
@@ -77,7 +78,8 @@ impl Queue {
             self.totals.refused += 1;
             return Pushed::Refused(queue_full_message(&self.limits.max_jobs.to_string()));
         }
-        // Even an id that was free may now belong to a dropped job that its successor has renamed.
+        // Look for a dead letter with this id even if the id was free above. Making room may have
+        // dropped a job that has a successor, and renamed its dead letter to this id.
         if renames {
             self.rename_dead_letter(step.now_ms, &job.id);
         }
@@ -109,8 +111,9 @@ impl Queue {
     /// Stores a job as the successor of the existing job with the same id.
     fn set_successor(&mut self, step: &Step<'_>, job: &NewJob, if_exists: IfExists) -> Pushed {
         let replaces = if_exists == IfExists::Replace && step.format.has(Replay::SupersededJobs);
-        // The fence has been checked, and the generation is inherited. A history and a standing
-        // describe a job that has already waited or run, which a successor has not.
+        // Clear the options that do not apply to a successor. Its fence has been checked, and it
+        // inherits its generation. `history` and `standing` describe a job that has already waited
+        // or run.
         let mut job = NewJob {
             if_exists: IfExists::Again,
             fence: None,
@@ -159,7 +162,8 @@ impl Queue {
         has_dropped
     }
 
-    /// Adds a job whose id is free. `generation` is that of the job that it replaces or follows.
+    /// Adds a job whose id is free. `generation` tells apart the jobs that reuse an id, and is
+    /// inherited from the job that this one replaces or follows.
     pub(super) fn insert_job(&mut self, step: &mut Step<'_>, job: &NewJob, generation: u64) {
         self.totals.pushed += 1;
         step.woken = true;
@@ -212,13 +216,14 @@ impl Queue {
         if is_due || !has_one_order {
             self.join_group(step, no);
         } else {
-            // The job is waiting for a retry, so keep its due time whether or not it has a slot.
+            // The job is waiting for a retry, so keep its due time, whether or not its group has a
+            // free slot.
             self.change(no, |job| job.extra_mut().place = Place::Admitted);
         }
     }
 
-    /// Returns the state of the job with this id, or `None` if it does not exist. A remembered id
-    /// is ignored once its dedup window has ended.
+    /// Returns the state of the job with this id, or `None` if it does not exist. An acknowledged
+    /// job counts as done until its dedup window has ended.
     fn state_of(&self, found: Option<JobNo>, id: &super::JobId, now: u64) -> Option<State> {
         match found.and_then(|no| self.jobs.get(no)) {
             Some(job) => Some(job.state.state()),

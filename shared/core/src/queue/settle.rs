@@ -1,4 +1,5 @@
-//! Receipts: ends or extends leases, and handles expired ones.
+//! Settles deliveries: acknowledges, fails, releases or extends a lease by its receipt, and handles
+//! leases that expire.
 
 use std::sync::Arc;
 
@@ -63,6 +64,7 @@ impl Queue {
         }
     }
 
+    /// Completes the job that is leased with this receipt. A repeated ack succeeds again.
     pub(super) fn ack(
         &mut self,
         step: &mut Step<'_>,
@@ -252,8 +254,9 @@ impl Queue {
         let to = match failure {
             _ if pause_ms == 0 && keeps_place => Return::Head,
             Failure::Nacked { pause_ms: 0 } => Return::Tail,
-            // After an expired lease, the same sweep makes the job ready. Passing through the
-            // delayed jobs gives both stores one order, although Redis ends leases latest first.
+            // A job whose lease has expired has no pause, so the same sweep makes it ready. It
+            // still passes through the delayed jobs, which gives it the same position in both
+            // stores, although Redis ends the latest leases first.
             Failure::Nacked { .. } | Failure::LeaseExpired => Return::Delayed { pause_ms },
         };
         self.requeue(step, no, to);

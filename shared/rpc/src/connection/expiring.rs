@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use super::{CallError, NodeConnection};
 use crate::api::{Expiry, NodeAnswer, RequestHeader, ServiceRequest};
 
-/// The age from which a reading of the node's clock noticeably shortens a request's lifetime.
+/// The age at which the last reading of the node's clock counts as stale. The allowance for clock
+/// drift then makes requests expire noticeably early.
 const READING_AGE_MAX: Duration = Duration::from_secs(10);
 
 impl NodeConnection {

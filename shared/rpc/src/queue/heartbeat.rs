@@ -27,8 +27,8 @@ impl Drop for Heartbeat {
     }
 }
 
-/// Starts the heartbeats for the jobs of a pop. They share one timer until the first clock check,
-/// so a quick job needs no task or timer of its own.
+/// Starts the heartbeats for the jobs of a pop. They share one timer at first, and only the jobs
+/// that outlast it get a task, so a quick job needs no task or timer of its own.
 pub(super) fn start(
     jobs: Vec<Arc<JobLease>>,
     now: Duration,
@@ -96,7 +96,7 @@ async fn try_extend_lease(held: &JobLease) -> Option<Duration> {
         log_lease_loss(held, "the lease expired before an extension was acknowledged");
         return None;
     }
-    // There must be time for another attempt before the lease ends.
+    // Limit this attempt, so that there is time for another before the lease ends.
     let timeout = held.client.write_timeout(lease.keep_alive_timeout()).min(left);
     let options = CommandOptions { timeout: Some(timeout), ..CommandOptions::default() };
     match extend(held, None, options).await {

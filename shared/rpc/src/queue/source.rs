@@ -25,7 +25,8 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(250);
 /// The longest wait of one pop request. It is limited because proxies close connections that are
 /// silent for 10 s, and a frozen node is noticed only after the wait.
 pub(super) const POP_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How much later a pop may arrive than the command that requeues its jobs.
+/// How long a pop may be delayed on its way, so that it arrives after the command that was sent to
+/// requeue its jobs.
 const LATE_POP_DELAY: Duration = Duration::from_millis(150);
 
 /// One queue of a consumer.
@@ -225,8 +226,8 @@ impl Drop for AbandonedPopGuard {
     }
 }
 
-/// A pop in flight. If it is dropped after the node has answered, the node does not notice, so the
-/// drop handler requeues the jobs.
+/// A pop whose jobs have not reached the caller yet. Dropping it requeues them, because the node
+/// cannot notice that a reply that it has already sent was discarded.
 struct PendingPop<'a> {
     source: &'a Source,
     request: u128,

@@ -18,8 +18,9 @@ use crate::roles::proposer::Batched;
 use crate::roles::queue::waiting::Waiting;
 use crate::telemetry::Metrics;
 
-/// The extra weight in a batch of each job that a command takes or moves: applying an entry blocks
-/// other requests, and a thousand pops of a thousand jobs each are few bytes but much work.
+/// The bytes that each job that a command takes or moves adds to the size of its batch. Applying an
+/// entry blocks other requests, and a thousand pops of a thousand jobs each are few bytes but much
+/// work.
 const MOVED_JOB_WEIGHT: usize = 32;
 /// Maximum number of discarded jobs and answers that are freed inline. More are freed on a separate
 /// thread, because that would block commands for too long.
@@ -32,7 +33,8 @@ const TRIMS_PER_ENTRY: usize = 8;
 pub struct QueueState {
     pub(super) machine: QueueMachine,
     pub(super) waiting: Waiting,
-    /// Cluster time at which an empty entry would have an effect.
+    /// The next cluster time at which something is due, so that the leader must propose an entry
+    /// even without requests.
     deadline: watch::Sender<Option<u64>>,
 }
 

@@ -39,7 +39,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// queues while Redis is down.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// A batch of commands that is ready to be sent, with its [`Window`] permit.
+/// A batch of commands that is ready to be sent, with its permit from the [`Window`], which limits
+/// the bytes in flight to Redis.
 type Admitted = (Vec<Job>, Option<OwnedSemaphorePermit>);
 
 /// Requests to a dispatcher.
@@ -131,7 +132,7 @@ impl Dispatch {
         }
     }
 
-    /// Returns the schedule alarms that script calls have reported.
+    /// Returns the times at which schedules are next due, as script calls have reported them.
     pub(super) fn alarms(&self) -> &Mutex<Alarms> {
         &self.inner.alarms
     }
@@ -171,7 +172,8 @@ enum CallResult {
         looked: bool,
         /// Average size of a delivered job.
         each: Option<usize>,
-        /// Whether the call stored answers that are large enough to free as soon as they expire.
+        /// Whether the call stored replies for retries that are large enough to be worth freeing as
+        /// soon as they expire.
         kept: bool,
     },
     Failed,
@@ -223,8 +225,8 @@ impl Task {
     async fn run(mut self) {
         let mut in_flight = FuturesUnordered::new();
         let (mut writing, mut confirming) = (FuturesUnordered::new(), FuturesUnordered::new());
-        // At most one batch waits for window capacity. Lease renewals and small releases overtake
-        // it.
+        // At most one batch waits for a permit from the `Window`. Lease renewals and small releases
+        // overtake it.
         let mut held = FuturesUnordered::new();
         loop {
             if in_flight.len() < IN_FLIGHT && !self.closed && self.is_check_due() {
@@ -337,7 +339,7 @@ impl Task {
     fn next_wakeup_time(&self) -> Instant {
         let awaited = self.has_waiting_consumers().then(|| self.looked + RECHECK_INTERVAL);
         let next = self.due.into_iter().chain(awaited).min().unwrap_or(self.used + IDLE_TIMEOUT);
-        // Leave a pause, so that requests that are due are handled first.
+        // Sleep for at least a millisecond, so that pending requests are handled first.
         next.max(Instant::now() + Duration::from_millis(1))
     }
 
