@@ -1,4 +1,4 @@
-//! One connection: reads its commands, and writes their replies in order.
+//! Serves one connection of a Redis client: reads its commands, and writes their replies in order.
 
 use std::future::poll_fn;
 use std::io;
@@ -58,7 +58,7 @@ struct Connection {
     batch: Vec<Work>,
     batch_bytes: usize,
     batch_memory: Share,
-    /// When the command that is arriving must be complete.
+    /// The deadline for receiving the rest of a partial command.
     due: Option<Instant>,
     /// Local cache hits that have not been added to the metrics yet. `absent` is the number of
     /// those hits that found the key missing.
@@ -71,7 +71,7 @@ struct Connection {
 
 /// The parts of a long command that have been read so far.
 enum Parts {
-    /// The combined reply to them.
+    /// The parts were executed one by one, and this combines their replies.
     Executed(ReplyCombiner),
     Collected(Queue),
     /// A part of an atomic command was refused with this error, so no part runs.
@@ -350,7 +350,8 @@ impl Connection {
             return Box::pin(self.block(pop)).await;
         }
         let work = self.session.work_for(request);
-        // A known reply does not begin a batch, which would keep later hits from the local path.
+        // Send a reply that is already known at once. Starting a batch with it would keep later
+        // reads from being answered directly from the replica.
         if let (true, Ok(Work::Reply(reply))) = (self.batch.is_empty(), &work) {
             return self.reply(std::slice::from_ref(reply)).await;
         }
@@ -402,7 +403,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads more of a deep pipeline, so that it needs few commits, or else runs the batch.
+    /// Reads more commands of a long pipeline into the batch, so that the pipeline needs few log
+    /// entries. Runs the batch if there are none, or if it is full.
     async fn extend_or_run_batch(&mut self) -> io::Result<()> {
         let is_deep = self.batch.len() > UNTRACKED_COMMANDS_MAX || !self.wire.input.is_empty();
         if is_deep && self.batch_has_room() && self.wire.read_available().await? {
@@ -416,8 +418,9 @@ impl Connection {
         self.batch.len() < BATCH_COMMANDS && self.batch_bytes < BATCH_BYTES
     }
 
-    /// Ends the connection if a write has an unknown outcome, and passes the rest of its pipeline
-    /// to the cache as late writes. Otherwise the write could take effect without them.
+    /// Ends the connection if a write has an unknown outcome. The rest of its pipeline goes to the
+    /// cache as late writes, which the cache finishes without the client. Otherwise the write could
+    /// take effect without the commands that follow it.
     async fn drain_pipeline_after_late_write(&mut self) -> io::Result<()> {
         if self.session.has_late_write && !self.wire.gone.is_cancelled() {
             self.wire.send().await?;
@@ -457,7 +460,7 @@ impl Connection {
         }
         self.session.reply_memory.shrink_to(0);
         self.deliver_messages().await?;
-        // The command may have been `AUTH`.
+        // The command may have been `AUTH`, which changes the client's rights.
         self.wire.is_writer = self.session.is_writer();
         self.end_if_stopping();
         Ok(())

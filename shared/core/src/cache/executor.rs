@@ -1,8 +1,9 @@
 //! Executes writes at the leader, and turns them into log entries that hold their
 //! [effects](super::effect). Redis commands that only [`read`] use the same handlers.
 //!
-//! The leader has one proposal in flight at a time, so the applied state stands still while
-//! [`execute`] runs. If it changes after all, the proposal's guard fails, and the nodes resend.
+//! The leader has one proposal in flight at a time, so the applied state does not change while
+//! [`execute`] runs. Each proposal carries a *guard*, which identifies that state. If the state
+//! changes after all, the replicas discard the proposal, and the nodes resend their writes.
 //!
 //! Most writes are quick, and run on the event loop under the machine's lock. If one turns out not
 //! to be, the caller repeats the run on another thread, which takes the lock only for each lookup.
@@ -81,11 +82,12 @@ pub enum Pace {
     Slow,
 }
 
-/// A transaction needs [`Pace::Slow`]. Nothing was done.
+/// The error for a transaction that takes too long for [`Pace::Quick`]. Nothing was done, and the
+/// caller must run the tasks again with [`Pace::Slow`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooSlow;
 
-/// What the leader knows besides the applied state.
+/// The inputs of a run other than the applied state, such as the time.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Input {
     /// The leader's term.
@@ -109,11 +111,13 @@ pub struct Proposal {
     pub entries: Vec<Batch>,
     /// The results that hold once the entries are applied.
     pub answers: Answers,
-    /// The number of keys that look like locks, but that there was no room to pin.
+    /// The number of keys that look like locks, but that there was no room to pin (protect from
+    /// eviction).
     pub unpinned: u64,
 }
 
-/// The result of each task, or `None` where the machine gives it.
+/// The result of each task, or `None` for a command that is logged as it is, whose result comes
+/// from the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answers(Vec<Option<CommandResult>>);
 
@@ -139,7 +143,8 @@ struct Executor<'a> {
     source: Source<'a>,
     keyspace: Keyspace<'a>,
     term: u64,
-    /// The batches and the changes of this run, which the machine does not know yet.
+    /// The last batch of each node, and the outcomes by request id, from this run. They detect
+    /// repetitions that the state machine cannot know yet.
     senders: BTreeMap<RaftId, LastBatch>,
     remembered: BTreeMap<WriteId, (Outcome, u64)>,
 }

@@ -13,14 +13,16 @@ use super::RaftBacking;
 use super::state::BackingState;
 use crate::roles::leader::{no_leader_fault, read_fault};
 
-/// How long a reply is held while its index is not stable. A node sends one report and one batch at
-/// a time, and its next report or batch must not wait for the lease of a dead node.
+/// Maximum time that the leader holds a reply while its index is not stable. A node sends one
+/// progress report and one batch of writes at a time, so a longer hold would make its next ones
+/// wait for the lease of a dead node.
 const REPLY_HOLD_MAX: Duration = Duration::from_millis(20);
 
 /// The state that this node needs to grant read leases while it is the leader.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    /// Set from this node's first applied entry of a term that it leads.
+    /// Tracks the lease holders. It is set once this node has applied the first entry of a term
+    /// that it leads.
     grantor: Option<Grantor>,
     members: Vec<RaftId>,
     /// The index of the last change of the membership, and when this node noticed it.
@@ -99,7 +101,8 @@ impl RaftBacking {
         engine.read_state_unless_loading(begin).ok()
     }
 
-    /// Answers a report from another node or from this node.
+    /// Answers a node's report of how far it has applied the log. The report also requests a lease,
+    /// releases one, or asks for the stable index.
     pub(super) async fn answer_report(
         &self,
         report: &Report,
@@ -142,7 +145,7 @@ impl RaftBacking {
         }
         let within = until.saturating_duration_since(Instant::now());
         self.engine().wait_for_read_barrier(within).await.map_err(read_fault)?;
-        // In a later term, this node has no record of the holder.
+        // The holder was recorded for `term` only, so grant nothing if the term has changed since.
         let led = self.engine().leader_time().filter(|(led, _)| *led == term);
         let (_, cluster_ms) = led.ok_or_else(|| no_leader_fault(Role::Cache))?;
         let time = Time { cluster_ms, unix_ms: self.to_leader.forwarder().wall_ms() };
@@ -153,8 +156,9 @@ impl RaftBacking {
         Ok(is_member.then_some(Grant { index, lease_ms, time }))
     }
 
-    /// Returns how long a lease may be now, or `None` if the node cannot have one. Also logs the
-    /// requested length, so that a later request can have it.
+    /// Returns the length of the lease that the node may get now, or `None` if it may get none.
+    /// Also proposes a log entry with the requested length, so that a later renewal can get it in
+    /// full.
     fn allowed_length(&self, report: &Report, requested_ms: u64) -> Option<u64> {
         let leases = self.leases.lock();
         if !leases.members.contains(&report.sender.node) {

@@ -1,4 +1,5 @@
-//! Runs the [executor](dsync_core::cache::executor) for the proposer, and logs what it decides.
+//! Adapts the cache to the proposer: runs each batch of tasks through the
+//! [executor](dsync_core::cache::executor), and proposes the effects as log entries.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -27,7 +28,8 @@ pub struct Leader {
     /// The last term whose first entry this node has applied.
     opened_term: AtomicU64,
     pub(super) interpreters: Arc<Pool>,
-    /// The number of keys that look like locks, but that there was no room to pin.
+    /// The number of keys that look like locks, but that there was no room to pin (protect from
+    /// eviction).
     pub(crate) unpinned: AtomicU64,
 }
 
@@ -50,7 +52,8 @@ impl Leader {
 
     async fn execute(&self, term: u64, tasks: Vec<Task>) -> Result<Proposal, ProposeError> {
         let engine = self.client.engine();
-        // A command must not see a key that has expired in an outage.
+        // Wait until the log has the length of any outage, so that no command sees a key that
+        // expired during it.
         engine.wait_for_downtime_correction().await?;
         let (_, now_ms) = engine.leader_time().ok_or(ProposeError::NotAppended)?;
         let input = Input {

@@ -81,8 +81,9 @@ impl Replica {
         self.wait_until_stable(index, until).await.then_some(Some(read)).ok_or(TimedOut)
     }
 
-    /// Returns a stable index that covers all answered writes of some kind, or `None` at `until`.
-    /// `last_applied` returns the index of the replica's last write of that kind.
+    /// Returns a stable log index that is at or after every acknowledged write of one kind, or
+    /// `None` if `until` passes first. `last_applied` returns the index of the replica's last write
+    /// of that kind.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -94,7 +95,8 @@ impl Replica {
         if let Some(index) = self.with_lease(|_, _| Some(last_applied())) {
             return self.wait_until_stable(index, until).await.then_some(index);
         }
-        // The replica may lag. An empty write returns once an entry after all answered ones is stable.
+        // Without a lease, the replica may lag. An empty write is ordered after all acknowledged
+        // ones, and returns once it is stable.
         self.write(vec![Write::Transaction(Transaction::default())], false, until).await.ok()?;
         Some(self.0.backing.stable.known())
     }

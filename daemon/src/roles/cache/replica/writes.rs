@@ -1,4 +1,8 @@
 //! Sends the node's writes to the leader, one numbered batch at a time.
+//!
+//! Writes wait in the `Outbox`. A caller gets its result once the write is *stable*: applied by
+//! every node that may have a read lease. A write whose caller has gone is *late*, and is finished
+//! by the rule in `dsync_core::cache::stream::late`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,7 +35,7 @@ const GATHER_MAX: Duration = Duration::from_millis(8);
 pub(super) struct Writes {
     state: Mutex<State>,
     submitted: Notify,
-    /// The highest version in a reply of the leader.
+    /// The highest value of the cache's version counter that the leader has reported.
     version: AtomicU64,
 }
 
@@ -42,7 +46,7 @@ type Finished = (Vec<WriteResult>, u64);
 struct State {
     outbox: Outbox,
     callers: BTreeMap<Ticket, oneshot::Sender<Finished>>,
-    /// The free memory of an evicting store after the last batch.
+    /// The free memory of the cache after the last batch, or `None` if the cache does not evict.
     room: Option<u64>,
     /// The log index of the last batch that was executed.
     index: u64,
@@ -80,7 +84,8 @@ pub(crate) enum Unfinished {
     Continues,
 }
 
-/// A request in the outbox. If this is dropped before the results arrive, the request becomes late.
+/// A request in the outbox. Dropping this before the results arrive withdraws the request, or
+/// leaves it to be finished without its caller.
 struct Submitted<'a> {
     writes: &'a Writes,
     /// `None` once the request has finished or was given up.
@@ -108,7 +113,7 @@ impl Drop for Submitted<'_> {
     }
 }
 
-/// A write in the outbox that never becomes late, because its result must not be lost.
+/// A write in the outbox whose caller waits without a timeout, because its result must not be lost.
 pub(crate) struct WithoutDeadline<'a> {
     replica: &'a Replica,
     ticket: Ticket,
@@ -147,7 +152,7 @@ impl Replica {
         WithoutDeadline { replica: self, ticket: self.submit(vec![write], caller), results }
     }
 
-    /// Returns a version that the store has certainly reached.
+    /// Returns a lower bound of the cache's version counter.
     pub(crate) fn known_version(&self) -> u64 {
         self.0.writes.version.load(Ordering::Relaxed).max(self.0.backing.published.version())
     }
@@ -157,8 +162,8 @@ impl Replica {
         self.0.writes.state.lock().outbox.has_late_writes()
     }
 
-    /// Executes writes in order, and returns their results. If there are fewer results than writes,
-    /// the others were not executed, because the results are long.
+    /// Executes writes in order, and returns their results. If the results grow too large, the
+    /// remaining writes are not executed, and have no result.
     ///
     /// # Errors
     /// The results did not arrive before `until`, or before the node stopped.
@@ -172,8 +177,9 @@ impl Replica {
         outlives_caller: bool,
         until: Instant,
     ) -> Result<Vec<WriteResult>, Unfinished> {
-        // dsync's own clients repeat a write that had no effect, so it is better to withdraw it.
-        // Redis clients do not, and the write may carry the time to live of an earlier one.
+        // dsync's own clients retry a write that had no effect, so it is better to withdraw it on a
+        // timeout. Redis clients do not retry, and their write may set the time to live of a key
+        // that an earlier write has created, so it must be finished.
         let is_repeated =
             |write: &Write| matches!(write, Write::Change(..)) && !write.removes_value();
         let must_finish = outlives_caller && !writes.iter().all(is_repeated);
@@ -188,12 +194,13 @@ impl Replica {
             let unfinished = request.give_up(!must_finish || self.0.stop.is_cancelled());
             results.try_recv().map_err(|_| unfinished)?
         };
-        // The node sends its next batch meanwhile, so writes keep their order while they wait for a
-        // dead node's lease to expire.
+        // The node sends its next batch during this wait. So writes keep their order, even if they
+        // must wait for the read lease of a dead node to expire.
         self.wait_until_stable(index, until).await.then_some(results).ok_or(Unfinished::Continues)
     }
 
-    /// Queues writes whose caller has gone. The store had reached version `known` before it left.
+    /// Queues writes whose caller has gone. `known` is a value that the cache's version counter had
+    /// reached while the caller was still connected.
     pub(crate) fn queue_abandoned_writes(&self, writes: Vec<Write>, known: u64) {
         self.0.writes.state.lock().outbox.submit_late(writes, known, self.0.backing.now_ms());
         self.0.writes.submitted.notify_one();
@@ -209,6 +216,7 @@ impl Replica {
         ticket
     }
 
+    /// Sends the batches of the outbox to the leader, and resends each until it has the result.
     pub(super) async fn send_writes(self) {
         let backing = &self.0.backing;
         let mut timeout = FIRST_TIMEOUT;
@@ -263,8 +271,8 @@ impl Replica {
         while is_partial() && timeout_at(until, writes.submitted.notified()).await.is_ok() {}
     }
 
-    /// Lets the node evict before a batch that may not fit. The leader would make room by itself,
-    /// but it does not know which keys are read.
+    /// Gives this node time to evict keys before it sends a batch that may not fit. The leader
+    /// would make room by itself, but it does not know which keys are read.
     async fn wait_for_eviction(&self) {
         let bytes = {
             let mut state = self.0.writes.state.lock();

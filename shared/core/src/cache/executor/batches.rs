@@ -9,24 +9,27 @@ use crate::cache::stream::{BatchResult, Late, Request, Results, Write, WriteBatc
 use crate::limits::tunable_limit::TunableLimit;
 use crate::node::RaftId;
 
-/// A batch ends once its effects and results have this size. Its node sends the rest again.
+/// The executor stops a batch once its effects and results have this size. The node that sent the
+/// batch resends the remaining writes.
 static BATCH_BYTES: TunableLimit = TunableLimit::new("cache: effects of a batch", 1, 768 * 1024);
-/// A batch also ends after this much work.
+/// The executor also stops a batch after this much work, as the keyspace counts it.
 const BATCH_WORK: usize = 4 * QUICK_WORK;
-/// A request ends once its results have this size, because its node holds them all in memory.
+/// The executor stops a request once its results have this size, because the node that sent it
+/// holds them all in memory.
 const REQUEST_REPLY_BYTES: usize = 256 * 1024;
 
-/// A request also ends after a refused write that took this much work, such as an endless script.
-/// The rest of its pipeline then queues behind the node's other writes.
+/// The executor also stops a request after a refused write that took this much work, such as an
+/// endless script. The rest of its pipeline then queues behind the node's other writes.
 const WASTED_WORK: usize = QUICK_WORK / 4;
 
-/// The state of the keyspace at which a batch ends.
+/// The totals of effect bytes and of work at which the executor stops a batch.
 struct Budget {
     bytes: usize,
     work: usize,
 }
 
 impl Executor<'_> {
+    /// Executes a node's batch of writes. A repeated batch gets its saved results instead.
     pub(super) fn execute_batch(&mut self, batch: &WriteBatch) -> Result<BatchResult, TooSlow> {
         let WriteBatch { sender, number, .. } = *batch;
         let id = (sender.incarnation, number);
@@ -63,7 +66,8 @@ impl Executor<'_> {
             bytes: self.keyspace.totals.effect_bytes + BATCH_BYTES.get(),
             work: self.keyspace.effort() + BATCH_WORK,
         };
-        // The offset keeps the times positive at a leader that has only just started.
+        // Add an offset, so that subtracting a request's age gives a positive time even at a leader
+        // that has only just started.
         let received_ms = batch.received_ms.saturating_add(2 * late::AGE_MAX_MS);
         let mut results = Vec::with_capacity(batch.requests.len());
         for request in &batch.requests {

@@ -9,13 +9,15 @@ use crate::cache::records::Record;
 use crate::collections::vec_map::VecMap;
 
 impl BackingMachine {
-    /// Returns the guard of effects that the leader of `term` computes for this state.
+    /// Returns the guard for effects that the leader of `term` computes now. It identifies this
+    /// state, so that the effects are never applied to another.
     pub(in crate::cache) const fn guard(&self, term: u64) -> Guard {
         Guard { term, index: self.index, version: self.version }
     }
 
-    /// Buffers a piece, and applies the effects if it is the last. `guard` describes the state
-    /// before the piece's entry. Returns false if the piece is discarded.
+    /// Buffers one piece of a proposal's effects, which may span several log entries, and applies
+    /// them all after the last piece. `guard` describes the state before the piece's entry. Returns
+    /// false if the piece is discarded, as when it was computed for another state.
     pub(super) fn apply_piece(&mut self, guard: Guard, piece: &Piece) -> bool {
         let buffered = self.writes.pieces.take().filter(|_| piece.number > 0);
         let (first, mut pieces) = buffered.unwrap_or((guard, Vec::new()));
