@@ -219,7 +219,9 @@ pub fn read_procedure_pages() -> String {
         fs::read_to_string(root().join(format!("docs/operate/{page}.md")))
             .expect("the page is there")
     };
-    ["monitoring", "sizing", "backup", "upgrade", "members", "redis", "recovery"].map(read).concat()
+    ["monitoring", "separate-roles", "backup", "upgrade", "members", "redis", "recovery"]
+        .map(read)
+        .concat()
 }
 
 #[cfg(test)]

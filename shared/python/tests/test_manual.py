@@ -1,4 +1,4 @@
-"""The examples of the README are run, each as a program of its own."""
+"""The examples of the README and the asyncio page are run, each as a program of its own."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ FOLDER = Path(__file__).parent.parent
 
 class Manual(Case):
     def test_each_example_prints_what_its_comments_say(self) -> None:
-        examples = re.findall(r"```python\n(.*?)```", (FOLDER / "README.md").read_text(), re.DOTALL)
+        pages = FOLDER / "README.md", FOLDER.parent.parent / "docs/clients/python-asyncio.md"
+        examples = re.findall(r"```python\n(.*?)```", "".join(page.read_text() for page in pages), re.DOTALL)
         self.assertGreater(len(examples), 4)
         for example in examples:
             with self.subTest(example):

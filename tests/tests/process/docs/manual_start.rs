@@ -1,5 +1,5 @@
-//! Starts the nine nodes of `docs/operate/sizing.md` on their documented ports, in a private
-//! network namespace.
+//! Starts the nine nodes of `docs/operate/separate-roles.md` on their documented ports, in a
+//! private network namespace.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Runs the quick starts of `docs/clients/http.md` as written.
+//! Runs the quick starts of `docs/clients/quick-starts.md` as written.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -18,8 +18,8 @@ const ODD_ID: &str = r#"ann+news@example.org&a=%41#?/../\n"'$é:1"#;
 
 /// Returns the code block in `language` under `heading`.
 fn code_block(heading: &str, language: &str) -> String {
-    let page = fs::read_to_string(root().join("docs/clients/http.md")).unwrap();
-    let (_, section) = page.split_once(&format!("\n### {heading}\n")).unwrap();
+    let page = fs::read_to_string(root().join("docs/clients/quick-starts.md")).unwrap();
+    let (_, section) = page.split_once(&format!("\n## {heading}\n")).unwrap();
     let (_, code) = section.split_once(&format!("```{language}\n")).unwrap();
     code.split_once("\n```").unwrap().0.to_owned()
 }
