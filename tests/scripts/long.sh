@@ -16,7 +16,7 @@ simulate() {
 
 losses() {
   nextest --release --workspace --test small_disks
-  DSYNC_QUEUE_SEEDS=960 system_tests -E 'test(/^redis_model::however_few/)'
+  DSYNC_QUEUE_SEEDS=960 system_tests -E 'test(/^redis_model::long::short_scans::/)'
   BENCH_PROFILE=release tests/bench served
 }
 
@@ -136,18 +136,18 @@ part() {
   case $1 in
     api) tests/suites/api; tests/suites/packaging/installed --whole ;;
     promises) DSYNC_QUEUE_SEEDS=1000 system_tests -E 'binary(=queue) & test(/^promises::/)' ;;
-    seldom) system_tests -E "$seldom" ;;
+    seldom) system_tests -E "$long" ;;
     mutants) tests/suites/mutants/run ;;
     redis7 | valkey | redis8) with_server "$1" ;;
     releases) suite upgrade/releases --all ;;
     contract) DSYNC_CONTRACT=all system_tests -E 'binary(=contract)' ;;
     doctor) DSYNC_DOCTOR=all system_tests -E 'binary(=doctor) & test(/^generated::/)' ;;
     # Each has two tests, because a test computes on one core.
-    sim1) DSYNC_SIM_SEEDS=480 simulate 'test(/^lock::seeds_of_the_/)' ;;
-    sim2) DSYNC_SIM_SEEDS=480 DSYNC_SIM_FROM=960 simulate 'test(/^lock::seeds_of_the_/)' ;;
-    sim3) simulate 'test(/^lock::/) - test(/^lock::seeds_of_the_/) - test(::members_change_)' ;;
-    sim4) simulate 'not test(/^lock::/) - test(::members_change_)' ;;
-    members) DSYNC_SIM_SEEDS=200 simulate 'test(::members_change_)' ;;
+    sim1) DSYNC_SIM_SEEDS=480 simulate 'test(/^lock::long::seed_ranges::/)' ;;
+    sim2) DSYNC_SIM_SEEDS=480 DSYNC_SIM_FROM=960 simulate 'test(/^lock::long::seed_ranges::/)' ;;
+    sim3) simulate 'test(/^lock::/) - test(/^lock::long::seed_ranges::/) - test(::membership::)' ;;
+    sim4) simulate 'not test(/^lock::/) - test(::membership::)' ;;
+    members) DSYNC_SIM_SEEDS=200 simulate 'test(::membership::)' ;;
     memory) tests/suites/rigs/memory.py "${CARGO_TARGET_DIR:-target}/release" ;;
     kubernetes) rig kubernetes ;;
     deployment?) deployment "${1#deployment}" ;;

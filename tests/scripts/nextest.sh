@@ -23,13 +23,16 @@ selected_tests() {
 
 # Meets a requirement if a test in $work/runnable needs it, or moves those tests to $work/skipped.
 meet_requirement() {
-  local pattern="^dsync-tests::($1)" tests reason test
-  tests=$(grep -E "$pattern" "$work/runnable") || return 0
+  local tests reason test
+  tests=$(awk -v pattern="^dsync-tests::($1)" '{ name = $0; sub(/ (basic|long)::/, " ", name); sub(/::(basic|long)::/, "::", name) }
+    name ~ pattern' "$work/runnable")
+  [[ $tests ]] || return 0
   reason=$("${@:2}") || { echo "tests/run: cannot install a requirement of the tests (${*:3:1})" >&2; exit 1; }
   [[ $reason ]] || return 0
   while read -r test; do skip "${test#dsync-tests::}" "$reason"; done <<<"$tests"
   echo "$tests" >>"$work/skipped"
-  sed -i -E "/$pattern/d" "$work/runnable"
+  awk 'NR == FNR { skipped[$0]; next } !($0 in skipped)' "$work/skipped" "$work/runnable" >"$work/remaining"
+  mv "$work/remaining" "$work/runnable"
 }
 
 # Usage: nextest ARG…      Like `cargo nextest run`. Exits with 77 if all selected tests had to be skipped.

@@ -2,7 +2,8 @@
 # What tests need besides Rust, and how to get it. A test fails if it is run without something that it needs. With an
 # entry here, tests/run installs the requirement when the test is selected, or else reports the test as skipped.
 
-# Calls `$1 TESTS CHECK…` for each requirement. TESTS is a regular expression for "PROGRAM MODULE::TEST".
+# Calls `$1 TESTS CHECK…` for each requirement. TESTS is a regular expression for "PROGRAM MODULE::TEST", without
+# the modules `basic` and `long`, so that a test keeps its requirements in any tier.
 # A test that starts a Redis with the harness needs no entry, because the harness fetches it.
 each_requirement() {
   local visit=$1
@@ -38,7 +39,7 @@ each_requirement() {
 
   $visit "$manual|$tls_clients|process (node::networks::the_python|http::(python::|page::|quick::python|input::too_much))" need_program python3
   $visit 'process http::(generated|verbs)::' need_python openapi
-  $visit "$scenarios|$libraries|resp libraries::django" need_python redis-clients
+  $visit "$scenarios|$libraries|resp libraries::(chaos::)?django" need_python redis-clients
   $visit "$libraries" need_python redis-py5
   $visit 'soak |process http::sqs::' need_python sqs-clients
   $visit "$libraries|$tls_clients" need_program node nodejs

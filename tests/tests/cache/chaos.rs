@@ -155,7 +155,11 @@ async fn histories_are_linearizable_under_faults() {
     check_linearizability(false, 11).await;
 }
 
-#[tokio::test]
-async fn with_evictions_histories_are_linearizable() {
-    check_linearizability(true, 11).await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn with_evictions_histories_are_linearizable() {
+        check_linearizability(true, 11).await;
+    }
 }

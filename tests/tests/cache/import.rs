@@ -333,25 +333,29 @@ async fn only_evictable_values_are_left_out_for_lack_of_room() {
     assert_pin_and_fences_hold(&cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn seldom_a_million_keys_take_under_two_minutes_within_the_memory_budget() {
-    let (keys, budget_kib) = (1_000_000, 1_536 * 1_024);
-    let redis = Redis::start(RedisPlan::default()).await;
-    OldCache::of(&redis).fill(keys, "refuse");
-    let memory =
-        format!("CACHE_MEMORY_BYTES={}\nMAX_MEMORY_BYTES={}\n", 600 << 20, budget_kib * 1_024);
-    let begun = Instant::now();
-    let cluster = start(3, redis_lines(redis.port()) + &memory).await;
-    while status(&cluster).await.is_none_or(|status| status["state"] != "imported") {
-        assert_within(begun.elapsed(), Duration::from_secs(120));
-        sleep(Duration::from_millis(500)).await;
-    }
-    assert_complete(&cluster, keys).await;
-    for node in &cluster.nodes {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-        let peak_kib: u64 = peak.trim_end_matches("kB").trim().parse().unwrap();
-        assert!(peak_kib < budget_kib, "{} has used {peak_kib} KiB", node.name);
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_million_keys_take_under_two_minutes_within_the_memory_budget() {
+        let (keys, budget_kib) = (1_000_000, 1_536 * 1_024);
+        let redis = Redis::start(RedisPlan::default()).await;
+        OldCache::of(&redis).fill(keys, "refuse");
+        let memory =
+            format!("CACHE_MEMORY_BYTES={}\nMAX_MEMORY_BYTES={}\n", 600 << 20, budget_kib * 1_024);
+        let begun = Instant::now();
+        let cluster = start(3, redis_lines(redis.port()) + &memory).await;
+        while status(&cluster).await.is_none_or(|status| status["state"] != "imported") {
+            assert_within(begun.elapsed(), Duration::from_secs(120));
+            sleep(Duration::from_millis(500)).await;
+        }
+        assert_complete(&cluster, keys).await;
+        for node in &cluster.nodes {
+            let status =
+                std::fs::read_to_string(format!("/proc/{}/status", node.pid().unwrap())).unwrap();
+            let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+            let peak_kib: u64 = peak.trim_end_matches("kB").trim().parse().unwrap();
+            assert!(peak_kib < budget_kib, "{} has used {peak_kib} KiB", node.name);
+        }
     }
 }

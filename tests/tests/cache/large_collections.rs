@@ -75,72 +75,79 @@ async fn assert_undisturbed(cluster: &Cluster, name: &str, work: impl Future<Out
     assert_eq!(terms(cluster).await, before, "{name} has deposed a leader");
 }
 
-#[tokio::test]
-async fn seldom_a_million_elements_are_saved_deleted_restored_and_expired() {
-    let cluster = machines::start(3, SETTINGS).await;
-    let mut client = Resp::open(&cluster.nodes[0].listen).await;
-    let file = cluster.folder().join("cache.snap");
-    let file = file.to_str().expect("the path is text");
-    let snapshot = async |verb| {
-        let options = ["--role", "cache", "--yes", "--timeout", "120s"];
-        cluster.dsctl(&[&["raft", "snapshot", verb, file][..], &options].concat()).await.expect(0);
-    };
-    assert_undisturbed(&cluster, "fill", add_members(&mut client, "large", 1_000_000)).await;
-    assert_undisturbed(&cluster, "save", snapshot("save")).await;
-    assert_undisturbed(&cluster, "delete", client.expect(&[("DEL large", ":1")])).await;
-    wait_for_reply(&cluster, "ZCARD large", ":0").await;
-    let restore = async {
-        snapshot("restore").await;
-        wait_for_reply(&cluster, "ZCARD large", ":1000000").await;
-    };
-    assert_undisturbed(&cluster, "restore", restore).await;
-    let expire = async {
-        assert_eq!(client.ask("PEXPIRE large 100").await, ":1");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_million_elements_are_saved_deleted_restored_and_expired() {
+        let cluster = machines::start(3, SETTINGS).await;
+        let mut client = Resp::open(&cluster.nodes[0].listen).await;
+        let file = cluster.folder().join("cache.snap");
+        let file = file.to_str().expect("the path is text");
+        let snapshot = async |verb| {
+            let options = ["--role", "cache", "--yes", "--timeout", "120s"];
+            cluster
+                .dsctl(&[&["raft", "snapshot", verb, file][..], &options].concat())
+                .await
+                .expect(0);
+        };
+        assert_undisturbed(&cluster, "fill", add_members(&mut client, "large", 1_000_000)).await;
+        assert_undisturbed(&cluster, "save", snapshot("save")).await;
+        assert_undisturbed(&cluster, "delete", client.expect(&[("DEL large", ":1")])).await;
         wait_for_reply(&cluster, "ZCARD large", ":0").await;
-    };
-    assert_undisturbed(&cluster, "expire", expire).await;
-}
-
-#[tokio::test]
-async fn seldom_the_largest_transactions_depose_no_leader() {
-    let cluster = machines::start(3, SETTINGS).await;
-    let mut client = Resp::open(&cluster.nodes[0].listen).await;
-    add_members(&mut client, "a", 125_000).await;
-    add_members(&mut client, "b", 120_000).await;
-    for (name, command, reply) in [
-        ("union", "ZUNIONSTORE c 2 a b WEIGHTS 2 3", ":245000"),
-        ("trim", "ZREMRANGEBYRANK c 1 -1", ":244999"),
-    ] {
-        assert_undisturbed(&cluster, name, client.expect(&[(command, reply)])).await;
+        let restore = async {
+            snapshot("restore").await;
+            wait_for_reply(&cluster, "ZCARD large", ":1000000").await;
+        };
+        assert_undisturbed(&cluster, "restore", restore).await;
+        let expire = async {
+            assert_eq!(client.ask("PEXPIRE large 100").await, ":1");
+            wait_for_reply(&cluster, "ZCARD large", ":0").await;
+        };
+        assert_undisturbed(&cluster, "expire", expire).await;
     }
-    let bits = [vec!["MULTI"], vec!["SETBIT bits 4194303 1"; 900], vec!["EXEC"]].concat();
-    let set_bits = async {
-        let reply = client.pipeline(&bits).await.pop().expect("EXEC has a reply");
-        assert!(reply.starts_with("*900 :0 :1"), "{reply}");
-    };
-    assert_undisturbed(&cluster, "bits", set_bits).await;
-}
 
-#[tokio::test]
-async fn seldom_endless_scripts_delay_no_lock_and_no_other_write() {
-    let cluster = machines::start(3, "").await;
-    let address = &cluster.nodes[0].listen;
-    let (mut looper, mut writer) = (Resp::open(address).await, Resp::open(address).await);
-    let is_done = Cell::new(false);
-    let loops = async {
-        let script = |n| frame(["EVAL", &format!("while true do end -- {n}"), "0"]);
-        looper.send(&(0..300).flat_map(script).collect::<Vec<_>>()).await;
-        for _ in 0..300 {
-            let reply = looper.reply().await;
-            assert!(reply.contains("time limit"), "{reply}");
+    #[tokio::test]
+    async fn the_largest_transactions_depose_no_leader() {
+        let cluster = machines::start(3, SETTINGS).await;
+        let mut client = Resp::open(&cluster.nodes[0].listen).await;
+        add_members(&mut client, "a", 125_000).await;
+        add_members(&mut client, "b", 120_000).await;
+        for (name, command, reply) in [
+            ("union", "ZUNIONSTORE c 2 a b WEIGHTS 2 3", ":245000"),
+            ("trim", "ZREMRANGEBYRANK c 1 -1", ":244999"),
+        ] {
+            assert_undisturbed(&cluster, name, client.expect(&[(command, reply)])).await;
         }
-        is_done.set(true);
-    };
-    let writes = async {
-        while !is_done.get() {
-            assert_eq!(writer.ask("SET key value").await, "+OK");
-            cluster.dsctl(&["queue", "push", "jobs", "payload"]).await.expect(0);
-        }
-    };
-    assert_undisturbed(&cluster, "scripts", async { tokio::join!(loops, writes).0 }).await;
+        let bits = [vec!["MULTI"], vec!["SETBIT bits 4194303 1"; 900], vec!["EXEC"]].concat();
+        let set_bits = async {
+            let reply = client.pipeline(&bits).await.pop().expect("EXEC has a reply");
+            assert!(reply.starts_with("*900 :0 :1"), "{reply}");
+        };
+        assert_undisturbed(&cluster, "bits", set_bits).await;
+    }
+
+    #[tokio::test]
+    async fn endless_scripts_delay_no_lock_and_no_other_write() {
+        let cluster = machines::start(3, "").await;
+        let address = &cluster.nodes[0].listen;
+        let (mut looper, mut writer) = (Resp::open(address).await, Resp::open(address).await);
+        let is_done = Cell::new(false);
+        let loops = async {
+            let script = |n| frame(["EVAL", &format!("while true do end -- {n}"), "0"]);
+            looper.send(&(0..300).flat_map(script).collect::<Vec<_>>()).await;
+            for _ in 0..300 {
+                let reply = looper.reply().await;
+                assert!(reply.contains("time limit"), "{reply}");
+            }
+            is_done.set(true);
+        };
+        let writes = async {
+            while !is_done.get() {
+                assert_eq!(writer.ask("SET key value").await, "+OK");
+                cluster.dsctl(&["queue", "push", "jobs", "payload"]).await.expect(0);
+            }
+        };
+        assert_undisturbed(&cluster, "scripts", async { tokio::join!(loops, writes).0 }).await;
+    }
 }

@@ -23,40 +23,6 @@ use tokio::time::{Instant, sleep};
 /// A lease that is long enough to tell a wait for it from other delays.
 const LEASE: Duration = Duration::from_secs(2);
 
-#[tokio::test]
-async fn a_value_goes_from_node_to_node() {
-    let nodes = Nodes::start(false, "").await;
-    let [a, b, c] = [nodes.at(0), nodes.at(1), nodes.at(2)];
-    assert_eq!(a.get("k").await.unwrap(), None);
-    let first = b.set("k", "one").await.unwrap();
-    assert_eq!(a.get("k").await.unwrap().as_deref(), Some("one"), "not the absence it had");
-    let got = a.get_with_version("k", None).await.unwrap();
-    assert_eq!((got.version, got.ttl_ms), (first, None));
-    for client in [&b, &c] {
-        assert_eq!(client.get("k").await.unwrap().as_deref(), Some("one"));
-        let is_local = async || {
-            (client.get_with_version("k", None).await.unwrap().from == Source::Shared).then_some(())
-        };
-        nodes.cluster.wait_until("a read at the node itself", is_local).await;
-    }
-    let second = c.set("k", "two").await.unwrap();
-    assert!(second > first);
-    for client in [&a, &b, &c] {
-        assert_eq!(client.get("k").await.unwrap().as_deref(), Some("two"));
-    }
-    let seen = a.inspect("k").await.unwrap();
-    assert_eq!(seen.memory, Some((second, 3)));
-    assert_eq!(seen.lines.len(), 3);
-    // A node that has lagged is without a lease for a moment, and then shows no version.
-    let is_current =
-        |line: &dsync::api::LineView| line.version == Some(second) || line.lease_ms.is_none();
-    assert!(seen.lines.iter().all(|(_, line)| is_current(line.as_ref().unwrap())), "{seen:?}");
-    check_conditions_increments_and_ttls(&nodes).await;
-    check_batches_and_invalidation(&nodes).await;
-    check_repeated_key_in_one_batch(&nodes).await;
-    Box::pin(check_tag_removed_during_invalidation(&nodes)).await;
-}
-
 async fn check_conditions_increments_and_ttls(nodes: &Nodes) {
     let [a, b] = [nodes.at(0), nodes.at(1)];
     let two = a.get_with_version("k", None).await.unwrap().version;
@@ -210,35 +176,6 @@ async fn an_unresponsive_reader_delays_writes_for_at_most_its_lease() {
     assert_eq!(nodes.at(reader).get("k").await.unwrap().as_deref(), Some("three"));
 }
 
-/// A killed leader is replaced, and one that stops gracefully is replaced without waiting for its
-/// lease.
-#[tokio::test]
-async fn a_leader_ends_and_another_node_serves_its_keys() {
-    let (mut nodes, [leader, other, _]) = start_with_long_lease().await;
-    nodes.at(leader).set("k", "one").await.unwrap();
-    nodes.cluster.node(leader).kill();
-    let begun = Instant::now();
-    let patient = nodes.at(other).with_timeout(Duration::from_secs(15));
-    assert_eq!(patient.get("k").await.unwrap().as_deref(), Some("one"));
-    println!("a read after the leader was killed: {:?}", begun.elapsed());
-    patient.set("k", "two").await.unwrap();
-    println!("a write after the leader was killed: {:?}", begun.elapsed());
-    nodes.cluster.spawn_all().await;
-    nodes.wait_until_serving(3).await;
-    nodes.wait_for_read_leases(0).await;
-    let leader = nodes.cluster.wait_for_leader().await.at;
-    let other = (leader + 1) % 3;
-    assert_eq!(nodes.at(other).get("k").await.unwrap().as_deref(), Some("two"));
-    nodes.cluster.nodes[leader].signal(Signal::TERM);
-    assert_eq!(nodes.cluster.node(leader).exit_code(Duration::from_secs(8)).await, 0);
-    let begun = Instant::now();
-    nodes.at(other).set("k", "three").await.unwrap();
-    let took = begun.elapsed();
-    println!("a write after the leader stopped: {took:?}");
-    // The lease of a node that has left must not delay the write.
-    assert_within(took, LEASE);
-}
-
 #[tokio::test]
 async fn without_a_majority_requests_fail_unless_stale_reads_are_allowed() {
     let (mut nodes, [leader, follower, survivor]) = start_with_long_lease().await;
@@ -265,4 +202,72 @@ async fn without_a_majority_requests_fail_unless_stale_reads_are_allowed() {
     assert_eq!(nodes.at(survivor).get("k").await.unwrap().as_deref(), Some("one"));
     nodes.at(leader).set("k", "two").await.unwrap();
     assert_eq!(nodes.at(survivor).get("k").await.unwrap().as_deref(), Some("two"));
+}
+
+mod basic {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_value_goes_from_node_to_node() {
+        let nodes = Nodes::start(false, "").await;
+        let [a, b, c] = [nodes.at(0), nodes.at(1), nodes.at(2)];
+        assert_eq!(a.get("k").await.unwrap(), None);
+        let first = b.set("k", "one").await.unwrap();
+        assert_eq!(a.get("k").await.unwrap().as_deref(), Some("one"), "not the absence it had");
+        let got = a.get_with_version("k", None).await.unwrap();
+        assert_eq!((got.version, got.ttl_ms), (first, None));
+        for client in [&b, &c] {
+            assert_eq!(client.get("k").await.unwrap().as_deref(), Some("one"));
+            let is_local = async || {
+                (client.get_with_version("k", None).await.unwrap().from == Source::Shared)
+                    .then_some(())
+            };
+            nodes.cluster.wait_until("a read at the node itself", is_local).await;
+        }
+        let second = c.set("k", "two").await.unwrap();
+        assert!(second > first);
+        for client in [&a, &b, &c] {
+            assert_eq!(client.get("k").await.unwrap().as_deref(), Some("two"));
+        }
+        let seen = a.inspect("k").await.unwrap();
+        assert_eq!(seen.memory, Some((second, 3)));
+        assert_eq!(seen.lines.len(), 3);
+        // A node that has lagged is without a lease for a moment, and then shows no version.
+        let is_current =
+            |line: &dsync::api::LineView| line.version == Some(second) || line.lease_ms.is_none();
+        assert!(seen.lines.iter().all(|(_, line)| is_current(line.as_ref().unwrap())), "{seen:?}");
+        check_conditions_increments_and_ttls(&nodes).await;
+        check_batches_and_invalidation(&nodes).await;
+        check_repeated_key_in_one_batch(&nodes).await;
+        Box::pin(check_tag_removed_during_invalidation(&nodes)).await;
+    }
+
+    /// A killed leader is replaced, and one that stops gracefully is replaced without waiting for
+    /// its lease.
+    #[tokio::test]
+    async fn a_leader_ends_and_another_node_serves_its_keys() {
+        let (mut nodes, [leader, other, _]) = start_with_long_lease().await;
+        nodes.at(leader).set("k", "one").await.unwrap();
+        nodes.cluster.node(leader).kill();
+        let begun = Instant::now();
+        let patient = nodes.at(other).with_timeout(Duration::from_secs(15));
+        assert_eq!(patient.get("k").await.unwrap().as_deref(), Some("one"));
+        println!("a read after the leader was killed: {:?}", begun.elapsed());
+        patient.set("k", "two").await.unwrap();
+        println!("a write after the leader was killed: {:?}", begun.elapsed());
+        nodes.cluster.spawn_all().await;
+        nodes.wait_until_serving(3).await;
+        nodes.wait_for_read_leases(0).await;
+        let leader = nodes.cluster.wait_for_leader().await.at;
+        let other = (leader + 1) % 3;
+        assert_eq!(nodes.at(other).get("k").await.unwrap().as_deref(), Some("two"));
+        nodes.cluster.nodes[leader].signal(Signal::TERM);
+        assert_eq!(nodes.cluster.node(leader).exit_code(Duration::from_secs(8)).await, 0);
+        let begun = Instant::now();
+        nodes.at(other).set("k", "three").await.unwrap();
+        let took = begun.elapsed();
+        println!("a write after the leader stopped: {took:?}");
+        // The lease of a node that has left must not delay the write.
+        assert_within(took, LEASE);
+    }
 }

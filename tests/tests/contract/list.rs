@@ -98,18 +98,18 @@ fn failover_scenarios() -> Vec<Scenario> {
                     .with_fault(victim, fault)
                     .connected_via(way);
                 all.push(
-                    locks.include_in_sample_if((victim, fault, way) == (Leader, Frozen, Haproxy)),
+                    locks.include_in_long_sample_if(
+                        (victim, fault, way) == (Leader, Frozen, Haproxy),
+                    ),
                 );
             }
             for way in [Addresses, BareHaproxy, CuttingNginx] {
                 let jobs = rule!(5, Queue, failover::jobs_go_on)
                     .with_fault(victim, fault)
                     .connected_via(way);
-                all.push(
-                    jobs.include_in_sample_if(
-                        (victim, fault, way) == (Leader, Killed, CuttingNginx),
-                    ),
-                );
+                all.push(jobs.include_in_long_sample_if(
+                    (victim, fault, way) == (Leader, Killed, CuttingNginx),
+                ));
             }
         }
     }

@@ -56,7 +56,8 @@ fn main() {
         !has("--ignored") && filter.is_none_or(matches)
     };
     let all = std::env::var("DSYNC_CONTRACT").is_ok_and(|which| which == "all");
-    let scenarios = list::scenarios().into_iter().filter(|scenario| all || scenario.in_sample);
+    let scenarios =
+        list::scenarios().into_iter().filter(|scenario| all || scenario.sample.is_some());
     let scenarios = scenarios.filter(|scenario| !Client::selected_for(scenario).is_empty());
     let tests = scenarios.map(|scenario| (scenario.title(), Some(scenario)));
     let tests = tests.chain([(TABLE.to_owned(), None)]);

@@ -71,6 +71,14 @@ impl Moment {
     }
 }
 
+/// The tier of `tests/run` that plays a scenario of the sample.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tier {
+    Rest,
+    /// The name of the test starts with `long::`.
+    Long,
+}
+
 /// A function that runs a scenario for one client, and checks the result.
 pub(crate) type Play = for<'a> fn(&'a Cell<'a>) -> LocalBoxFuture<'a, ()>;
 
@@ -87,7 +95,8 @@ pub(crate) struct Scenario {
     /// Whether every node is behind a proxy that can inject network faults.
     pub(crate) proxied: bool,
     pub(crate) needs: Option<Feature>,
-    pub(crate) in_sample: bool,
+    /// The tier that plays the scenario. With `None`, it runs only with `DSYNC_CONTRACT=all`.
+    pub(crate) sample: Option<Tier>,
 }
 
 impl Scenario {
@@ -103,7 +112,7 @@ impl Scenario {
             moment: Moment::Early,
             proxied: false,
             needs: None,
-            in_sample: false,
+            sample: None,
         }
     }
 
@@ -137,13 +146,18 @@ impl Scenario {
     }
 
     pub(crate) const fn include_in_sample_if(self, in_sample: bool) -> Self {
-        Self { in_sample, ..self }
+        Self { sample: if in_sample { Some(Tier::Rest) } else { None }, ..self }
+    }
+
+    pub(crate) const fn include_in_long_sample_if(self, in_sample: bool) -> Self {
+        Self { sample: if in_sample { Some(Tier::Long) } else { None }, ..self }
     }
 
     /// Returns the name of the scenario's test, such as
-    /// `rule_05::lock::locks_go_on::leader_frozen::haproxy`.
+    /// `rule_05::lock::locks_go_on::leader_killed::haproxy`.
     pub(crate) fn title(&self) -> String {
         let parts = [
+            (self.sample == Some(Tier::Long)).then(|| "long".to_owned()),
             Some(format!("rule_{:02}::{}::{}", self.rule, self.role, self.name)),
             self.fault.map(|(victim, fault)| snake_case(&format!("{victim:?}{fault:?}"))),
             (self.moment != Moment::Early).then(|| snake_case(&format!("{:?}", self.moment))),

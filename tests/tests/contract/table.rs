@@ -56,7 +56,7 @@ fn format_table_cell(of_rule: &[&Scenario], client: Client, rule: u8) -> String 
     if is_exempt {
         return "–".to_owned();
     }
-    let in_sample = played.iter().any(|one| one.in_sample);
+    let in_sample = played.iter().any(|one| one.sample.is_some());
     assert!(in_sample, "the sample does not hold {} to rule {rule}", client.name());
     format!("✓ {}", played.len())
 }

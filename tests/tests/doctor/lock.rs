@@ -75,41 +75,6 @@ async fn a_healthy_cluster_raises_no_false_alarm_in_twenty_runs() {
     Diagnosis::run_command(&one, &impatient).await.expect_healthy();
 }
 
-#[tokio::test]
-async fn stopped_nodes_are_reported_by_name() {
-    let mut cluster = Cluster::start(3).await;
-    cluster.wait_for_convergence().await;
-    let leader = cluster.wait_for_leader().await.at;
-    let first = (leader + 1) % 3;
-    let second = (leader + 2) % 3;
-    let name = |cluster: &Cluster, at: usize| cluster.nodes[at].name.clone();
-    cluster.node(first).kill();
-    let down = name(&cluster, first);
-    Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-NET-002", &down);
-    // One endpoint is enough, because the doctor learns of the other nodes from it.
-    let one = cluster.nodes[leader].listen.clone();
-    Diagnosis::of(&one).await.expect("failed", "DS-NET-002", &down);
-    cluster.node(second).kill();
-    sleep(Duration::from_secs(2)).await;
-    let report = Diagnosis::of(&one).await;
-    let both = [down, name(&cluster, second)];
-    let (id, node) = report.root_cause();
-    assert!(id == "DS-NET-002" && both.contains(&node), "{}", report.run);
-    let ids: Vec<String> = report.findings().into_iter().map(|(id, ..)| id).collect();
-    for wanted in ["DS-RAFT-001", "DS-RAFT-002", "DS-WRITE-001"] {
-        assert!(ids.iter().any(|id| id == wanted), "{wanted}: {}", report.run);
-    }
-    // With `--wait`, the doctor waits until the cluster is healthy again.
-    let waiting = ["doctor", "cluster", "health", "--wait", "40s"];
-    let wait = Diagnosis::run_command(&one, &waiting);
-    let repair = async {
-        sleep(Duration::from_secs(1)).await;
-        cluster.spawn_all().await;
-    };
-    let (report, ()) = tokio::join!(wait, repair);
-    report.expect_healthy();
-}
-
 /// Messages quote node names, which may contain words that also occur in other messages.
 #[tokio::test]
 async fn node_names_do_not_affect_the_diagnosis() {
@@ -209,22 +174,6 @@ async fn dead_nodes_of_another_role_are_diagnosed() {
 }
 
 #[tokio::test]
-async fn a_wrong_port_in_a_peer_list_is_diagnosed_with_its_fix() {
-    let mut cluster = Cluster::start(3).await;
-    cluster.wait_for_convergence().await;
-    let right = cluster.nodes[1].listen.clone();
-    let wrong = address(cluster.spare_port());
-    cluster.node(2).kill();
-    cluster.node(2).edit_env_file(&right, &wrong);
-    cluster.spawn_all().await;
-    cluster.wait_for_convergence().await;
-    let report = Diagnosis::of(&cluster.endpoints()).await;
-    report.expect("failed", "DS-NET-003", "node-lock-3");
-    let fix = format!("replace {wrong} with {right} in PEER_ADDRESSES of node-lock-3");
-    assert!(report.run.stdout.contains(&fix), "{}", report.run);
-}
-
-#[tokio::test]
 async fn peers_that_never_started_are_diagnosed() {
     let mut cluster = Cluster::prepare(Plan::default());
     cluster.node(0).spawn();
@@ -238,13 +187,6 @@ async fn peers_that_never_started_are_diagnosed() {
     let missing = cluster.nodes[1].listen.clone();
     report.expect("failed", "DS-NET-002", &missing);
     assert!(report.findings().iter().any(|(id, ..)| id == "DS-RAFT-004"), "{}", report.run);
-}
-
-#[tokio::test]
-async fn nothing_runs_at_the_endpoint_and_the_doctor_reports_it() {
-    let mut cluster = Cluster::prepare(Plan::default());
-    let nowhere = address(cluster.spare_port());
-    Diagnosis::of(&nowhere).await.expect("failed", "DS-NET-001", "");
 }
 
 #[tokio::test]
@@ -469,4 +411,66 @@ async fn monitoring_formats_work_and_every_finding_is_documented() {
         assert!(page.expect(0).stdout.starts_with(&id), "{page}");
     }
     dsctl::run("", &["doctor", "explain", "DS-NET-999"]).await.expect(66);
+}
+
+mod basic {
+    use super::*;
+
+    #[tokio::test]
+    async fn stopped_nodes_are_reported_by_name() {
+        let mut cluster = Cluster::start(3).await;
+        cluster.wait_for_convergence().await;
+        let leader = cluster.wait_for_leader().await.at;
+        let first = (leader + 1) % 3;
+        let second = (leader + 2) % 3;
+        let name = |cluster: &Cluster, at: usize| cluster.nodes[at].name.clone();
+        cluster.node(first).kill();
+        let down = name(&cluster, first);
+        Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-NET-002", &down);
+        // One endpoint is enough, because the doctor learns of the other nodes from it.
+        let one = cluster.nodes[leader].listen.clone();
+        Diagnosis::of(&one).await.expect("failed", "DS-NET-002", &down);
+        cluster.node(second).kill();
+        sleep(Duration::from_secs(2)).await;
+        let report = Diagnosis::of(&one).await;
+        let both = [down, name(&cluster, second)];
+        let (id, node) = report.root_cause();
+        assert!(id == "DS-NET-002" && both.contains(&node), "{}", report.run);
+        let ids: Vec<String> = report.findings().into_iter().map(|(id, ..)| id).collect();
+        for wanted in ["DS-RAFT-001", "DS-RAFT-002", "DS-WRITE-001"] {
+            assert!(ids.iter().any(|id| id == wanted), "{wanted}: {}", report.run);
+        }
+        // With `--wait`, the doctor waits until the cluster is healthy again.
+        let waiting = ["doctor", "cluster", "health", "--wait", "40s"];
+        let wait = Diagnosis::run_command(&one, &waiting);
+        let repair = async {
+            sleep(Duration::from_secs(1)).await;
+            cluster.spawn_all().await;
+        };
+        let (report, ()) = tokio::join!(wait, repair);
+        report.expect_healthy();
+    }
+
+    #[tokio::test]
+    async fn a_wrong_port_in_a_peer_list_is_diagnosed_with_its_fix() {
+        let mut cluster = Cluster::start(3).await;
+        cluster.wait_for_convergence().await;
+        let right = cluster.nodes[1].listen.clone();
+        let wrong = address(cluster.spare_port());
+        cluster.node(2).kill();
+        cluster.node(2).edit_env_file(&right, &wrong);
+        cluster.spawn_all().await;
+        cluster.wait_for_convergence().await;
+        let report = Diagnosis::of(&cluster.endpoints()).await;
+        report.expect("failed", "DS-NET-003", "node-lock-3");
+        let fix = format!("replace {wrong} with {right} in PEER_ADDRESSES of node-lock-3");
+        assert!(report.run.stdout.contains(&fix), "{}", report.run);
+    }
+
+    #[tokio::test]
+    async fn nothing_runs_at_the_endpoint_and_the_doctor_reports_it() {
+        let mut cluster = Cluster::prepare(Plan::default());
+        let nowhere = address(cluster.spare_port());
+        Diagnosis::of(&nowhere).await.expect("failed", "DS-NET-001", "");
+    }
 }

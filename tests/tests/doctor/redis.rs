@@ -124,25 +124,6 @@ async fn a_frozen_or_killed_redis_is_diagnosed() {
 }
 
 #[tokio::test]
-async fn a_redis_with_a_password_that_nodes_lack_is_diagnosed() {
-    let plan = RedisPlan { password: Some("s3cret".to_owned()), ..durable_redis_plan() };
-    let redis = Redis::start(plan).await;
-    let mut cluster = prepare_nodes(redis.port());
-    start(&mut cluster).await;
-    let report = Diagnosis::of(&cluster.endpoints()).await;
-    report.expect("failed", "DS-REDIS-003", "node-queue-1");
-    let with = format!("REDIS_PORT={}\nREDIS_PASSWORD=wrong\n", redis.port());
-    cluster.kill_all();
-    for node in &cluster.nodes {
-        node.edit_env_file(&format!("REDIS_PORT={}\n", redis.port()), &with);
-    }
-    start(&mut cluster).await;
-    let report = Diagnosis::of(&cluster.endpoints()).await;
-    report.expect("failed", "DS-REDIS-003", "node-queue-1");
-    assert!(!report.run.stdout.contains("wrong"), "no password in a report: {}", report.run);
-}
-
-#[tokio::test]
 async fn nodes_pointed_at_a_replica_are_diagnosed() {
     let master = Redis::start(durable_redis_plan()).await;
     let replica = Redis::start(replica_of(master.port())).await;
@@ -322,4 +303,27 @@ async fn a_sentinel_port_configured_as_redis_is_diagnosed() {
     assert!(
         Diagnosis::wait_for_finding(&cluster, "is a Sentinel").await.1.contains("REDIS_SENTINELS")
     );
+}
+
+mod basic {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_redis_with_a_password_that_nodes_lack_is_diagnosed() {
+        let plan = RedisPlan { password: Some("s3cret".to_owned()), ..durable_redis_plan() };
+        let redis = Redis::start(plan).await;
+        let mut cluster = prepare_nodes(redis.port());
+        start(&mut cluster).await;
+        let report = Diagnosis::of(&cluster.endpoints()).await;
+        report.expect("failed", "DS-REDIS-003", "node-queue-1");
+        let with = format!("REDIS_PORT={}\nREDIS_PASSWORD=wrong\n", redis.port());
+        cluster.kill_all();
+        for node in &cluster.nodes {
+            node.edit_env_file(&format!("REDIS_PORT={}\n", redis.port()), &with);
+        }
+        start(&mut cluster).await;
+        let report = Diagnosis::of(&cluster.endpoints()).await;
+        report.expect("failed", "DS-REDIS-003", "node-queue-1");
+        assert!(!report.run.stdout.contains("wrong"), "no password in a report: {}", report.run);
+    }
 }

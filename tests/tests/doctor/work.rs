@@ -154,11 +154,6 @@ async fn blocked_queues_are_diagnosed_and_the_fix_unblocks_them_on_raft() {
     check_blocked_queues(false).await;
 }
 
-#[tokio::test]
-async fn blocked_queues_are_diagnosed_and_the_fix_unblocks_them_on_redis() {
-    check_blocked_queues(true).await;
-}
-
 async fn check_rejected_and_failing_jobs(on_redis: bool) {
     let queues = Queues::start(on_redis).await;
     queues.fill("full", "--max-jobs 3").await;
@@ -197,11 +192,6 @@ async fn check_dead_jobs_and_short_leases(queues: &Queues) {
 #[tokio::test]
 async fn full_queues_dead_jobs_and_short_leases_are_diagnosed_on_raft() {
     check_rejected_and_failing_jobs(false).await;
-}
-
-#[tokio::test]
-async fn full_queues_dead_jobs_and_short_leases_are_diagnosed_on_redis() {
-    check_rejected_and_failing_jobs(true).await;
 }
 
 #[tokio::test]
@@ -247,4 +237,18 @@ async fn lock_show_names_the_blocking_holder_and_a_working_fix() {
         page.contains("dsync_lock_hold_seconds_count 1")
             && page.contains("dsync_lock_wait_seconds_count 1")
     );
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn blocked_queues_are_diagnosed_and_the_fix_unblocks_them_on_redis() {
+        check_blocked_queues(true).await;
+    }
+
+    #[tokio::test]
+    async fn full_queues_dead_jobs_and_short_leases_are_diagnosed_on_redis() {
+        check_rejected_and_failing_jobs(true).await;
+    }
 }

@@ -97,7 +97,7 @@ fn messages() -> Vec<Seed> {
         ("raft_calls", "01010203".to_owned()),
         ("calls_between_nodes", "0209".to_owned()),
     ];
-    let folder = root().join("tests/tests/wire/snapshots");
+    let folder = root().join("tests/tests/wire/basic/snapshots");
     for file in fs::read_dir(folder).unwrap() {
         let path = file.unwrap().path();
         let stem = path.file_stem().unwrap().to_string_lossy().into_owned();

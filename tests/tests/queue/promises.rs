@@ -49,14 +49,6 @@ fn a_full_state_machine_recovers_without_an_operator() {
     }
 }
 
-#[tokio::test]
-async fn a_full_redis_recovers_without_an_operator() {
-    for seed in seeds(40).step_by(10) {
-        let server = Redis::start(RedisPlan::default()).await;
-        check_recovery(&mut InRedis::new(&server), seed);
-    }
-}
-
 #[test]
 fn a_full_queue_closes_no_other_in_the_state_machine() {
     for payload_bytes in [1, 30_000] {
@@ -109,5 +101,17 @@ fn the_checker_detects_the_known_bugs_of_format_3() {
         Promise::WholeExport,
     ] {
         assert!(found.contains_key(&promise), "{promise:?} is not in {found:#?}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_full_redis_recovers_without_an_operator() {
+        for seed in seeds(40).step_by(10) {
+            let server = Redis::start(RedisPlan::default()).await;
+            check_recovery(&mut InRedis::new(&server), seed);
+        }
     }
 }

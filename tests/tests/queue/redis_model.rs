@@ -236,24 +236,6 @@ fn seeds() -> u64 {
     std::env::var("DSYNC_QUEUE_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SEEDS)
 }
 
-#[tokio::test]
-async fn random_commands_get_the_same_replies_from_redis_and_the_state_machine() {
-    let server = Redis::start(RedisPlan::default()).await;
-    let mut scripts = Scripts::load(&server);
-    let mut seen = OutcomeCounts::new();
-    for seed in 0..seeds() {
-        let setup = default_setup(seed);
-        if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
-            panic!("{why}");
-        }
-    }
-    println!("{seen:#?}");
-    for kind in KINDS {
-        let often = seen.get(kind).copied().unwrap_or(0);
-        assert!(often >= 10, "{kind}: {often} times in {seen:#?}");
-    }
-}
-
 /// Kinds of outcome that the histories with job options must produce.
 const KINDS_WITH_OPTIONS: [&str; 29] = [
     "Push awaited true",
@@ -307,38 +289,6 @@ async fn a_sample_of_random_commands_with_options_matches_the_state_machine() {
     assert!(compare_with_options(7).await.len() > KINDS_WITH_OPTIONS.len());
 }
 
-#[tokio::test]
-async fn random_commands_with_options_match_the_state_machine() {
-    let seen = compare_with_options(1).await;
-    for kind in KINDS_WITH_OPTIONS {
-        assert!(seen.contains_key(kind), "no {kind} in {seen:#?}");
-    }
-}
-
-#[tokio::test]
-async fn random_commands_with_crashing_workers_match_the_state_machine() {
-    let server = Redis::start(RedisPlan::default()).await;
-    let first_difference = |script: &str| {
-        redis::cmd("FLUSHDB").exec(&mut server.connection()).unwrap();
-        let mut scripts = Scripts::load_from_sources(&server, script, READS);
-        (0..seeds().div_ceil(12)).find_map(|seed| {
-            let setup = Setup { crashes: true, options: seed % 3 > 0, ..default_setup(seed) };
-            run_history(setup, &mut scripts, &mut OutcomeCounts::new()).err()
-        })
-    };
-    if let Some(why) = first_difference(&COMMANDS) {
-        panic!("{why}");
-    }
-    // The histories must reach each rule for the default attempts.
-    for (line, instead) in [
-        ("EXPIRED_LEASES_MAX = 5", "EXPIRED_LEASES_MAX = 6"),
-        ("SUSPECT_FROM = 3", "SUSPECT_FROM = 4"),
-        ("retry_until <= now + pause", "false"),
-    ] {
-        assert!(first_difference(&COMMANDS.replace(line, instead)).is_some(), "{line}");
-    }
-}
-
 /// Restricts `command` so that it can run in the smallest possible steps.
 fn restrict_to_smallest_steps(mut command: Command) -> Command {
     if let Command::Pop { max, .. } = &mut command {
@@ -352,28 +302,6 @@ fn restrict_to_smallest_steps(mut command: Command) -> Command {
         change.overflow = None;
     }
     command
-}
-
-/// With minimal limits on the entries that a call may scan, the scripts need more calls but give
-/// the same replies.
-#[tokio::test]
-async fn however_few_entries_a_call_scans_the_replies_match_the_state_machine() {
-    let server = Redis::start(RedisPlan::default()).await;
-    let stale = "STALE_MAX = 2000\n";
-    let looks = "LOOKS = 2000\n";
-    assert!(COMMANDS.contains(stale) && READS.contains(looks));
-    let commands = COMMANDS.replace(stale, "STALE_MAX = 1\n");
-    let mut scripts =
-        Scripts::load_from_sources(&server, &commands, &READS.replace(looks, "LOOKS = 2\n"));
-    let mut seen = OutcomeCounts::new();
-    // The commands are generated as in the tests above. Only the size of the steps differs.
-    for seed in 0..seeds().div_ceil(4) {
-        let setup = Setup { smallest: true, options: seed % 2 == 1, ..default_setup(seed) };
-        if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
-            panic!("{why}");
-        }
-    }
-    assert!(seen.get("Pop job").is_some_and(|often| *often > 100), "{seen:#?}");
 }
 
 /// Deliberate bugs to inject into the script: a description, the original text, and its
@@ -433,5 +361,89 @@ async fn injected_script_bugs_are_detected() {
         });
         println!("{fault}: seen by seed {caught:?}");
         assert!(caught.is_some(), "{fault}: not seen by {} seeds", seeds());
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn random_commands_get_the_same_replies_from_redis_and_the_state_machine() {
+        let server = Redis::start(RedisPlan::default()).await;
+        let mut scripts = Scripts::load(&server);
+        let mut seen = OutcomeCounts::new();
+        for seed in 0..seeds() {
+            let setup = default_setup(seed);
+            if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
+                panic!("{why}");
+            }
+        }
+        println!("{seen:#?}");
+        for kind in KINDS {
+            let often = seen.get(kind).copied().unwrap_or(0);
+            assert!(often >= 10, "{kind}: {often} times in {seen:#?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn random_commands_with_options_match_the_state_machine() {
+        let seen = compare_with_options(1).await;
+        for kind in KINDS_WITH_OPTIONS {
+            assert!(seen.contains_key(kind), "no {kind} in {seen:#?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn random_commands_with_crashing_workers_match_the_state_machine() {
+        let server = Redis::start(RedisPlan::default()).await;
+        let first_difference = |script: &str| {
+            redis::cmd("FLUSHDB").exec(&mut server.connection()).unwrap();
+            let mut scripts = Scripts::load_from_sources(&server, script, READS);
+            (0..seeds().div_ceil(12)).find_map(|seed| {
+                let setup = Setup { crashes: true, options: seed % 3 > 0, ..default_setup(seed) };
+                run_history(setup, &mut scripts, &mut OutcomeCounts::new()).err()
+            })
+        };
+        if let Some(why) = first_difference(&COMMANDS) {
+            panic!("{why}");
+        }
+        // The histories must reach each rule for the default attempts.
+        for (line, instead) in [
+            ("EXPIRED_LEASES_MAX = 5", "EXPIRED_LEASES_MAX = 6"),
+            ("SUSPECT_FROM = 3", "SUSPECT_FROM = 4"),
+            ("retry_until <= now + pause", "false"),
+        ] {
+            assert!(first_difference(&COMMANDS.replace(line, instead)).is_some(), "{line}");
+        }
+    }
+
+    /// `tests/run --long losses` runs this module with more seeds.
+    mod short_scans {
+        use super::*;
+
+        /// With minimal limits on the entries that a call may scan, the scripts need more calls but
+        /// give the same replies.
+        #[tokio::test]
+        async fn however_few_entries_a_call_scans_the_replies_match_the_state_machine() {
+            let server = Redis::start(RedisPlan::default()).await;
+            let stale = "STALE_MAX = 2000\n";
+            let looks = "LOOKS = 2000\n";
+            assert!(COMMANDS.contains(stale) && READS.contains(looks));
+            let commands = COMMANDS.replace(stale, "STALE_MAX = 1\n");
+            let mut scripts = Scripts::load_from_sources(
+                &server,
+                &commands,
+                &READS.replace(looks, "LOOKS = 2\n"),
+            );
+            let mut seen = OutcomeCounts::new();
+            // The commands are generated as in the tests above. Only the size of the steps differs.
+            for seed in 0..seeds().div_ceil(4) {
+                let setup = Setup { smallest: true, options: seed % 2 == 1, ..default_setup(seed) };
+                if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
+                    panic!("{why}");
+                }
+            }
+            assert!(seen.get("Pop job").is_some_and(|often| *often > 100), "{seen:#?}");
+        }
     }
 }

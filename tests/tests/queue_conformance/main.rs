@@ -48,18 +48,28 @@ macro_rules! suite {
     };
 }
 
+mod basic {
+    suite! {
+        ids:
+            one_id_is_one_job_even_if_pushed_repeatedly
+            all_bytes_round_trip_and_oversized_or_invalid_jobs_are_refused;
+        order:
+            priorities_and_then_push_order_decide_the_delivery_order;
+        leases:
+            a_dead_consumers_job_is_redelivered_when_its_lease_expires;
+        failures:
+            dead_after_the_last_attempt_fails;
+    }
+}
+
 suite! {
     ids:
-        one_id_is_one_job_even_if_pushed_repeatedly
         a_job_id_can_be_reused_after_the_dedup_window
-        jobs_with_equal_payloads_are_settled_independently
-        all_bytes_round_trip_and_oversized_or_invalid_jobs_are_refused;
+        jobs_with_equal_payloads_are_settled_independently;
     order:
-        priorities_and_then_push_order_decide_the_delivery_order
         batches_of_1000_jobs_work_and_larger_pushes_are_refused
         delayed_jobs_are_never_delivered_early;
     leases:
-        a_dead_consumers_job_is_redelivered_when_its_lease_expires
         a_repeated_pop_gives_the_same_jobs
         giving_back_a_pop_requeues_its_jobs_unless_the_pop_was_retried
         releasing_a_job_does_not_count_as_an_attempt
@@ -69,7 +79,6 @@ suite! {
     failures:
         a_nacked_job_is_redelivered_after_its_delay_or_backoff
         metrics_count_expired_leases_and_dead_letters_once
-        dead_after_the_last_attempt_fails
         a_job_becomes_a_dead_letter_when_its_last_lease_expires
         a_rejected_job_becomes_a_dead_letter_immediately
         a_job_past_its_ttl_becomes_a_dead_letter_unless_it_is_leased

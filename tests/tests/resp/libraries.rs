@@ -188,21 +188,6 @@ impl Drop for Project {
 }
 
 #[tokio::test]
-async fn django_by_sentinel_is_never_stale_while_each_node_is_killed() {
-    let program = python("redis-clients", "django_by_sentinel.py");
-    let mut nodes = Nodes::start(false, "").await;
-    let mut project = Project::start(program, &nodes);
-    project.assert_progress("at the start");
-    for at in 0..3 {
-        nodes.cluster.node(at).kill();
-        project.assert_progress(&format!("after the kill of node {}", at + 1));
-        nodes.cluster.node(at).spawn();
-        nodes.wait_until_serving(3).await;
-        project.assert_progress(&format!("after the return of node {}", at + 1));
-    }
-}
-
-#[tokio::test]
 async fn the_django_recipes_work_with_threads_and_large_pages() {
     let mut program = python("redis-clients", "django_recipes.py");
     let nodes = Nodes::start(false, "").await;
@@ -211,4 +196,24 @@ async fn the_django_recipes_work_with_threads_and_large_pages() {
     nodes.cluster.wait_until("a write without the paused node", write).await;
     program.args(nodes.cluster.nodes.iter().map(|node| &node.listen));
     assert!(program.status().unwrap().success(), "see above");
+}
+
+/// `.config/nextest.toml` starts these early, and `tests/scripts/attempt` never retries them.
+mod chaos {
+    use super::*;
+
+    #[tokio::test]
+    async fn django_by_sentinel_is_never_stale_while_each_node_is_killed() {
+        let program = python("redis-clients", "django_by_sentinel.py");
+        let mut nodes = Nodes::start(false, "").await;
+        let mut project = Project::start(program, &nodes);
+        project.assert_progress("at the start");
+        for at in 0..3 {
+            nodes.cluster.node(at).kill();
+            project.assert_progress(&format!("after the kill of node {}", at + 1));
+            nodes.cluster.node(at).spawn();
+            nodes.wait_until_serving(3).await;
+            project.assert_progress(&format!("after the return of node {}", at + 1));
+        }
+    }
 }

@@ -35,7 +35,11 @@ async fn scan_across_nodes(nodes: &[Node]) {
     assert_eq!(writer.ask("SCAN 5000000000").await, "-ERR invalid cursor");
 }
 
-#[tokio::test]
-async fn any_node_continues_a_scan() {
-    scan_across_nodes(&machines::start(3, "").await.nodes).await;
+mod basic {
+    use super::*;
+
+    #[tokio::test]
+    async fn any_node_continues_a_scan() {
+        scan_across_nodes(&machines::start(3, "").await.nodes).await;
+    }
 }

@@ -68,7 +68,7 @@ fn check_seed(kind: &str, seed: u64) -> CacheRunStats {
     }
     if !run.violations.is_empty() {
         let again = format!(
-            "DSYNC_SIM_KIND={kind} DSYNC_SIM_SEED={seed} cargo nextest run --test sim cache::one_seed"
+            "DSYNC_SIM_KIND={kind} DSYNC_SIM_SEED={seed} cargo nextest run --test sim cache::basic"
         );
         let count = run.violations.len();
         let some: Vec<String> = run.violations.into_iter().take(12).collect();
@@ -119,44 +119,9 @@ fn with_hang_ups_invalidations_and_bursts_the_cache_is_linearizable() {
 }
 
 #[test]
-fn five_nodes_are_linearizable() {
-    check_seeds("five", 8, covers_faults_and_elections);
-}
-
-#[test]
-fn members_change_with_peer_addresses() {
-    assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS, |_| true).faults);
-}
-
-#[test]
-fn members_change_with_join() {
-    assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS, |_| true).faults);
-}
-
-#[test]
-fn with_short_leases_the_cache_is_linearizable() {
-    check_seeds("short", 25, covers_faults_and_elections);
-}
-
-#[test]
 fn with_a_store_that_evicts_the_cache_is_linearizable_and_loses_no_lock() {
     let is_small = |total: &CacheRunStats| total.evicted > 50 * total.seeds;
     check_seeds("evict", 10, is_small);
-}
-
-#[test]
-fn while_nodes_rejoin_during_partitions_the_cache_is_linearizable() {
-    check_seeds("rejoins", 10, |total| total.faults.len() == 2);
-}
-
-#[test]
-fn with_bad_links_the_cache_is_linearizable() {
-    check_seeds("links", 3, |total| total.faults.len() == 3);
-}
-
-#[test]
-fn with_delayed_writes_the_cache_is_linearizable() {
-    check_seeds("late", 10, |_| true);
 }
 
 #[test]
@@ -164,13 +129,61 @@ fn with_planned_stops_the_cache_is_linearizable() {
     check_seeds("stops", 3, |total| total.faults.contains_key("stop"));
 }
 
-#[test]
-fn one_seed_that_is_asked_for() {
-    // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
-    let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
-    let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_else(|_| "three".to_owned());
-    init_logging();
-    let figures = check_seed(&kind, seed);
-    println!("{kind}, seed {seed}: {figures:?}");
-    report_to_parent(&figures);
+mod membership {
+    use super::*;
+
+    #[test]
+    fn members_change_with_peer_addresses() {
+        assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS, |_| true).faults);
+    }
+
+    #[test]
+    fn members_change_with_join() {
+        assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS, |_| true).faults);
+    }
+}
+
+mod basic {
+    use super::*;
+
+    #[test]
+    fn one_seed_that_is_asked_for() {
+        // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
+        let seed =
+            std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
+        let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_else(|_| "three".to_owned());
+        init_logging();
+        let figures = check_seed(&kind, seed);
+        println!("{kind}, seed {seed}: {figures:?}");
+        report_to_parent(&figures);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn five_nodes_are_linearizable() {
+        check_seeds("five", 8, covers_faults_and_elections);
+    }
+
+    #[test]
+    fn with_short_leases_the_cache_is_linearizable() {
+        check_seeds("short", 25, covers_faults_and_elections);
+    }
+
+    #[test]
+    fn while_nodes_rejoin_during_partitions_the_cache_is_linearizable() {
+        check_seeds("rejoins", 10, |total| total.faults.len() == 2);
+    }
+
+    #[test]
+    fn with_bad_links_the_cache_is_linearizable() {
+        check_seeds("links", 3, |total| total.faults.len() == 3);
+    }
+
+    #[test]
+    fn with_delayed_writes_the_cache_is_linearizable() {
+        check_seeds("late", 10, |_| true);
+    }
 }

@@ -19,12 +19,16 @@ fn a_follower_that_is_cut_off_from_the_leader_serves_without_delay() {
     }
 }
 
-#[test]
-fn one_seed_that_is_asked_for() {
-    // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
-    let seed = env_number("DSYNC_SIM_SEED").unwrap_or(1_000);
-    init_logging();
-    let slowest = measure_cache_over_cut_link(seed);
-    assert!(slowest <= WITHIN, "seed {seed}: a command took {slowest:?}");
-    report_to_parent(&slowest);
+mod basic {
+    use super::*;
+
+    #[test]
+    fn one_seed_that_is_asked_for() {
+        // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
+        let seed = env_number("DSYNC_SIM_SEED").unwrap_or(1_000);
+        init_logging();
+        let slowest = measure_cache_over_cut_link(seed);
+        assert!(slowest <= WITHIN, "seed {seed}: a command took {slowest:?}");
+        report_to_parent(&slowest);
+    }
 }

@@ -44,11 +44,16 @@ fn a_slow_disk_and_bad_links_stop_no_role() {
     check_scenario(Scenario::BadLinks, 3);
 }
 
-#[test]
-fn one_seed_that_is_asked_for() {
-    let kind = std::env::var("DSYNC_SIM_KIND").ok();
-    let scenario = kind.map_or(Scenario::Failover, |it| serde_json::from_value(it.into()).unwrap());
-    init_logging();
-    run_deployment(scenario, env_number("DSYNC_SIM_SEED").unwrap_or(1_000));
-    report_to_parent(&());
+mod basic {
+    use super::*;
+
+    #[test]
+    fn one_seed_that_is_asked_for() {
+        let kind = std::env::var("DSYNC_SIM_KIND").ok();
+        let scenario =
+            kind.map_or(Scenario::Failover, |it| serde_json::from_value(it.into()).unwrap());
+        init_logging();
+        run_deployment(scenario, env_number("DSYNC_SIM_SEED").unwrap_or(1_000));
+        report_to_parent(&());
+    }
 }

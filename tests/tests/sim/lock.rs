@@ -53,7 +53,7 @@ fn check_seed(kind: &str, seed: u64) -> (Run, Report) {
     let report = run.history.check().unwrap_or_else(|found| {
         let lines: Vec<String> = found.iter().take(10).map(ToString::to_string).collect();
         let again = format!(
-            "DSYNC_SIM_KIND={kind} DSYNC_SIM_SEED={seed} cargo nextest run --test sim lock::one_seed"
+            "DSYNC_SIM_KIND={kind} DSYNC_SIM_SEED={seed} cargo nextest run --test sim lock::basic"
         );
         panic!("seed {seed}:\n{}\nto repeat: {again}", lines.join("\n"));
     });
@@ -152,20 +152,10 @@ fn check_seed_range(part: u64) {
     assert_eq!(total.missing_coverage(), [""; 0], "never seen");
 }
 
-/// A quicker version of the next two tests. It has too few seeds to require every kind of fault.
+/// A quicker version of `long::seed_ranges`. It has too few seeds to require every kind of fault.
 #[test]
 fn the_first_seeds_keep_every_invariant() {
     check_seeds("", 0..SEEDS / 4);
-}
-
-#[test]
-fn seeds_of_the_first_part_keep_every_invariant() {
-    check_seed_range(0);
-}
-
-#[test]
-fn seeds_of_the_second_part_keep_every_invariant() {
-    check_seed_range(1);
 }
 
 /// A majority with working links serves within 3 s, whatever happens to the third node's links.
@@ -173,16 +163,6 @@ fn seeds_of_the_second_part_keep_every_invariant() {
 fn with_bad_links_of_one_node_the_others_serve() {
     let total = check_seeds("links", 0..seed_count(6));
     assert_eq!(total.faults.len(), 3, "every kind of bad link");
-}
-
-#[test]
-fn members_change_with_peer_addresses() {
-    assert_members_changed(&check_seeds("members", 0..seed_count(MEMBERSHIP_SEEDS)).faults);
-}
-
-#[test]
-fn members_change_with_join() {
-    assert_members_changed(&check_seeds("join", 0..seed_count(MEMBERSHIP_SEEDS)).faults);
 }
 
 /// Returns the trace file and the seed, if this process was started to record a trace.
@@ -199,7 +179,7 @@ fn requested_trace() -> Option<(String, u64)> {
 /// different deadline.
 fn record_trace(seed: u64, folder: &Path, year: u32) -> Vec<String> {
     let file = folder.join(format!("{seed}-{year}"));
-    let status = subprocess_command("lock::one_seed_gives_one_trace")
+    let status = subprocess_command("lock::long::one_seed_gives_one_trace")
         .envs(clock::frozen_clock_environment(year))
         .env("DSYNC_SIM_TRACE_TO", &file)
         .env("DSYNC_SIM_TRACE_OF", seed.to_string())
@@ -210,37 +190,75 @@ fn record_trace(seed: u64, folder: &Path, year: u32) -> Vec<String> {
     std::fs::read_to_string(file).unwrap().lines().map(ToOwned::to_owned).collect()
 }
 
-#[test]
-fn one_seed_gives_one_trace() {
-    if let Some((file, seed)) = requested_trace() {
-        std::fs::write(file, run(Setup::new(seed)).trace.join("\n")).unwrap();
-        return;
+mod membership {
+    use super::*;
+
+    #[test]
+    fn members_change_with_peer_addresses() {
+        assert_members_changed(&check_seeds("members", 0..seed_count(MEMBERSHIP_SEEDS)).faults);
     }
-    let folder = tempfile::TempDir::new().unwrap();
-    for seed in 1..=6 {
-        let first = record_trace(seed, folder.path(), 2020);
-        let second = record_trace(seed, folder.path(), 2030);
-        assert!(first.len() > 1_000, "seed {seed}: {} lines", first.len());
-        if let Some(at) = first.iter().zip(&second).position(|(a, b)| a != b) {
-            let around =
-                |trace: &[String]| trace[at.saturating_sub(5)..trace.len().min(at + 12)].join("\n");
-            let first = around(&first);
-            let second = around(&second);
-            panic!("seed {seed} differs at line {at}:\n{first}\n-- and\n{second}");
-        }
-        assert_eq!(first.len(), second.len(), "seed {seed}");
+
+    #[test]
+    fn members_change_with_join() {
+        assert_members_changed(&check_seeds("join", 0..seed_count(MEMBERSHIP_SEEDS)).faults);
     }
 }
 
-#[test]
-fn one_seed_that_is_asked_for() {
-    // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
-    let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
-    let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_default();
-    init_logging();
-    let (run, seen) = check_seed(&kind, seed);
-    let simulated = run.simulated;
-    let looks = run.looks;
-    let restores = run.restores;
-    report_to_parent(&SeedResult { report: seen, simulated, looks, restores });
+mod basic {
+    use super::*;
+
+    #[test]
+    fn one_seed_that_is_asked_for() {
+        // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
+        let seed =
+            std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
+        let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_default();
+        init_logging();
+        let (run, seen) = check_seed(&kind, seed);
+        let simulated = run.simulated;
+        let looks = run.looks;
+        let restores = run.restores;
+        report_to_parent(&SeedResult { report: seen, simulated, looks, restores });
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn one_seed_gives_one_trace() {
+        if let Some((file, seed)) = requested_trace() {
+            std::fs::write(file, run(Setup::new(seed)).trace.join("\n")).unwrap();
+            return;
+        }
+        let folder = tempfile::TempDir::new().unwrap();
+        for seed in 1..=6 {
+            let first = record_trace(seed, folder.path(), 2020);
+            let second = record_trace(seed, folder.path(), 2030);
+            assert!(first.len() > 1_000, "seed {seed}: {} lines", first.len());
+            if let Some(at) = first.iter().zip(&second).position(|(a, b)| a != b) {
+                let around = |trace: &[String]| {
+                    trace[at.saturating_sub(5)..trace.len().min(at + 12)].join("\n")
+                };
+                let first = around(&first);
+                let second = around(&second);
+                panic!("seed {seed} differs at line {at}:\n{first}\n-- and\n{second}");
+            }
+            assert_eq!(first.len(), second.len(), "seed {seed}");
+        }
+    }
+
+    mod seed_ranges {
+        use super::*;
+
+        #[test]
+        fn seeds_of_the_first_part_keep_every_invariant() {
+            check_seed_range(0);
+        }
+
+        #[test]
+        fn seeds_of_the_second_part_keep_every_invariant() {
+            check_seed_range(1);
+        }
+    }
 }

@@ -73,7 +73,7 @@ fn subprocess_command(test: &str) -> Command {
 #[expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 fn run_in_subprocess<T: DeserializeOwned>(role: &str, kind: &str, seed: u64, folder: &Path) -> T {
     let file = folder.join(seed.to_string());
-    let output = subprocess_command(&format!("{role}::one_seed_that_is_asked_for"))
+    let output = subprocess_command(&format!("{role}::basic::one_seed_that_is_asked_for"))
         .env("DSYNC_SIM_KIND", kind)
         .env("DSYNC_SIM_SEED", seed.to_string())
         .env("DSYNC_SIM_REPORT_TO", &file)
@@ -82,7 +82,7 @@ fn run_in_subprocess<T: DeserializeOwned>(role: &str, kind: &str, seed: u64, fol
     if !output.status.success() {
         let said = [output.stdout, output.stderr].concat();
         let again = format!(
-            "DSYNC_SIM_KIND={kind} DSYNC_SIM_SEED={seed} cargo nextest run --test sim {role}::one_seed"
+            "DSYNC_SIM_KIND={kind} DSYNC_SIM_SEED={seed} cargo nextest run --test sim {role}::basic"
         );
         panic!("seed {seed}:\n{}\nto repeat: {again}", String::from_utf8_lossy(&said));
     }

@@ -48,27 +48,36 @@ fn behind_a_proxy_that_retries_a_frozen_node_repeats_no_request() {
     assert!(check_seeds("frozen", 9).found.acked > 0);
 }
 
-#[test]
-fn members_change_with_peer_addresses() {
-    assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS).faults);
+mod membership {
+    use super::*;
+
+    #[test]
+    fn members_change_with_peer_addresses() {
+        assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS).faults);
+    }
+
+    #[test]
+    fn members_change_with_join() {
+        assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS).faults);
+    }
 }
 
-#[test]
-fn members_change_with_join() {
-    assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS).faults);
-}
+mod basic {
+    use super::*;
 
-#[test]
-fn one_seed_that_is_asked_for() {
-    // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
-    let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
-    let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_default();
-    init_logging();
-    let run = if kind == "frozen" {
-        run_late_copies(seed)
-    } else {
-        run_queue(seed, kind == "links", founding_for(&kind))
-    };
-    println!("seed {seed}: {run:?}");
-    report_to_parent(&run);
+    #[test]
+    fn one_seed_that_is_asked_for() {
+        // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
+        let seed =
+            std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
+        let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_default();
+        init_logging();
+        let run = if kind == "frozen" {
+            run_late_copies(seed)
+        } else {
+            run_queue(seed, kind == "links", founding_for(&kind))
+        };
+        println!("seed {seed}: {run:?}");
+        report_to_parent(&run);
+    }
 }

@@ -13,8 +13,11 @@ mod pages;
 mod promises;
 mod properties;
 mod script;
-mod speed;
 mod support;
 mod transcripts;
 mod turns;
 mod wait;
+
+mod slow {
+    mod speed;
+}

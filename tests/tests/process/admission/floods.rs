@@ -105,21 +105,6 @@ async fn large_transaction_replies_stay_within_the_memory_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_by_the_redis_protocol_stay_within_the_memory_limit() {
-    let nodes = start_with_large_values().await;
-    let mget = frame(["MGET".to_owned()].into_iter().chain(keys()));
-    flood(&nodes, Role::Queue, "MGET", mget.clone()).await;
-    // After the flood, a client can still read all the values.
-    super::wait_until("the whole reply", async || {
-        // A command can time out behind the rest of the flood, which closes its connection.
-        let mut client = Resp::open(&nodes.node_with_role(Role::Queue).listen).await;
-        client.send(&mget).await;
-        client.reply().await.starts_with("*64 $500000").then_some(())
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sqs_polls_with_many_attribute_names_stay_within_the_memory_limit() {
     let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
     let sqs = async |action: &str, body: serde_json::Value| {
@@ -162,9 +147,24 @@ async fn native_protocol_gets_stay_within_the_memory_limit() {
     .await;
 }
 
-/// More ways for small requests to use a lot of memory. These slow tests run only with `--long`.
-mod seldom {
+/// More ways for small requests to use a lot of memory.
+mod long {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn values_by_the_redis_protocol_stay_within_the_memory_limit() {
+        let nodes = start_with_large_values().await;
+        let mget = frame(["MGET".to_owned()].into_iter().chain(keys()));
+        flood(&nodes, Role::Queue, "MGET", mget.clone()).await;
+        // After the flood, a client can still read all the values.
+        super::super::wait_until("the whole reply", async || {
+            // A command can time out behind the rest of the flood, which closes its connection.
+            let mut client = Resp::open(&nodes.node_with_role(Role::Queue).listen).await;
+            client.send(&mget).await;
+            client.reply().await.starts_with("*64 $500000").then_some(())
+        })
+        .await;
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn http_mgets_stay_within_the_memory_limit() {

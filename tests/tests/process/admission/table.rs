@@ -1,7 +1,7 @@
 //! Sends every operation of every protocol as every kind of caller.
 //!
 //! The operations are listed in `operations.txt`, except for those of the native protocol, whose
-//! required roles are in the snapshot of `wire/rights.rs`.
+//! required roles are in the snapshot of `wire/basic/rights.rs`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! The `dsctl` command line: its input, output, exit codes and use in shell scripts.
 
-mod cache_cli;
 mod connect;
 mod dsctl;
 mod endpoints;
@@ -8,7 +7,6 @@ mod groups;
 mod input;
 mod safe_defaults;
 mod saved_files;
-mod scripting;
 mod shell_doubts;
 mod shell_ends;
 mod shell_guardian;
@@ -24,5 +22,10 @@ mod shells;
 mod spellings;
 mod streams;
 mod top;
-mod user_text;
 mod version;
+
+mod basic {
+    mod cache_cli;
+    mod scripting;
+    mod user_text;
+}

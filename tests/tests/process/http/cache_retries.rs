@@ -165,10 +165,17 @@ async fn writes_that_waited_briefly_in_a_frozen_node_have_no_second_effect() {
     check_frozen_node(Duration::from_secs(3)).await;
 }
 
-#[tokio::test]
-async fn writes_that_waited_until_their_ids_were_forgotten_are_refused() {
-    for (status, problem) in check_frozen_node(FORGOTTEN).await {
-        assert_eq!(status, 503, "{problem}");
-        assert_eq!((&problem["outcome"], &problem["retryable"]), (&"none".into(), &true.into()));
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn writes_that_waited_until_their_ids_were_forgotten_are_refused() {
+        for (status, problem) in check_frozen_node(FORGOTTEN).await {
+            assert_eq!(status, 503, "{problem}");
+            assert_eq!(
+                (&problem["outcome"], &problem["retryable"]),
+                (&"none".into(), &true.into())
+            );
+        }
     }
 }

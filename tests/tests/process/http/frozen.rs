@@ -86,11 +86,6 @@ async fn an_empty_sqs_poll_during_an_outage_consumes_no_jobs_on_raft() {
     check_empty_poll_consumes_no_jobs(Store::Raft).await;
 }
 
-#[tokio::test]
-async fn an_empty_sqs_poll_during_an_outage_consumes_no_jobs_on_redis() {
-    check_empty_poll_consumes_no_jobs(Store::Redis).await;
-}
-
 /// A script whose command suspends the node, and exits as soon as a renewal is in flight.
 const KEEP: &str = r#"
 source <(awk '/^```/ { code = /^```bash/; next } code' "$1")
@@ -113,4 +108,13 @@ async fn the_recipe_returns_the_exit_code_of_a_command_that_ends_while_a_renewal
     let run = tokio::task::spawn_blocking(move || bash.output().unwrap()).await.unwrap();
     node.signal(Signal::CONT);
     assert_eq!(run.status.code(), Some(7), "{run:?}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_empty_sqs_poll_during_an_outage_consumes_no_jobs_on_redis() {
+        check_empty_poll_consumes_no_jobs(Store::Redis).await;
+    }
 }

@@ -26,48 +26,6 @@ async fn a_lock_is_taken_by_one_curl() {
 }
 
 #[tokio::test]
-async fn a_lock_is_held_renewed_lost_and_taken_again() {
-    let dev = Dev::start();
-    let post = async |line: &str| ask(&dev.lock, &format!("POST /v1/lock/{line}"), b"").await;
-    let get = async |line: &str| ask(&dev.lock, &format!("GET /v1/lock/{line}"), b"").await;
-    let held = post("acquire/deploy/prod?ttl=1m&owner=alice").await.expect(200);
-    assert_eq!((&held["kind"], &held["name"]), (&json!("LockGrant"), &json!("deploy/prod")));
-    assert_eq!((&held["owner"], &held["ttl_ms"]), (&json!("alice"), &json!(60_000)));
-    let token = held["token"].as_str().unwrap();
-
-    let other = post("acquire/deploy/prod").await;
-    let refused = other.expect(423);
-    assert_eq!(other.header("content-type"), "application/problem+json");
-    assert_eq!((&refused["code"], &refused["outcome"]), (&json!("would_block"), &json!("none")));
-    assert_eq!(refused["holders"][0]["owner"], "alice");
-    assert_eq!(refused["holders"][0]["token"], token);
-
-    let renewed = post(&format!("renew/deploy/prod?token={token}&ttl=5m")).await.expect(200);
-    assert!(renewed["expires_in_ms"].as_u64().unwrap() > 60_000, "{renewed}");
-    assert_eq!(
-        get(&format!("validate/deploy/prod?token={token}")).await.expect(200)["valid"],
-        true
-    );
-    assert_eq!(get("show/deploy/prod").await.expect(200)["holders"][0]["owner"], "alice");
-    assert_eq!(get("list?prefix=deploy/").await.expect(200)["items"][0]["name"], "deploy/prod");
-
-    // A holder learns that it has lost the lock when it tries to renew.
-    let force = format!("force-release/deploy/prod?token={token}&reason=gone");
-    assert_eq!(post(&force).await.expect(200)["kind"], "LockForceRelease");
-    let lost = post(&format!("renew/deploy/prod?token={token}")).await.expect(409);
-    assert_eq!(lost["code"], "conflict");
-    post(&format!("release/deploy/prod?token={token}")).await.expect(409);
-    get(&format!("validate/deploy/prod?token={token}")).await.expect(409);
-
-    let again = post("acquire/deploy/prod?wait=20s&owner=bob").await.expect(200);
-    let newer = again["token"].as_str().unwrap();
-    assert!(newer.parse::<u64>().unwrap() > token.parse().unwrap(), "{again}");
-    let released = post(&format!("release/deploy/prod?token={newer}")).await.expect(200);
-    assert_eq!((&released["released"], &released["remaining"]), (&json!(true), &json!(0)));
-    assert_eq!(get("show/deploy/prod").await.expect(404)["code"], "not_found");
-}
-
-#[tokio::test]
 async fn multi_lock_shared_and_permit_acquires_work_over_http() {
     let dev = Dev::start();
     let acquire = async |body: Value| {
@@ -285,4 +243,53 @@ async fn a_waiting_request_survives_a_leader_crash() {
     ask_with(&other, &release, &[("Idempotency-Key", "x")], b"").await.expect(200);
     let granted = tokio::time::timeout(Duration::from_secs(60), waits).await.unwrap().unwrap();
     assert_eq!(granted.expect(200)["kind"], "LockGrant");
+}
+
+mod basic {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lock_is_held_renewed_lost_and_taken_again() {
+        let dev = Dev::start();
+        let post = async |line: &str| ask(&dev.lock, &format!("POST /v1/lock/{line}"), b"").await;
+        let get = async |line: &str| ask(&dev.lock, &format!("GET /v1/lock/{line}"), b"").await;
+        let held = post("acquire/deploy/prod?ttl=1m&owner=alice").await.expect(200);
+        assert_eq!((&held["kind"], &held["name"]), (&json!("LockGrant"), &json!("deploy/prod")));
+        assert_eq!((&held["owner"], &held["ttl_ms"]), (&json!("alice"), &json!(60_000)));
+        let token = held["token"].as_str().unwrap();
+
+        let other = post("acquire/deploy/prod").await;
+        let refused = other.expect(423);
+        assert_eq!(other.header("content-type"), "application/problem+json");
+        assert_eq!(
+            (&refused["code"], &refused["outcome"]),
+            (&json!("would_block"), &json!("none"))
+        );
+        assert_eq!(refused["holders"][0]["owner"], "alice");
+        assert_eq!(refused["holders"][0]["token"], token);
+
+        let renewed = post(&format!("renew/deploy/prod?token={token}&ttl=5m")).await.expect(200);
+        assert!(renewed["expires_in_ms"].as_u64().unwrap() > 60_000, "{renewed}");
+        assert_eq!(
+            get(&format!("validate/deploy/prod?token={token}")).await.expect(200)["valid"],
+            true
+        );
+        assert_eq!(get("show/deploy/prod").await.expect(200)["holders"][0]["owner"], "alice");
+        assert_eq!(get("list?prefix=deploy/").await.expect(200)["items"][0]["name"], "deploy/prod");
+
+        // A holder learns that it has lost the lock when it tries to renew.
+        let force = format!("force-release/deploy/prod?token={token}&reason=gone");
+        assert_eq!(post(&force).await.expect(200)["kind"], "LockForceRelease");
+        let lost = post(&format!("renew/deploy/prod?token={token}")).await.expect(409);
+        assert_eq!(lost["code"], "conflict");
+        post(&format!("release/deploy/prod?token={token}")).await.expect(409);
+        get(&format!("validate/deploy/prod?token={token}")).await.expect(409);
+
+        let again = post("acquire/deploy/prod?wait=20s&owner=bob").await.expect(200);
+        let newer = again["token"].as_str().unwrap();
+        assert!(newer.parse::<u64>().unwrap() > token.parse().unwrap(), "{again}");
+        let released = post(&format!("release/deploy/prod?token={newer}")).await.expect(200);
+        assert_eq!((&released["released"], &released["remaining"]), (&json!(true), &json!(0)));
+        assert_eq!(get("show/deploy/prod").await.expect(404)["code"], "not_found");
+    }
 }

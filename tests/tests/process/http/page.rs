@@ -21,11 +21,6 @@ fn the_page_shows_the_current_locks_jobs_and_keys() {
 }
 
 #[test]
-fn long_lists_are_paged_searched_and_grouped() {
-    run_browser_tests("test_page.Lists");
-}
-
-#[test]
 fn each_page_action_asks_for_confirmation_once_and_makes_one_call() {
     run_browser_tests("test_page.Acts");
 }
@@ -33,11 +28,6 @@ fn each_page_action_asks_for_confirmation_once_and_makes_one_call() {
 #[test]
 fn the_page_escapes_user_markup_and_is_accessible() {
     run_browser_tests("test_page.Texts");
-}
-
-#[test]
-fn it_says_when_the_node_that_serves_the_page_is_down() {
-    run_browser_tests("test_page.Failures");
 }
 
 #[test]
@@ -51,11 +41,25 @@ fn the_page_lists_stuck_work_and_can_unblock_it() {
 }
 
 #[test]
-fn figures_come_first_on_the_page_and_suggested_fixes_are_collapsed() {
-    run_browser_tests("test_work.Findings");
-}
-
-#[test]
 fn the_page_shows_the_failure_cause_kind_and_latest_payload_of_jobs() {
     run_browser_tests("test_work.Jobs");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn long_lists_are_paged_searched_and_grouped() {
+        run_browser_tests("test_page.Lists");
+    }
+
+    #[test]
+    fn it_says_when_the_node_that_serves_the_page_is_down() {
+        run_browser_tests("test_page.Failures");
+    }
+
+    #[test]
+    fn figures_come_first_on_the_page_and_suggested_fixes_are_collapsed() {
+        run_browser_tests("test_work.Findings");
+    }
 }

@@ -79,24 +79,6 @@ fn run_quick_start(
     said
 }
 
-#[test]
-fn curl_quick_start_works() {
-    let said = run_quick_start("curl", "sh", "quick.sh", "sh", &["-eu"]);
-    assert!(said.contains("hello ann") && said.contains("ada"), "{said}");
-}
-
-#[test]
-fn python_quick_start_works() {
-    let said = run_quick_start("Python", "python", "quick.py", "python3", &[]);
-    assert!(said.contains("hello ann"), "{said}");
-}
-
-#[test]
-fn java_quick_start_works() {
-    let said = run_quick_start("Java", "java", "Quick.java", "java", &[]);
-    assert!(said.contains("token"), "{said}");
-}
-
 /// Returns the commands that run the demos of the Go and Node clients against these addresses.
 pub(super) fn client_demo_commands(addresses: &str) -> [Command; 2] {
     let code = code_block("Go and Node", "sh").replace("localhost:8001", addresses);
@@ -136,31 +118,53 @@ fn recording_relay(node: String) -> (String, Arc<Mutex<Vec<u8>>>) {
     (address, recording)
 }
 
-#[test]
-fn go_and_node_demos_work_and_mark_follow_up_pushes() {
-    let dev = Dev::start();
-    let (address, recording) = recording_relay(dev.lock.clone());
-    for mut demo in client_demo_commands(&address) {
-        let mut push = Command::new("sh");
-        push.args(["-c", r#"printf 'binary\377' | "$0" -e "$1" queue push greetings -"#]);
-        assert!(push.arg(binaries::dsctl()).arg(&dev.lock).output().unwrap().status.success());
+mod long {
+    use super::*;
 
-        let output = demo.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success(), "{demo:?}: {output:?}");
-        for line in ["fencing token", "binary\u{fffd}", "hello ann"] {
-            assert!(said.contains(line), "{demo:?}: {said}");
+    #[test]
+    fn curl_quick_start_works() {
+        let said = run_quick_start("curl", "sh", "quick.sh", "sh", &["-eu"]);
+        assert!(said.contains("hello ann") && said.contains("ada"), "{said}");
+    }
+
+    #[test]
+    fn python_quick_start_works() {
+        let said = run_quick_start("Python", "python", "quick.py", "python3", &[]);
+        assert!(said.contains("hello ann"), "{said}");
+    }
+
+    #[test]
+    fn java_quick_start_works() {
+        let said = run_quick_start("Java", "java", "Quick.java", "java", &[]);
+        assert!(said.contains("token"), "{said}");
+    }
+
+    #[test]
+    fn go_and_node_demos_work_and_mark_follow_up_pushes() {
+        let dev = Dev::start();
+        let (address, recording) = recording_relay(dev.lock.clone());
+        for mut demo in client_demo_commands(&address) {
+            let mut push = Command::new("sh");
+            push.args(["-c", r#"printf 'binary\377' | "$0" -e "$1" queue push greetings -"#]);
+            assert!(push.arg(binaries::dsctl()).arg(&dev.lock).output().unwrap().status.success());
+
+            let output = demo.output().unwrap();
+            let said = String::from_utf8_lossy(&output.stdout);
+            assert!(output.status.success(), "{demo:?}: {output:?}");
+            for line in ["fencing token", "binary\u{fffd}", "hello ann"] {
+                assert!(said.contains(line), "{demo:?}: {said}");
+            }
+
+            // Only the pushes that the job handler makes may have the `Dsync-Follow-Up` header.
+            let sent = String::from_utf8(std::mem::take(&mut *recording.lock())).unwrap();
+            let pushes: BTreeSet<_> = sent
+                .split("POST /v1/")
+                .filter_map(|request| request.strip_prefix("queue/push-batch/")?.split_once(' '))
+                .map(|(queue, rest)| (queue, rest.contains("Dsync-Follow-Up: true")))
+                .collect();
+            assert_eq!(pushes, [("greeted", true), ("greetings", false)].into(), "{demo:?}");
+            // A lock that is granted at once has its whole lease.
+            assert_eq!(sent.matches("POST /v1/lock/").count(), 2, "{demo:?}: {sent}");
         }
-
-        // Only the pushes that the job handler makes may have the `Dsync-Follow-Up` header.
-        let sent = String::from_utf8(std::mem::take(&mut *recording.lock())).unwrap();
-        let pushes: BTreeSet<_> = sent
-            .split("POST /v1/")
-            .filter_map(|request| request.strip_prefix("queue/push-batch/")?.split_once(' '))
-            .map(|(queue, rest)| (queue, rest.contains("Dsync-Follow-Up: true")))
-            .collect();
-        assert_eq!(pushes, [("greeted", true), ("greetings", false)].into(), "{demo:?}");
-        // A lock that is granted at once has its whole lease.
-        assert_eq!(sent.matches("POST /v1/lock/").count(), 2, "{demo:?}: {sent}");
     }
 }

@@ -57,11 +57,6 @@ async fn every_sqs_action_works_with_boto3_on_raft() {
 }
 
 #[tokio::test]
-async fn every_sqs_action_works_with_boto3_on_redis() {
-    check_boto3_actions(Store::Redis).await;
-}
-
-#[tokio::test]
 async fn sqs_enforces_token_roles_and_prefixes_like_http() {
     let folder = TempDir::new().unwrap();
     let file = |name| folder.path().join(name).display().to_string();
@@ -176,25 +171,6 @@ async fn check_celery_tolerates_sqs_differences(store: Store) {
     assert_succeeds(pytest("http", &nodes.cluster, &["test_celery.py"])).await;
 }
 
-#[tokio::test]
-async fn a_worker_of_celery_outlasts_each_difference_from_amazon_sqs_on_raft() {
-    check_celery_tolerates_sqs_differences(Store::Raft).await;
-}
-
-#[tokio::test]
-async fn a_worker_of_celery_outlasts_each_difference_from_amazon_sqs_on_redis() {
-    check_celery_tolerates_sqs_differences(Store::Redis).await;
-}
-
-#[tokio::test]
-async fn a_worker_of_celery_outlasts_full_memory() {
-    let mut command = isolated_python();
-    command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
-    command.arg("test_celery_full.py").env("DSCTL", dsync_tests::process::binaries::dsctl());
-    command.env("PATH", std::env::var_os("PATH").unwrap());
-    assert_succeeds(command).await;
-}
-
 /// A Celery worker, which is killed with its children on drop.
 struct Worker(Child);
 
@@ -258,7 +234,35 @@ async fn celery_runs_every_task_despite_worker_and_node_crashes_on_raft() {
     check_celery_survives_crashes(Store::Raft).await;
 }
 
-#[tokio::test]
-async fn celery_runs_every_task_despite_worker_and_node_crashes_on_redis() {
-    check_celery_survives_crashes(Store::Redis).await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_sqs_action_works_with_boto3_on_redis() {
+        check_boto3_actions(Store::Redis).await;
+    }
+
+    #[tokio::test]
+    async fn a_worker_of_celery_outlasts_each_difference_from_amazon_sqs_on_raft() {
+        check_celery_tolerates_sqs_differences(Store::Raft).await;
+    }
+
+    #[tokio::test]
+    async fn a_worker_of_celery_outlasts_each_difference_from_amazon_sqs_on_redis() {
+        check_celery_tolerates_sqs_differences(Store::Redis).await;
+    }
+
+    #[tokio::test]
+    async fn a_worker_of_celery_outlasts_full_memory() {
+        let mut command = isolated_python();
+        command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
+        command.arg("test_celery_full.py").env("DSCTL", dsync_tests::process::binaries::dsctl());
+        command.env("PATH", std::env::var_os("PATH").unwrap());
+        assert_succeeds(command).await;
+    }
+
+    #[tokio::test]
+    async fn celery_runs_every_task_despite_worker_and_node_crashes_on_redis() {
+        check_celery_survives_crashes(Store::Redis).await;
+    }
 }

@@ -70,141 +70,9 @@ fn every_alert_rule_is_covered_by_a_test() {
     }
 }
 
-#[tokio::test]
-async fn lock_nodes_without_a_quorum_raise_alerts_and_the_dashboard_is_accurate() {
-    let mut cluster = Cluster::start(3).await;
-    // A series only appears with its first event, which rate queries miss. Create the series first.
-    for node in &cluster.nodes {
-        let lock = format!("first-at-{}", node.name);
-        dsctl::run(&node.listen, &["lock", "acquire", &lock, "--ttl", "1h"]).await.expect(0);
-    }
-    let mut watch = Watch::default();
-    watch.scrape(&nodes(&cluster)).await;
-    watch.scrape(&nodes(&cluster)).await;
-    // Send requests to every node, so that two thirds of them are forwarded to the leader.
-    for (number, node) in (0..9).zip(cluster.nodes.iter().cycle()) {
-        let lock = format!("lock-{number}");
-        dsctl::run(&node.listen, &["lock", "acquire", &lock, "--ttl", "1h"]).await.expect(0);
-    }
-    cluster.dsctl(&["lock", "acquire", "lock-1", "--wait", "50ms", "--ttl", "1h"]).await.expect(75);
-    cluster.wait_for_convergence().await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    watch.scrape(&nodes(&cluster)).await;
-    assert_alerts(&watch, &NONE);
-    let board = dashboard_queries();
-    let figure = |panel: &str, line: &str, label: &str| {
-        watch.dashboard_value(&board[&(panel.to_owned(), line.to_owned())], label)
-    };
-    let is = |found: f64, expected: f64, what: &str| {
-        assert!((found - expected).abs() < 0.001, "{what}: {found}, not {expected}");
-    };
-    is(figure("Leaders", "{{role}}", "role=\"lock\""), 1.0, "leaders");
-    is(figure("Locks granted", "granted", "") * STEP, 9.0, "locks granted");
-    is(figure("Locks granted", "timed out", "") * STEP, 1.0, "waits that ran out");
-    is(figure("Requests", "{{kind}}", "kind=\"acquire\"") * STEP, 10.0, "requests");
-    let list = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
-    let held = list["items"].as_array().unwrap().len();
-    is(figure("Locks", "locks", ""), f64::from(u32::try_from(held).unwrap()), "locks held");
-
-    // Kill both followers. The leader keeps running, but cannot commit anything.
-    let leader = cluster.wait_for_leader().await.at;
-    for at in (0..3).filter(|at| *at != leader) {
-        cluster.node(at).kill();
-    }
-    let series = "dsync_raft_state{state=\"leader\"}";
-    let alone = async || (metric(&cluster.nodes[leader], series).await == 0.0).then_some(());
-    cluster.wait_until("the leader to count no more", alone).await;
-    watch.scrape(&nodes(&cluster)).await;
-    watch.scrape(&nodes(&cluster)).await;
-    assert_alerts(&watch, &["DsyncNoLeader", "DsyncNodeDown"]);
-    assert!(
-        watch.dashboard_value(&board[&("Leaders".to_owned(), "{{role}}".to_owned())], "lock") < 0.5
-    );
-
-    // Pause the leader for a while, as a slow disk or machine would, to cause an election.
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    // The election only shows as an increase if the next scrape reaches both followers.
-    cluster.wait_for_convergence().await;
-    let leader = cluster.wait_for_leader().await.at;
-    watch.scrape(&nodes(&cluster)).await;
-    cluster.nodes[leader].signal(Signal::STOP);
-    let next = async || cluster.leader().await.filter(|next| next.at != leader);
-    cluster.wait_until("another leader", next).await;
-    cluster.nodes[leader].signal(Signal::CONT);
-    cluster.wait_for_convergence().await;
-    watch.scrape(&nodes(&cluster)).await;
-    assert_alerts(&watch, &["DsyncElections"]);
-    cluster.kill_all();
-    watch.scrape(&nodes(&cluster)).await;
-    watch.scrape(&nodes(&cluster)).await;
-    assert_alerts(&watch, &["DsyncNodeDown", "DsyncRoleDown"]);
-}
-
 fn run_redis_command(redis: &Redis, words: &[&str]) {
     let (name, arguments) = words.split_first().unwrap();
     redis::cmd(name).arg(arguments).exec(&mut redis.connection()).unwrap();
-}
-
-#[tokio::test]
-async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
-    let mut redis = Redis::start(RedisPlan::default()).await;
-    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
-    let plan = Plan { size: 2, role: Some(Role::Queue), lines, ..Plan::default() };
-    let mut queue = Cluster::prepare(plan);
-    queue.spawn_all().await;
-    let endpoints = queue.endpoints();
-    let ask = async |words: &[&str]| dsctl::run(&endpoints, words).await;
-    let pushed = async || (ask(&["queue", "push", "q", "first"]).await.code == 0).then_some(());
-    queue.wait_until("the first push", pushed).await;
-    let mut watch = Watch::default();
-    let look = async |watch: &mut Watch, queue: &Cluster| {
-        // Some metrics are only updated once a second.
-        tokio::time::sleep(Duration::from_millis(1_500)).await;
-        watch.scrape(&nodes(queue)).await;
-    };
-    look(&mut watch, &queue).await;
-    look(&mut watch, &queue).await;
-    // A job that expires unclaimed must not raise an alert, because that is the purpose of a TTL.
-    ask(&["queue", "push", "short", "x", "--ttl", "100ms"]).await.expect(0);
-    let died = async || {
-        let stats = ask(&["queue", "stats", "short", "-o", "json"]).await.ok();
-        (stats["dead"] == 1).then_some(())
-    };
-    queue.wait_until("the job to outlive its time", died).await;
-    look(&mut watch, &queue).await;
-    assert_alerts(&watch, &NONE);
-
-    ask(&["queue", "push", "bad", "x", "--max-attempts", "1"]).await.expect(0);
-    ask(&["queue", "work", "bad", "--drain", "--", "false"]).await;
-    look(&mut watch, &queue).await;
-    assert_alerts(&watch, &["DsyncDeadJobs"]);
-
-    // A new watch has not seen the job die.
-    let mut watch = Watch::default();
-    look(&mut watch, &queue).await;
-    run_redis_command(&redis, &["CONFIG", "SET", "maxmemory", "900kb"]);
-    let first = &queue.nodes[0];
-    let told = async || {
-        let ready = http_get(&first.metrics, "/readyz").await;
-        ready.contains("its Redis accepts no writes").then_some(ready)
-    };
-    let ready = queue.wait_until("a node to tell", told).await;
-    assert!(ready.starts_with("HTTP/1.1 200"), "what it has can be read: {ready}");
-    look(&mut watch, &queue).await;
-    look(&mut watch, &queue).await;
-    assert_alerts(&watch, &["DsyncRedisTakesNoWrites"]);
-    run_redis_command(&redis, &["CONFIG", "SET", "maxmemory", "0"]);
-    let well = async || http_get(&first.metrics, "/readyz").await.ends_with("ok\n").then_some(());
-    queue.wait_until("there to be room again", well).await;
-
-    redis.kill9();
-    let is_down = async || (metric(first, "dsync_queue_redis_up").await == 0.0).then_some(());
-    queue.wait_until("a node to miss its Redis", is_down).await;
-    let mut watch = Watch::default();
-    look(&mut watch, &queue).await;
-    look(&mut watch, &queue).await;
-    assert_alerts(&watch, &["DsyncRedisDown"]);
 }
 
 #[tokio::test]
@@ -405,4 +273,147 @@ async fn a_node_reports_its_process_disk_connections_and_last_backup() {
     let expected =
         ["DsyncDiskNearlyFull", "DsyncTooManyClients", "DsyncOverMemoryBudget", "DsyncBackupIsOld"];
     assert_alerts(&watch_with(&faults), &expected);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn lock_nodes_without_a_quorum_raise_alerts_and_the_dashboard_is_accurate() {
+        let mut cluster = Cluster::start(3).await;
+        // A series only appears with its first event, which rate queries miss. Create the series
+        // first.
+        for node in &cluster.nodes {
+            let lock = format!("first-at-{}", node.name);
+            dsctl::run(&node.listen, &["lock", "acquire", &lock, "--ttl", "1h"]).await.expect(0);
+        }
+        let mut watch = Watch::default();
+        watch.scrape(&nodes(&cluster)).await;
+        watch.scrape(&nodes(&cluster)).await;
+        // Send requests to every node, so that two thirds of them are forwarded to the leader.
+        for (number, node) in (0..9).zip(cluster.nodes.iter().cycle()) {
+            let lock = format!("lock-{number}");
+            dsctl::run(&node.listen, &["lock", "acquire", &lock, "--ttl", "1h"]).await.expect(0);
+        }
+        cluster
+            .dsctl(&["lock", "acquire", "lock-1", "--wait", "50ms", "--ttl", "1h"])
+            .await
+            .expect(75);
+        cluster.wait_for_convergence().await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        watch.scrape(&nodes(&cluster)).await;
+        assert_alerts(&watch, &NONE);
+        let board = dashboard_queries();
+        let figure = |panel: &str, line: &str, label: &str| {
+            watch.dashboard_value(&board[&(panel.to_owned(), line.to_owned())], label)
+        };
+        let is = |found: f64, expected: f64, what: &str| {
+            assert!((found - expected).abs() < 0.001, "{what}: {found}, not {expected}");
+        };
+        is(figure("Leaders", "{{role}}", "role=\"lock\""), 1.0, "leaders");
+        is(figure("Locks granted", "granted", "") * STEP, 9.0, "locks granted");
+        is(figure("Locks granted", "timed out", "") * STEP, 1.0, "waits that ran out");
+        is(figure("Requests", "{{kind}}", "kind=\"acquire\"") * STEP, 10.0, "requests");
+        let list = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
+        let held = list["items"].as_array().unwrap().len();
+        is(figure("Locks", "locks", ""), f64::from(u32::try_from(held).unwrap()), "locks held");
+
+        // Kill both followers. The leader keeps running, but cannot commit anything.
+        let leader = cluster.wait_for_leader().await.at;
+        for at in (0..3).filter(|at| *at != leader) {
+            cluster.node(at).kill();
+        }
+        let series = "dsync_raft_state{state=\"leader\"}";
+        let alone = async || (metric(&cluster.nodes[leader], series).await == 0.0).then_some(());
+        cluster.wait_until("the leader to count no more", alone).await;
+        watch.scrape(&nodes(&cluster)).await;
+        watch.scrape(&nodes(&cluster)).await;
+        assert_alerts(&watch, &["DsyncNoLeader", "DsyncNodeDown"]);
+        assert!(
+            watch.dashboard_value(&board[&("Leaders".to_owned(), "{{role}}".to_owned())], "lock")
+                < 0.5
+        );
+
+        // Pause the leader for a while, as a slow disk or machine would, to cause an election.
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+        // The election only shows as an increase if the next scrape reaches both followers.
+        cluster.wait_for_convergence().await;
+        let leader = cluster.wait_for_leader().await.at;
+        watch.scrape(&nodes(&cluster)).await;
+        cluster.nodes[leader].signal(Signal::STOP);
+        let next = async || cluster.leader().await.filter(|next| next.at != leader);
+        cluster.wait_until("another leader", next).await;
+        cluster.nodes[leader].signal(Signal::CONT);
+        cluster.wait_for_convergence().await;
+        watch.scrape(&nodes(&cluster)).await;
+        assert_alerts(&watch, &["DsyncElections"]);
+        cluster.kill_all();
+        watch.scrape(&nodes(&cluster)).await;
+        watch.scrape(&nodes(&cluster)).await;
+        assert_alerts(&watch, &["DsyncNodeDown", "DsyncRoleDown"]);
+    }
+
+    #[tokio::test]
+    async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
+        let mut redis = Redis::start(RedisPlan::default()).await;
+        let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
+        let plan = Plan { size: 2, role: Some(Role::Queue), lines, ..Plan::default() };
+        let mut queue = Cluster::prepare(plan);
+        queue.spawn_all().await;
+        let endpoints = queue.endpoints();
+        let ask = async |words: &[&str]| dsctl::run(&endpoints, words).await;
+        let pushed = async || (ask(&["queue", "push", "q", "first"]).await.code == 0).then_some(());
+        queue.wait_until("the first push", pushed).await;
+        let mut watch = Watch::default();
+        let look = async |watch: &mut Watch, queue: &Cluster| {
+            // Some metrics are only updated once a second.
+            tokio::time::sleep(Duration::from_millis(1_500)).await;
+            watch.scrape(&nodes(queue)).await;
+        };
+        look(&mut watch, &queue).await;
+        look(&mut watch, &queue).await;
+        // A job that expires unclaimed must not raise an alert, because that is the purpose of a
+        // TTL.
+        ask(&["queue", "push", "short", "x", "--ttl", "100ms"]).await.expect(0);
+        let died = async || {
+            let stats = ask(&["queue", "stats", "short", "-o", "json"]).await.ok();
+            (stats["dead"] == 1).then_some(())
+        };
+        queue.wait_until("the job to outlive its time", died).await;
+        look(&mut watch, &queue).await;
+        assert_alerts(&watch, &NONE);
+
+        ask(&["queue", "push", "bad", "x", "--max-attempts", "1"]).await.expect(0);
+        ask(&["queue", "work", "bad", "--drain", "--", "false"]).await;
+        look(&mut watch, &queue).await;
+        assert_alerts(&watch, &["DsyncDeadJobs"]);
+
+        // A new watch has not seen the job die.
+        let mut watch = Watch::default();
+        look(&mut watch, &queue).await;
+        run_redis_command(&redis, &["CONFIG", "SET", "maxmemory", "900kb"]);
+        let first = &queue.nodes[0];
+        let told = async || {
+            let ready = http_get(&first.metrics, "/readyz").await;
+            ready.contains("its Redis accepts no writes").then_some(ready)
+        };
+        let ready = queue.wait_until("a node to tell", told).await;
+        assert!(ready.starts_with("HTTP/1.1 200"), "what it has can be read: {ready}");
+        look(&mut watch, &queue).await;
+        look(&mut watch, &queue).await;
+        assert_alerts(&watch, &["DsyncRedisTakesNoWrites"]);
+        run_redis_command(&redis, &["CONFIG", "SET", "maxmemory", "0"]);
+        let well =
+            async || http_get(&first.metrics, "/readyz").await.ends_with("ok\n").then_some(());
+        queue.wait_until("there to be room again", well).await;
+
+        redis.kill9();
+        let is_down = async || (metric(first, "dsync_queue_redis_up").await == 0.0).then_some(());
+        queue.wait_until("a node to miss its Redis", is_down).await;
+        let mut watch = Watch::default();
+        look(&mut watch, &queue).await;
+        look(&mut watch, &queue).await;
+        assert_alerts(&watch, &["DsyncRedisDown"]);
+    }
 }

@@ -39,49 +39,6 @@ fn same_voters_for_every_role(names: &[&str]) -> Vec<BTreeSet<String>> {
 }
 
 #[tokio::test]
-async fn one_port_serves_every_role_and_protocol() {
-    let mut cluster = machines::start(3, "").await;
-    put(&cluster, "a").await;
-    for node in &cluster.nodes {
-        let at = &node.listen;
-        web::ask(at, "GET /v1/lock/show/a", b"").await.expect(200);
-        assert_eq!(web::ask(at, "GET /v1/queue/stats/a", b"").await.expect(200)["ready"], 1);
-        assert_eq!(web::ask(at, "GET /", b"").await.status / 100, 2, "the page");
-        let mut redis = Resp::open(at).await;
-        assert!(redis.ask("GET a").await.contains('a'));
-        let target = [("X-Amz-Target", "AmazonSQS.GetQueueUrl"), ("Content-Type", SQS)];
-        let url = web::ask_with(at, "POST /", &target, br#"{"QueueName": "a"}"#).await;
-        assert!(url.expect(200)["QueueUrl"].as_str().unwrap().ends_with("/a"));
-
-        let is_ready =
-            async || http_get(&node.metrics, "/readyz").await.starts_with("HTTP/1.1 200");
-        cluster.wait_until("it to be ready", async || is_ready().await.then_some(())).await;
-        let metrics = http_get(&node.metrics, "/metrics").await;
-        for role in Role::ALL {
-            let of_role = |line: &&str| line.contains(&format!("role=\"{role}\""));
-            let mut lines = metrics.lines().filter(of_role);
-            assert!(lines.any(|line| line.starts_with("dsync_raft_term")), "{role}: {metrics}");
-        }
-        assert_eq!(metrics.matches("# TYPE dsync_raft_term ").count(), 1);
-    }
-    assert_healthy(&cluster.endpoints()).await;
-
-    // Losing a machine produces a single finding, and every role keeps serving.
-    cluster.node(0).kill();
-    put(&cluster, "b").await;
-    let found = Diagnosis::of(&cluster.endpoints()).await;
-    assert_eq!((&*found.verdict, &*found.root_cause().1), ("failed", "m1"), "{}", found.run);
-    let down = found.findings().into_iter().filter(|(id, ..)| id == "DS-NET-002");
-    assert_eq!(down.count(), 1, "{}", found.run);
-
-    cluster.kill_all();
-    cluster.spawn_all().await;
-    wait_until_all_roles_serve(&cluster).await;
-    assert_eq!([has(&cluster, "a").await, has(&cluster, "b").await], [[true; 3]; 2]);
-    assert_eq!(cluster.stop_all().await, [0, 0, 0]);
-}
-
-#[tokio::test]
 async fn a_single_node_keeps_its_data_and_grows_to_three_and_five_nodes() {
     let mut cluster = machines::prepare(5, 1, "");
     let join = format!("JOIN={}\n", cluster.nodes[0].listen);
@@ -369,4 +326,51 @@ async fn a_connection_that_mixes_roles_shares_no_thread_with_producers_or_handsh
     }
     let [main, overflow, mixed] = [0, 1, 2].map(|at| used()[at] - before[at]);
     assert!(main + overflow <= mixed / 2 + 2, "ticks: {main} main, {overflow}, {mixed} mixed");
+}
+
+mod basic {
+    use super::*;
+
+    #[tokio::test]
+    async fn one_port_serves_every_role_and_protocol() {
+        let mut cluster = machines::start(3, "").await;
+        put(&cluster, "a").await;
+        for node in &cluster.nodes {
+            let at = &node.listen;
+            web::ask(at, "GET /v1/lock/show/a", b"").await.expect(200);
+            assert_eq!(web::ask(at, "GET /v1/queue/stats/a", b"").await.expect(200)["ready"], 1);
+            assert_eq!(web::ask(at, "GET /", b"").await.status / 100, 2, "the page");
+            let mut redis = Resp::open(at).await;
+            assert!(redis.ask("GET a").await.contains('a'));
+            let target = [("X-Amz-Target", "AmazonSQS.GetQueueUrl"), ("Content-Type", SQS)];
+            let url = web::ask_with(at, "POST /", &target, br#"{"QueueName": "a"}"#).await;
+            assert!(url.expect(200)["QueueUrl"].as_str().unwrap().ends_with("/a"));
+
+            let is_ready =
+                async || http_get(&node.metrics, "/readyz").await.starts_with("HTTP/1.1 200");
+            cluster.wait_until("it to be ready", async || is_ready().await.then_some(())).await;
+            let metrics = http_get(&node.metrics, "/metrics").await;
+            for role in Role::ALL {
+                let of_role = |line: &&str| line.contains(&format!("role=\"{role}\""));
+                let mut lines = metrics.lines().filter(of_role);
+                assert!(lines.any(|line| line.starts_with("dsync_raft_term")), "{role}: {metrics}");
+            }
+            assert_eq!(metrics.matches("# TYPE dsync_raft_term ").count(), 1);
+        }
+        assert_healthy(&cluster.endpoints()).await;
+
+        // Losing a machine produces a single finding, and every role keeps serving.
+        cluster.node(0).kill();
+        put(&cluster, "b").await;
+        let found = Diagnosis::of(&cluster.endpoints()).await;
+        assert_eq!((&*found.verdict, &*found.root_cause().1), ("failed", "m1"), "{}", found.run);
+        let down = found.findings().into_iter().filter(|(id, ..)| id == "DS-NET-002");
+        assert_eq!(down.count(), 1, "{}", found.run);
+
+        cluster.kill_all();
+        cluster.spawn_all().await;
+        wait_until_all_roles_serve(&cluster).await;
+        assert_eq!([has(&cluster, "a").await, has(&cluster, "b").await], [[true; 3]; 2]);
+        assert_eq!(cluster.stop_all().await, [0, 0, 0]);
+    }
 }

@@ -21,22 +21,26 @@ async fn assert_writes_succeed_during_admin_commands(role: Role, on_redis: bool)
     assert_eq!(served.leader().await, leader);
 }
 
-#[tokio::test]
-async fn locks_are_served_during_admin_commands() {
-    assert_writes_succeed_during_admin_commands(Role::Lock, false).await;
-}
+mod long {
+    use super::*;
 
-#[tokio::test]
-async fn queues_are_served_during_admin_commands() {
-    assert_writes_succeed_during_admin_commands(Role::Queue, false).await;
-}
+    #[tokio::test]
+    async fn locks_are_served_during_admin_commands() {
+        assert_writes_succeed_during_admin_commands(Role::Lock, false).await;
+    }
 
-#[tokio::test]
-async fn queues_on_redis_are_served_during_admin_commands() {
-    assert_writes_succeed_during_admin_commands(Role::Queue, true).await;
-}
+    #[tokio::test]
+    async fn queues_are_served_during_admin_commands() {
+        assert_writes_succeed_during_admin_commands(Role::Queue, false).await;
+    }
 
-#[tokio::test]
-async fn the_cache_is_served_during_admin_commands() {
-    assert_writes_succeed_during_admin_commands(Role::Cache, false).await;
+    #[tokio::test]
+    async fn queues_on_redis_are_served_during_admin_commands() {
+        assert_writes_succeed_during_admin_commands(Role::Queue, true).await;
+    }
+
+    #[tokio::test]
+    async fn the_cache_is_served_during_admin_commands() {
+        assert_writes_succeed_during_admin_commands(Role::Cache, false).await;
+    }
 }

@@ -28,10 +28,12 @@ macro_rules! on_both_stores {
                 super::$scenario(&super::start_raft($mib).await).await;
             }
 
-            #[tokio::test]
-            async fn on_redis() {
-                let (cluster, _redis) = super::start_redis($mib).await;
-                super::$scenario(&cluster).await;
+            mod long {
+                #[tokio::test]
+                async fn on_redis() {
+                    let (cluster, _redis) = super::super::start_redis($mib).await;
+                    super::super::$scenario(&cluster).await;
+                }
             }
         }
     )*};
@@ -102,28 +104,6 @@ async fn results_are_trimmed_for_new_jobs_unless_awaited(cluster: &Cluster) {
     let memory = queue_memory_stats(cluster, "tasks").await;
     assert!(memory["trimmed_results"].as_u64() > Some(150), "{memory}");
     assert!(memory["history_bytes"].as_u64() > Some(2 << 20), "no more than necessary: {memory}");
-}
-
-#[tokio::test]
-async fn redis_is_trimmed_when_it_fills_soon_after_the_last_trim() {
-    let (cluster, redis) = start_redis(64).await;
-    let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
-    // Many queues make each round of trimming slow, and so a backoff after it would be long.
-    for number in 0..1_000 {
-        queue.at(&format!("other-{number}")).create([job("a", "")]).await;
-    }
-    queue.create((0..300).map(|number| job(&number.to_string(), ""))).await;
-    for receipt in receipts(&queue.pop(300, LEASE, Duration::ZERO).await) {
-        queue.settle(Command::ack_with_result(receipt, JobResult(vec![b'r'; 60_000]))).await;
-    }
-    for round in 0..3 {
-        let used: u64 = redis.info("used_memory").unwrap().parse().unwrap();
-        let limit = ("SET", "maxmemory", used * 85 / 100);
-        redis::cmd("CONFIG").arg(limit).exec(&mut redis.connection()).unwrap();
-        queue.create([job(&format!("late-{round}"), "")]).await;
-        // The periodic check runs meanwhile, and finds enough memory.
-        tokio::time::sleep(Duration::from_millis(700)).await;
-    }
 }
 
 async fn error_texts_are_trimmed_to_make_room_for_jobs(cluster: &Cluster) {
@@ -365,5 +345,31 @@ async fn queue_show_flags_job_groups_without_a_concurrency_limit() {
         assert!(has_note().await);
         cluster.dsctl(&["queue", "limit", "mails", "--max-per-group", "1"]).await.expect(0);
         assert!(!has_note().await);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn redis_is_trimmed_when_it_fills_soon_after_the_last_trim() {
+        let (cluster, redis) = start_redis(64).await;
+        let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
+        // Many queues make each round of trimming slow, and so a backoff after it would be long.
+        for number in 0..1_000 {
+            queue.at(&format!("other-{number}")).create([job("a", "")]).await;
+        }
+        queue.create((0..300).map(|number| job(&number.to_string(), ""))).await;
+        for receipt in receipts(&queue.pop(300, LEASE, Duration::ZERO).await) {
+            queue.settle(Command::ack_with_result(receipt, JobResult(vec![b'r'; 60_000]))).await;
+        }
+        for round in 0..3 {
+            let used: u64 = redis.info("used_memory").unwrap().parse().unwrap();
+            let limit = ("SET", "maxmemory", used * 85 / 100);
+            redis::cmd("CONFIG").arg(limit).exec(&mut redis.connection()).unwrap();
+            queue.create([job(&format!("late-{round}"), "")]).await;
+            // The periodic check runs meanwhile, and finds enough memory.
+            tokio::time::sleep(Duration::from_millis(700)).await;
+        }
     }
 }

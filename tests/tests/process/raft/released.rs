@@ -160,17 +160,6 @@ async fn jobs_in_raft_from_earlier_releases_are_kept_and_processed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn jobs_in_redis_from_earlier_releases_are_kept_and_processed() {
-    for release in releases() {
-        let mut nodes = Opened::start(&release, Role::Queue, true).await;
-        assert_jobs_preserved(&nodes).await;
-        nodes.restart().await;
-        assert_jobs_preserved(&nodes).await;
-        assert_jobs_can_be_processed(&nodes, "redis").await;
-    }
-}
-
 async fn assert_values_preserved(nodes: &Opened, store: &str) {
     for (key, fact) in fields(&nodes.facts["cache"][store]) {
         if nodes.has_expired(key) {
@@ -206,11 +195,6 @@ async fn check_cache_of_each_release(on_redis: bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cached_values_in_raft_from_earlier_releases_are_kept() {
     check_cache_of_each_release(false).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cached_values_in_redis_from_earlier_releases_are_kept() {
-    check_cache_of_each_release(true).await;
 }
 
 /// The recording was killed with changes that write-back had acknowledged but not stored.
@@ -284,4 +268,24 @@ async fn upgraded_raft_files_stay_when_the_settings_select_redis() {
     nodes.restart().await;
     assert_eq!(nodes.dsctl_json(&["cache", "get", "new"]).await["value"], "value");
     assert_eq!(count_moved_raft_files(&nodes), 0);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn jobs_in_redis_from_earlier_releases_are_kept_and_processed() {
+        for release in releases() {
+            let mut nodes = Opened::start(&release, Role::Queue, true).await;
+            assert_jobs_preserved(&nodes).await;
+            nodes.restart().await;
+            assert_jobs_preserved(&nodes).await;
+            assert_jobs_can_be_processed(&nodes, "redis").await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn cached_values_in_redis_from_earlier_releases_are_kept() {
+        check_cache_of_each_release(true).await;
+    }
 }

@@ -348,16 +348,6 @@ async fn a_lock_node_with_another_state_than_the_majority_stops() {
     assert_idle_divergent_node_is_detected(Role::Lock).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_node_with_another_state_than_the_majority_stops() {
-    assert_idle_divergent_node_is_detected(Role::Queue).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cache_node_with_another_state_than_the_majority_stops() {
-    assert_idle_divergent_node_is_detected(Role::Cache).await;
-}
-
 /// With only two nodes running, neither can tell which state is correct.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_that_differ_in_state_raise_an_alert_and_keep_serving() {
@@ -391,5 +381,19 @@ async fn a_divergent_state_is_detected_under_continuous_writes() {
     tokio::select! {
         why = local.wait_for_failure(odd) => assert!(why.contains(OUTVOTED), "{why}"),
         () = writes => {}
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_queue_node_with_another_state_than_the_majority_stops() {
+        assert_idle_divergent_node_is_detected(Role::Queue).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_cache_node_with_another_state_than_the_majority_stops() {
+        assert_idle_divergent_node_is_detected(Role::Cache).await;
     }
 }

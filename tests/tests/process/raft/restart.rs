@@ -13,80 +13,6 @@ use tokio::time::{Instant, sleep};
 /// Long enough that no lease ends during a test.
 const TTL_MS: u64 = 3_600_000;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_hundred_locks_and_two_hundred_waiters_survive_a_kill_of_all_nodes() {
-    let mut cluster = Cluster::start(3).await;
-    let client = cluster.client("holdings");
-    let holders = holdings::open(&client, "holders", TTL_MS).await;
-    let waiters = holdings::open(&client, "waiters", TTL_MS).await;
-    holdings::acquire_many_locks(&client, holders, "lock", 500).await;
-    let queue = holdings::queue(&client, waiters, "lock-7", 200).await;
-    let before = lock_summaries(&client).await;
-    let contended = before.iter().find(|(lock, ..)| lock == "lock-7").cloned();
-    let (_, held, waiting) = contended.unwrap_or_default();
-    assert_eq!((before.len(), held.len(), waiting.len()), (500, 1, 200));
-
-    cluster.kill_all();
-    cluster.spawn_all().await;
-    cluster.wait_for_leader().await;
-    let client = cluster.client("after");
-    let after = lock_summaries(&client).await;
-    assert_eq!(before, after, "holders, tokens and the order of waiters");
-
-    // Waiters are still granted the lock in order, with increasing tokens.
-    let mut token = held.first().map_or(0, |(_, _, token)| *token);
-    let largest = before.iter().flat_map(|(_, held, _)| held).map(|(_, _, t)| *t).max();
-    for (at, key) in (0..).zip(queue.iter().take(3)) {
-        let release = Command::Release {
-            lock: name("lock-7"),
-            token: Some(Token(token)),
-            owner: None,
-            all: true,
-        };
-        let (session, seq) = if at == 0 { (holders, 1_000) } else { (waiters, 1_000 + at) };
-        let reply = call(&client, request(session, seq, release)).await;
-        assert!(matches!(reply, LockReply::Outcome(Outcome::Released { .. })), "{reply:?}");
-        let reply = call(&client, LockRequest::Await { key: *key, wait_ms: 5_000 }).await;
-        let LockReply::Lookup(Lookup::Done(Outcome::Granted(grants))) = reply else {
-            panic!("waiter {at} was answered by {reply:?}");
-        };
-        let granted = grants.first().map_or(0, |grant| grant.token.0);
-        assert!(Some(granted) > largest && granted > token, "token {granted} after {largest:?}");
-        token = granted;
-    }
-    cluster.wait_for_convergence().await;
-}
-
-/// After a restart in an idle period, a leader resumes cluster time from the last log entry, and
-/// grants leases on that clock. A node whose clock ran on must not expire them when it leads.
-#[tokio::test]
-async fn a_lease_outlasts_a_change_to_a_leader_whose_cluster_time_is_ahead() {
-    let mut cluster = Cluster::start(3).await;
-    let remembers = follower(&cluster.wait_for_leader().await);
-    sleep(Duration::from_secs(31)).await;
-    cluster.node(remembers).signal(Signal::STOP);
-    for other in (0..3).filter(|at| *at != remembers) {
-        cluster.node(other).kill();
-        cluster.node(other).spawn();
-    }
-    let acquire = ["lock", "acquire", "kept", "--ttl", "30s", "--timeout", "20s", "-o", "json"];
-    let held = cluster.dsctl(&acquire).await.ok();
-    let taken = Instant::now();
-    cluster.node(remembers).signal(Signal::CONT);
-    let name = cluster.node(remembers).name.clone();
-    cluster
-        .wait_until("the node to lead", async || {
-            cluster.dsctl(&["raft", "transfer", &name]).await;
-            cluster.leader().await.filter(|leader| leader.at == remembers)
-        })
-        .await;
-    // Wait longer than a new leader's grace period.
-    sleep(Duration::from_secs(2)).await;
-    let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
-    assert_within(taken.elapsed(), Duration::from_secs(30));
-    assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
-}
-
 fn follower(leader: &Leader) -> usize {
     (leader.at + 1) % 3
 }
@@ -201,4 +127,91 @@ async fn leadership_can_be_transferred_to_each_node_in_turn() {
             .await;
     }
     cluster.dsctl(&["lock", "validate", "kept", "--token", "1"]).await.expect(0);
+}
+
+mod basic {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn five_hundred_locks_and_two_hundred_waiters_survive_a_kill_of_all_nodes() {
+        let mut cluster = Cluster::start(3).await;
+        let client = cluster.client("holdings");
+        let holders = holdings::open(&client, "holders", TTL_MS).await;
+        let waiters = holdings::open(&client, "waiters", TTL_MS).await;
+        holdings::acquire_many_locks(&client, holders, "lock", 500).await;
+        let queue = holdings::queue(&client, waiters, "lock-7", 200).await;
+        let before = lock_summaries(&client).await;
+        let contended = before.iter().find(|(lock, ..)| lock == "lock-7").cloned();
+        let (_, held, waiting) = contended.unwrap_or_default();
+        assert_eq!((before.len(), held.len(), waiting.len()), (500, 1, 200));
+
+        cluster.kill_all();
+        cluster.spawn_all().await;
+        cluster.wait_for_leader().await;
+        let client = cluster.client("after");
+        let after = lock_summaries(&client).await;
+        assert_eq!(before, after, "holders, tokens and the order of waiters");
+
+        // Waiters are still granted the lock in order, with increasing tokens.
+        let mut token = held.first().map_or(0, |(_, _, token)| *token);
+        let largest = before.iter().flat_map(|(_, held, _)| held).map(|(_, _, t)| *t).max();
+        for (at, key) in (0..).zip(queue.iter().take(3)) {
+            let release = Command::Release {
+                lock: name("lock-7"),
+                token: Some(Token(token)),
+                owner: None,
+                all: true,
+            };
+            let (session, seq) = if at == 0 { (holders, 1_000) } else { (waiters, 1_000 + at) };
+            let reply = call(&client, request(session, seq, release)).await;
+            assert!(matches!(reply, LockReply::Outcome(Outcome::Released { .. })), "{reply:?}");
+            let reply = call(&client, LockRequest::Await { key: *key, wait_ms: 5_000 }).await;
+            let LockReply::Lookup(Lookup::Done(Outcome::Granted(grants))) = reply else {
+                panic!("waiter {at} was answered by {reply:?}");
+            };
+            let granted = grants.first().map_or(0, |grant| grant.token.0);
+            assert!(
+                Some(granted) > largest && granted > token,
+                "token {granted} after {largest:?}"
+            );
+            token = granted;
+        }
+        cluster.wait_for_convergence().await;
+    }
+}
+
+/// `.config/nextest.toml` starts these early, because they wait for long.
+mod cluster_time {
+    use super::*;
+
+    /// After a restart in an idle period, a leader resumes cluster time from the last log entry,
+    /// and grants leases on that clock. A node whose clock ran on must not expire them when it
+    /// leads.
+    #[tokio::test]
+    async fn a_lease_outlasts_a_change_to_a_leader_whose_cluster_time_is_ahead() {
+        let mut cluster = Cluster::start(3).await;
+        let remembers = follower(&cluster.wait_for_leader().await);
+        sleep(Duration::from_secs(31)).await;
+        cluster.node(remembers).signal(Signal::STOP);
+        for other in (0..3).filter(|at| *at != remembers) {
+            cluster.node(other).kill();
+            cluster.node(other).spawn();
+        }
+        let acquire = ["lock", "acquire", "kept", "--ttl", "30s", "--timeout", "20s", "-o", "json"];
+        let held = cluster.dsctl(&acquire).await.ok();
+        let taken = Instant::now();
+        cluster.node(remembers).signal(Signal::CONT);
+        let name = cluster.node(remembers).name.clone();
+        cluster
+            .wait_until("the node to lead", async || {
+                cluster.dsctl(&["raft", "transfer", &name]).await;
+                cluster.leader().await.filter(|leader| leader.at == remembers)
+            })
+            .await;
+        // Wait longer than a new leader's grace period.
+        sleep(Duration::from_secs(2)).await;
+        let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
+        assert_within(taken.elapsed(), Duration::from_secs(30));
+        assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
+    }
 }

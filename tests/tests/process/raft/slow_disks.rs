@@ -119,23 +119,6 @@ async fn a_follower_with_a_hung_disk_drops_its_read_lease_and_forwards_reads() {
 }
 
 #[tokio::test]
-async fn a_leader_is_replaced_although_all_disks_are_slow() {
-    assert_failover_with_disk_delays([1_000; 3]).await;
-}
-
-#[tokio::test]
-async fn a_slow_follower_keeps_up_with_many_small_writes() {
-    let (mut cluster, disks) = start().await;
-    disks[2].delay(700);
-    let client = CacheTestClient::new(cluster.client("steady"));
-    for _ in 0..2_000 {
-        wait_until_ready("a write", async || client.set("small", "x").await.ok()).await;
-    }
-    cluster.node(0).kill();
-    wait_until_every_role_serves(&cluster.nodes[1]).await;
-}
-
-#[tokio::test]
 async fn cluster_init_succeeds_on_slow_disks() {
     let mut cluster = machines::prepare(3, 3, &enable_cluster_secret());
     let disks: Vec<_> = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
@@ -145,31 +128,6 @@ async fn cluster_init_succeeds_on_slow_disks() {
         disk.delay(1_000);
     }
     cluster.dsctl(&["cluster", "init", "--timeout", "5s"]).await.expect(0);
-}
-
-#[tokio::test]
-async fn nobody_competes_with_the_target_of_a_transfer_when_all_disks_are_slow() {
-    let (cluster, disks) = start().await;
-    for disk in &disks {
-        disk.delay(1_000);
-    }
-    for _ in 0..2 {
-        repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", "x"]).await;
-    }
-    let campaigns = |node: usize| cluster.nodes[node].logged().matches("election begins").count();
-    // A busy machine can cause an unrelated election, so one undisturbed transfer is enough.
-    for (node, target) in [(2, "m3"), (0, "m1"), (2, "m3")] {
-        let by_rival = campaigns(1);
-        let by_target = campaigns(node);
-        let transfer = ["raft", "transfer", target, "--role", "queue", "--timeout", "20s"];
-        if cluster.dsctl(&transfer).await.code == 0
-            && campaigns(1) == by_rival
-            && campaigns(node) > by_target
-        {
-            return;
-        }
-    }
-    panic!("m2 has competed in every transfer:\n{}", cluster.nodes[1].tail(30));
 }
 
 #[tokio::test]
@@ -237,50 +195,6 @@ async fn a_default_lease_survives_a_failover_to_a_slow_majority() {
         sleep(Duration::from_secs(9)).await;
         cluster.node(0).kill();
     });
-}
-
-#[tokio::test]
-async fn a_token_is_created_and_revoked_when_all_disks_are_slow() {
-    let (cluster, disks) = start().await;
-    for disk in &disks {
-        disk.delay(1_000);
-    }
-    let ran = cluster.dsctl(&["token", "create", "app", "--role", "writer"]).await;
-    assert_eq!(ran.code, 0, "{ran:?}");
-    let ran = cluster.dsctl(&["token", "revoke", "app"]).await;
-    assert!(format!("{ran:?}").contains("nodes already refuse it"), "{ran:?}");
-}
-
-#[tokio::test]
-async fn holders_keep_their_leases_when_all_disks_are_slow() {
-    let (cluster, disks) = start().await;
-    for disk in &disks {
-        disk.delay(1_000);
-    }
-    // With several holders, each renewal also waits for the syncs of the others.
-    let hold = async |lock| {
-        let arguments = ["lock", "run", lock, "--timeout", "20s", "--", "sleep", "20"];
-        let ran = cluster.dsctl(&arguments).await;
-        assert_eq!(ran.code, 0, "{ran:?}");
-    };
-    join_all(["a", "b", "c", "d", "e", "f"].map(hold)).await;
-}
-
-#[tokio::test]
-async fn a_slow_follower_does_not_fill_the_disk_of_the_leader() {
-    let (mut cluster, disks) = start().await;
-    disks[2].delay(1_000);
-    let log = cluster.nodes[0].data_dir.join("cache/log");
-    overwrite_large_values(&cluster, || {
-        let files = fs::read_dir(&log).unwrap().filter_map(|file| file.ok()?.metadata().ok());
-        let bytes: u64 = files.map(|file| file.len()).sum();
-        assert!(bytes < 192 * MIB, "the log has {} MiB", bytes / MIB);
-    })
-    .await;
-    wait_for_finding(&cluster, "DS-RAFT-008", "m3").await;
-    // From now on every write needs the slow follower, so it must catch up.
-    cluster.node(1).kill();
-    wait_until_every_role_serves(&cluster.nodes[0]).await;
 }
 
 #[tokio::test]
@@ -369,5 +283,96 @@ async fn tokens_and_versions_keep_rising_after_all_disks_are_rolled_back() {
         issued = numbers;
         cluster.kill_all();
         cluster.nodes.iter().for_each(|node| fs::remove_dir_all(&node.data_dir).unwrap());
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_leader_is_replaced_although_all_disks_are_slow() {
+        assert_failover_with_disk_delays([1_000; 3]).await;
+    }
+
+    #[tokio::test]
+    async fn a_slow_follower_keeps_up_with_many_small_writes() {
+        let (mut cluster, disks) = start().await;
+        disks[2].delay(700);
+        let client = CacheTestClient::new(cluster.client("steady"));
+        for _ in 0..2_000 {
+            wait_until_ready("a write", async || client.set("small", "x").await.ok()).await;
+        }
+        cluster.node(0).kill();
+        wait_until_every_role_serves(&cluster.nodes[1]).await;
+    }
+
+    #[tokio::test]
+    async fn nobody_competes_with_the_target_of_a_transfer_when_all_disks_are_slow() {
+        let (cluster, disks) = start().await;
+        for disk in &disks {
+            disk.delay(1_000);
+        }
+        for _ in 0..2 {
+            repeat_until_served(&cluster.nodes[0], &["queue", "push", "q", "x"]).await;
+        }
+        let campaigns =
+            |node: usize| cluster.nodes[node].logged().matches("election begins").count();
+        // A busy machine can cause an unrelated election, so one undisturbed transfer is enough.
+        for (node, target) in [(2, "m3"), (0, "m1"), (2, "m3")] {
+            let by_rival = campaigns(1);
+            let by_target = campaigns(node);
+            let transfer = ["raft", "transfer", target, "--role", "queue", "--timeout", "20s"];
+            if cluster.dsctl(&transfer).await.code == 0
+                && campaigns(1) == by_rival
+                && campaigns(node) > by_target
+            {
+                return;
+            }
+        }
+        panic!("m2 has competed in every transfer:\n{}", cluster.nodes[1].tail(30));
+    }
+
+    #[tokio::test]
+    async fn a_token_is_created_and_revoked_when_all_disks_are_slow() {
+        let (cluster, disks) = start().await;
+        for disk in &disks {
+            disk.delay(1_000);
+        }
+        let ran = cluster.dsctl(&["token", "create", "app", "--role", "writer"]).await;
+        assert_eq!(ran.code, 0, "{ran:?}");
+        let ran = cluster.dsctl(&["token", "revoke", "app"]).await;
+        assert!(format!("{ran:?}").contains("nodes already refuse it"), "{ran:?}");
+    }
+
+    #[tokio::test]
+    async fn holders_keep_their_leases_when_all_disks_are_slow() {
+        let (cluster, disks) = start().await;
+        for disk in &disks {
+            disk.delay(1_000);
+        }
+        // With several holders, each renewal also waits for the syncs of the others.
+        let hold = async |lock| {
+            let arguments = ["lock", "run", lock, "--timeout", "20s", "--", "sleep", "20"];
+            let ran = cluster.dsctl(&arguments).await;
+            assert_eq!(ran.code, 0, "{ran:?}");
+        };
+        join_all(["a", "b", "c", "d", "e", "f"].map(hold)).await;
+    }
+
+    #[tokio::test]
+    async fn a_slow_follower_does_not_fill_the_disk_of_the_leader() {
+        let (mut cluster, disks) = start().await;
+        disks[2].delay(1_000);
+        let log = cluster.nodes[0].data_dir.join("cache/log");
+        overwrite_large_values(&cluster, || {
+            let files = fs::read_dir(&log).unwrap().filter_map(|file| file.ok()?.metadata().ok());
+            let bytes: u64 = files.map(|file| file.len()).sum();
+            assert!(bytes < 192 * MIB, "the log has {} MiB", bytes / MIB);
+        })
+        .await;
+        wait_for_finding(&cluster, "DS-RAFT-008", "m3").await;
+        // From now on every write needs the slow follower, so it must catch up.
+        cluster.node(1).kill();
+        wait_until_every_role_serves(&cluster.nodes[0]).await;
     }
 }

@@ -41,46 +41,6 @@ async fn run_as(cluster: &Cluster, access: Option<&Access>, arguments: &[&str]) 
     dsctl::run_command(command).await
 }
 
-#[tokio::test]
-async fn strangers_are_denied_and_tokens_are_limited_to_their_role() {
-    let cluster = start_closed_cluster(None).await;
-    let held = cluster.dsctl(&["lock", "acquire", "a", "--ttl", "10m", "-o", "json"]).await.ok();
-    let token = held["token"].as_str().unwrap().to_owned();
-    let force = ["lock", "force-release", "a", "--token", &token, "--reason", "test"];
-    for question in [&["lock", "list"][..], &["ca"]] {
-        let nobody = run_as(&cluster, None, question).await;
-        assert!(nobody.expect(77).stderr.contains("dsctl token create NAME"), "{nobody}");
-    }
-    let other = Access::of(&[secret(2)], Right::Admin);
-    let other = run_as(&cluster, Some(&other), &["lock", "list"]).await;
-    assert!(other.expect(77).stderr.contains("a different CLUSTER_SECRET"), "{other}");
-    let forged =
-        Access { token: secret(2).token(Right::Admin), ..Access::of(&[secret(1)], Right::Admin) };
-    run_as(&cluster, Some(&forged), &["lock", "list"]).await.expect(77);
-    let [reader, writer] =
-        [Right::Reader, Right::Writer].map(|right| Access::of(&[secret(1)], right));
-    run_as(&cluster, Some(&reader), &["lock", "list"]).await.expect(0);
-    let denied = run_as(&cluster, Some(&reader), &["lock", "acquire", "b"]).await;
-    assert!(denied.expect(77).stderr.contains("needs a token with role writer"), "{denied}");
-    run_as(&cluster, Some(&writer), &["lock", "acquire", "b"]).await.expect(0);
-    run_as(&cluster, Some(&writer), &force).await.expect(77);
-    run_as(&cluster, Some(&writer), &["raft", "transfer", "node-lock-2"]).await.expect(77);
-    cluster.dsctl(&force).await.expect(0);
-    let logs: String = cluster.nodes.iter().map(Node::logged).collect();
-    let audit = logs.lines().find(|line| line.contains("admin action: force-release a"));
-    assert!(audit.is_some_and(|line| line.contains("the cluster's admin token")), "{audit:?}");
-    for node in &cluster.nodes {
-        assert_plaintext_is_rejected(node).await;
-        assert_no_secret_leaked(node);
-        assert!(http_get(&node.metrics, "/metrics").await.starts_with("HTTP/1.1 401"));
-        // Two nodes were enough for the commands above, so this one may not be ready yet.
-        let is_ready = async || {
-            http_get(&node.metrics, "/readyz").await.starts_with("HTTP/1.1 200").then_some(())
-        };
-        cluster.wait_until(&format!("{} to be ready", node.name), is_ready).await;
-    }
-}
-
 /// Checks that the node closes connections without valid TLS, and does not reveal its name.
 async fn assert_plaintext_is_rejected(node: &Node) {
     for said in [
@@ -315,4 +275,51 @@ async fn a_node_with_a_different_secret_cannot_join() {
     cluster.nodes[2].edit_env_file(&secret(2).print(), &secret(1).print());
     cluster.nodes[2].spawn();
     cluster.wait_for_leader().await;
+}
+
+mod basic {
+    use super::*;
+
+    #[tokio::test]
+    async fn strangers_are_denied_and_tokens_are_limited_to_their_role() {
+        let cluster = start_closed_cluster(None).await;
+        let held =
+            cluster.dsctl(&["lock", "acquire", "a", "--ttl", "10m", "-o", "json"]).await.ok();
+        let token = held["token"].as_str().unwrap().to_owned();
+        let force = ["lock", "force-release", "a", "--token", &token, "--reason", "test"];
+        for question in [&["lock", "list"][..], &["ca"]] {
+            let nobody = run_as(&cluster, None, question).await;
+            assert!(nobody.expect(77).stderr.contains("dsctl token create NAME"), "{nobody}");
+        }
+        let other = Access::of(&[secret(2)], Right::Admin);
+        let other = run_as(&cluster, Some(&other), &["lock", "list"]).await;
+        assert!(other.expect(77).stderr.contains("a different CLUSTER_SECRET"), "{other}");
+        let forged = Access {
+            token: secret(2).token(Right::Admin),
+            ..Access::of(&[secret(1)], Right::Admin)
+        };
+        run_as(&cluster, Some(&forged), &["lock", "list"]).await.expect(77);
+        let [reader, writer] =
+            [Right::Reader, Right::Writer].map(|right| Access::of(&[secret(1)], right));
+        run_as(&cluster, Some(&reader), &["lock", "list"]).await.expect(0);
+        let denied = run_as(&cluster, Some(&reader), &["lock", "acquire", "b"]).await;
+        assert!(denied.expect(77).stderr.contains("needs a token with role writer"), "{denied}");
+        run_as(&cluster, Some(&writer), &["lock", "acquire", "b"]).await.expect(0);
+        run_as(&cluster, Some(&writer), &force).await.expect(77);
+        run_as(&cluster, Some(&writer), &["raft", "transfer", "node-lock-2"]).await.expect(77);
+        cluster.dsctl(&force).await.expect(0);
+        let logs: String = cluster.nodes.iter().map(Node::logged).collect();
+        let audit = logs.lines().find(|line| line.contains("admin action: force-release a"));
+        assert!(audit.is_some_and(|line| line.contains("the cluster's admin token")), "{audit:?}");
+        for node in &cluster.nodes {
+            assert_plaintext_is_rejected(node).await;
+            assert_no_secret_leaked(node);
+            assert!(http_get(&node.metrics, "/metrics").await.starts_with("HTTP/1.1 401"));
+            // Two nodes were enough for the commands above, so this one may not be ready yet.
+            let is_ready = async || {
+                http_get(&node.metrics, "/readyz").await.starts_with("HTTP/1.1 200").then_some(())
+            };
+            cluster.wait_until(&format!("{} to be ready", node.name), is_ready).await;
+        }
+    }
 }

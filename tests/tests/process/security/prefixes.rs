@@ -33,22 +33,30 @@ async fn a_prefix_token_gets_a_correct_diagnosis_and_sees_no_other_queue_names()
     assert!(refusal.contains("is full") && !refusal.contains("backlog"), "{refusal}");
 }
 
-#[tokio::test]
-async fn a_prefix_token_sees_only_its_own_skipped_locks() {
-    let cluster = machines::start(1, &enable_cluster_secret()).await;
-    let token = create_admin_token(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
-    // The doctor warns once a holder has blocked other clients for two minutes.
-    for (owner, pause, code) in [("a", 0, 0), ("b", 41, 75), ("b", 41, 75), ("b", 41, 75)] {
-        tokio::time::sleep(Duration::from_secs(pause)).await;
-        for name in ["billing/report", "web/report"] {
-            let acquire = ["lock", "acquire", name, "--ttl", "1h", "--owner", owner];
-            cluster.dsctl(&acquire).await.expect(code);
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_prefix_token_sees_only_its_own_skipped_locks() {
+        let cluster = machines::start(1, &enable_cluster_secret()).await;
+        let token = create_admin_token(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
+        // The doctor warns once a holder has blocked other clients for two minutes.
+        for (owner, pause, code) in [("a", 0, 0), ("b", 41, 75), ("b", 41, 75), ("b", 41, 75)] {
+            tokio::time::sleep(Duration::from_secs(pause)).await;
+            for name in ["billing/report", "web/report"] {
+                let acquire = ["lock", "acquire", name, "--ttl", "1h", "--owner", owner];
+                cluster.dsctl(&acquire).await.expect(code);
+            }
         }
-    }
-    let authorization = format!("Bearer {}", token.expose());
-    let mut web = Web::open_tls(&cluster.nodes[0].listen).await;
-    web.send_request("GET /v1/doctor/cluster/health", &[("Authorization", &authorization)], b"")
+        let authorization = format!("Bearer {}", token.expose());
+        let mut web = Web::open_tls(&cluster.nodes[0].listen).await;
+        web.send_request(
+            "GET /v1/doctor/cluster/health",
+            &[("Authorization", &authorization)],
+            b"",
+        )
         .await;
-    let report = web.read_response().await.unwrap().text();
-    assert!(report.contains("web/report") && !report.contains("billing"), "{report}");
+        let report = web.read_response().await.unwrap().text();
+        assert!(report.contains("web/report") && !report.contains("billing"), "{report}");
+    }
 }

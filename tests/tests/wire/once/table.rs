@@ -26,7 +26,7 @@ use dsync_core::queue::{
 use dsync_core::raft::LogPosition;
 
 use super::{start_node, start_redis};
-use crate::{golden, golden_cache, golden_queue};
+use crate::basic::{golden, golden_cache, golden_queue};
 
 const HOUR_MS: u64 = 3_600_000;
 
