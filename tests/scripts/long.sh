@@ -128,8 +128,8 @@ soak() {
 # The load generator of tests/bench, which no other build has.
 peers() {
   BENCH_PROFILE=release BENCH_ROUNDS=1 BENCH_SECONDS=1 tests/bench headline
-  cargo fmt --check --manifest-path tests/scripts/peers/Cargo.toml
-  cargo clippy --locked --manifest-path tests/scripts/peers/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}/peers" -- -D warnings
+  cargo fmt --check --manifest-path tests/load/peers/Cargo.toml
+  cargo clippy --locked --manifest-path tests/load/peers/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}/peers" -- -D warnings
 }
 
 part() {

@@ -8,11 +8,12 @@
     reason = "a test fails by panicking"
 )]
 
-pub mod admin_latency;
 pub mod cache;
 pub mod fuzz;
 pub mod history;
 pub mod jobs;
+// All load generators live in `tests/load`.
+#[path = "../load/workloads/mod.rs"]
 pub mod load;
 pub mod process;
 pub mod queue;

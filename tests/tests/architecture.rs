@@ -365,9 +365,10 @@ fn expand_use_tree(tree: &str, into: &mut Vec<String>) {
 /// These crates set `doctest = false`, so examples in their documentation would never run.
 #[test]
 fn crates_without_doctests_have_no_doc_examples() {
+    let folders = ["daemon/src", "shared/ops/src", "tests/src", "tests/load"];
     let mut found = Vec::new();
     for Source { path, text, .. } in sources() {
-        if !["daemon/src", "shared/ops/src", "tests/src"].iter().any(|at| path.starts_with(at)) {
+        if !folders.iter().any(|at| path.starts_with(at)) {
             continue;
         }
         let fences = text.lines().map(str::trim_start).filter(|line| line.starts_with("//"));

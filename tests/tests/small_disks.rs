@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::jobs::{Load, Mix, QueueTestClient};
+use dsync_tests::load::jobs::{Load, Mix};
 use dsync_tests::process::{Cluster, Plan};
 use tokio::time::{Instant, sleep};
 

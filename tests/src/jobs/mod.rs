@@ -1,9 +1,9 @@
-//! A workload for a job queue, and checks of the guarantees that must hold despite crashes.
+//! Clients for a job queue, and checks of the guarantees that must hold despite crashes.
 
 mod journal;
+mod requests;
 pub mod test_client;
-mod work;
 
 pub use journal::{Findings, Journal};
+pub use requests::{command, dead_ids, drain, ring, stats, wait_for_pops, wait_for_ring};
 pub use test_client::QueueTestClient;
-pub use work::{Load, Mix, command, dead_ids, drain, ring, stats, wait_for_pops, wait_for_ring};

@@ -23,7 +23,8 @@ use super::invariants::ask_and_compare;
 use super::members::{Changes, Founding, MEMBERS, add_outsiders, members_schedule};
 use super::queue_groups::check_groups;
 use crate::jobs::test_client::job;
-use crate::jobs::{Findings, Load, Mix, QueueTestClient};
+use crate::jobs::{Findings, QueueTestClient};
+use crate::load::jobs::{Load, Mix};
 
 /// Number of nodes.
 const NODES: usize = 3;

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use dsync::cache::{Policy, Set};
 use dsync_tests::cache::CacheTestClient;
-use dsync_tests::cache::load::{Mix, Work, work};
 use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::resp_load::{self, RespClient};
+use dsync_tests::load::cache::resp_load::{self, RespClient};
+use dsync_tests::load::cache::{Mix, Work, work};
 use dsync_tests::process::Node;
 use dsync_tests::process::cluster::client_of;
 use rand::rngs::StdRng;

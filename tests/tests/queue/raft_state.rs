@@ -13,8 +13,9 @@ use dsync_core::node::Role;
 use dsync_core::queue::{
     Command, JobView, NewJob, PAYLOAD_MAX, Pushed, Receipt, Settled, State, Totals,
 };
+use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{ids, job, receipts};
-use dsync_tests::jobs::{Load, Mix, QueueTestClient};
+use dsync_tests::load::jobs::{Load, Mix};
 use dsync_tests::process::local::{Local, common_state_hash, wait_until};
 use dsync_tests::process::{Cluster, Plan};
 use tokio::time::sleep;

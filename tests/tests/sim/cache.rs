@@ -3,7 +3,7 @@
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
-use dsync_tests::cache::load::Mix;
+use dsync_tests::load::cache::Mix;
 use dsync_tests::sim::{CacheRunStats, CacheSetup, Faults, run_cache};
 
 use super::{

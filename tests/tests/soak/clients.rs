@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_core::protocol::name::Name;
-use dsync_tests::cache::resp_load::{self, RespClient};
-use dsync_tests::cache::{self, CacheTestClient};
+use dsync_tests::cache::CacheTestClient;
 use dsync_tests::history::Us;
+use dsync_tests::load;
+use dsync_tests::load::cache::resp_load::{self, RespClient};
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::dsctl::{Run, run_command};
 use dsync_tests::process::{Node, binaries, python};
 use dsync_tests::source::root;
-use dsync_tests::{jobs, load};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -36,8 +36,8 @@ struct RoleClients {
 /// The Rust clients of one role, whose histories are checked.
 enum Library {
     Locks(load::Load),
-    Jobs(jobs::Load, Name),
-    Values(Arc<cache::load::Work>, Vec<JoinHandle<()>>),
+    Jobs(load::jobs::Load, Name),
+    Values(Arc<load::cache::Work>, Vec<JoinHandle<()>>),
 }
 
 impl Clients {
@@ -91,8 +91,8 @@ impl RoleClients {
                 let queue = Name::parse("queue", &format!("round-{seed}")).unwrap();
                 let jobs = 4_000;
                 let pause = REQUEST_TIMEOUT / 50;
-                let mix = jobs::Mix { producers: 2, consumers: 3, jobs, rough: true, pause };
-                let load = jobs::Load::start(|name| cluster.client(name), &queue, seed, mix);
+                let mix = load::jobs::Mix { producers: 2, consumers: 3, jobs, rough: true, pause };
+                let load = load::jobs::Load::start(|name| cluster.client(name), &queue, seed, mix);
                 Library::Jobs(load, queue)
             }
             Role::Cache => start_cache_clients(&cluster.nodes, seed),
@@ -135,10 +135,10 @@ impl RoleClients {
 }
 
 fn start_cache_clients(nodes: &[Node], seed: u64) -> Library {
-    let work = Arc::<cache::load::Work>::default();
+    let work = Arc::<load::cache::Work>::default();
     let keys = 49;
     let counters = 1;
-    let mix = cache::load::Mix {
+    let mix = load::cache::Mix {
         keys,
         counters,
         pause_ms: 30,
@@ -154,7 +154,7 @@ fn start_cache_clients(nodes: &[Node], seed: u64) -> Library {
     };
     let by_library = (0..4).map(|number| {
         let hands = nodes.iter().map(hand).collect();
-        tokio::spawn(cache::load::work(number, seed, mix, hands, Arc::clone(&work)))
+        tokio::spawn(load::cache::work(number, seed, mix, hands, Arc::clone(&work)))
     });
     let by_resp = (0..2).map(|number| {
         let hands =

@@ -19,7 +19,7 @@ use crate::jobs::test_client::job;
 use crate::load::holdings::name;
 use crate::sim::cluster::recorder;
 use crate::sim::hosts::{CLIENTS, Hosts, spawn_clients};
-use crate::{cache, jobs, load, sim};
+use crate::{jobs, load, sim};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -105,18 +105,18 @@ pub(super) fn write_in_bulk(sim: &mut Sim<'_>, hosts: &Hosts, bytes: usize) {
 pub(super) struct Workload {
     locks: SharedHistory,
     stop_locks: Arc<AtomicBool>,
-    cache: Arc<cache::load::Work>,
+    cache: Arc<load::cache::Work>,
 }
 
 impl Workload {
     pub(super) fn start(sim: &mut Sim<'_>, hosts: &Hosts, seed: u64) -> Self {
         let lock_mix = load::Mix { ttl_ms: 15_000, locks: 4, ..sim::Setup::new(seed).mix };
-        let cache_mix = cache::load::Mix { pause_ms: 300, ..sim::CacheSetup::new(seed).mix };
+        let cache_mix = load::cache::Mix { pause_ms: 300, ..sim::CacheSetup::new(seed).mix };
         let journal = Journal::new(|| turmoil::sim_elapsed().unwrap_or_default());
         let this = Self {
             locks: recorder(&Arc::default(), lock_mix),
             stop_locks: Arc::default(),
-            cache: Arc::new(cache::load::Work { journal, ..Default::default() }),
+            cache: Arc::new(load::cache::Work { journal, ..Default::default() }),
         };
         // The checker's limits on latency assume fast disks. `require_service` checks progress instead.
         this.locks.record_outage_until(0, u64::from(u32::MAX));
@@ -129,7 +129,7 @@ impl Workload {
             clients.push(load::work(client, history, number, seed, lock_mix, stop).boxed_local());
             let nodes =
                 (0..hosts.nodes()).map(|at| CacheTestClient::new(hosts.client_at(CLIENTS, at)));
-            let work = cache::load::work(
+            let work = load::cache::work(
                 number,
                 seed,
                 cache_mix,
@@ -159,8 +159,8 @@ impl Workload {
 async fn process_jobs(client: Client, seed: u64) {
     let queue = name("work");
     let pause = Duration::from_secs(3);
-    let mix = jobs::Mix { producers: 1, consumers: 4, jobs: 25, rough: false, pause };
-    jobs::Load::start(|_| client.clone(), &queue, seed, mix)
+    let mix = load::jobs::Mix { producers: 1, consumers: 4, jobs: 25, rough: false, pause };
+    load::jobs::Load::start(|_| client.clone(), &queue, seed, mix)
         .finish_and_check(&client, &queue, true)
         .await;
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dsync_tests::cache::fifo::{Event, Operation, violations};
 use dsync_tests::cache::nodes::Nodes;
-use dsync_tests::cache::resp_load::{Failure, RespClient};
+use dsync_tests::load::cache::resp_load::{Failure, RespClient};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

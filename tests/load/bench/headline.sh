@@ -8,7 +8,7 @@ measure_headline() {
   local peers beside
   peers=$(peers_binary)
   read -ra beside <<<"${BENCH_BESIDE-}"
-  PYTHONPATH=tests/scripts/bench.d python3 -B -m headline \
+  PYTHONPATH=tests/load/bench python3 -B -m headline \
     --generator "$peers" --rounds "$rounds" --seconds "$seconds" "$@" "$target" "${beside[@]}"
 }
 

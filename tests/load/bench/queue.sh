@@ -2,26 +2,6 @@
 
 declare -A queue_nodes queue_pids
 
-# Where BullMQ can be had, says how to run it: the package for node, else its port for Python.
-bullmq_command() {
-  local folder=target/bullmq why
-  if ! command -v npm >/dev/null; then
-    why="npm is not installed"
-  elif [[ -d $folder/node_modules/bullmq ]] || why=$(timeout 120 npm install --prefix "$folder" --no-audit --no-fund \
-    --no-package-lock --fetch-retries=0 bullmq 2>&1 | sed -n 's/^npm error \(network request.*\|code .*\)/\1/p' | tail -n 1) &&
-    [[ -d $folder/node_modules/bullmq ]]; then
-    printf 'node tests/scripts/bench.d/bullmq_loop.mjs %s\n' "$folder"
-    return
-  fi
-  printf 'BullMQ for node not measured: npm: %s\n' "${why:-the package cannot be installed}" >&2
-  folder=target/bullmq-python
-  if ! [[ -x $folder/bin/python ]]; then
-    python3 -m venv "$folder" >&2 || return 0
-  fi
-  "$folder/bin/pip" install --quiet --disable-pip-version-check bullmq >&2 || return 0
-  printf '%s tests/scripts/bench.d/bullmq_loop.py\n' "$folder/bin/python"
-}
-
 # Sets `port` to the first of some free ones.
 queue_ports() { port=$(source tests/scripts/helpers.sh && free_ports); }
 
@@ -115,19 +95,17 @@ queue_round() {
     queue_load "$store" workers-100 --clients "$clients" --batch 100
     queue_load "$store" plain-100 --clients "$clients" --batch 100 --plain
   done
-  [[ ${#bullmq[@]} -eq 0 ]] || keep bullmq "$("${bullmq[@]}" "$queue_peer" "$clients" "$seconds" || true)"
 }
 
 section_queue() {
-  local peers bullmq clients round ours peer jetstream
+  local peers clients round ours jetstream
   peers=$(peers_binary)
-  read -ra bullmq <<<"$(bullmq_command)"
   queue_start_stores
   for clients in 1 64; do
     rm -f "$work"/queue-*
     for round in $(seq "$rounds"); do queue_round; done
     for ours in {redis,raft}-{workers,alone,plain,workers-100,plain-100}; do
-      for peer in redis-list bullmq; do compare "$ours" "$peer"; done
+      compare "$ours" redis-list
     done
   done
   # Apart from the rest: the Raft groups of its streams are busy while nobody uses them.
@@ -168,7 +146,7 @@ section_python() {
   python=$(tests/scripts/servers task-queues)/python
   queue_start_stores
   rm -f "$work"/queue-*
-  measure_python() { (cd tests/scripts/bench.d && PYTHONPATH=$PWD:$PWD/../../../shared/python/src "$python" -B python_workers.py "$1" "$2" "$tasks"); }
+  measure_python() { (cd tests/load/bench && PYTHONPATH=$PWD:$PWD/../../../shared/python/src "$python" -B python_workers.py "$1" "$2" "$tasks"); }
   for round in $(seq "$rounds"); do
     for kind in celery celery-results rq; do
       redis-cli -p "$queue_peer" flushall >/dev/null

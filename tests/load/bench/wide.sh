@@ -9,6 +9,6 @@ section_wide() {
   need node nodejs
   local beside
   read -ra beside <<<"${BENCH_BESIDE-}"
-  PYTHONPATH=tests/scripts/bench.d python3 -B -m wide --rounds "$rounds" --seconds "${BENCH_SECONDS:-0.75}" \
+  PYTHONPATH=tests/load/bench python3 -B -m wide --rounds "$rounds" --seconds "${BENCH_SECONDS:-0.75}" \
     --rows="${BENCH_ROWS-}" --seed "${BENCH_SEED:-0}" "$target" "${beside[@]}"
 }

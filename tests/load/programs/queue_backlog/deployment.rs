@@ -80,11 +80,6 @@ impl Deployment {
         self.cluster.nodes.iter().filter_map(Node::pid).map(Usage::of).collect()
     }
 
-    /// Returns the CPU and memory usage of Redis, if there is one.
-    pub(crate) fn redis_usage(&self) -> Option<Usage> {
-        self.redis.as_ref().and_then(Redis::pid).map(Usage::of)
-    }
-
     /// Returns a numeric field of Redis's `INFO` output.
     pub(crate) fn redis_info(&self, field: &str) -> u64 {
         let redis = self.redis.as_ref().expect("the store is Redis");
@@ -93,11 +88,4 @@ impl Deployment {
         let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
         value.and_then(|text| text.trim().parse().ok()).expect("a number in INFO")
     }
-}
-
-/// Returns the CPU usage of a process between two samples, in percent of a core.
-pub(crate) fn cpu_percent(before: Usage, after: Usage, seconds: f64) -> f64 {
-    let ticks = u32::try_from(after.cpu_ticks - before.cpu_ticks).unwrap_or(u32::MAX);
-    // A tick is 10 ms, so ticks per second equal percent of a core.
-    f64::from(ticks) / seconds
 }

@@ -1,5 +1,8 @@
 //! Cache clients that send random requests for a small set of keys.
 
+mod impatient;
+pub mod resp_load;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,9 +14,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
-use super::impatient::Impatient;
-use super::journal::{Journal, Observed};
-use super::test_client::{CacheTestClient, set, set_if, set_with, set_with_ttl, text};
+use self::impatient::Impatient;
+use crate::cache::journal::{Journal, Observed};
+use crate::cache::test_client::{CacheTestClient, set, set_if, set_with, set_with_ttl, text};
 
 /// The parameters of the random cache workload.
 #[derive(Debug, Clone, Copy)]
@@ -173,7 +176,7 @@ async fn random_write(
     write_and_observe(user, name, value, action).await
 }
 
-pub(super) async fn write_and_observe(
+async fn write_and_observe(
     user: &CacheTestClient,
     name: &str,
     value: String,
@@ -195,7 +198,7 @@ pub(super) async fn write_and_observe(
     }
 }
 
-pub(super) async fn delete(user: &CacheTestClient, name: &str) -> Option<Observed> {
+async fn delete(user: &CacheTestClient, name: &str) -> Option<Observed> {
     match user.apply_action(name, Action::Delete { condition: Condition::Always }).await {
         Ok(Changed { outcome: Outcome::Deleted(true), version }) => {
             Some(Observed::Deleted(version))
@@ -212,7 +215,7 @@ async fn pin_counter(user: &CacheTestClient, name: &str) -> bool {
     done.is_ok_and(|done| matches!(done.outcome, Outcome::Set | Outcome::Unmet(_)))
 }
 
-pub(super) async fn increment(user: &CacheTestClient, name: &str) -> Option<Observed> {
+async fn increment(user: &CacheTestClient, name: &str) -> Option<Observed> {
     match user.apply_action(name, Action::Increment { by: 1 }).await {
         Ok(Changed { outcome: Outcome::Number(sum), version }) => {
             Some(Observed::Counted(sum, version))

@@ -1,4 +1,4 @@
-//! Redis protocol clients that work on the keys of [`super::load`].
+//! Redis protocol clients that work on the keys of [`super::work`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,8 +10,8 @@ use redis::aio::{ConnectionLike as _, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, FromRedisValue, Value};
 use tokio::time::sleep;
 
-use super::journal::{Content, Observed};
-use super::load::{Mix, Work};
+use super::{Mix, Work};
+use crate::cache::journal::{Content, Observed};
 
 /// The prefix of these clients' names in the journal.
 pub const NAME: &str = "resp";
@@ -89,7 +89,7 @@ fn classify_error(reply: &Value) -> Option<Failure> {
     }
 }
 
-/// Sends random commands until `work.stop` is set, as [`super::load::work`] does.
+/// Sends random commands until `work.stop` is set, as [`super::work`] does.
 pub async fn work(
     number: u32,
     seed: u64,

@@ -1,7 +1,12 @@
-//! Lock clients that record what they observe, on a real or a simulated network.
+//! Clients that record what they observe for the checkers, on a real or a simulated network.
+//!
+//! The items of this module work on locks. [`jobs`] and [`cache`] have those of the other roles.
 
+pub mod admin_latency;
+pub mod cache;
 mod clients;
 pub mod holdings;
+pub mod jobs;
 mod leftovers;
 pub mod library;
 mod locks;

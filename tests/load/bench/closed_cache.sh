@@ -4,7 +4,7 @@
 measure_closed_cache() {
   local beside
   read -ra beside <<<"${BENCH_BESIDE-}"
-  python3 -B tests/scripts/bench.d/closed_cache.py --rounds "$rounds" "$1" "$target" "${beside[@]}"
+  python3 -B tests/load/bench/closed_cache.py --rounds "$rounds" "$1" "$target" "${beside[@]}"
 }
 
 section_pauses() { measure_closed_cache pauses; }

@@ -3,7 +3,7 @@
 
 # The arguments are the nodes that receive the pushes.
 measure_producers() {
-  python3 -B tests/scripts/bench.d/producers.py --dsctl "$target/dsctl" --ca "$work/ca.pem" --token-file "$work/token" \
+  python3 -B tests/load/bench/producers.py --dsctl "$target/dsctl" --ca "$work/ca.pem" --token-file "$work/token" \
     --rounds "$rounds" --seconds "$seconds" --batches "${BENCH_BATCHES:-1,100}" "$@"
 }
 

@@ -108,7 +108,7 @@ class Stage:
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def load(self, name: str, ports: list[int], scheme: str = "", clients: int = CLIENTS) -> Load:
-        """A load of tests/scripts/peers."""
+        """A load of tests/load/peers."""
 
         def measure() -> Done:
             servers = ",".join(f"{scheme}127.0.0.1:{port}" for port in ports)

@@ -9,9 +9,9 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::timeout;
 
-use super::journal::{Journal, Observed};
-use super::load::{Mix, delete, increment, write_and_observe};
-use super::test_client::{CacheTestClient, set, set_if};
+use super::{Mix, delete, increment, write_and_observe};
+use crate::cache::journal::{Journal, Observed};
+use crate::cache::test_client::{CacheTestClient, set, set_if};
 
 /// Number of concurrent changes of one key.
 const BURST: u32 = 5;
