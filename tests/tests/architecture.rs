@@ -12,9 +12,9 @@ use dsync_tests::source::{Source, root, sources};
 use serde_json::Value;
 
 mod layers;
+mod message_parsing;
 mod pages;
 mod public_api;
-mod texts;
 
 /// The workspace crates that each crate may depend on, in any kind of dependency.
 const ARROWS: [(&str, &[&str]); 9] = [

@@ -13,7 +13,7 @@ use super::*;
 mod cause;
 mod config;
 mod docker;
-mod mechanisms;
+mod faults_without_a_rule;
 mod net;
 mod raft;
 mod redis;

@@ -19,5 +19,5 @@ mod observability;
 mod operators;
 mod overload;
 mod peers;
-mod slow;
+mod slow_clients;
 mod three_machines;
