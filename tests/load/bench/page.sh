@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2154 # tests/bench sets the variables.
 # The section `page` of tests/bench.
 
 section_page() {
