@@ -37,7 +37,7 @@ pub(crate) struct Source<'a> {
     begun_ms: Option<u64>,
     /// The sequence numbers of the jobs that were fetched.
     numbers: Vec<u64>,
-    /// The successors of omitted jobs. They have no position yet, so they are written last.
+    /// The successors of omitted or expired jobs. They have no position yet, so they are written last.
     last: Vec<NewJob>,
 }
 
@@ -168,8 +168,9 @@ impl<'a> Source<'a> {
     ) -> Result<Option<JobId>> {
         self.numbers.push(job.number);
         let elapsed_ms = now_ms.saturating_sub(*self.begun_ms.get_or_insert(now_ms));
+        let (next, last) = if job.yields_to_successor() { (None, next) } else { (next, None) };
+        self.last.extend(last);
         if job.is_leaving() {
-            self.last.extend(next);
             return Ok(None);
         }
         let job = job.into_item(elapsed_ms, self.is_limited);
