@@ -85,6 +85,23 @@ fn named_files_and_functions_exist() {
     assert!(functions > 5, "only {functions} functions were found");
 }
 
+/// The tour links to code as ``[`name`](file.rs)``.
+#[test]
+fn names_in_the_tour_exist_in_the_files_that_they_link_to() {
+    let text = read("docs/contribute/internals.md");
+    let mut seen = 0;
+    for (name, behind) in prose(&text).into_iter().flat_map(backquoted_spans) {
+        let link = behind.strip_prefix("](").and_then(|rest| rest.split_once(".rs)"));
+        let Some((file, _)) = link.filter(|_| !name.contains(['/', '.'])) else { continue };
+        let code = read(&format!("docs/contribute/{file}.rs"));
+        let mut words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let name = name.rsplit("::").next().unwrap();
+        assert!(words.any(|word| word == name), "{file}.rs has no {name}");
+        seen += 1;
+    }
+    assert!(seen > 30, "only {seen} names were found");
+}
+
 /// In a table of ARCHITECTURE.md that is headed by a folder, paths are relative to that folder or
 /// to the folder of their row.
 #[test]
