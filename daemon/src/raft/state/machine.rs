@@ -176,7 +176,7 @@ impl Shared {
 
     /// The active format.
     pub(crate) fn format(&self) -> Format {
-        // The first entry of a new cluster may not be applied yet.
+        // Until a new cluster has applied its first entry, use the format that it was formed with.
         self.applied.borrow().format.max(formed_at(&self.cluster))
     }
 

@@ -318,8 +318,8 @@ impl Machine for LockState {
 
     fn begin(&mut self, origin: Origin) {
         self.machine.initialize_from_origin(origin);
-        // No stored events need shifting: the base only changes before the first command or after a
-        // snapshot.
+        // Event ids are offset by `base`. It changes only before the first command or after a
+        // snapshot, when no events are stored, so none need renumbering.
         let shift = origin.base.saturating_sub(std::mem::replace(&mut self.base, origin.base));
         self.events_from = self.events_from.saturating_add(shift);
         self.applied.send_modify(|index| *index = index.saturating_add(shift));

@@ -285,7 +285,8 @@ fn is_empty_pop(answer: &NodeAnswer<QueueReply>) -> bool {
     )
 }
 
-/// Returns whether `answer` tells a pop to try again at once. The store may not have seen that pop.
+/// Returns whether `answer` tells a pop to try again at once. Such an answer may not come from the
+/// store, so it does not prove that no other copy of the pop has run.
 fn asks_for_retry(answer: &NodeAnswer<QueueReply>) -> bool {
     matches!(
         &answer.result,

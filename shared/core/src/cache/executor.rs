@@ -152,7 +152,7 @@ struct Executor<'a> {
 /// Like [`execute_with_scripts`], without an interpreter. Scripts then get an error reply.
 ///
 /// # Errors
-/// Only with [`Pace::Quick`].
+/// Same as [`execute_with_scripts`].
 pub fn execute(
     source: Source<'_>,
     input: Input,
@@ -165,7 +165,7 @@ pub fn execute(
 /// Executes tasks in order, without changing the machine.
 ///
 /// # Errors
-/// Only with [`Pace::Quick`].
+/// Returns [`TooSlow`] if `pace` is [`Pace::Quick`] and the tasks take too long.
 pub fn execute_with_scripts(
     source: Source<'_>,
     input: Input,

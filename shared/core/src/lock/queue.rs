@@ -196,9 +196,9 @@ impl LockMachine {
         step.touched.clear();
     }
 
-    /// Grants what it can of the locks in `step.touched`, in one pass. Returns whether another pass
-    /// is needed, because a request left a queue position unused, or others wait to re-enter a
-    /// lock.
+    /// Makes one pass over the waiters of the locks in `step.touched`, and grants those that it
+    /// can. Returns whether another pass is needed: a waiter left a queue without becoming a new
+    /// holder, which may unblock those behind it, or nested requests still wait to re-enter a lock.
     fn serve_queues_once(&mut self, step: &mut Step) -> bool {
         let mut candidates = BTreeSet::new();
         for name in &std::mem::take(&mut step.touched) {

@@ -25,8 +25,8 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(250);
 /// The longest wait of one pop request. It is limited because proxies close connections that are
 /// silent for 10 s, and a frozen node is noticed only after the wait.
 pub(super) const POP_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How long a pop may be delayed on its way, so that it arrives after the command that was sent to
-/// requeue its jobs.
+/// Pause before repeating a command that was to requeue the jobs of an abandoned pop, but found
+/// none. The command may have overtaken the pop.
 const LATE_POP_DELAY: Duration = Duration::from_millis(150);
 
 /// One queue of a consumer.

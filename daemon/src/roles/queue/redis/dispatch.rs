@@ -165,9 +165,10 @@ impl Dispatch {
     }
 }
 
-/// The result of a call.
+/// The result of one call of the queue's Lua script.
 enum CallResult {
-    /// The call succeeded. `looked` is true if it was a check without commands.
+    /// The call succeeded. `looked` is true if it carried no commands, and only checked the queue
+    /// for jobs that are ready or due.
     Done {
         done: ScriptResult,
         looked: bool,
