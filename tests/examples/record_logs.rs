@@ -10,8 +10,6 @@
 //! It writes `tests/data/released/NAME/{lock,queue,cache}.log.gz`, which
 //! `tests/tests/wire/basic/released.rs` replays with the code of every later commit. A log that
 //! lacks a command or an outcome is refused.
-#![expect(clippy::print_stdout, reason = "it says what it wrote")]
-#![expect(clippy::panic, clippy::expect_used, reason = "it fails by panicking")]
 
 use std::path::Path;
 

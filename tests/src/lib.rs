@@ -1,12 +1,7 @@
 //! The shared harness of the integration tests: real processes, a simulated network, and history
 //! checkers.
 #![recursion_limit = "256"]
-#![expect(
-    clippy::expect_used,
-    clippy::panic,
-    clippy::wildcard_enum_match_arm,
-    reason = "a test fails by panicking"
-)]
+#![expect(clippy::wildcard_enum_match_arm, reason = "a test looks for one variant")]
 
 pub mod cache;
 pub mod fuzz;

@@ -24,7 +24,6 @@ pub fn assert_within(elapsed: Duration, limit: Duration) {
 }
 
 /// Makes any failure of this test final, because a timeout could now hide a wrong result.
-#[expect(clippy::print_stderr, reason = "`tests/scripts/attempt` reads the test's output")]
 pub fn forbid_retry(reason: impl Display) {
     eprintln!("not retryable: {reason}");
 }

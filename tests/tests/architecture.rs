@@ -3,7 +3,6 @@
 //!
 //! These tests keep the diagram in ARCHITECTURE.md from going stale. `pages` checks the rest of the
 //! documentation against the files that it names.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -375,7 +374,7 @@ fn crates_without_doctests_have_no_doc_examples() {
         let fences = fences.filter_map(|line| line.split_once("```")).map(|(_, kind)| kind.trim());
         // Every second fence closes a block.
         if fences.step_by(2).any(|kind| kind != "text") {
-            found.push(path.clone());
+            found.push(path);
         }
     }
     assert!(found.is_empty(), "examples that nobody runs: {found:?}");

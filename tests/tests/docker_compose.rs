@@ -1,6 +1,4 @@
 //! Tests the whole system in containers, using the shipped compose file unchanged.
-#![expect(clippy::expect_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Tests the manual's procedures for operators of the Compose stack, including their failure cases.
-#![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

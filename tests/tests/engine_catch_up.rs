@@ -3,7 +3,6 @@
 //!
 //! The nodes run in this process, on loopback and real files: a snapshot every 40 entries instead
 //! of every 20 000 is a setting that `dsd` does not offer.
-#![expect(clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsd::raft::EngineOptions;
 use dsync::Client;

@@ -2,7 +2,6 @@
 //!
 //! The page quotes parts of this file verbatim, and the last test checks that they match. The
 //! example has a `Rule` of its own, where real code would add to the shared one.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! Kills nodes on small disks just when they write, receive or replace a snapshot. It loads the
 //! whole machine for a minute, so only `tests/run --long` runs it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::process::Command;

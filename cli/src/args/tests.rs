@@ -56,7 +56,7 @@ fn commands_and_flags_match_snapshot() {
 /// `-n <COUNT>|--limit <COUNT>=20`.
 fn format_flags<'a>(args: impl Iterator<Item = &'a Arg>) -> String {
     let one = |arg: &Arg| {
-        let short = arg.get_short().map(|short| format!("-{short}|")).unwrap_or_default();
+        let short = arg.get_short().map_or_default(|short| format!("-{short}|"));
         let default: Vec<_> = arg.get_default_values().iter().filter_map(|v| v.to_str()).collect();
         let default =
             if default.is_empty() { String::new() } else { format!("={}", default.join(",")) };
@@ -69,7 +69,7 @@ fn format_flags<'a>(args: impl Iterator<Item = &'a Arg>) -> String {
 fn every_help_example_parses() {
     let mut checked = 0;
     for (words, command) in commands() {
-        let text = command.get_before_help().map(ToString::to_string).unwrap_or_default();
+        let text = command.get_before_help().map_or_default(ToString::to_string);
         for line in text.lines().map(str::trim).filter(|line| line.starts_with("dsctl ")) {
             // Ignore pipes and redirections, which the shell handles.
             let own = line.split(['|', '>']).next().unwrap();
@@ -94,7 +94,7 @@ fn destructive_commands_say_so_in_their_help_summary() {
     for (words, command) in commands() {
         let path: Vec<_> = words.split(' ').skip(1).collect();
         let destroys = policy::for_command(&path).is_some_and(|row| row.effect == Effect::Destroys);
-        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let about = command.get_about().map_or_default(ToString::to_string);
         assert!(!destroys || about.contains("for good"), "{words}: {about}");
         destroying += usize::from(destroys);
     }
@@ -106,7 +106,7 @@ fn destructive_commands_say_so_in_their_help_summary() {
 fn no_command_silently_accepts_an_empty_value_or_a_mistyped_flag() {
     let mut tried = 0;
     for (words, command) in commands() {
-        let text = command.get_before_help().map(ToString::to_string).unwrap_or_default();
+        let text = command.get_before_help().map_or_default(ToString::to_string);
         for line in text.lines().map(str::trim).filter(|line| line.starts_with(&words)) {
             let own = line.split(['|', '>']).next().unwrap();
             let example: Vec<_> = split_words(own).collect();

@@ -49,6 +49,6 @@ async fn route_to_queue_node(ctx: &Ctx) -> Result<NodeRoute> {
         node.answer.as_ref().is_ok_and(|info| info.role == Role::Queue && info.state == "serving")
     });
     ctx.renew_time();
-    let route = serving.map(|node| ctx.route_to(&node.known)).unwrap_or_default();
+    let route = serving.map_or_default(|node| ctx.route_to(&node.known));
     Ok(route.with_role(Some(Role::Queue)))
 }

@@ -56,7 +56,7 @@ pub(super) async fn run(
         Loaded::Fresh { value, stored } => {
             let is_stored = stored.is_ok();
             let (version, served_by) =
-                stored.map(|changed| (changed.version, changed.served_by)).unwrap_or_default();
+                stored.map_or_default(|changed| (changed.version, changed.served_by));
             let value = Some(value);
             let source = Source::Memory;
             let ttl = ttl.filter(|_| is_stored);

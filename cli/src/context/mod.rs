@@ -91,8 +91,7 @@ fn export(name: Option<String>, ctx: &Ctx) -> Result<Exit> {
         && context.context.endpoints.is_empty()
         && context.context.node_files.is_empty()
     {
-        context.context.endpoints =
-            Installed::find().map(|it| it.join_addresses()).unwrap_or_default();
+        context.context.endpoints = Installed::find().map_or_default(|it| it.join_addresses());
     }
     if context.context.access.is_none() && !named {
         return Err(Failure::new(

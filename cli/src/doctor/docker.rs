@@ -22,8 +22,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Collects the observations for `dsctl doctor docker`.
 pub(super) async fn observe_docker(file: &str) -> DockerObservation {
     let compose = read_compose(file);
-    let dockerfiles =
-        compose.as_ref().map(|compose| inspect_dockerfiles(file, compose)).unwrap_or_default();
+    let dockerfiles = compose.as_ref().map_or_default(|compose| inspect_dockerfiles(file, compose));
     let client = match run_docker(&["--version"]).await {
         DockerOutput::Success(text) => {
             Tool::There(text.trim_start_matches("Docker version ").to_owned())
@@ -117,7 +116,7 @@ pub(super) async fn fetch_container_log(container: &str) -> String {
         tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await.ok().and_then(Result::ok);
     let output = output.filter(|output| output.status.success());
     // A node writes to stderr, Redis to stdout.
-    let both = output.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
+    let both = output.map_or_default(|output| [output.stdout, output.stderr].concat());
     String::from_utf8_lossy(&both).into_owned()
 }
 
@@ -247,7 +246,7 @@ fn inspect_dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, Docker
             let path = context.join(&build.dockerfile);
             let text = read_text(&path).ok();
             let ignore = read_text(context.join(".dockerignore")).unwrap_or_default();
-            let copied = text.as_deref().map(parse_copy_sources).unwrap_or_default();
+            let copied = text.as_deref().map_or_default(parse_copy_sources);
             let sources = copied.into_iter().map(|copy| {
                 let there = copy_source_exists(&context, &copy.source);
                 let ignored = is_ignored(&ignore, &copy.source);

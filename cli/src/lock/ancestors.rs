@@ -120,7 +120,7 @@ pub(super) fn pid_namespace_id() -> String {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let namespace = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
     // The kernel gives the number of an ended namespace to the next one.
-    let init = Process::read_from_proc(1).map(|init| init.key).unwrap_or_default();
+    let init = Process::read_from_proc(1).map_or_default(|init| init.key);
     format!("{:016x}", xxh3_64(format!("{host}{boot}{}{init}", namespace.display()).as_bytes()))
 }
 

@@ -74,7 +74,7 @@ impl Release {
     async fn own_token(&self, ctx: &Ctx) -> Result<Token> {
         let name = &self.verb.name;
         let owner = ctx.settings.owner(self.owner.as_ref())?;
-        let holders = find(ctx, name).await?.map(|lock| lock.holders).unwrap_or_default();
+        let holders = find(ctx, name).await?.map_or_default(|lock| lock.holders);
         let id = owner::named_id(ctx, self.id.as_ref(), self.owner.as_ref());
         let caller = Caller::identify(name, id);
         let mut own = Vec::new();

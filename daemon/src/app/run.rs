@@ -193,7 +193,7 @@ async fn run_until_stopped(
         StopReason::Removed => {
             let what = removal_explanation(&node);
             tracing::info!(event = %NodeEvent::NodeStopping, "stopping: this node was removed");
-            stop(node, signals).await;
+            let _code = stop(node, signals).await;
             Err(CannotStart::new(exit::REMOVED, what))
         }
         StopReason::AddressChanged(address) => {
@@ -213,7 +213,7 @@ async fn restart_with_address(
          NODE_ADVERTISE={address} to avoid this)"
     );
     // The result of the stop does not matter, because `exec` ends all remaining tasks.
-    stop(node, signals).await;
+    let _code = stop(node, signals).await;
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "dsd".into());
     let mut command = Command::new(crate::platform::own_executable());

@@ -189,7 +189,7 @@ impl RoleService {
     async fn inspect_environment(&self, writes: bool) -> AdminReply {
         let disk = self.disk_facts().await.space;
         let parts = &*self.parts;
-        let servers = parts.storage.redis().map(RedisLink::servers).unwrap_or_default();
+        let servers = parts.storage.redis().map_or_default(RedisLink::servers);
         AdminReply::Surroundings(Box::new(
             environment::inspect_node_environment(
                 &parts.me,

@@ -45,7 +45,7 @@ impl RoleService {
     pub async fn measure_pace(self) {
         let parts = self.parts();
         let (mut times, mut tcp) = (read_thread_times(), read_tcp_counts());
-        for number in 1_u64.. {
+        for number in 1..=u64::MAX {
             let due = Instant::now() + Duration::from_millis(TICK_MS);
             tokio::time::sleep_until(due).await;
             let mut tick = Tick { late_ms: millis(due.elapsed()), ..Tick::default() };

@@ -187,7 +187,7 @@ impl RoleService {
                 ("MAX_CLIENTS", Fix::from(FEWER_CLIENTS))
             };
             let largest = parts.counters.users.describe_largest();
-            let largest = largest.map(|text| format!("; {text}")).unwrap_or_default();
+            let largest = largest.map_or_default(|text| format!("; {text}"));
             let cause = format!(
                 "the node has {clients} of the {most} clients that {limit} allows{largest}"
             );

@@ -87,7 +87,7 @@ impl Storage {
 
     /// Returns the names of the Raft voters and learners. Empty with Redis.
     pub fn member_names(&self) -> Vec<String> {
-        self.raft().map(RaftGroup::member_names).unwrap_or_default()
+        self.raft().map_or_default(RaftGroup::member_names)
     }
 
     /// Returns the Raft voters by id. Empty with Redis.

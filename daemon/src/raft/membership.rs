@@ -434,8 +434,7 @@ fn join_text(me: &Hello, peers: &[PeerAnswer], member: &str, dir: &Path) -> Stri
         .iter()
         .filter_map(|p| p.hello.as_ref().ok())
         .find(|h| h.initialized && h.role == me.role)
-        .map(|h| h.voters.as_slice())
-        .unwrap_or_default();
+        .map_or_default(|h| h.voters.as_slice());
     match voters.iter().find(|(name, _)| name == me.node.as_str()) {
         // The cluster is being formed at this moment.
         None if voters.is_empty() => format!("{member} forms the cluster"),

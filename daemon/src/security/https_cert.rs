@@ -11,7 +11,7 @@ use dsync::net::split_address;
 use dsync::secure::{ClusterSecret, Credentials};
 use dsync_core::config::NodeConfig;
 use p256::SecretKey;
-use p256::elliptic_curve::sec1::ToEncodedPoint as _;
+use p256::elliptic_curve::sec1::ToSec1Point as _;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, SanType};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use time::OffsetDateTime;
@@ -31,7 +31,7 @@ const PKCS8_MIDDLE: [u8; 5] = [0xa1, 0x44, 0x03, 0x42, 0x00];
 pub(super) fn derive_https_ca(secret: &ClusterSecret) -> Result<Authority, Failure> {
     let key =
         SecretKey::from_slice(&secret.web_authority_key()).map_err(|error| error.to_string())?;
-    let public = key.public_key().to_encoded_point(false);
+    let public = key.public_key().to_sec1_point(false);
     let pkcs8 = [&PKCS8_BEGIN, &key.to_bytes()[..], &PKCS8_MIDDLE, public.as_bytes()].concat();
     let pkcs8 = PrivatePkcs8KeyDer::from(pkcs8);
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ECDSA_P256_SHA256)?;

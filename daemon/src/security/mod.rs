@@ -309,7 +309,7 @@ fn read_tls_files(
         .map_err(pem::Error::Io)
         .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
         .map_err(|error| format!("TLS_KEY: {} cannot be read: {error}", files.key))?;
-    let all = chain.first().map(dsync::dial::members_in).unwrap_or_default();
+    let all = chain.first().map_or_default(dsync::dial::members_in);
     let is_good = |named: &&Member| {
         let has = |role: &Role| all.contains(&Member { role: *role, ..(*named).clone() });
         named.role == member.role && named.node == member.node && roles.iter().all(has)

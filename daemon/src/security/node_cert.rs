@@ -13,7 +13,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use time::OffsetDateTime;
 
 /// Validity of a certificate; it is renewed after half of that time.
-const VALID: Duration = Duration::from_secs(7 * 24 * 3_600);
+const VALID: Duration = Duration::from_hours(7 * 24);
 /// Tolerance for clock differences.
 const SLACK: Duration = Duration::from_secs(3_600);
 /// The prefix of an Ed25519 private key in PKCS #8 (RFC 8410).

@@ -269,7 +269,7 @@ impl Scope {
 }
 
 fn panic_fault(what: &str, request: Option<&str>) -> CausedFault {
-    let name = request.map(|id| format!(" (request {id})")).unwrap_or_default();
+    let name = request.map_or_default(|id| format!(" (request {id})"));
     CausedFault {
         effect: Effect::Unknown,
         ..CausedFault::new(Code::Internal, format!("the node failed while processing {what}{name}"))

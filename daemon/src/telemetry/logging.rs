@@ -84,7 +84,7 @@ fn init_with_output_level(
         .map_err(CannotLog::Thread)?;
     HAS_WRITER.store(true, Ordering::Release);
     std::panic::set_hook(Box::new(|panic| {
-        let place = panic.location().map(ToString::to_string).unwrap_or_default();
+        let place = panic.location().map_or_default(ToString::to_string);
         let words = panic_message(panic.payload());
         tracing::error!(place, "panic: {words}");
         QUEUE.flush_after_panic();

@@ -50,7 +50,7 @@ pub fn version(_: TokenStream) -> TokenStream {
 fn version_expression(commit: Option<&str>, files: &[String]) -> String {
     let files = files.iter().map(|file| format!("const _: &[u8] = include_bytes!({file:?});"));
     let files = files.collect::<Vec<_>>().concat();
-    let suffix = commit.map(|commit| format!("+{}", abbreviate_hash(commit))).unwrap_or_default();
+    let suffix = commit.map_or_default(|commit| format!("+{}", abbreviate_hash(commit)));
     format!(
         r#"{{
             const _: Option<&str> = option_env!("{COMMIT_VARIABLE}");

@@ -88,7 +88,7 @@ fn parse_options(attributes: &[Attribute]) -> Result<Options> {
             for meta in
                 attribute.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated)?
             {
-                let key = meta.path().get_ident().map(ToString::to_string).unwrap_or_default();
+                let key = meta.path().get_ident().map_or_default(ToString::to_string);
                 let value = meta.require_name_value().ok().map(|pair| pair.value.clone());
                 match (owner, key.as_str()) {
                     ("arg", "default_value" | "default_value_t") | ("param", "default") => {

@@ -39,8 +39,7 @@ impl<'a> Group<'a> {
         // The nodes with the longest log know the members best.
         let best = nodes.iter().max_by_key(|(_, raft)| (raft.committed, raft.voters.len()));
         let mut voters: BTreeSet<String> = best
-            .map(|(_, raft)| raft.voters.iter().map(|(node, _)| node.clone()).collect())
-            .unwrap_or_default();
+            .map_or_default(|(_, raft)| raft.voters.iter().map(|(node, _)| node.clone()).collect());
         if voters.is_empty() {
             voters = planned_voters(&nodes);
         }

@@ -146,6 +146,7 @@ fn attribute_failure(observed: &Observations, node: &NodeObservation, check: Che
     let usual = &other.node;
     let suspected =
         Settings::of(node).add_differing_settings(&Settings::of(other), &["REDIS_"], check.clone());
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other check has advice of its own")]
     let fix = match check.id {
         _ if suspected.fix != check.fix => suspected.fix.clone().unwrap_or_default(),
         // This node started later, so it may have read a changed password that the others have not.

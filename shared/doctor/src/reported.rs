@@ -57,6 +57,7 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
                 continue;
             }
             let is_waiting = check.id == CheckId::NodesServe && problem.about == About::Group;
+            #[expect(clippy::wildcard_enum_match_arm, reason = "all other checks match by id")]
             let is_the_same = |old: &&mut Check| match old.id {
                 CheckId::Leader if is_waiting => old.subject == Subject::Group(node.role),
                 CheckId::OutdatedMember | CheckId::LostData if is_waiting => old.node == check.node,

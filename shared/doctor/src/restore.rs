@@ -70,7 +70,7 @@ pub(super) fn start_advice(observed: &Observations, checks: &[Check]) -> Option<
         observed.startable.iter().any(is_it)
     };
     let commands = observed.startable.iter().map(|StartableNode { file, role, .. }| {
-        let role = role.map(|role| format!(" --node-type {role}")).unwrap_or_default();
+        let role = role.map_or_default(|role| format!(" --node-type {role}"));
         format!("dsd --env-file {}{role} &", shell_word(file))
     });
     let commands = commands.collect::<Vec<_>>().join(" ");

@@ -126,7 +126,7 @@ impl<Req, Resp: DeserializeOwned + Reply> Decoder for ClientCodec<Req, Resp> {
 impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
     type Error = io::Error;
     fn encode(&mut self, mut item: Response<Resp>, to: &mut BytesMut) -> io::Result<()> {
-        let mut fields = reply_fields_mut(&mut item).map(std::mem::take).unwrap_or_default();
+        let mut fields = reply_fields_mut(&mut item).map_or_default(std::mem::take);
         fields.cause = reply_fault_mut(&mut item).and_then(|fault| fault.cause.take());
         let written = if fields == ReplyFields::default() {
             write_frame(&item, self.frame_max, to)

@@ -6,8 +6,6 @@
 //! Prints each p99 relative to that of the empty cluster, and then the memory use of the nodes.
 //! Exits with 1 if a write was refused, a command failed or the leader changed, because a slow
 //! machine is no excuse for those.
-#![expect(clippy::print_stdout, reason = "a bench prints")]
-#![expect(clippy::expect_used, reason = "a bench fails by panicking")]
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! Benchmarks of cache eviction: `cache_evict hits|churn|tags`.
 //!
 //! Run by `tests/bench`, in a release build. Each run has three nodes of its own, and prints one line per figure.
-#![expect(clippy::print_stdout, reason = "a bench prints")]
-#![expect(clippy::panic, clippy::expect_used, reason = "a bench fails by panicking")]
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

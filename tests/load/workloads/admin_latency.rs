@@ -208,7 +208,7 @@ impl LatencyRig {
         });
         let words: Vec<&str> = words.chain(["--timeout", "10m"]).collect();
         // On a slow machine, reading a million jobs from Redis takes minutes.
-        let limit = Duration::from_secs(660);
+        let limit = Duration::from_mins(11);
         let run = dsctl::run_within(dsctl::command(&self.cluster.endpoints(), &words), limit).await;
         drop(std::fs::remove_file(file));
         // Exit code 66 (not found) is expected for data that was already purged.

@@ -1,5 +1,4 @@
 //! A workload for real lock nodes, whose history is checked at the end.
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -126,7 +126,7 @@ impl Worker {
         loop {
             let wanted = self.random.random_range(1..=5);
             let take = |left: u64| (left > 0).then(|| left.saturating_sub(wanted));
-            let Ok(before) = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) else {
+            let Ok(before) = left.try_update(Ordering::Relaxed, Ordering::Relaxed, take) else {
                 return;
             };
             let jobs: Vec<NewJob> = (0..wanted.min(before)).map(|_| self.new_job()).collect();

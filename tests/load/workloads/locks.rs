@@ -123,7 +123,7 @@ impl Session {
         let reply = self.send_with_retries(&LockRequest::Get { lock: name(lock) }, GIVE_UP).await;
         let answer = match reply {
             Some(LockReply::Lock(view)) => {
-                let (holders, waiters) = view.map(|v| (v.holders, v.waiters)).unwrap_or_default();
+                let (holders, waiters) = view.map_or_default(|v| (v.holders, v.waiters));
                 let seen = holders.iter().map(|h| ObservedHolder {
                     owner: h.owner.to_string(),
                     mode: h.mode,

@@ -3,7 +3,6 @@
 //! # Source
 //! J. Wing, C. Gong, "Testing and verifying concurrent objects" (1993); G. Lowe, "Testing for
 //! linearizability" (2017), whose memoization of visited states keeps the search short.
-#![expect(clippy::indexing_slicing, reason = "places are numbers of events, made in this file")]
 
 use std::collections::HashSet;
 use std::hash::Hash;

@@ -291,7 +291,6 @@ pub fn client_of(endpoints: Vec<String>, name: &str) -> Client {
 }
 
 impl Drop for Cluster {
-    #[expect(clippy::print_stderr, reason = "the logs belong to a failed test's output")]
     fn drop(&mut self) {
         for node in &mut self.nodes {
             node.report_crash();

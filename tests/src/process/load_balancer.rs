@@ -192,7 +192,6 @@ impl LoadBalancer {
 }
 
 impl Drop for LoadBalancer {
-    #[expect(clippy::print_stderr, reason = "the log belongs to a failed test's output")]
     fn drop(&mut self) {
         // Ignore errors, because the process may have exited already.
         drop(self.child.kill());

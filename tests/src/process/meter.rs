@@ -1,5 +1,4 @@
 //! Counts the Redis commands and bytes that each call of a Lua script uses.
-#![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use redis::Connection;
 

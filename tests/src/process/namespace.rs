@@ -150,7 +150,6 @@ impl Drop for Remote {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "the output of the inner test explains the failure")]
 fn rerun_in_namespaces(test: &str) {
     let mut command = Command::new("unshare");
     if !rustix::process::geteuid().is_root() {

@@ -145,7 +145,7 @@ impl Redis {
     /// Returns the server's URL for the redis crate, including the password.
     pub fn url(&self) -> String {
         let password = self.plan.password.as_ref();
-        let user = password.map(|text| format!(":{text}@")).unwrap_or_default();
+        let user = password.map_or_default(|text| format!(":{text}@"));
         format!("redis://{user}127.0.0.1:{}/", self.port)
     }
 

@@ -38,7 +38,7 @@ impl Answer {
     /// Returns the value of a header, or an empty string if it is missing.
     pub fn header(&self, name: &str) -> &str {
         let found = self.headers.iter().find(|(known, _)| known == name);
-        found.map(|(_, value)| value.as_str()).unwrap_or_default()
+        found.map_or_default(|(_, value)| value.as_str())
     }
 
     /// Asserts the status, and returns the body as JSON.

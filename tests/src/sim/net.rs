@@ -214,7 +214,7 @@ impl Network for SimNetwork {
 }
 
 /// The time since 1970 at which a simulation begins.
-const WALL_TIME_AT_START: Duration = Duration::from_secs(1_800_000_000);
+const WALL_TIME_AT_START: Duration = Duration::from_hours(500_000);
 
 struct SimListener {
     inner: TcpListener,

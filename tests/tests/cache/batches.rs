@@ -1,10 +1,4 @@
 //! Tests that batched changes and cache misses each get their own outcome.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 
 use dsync::CallOptions;
 use dsync::api::{CacheReply, CacheRequest, KeyRequest};

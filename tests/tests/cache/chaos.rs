@@ -1,8 +1,6 @@
 //! Checks that each key's history is linearizable while nodes are killed, frozen and partitioned.
 //!
 //! Twelve clients, four of which use the Redis protocol, work on fifty keys for up to a minute.
-#![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 mod collections;
 

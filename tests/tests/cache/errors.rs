@@ -1,5 +1,4 @@
 //! Tests that a cache node rejects invalid requests.
-#![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::api::{CacheReply, CacheRequest, Changed, KEYS_MAX, KeyRequest};
 use dsync_core::cache::op::{

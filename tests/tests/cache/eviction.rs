@@ -1,5 +1,4 @@
 //! Tests eviction from a full store.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

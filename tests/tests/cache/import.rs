@@ -1,5 +1,4 @@
 //! Tests the one-time import of the cache that earlier versions kept in Redis.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod old_cache;
 mod pausing_proxy;

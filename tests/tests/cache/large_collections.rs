@@ -1,5 +1,4 @@
 //! Checks that large collections, transactions and scripts do not disturb the other roles of a node.
-#![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Get-or-load, times to live, fences and long keys.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

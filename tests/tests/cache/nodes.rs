@@ -1,10 +1,4 @@
 //! Tests three cache nodes: ordinary use, and node failures.
-#![expect(
-    clippy::panic,
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 #![expect(clippy::cognitive_complexity, reason = "a story of many steps")]
 
 use std::time::Duration;

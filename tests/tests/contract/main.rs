@@ -14,14 +14,6 @@
 //!
 //! This program has its own `main`, because its tests come from a list, and because it is also the
 //! driver of the Rust library.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a test fails by panicking, and a driver prints"
-)]
 
 mod cell;
 mod client;

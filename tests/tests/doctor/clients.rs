@@ -1,5 +1,4 @@
 //! Tests that repeatedly rejected client requests become a finding, in every protocol.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_core::node::Role;
 use dsync_tests::process::doctor::Diagnosis;

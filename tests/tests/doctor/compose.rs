@@ -1,5 +1,4 @@
 //! Tests `dsctl doctor docker` on small compose files, in the styles and encodings that people use.
-#![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! Tests `dsctl doctor` on node files, compose files and Dockerfiles that each have one fault.
-#![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

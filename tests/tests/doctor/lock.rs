@@ -1,5 +1,4 @@
 //! Tests that `dsctl doctor` identifies the single fault in a cluster of real processes.
-#![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;

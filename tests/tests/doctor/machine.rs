@@ -1,5 +1,4 @@
 //! Tests `dsctl doctor` on clusters in which one machine has a slow disk or a wrong clock.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::slow_disk::SlowDisk;

@@ -1,5 +1,4 @@
 //! Tests what an operator is told when nodes start without their data, move, or leave for good.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

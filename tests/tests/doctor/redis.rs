@@ -1,5 +1,4 @@
 //! Tests that `dsctl doctor` identifies the single fault in the Redis of some queue nodes.
-#![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::net::UdpSocket;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Tests that the doctor's first fix is the one that restores service soonest.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Tests that the doctor names the cause when a cluster works, but slowly.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

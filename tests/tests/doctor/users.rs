@@ -1,5 +1,4 @@
 //! Tests that the doctor, `cluster usage` and `CLIENT LIST` say who uses what.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! Tests that the doctor finds single jobs and keys that suffer, while all others are served.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

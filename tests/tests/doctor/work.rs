@@ -1,6 +1,5 @@
 //! Tests stuck work on both stores. `show`, the doctor and the metrics must agree, and the
 //! suggested fix must resolve it.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::process::Command;
 

@@ -1,5 +1,4 @@
 //! Replays the saved fuzzing corpus against every parser of external input.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::fs;

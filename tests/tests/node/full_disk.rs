@@ -1,5 +1,4 @@
 //! Tests the exit message and exit code of a node whose disk is full, fails or has lost files.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! Tests `dsd healthcheck` against mock servers at a node's port. The process tests cover a real
 //! node.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};

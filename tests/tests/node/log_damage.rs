@@ -1,7 +1,5 @@
 //! Tests the Raft log on real files with torn tails, flipped bits and a full disk.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,5 @@
 //! openraft's own test suite for log stores, on real files and on simulated ones.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::io::{self, Cursor};
 use std::path::Path;
 use std::sync::Arc;

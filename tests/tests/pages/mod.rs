@@ -37,7 +37,7 @@ fn prose(text: &str) -> Vec<&str> {
 /// Returns each span in backquotes, with the text that follows it up to the next span.
 fn backquoted_spans(line: &str) -> Vec<(&str, &str)> {
     let parts: Vec<&str> = line.split('`').skip(1).collect();
-    parts.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
+    parts.as_chunks().0.iter().map(|&[span, behind]| (span, behind)).collect()
 }
 
 fn is_source_path(word: &str) -> bool {

@@ -2,7 +2,6 @@
 //!
 //! Public names are found by scanning the sources for `pub` and `#[doc(hidden)]`. A name counts as
 //! used if it appears as a word anywhere in the program.
-#![expect(clippy::panic, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,5 @@
 //! A new job can take the id of a dead letter, and the dead letter stays. Each scenario runs on the
 //! state machine and on Redis.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;

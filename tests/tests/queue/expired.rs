@@ -1,5 +1,4 @@
 //! Tests that no job is delivered after its time to live, however many jobs expire at once.
-#![expect(clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

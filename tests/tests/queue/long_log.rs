@@ -1,6 +1,5 @@
 //! Tests that a log with few but large entries is compacted by its size in bytes, without losing
 //! jobs.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

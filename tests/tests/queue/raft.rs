@@ -1,6 +1,4 @@
 //! Tests queues on Raft with real processes. Acknowledged jobs must survive any node failure.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

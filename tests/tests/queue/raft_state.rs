@@ -1,9 +1,5 @@
 //! Tests that the queue state on Raft is identical on all nodes, and complete in snapshots and
 //! backups.
-#![expect(
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking, and tells what it measured"
-)]
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Tests queues with real nodes and a real Redis. Acknowledged jobs must survive the death of any
 //! process.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 use std::time::Duration;
 

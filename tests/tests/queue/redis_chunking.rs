@@ -1,6 +1,5 @@
 //! Tests that one script call moves or reads a bounded number of bytes, however large the jobs are,
 //! because Redis does nothing else while a script runs.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

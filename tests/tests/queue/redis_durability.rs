@@ -1,7 +1,5 @@
 //! Compares the durability that nodes report with the writes and syncs of Redis, as seen by
 //! `strace`. The tests use the server on PATH; `tests/scripts/servers` provides others.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 use std::time::{Duration, SystemTime};
 

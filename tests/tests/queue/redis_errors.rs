@@ -1,5 +1,4 @@
 //! Tests that nodes report why Redis rejects writes, and recover when it accepts them again.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Tests maintenance and failures of Redis with Sentinel and of Redis Cluster, while nodes are
 //! under load.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use std::collections::BTreeSet;
 use std::process::Command as Program;

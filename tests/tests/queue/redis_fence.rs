@@ -1,5 +1,4 @@
 //! Tests that scripts do not touch keys of a format that they do not serve.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;

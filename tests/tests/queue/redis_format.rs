@@ -1,5 +1,4 @@
 //! Tests how nodes raise a Redis store of formats 1 to 6 to the format that they serve.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::{Duration, UNIX_EPOCH};
 

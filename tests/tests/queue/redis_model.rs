@@ -1,6 +1,5 @@
 //! Differential test: the queue's Redis scripts and its state machine must give the same replies to
 //! random commands.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 
@@ -270,7 +269,6 @@ const KINDS_WITH_OPTIONS: [&str; 29] = [
 ];
 
 /// Compares every `step`-th history with job options, and returns the outcomes that it has seen.
-#[expect(clippy::panic, reason = "a test fails by panicking")]
 async fn compare_with_options(step: usize) -> OutcomeCounts {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);

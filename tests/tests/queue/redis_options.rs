@@ -1,5 +1,4 @@
 //! Tests job options at sizes that need several script calls, and at the limits of a queue.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::{Census, FETCH_MAX};

@@ -1,6 +1,5 @@
 //! Tests that a command that is split across script calls, or retried, has the same effect as a
 //! single call.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! Tests the queue's scripts in a real Redis, in cases that random commands do not reach.
-#![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::ScriptResult;

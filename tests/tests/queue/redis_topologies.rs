@@ -1,6 +1,5 @@
 //! Tests Redis topologies and their failures: Sentinel, Redis Cluster, durability levels, and nodes
 //! that are configured with different servers.
-#![expect(clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! Tests that each script call does a bounded amount of work, whatever the command and the contents
 //! of the queue.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::ops::Range;
 use std::time::Duration;

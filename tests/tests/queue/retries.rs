@@ -1,6 +1,5 @@
 //! Tests the default attempts, and the order of jobs that keep failing. Each scenario runs in the
 //! state machine and in Redis, on a clock that the test controls.
-#![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{

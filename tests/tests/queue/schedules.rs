@@ -1,6 +1,5 @@
 //! Tests schedules and jobs with a due time on both stores, with real nodes, faults and wrong
 //! clocks.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::{Duration, SystemTime};
 

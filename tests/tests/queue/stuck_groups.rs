@@ -1,6 +1,5 @@
 //! Tests that both stores report the group that a failing job blocks, even if other groups have a
 //! backlog too.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;

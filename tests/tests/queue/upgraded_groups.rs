@@ -1,6 +1,5 @@
 //! Tests job groups that are filled under the rules of format 3 and drained under those of format
 //! 4.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;

@@ -1,12 +1,5 @@
 //! Conformance tests for queues. Each scenario runs on three real nodes, once with Redis and once
 //! with Raft as the store. The behavior must be the same whichever node a client asks.
-#![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 
 mod by_id;
 mod cluster;

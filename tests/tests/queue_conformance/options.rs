@@ -61,7 +61,7 @@ pub(crate) async fn replacing_a_delayed_job_restarts_its_delay(place: &Deploymen
 }
 
 pub(crate) async fn jobs_can_be_delayed_by_a_year_or_until_an_absolute_time(place: &Deployment) {
-    const YEAR: Duration = Duration::from_secs(365 * 86_400);
+    const YEAR: Duration = Duration::from_hours(365 * 24);
     let it = Library::for_deployment(place);
     it.push(job("delay", "").delay(YEAR)).await;
     it.push(job("instant", "").at(SystemTime::now() + YEAR)).await;

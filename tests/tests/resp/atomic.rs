@@ -1,5 +1,4 @@
 //! Operations are atomic from any node.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;

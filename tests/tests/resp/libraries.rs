@@ -1,6 +1,5 @@
 //! Client libraries, unchanged and with their default settings. Their programs are in
 //! `tests/suites/redis_clients`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -169,7 +168,6 @@ impl Project {
     }
 
     /// Waits until the project has written and read all its keys again.
-    #[expect(clippy::print_stdout, reason = "a busy machine allows no assertion on these times")]
     fn assert_progress(&mut self, when: &str) {
         let mut gaps = String::new();
         let asked = self.process.stdin.as_mut().unwrap().write_all(b"\n");

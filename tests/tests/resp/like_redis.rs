@@ -1,5 +1,4 @@
 //! Sends the same random commands to Redis and to a node, and checks that the replies match.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::{Resp, frame};

@@ -1,5 +1,4 @@
 //! Size limits must not leave a stale value behind, or keep an ordinary key from being cached.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::cache::Policy;
 use dsync::lock::Token;

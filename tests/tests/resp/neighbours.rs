@@ -1,5 +1,4 @@
 //! How Redis commands interact with other cache features: loads, eviction and node limits.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync::cache::Load;
 use dsync_tests::cache::nodes::Nodes;

@@ -1,5 +1,4 @@
 //! Writes run in order, once and atomically, while nodes are killed.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -1,5 +1,4 @@
 //! Thousands of pooled connections must not take a node beyond its memory budget.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Sends the same random commands on collections and bits to Redis and to a node, and checks that
 //! the replies match.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 

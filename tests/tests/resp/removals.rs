@@ -1,6 +1,5 @@
 //! Deletes, writes and flushes from a client that times out after a second and ignores errors, as
 //! cache adapters do.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 
@@ -26,7 +25,6 @@ async fn send_and_forget(nodes: &Nodes, commands: &[String]) {
 }
 
 /// Repeats a command on the second node until it returns `reply`.
-#[expect(clippy::print_stdout, reason = "a test that fails shows what it got")]
 async fn wait_for_reply(nodes: &Nodes, command: &str, reply: &str) {
     let is_so = async || {
         let got = connect(nodes, 1).await.ask(command).await;

@@ -1,5 +1,4 @@
 //! `SCAN` behind a load balancer, where each call may reach another node.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 

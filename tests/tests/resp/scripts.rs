@@ -1,5 +1,4 @@
 //! Lua scripts on real nodes: atomicity, replication, rights, pins and limits.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;

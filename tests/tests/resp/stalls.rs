@@ -1,5 +1,4 @@
 //! The order of commands behind a write that waits for a paused node.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

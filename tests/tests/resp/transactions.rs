@@ -1,5 +1,4 @@
 //! A transaction on any keys takes effect as a whole or not at all, and `WATCH` sees every change.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::cell::Cell;
 

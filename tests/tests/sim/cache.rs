@@ -1,7 +1,5 @@
 //! Simulates cache nodes with many seeds. The history of each key must be linearizable, and the
 //! nodes must converge after faults.
-#![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 use dsync_tests::load::cache::Mix;
 use dsync_tests::sim::{CacheRunStats, CacheSetup, Faults, run_cache};

@@ -1,5 +1,4 @@
 //! Three nodes with all roles, under faults that last for the whole run.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_tests::sim::{Scenario, run_deployment};
 

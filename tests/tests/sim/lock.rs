@@ -1,7 +1,5 @@
 //! Simulates lock clusters with many seeds, checks every invariant, and checks that a seed always
 //! reproduces the same run.
-#![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -58,7 +58,6 @@ fn init_logging() {
 
 /// Returns a command that runs one test of this binary in a new process. It has the lowest CPU
 /// priority, because delays affect other tests but not simulated time.
-#[expect(clippy::expect_used, reason = "a test fails by panicking")]
 fn subprocess_command(test: &str) -> Command {
     let program = std::env::current_exe().expect("a test knows its own path");
     let mut command = Command::new("nice");
@@ -70,7 +69,6 @@ fn subprocess_command(test: &str) -> Command {
 ///
 /// In a process that has already run other seeds, tokio drops the tasks of a crashed host in a
 /// different order, so the seed would not reproduce the same run.
-#[expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 fn run_in_subprocess<T: DeserializeOwned>(role: &str, kind: &str, seed: u64, folder: &Path) -> T {
     let file = folder.join(seed.to_string());
     let output = subprocess_command(&format!("{role}::basic::one_seed_that_is_asked_for"))
@@ -91,7 +89,6 @@ fn run_in_subprocess<T: DeserializeOwned>(role: &str, kind: &str, seed: u64, fol
 }
 
 /// Writes the result to `DSYNC_SIM_REPORT_TO`, where the parent process reads it.
-#[expect(clippy::expect_used, reason = "a test fails by panicking")]
 fn report_to_parent(shown: &impl Serialize) {
     if let Ok(file) = std::env::var("DSYNC_SIM_REPORT_TO") {
         let text = serde_json::to_vec(shown).expect("a report can be written");

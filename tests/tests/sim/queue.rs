@@ -1,7 +1,5 @@
 //! Simulates queue nodes. Whatever the faults, no job is lost, leased twice at the same time, or
 //! run after it was acknowledged.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 use dsync_tests::sim::{QueueRun, run_late_copies, run_queue};
 

@@ -4,8 +4,6 @@
 //! The rounds have kills, pauses and membership changes. One cluster runs all roles in each process,
 //! and reaches its memory budget in every round. `DSYNC_SOAK_MINUTES` sets the duration, and
 //! `DSYNC_SOAK_SEED` selects the faults.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 mod backlog;
 mod clients;

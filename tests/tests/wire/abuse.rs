@@ -1,5 +1,4 @@
 //! Malicious or broken clients must not stop a node from serving well-behaved ones.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
 use std::net::SocketAddr;

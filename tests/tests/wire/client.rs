@@ -1,5 +1,4 @@
 //! Tests the client over real sockets: finding nodes, retries, and error classification.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! The expiry of a request is translated to the clock of the node that receives it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! Regression tests for known pitfalls of the RPC layer, over real sockets.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Sessions and guards of the client library, over real sockets and a small lock service.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;

@@ -1,5 +1,4 @@
 //! The jobs that formats 1 to 6 have logged and stored keep their meaning.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
 use dsync_core::queue::{

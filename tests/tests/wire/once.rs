@@ -1,6 +1,5 @@
 //! Tests deduplication: what a request does when it is resent with the same id, and how long the id
 //! is remembered.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod by_hand;
 mod lost;

@@ -233,7 +233,7 @@ impl RenewalTask {
         let request = LockRequest::Get { lock: lock.clone() };
         let answer = self.client.lock(request, CallOptions::default()).await.ok()?;
         let LockReply::Lock(view) = answer.result.ok()? else { return None };
-        Some(view.map(|view| view.holders).unwrap_or_default())
+        Some(view.map_or_default(|view| view.holders))
     }
 }
 

@@ -173,7 +173,7 @@ pub(super) async fn run_job(
         }
         Ok(End::Stopped(StopReason::Cancelled)) => Verdict::Cancelled,
         Ok(End::Stopped(limit @ StopReason::TimeLimit(_))) => {
-            let cause = unfinished.map(|why| format!("; {why}")).unwrap_or_default();
+            let cause = unfinished.map_or_default(|why| format!("; {why}"));
             Verdict::TooSlow(failed(format!("{limit}{cause}")))
         }
         Ok(End::GivenBack) => return release_job(ctx, job).await,

@@ -126,6 +126,6 @@ fn footer_text(extent: Extent, above: usize, sorted: Option<&str>) -> String {
         0 => "nothing".to_owned(),
         all => format!("{}-{} of {all}", above + 1, (above + extent.page).min(all)),
     };
-    let order = sorted.map(|column| format!(" by {column}")).unwrap_or_default();
+    let order = sorted.map_or_default(|column| format!(" by {column}"));
     format!("{rows}{order}   ? help   s sort   p pause   q quit")
 }

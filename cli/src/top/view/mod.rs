@@ -160,7 +160,7 @@ pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
 
 fn sampled_nodes(sample: &Sample) -> &[NodeReply<NodeInfo>] {
     let found = sample.cluster.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
-    found.map(|found| found.nodes.as_slice()).unwrap_or_default()
+    found.map_or_default(|found| found.nodes.as_slice())
 }
 
 fn leaders_json(sample: &Sample) -> Value {

@@ -30,7 +30,7 @@ pub(super) async fn run_contention_step(
     let Err(LockError::WouldBlock { holders, .. }) = refused else {
         return Err(StepError::new(format!("bob got the lock that alice holds: {refused:?}")));
     };
-    let holder = holders.first().map(|h| h.owner.to_string()).unwrap_or_default();
+    let holder = holders.first().map_or_default(|h| h.owner.to_string());
     narrator.print_action_result(
         "bob asks without waiting",
         format_args!("refused: {holder} holds it"),

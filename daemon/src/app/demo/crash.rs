@@ -66,7 +66,7 @@ pub(super) async fn run_leader_kill_step(
     };
     narrator.print_action_result(
         "mallory tries to take it",
-        refused.err().map(|error| error.to_string()).unwrap_or_default(),
+        refused.err().map_or_default(|error| error.to_string()),
     );
     if after.node == before.node || after.term <= before.term || !held.is_valid() {
         return Err(StepError::new("no other node took over, or carol's lease ended early"));

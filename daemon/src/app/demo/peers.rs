@@ -39,7 +39,7 @@ pub(super) async fn run_cluster_status_step(
     }
     let leaders = all.iter().filter(|one| one.state == "leader").count();
     let hashes: Vec<u64> = all.iter().map(|one| one.state_hash).collect();
-    if leaders != 1 || hashes.windows(2).any(|pair| pair.first() != pair.last()) {
+    if leaders != 1 || hashes.array_windows().any(|[one, next]| one != next) {
         return Err(StepError::new(
             "expected exactly one leader and the same state hash on every node",
         ));

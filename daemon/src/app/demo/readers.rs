@@ -43,7 +43,7 @@ pub(super) async fn run_shared_lock_step(
     second.release().await?;
     let wrote = writer.await.map_err(|e| StepError::new(e.to_string()))??;
     let view = peers::wait_for_waiter_count(stage, LOCK, 1).await?;
-    let still = view.waiters.first().map(|w| w.owner.to_string()).unwrap_or_default();
+    let still = view.waiters.first().map_or_default(|w| w.owner.to_string());
     narrator.print_action_result(
         "both readers release it: the writer gets it, alone",
         format_args!("{}; {still} keeps waiting", token(wrote.token().0)),

@@ -69,7 +69,7 @@ pub(super) async fn run_retry_step(
     };
     narrator.print_action_result(
         format_args!("dead letter {}: {}", dead.id, dead.cause.as_deref().unwrap_or_default()),
-        format_args!("\"{}\"", dead.errors.last().map(String::as_str).unwrap_or_default()),
+        format_args!("\"{}\"", dead.errors.last().map_or_default(String::as_str)),
     );
     let QueryResult::Audit(found) =
         read_queue(&stage.client, Query::Audit { queue: queue.clone() }).await?

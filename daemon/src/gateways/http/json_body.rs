@@ -94,9 +94,7 @@ impl JsonBody {
         let piece = match part {
             Part::Json(json) => Bytes::from(json),
             Part::Text(text, begin) => {
-                let end = (0..=text.len().min(begin + CHUNK_BYTES))
-                    .rev()
-                    .find(|end| text.is_char_boundary(*end))?;
+                let end = text.floor_char_boundary(begin + CHUNK_BYTES);
                 let quoted = Bytes::from(serde_json::to_vec(text.get(begin..end)?).ok()?);
                 if end < text.len() {
                     self.parts.push_front(Part::Text(text, end));

@@ -199,7 +199,7 @@ async fn look_up_request(limited: &Limited<'_>, key: RequestKey) -> Result<Looku
 async fn not_holder_outcome(limited: &Limited<'_>, lock: &Name) -> Result<Outcome, CausedFault> {
     let Served { reply, by } = limited.send(LockRequest::Get { lock: lock.clone() }).await?;
     let LockReply::Lock(view) = reply else { return Err(unexpected_reply_fault(&by)) };
-    Ok(Outcome::NotHolder { current: view.map(|view| view.holders).unwrap_or_default() })
+    Ok(Outcome::NotHolder { current: view.map_or_default(|view| view.holders) })
 }
 
 fn unexpected_reply_fault(served_by: &str) -> CausedFault {

@@ -89,7 +89,7 @@ impl Store<'_> {
             return self.local_cache_state().map(|_| pubsub.clone());
         }
         let addresses = self.live_member_addresses().await?;
-        let example = addresses.first().map(|it| format!(", such as {it}")).unwrap_or_default();
+        let example = addresses.first().map_or_default(|it| format!(", such as {it}"));
         Err(Failure::Refused(format!(
             "this node does not have the cache role: subscribers must connect to a cache node{example}"
         )))

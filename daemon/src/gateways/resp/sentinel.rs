@@ -82,9 +82,8 @@ impl Sentinel {
         let Some(now) = now else { return Vec::new() };
         let before = std::mem::replace(&mut self.members, now);
         let gone = before.iter().find(|member| !self.members.contains(member));
-        gone.map(|address| {
+        gone.map_or_default(|address| {
             switch_master_messages(subscriptions, &master_at(address), &own_master_address(state))
         })
-        .unwrap_or_default()
     }
 }

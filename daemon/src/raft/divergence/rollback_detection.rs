@@ -189,8 +189,7 @@ impl Core {
 
     /// Returns the highest log position that member `id` is known to have had.
     pub(crate) fn known_position_of(&self, id: RaftId) -> LogRange {
-        let reports =
-            self.peer_reports().reports.lock().get(&id).map(|one| one.kept).unwrap_or_default();
+        let reports = self.peer_reports().reports.lock().get(&id).map_or_default(|one| one.kept);
         let metrics = self.metrics();
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.as_ref());
         let committed = metrics.local_committed.as_ref().map_or(0, LogId::index);

@@ -46,11 +46,7 @@ pub fn status(engine: &Core, me: &Hello, waiting_for: &str) -> RaftStatus {
     let transport = engine.transport();
     let member = |id: RaftId| {
         let node = membership.get_node(&id);
-        (
-            node.map(|n| n.node.clone()).unwrap_or_default(),
-            node.map(|n| n.address.clone()).unwrap_or_default(),
-            id,
-        )
+        (node.map_or_default(|n| n.node.clone()), node.map_or_default(|n| n.address.clone()), id)
     };
     let flush = engine.log().sync_latency();
     let vote = m.vote;

@@ -134,7 +134,7 @@ impl RedisLink {
             number: last_used.as_ref().and_then(|last| last.last_store_id(&place)),
             format: None,
         };
-        let servers = last_used.as_ref().map(|last| last.servers(&place)).unwrap_or_default();
+        let servers = last_used.as_ref().map_or_default(|last| last.servers(&place));
         let mut wait = Wait::default();
         let first = connect::connect(&redis, seed, known, &servers, &mut wait).await;
         if matches!(first, Err(CannotConnect::NotNow(_)))
@@ -293,8 +293,7 @@ impl RedisLink {
 
     /// Returns the error for a Redis that is out of memory.
     pub fn out_of_memory_fault(&self) -> CausedFault {
-        let address =
-            self.current_connection().map(|up| up.checked.address.clone()).unwrap_or_default();
+        let address = self.current_connection().map_or_default(|up| up.checked.address.clone());
         out_of_memory_fault(&address)
     }
 

@@ -52,7 +52,7 @@ pub(super) struct MasterInfo {
 impl MasterInfo {
     /// Reads the answer to `SENTINEL master`, which is empty if this Sentinel does not permit it.
     fn parse(master: (String, u16), fields: &BTreeMap<String, String>) -> Self {
-        let get = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
+        let get = |name: &str| fields.get(name).map_or_default(String::as_str);
         let epoch = get("config-epoch").parse().unwrap_or(0);
         let has = |flag| get("flags").split(',').any(|one| one == flag);
         // A Sentinel in `wait_start` may never get the votes of the others, unless the failover is

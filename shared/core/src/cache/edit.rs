@@ -174,7 +174,7 @@ pub(super) fn add(value: Option<&Value>, by: i64) -> (Changed<Value>, Outcome) {
     let Some(now) = now else { return (Changed::Not, Outcome::NotANumber) };
     let Some(sum) = now.checked_add(by) else { return (Changed::Not, Outcome::Overflow) };
     let bytes = Bytes::from(sum.to_string().into_bytes());
-    let tags = value.map(|value| Arc::clone(&value.tags)).unwrap_or_default();
+    let tags = value.map_or_default(|value| Arc::clone(&value.tags));
     (Changed::To(Value { bytes, tags }), Outcome::Number(sum))
 }
 

@@ -89,7 +89,7 @@ impl Waiters {
     /// Puts a waiter to sleep in its original place. It is woken at once if a key has elements.
     pub fn sleep(&mut self, id: WaiterId, lengths: &impl Lengths) -> Vec<WaiterId> {
         self.dequeue(id);
-        let queues = self.by_id.get(&id).map(|waiter| waiter.queues.clone()).unwrap_or_default();
+        let queues = self.by_id.get(&id).map_or_default(|waiter| waiter.queues.clone());
         for queue in &queues {
             self.queues.entry(queue.clone()).or_default().sleeping.insert(id);
         }

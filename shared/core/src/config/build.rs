@@ -139,7 +139,7 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
         host,
         port: port.unwrap_or_default(),
         resp_public_address: read_resp_public_address(values),
-        advertise: advertise.as_ref().map(Address::to_string).unwrap_or_default(),
+        advertise: advertise.as_ref().map_or_default(Address::to_string),
         join,
         peers: peers.iter().map(Address::to_string).collect(),
         cluster: cluster.iter().map(Address::to_string).collect(),

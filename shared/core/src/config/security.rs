@@ -106,7 +106,7 @@ pub(super) fn read_security_config(values: &mut Values, host: &str) -> Security 
 
 /// Reads `TLS_NAMES`: host names and addresses, separated by commas, semicolons or spaces.
 fn read_tls_names(values: &mut Values) -> Vec<String> {
-    let text = values.get(Key::TlsNames).map(|given| given.value).unwrap_or_default();
+    let text = values.get(Key::TlsNames).map_or_default(|given| given.value);
     let separates = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     let names: Vec<String> =
         text.split(separates).filter(|name| !name.is_empty()).map(str::to_lowercase).collect();

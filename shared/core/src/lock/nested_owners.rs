@@ -203,12 +203,8 @@ impl LockMachine {
 
     /// Returns the sessions of the commands that enclose this session's command.
     fn enclosing_sessions(&self, session: SessionId) -> impl Iterator<Item = SessionId> {
-        let ancestors = self
-            .state
-            .nesting
-            .get(&session)
-            .map(|nesting| nesting.ancestors.as_slice())
-            .unwrap_or_default();
+        let ancestors =
+            self.state.nesting.get(&session).map_or_default(|nesting| nesting.ancestors.as_slice());
         let sessions = ancestors.iter().filter_map(move |id| self.nested.own.get(id)).flatten();
         sessions.copied().filter(move |other| *other != session)
     }

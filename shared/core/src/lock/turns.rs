@@ -57,7 +57,7 @@ impl LockMachine {
         who: (SessionId, &Name),
         want: &LockSpec,
     ) -> Vec<SessionId> {
-        self.contested_grant(who, want).map(|(_, levels)| levels).unwrap_or_default()
+        self.contested_grant(who, want).map_or_default(|(_, levels)| levels)
     }
 
     /// Returns the [blocking levels](Self::blocking_levels) as holders of the lock.

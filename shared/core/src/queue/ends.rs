@@ -58,7 +58,7 @@ impl Queue {
 
     pub(super) fn handle_job_exit(&mut self, step: &mut Step<'_>, job: Job, exit: Exit<'_>) {
         let Extra { group, place, retention_ms, successor, generation, is_superseded, .. } =
-            job.extra.map(|extra| *extra).unwrap_or_default();
+            job.extra.map_or_default(|extra| *extra);
         if let Some(group) = group.filter(|_| place == Place::Admitted) {
             self.admit(step, &group);
         }

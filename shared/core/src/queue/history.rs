@@ -112,7 +112,7 @@ impl Selection<'_> {
 
 impl Change {
     fn between(before: Option<&Stats>, now: Option<&Stats>) -> Self {
-        let of = |stats: Option<&Stats>| stats.map(|stats| stats.totals).unwrap_or_default();
+        let of = |stats: Option<&Stats>| stats.map_or_default(|stats| stats.totals);
         let old = of(before);
         let new = of(now);
         // Totals fall when a queue is deleted, or a backup is restored.
@@ -167,7 +167,7 @@ impl StatsHistory {
     pub fn add_summaries(&mut self, summaries: Vec<QueueSummary>) {
         let timings = |all: &[QueueSummary], name: &Name| {
             let found = Selection::One(name).select_from(all, |one| &one.queue);
-            found.first().map(|one| one.timings).unwrap_or_default()
+            found.first().map_or_default(|one| one.timings)
         };
         for (name, change) in self.steps.front_mut().into_iter().flat_map(|it| &mut it.changes) {
             change.timings = timings(&summaries, name).since(timings(&self.summaries, name));

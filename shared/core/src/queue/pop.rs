@@ -155,7 +155,7 @@ impl Queue {
     /// number.
     pub(super) fn requeue_popped_jobs(&mut self, step: &mut Step<'_>, request: u128) -> u64 {
         self.recent.remove_pop(step.now_ms, request);
-        let jobs = self.forget_pop(request).map(|pop| pop.jobs).unwrap_or_default();
+        let jobs = self.forget_pop(request).map_or_default(|pop| pop.jobs);
         let mut count = 0;
         for (no, token) in jobs.into_iter().rev() {
             let held = self.jobs.get(no).filter(|job| job.leased_until(token).is_some());

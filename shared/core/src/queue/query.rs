@@ -66,7 +66,7 @@ impl QueueMachine {
                 }))
             }
             Query::Census { cursor, with_dead, .. } => QueryResult::Census(
-                found.map(|found| found.census(time.1, cursor, *with_dead)).unwrap_or_default(),
+                found.map_or_default(|found| found.census(time.1, cursor, *with_dead)),
             ),
             Query::Fetch { keys, .. } => {
                 QueryResult::Fetched(found.unwrap_or(&Queue::default()).fetch(time, keys))
@@ -75,7 +75,7 @@ impl QueueMachine {
                 Box::new(found.collect_diagnostics(queue, group.as_ref(), time, *lately_ms))
             })),
             Query::Memory(queues) => {
-                let memory = |name| self.queue(name).map(Queue::memory).unwrap_or_default();
+                let memory = |name| self.queue(name).map_or_default(Queue::memory);
                 QueryResult::Memory(queues.iter().take(BATCH_MAX).map(memory).collect())
             }
             Query::Audit { queue } => {

@@ -404,11 +404,7 @@ pub(crate) fn truncate_error(error: &str) -> &str {
 
 /// Returns the longest prefix of `text` that has at most `most` bytes and splits no character.
 pub(super) fn truncate_at_char_boundary(text: &str, most: usize) -> &str {
-    let mut end = text.len().min(most);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text.get(..end).unwrap_or_default()
+    text.get(..text.floor_char_boundary(most)).unwrap_or_default()
 }
 
 impl Job {

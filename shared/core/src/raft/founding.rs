@@ -107,7 +107,7 @@ fn validate_founders(
         }
     }
     if let Some([(one, hello), (other, _)]) =
-        listed.windows(2).find(|pair| matches!(pair, [a, b] if a.1.node == b.1.node))
+        listed.array_windows().find(|[a, b]| a.1.node == b.1.node)
     {
         let text =
             format!("both {} and {} have the NODE_ID {}", one.address, other.address, hello.node);

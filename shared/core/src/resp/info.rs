@@ -152,7 +152,7 @@ pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
         ("Stats", format_stats_section(&about)),
         ("Replication", "role:master\nconnected_slaves:0\nmaster_repl_offset:0\n".to_owned()),
         ("Cluster", "cluster_enabled:0\n".to_owned()),
-        ("Keyspace", cache.map(format_keyspace_section).unwrap_or_default()),
+        ("Keyspace", cache.map_or_default(format_keyspace_section)),
     ];
     let sections = sections.iter().filter(|(name, _)| is_wanted(name, wanted));
     let texts: Vec<_> = sections.map(|(name, lines)| format!("# {name}\n{lines}")).collect();

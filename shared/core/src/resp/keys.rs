@@ -11,6 +11,7 @@ use std::fmt::Write as _;
 use sha2::{Digest as _, Sha256};
 
 use super::reply::Reply;
+use crate::access::hex;
 use crate::cache::op::{KEY_MAX, Key};
 use crate::protocol::name::has_control_character;
 
@@ -89,10 +90,8 @@ fn to_cache_key(db: u8, key: &[u8]) -> Option<Key> {
 /// Shortens a key to a prefix and a hash. The hash must be collision-resistant, because keys are
 /// often URLs chosen by untrusted users.
 fn shorten_with_hash(key: &[u8]) -> Vec<u8> {
-    let kept = as_text(key).map_or(KEPT_BYTES / 2, |text| {
-        (0..=KEPT_BYTES).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0)
-    });
-    [key.get(..kept).unwrap_or(key), format!("#{:x}", Sha256::digest(key)).as_bytes()].concat()
+    let kept = as_text(key).map_or(KEPT_BYTES / 2, |text| text.floor_char_boundary(KEPT_BYTES));
+    [key.get(..kept).unwrap_or(key), b"#", hex(&Sha256::digest(key)).as_bytes()].concat()
 }
 
 /// Returns the database and the Redis key that a cache key stands for. Returns `None` if a

@@ -361,7 +361,7 @@ impl From<Fault> for Failure {
         } else if fault.retryable || fault.code == Code::Unavailable {
             Self::Unavailable(fault.message)
         } else {
-            let hint = fault.hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
+            let hint = fault.hint.map_or_default(|hint| format!(" ({hint})"));
             Self::Refused(format!("{}{hint}", fault.message))
         }
     }

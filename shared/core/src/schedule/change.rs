@@ -92,6 +92,6 @@ fn apply_put(
     let after = new.next_ms.or(pending).map_or(now_ms, |first| first.saturating_sub(1));
     let next_ms = if is_paused { None } else { calendar(after.max(last_ms.unwrap_or(0))) };
     let problem = old.filter(|old| old.next_ms == next_ms).and_then(|old| old.problem.clone());
-    let requests = old.map(|old| old.requests.clone()).unwrap_or_default();
+    let requests = old.map_or_default(|old| old.requests.clone());
     Ok(Record { schedule, is_paused, next_ms, last_ms, problem, requests })
 }

@@ -171,7 +171,7 @@ impl World {
     /// Checks the properties that must hold in every state.
     fn check_invariants(&mut self) {
         let view = self.machine.0.get("x");
-        let (holders, waiters) = view.map(|v| (v.holders, v.waiters)).unwrap_or_default();
+        let (holders, waiters) = view.map_or_default(|v| (v.holders, v.waiters));
         if holders.len() > 1 {
             self.broken = Some("one holder");
         }

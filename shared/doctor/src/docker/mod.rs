@@ -133,7 +133,7 @@ fn check_tools(observed: &DockerObservation) -> Vec<Check> {
     let mut found = Vec::new();
     match &observed.client {
         Tool::There(version) => {
-            found.push(Check::pass(CheckId::DockerInstalled, format!("docker {version}")))
+            found.push(Check::pass(CheckId::DockerInstalled, format!("docker {version}")));
         }
         Tool::Missing => {
             found.push(Check::skip(

@@ -44,7 +44,7 @@ fn encode(excerpt: &Excerpt) -> (Option<String>, Option<String>) {
 
 impl From<&Element> for CacheElement {
     fn from(element: &Element) -> Self {
-        let (field, field_base64) = element.field.as_ref().map(encode).unwrap_or_default();
+        let (field, field_base64) = element.field.as_ref().map_or_default(encode);
         let (value, value_base64) = encode(&element.value);
         Self {
             index: element.index,

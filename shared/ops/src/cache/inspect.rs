@@ -162,16 +162,14 @@ impl CacheInspection {
         let Some((Long(version), bytes)) = self.version.zip(self.bytes) else {
             return format!("{key} does not exist");
         };
-        let ttl =
-            self.ttl_ms.map(|ms| format!(", expires in {}", human::ms(ms))).unwrap_or_default();
+        let ttl = self.ttl_ms.map_or_default(|ms| format!(", expires in {}", human::ms(ms)));
         let tags = match self.tags.as_slice() {
             [] => String::new(),
             tags => format!(", tags {}", join_with_commas(tags.iter().map(String::as_str))),
         };
         let collection = self.collection.zip(self.length);
         let collection = collection
-            .map(|(kind, length)| format!("{} of length {length}, ", kind.as_str()))
-            .unwrap_or_default();
+            .map_or_default(|(kind, length)| format!("{} of length {length}, ", kind.as_str()));
         format!("{key}: {collection}version {version}, {}{ttl}{tags}", human::bytes(bytes))
     }
 }

@@ -163,7 +163,7 @@ impl ClusterTopology {
         sorted.sort_by_key(|one| (one.role, one.label()));
         let first = parts.iter().find(|part| part.raft).or(parts.first());
         Self {
-            first: first.map(RoleState::state).unwrap_or_default(),
+            first: first.map_or_default(RoleState::state),
             nodes: sorted.into_iter().map(node).collect(),
             groups: parts.iter().map(group).collect(),
             notes: parts.iter().map(|part| describe_leader(part, parts.len() > 1)).collect(),

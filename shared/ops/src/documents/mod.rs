@@ -46,7 +46,7 @@ impl Document {
 
     /// Returns the elements of an array field, or an empty slice if there is no such field.
     pub fn array_field(&self, field: &str) -> &[Value] {
-        self.fields.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+        self.fields.get(field).and_then(Value::as_array).map_or_default(Vec::as_slice)
     }
 
     /// Returns the items of a list. For any other document, returns the document itself as the only

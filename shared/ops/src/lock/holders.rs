@@ -56,7 +56,7 @@ impl Holders {
 
     /// Returns the holder's note and how long the lock has been held with `token`, if known.
     pub(super) fn note(&self, lock: &Name, token: Token) -> NoteFields {
-        self.find(lock, token).map(NoteFields::from_holder).unwrap_or_default()
+        self.find(lock, token).map_or_default(NoteFields::from_holder)
     }
 
     /// Returns the finding that explains why the waiters of `lock` are blocked, if any.

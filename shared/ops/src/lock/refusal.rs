@@ -235,10 +235,9 @@ pub fn holder_list(holders: &[Holder]) -> String {
 fn holder_list_with_notes(holders: &[(&Holder, NoteFields)]) -> String {
     let one = |(holder, NoteFields { note, held_ms }): &(&Holder, NoteFields)| {
         let left = human::ms(holder.expires_in_ms);
-        let held =
-            held_ms.map(|held| format!(", granted {} ago", human::ms(held))).unwrap_or_default();
+        let held = held_ms.map_or_default(|held| format!(", granted {} ago", human::ms(held)));
         // Quote and escape the note, so that it cannot be mistaken for part of the message.
-        let note = note.as_ref().map(|note| format!(", note {note:?}")).unwrap_or_default();
+        let note = note.as_ref().map_or_default(|note| format!(", note {note:?}"));
         format!("{} (token {}, expires in {left}{held}{note})", holder.owner, holder.token.0)
     };
     let mut parts: Vec<_> = holders.iter().take(NAMED_HOLDERS_MAX).map(one).collect();

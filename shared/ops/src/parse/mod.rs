@@ -23,7 +23,7 @@ pub use queue::{
 pub use rate::{RateLimit, rate};
 
 /// Maximum duration. Longer ones are probably typing errors.
-const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+const LONGEST: Duration = Duration::from_hours(366 * 24);
 
 /// Parses a duration of at most a year: `500ms`, `30s`, `1m30s`, `2h` or `1d`. A number without a
 /// unit means seconds.

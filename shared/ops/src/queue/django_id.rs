@@ -4,6 +4,7 @@
 //! `HASH@TIME` for a scheduled job whose id would be too long for Django. `JOB` and `TIME` are
 //! percent-encoded.
 
+use dsync_core::access::hex;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, JobLookup, Query};
 use percent_encoding::percent_decode_str;
@@ -62,6 +63,6 @@ async fn decode(backend: &dyn Backend, queue: &Name, text: &str) -> Result<Optio
     let schedule = schedules
         .iter()
         .map(|schedule| &schedule.name)
-        .find(|name| format!("{:x}", Sha256::digest(format!("{queue}\n{name}"))).starts_with(hash));
+        .find(|name| hex(&Sha256::digest(format!("{queue}\n{name}"))).starts_with(hash));
     Ok(schedule.and_then(|name| JobId::parse(&format!("{name}@{}", unquote(time))).ok()))
 }

@@ -135,7 +135,7 @@ async fn fetch_limits_and_settings(
     backend: &dyn Backend,
     queue: &Name,
 ) -> Result<(Limits, Settings)> {
-    let limits = find(backend, queue).await?.map(|reply| reply.found.limits).unwrap_or_default();
+    let limits = find(backend, queue).await?.map_or_default(|reply| reply.found.limits);
     let details = fetch_details(backend, queue).await?;
     Ok((limits, details.and_then(|all| all.settings).unwrap_or_default()))
 }

@@ -63,8 +63,8 @@ pub fn peers_of<'a>(group: &'a Group) -> Vec<Peer<'a>> {
     let replies = &group.replies;
     let answers = || replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let newest = answers().max_by_key(|status| (status.term, status.voters.len()));
-    let voters = newest.map(|status| status.voters.as_slice()).unwrap_or_default();
-    let learners = newest.map(|status| status.learners.as_slice()).unwrap_or_default();
+    let voters = newest.map_or_default(|status| status.voters.as_slice());
+    let learners = newest.map_or_default(|status| status.learners.as_slice());
     let end = answers().map(|status| status.last_log_index).max();
     let peer = |one: &'a NodeReply<RaftStatus>| {
         let status = one.answer.as_ref().ok();

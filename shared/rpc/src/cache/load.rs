@@ -217,9 +217,10 @@ impl CacheClient {
         loop {
             sleep(LEASE / 5).await;
             if hasty.renew_load(key, ticket, LEASE).await == Some(false) {
-                return std::future::pending().await;
+                break;
             }
         }
+        std::future::pending().await
     }
 
     /// Renews a load, or ends it if `lease` is zero. Returns whether the load was still in

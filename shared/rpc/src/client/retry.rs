@@ -22,7 +22,7 @@ use crate::connection::CallError;
 use crate::dial::{Class, ConnectError, format_rounded_ms};
 
 /// Maximum timeout of a call.
-pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const DAY: Duration = Duration::from_hours(24);
 /// How long a node may take for a request that does not wait, before another node is asked.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the first retry; it doubles for each further one.

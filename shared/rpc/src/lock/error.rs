@@ -49,11 +49,11 @@ pub enum LockError {
 }
 
 fn held_by(holders: &[Holder]) -> String {
-    holders.first().map(|holder| format!(" by {}", holder.owner)).unwrap_or_default()
+    holders.first().map_or_default(|holder| format!(" by {}", holder.owner))
 }
 
 fn held_by_clause(holders: &[Holder]) -> String {
-    holders.first().map(|holder| format!(", which is held by {}", holder.owner)).unwrap_or_default()
+    holders.first().map_or_default(|holder| format!(", which is held by {}", holder.owner))
 }
 
 impl LockError {

@@ -66,7 +66,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requeue_outlasts_a_long_outage_and_retries_once_for_a_late_pop() {
-        let back = Instant::now() + Duration::from_secs(5 * 3_600);
+        let back = Instant::now() + Duration::from_hours(5);
         let answers = Cell::new(0);
         let send = || async {
             if Instant::now() < back {

@@ -2,8 +2,6 @@
 //!
 //! Run by `tests/bench ready`, in a release build. Each run has a cluster (and a Redis) of its own,
 //! and prints one line per figure.
-#![expect(clippy::print_stdout, reason = "a bench prints")]
-#![expect(clippy::panic, clippy::expect_used, reason = "a bench fails by panicking")]
 
 mod deployment;
 mod load;

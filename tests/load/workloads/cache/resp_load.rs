@@ -201,7 +201,7 @@ impl Change {
                         (" XX", Some(Content::Something), Some(Content::Nothing))
                     }
                 };
-                let ttl = ttl_ms.map(|ttl_ms| format!(" PX {ttl_ms}")).unwrap_or_default();
+                let ttl = ttl_ms.map_or_default(|ttl_ms| format!(" PX {ttl_ms}"));
                 user.send(&[&format!("SET {name} {value}{flag}{ttl}")]).await.map(|is_met| {
                     let unmet = || Observed::Found(if_not.expect("it had a condition"));
                     if is_met { stored(if_met) } else { vec![refused.clone(), unmet()] }

@@ -54,7 +54,7 @@ impl Locks {
 
     fn random_take_command(&mut self, around: Option<Taker>) -> Command {
         let around = around.filter(|_| self.chance(75));
-        let mut line = around.as_ref().map(|one| one.line.clone()).unwrap_or_default();
+        let mut line = around.as_ref().map_or_default(|one| one.line.clone());
         match self.rng.random_range(0..100) {
             // Reuse the ids of the enclosing command, or use none.
             0..=19 => {}

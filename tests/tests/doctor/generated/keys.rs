@@ -46,7 +46,7 @@ fn role_of(key: Key) -> Role {
 
 async fn check_wrong_settings(role: Role, every: usize) {
     let redis = redis(&[]).await;
-    let mut cluster = prepare_nodes(role, Some(&redis).filter(|_| role == Role::Queue));
+    let mut cluster = prepare_nodes(role, (role == Role::Queue).then_some(&redis));
     start_until_healthy(&mut cluster).await;
     let keys = Key::ALL.into_iter().filter(|key| role_of(*key) == role);
     let cases =

@@ -4,7 +4,6 @@
 //! In every case, the verdict must not be healthy, the root cause must quote the fault and name
 //! what was changed, and no fix may be just "check the log". A sample runs by default;
 //! `DSYNC_DOCTOR=all` runs every case.
-#![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod exits;
 mod keys;
@@ -60,7 +59,6 @@ async fn start_until_healthy(cluster: &mut Cluster) {
 
 /// Waits until the root cause's summary and fix contain all `words`. Returns a description of the
 /// failure if they never do, or if the report is otherwise wrong.
-#[expect(clippy::print_stdout, reason = "what was found, and how fast, for whoever reads a run")]
 async fn check_root_cause(cluster: &Cluster, case: &str, words: &[&str]) -> Option<String> {
     let until = Instant::now() + PATIENCE;
     loop {

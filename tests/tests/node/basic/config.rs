@@ -1,5 +1,4 @@
 //! Tests the daemon's configuration as a user sees it: files, environment, flags and exit codes.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -3,8 +3,6 @@
 //!
 //! The child is this test itself, started with a folder in its environment.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -41,7 +39,7 @@ async fn append_for_ever(folder: &Path) {
     let first = last.map_or(0, |last| last.index() + 1);
     let mut waiting = VecDeque::new();
     let mut out = std::io::stdout().lock();
-    for index in first.. {
+    for index in first..=u64::MAX {
         let (sender, receiver) = TypeConfig::oneshot();
         store.append([entry(index)], IOFlushed::signal(sender)).await.unwrap();
         waiting.push_back((index, receiver));

@@ -1,6 +1,5 @@
 //! A hundred connections request large replies and never read them. Every node must stay within 512
 //! MiB and keep answering.
-#![expect(clippy::print_stderr, reason = "the figures are shown with --no-capture")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! Authorization, token revocation and memory limits, which must be the same for every protocol.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod floods;
 mod revoked;

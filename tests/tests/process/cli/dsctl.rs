@@ -1,5 +1,4 @@
 //! `dsctl` while it waits for, watches or holds a lock: signals, closed pipes and rare exit codes.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};

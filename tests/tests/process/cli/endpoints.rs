@@ -1,5 +1,4 @@
 //! `dsctl` with wrong endpoints or contexts: it reports what it found, and does not hang.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 

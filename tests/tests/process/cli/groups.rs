@@ -1,6 +1,5 @@
 //! `dsctl` must address the right Raft group when its endpoints belong to two groups, or include
 //! queue nodes that use Redis.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! A node survives malformed and hostile input, and serves the next valid request.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! How `dsctl` reports typos and other likely mistakes, and how it formats output for people.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::Path;
 use std::process::Command;
 

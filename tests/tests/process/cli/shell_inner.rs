@@ -1,8 +1,6 @@
 //! Commands under `lock run` that change their lock or start other commands, and which of their
 //! processes are stopped when the lock is lost.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::fs;
 use std::process::Command;
 

@@ -2,7 +2,6 @@
 //!
 //! The command must never run without the lock, the lock must not be left behind, and the exit code
 //! must be correct.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

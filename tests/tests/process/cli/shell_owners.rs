@@ -1,5 +1,4 @@
 //! Ownership of locks that shell commands hold: user names, nested commands and shared ids.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::ffi::OsStr;
 use std::fs;

@@ -1,6 +1,5 @@
 //! How `lock run` and `queue work` stop a command: TERM once, the whole grace period, and KILL
 //! before the next grant.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::time::Duration;

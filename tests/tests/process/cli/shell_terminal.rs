@@ -1,5 +1,4 @@
 //! Terminal access, Ctrl-C and Ctrl-Z for commands under `dsctl lock run` and `dsctl queue work`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::io::Write as _;

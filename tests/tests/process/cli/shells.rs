@@ -1,5 +1,4 @@
 //! Checks the output of `dsctl completion` with real shells, and that of `dsctl man` with man.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::ErrorKind;

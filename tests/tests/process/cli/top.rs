@@ -1,6 +1,5 @@
 //! `dsctl top`: a single sample for scripts, and the live view, which must restore the terminal
 //! when it exits.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -1,5 +1,4 @@
 //! Runs the command blocks of `docs/` unchanged against real nodes.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::fs;

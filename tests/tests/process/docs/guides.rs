@@ -1,5 +1,4 @@
 //! Checks that the commands in the tutorial and the guides print the output shown there.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 

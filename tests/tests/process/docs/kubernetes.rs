@@ -2,12 +2,6 @@
 //!
 //! A network namespace with a name server simulates the cluster. Each pod runs the command of its
 //! container with its variables and volumes, and gets a new address at each start.
-#![expect(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
 
 use std::collections::BTreeMap;
 use std::fs;

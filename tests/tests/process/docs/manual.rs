@@ -3,12 +3,6 @@
 //! Some commands are simulated: `systemctl` stops and starts the test's own processes, data folders
 //! are temporary, `docker/redis-data` gets the port of the test's Redis, and logrotate's
 //! `copytruncate` is `cp` followed by `truncate`.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! Checks that README.md and the tables in the manual agree with the programs.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

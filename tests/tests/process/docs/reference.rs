@@ -1,6 +1,5 @@
 //! Generates the reference pages for commands, routes and findings, and checks that they are
 //! current.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 

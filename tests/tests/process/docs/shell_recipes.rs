@@ -1,5 +1,4 @@
 //! Runs each recipe of `docs/use/locks.md` as written, and checks that it does what the page says.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

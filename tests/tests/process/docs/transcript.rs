@@ -1,7 +1,6 @@
 //! Runs the `console` blocks of a page, and compares what the commands print with what the page shows.
 //!
 //! The default ports in a command are replaced with free ones.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
@@ -76,7 +75,7 @@ fn normalize_lines(lines: &mut dyn Iterator<Item = &str>) -> Vec<String> {
     let whole = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let is_count = |w: &&[&str]| matches!(w, [_, "of", all] if all.parse::<u8>().is_ok());
-        let count = words.windows(3).find(is_count).map(|w| w.join(" ")).unwrap_or_default();
+        let count = words.windows(3).find(is_count).map_or_default(|w| w.join(" "));
         let nobody = words.iter().filter(|word| !word.contains('@')).copied();
         format!("{} {count}", normalize_line(&nobody.collect::<Vec<_>>().join(" ")))
     };
@@ -196,7 +195,6 @@ impl Terminal {
 }
 
 impl Drop for Terminal {
-    #[expect(clippy::print_stderr, reason = "the logs belong to a failed test's output")]
     fn drop(&mut self) {
         for node in &mut self.nodes {
             // Errors are ignored, because the node may have exited already.

@@ -1,5 +1,4 @@
 //! Bursts of connections from a single non-loopback address, as a proxy or busy client opens them.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::process::Command;
 

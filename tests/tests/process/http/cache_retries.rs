@@ -1,5 +1,4 @@
 //! A cache write takes effect at most once, however often and however late its request arrives.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! The `cause` field of an error must reach the caller from the node where the error occurred.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_core::node::Role;
 use dsync_tests::process::local::wait_until;

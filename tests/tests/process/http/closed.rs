@@ -1,6 +1,5 @@
 //! HTTP on closed clusters (those with a secret): tokens, and certificates that common clients
 //! accept.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,5 +1,4 @@
 //! HTTP requests while a node or its store is suspended with SIGSTOP.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 

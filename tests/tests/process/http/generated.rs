@@ -1,5 +1,4 @@
 //! Tests a client that `openapi-python-client` generates from `openapi.json`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::ffi::OsStr;
 use std::fs;

@@ -1,5 +1,4 @@
 //! Job options and single-job verbs, through `dsctl` and HTTP, on both stores.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

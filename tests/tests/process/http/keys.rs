@@ -1,5 +1,4 @@
 //! An `Idempotency-Key` identifies one request, at every node and on both stores.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

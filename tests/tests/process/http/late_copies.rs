@@ -1,5 +1,4 @@
 //! A change to a queue takes effect at most once, however late a copy of its request arrives.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -3,7 +3,6 @@
 //!
 //! No response may reveal anything outside the prefix, and nothing outside may change. The requests
 //! are in `limited.txt`.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,4 @@
 //! Waiting for locks over HTTP: short leases, retries, and owners that span several requests.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::web::{Answer, Web, ask, ask_with};

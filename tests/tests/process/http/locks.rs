@@ -1,5 +1,4 @@
 //! Locks over HTTP.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::process::Command;
 use std::time::Duration;

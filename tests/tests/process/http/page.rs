@@ -1,6 +1,5 @@
 //! Tests the web page in a real browser. The tests are in `tests/suites/page`, and start their own
 //! nodes.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 

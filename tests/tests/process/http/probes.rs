@@ -1,5 +1,4 @@
 //! `/livez` and `/readyz` as load balancers request them: without a token, and with any host name.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::access::Right;
 use dsync_tests::process::local::wait_until;

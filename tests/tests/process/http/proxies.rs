@@ -1,5 +1,4 @@
 //! Real nginx and HAProxy with the configurations of `docker/proxies`.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::sync::Arc;

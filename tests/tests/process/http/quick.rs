@@ -1,5 +1,4 @@
 //! Runs the quick starts of `docs/clients/quick-starts.md` as written.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};

@@ -1,5 +1,4 @@
 //! The SQS protocol, with boto3 and Celery. Their programs are in `tests/suites/sqs`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;

@@ -1,5 +1,4 @@
 //! Planned stops of nodes, as their HTTP clients see them.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};

@@ -1,5 +1,4 @@
 //! The W3C trace context of a push reaches the job's consumer.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_core::node::Role;
 use dsync_tests::process::dsctl;

@@ -1,11 +1,5 @@
 //! Runs every verb through `dsctl` and HTTP, with valid and invalid input. The answers must match
 //! each other and `openapi.json`. The steps are in `verbs.txt`.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,5 +1,4 @@
 //! Kills, suspends and disconnects nodes under load, and checks that every lock invariant holds.
-#![expect(clippy::panic, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! A watch on a leader's lock reports the leader's note, and survives an outage. The Python watch
 //! is tested with the Python client.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Stdio;
 

@@ -1,5 +1,4 @@
 //! Time that passes while a cluster is idle must still count against leases after a restart.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

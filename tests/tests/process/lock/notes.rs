@@ -1,5 +1,4 @@
 //! The note, age and maximum hold time of a grant, through `dsctl`, HTTP and the library.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

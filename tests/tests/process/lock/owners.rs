@@ -1,5 +1,4 @@
 //! The owners within one session of the client library.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 

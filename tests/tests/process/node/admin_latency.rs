@@ -1,5 +1,4 @@
 //! Regression tests for admin queries and commands that once stalled other clients or failed.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Stdio;
 use std::time::Duration;

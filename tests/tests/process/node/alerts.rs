@@ -1,11 +1,5 @@
 //! Each shipped alert rule fires on its own fault and on no other, mostly tested on real nodes. The
 //! dashboard must also agree with `dsctl`.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -265,7 +265,6 @@ async fn clients_try_the_next_endpoint_if_a_node_cannot_reach_the_role() {
 }
 
 /// Returns the CPU time used by the node's threads called `name`, in clock ticks.
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 fn cpu_of_threads(node: &Node, name: &str) -> u64 {
     let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid().unwrap())).unwrap();
     let ticks = threads.flatten().filter_map(|thread| {

@@ -1,6 +1,5 @@
 //! Nodes keep serving while non-essential system calls block: writes to a stderr that nobody reads,
 //! and file lookups.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};

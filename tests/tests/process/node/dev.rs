@@ -1,5 +1,4 @@
 //! `dsd dev`, which runs a whole cluster in one process: its banner, data and shutdown.
-#![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -1,5 +1,4 @@
 //! Files that hold secrets, tokens, payloads or values are accessible only to their owner.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,6 +1,5 @@
 //! Valid requests whose cost could grow with their size times the amount of stored data. In that
 //! case, each would keep a role's thread busy for several times `CPU_TICKS_MAX`.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::process::resp::Resp;
 use dsync_tests::process::stats::Usage;

@@ -1,5 +1,4 @@
 //! Each configurable limit is enforced, counted in the metrics and reported in the log.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

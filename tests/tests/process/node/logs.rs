@@ -1,5 +1,4 @@
 //! `dsctl logs`, `events` and `debug bundle` on real nodes that are killed, restarted and paused.
-#![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _};

@@ -1,6 +1,5 @@
 //! The doctor and other commands report the real cause of a problem, mostly on three nodes with all
 //! roles and a cluster secret.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::process::Command;

@@ -27,7 +27,7 @@ async fn assert_lease_survives_overload(address: &str, slow_down: impl FnOnce())
     slow_down();
     let pushes = (0..CALLERS).map(async |caller| {
         let user = user(&format!("films-{}", caller % 50));
-        for number in 0.. {
+        for number in 0..=u32::MAX {
             let jobs = vec![job(&format!("{caller}-{number}"), vec![b'x'; 60_000])];
             if user.try_execute(Command::push(jobs), Duration::ZERO, None).await.is_err() {
                 sleep(Duration::from_secs(1)).await;

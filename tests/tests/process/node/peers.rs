@@ -1,5 +1,4 @@
 //! How a node in a real cluster handles valid and invalid messages from peers and impostors.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Clients that never read, or that write very slowly. The node must keep running, limit its memory
 //! and serve other clients.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! Queues recover from full memory, both on Raft and on Redis.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! The jobs in `dsctl backup` and `dsctl restore`: with Redis, under load, and with full memory.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -1,5 +1,4 @@
 //! `dsctl queue export` and `import`, on both stores and between them.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::cell::Cell;
 use std::fs;

@@ -1,5 +1,4 @@
 //! Partial success of `dsctl queue push`: it reports what was pushed, and a retry adds the rest.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
 use std::process::Stdio;

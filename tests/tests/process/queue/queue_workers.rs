@@ -1,5 +1,4 @@
 //! `dsctl queue work` with several queues, with results, and with commands that it must stop.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::File;
 use std::time::Duration;

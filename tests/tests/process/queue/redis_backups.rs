@@ -1,5 +1,4 @@
 //! Runs the `docker/redis-data` script on this host. Existing data must survive every failed step.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,4 @@
 //! `dsctl backup` and `dsctl restore`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 

@@ -1,6 +1,5 @@
 //! Which nodes belong to a cluster and receive its requests: explicit `cluster init`, stray
 //! clusters, nodes waiting to be added, and duplicate names.
-#![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Disks that are truncated, rolled back, full, hung or replaced. The nodes run in this process, on
 //! loopback and with simulated disks.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

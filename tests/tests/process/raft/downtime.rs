@@ -1,6 +1,5 @@
 //! Times to live and delays also run during an outage, and between a backup and its restore. The
 //! tests advance the nodes' wall clocks instead of waiting.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::path::PathBuf;
 

@@ -1,6 +1,5 @@
 //! Members are added, removed and moved while the cluster serves. Removed members and old disk
 //! images must never rejoin.
-#![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Members rejoin after losing their data: with `raft replace`, across a leader failure, and from a
 //! new address.
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Nodes with a small memory budget. `tests/suites/rigs/memory.py` uses containers to check that
 //! nodes stay within their budget.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

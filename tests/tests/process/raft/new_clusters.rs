@@ -1,6 +1,5 @@
 //! A new cluster replaces a lost one. It must not reuse tokens, receipts or versions, and clients
 //! must not mistake it for the old cluster.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

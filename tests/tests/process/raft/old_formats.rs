@@ -1,6 +1,5 @@
 //! Data of an earlier release is raised to the current format as soon as a majority runs this
 //! version, and is not served before.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::net::{Network as _, TcpNetwork};
 use dsync_core::compat::format::Format;

@@ -1,10 +1,4 @@
 //! Nodes started on the data files of earlier releases keep all data and continue to work.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 
 use std::fs;
 use std::path::Path;

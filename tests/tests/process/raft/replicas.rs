@@ -1,5 +1,4 @@
 //! Replicas whose logs or states differ.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

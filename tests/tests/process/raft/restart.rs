@@ -117,7 +117,7 @@ async fn leadership_can_be_transferred_to_each_node_in_turn() {
     let cluster = Cluster::start(3).await;
     cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"]).await.ok();
     for at in 0..3 {
-        let to = cluster.nodes.get(at).map(|n| n.name.clone()).unwrap_or_default();
+        let to = cluster.nodes.get(at).map_or_default(|n| n.name.clone());
         cluster
             .wait_until("the leadership to arrive", async || {
                 let run = cluster.dsctl(&["raft", "transfer", &to, "-o", "json"]).await;

@@ -1,5 +1,4 @@
 //! `dsctl raft snapshot restore` while clients watch events and hold locks.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};

@@ -1,6 +1,5 @@
 //! Three nodes with all roles, a cluster secret and default timers, on disks that are slow, hung or
 //! restored.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::process::Command;

@@ -3,7 +3,6 @@
 //!
 //! This version serves only one format, so these nodes run in the test's process, where they can be
 //! told to serve the previous one too.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
 use dsync_core::config::Timers;

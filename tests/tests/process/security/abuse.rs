@@ -1,13 +1,6 @@
 //! A node that receives invalid input and floods keeps running, limits its memory, and serves
 //! well-behaved clients. Each role is tested with a secret. Only the lock role is also tested
 //! without one, because all roles share the code that accepts connections.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
-#![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! The invalid and unusual input that `abuse.rs` sends to a node.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync::api::{
     AdminRequest, CacheRequest, KeyRequest, LockRequest, NodeRequest, QueueRequest, RequestHeader,

@@ -1,5 +1,4 @@
 //! Certificates from a custom certificate authority, for TLS between nodes and to Redis.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -393,7 +392,7 @@ async fn a_node_reports_when_its_certificate_expires() {
     let key = KeyPair::generate().unwrap();
     params.subject_alt_names =
         vec![SanType::URI("dsync://prod/lock/node-lock-1".try_into().unwrap())];
-    params.not_after = (std::time::SystemTime::now() + Duration::from_secs(3 * 86_400)).into();
+    params.not_after = (std::time::SystemTime::now() + Duration::from_hours(72)).into();
     let cert = authority.file("n.pem");
     let own = authority.file("n.key");
     std::fs::write(

@@ -1,5 +1,4 @@
 //! Clusters with a secret: unauthenticated clients, token roles and token files.
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

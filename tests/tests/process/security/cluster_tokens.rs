@@ -1,5 +1,4 @@
 //! Tokens that are created or revoked at one node take effect on all nodes.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::Write as _;

@@ -1,5 +1,4 @@
 //! Under connection floods, a node reserves the resources that it and its cluster need.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Rotates the cluster secret with the commands from docs/operate/secrets.md while clients run.
 //!
 //! `tests/tests/docker_secrets.rs` does the same in containers.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;

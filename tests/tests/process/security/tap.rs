@@ -1,5 +1,4 @@
 //! A network that lets a test write on the socket beneath an encrypted connection.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
 use std::time::Duration;

@@ -1,10 +1,4 @@
 //! Well-behaved clients that must be served while other clients misbehave.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 
 use std::time::Duration;
 

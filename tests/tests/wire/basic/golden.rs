@@ -28,7 +28,6 @@ fn answer<T>(result: T) -> Answer<T> {
 }
 
 fn name(text: &str) -> Name {
-    #[expect(clippy::expect_used, reason = "a test fails by panicking")]
     Name::parse("name", text).expect("a name")
 }
 

@@ -1,6 +1,5 @@
 //! Golden encodings of the cache's messages to clients, other nodes and the store. Changing an
 //! existing line breaks running clusters. Add new lines at the end.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
 //! Golden encodings of the queue's messages, log entries and snapshots. Changing an existing line
 //! breaks running clusters. Add new lines at the end.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::api::*;
 use dsync_core::compat::format::Format;

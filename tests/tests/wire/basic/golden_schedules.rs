@@ -1,5 +1,4 @@
 //! Golden encodings of schedule requests, replies and stored records.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::queue::JobId;
 use dsync_core::schedule::{

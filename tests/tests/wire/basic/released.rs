@@ -1,10 +1,4 @@
 //! Replaying the logs that releases recorded must produce the same states and replies.
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 
 use dsync_core::Fault;
 use dsync_core::cache::machine::BackingMachine;

@@ -1,6 +1,5 @@
 //! Records the right that each request needs, and how clients send it. A change to the snapshot can
 //! change who may do what.
-#![expect(clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

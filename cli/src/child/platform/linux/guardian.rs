@@ -48,7 +48,7 @@ impl LeaseTimer {
         let Ok(it_value) = deadline.max(Duration::from_nanos(1)).try_into() else { return };
         let once = Itimerspec { it_interval: Timespec::default(), it_value };
         // If this fails, the earlier deadline stays in force.
-        timerfd_settime(&self.0, TimerfdTimerFlags::ABSTIME, &once).map(drop).unwrap_or_default();
+        timerfd_settime(&self.0, TimerfdTimerFlags::ABSTIME, &once).map_or_default(drop);
     }
 }
 

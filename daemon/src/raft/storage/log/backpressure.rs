@@ -35,7 +35,7 @@ impl LogWatch {
 
     /// Returns how long the current write or sync has been running; zero if there is none.
     pub fn current_write_duration(&self) -> Duration {
-        self.0.disk.lock().syncing.map(|since| since.elapsed()).unwrap_or_default()
+        self.0.disk.lock().syncing.map_or_default(|since| since.elapsed())
     }
 
     /// Waits until the log has capacity for another entry.

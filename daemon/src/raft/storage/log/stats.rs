@@ -44,7 +44,7 @@ impl Latencies {
     }
 
     pub(super) fn last(&self) -> Duration {
-        self.recent.back().map(|(_, took)| *took).unwrap_or_default()
+        self.recent.back().map_or_default(|(_, took)| *took)
     }
 
     pub(super) fn summary(&self, now: Instant) -> SyncLatency {

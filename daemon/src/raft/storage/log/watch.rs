@@ -67,7 +67,7 @@ impl LogWatch {
     pub fn sync_latency(&self) -> SyncLatency {
         let disk = self.0.disk.lock();
         let mut sync = disk.latencies.summary(Instant::now());
-        sync.p99 = sync.p99.max(disk.syncing.map(|since| since.elapsed()).unwrap_or_default());
+        sync.p99 = sync.p99.max(disk.syncing.map_or_default(|since| since.elapsed()));
         sync
     }
 

@@ -32,7 +32,7 @@ use crate::task::spawn;
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 
 /// The timeout of a request that its caller cancels by other means.
-pub(crate) const NO_DEADLINE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+pub(crate) const NO_DEADLINE: Duration = Duration::from_hours(365 * 24);
 
 /// One node's access to the replicated cache. Cheap to clone.
 #[derive(Debug, Clone)]

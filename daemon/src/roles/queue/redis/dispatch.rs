@@ -402,7 +402,7 @@ async fn call_script_and_reply(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -
     let (commands, replies, timing) = split_commands_and_reply_channels(jobs);
     match execute_command(&inner, &queue, &commands, timing, None).await {
         Ok((mut done, _)) => {
-            let outcomes: Vec<Outcome> = done.outcomes.drain(..).collect();
+            let outcomes: Vec<Outcome> = std::mem::take(&mut done.outcomes);
             let each = average_job_size(&outcomes);
             send_replies(
                 replies,

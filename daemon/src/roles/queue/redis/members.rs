@@ -61,6 +61,7 @@ impl Members {
     ///
     /// # Errors
     /// Another process uses this node's name.
+    #[expect(clippy::result_large_err, reason = "it fails at most once, at the start")]
     pub(super) async fn join(link: RedisLink, me: LocalMember) -> Result<Self, Explanation> {
         let view = View {
             beats: Vec::new(),

@@ -92,6 +92,7 @@ impl RedisQueues {
     ///
     /// # Errors
     /// Another process uses this node's name; the text names it.
+    #[expect(clippy::result_large_err, reason = "it fails at most once, at the start")]
     pub async fn start(
         link: RedisLink,
         me: NodeIdentity,

@@ -157,7 +157,7 @@ impl Keyspace<'_> {
                 self.remove(key, Cause::Expired);
             }
             Changed::Not => {}
-            Changed::Gone => drop(self.delete_for(key, Some(last).filter(|_| id != 0))),
+            Changed::Gone => drop(self.delete_for(key, (id != 0).then_some(last))),
             Changed::To(value) => {
                 let method = method_of(edit);
                 let content =

@@ -130,7 +130,7 @@ impl Keyspace<'_> {
             let unlisted = expired + before + machine.probe_keys().filter(is_of_db).count();
             let all = usize::try_from(records.databases.keys(self.db)).ok()? + after.count();
             let work = due.len() + self.entries.iter().count();
-            Some((all.checked_sub(unlisted)?, work)).filter(|_| due.len() < QUICK_WORK)
+            (due.len() < QUICK_WORK).then_some((all.checked_sub(unlisted)?, work))
         })?;
         self.work += work / 2;
         Some(count)

@@ -90,7 +90,7 @@ impl<T: Item> Node<T> {
         while level.len() > 1 {
             level = build_level(level.into_iter(), Self::Inner);
         }
-        level.pop().map(|root| Arc::unwrap_or_clone(root.node)).unwrap_or_default()
+        level.pop().map_or_default(|root| Arc::unwrap_or_clone(root.node))
     }
 
     pub(super) fn width(&self) -> usize {
@@ -215,7 +215,7 @@ impl<T: Item> Node<T> {
         while let Self::Inner(children) = self
             && children.len() < 2
         {
-            *self = children.pop().map(|only| Arc::unwrap_or_clone(only.node)).unwrap_or_default();
+            *self = children.pop().map_or_default(|only| Arc::unwrap_or_clone(only.node));
         }
     }
 }

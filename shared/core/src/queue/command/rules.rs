@@ -150,7 +150,7 @@ impl Command {
     #[doc(hidden)]
     pub fn with_error_class_only(&self) -> Option<Self> {
         let (Self::Nack { error, .. } | Self::Reject { error, .. }) = self else { return None };
-        let mut command = Some(self).filter(|_| !error.is_empty())?.clone();
+        let mut command = (!error.is_empty()).then_some(self)?.clone();
         if let Self::Nack { error, .. } | Self::Reject { error, .. } = &mut command {
             *error = class_only(error);
         }

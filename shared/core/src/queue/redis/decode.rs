@@ -150,7 +150,7 @@ fn answered_command_count(run: &Run, commands: &[Command], outcomes: &[Outcome])
 /// Returns the outcome of a command that failed validation, and so was not sent. For a valid
 /// command, the result is a placeholder that the caller overwrites.
 fn validation_outcome(command: &Command) -> Outcome {
-    Outcome::Invalid(check(command).err().map(|fault| fault.message).unwrap_or_default())
+    Outcome::Invalid(check(command).err().map_or_default(|fault| fault.message))
 }
 
 fn decode_run(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read<Vec<Outcome>> {

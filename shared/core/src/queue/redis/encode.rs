@@ -104,7 +104,7 @@ pub(super) fn encode_call(
     let adds =
         |one: &Command| Kind::of(one) == Kind::Push || matches!(one, Command::SwapSchedule(_));
     let brings = if commands.iter().any(adds) { "P" } else { "" };
-    let resumed = resumed.map(|jobs| jobs.to_string()).unwrap_or_default();
+    let resumed = resumed.map_or_default(|jobs| jobs.to_string());
     let mut how = format!("{brings}{resumed}").into_bytes();
     for letter in commands.iter().filter_map(|command| script_part_letter(command.plain())) {
         if !how.contains(&letter) {
@@ -138,7 +138,7 @@ fn script_part_letter(command: &Command) -> Option<u8> {
 
 /// Encodes a number in decimal, or `None` as an empty argument.
 pub(super) fn optional_number(value: Option<u64>) -> Vec<u8> {
-    value.map(encode_decimal).unwrap_or_default()
+    value.map_or_default(encode_decimal)
 }
 
 pub(super) fn encode_decimal<T: TryInto<u64>>(value: T) -> Vec<u8> {
@@ -263,7 +263,7 @@ fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
 
 fn encode_swap(args: &mut Vec<Vec<u8>>, swap: &ScheduleSwap) {
     let ScheduleSwap { name, expected, new, job } = swap;
-    let new = new.as_ref().map(schedule_bytes).unwrap_or_default();
+    let new = new.as_ref().map_or_default(schedule_bytes);
     args.extend([
         name.as_str().into(),
         optional_u64_bytes(*expected),
@@ -276,7 +276,7 @@ fn encode_swap(args: &mut Vec<Vec<u8>>, swap: &ScheduleSwap) {
 }
 
 fn optional_u64_bytes(number: Option<u64>) -> Vec<u8> {
-    number.map(|number| number.to_be_bytes().to_vec()).unwrap_or_default()
+    number.map_or_default(|number| number.to_be_bytes().to_vec())
 }
 
 /// Encodes the JOB header (see `lua/common.lua`) without its options.

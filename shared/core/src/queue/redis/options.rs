@@ -201,8 +201,8 @@ pub(super) fn encode_settings_change(change: &SettingsChange) -> [Vec<u8>; 7] {
         settings_bytes(&settings.unwrap_or_default()),
         of_settings.concat(),
         [part(1, settings.is_some()), vec![b'!'; change.only_if_new.into()]].concat(),
-        change.warn_after_ms.map(threshold).unwrap_or_default().into(),
-        change.deletes_dead_letters.map(|deletes| part(1, deletes)).unwrap_or_default(),
+        change.warn_after_ms.map_or_default(threshold).into(),
+        change.deletes_dead_letters.map_or_default(|deletes| part(1, deletes)),
     ]
 }
 

@@ -102,7 +102,7 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
             let (how, which) = match filter {
                 ScheduleFilter::Named(name) => ("n", name.as_str().into()),
                 ScheduleFilter::After(name) => {
-                    ("a", name.as_ref().map(|name| name.as_str().into()).unwrap_or_default())
+                    ("a", name.as_ref().map_or_default(|name| name.as_str().into()))
                 }
                 ScheduleFilter::DueBy(ms) => ("d", encode_decimal(INSTANT_MAX_MS.min(*ms))),
             };

@@ -121,7 +121,7 @@ impl QueueJobStatus {
             Some(Err(base64)) => (None, Some(base64)),
             None => (None, None),
         };
-        let bytes = stored.map(|JobResult(bytes)| bytes).unwrap_or_default();
+        let bytes = stored.map_or_default(|JobResult(bytes)| bytes);
         let ended = End {
             result,
             result_base64,

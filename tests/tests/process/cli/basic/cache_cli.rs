@@ -1,5 +1,4 @@
 //! `dsctl cache` against real nodes: the JSON documents and exit codes that scripts rely on.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
 use std::process::Stdio;

@@ -79,7 +79,7 @@ impl Heir {
 
     fn suffix(&self) -> String {
         let node = self.lone_node.as_ref();
-        node.map(|(name, address)| format!(" {name}@{address}")).unwrap_or_default()
+        node.map_or_default(|(name, address)| format!(" {name}@{address}"))
     }
 
     /// Returns the claim in Redis if it marks an import by this group as done.
