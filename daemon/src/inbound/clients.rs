@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dsync_core::protocol::name::Name;
 use dsync_core::resp::client::{Client as RedisClient, Connection};
+use dsync_core::resp::pubsub::Subscriptions;
 use dsync_core::text::abridged;
 use dsync_core::work::usage::{
     Amount, ClientName, ClientUsage, Largest, ProducerUsage, UsageReport,
@@ -35,8 +36,8 @@ pub(crate) struct Meter {
 struct Details {
     client: ClientName,
     pushes: Vec<(Name, Amount)>,
-    /// The settings of a Redis client, and its subscriptions.
-    redis: Option<(RedisClient, u64)>,
+    /// A Redis connection, without its times.
+    redis: Option<Connection>,
 }
 
 impl Meter {
@@ -67,10 +68,15 @@ impl Meter {
     }
 
     /// Records the current settings of a Redis client.
-    pub(crate) fn set_redis_client(&self, client: &RedisClient, subscriptions: usize) {
+    pub(crate) fn set_redis_client(&self, client: &RedisClient, subscriptions: &Subscriptions) {
         let mut details = self.details.lock();
         details.client.name = abridged(client.name_or_library(), NAME_MAX);
-        details.redis = Some((client.clone(), u64::try_from(subscriptions).unwrap_or(0)));
+        details.redis = Some(Connection {
+            client: client.clone(),
+            subscriptions: u64::try_from(subscriptions.len()).unwrap_or(0),
+            patterns: u64::try_from(subscriptions.count_patterns()).unwrap_or(0),
+            ..Connection::default()
+        });
     }
 }
 
@@ -150,7 +156,9 @@ impl Clients {
     /// Moves the counts of all connections into the tables.
     pub(crate) fn collect(&self) {
         let (now, (open, tables)) = (self.now(), &mut *self.state.lock());
-        open.values_mut().for_each(|one| tables.collect(now, one));
+        for one in open.values_mut() {
+            tables.collect(now, one);
+        }
     }
 
     /// Returns the connections and subscriptions of each client.
@@ -160,7 +168,7 @@ impl Clients {
             let Details { client, redis, .. } = &*meter.details.lock();
             let (connections, subscriptions) = counts.entry(client.clone()).or_default();
             *connections += 1;
-            *subscriptions += redis.as_ref().map_or(0, |(_, count)| *count);
+            *subscriptions += redis.as_ref().map_or(0, |it| it.subscriptions);
         }
         let usage = |(client, (connections, subscriptions))| ClientUsage {
             client,
@@ -192,9 +200,9 @@ impl Clients {
     pub(crate) fn redis_connections(&self) -> Vec<Connection> {
         self.collect();
         let describe = |Open { meter, since, active }: &Open| {
-            let (client, subscriptions) = meter.details.lock().redis.clone()?;
+            let connection = meter.details.lock().redis.clone()?;
             let (age_s, idle_s) = (since.elapsed().as_secs(), active.elapsed().as_secs());
-            Some(Connection { client, age_s, idle_s, subscriptions })
+            Some(Connection { age_s, idle_s, ..connection })
         };
         self.state.lock().0.values().filter_map(describe).collect()
     }
@@ -206,7 +214,7 @@ impl Clients {
             *counts.entry((client.address, client.token)).or_default() += connections;
         }
         let ((address, token), count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
-        let token = token.map(|name| format!(" with the token {name}")).unwrap_or_default();
+        let token = token.map_or_default(|name| format!(" with the token {name}"));
         Some(format!("{count} come from {address}{token}"))
     }
 }

@@ -188,7 +188,9 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
     // Include the fixes for the other affected nodes. Fixing only one can do harm: nodes that all
     // lack their data would then disagree.
     let mut fixes = vec![text(root).unwrap_or_else(|| format!("dsctl doctor explain {}", root.id))];
-    for fix in checks.iter().filter(is_alike).filter_map(text).take(MAX_FIXES - 1) {
+    // The advice about the CPU is the same for every node.
+    let alike = checks.iter().filter(is_alike).filter(|check| check.id != CheckId::Cpu);
+    for fix in alike.filter_map(text).take(MAX_FIXES - 1) {
         if !fixes.contains(&fix) {
             fixes.push(fix);
         }

@@ -10,7 +10,8 @@ use crate::gateways::node::ScopedClient;
 use crate::inbound::Authenticator;
 
 /// Commands whose refusal is not recorded, because libraries and exporters work without them.
-const OPTIONAL_COMMANDS: [&str; 6] = ["CLIENT", "CONFIG", "LATENCY", "MEMORY", "MODULE", "SLOWLOG"];
+const OPTIONAL_COMMANDS: [&str; 7] =
+    ["CLIENT", "COMMAND", "CONFIG", "LATENCY", "MEMORY", "MODULE", "SLOWLOG"];
 /// Maximum length of a recorded command name. A longer word is not a command, and could contain
 /// arbitrary data.
 const NAME_MAX: usize = 20;

@@ -97,7 +97,7 @@ impl Session {
 
     /// Shows the client's current settings to `CLIENT LIST` and to reports of usage.
     fn publish_client(&self) {
-        self.state.memory.meter.set_redis_client(&self.client, self.listener.subscriptions.len());
+        self.state.memory.meter.set_redis_client(&self.client, &self.listener.subscriptions);
     }
 
     /// Handles `CLIENT LIST`. A token with a prefix sees only its own connection.

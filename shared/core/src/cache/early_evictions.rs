@@ -18,6 +18,8 @@ const YOUNG_DIVISOR: u64 = 20;
 const PERIOD_MS: u64 = 60_000;
 /// The number of young keys that are kept as examples.
 const EXAMPLES_KEPT: usize = 64;
+/// A prefix counts as spared if it has at most this many of the examples.
+const SPARED_MAX: usize = EXAMPLES_KEPT / 10;
 /// Evictions of young keys are reported from this many, and from one for this many stored keys.
 const REPORTED_FROM: u64 = 50;
 const ONE_IN: u64 = 10;
@@ -76,10 +78,22 @@ impl EarlyEvictions {
         self.examples.push_back(Example { key: key.clone(), age_ms, ttl_ms });
     }
 
-    /// Returns a warning if many of the cache's `keys` keys have lately been evicted young.
-    pub(super) fn problem(&self, now: u64, keys: u64) -> Option<Problem> {
+    /// Returns a warning if many of the cache's `keys` keys have lately been evicted young, while
+    /// those with the prefix that takes the most memory were spared. It is normal for a full cache
+    /// to evict the cold keys of its main user.
+    pub(super) fn problem(
+        &self,
+        now: u64,
+        keys: u64,
+        largest_prefix: impl FnOnce() -> Option<String>,
+    ) -> Option<Problem> {
         let count: u64 = self.counts_at(now).iter().sum();
         if count < REPORTED_FROM.max(keys / ONE_IN) {
+            return None;
+        }
+        let largest = largest_prefix()?;
+        let own = self.examples.iter().filter(|one| one.key.as_str().starts_with(&largest));
+        if own.count() > SPARED_MAX {
             return None;
         }
         let mut examples: Vec<&Example> = self.examples.iter().collect();
@@ -124,10 +138,17 @@ mod tests {
     #[test]
     fn only_many_recent_evictions_of_young_keys_are_reported() {
         let young = evict_at_age(20_000, 7_200_000);
-        let message = young.problem(300_000, 200).unwrap().what.message;
+        let pages = || Some("page:".to_owned());
+        let message = young.problem(300_000, 200, pages).unwrap().what.message;
         assert!(message.ends_with("begin with \"session:\""), "{message}");
-        assert_eq!(young.problem(420_000, 200), None);
-        assert_eq!(young.problem(300_000, 100_000), None);
-        assert_eq!(evict_at_age(20_000, 60_000).problem(300_000, 200), None);
+        assert_eq!(young.problem(420_000, 200, pages), None);
+        assert_eq!(young.problem(300_000, 100_000, pages), None);
+        assert_eq!(evict_at_age(20_000, 60_000).problem(300_000, 200, pages), None);
+    }
+
+    #[test]
+    fn a_cache_that_evicts_the_keys_of_its_main_user_is_not_reported() {
+        let young = evict_at_age(20_000, 7_200_000);
+        assert_eq!(young.problem(300_000, 200, || Some("session:".to_owned())), None);
     }
 }

@@ -96,7 +96,10 @@ impl BackingMachine {
     /// Returns a warning if keys are evicted long before they expire.
     pub fn early_eviction_problem(&self) -> Option<Problem> {
         let keys = u64::try_from(self.records.by_key.len()).unwrap_or(u64::MAX);
-        self.early_evictions.0.problem(self.now_ms, keys)
+        self.early_evictions.0.problem(self.now_ms, keys, || {
+            let prefixes = self.largest_users().prefixes.into_iter();
+            prefixes.max_by_key(|one| one.bytes).map(|one| one.prefix)
+        })
     }
 
     /// Returns each exempt database, with a collection that makes it exempt.

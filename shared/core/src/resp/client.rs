@@ -37,17 +37,20 @@ pub struct Connection {
     pub idle_s: u64,
     /// The number of its subscriptions, including patterns.
     pub subscriptions: u64,
+    /// The number of its subscriptions to patterns.
+    pub patterns: u64,
 }
 
 impl fmt::Display for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client, age_s, idle_s, subscriptions } = self;
+        let Self { client, age_s, idle_s, subscriptions, patterns } = self;
+        let channels = subscriptions - patterns;
         let Client { id, address, db, name, library: (library, release), version } = client;
         let (flags, resp) = (if *subscriptions > 0 { 'P' } else { 'N' }, protocol_number(*version));
         writeln!(
             f,
             "id={id} addr={address} name={name} age={age_s} idle={idle_s} flags={flags} db={db} \
-             sub={subscriptions} psub=0 multi=-1 user=default resp={resp} lib-name={library} \
+             sub={channels} psub={patterns} multi=-1 user=default resp={resp} lib-name={library} \
              lib-ver={release}"
         )
     }

@@ -150,6 +150,11 @@ impl Subscriptions {
         self.0.values().map(BTreeSet::len).sum()
     }
 
+    /// Returns the number of subscriptions to patterns.
+    pub fn count_patterns(&self) -> usize {
+        self.0.get(&Kind::Pattern).map_or(0, BTreeSet::len)
+    }
+
     /// Returns whether the connection subscribes to this name.
     pub fn contains(&self, kind: Kind, name: &Bytes) -> bool {
         self.0.get(&kind).is_some_and(|names| names.contains(name))

@@ -91,8 +91,8 @@ pub(super) struct Tally {
     pub(super) longest_delay_ms: u64,
     /// The priorities of the pushed jobs, as a bit for each.
     pub(super) priorities: u16,
-    /// How long the job that was last delivered had waited.
-    pub(super) last_wait_ms: u64,
+    /// How long the oldest of the recently delivered jobs had waited, to within a factor of two.
+    pub(super) recent_wait_ms: u64,
     /// The longest run time of a successful job. The value decays as more jobs complete.
     pub(super) longest_run_ms: u64,
 }
@@ -162,6 +162,7 @@ impl Activity {
             longest_run_ms: own.longest_run_ms.max(theirs.longest_run_ms),
             longest_delay_ms: own.longest_delay_ms.max(theirs.longest_delay_ms),
             priorities: own.priorities | theirs.priorities,
+            recent_wait_ms: own.recent_wait_ms.max(theirs.recent_wait_ms),
             least_delay_ms: own.least_delay_ms.into_iter().chain(theirs.least_delay_ms).min(),
             ..if weight(&theirs) > weight(&own) { theirs } else { own }
         };
@@ -230,6 +231,8 @@ struct QueueState {
     used_ms: u64,
     asked_ms: u64,
     delivered_ms: Option<u64>,
+    /// When the job of `recent_wait_ms` was delivered.
+    recent_wait_at_ms: u64,
     drained_ms: u64,
     unnamed_ms: u64,
     done_ms: u64,

@@ -42,8 +42,7 @@ impl Obstacle {
         let queue =
             |verb: &str, flags: &str| dsctl_command(&format!("queue {verb}"), &[name], flags);
         let item = |verb: &str, id: &str| dsctl_command(&format!("queue {verb}"), &[name, id], "");
-        let free =
-            |holders: &[Holder]| holders.first().map(|one| one.fix(name)).unwrap_or_default();
+        let free = |holders: &[Holder]| holders.first().map_or_default(|one| one.fix(name));
         let raise = |flag: &str, limit: u64| {
             format!(
                 "raise the limit: {}",
@@ -101,6 +100,9 @@ impl Obstacle {
                 item("job show", id),
                 item("dlq redrive", id)
             ),
+            Self::JobReturns { id, expired: 0, error: None, .. } => {
+                format!("let a worker run long enough to finish it; {} shows the job", item("job show", id))
+            }
             Self::JobReturns { id, expired, .. } => format!(
                 "{}{} shows the job and its errors, and {} removes it",
                 if *expired > 0 { "look for a crash or an OOM kill in the worker's log; " } else { "" },

@@ -247,19 +247,24 @@ impl QueueChecker<'_> {
         Some(Obstacle::Busy { waiting, oldest_ms, is_growing, holders }.into_finding(is_warning))
     }
 
-    /// Reports that jobs of a higher priority keep overtaking the oldest job, whose age is `age_ms`.
-    fn check_passed_over(&self, age_ms: u64) -> Option<Finding> {
+    /// Reports that jobs of a higher priority keep overtaking the oldest job, which has been ready
+    /// for at most `ready_ms`.
+    fn check_passed_over(&self, ready_ms: u64) -> Option<Finding> {
         let Self { stats, activity, .. } = self;
         let tally = &activity.tally;
-        let oldest_ms = age_ms.saturating_sub(tally.longest_delay_ms);
-        let others_ms = tally.last_wait_ms;
+        let oldest_ms = stats.oldest_ms?;
+        let waited_ms = ready_ms.saturating_sub(tally.longest_delay_ms);
+        let others_ms = tally.recent_wait_ms;
+        // The priority of a job that was pushed before a failover has not been observed.
+        let may_differ = tally.priorities.count_ones() > 1 || oldest_ms > activity.span_ms;
         // A job that has just become ready for a retry is old without having waited.
         let has_retries = activity.workers.iter().any(|worker| worker.failed > 0);
-        (tally.priorities.count_ones() > 1
+        (may_differ
             && !has_retries
-            && activity.delivered_ms_ago < self.busy_warning_threshold_ms().max(POLL_MS)
-            && oldest_ms >= self.busy_warning_threshold_ms()
-            && oldest_ms / HANG_FACTOR > others_ms)
+            && activity.delivered_ms_ago
+                < self.busy_warning_threshold_ms().max(POLL_MS).min(ready_ms)
+            && waited_ms >= self.busy_warning_threshold_ms()
+            && waited_ms / HANG_FACTOR > others_ms)
             .then(|| {
                 Obstacle::PassedOver { waiting: stats.ready, oldest_ms, others_ms }
                     .into_finding(true)
@@ -342,11 +347,16 @@ impl QueueChecker<'_> {
             let consumer = holder.consumer.as_ref()?;
             let for_ms = self.activity.inactive_for_ms(consumer).min(holder.leased_for_ms);
             let is_unusual = unusual_ms.is_some_and(|ms| for_ms >= ms);
-            let is_overdue = is_unusual
+            let worker = self.activity.workers.iter().find(|worker| worker.name == *consumer);
+            // The nodes have not observed the deliveries before a failover.
+            let sampled =
+                self.facts.leased.iter().filter(|job| job.view.consumer.as_ref() == Some(consumer));
+            let sampled = u64::try_from(sampled.count()).unwrap_or(u64::MAX);
+            let jobs = worker.map_or(0, |worker| worker.running).max(sampled);
+            // One job may be a long one among short ones, which several at once rarely are.
+            let is_overdue = is_unusual && (jobs > 1 || for_ms >= HANG_MIN_MS)
                 || for_ms >= holder.left_ms.min(HOUR_MS)
                 || self.facts.warn_after_ms.is_some();
-            let worker = self.activity.workers.iter().find(|worker| worker.name == *consumer);
-            let jobs = worker.map_or(1, |worker| worker.running.max(1));
             ((is_unusual || for_ms >= self.busy_warning_threshold_ms().max(POLL_MS))
                 && holder.left_ms >= WARN_AFTER_MS)
                 .then(|| Obstacle::SilentConsumer { for_ms, holder, jobs }.into_finding(is_overdue))

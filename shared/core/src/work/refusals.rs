@@ -134,8 +134,7 @@ impl RefusalLog {
             lasting.into_iter().take(REPORTED_MAX).map(|((protocol, _, asked), series)| {
                 let Series { count, first_ms, last_ms, texts: [who, why, fix], name, .. } = series;
                 let others = if series.has_other_names { " and others" } else { "" };
-                let name =
-                    name.as_ref().map(|name| format!(" for {name}{others}")).unwrap_or_default();
+                let name = name.as_ref().map_or_default(|name| format!(" for {name}{others}"));
                 let ago = duration(now.saturating_sub(*last_ms));
                 let what = Explanation::new(format!(
                     "{asked}{name} from {who} keeps being refused: {why}"

@@ -13,7 +13,8 @@ const FOLLOWED_MAX: usize = 8;
 const REPORTED_MAX: usize = 3;
 /// A job is reported from this many returns, and is a warning from this many expired leases.
 const PATTERN_MIN: u64 = 3;
-/// A job that comes back for other reasons is a warning from this many returns, once it is also old.
+/// A job that comes back for other reasons is a warning once it is old, and this many of its returns
+/// have not counted against a limit of attempts.
 const STUCK_MIN: u64 = 5;
 /// A job is old once its age is this multiple of the longest run time in its queue.
 const OLD_FACTOR: u64 = 10;
@@ -103,5 +104,7 @@ pub fn explain_returns(
             .filter(|_| !loses_workers)
             .map(|error| failure::masked_summary(&error)),
     };
-    Some(obstacle.into_finding(loses_workers || count >= STUCK_MIN && is_old))
+    // Retries within a limit are ordinary: the job succeeds, or becomes a dead letter.
+    let counted = if job.max_attempts == 0 { 0 } else { job.attempts.into() };
+    Some(obstacle.into_finding(loses_workers || count >= counted + STUCK_MIN && is_old))
 }

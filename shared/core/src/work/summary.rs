@@ -13,7 +13,7 @@ fn format_waiting_count(count: u64, noun: &str) -> String {
 
 /// Returns `words` followed by `value`, or an empty string if `value` is `None`.
 fn prefix_if_some(words: &str, value: Option<impl fmt::Display>) -> String {
-    value.map(|value| format!("{words}{value}")).unwrap_or_default()
+    value.map_or_default(|value| format!("{words}{value}"))
 }
 
 impl fmt::Display for Holder {
@@ -109,13 +109,13 @@ impl Obstacle {
                 )
             }
             Self::JobReturns { id, returns, age_ms, error, .. } => format!(
-                "job {id} has come back unfinished {returns} times in {}{}",
+                "job {id} has failed or been released {returns} times in {}{}",
                 time(age_ms),
                 prefix_if_some(": ", error.as_ref())
             ),
             Self::PassedOver { waiting, oldest_ms, others_ms } => format!(
-                "{}, the oldest for {}, because jobs of a higher priority keep overtaking it after \
-                 waiting only {}",
+                "{}, the oldest for {}, because jobs of a higher priority keep overtaking it; those \
+                 wait only {}",
                 jobs(waiting),
                 time(oldest_ms),
                 time(others_ms)

@@ -501,3 +501,56 @@ fn a_job_that_higher_priorities_keep_overtaking_warns() {
     assert_eq!(warnings_after(119), NONE);
     assert_eq!(warnings_after(2), ["passed_over"]);
 }
+
+#[test]
+fn one_long_job_among_short_ones_warns_only_after_five_minutes() {
+    let mut work = Work::with_jobs(11);
+    work.finish(10, 1_000);
+    work.pop(1, 30 * MINUTE);
+    assert_eq!(work.warnings_after(4 * MINUTE), NONE);
+    assert_eq!(work.warnings_after(MINUTE), ["silent_consumer"]);
+}
+
+#[test]
+fn a_backlog_that_drains_beside_urgent_jobs_is_not_passed_over() {
+    let mut work = Work::with_jobs(0);
+    work.push_with_priority(500, 0, 0);
+    for _ in 0..50 {
+        work.finish(5, 1_000);
+        work.push_with_priority(1, 0, 9);
+        work.finish(1, 1_000);
+        assert!(!work.warnings_after(0).contains(&"passed_over"));
+    }
+}
+
+#[test]
+fn a_job_that_is_overtaken_since_before_a_failover_warns() {
+    let mut work = Work::with_jobs(0);
+    work.push_with_priority(1, 0, 0);
+    work.now += MINUTE;
+    work.log = ActivityLog::default();
+    work.log.restart(work.now);
+    for _ in 0..125 {
+        work.push_with_priority(1, 0, 9);
+        work.finish(1, 1_000);
+    }
+    assert_eq!(work.warnings_after(0), ["passed_over"]);
+}
+
+#[test]
+fn a_job_that_keeps_failing_warns_only_if_its_attempts_have_no_limit() {
+    for (max_attempts, warnings) in [(20, &[][..]), (0, &["job_returns"])] {
+        let mut work = Work::with_jobs(0);
+        let job = NewJob { id: JobId::random(u128::MAX), max_attempts, ..NewJob::default() };
+        work.run(&Command::push(vec![job]));
+        for _ in 0..8 {
+            let receipts = work.pop(1, MINUTE);
+            work.run(&Command::Nack { receipts, delay_ms: None, error: "no host".to_owned() });
+            work.push_with_priority(10, 0, 9);
+            work.finish(10, 100);
+            work.now += 30 * MINUTE;
+        }
+        work.pop(1, MINUTE);
+        assert_eq!(work.warnings_after(0), warnings, "{max_attempts}");
+    }
+}

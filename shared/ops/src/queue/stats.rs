@@ -334,6 +334,9 @@ impl Diagnostics {
             match (warning, self.obstacles.first()) {
                 (Some(warning), _) => format!("{queue} needs attention: {}", warning.summary()),
                 (None, Some(note)) => format!("{queue} has no warning; {}", note.summary()),
+                (None, None) if *leased > 0 && active.is_empty() => {
+                    format!("{queue} has no warning, but its running jobs have no active worker")
+                }
                 (None, None) => format!("{queue} is well"),
             },
             format!("jobs:     {ready} ready, {leased} running, {delayed} delayed, {dead} dead"),

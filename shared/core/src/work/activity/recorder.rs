@@ -7,8 +7,8 @@ use super::{
 };
 use crate::protocol::name::Name;
 use crate::queue::{Command, Delivery, NewJob, Pushed, Receipt, Settled};
-use crate::work::failure;
 use crate::work::usage::Amount;
+use crate::work::{WARN_AFTER_MS, failure};
 
 /// Records the effects of one command in the activity of its queue.
 pub(super) struct CommandRecorder<'a> {
@@ -46,7 +46,12 @@ impl CommandRecorder<'_> {
         self.known.tally.current.delivered += 1;
         self.known.delivered_ms = Some(self.now);
         self.known.tally.last_lease_ms = job.lease_ms;
-        self.known.tally.last_wait_ms = job.age_ms;
+        if job.age_ms >= self.known.tally.recent_wait_ms / 2
+            || self.now >= self.known.recent_wait_at_ms + WARN_AFTER_MS
+        {
+            self.known.tally.recent_wait_ms = job.age_ms;
+            self.known.recent_wait_at_ms = self.now;
+        }
         if job.attempt == 1 {
             self.record_timing(Timing::Waited(job.age_ms));
         }

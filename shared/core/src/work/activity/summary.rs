@@ -83,7 +83,7 @@ impl ActivityLog {
             });
             let workers: Vec<_> = workers.take(room).collect();
             room -= workers.len();
-            let timings = self.queues.get(&queue).map(|it| it.timings).unwrap_or_default();
+            let timings = self.queues.get(&queue).map_or_default(|it| it.timings);
             QueueSummary { queue, timings, workers }
         };
         names.into_iter().zip(activities).map(summarize).collect()
