@@ -62,10 +62,9 @@ fn program(name: &str) -> PathBuf {
 /// Returns `target/<profile>`, derived from the path of the running test.
 fn profile_folder() -> PathBuf {
     let exe = std::env::current_exe().expect("a test knows its own path");
-    let folder = exe.parent().expect("a program is in a folder");
-    let inner = ["deps", "examples"].iter().any(|name| folder.ends_with(name));
-    let folder = if inner { folder.parent().expect("target/<profile>") } else { folder };
-    folder.to_owned()
+    // Cargo's layout below that folder changes between releases.
+    let mut folders = exe.ancestors().filter(|folder| folder.join(".cargo-lock").exists());
+    folders.next().expect("a test runs from Cargo's target folder").to_owned()
 }
 
 fn modification_time(path: &Path) -> Option<SystemTime> {
