@@ -91,7 +91,7 @@ impl RoleService {
         local_problems.extend(parts.storage.redis().and_then(RedisLink::slowness_problem));
         let starts = parts.telemetry.recent.starts.get();
         local_problems.extend(starts.and_then(|starts| detect_crash_loop(starts, since_ms)));
-        local_problems.extend(parts.role.cache().and_then(CacheRole::early_eviction_problem));
+        local_problems.extend(parts.role.cache().map_or_default(CacheRole::workload_problems));
         local_problems
             .extend(parts.telemetry.recent.most_repeated_warning().map(|(text, lasting)| {
             let what = Explanation::new(format!("this warning is logged repeatedly: {text}")).fix(
@@ -154,8 +154,8 @@ impl RoleService {
     fn missing_log_problem(&self, disk: &DiskFacts) -> Option<Problem> {
         let config = &self.parts().me.config;
         let dir = &config.data_dir;
-        let fix = "if it was moved, move it back; else save the state (dsctl raft snapshot save \
-                   FILE), and restart this node while the others have a leader: it copies their data";
+        let fix = "if it was moved, move it back; else save the state (dsctl backup FILE), \
+                   and restart this node while the others have a leader: it copies their data";
         (config.store == Store::Raft && disk.lacks_log).then(|| {
             let cause = format!(
                 "the log in DATA_DIR {dir} was deleted or moved while the node was running"
@@ -188,9 +188,8 @@ impl RoleService {
             };
             let largest = parts.counters.users.describe_largest();
             let largest = largest.map_or_default(|text| format!("; {text}"));
-            let cause = format!(
-                "the node has {clients} of the {most} clients that {limit} allows{largest}"
-            );
+            let cause =
+                format!("the node has {clients} clients, and {limit} allows {most}{largest}");
             found.push(Problem::warning(CheckId::ClientLimit, cause).fix(fix));
         }
         found

@@ -102,3 +102,23 @@ async fn sessions_that_large_values_evict_are_named_with_those_values() {
     assert!(evidence.contains("begin with \"session:\""), "{evidence}");
     assert!(evidence.contains("keys with the prefix \"page:\" take"), "{evidence}");
 }
+
+mod long {
+    use super::{Diagnosis, Duration, PATIENCE, Resp, machines, sleep};
+
+    #[tokio::test]
+    async fn a_list_of_jobs_that_no_worker_pops_from_is_named_until_one_does() {
+        let cluster = machines::start(3, "").await;
+        let mut client = Resp::open(&cluster.nodes[0].listen).await;
+        client.pipeline(&["SELECT 12".to_owned()]).await;
+        for _ in 0..125 {
+            client.pipeline(&vec!["LPUSH queue:default job".to_owned(); 10]).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        let summary = "no worker pops from the Redis list \"queue:default\" in database 12";
+        Diagnosis::wait_for_evidence(&cluster.endpoints(), summary, PATIENCE).await;
+        client.pipeline(&["RPOP queue:default".to_owned()]).await;
+        let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
+        Diagnosis::run_command(&cluster.endpoints(), &healthy).await.expect_healthy();
+    }
+}

@@ -165,9 +165,9 @@ impl CacheRole {
         BlockingPops(Arc::clone(&self.0))
     }
 
-    /// Returns a problem if the cache evicts values too early.
-    pub fn early_eviction_problem(&self) -> Option<Problem> {
-        self.0.early_eviction_problem()
+    /// Returns the problems in how clients use the cache.
+    pub fn workload_problems(&self) -> Vec<Problem> {
+        self.0.workload_problems()
     }
 
     /// Returns the largest prefixes and keys, and the slow scripts.

@@ -9,6 +9,7 @@ use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
+use super::backlogs::Backlogs;
 use super::command::{Command, CommandResult, Query, QueryResult, Selector, Size};
 use super::early_evictions::EarlyEvictions;
 use super::elements::{Contents, Page};
@@ -88,6 +89,7 @@ pub struct BackingMachine {
     /// The messages that the last entry has published.
     pub(super) messages: Transient<Vec<Message>>,
     pub(super) early_evictions: Transient<EarlyEvictions>,
+    pub(super) backlogs: Transient<Backlogs>,
     pub(super) large_keys: Transient<LargeKeys>,
 }
 

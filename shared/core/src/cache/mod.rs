@@ -13,6 +13,7 @@
 //! - [`scripts`]: Lua scripts, and their sources.
 //! - [`import`]: the one-time import of values from Redis.
 
+mod backlogs;
 pub mod collection;
 pub mod command;
 pub mod cost;

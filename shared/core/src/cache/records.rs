@@ -219,6 +219,12 @@ impl Record {
         self.collection.is_some() && self.until.is_none()
     }
 
+    /// Returns the length, if this is a list without a time to live.
+    pub(super) fn lasting_list_length(&self) -> Option<usize> {
+        let collection = self.collection.as_deref()?;
+        (collection.kind() == Kind::List && self.until.is_none()).then(|| collection.len())
+    }
+
     /// Returns whether the record could be a lock, because its value is small and expires.
     pub(crate) fn could_be_lock(&self) -> bool {
         self.until.is_some() && self.value.bytes.as_slice().len() <= LOCK_BYTES_MAX

@@ -102,6 +102,11 @@ impl BackingMachine {
         })
     }
 
+    /// Returns a warning if no worker pops from a job queue of Redis clients.
+    pub fn backlog_problem(&self) -> Option<Problem> {
+        self.backlogs.0.problem(self.now_ms, self)
+    }
+
     /// Returns each exempt database, with a collection that makes it exempt.
     pub fn exempting_collections(&self) -> Vec<(u8, Key)> {
         (0..DATABASES).filter_map(|db| Some((db, self.exempting_collection(db)?))).collect()

@@ -307,6 +307,7 @@ impl Obstacle {
             self,
             Self::Paused { .. }
                 | Self::JobsDie { .. }
+                | Self::Duplicates { in_a_row: 10.., .. }
                 | Self::JobReturns { .. }
                 | Self::SilentConsumer { .. }
                 | Self::LongJob { .. }

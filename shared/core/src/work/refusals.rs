@@ -58,7 +58,13 @@ impl Series {
     fn is_recurring(&self, now: u64) -> bool {
         let span = self.last_ms - self.first_ms;
         (self.count >= BURST_COUNT || self.count >= SUSTAINED_COUNT && span >= SUSTAINED_MS)
-            && now.saturating_sub(self.last_ms) < QUIET_MS.max(3 * span / self.count)
+            && self.is_recent(now, QUIET_MS)
+    }
+
+    /// Returns whether the last refusal is younger than `least_ms`, or than three usual intervals.
+    fn is_recent(&self, now: u64, least_ms: u64) -> bool {
+        let span = self.last_ms - self.first_ms;
+        now.saturating_sub(self.last_ms) < least_ms.max(3 * span / self.count)
     }
 }
 
@@ -136,10 +142,14 @@ impl RefusalLog {
                 let others = if series.has_other_names { " and others" } else { "" };
                 let name = name.as_ref().map_or_default(|name| format!(" for {name}{others}"));
                 let ago = duration(now.saturating_sub(*last_ms));
-                let what = Explanation::new(format!(
-                    "{asked}{name} from {who} keeps being refused: {why}"
-                ))
-                .detail(&format!("{count} times ({protocol}), last {ago} ago"));
+                // An operator who has just fixed the cause must not conclude that the fix failed.
+                let verb = if series.is_recent(now, SUSTAINED_MS) {
+                    "keeps being refused"
+                } else {
+                    "was refused until a moment ago"
+                };
+                let what = Explanation::new(format!("{asked}{name} from {who} {verb}: {why}"))
+                    .detail(&format!("{count} times ({protocol}), last {ago} ago"));
                 let since_ms = now.saturating_sub(*first_ms);
                 Problem { since_ms, ..Problem::warning(REFUSED, what.fix(fix.as_str())) }
             });

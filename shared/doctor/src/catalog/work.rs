@@ -15,7 +15,9 @@ pub(super) const CHECKS: &[Entry] = &[
          paused, has no free consumer, finishes no job, or a limit or jobs of a higher priority \
          hold them back. `dsctl queue show Q` shows the \
          reason immediately. If the wait is intended, `dsctl queue limit Q --warn-after 1h` \
-         allows more time, and 0 disables all warnings for the queue.",
+         allows more time, and 0 disables all warnings for the queue. This check also reports a \
+         Redis list that has only grown for two minutes, if its name contains `queue`, `celery` or \
+         `dramatiq`.",
     ),
     define_check(
         CheckId::QueueFull,
@@ -44,7 +46,8 @@ pub(super) const CHECKS: &[Entry] = &[
         "A fifth of the recent jobs, or of all jobs, became dead letters; or ten recent jobs \
          and one in a hundred did; or the last job died, and none has succeeded since; or ten \
          deliveries in a row have failed; or one worker has failed ten jobs in a row while others \
-         succeed; or one job has come back five times, and is two minutes old.",
+         succeed; or one job is two minutes old, and has come back five times without using \
+         up a limit of attempts.",
     ),
     define_check(
         CheckId::Schedules,
@@ -80,7 +83,7 @@ pub(super) const CHECKS: &[Entry] = &[
         55,
         "the cache does not evict values early",
         "Within two minutes, the cache has evicted a tenth of its keys in the first twentieth of \
-         their time to live. Or it has evicted as much as it holds within minutes, and hardly any \
-         of its keys had been read.",
+         their time to live, and spared the prefix that takes the most memory. Or it has evicted as \
+         much as it holds within minutes, and hardly any of its keys had been read.",
     ),
 ];

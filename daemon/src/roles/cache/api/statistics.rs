@@ -24,10 +24,12 @@ impl Cache {
         self.read_replica(BackingMachine::exempting_collections)
     }
 
-    /// Returns a warning if keys are evicted long before they expire, or before they are read.
-    pub(in crate::roles::cache) fn early_eviction_problem(&self) -> Option<Problem> {
+    /// Returns warnings about keys that are evicted early, and about a list that no worker pops from.
+    pub(in crate::roles::cache) fn workload_problems(&self) -> Vec<Problem> {
         let young = self.read_replica(BackingMachine::early_eviction_problem);
-        young.ok().flatten().or_else(|| self.evictor.early_eviction_problem())
+        let early = young.ok().flatten().or_else(|| self.evictor.early_eviction_problem());
+        let backlog = self.read_replica(BackingMachine::backlog_problem).ok().flatten();
+        early.into_iter().chain(backlog).collect()
     }
 
     /// Returns the largest prefixes and keys of this replica, and the scripts that ran slowly here.

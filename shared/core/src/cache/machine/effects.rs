@@ -78,12 +78,13 @@ impl BackingMachine {
     }
 
     fn apply_write(&mut self, key: Key, content: &Content, stamp: &Stamp) {
-        let mut large = None;
+        let (mut large, mut list) = (None, None);
         let name = key.clone();
         let mut after = |before| {
             let mut record: Record = content.apply(before)?;
             stamp.apply(&mut record);
             large = Some(record.cost(&name)).filter(|bytes| LargeKeys::is_large(*bytes));
+            list = record.lasting_list_length();
             Some(record)
         };
         match content {
@@ -97,6 +98,10 @@ impl BackingMachine {
                     self.records.put(key, &record, stamp.traits);
                 }
             }
+        }
+        match list {
+            Some(length) => self.backlogs.0.record(self.now_ms, &name, length),
+            None => self.backlogs.0.forget(&name),
         }
         if let Some(bytes) = large {
             self.large_keys.0.record(name, bytes);
@@ -119,6 +124,7 @@ impl BackingMachine {
             Cause::Hidden => drop(self.count_hidden(key)),
         }
         self.large_keys.0.forget(key);
+        self.backlogs.0.forget(key);
         self.records.remove(key);
     }
 }
