@@ -37,12 +37,8 @@ pub(super) fn name_largest_users(observed: &Observations, checks: &mut [Check]) 
     }
 }
 
-const OF_CACHE: [CheckId; 4] = [
-    CheckId::CacheSpace,
-    CheckId::CacheCounters,
-    CheckId::CacheCollections,
-    CheckId::EarlyEviction,
-];
+const OF_CACHE: [CheckId; 3] =
+    [CheckId::CacheSpace, CheckId::CacheCollections, CheckId::EarlyEviction];
 const OF_LOAD: [CheckId; 6] = [
     CheckId::Stalls,
     CheckId::Cpu,

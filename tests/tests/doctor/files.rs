@@ -14,7 +14,8 @@ use tempfile::TempDir;
 fn create_build_context() -> TempDir {
     let folder = TempDir::with_prefix("dsync-docker-").expect("a temporary folder can be made");
     let at = |path: &str| folder.path().join(path);
-    let shared = ["commit", "core", "derive", "ops", "rpc"].map(|name| format!("shared/{name}"));
+    let shared =
+        ["commit", "core", "derive", "doctor", "ops", "rpc"].map(|name| format!("shared/{name}"));
     let crates = || shared.iter().map(String::as_str).chain(["daemon", "cli", "tests"]);
     for path in crates().chain(["docker", ".cargo"]) {
         fs::create_dir_all(at(path)).expect("the folder is writable");

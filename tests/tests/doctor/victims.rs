@@ -83,19 +83,15 @@ async fn one_command_frees_the_jobs_of_a_dead_worker_on_both_stores() {
 async fn sessions_that_large_values_evict_are_named_with_those_values() {
     let cluster = machines::start(3, "CACHE_MEMORY_BYTES=4MiB").await;
     let mut client = Resp::open(&cluster.nodes[0].listen).await;
-    let (session, page) = ("s".repeat(1_000), "p".repeat(20_000));
-    for round in 0..60 {
+    let (session, page) = ("s".repeat(1_000), "p".repeat(4_000));
+    let pages = || (0..700).map(|number| format!("page:{number}"));
+    client.pipeline(&pages().map(|key| format!("SET {key} {page}")).collect::<Vec<_>>()).await;
+    for round in 0..30 {
+        // The pages are read all the time, so the hit rate is high and they are not evicted.
+        client.pipeline(&pages().map(|key| format!("GET {key}")).collect::<Vec<_>>()).await;
         let sessions =
             (0..50).map(|number| format!("SET session:{round}x{number} {session} EX 7200"));
-        let mut commands: Vec<String> = sessions.collect();
-        // The pages are read all the time, so the hit rate is high and they are never evicted.
-        for number in 0..150 {
-            if round == 0 {
-                commands.push(format!("SET page:{number} {page}"));
-            }
-            commands.push(format!("STRLEN page:{number}"));
-        }
-        client.pipeline(&commands).await;
+        client.pipeline(&sessions.collect::<Vec<_>>()).await;
     }
     let summary = "the cache evicts keys long before they expire";
     let (evidence, _) = Diagnosis::wait_for_evidence(&cluster.endpoints(), summary, PATIENCE).await;

@@ -281,6 +281,7 @@ impl BackingMachine {
             messages: Transient::default(),
             early_evictions: Transient::default(),
             large_keys: Transient::default(),
+            backlogs: Transient::default(),
         })
     }
 
@@ -301,6 +302,7 @@ impl BackingMachine {
             messages: Transient::default(),
             early_evictions: Transient::default(),
             large_keys: Transient::default(),
+            backlogs: Transient::default(),
             ..*self
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::{Command, JobChange, Outcome, Query, QueryResult, Receipt, State};
+use dsync_core::queue::{Command, JobChange, JobId, Outcome, Query, QueryResult, Receipt, State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -44,7 +44,12 @@ impl Operation for ForceReleaseAll {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobsReleased> {
         get(backend, &self.queue).await?;
-        let (receipts, others) = self.find_deliveries(backend).await?;
+        let (mut receipts, others) = self.find_deliveries(backend).await?;
+        if receipts.is_empty() {
+            // Only the node knows the caller's role, and it refuses the command for any id.
+            let id = JobId::parse(&format!("unused-{:032x}", backend.request_id()))?;
+            receipts.push(Receipt { id, token: 1 });
+        }
         let mut ids = Vec::new();
         for (Receipt { id, token }, number) in receipts.into_iter().zip(1..) {
             backend.renew_time();
