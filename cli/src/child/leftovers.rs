@@ -13,6 +13,7 @@ use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::daemon_helpers::daemon_helpers;
+use super::orphans::spare_daemons;
 use super::process_tree::{Process, descendants};
 use super::stop::{EXIT_POLL_INTERVAL, WAIT_NOTICE_DELAY, describe_processes};
 use super::system::boot_time;
@@ -171,6 +172,7 @@ impl Child {
             let has_missed_member = !all.iter().any(|one| one.group == self.pid.as_raw_pid())
                 && self.check_signalable() != Err(Errno::SRCH);
             if !has_missed_member && !all.iter().any(is_awaited) {
+                spare_daemons(&all);
                 return None;
             }
         }

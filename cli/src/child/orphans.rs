@@ -1,7 +1,7 @@
 //! Reaps the orphans that `dsctl` inherits from its guardians, or as PID 1 of a container.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use rustix::process::{Pid, WaitOptions, getpid, waitpid};
@@ -11,10 +11,15 @@ use super::platform::become_subreaper;
 use super::process_tree::{Process, descendants, descendants_in, kill_all};
 use super::system::{clock_ticks, peek_exited_child};
 
+/// The number of daemons that are remembered. Older ones are told apart by their start times.
+const DAEMONS_KEPT: usize = 256;
+
 // Thread-local state is sufficient, because all commands are supervised on one thread.
 thread_local! {
     /// The children that `dsctl` has started. Their handles reap these.
     static SPAWNED_CHILDREN: RefCell<BTreeSet<i32>> = RefCell::default();
+    /// The ids and start times of the latest daemons that finished commands have left running.
+    static DAEMONS: RefCell<VecDeque<(i32, u64)>> = RefCell::default();
     static INHERITS_ORPHANS: Cell<bool> = const { Cell::new(false) };
     static IS_REAPING: Cell<bool> = const { Cell::new(false) };
 }
@@ -22,6 +27,15 @@ thread_local! {
 /// Makes this process inherit the children of a guardian that is killed.
 pub(crate) fn inherit_orphans() {
     INHERITS_ORPHANS.set(become_subreaper() || getpid() == Pid::INIT);
+}
+
+/// Protects the daemons of a finished command from [`kill_orphans_of`]. Start times count in ticks of
+/// 10 ms, so they cannot tell these from the processes of a command that starts at once.
+pub(super) fn spare_daemons(daemons: &[Process]) {
+    DAEMONS.with_borrow_mut(|known| {
+        known.extend(daemons.iter().map(|one| (one.id, one.started)));
+        known.drain(..known.len().saturating_sub(DAEMONS_KEPT));
+    });
 }
 
 /// Kills the former descendants of a guardian that has been killed but not yet reaped. Orphans that
@@ -41,6 +55,7 @@ pub(super) fn kill_orphans_of(guardian: Pid, age: Duration) {
         let mut roots = all.clone();
         roots.retain(|one| one.parent == me.id && one.started >= since);
         roots.retain(|one| one.group != me.group && !is_other_command(one.id));
+        DAEMONS.with_borrow(|known| roots.retain(|one| !known.contains(&(one.id, one.started))));
         let rest = descendants_in(&all, roots.iter().map(|one| one.id).collect());
         [roots, rest].concat()
     });
