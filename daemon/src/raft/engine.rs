@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::Timers;
+use parking_lot::MutexGuard;
 
 use self::options::EngineOptions;
 use super::peers::transport::Transport;
@@ -103,7 +104,11 @@ impl<M: Machine> Engine<M> {
 
     /// Accesses the locally applied state, which may be outdated.
     pub fn peek<R>(&self, look: impl FnOnce(&mut M) -> R) -> R {
-        look(&mut self.shared.machine.lock().machine)
+        let mut replica = self.shared.machine.lock();
+        let seen = look(&mut replica.machine);
+        // A thread that calls this in a loop would otherwise starve the event loop.
+        MutexGuard::unlock_fair(replica);
+        seen
     }
 
     /// Runs long work on a thread that may block, or in place if the node is simulated.
