@@ -64,7 +64,7 @@ generated() {
 }
 
 macos() {
-  require macos need_micromamba
+  require macos need_rust_for_macos
   require macos need_python zigbuild
   suite macos
 }

@@ -66,6 +66,8 @@ has_program() { PATH=$PATH:/usr/sbin:/sbin command -v "$1" >/dev/null; }
 
 need_root() { ((EUID == 0)) || echo "needs root"; }
 
+need_rust_for_macos() { rustup target add aarch64-apple-darwin >/dev/null 2>&1 || echo "needs rustup, and the target aarch64-apple-darwin"; }
+
 need_mount() { unshare --mount mount -t tmpfs none /tmp 2>/dev/null || echo "needs permission to mount a file system"; }
 
 need_namespaces() {
