@@ -117,7 +117,8 @@ fn check_exempt_databases(usage: &Usage, collections: &[(u8, Key)]) -> Option<Ch
                  drained, but cannot grow"
             ))
             .with_fix(format!(
-                "keep cached values in another Redis database than queues; or drain the queues, or \
+                "keep cached values in another Redis database than queues, and delete those that \
+                 are in this one (dsctl cluster usage lists their prefixes); or drain the queues, or \
                  {RAISE_LIMIT_FIX}"
             ))
     })

@@ -76,6 +76,9 @@ pub(super) fn start_advice(observed: &Observations, checks: &[Check]) -> Option<
     let commands = commands.collect::<Vec<_>>().join(" ");
     let start = match names.as_slice() {
         [] => return None,
+        [name] if has_file(name) && observed.startable.len() == 1 => {
+            return Some(format!("start {name}: {commands}").into());
+        }
         _ if names.iter().all(has_file) => {
             return Some(format!("start the missing nodes: {commands}").into());
         }

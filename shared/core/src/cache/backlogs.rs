@@ -66,8 +66,9 @@ impl Backlogs {
             duration(now - since_ms)
         ));
         Some(Problem::warning(CheckId::JobsDelivered, what).fix(
-            "start its workers, or more of them; check that they use the same database and queue \
-             name as the producers (CLIENT LIST at each node shows each client's db)",
+            "start its workers; if they run, check that they use the same database and queue name as \
+             the producers (CLIENT LIST at each node shows each client's db), and that a queue \
+             which they prefer does not keep them all busy",
         ))
     }
 }

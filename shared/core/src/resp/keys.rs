@@ -170,3 +170,14 @@ pub(crate) fn database_of(name: &str) -> Option<u8> {
     let (number, _) = rest.split_once([':', '='])?;
     number.parse().ok().filter(|db| *db < DATABASES)
 }
+
+#[cfg(test)]
+mod tests {
+    /// Stored keys have this name, so it must never change.
+    #[test]
+    fn a_long_key_ends_with_its_sha256() {
+        let name = super::encode_cache_key(0, &[b'k'; 2_000]).unwrap();
+        let hash = "1c8123314be794fecd4622dd336c932c8c1592f8e3aa12eebf2e98aba92efd11";
+        assert_eq!(name.as_str(), format!("{}#{hash}", "k".repeat(880)));
+    }
+}

@@ -5,6 +5,7 @@
 
 use super::{Holder, Obstacle};
 use crate::protocol::name::Name;
+use crate::queue::EXPIRED;
 use crate::text::{dsctl_command, shell_word};
 
 /// A job that has run for less than this is not suggested for a forced release.
@@ -116,6 +117,11 @@ impl Obstacle {
             Self::Full { limit, .. } => {
                 format!("start more workers, or {}", raise("max-jobs", *limit))
             }
+            Self::JobsDie { cause, error: None, .. } if cause == EXPIRED => format!(
+                "the jobs waited longer than their time to live: start more workers, or push them \
+                 with a longer --ttl; {} deletes all dead jobs",
+                queue("dlq purge", "--all")
+            ),
             Self::JobsDie { .. } => format!(
                 "fix the error that {} or the worker's log shows; then {} runs the jobs again, and {} deletes them",
                 queue("dlq list", ""),

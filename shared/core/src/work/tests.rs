@@ -554,3 +554,10 @@ fn a_job_that_keeps_failing_warns_only_if_its_attempts_have_no_limit() {
         assert_eq!(work.warnings_after(0), warnings, "{max_attempts}");
     }
 }
+
+#[test]
+fn jobs_that_expired_while_waiting_need_workers_and_not_a_redrive() {
+    let cause = crate::queue::EXPIRED.to_owned();
+    let fix = Obstacle::JobsDie { dead: 9, last_ms_ago: 0, cause, error: None }.fix(&name("q"));
+    assert!(fix.contains("start more workers") && !fix.contains("redrive"), "{fix}");
+}
