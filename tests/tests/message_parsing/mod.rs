@@ -32,6 +32,7 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("shared/core/src/queue/jobs_memory.rs", 2, "the cause of a dead letter, which is stored data"),
     ("shared/core/src/queue/outcome.rs", 1, "the error of an expired lease, which is stored data"),
     ("shared/core/src/queue/redis/decode.rs", 1, "an outcome that this file has just made"),
+    ("shared/core/src/work/fixes.rs", 1, "the cause of a dead letter, which is stored data"),
     ("shared/core/src/work/refusals.rs", 1, "the quotes in a message, to hide a client's input"),
     ("shared/ops/src/cluster/formats.rs", 1, "whether a text would be shown twice"),
     ("shared/ops/src/doctor/report.rs", 3, "whether a text would be shown twice"),
