@@ -1,6 +1,6 @@
 # The parts of `tests/run --long`.
 
-parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors generated macos contract doctor losses containers memory backlog systemd kubernetes peers sim1 sim2 sim3 sim4 members soak deployment{1,2,3})
+parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors generated macos contract doctor losses containers memory backlog systemd kubernetes peers sim1 sim2 sim3 sim4 members soak deployment{6,7})
 
 with_server() {
   local folder

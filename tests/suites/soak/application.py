@@ -6,23 +6,13 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-from shop.recipes import TOP, block
-from systemd_machines import run
+from proxy import configure_proxy
+from shop.recipes import TOP
 
 NODES = [f"10.0.0.{number}:8001" for number in (1, 2, 3)]
 WORKERS = ("django", "celery")
 HOSTS = ("web1", "web2", "web3")
 REPORT = "#!/bin/sh\necho $DSYNC_LOCK_TOKEN $(date +%s.%N)\nfor _ in 1 2 3 4 5; do sleep 1; date +%s.%N; done\n"
-
-
-def configure_proxy() -> None:
-    """Follows docs/operate/proxies.md for a cluster with a secret."""
-    subject = ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]
-    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *subject, "-out", "proxy.pem", "-keyout", "proxy.pem.key")
-    tls = block("operate/proxies.md", "verifyhost").splitlines()[-1].replace("/etc/", "")
-    config = (TOP / "docker/proxies/haproxy.cfg").read_text().replace(" node-", " 10.0.0.")
-    config = config.replace("default-server", f"default-server {tls}").replace("bind :8080", "bind :8080 ssl crt proxy.pem")
-    Path("haproxy.cfg").write_text(config)
 
 
 class Application:

@@ -82,6 +82,14 @@ def frequent_exceptions(events: Events, minutes: float) -> Iterator[str]:
             yield f"only {count} of {total:.0f} {what}"
 
 
+def idle_loads(events: Events, minutes: float) -> Iterator[str]:
+    """Checks the loads that began `minutes` ago, with the upgrade. Without faults, each has at least 30 events in a minute."""
+    lists = ("reliable push", "reliable pop", "reliable removal", "plain push", "plain pop")
+    counts = {kind: len(events[kind]) for kind in (*lists, "admission", "refusal", "publication", "message", "points", "invoice")}
+    counts["banner"] = sum(str(read["key"]).startswith("banner") and read["version"] is not None for read in events["read"])
+    yield from (f"only {count} events of the kind {kind}" for kind, count in counts.items() if count <= 10 * minutes)
+
+
 def thirds(samples: list[int]) -> list[tuple[int, int]]:
     """Returns the lowest and the highest sample of each third of a run."""
     parts = (samples[len(samples) * third // 3 : len(samples) * (third + 1) // 3] for third in range(3))

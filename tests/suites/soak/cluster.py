@@ -49,6 +49,8 @@ class Cluster:
         """Installs the package in `work/new`, and restarts all nodes together."""
         self._download("new")
         self._terminal.type(GUIDE["backup before the upgrade"] + GUIDE["upgrade"])
+        # The default window would outlast every freeze, and hide a push that fails to expire.
+        self._terminal.type("dsctl queue create invoices && dsctl queue limit invoices --dedup 1s")
 
     def power_off(self, number: int) -> None:
         self.collect_log(self.machines[number])
@@ -90,6 +92,6 @@ class Cluster:
         return "\n".join([*(job["id"] for job in django), *messages])
 
     def _export(self, queue: str) -> list[dict[str, Any]]:
-        exported = self.survivor.sh(f"dsctl queue export {queue} --dead")
+        exported = self.survivor.sh(f"dsctl queue export {queue}")
         Path(f"{queue}.jobs").write_text(exported)
         return [job for job in map(json.loads, exported.splitlines()) if "id" in job]

@@ -6,6 +6,7 @@ from typing import Any
 
 from application import WORKERS, Application
 from cluster import Cluster
+from freezer import frozen_repeatedly
 from hardware import DATA_DISK, MIB
 from log_reader import stopped_log_reader
 from plan import Fault, Kind
@@ -20,6 +21,7 @@ FINDINGS = {
     Kind.HUNG_DISK: {"DS-RAFT-011"},
     Kind.KILLED: NODE_DOWN,
     Kind.REPLACED: NODE_DOWN,
+    Kind.FROZEN: {"DS-NET-012"},
     Kind.WORKERS_DOWN: {"DS-RAFT-018"},
     Kind.FAILING_TASKS: {"DS-WORK-004"},
 }
@@ -58,6 +60,9 @@ def injected(fault: Fault, cluster: Cluster, application: Application) -> Iterat
             cluster.power_off(fault.machine)
             yield
             cluster.replace(fault.machine)
+        case Kind.FROZEN:
+            with frozen_repeatedly(machine, cluster.writer["DSCTL_TOKEN"]):
+                yield
         case Kind.WORKERS_DOWN:
             application.stop(*WORKERS)
             BACKLOG.touch()

@@ -7,11 +7,14 @@ from contextlib import ExitStack
 from typing import Any
 
 import checks
+import proxy
+import redis_checks
+import retry_checks
 from application import HOSTS, Application
 from cluster import Cluster
 from faults import FINDINGS, injected, names
 from plan import Fault, Kind, keeps_majority
-from shop.journal import Reader, record
+from shop.journal import UPGRADED, Reader, record
 
 FAULT_SECONDS = 75
 # These describe the application and outlast a fault: Celery's long leases, dead letters, refused requests, and unread pages.
@@ -19,8 +22,10 @@ LASTING_FINDINGS = {"DS-WORK-003", "DS-WORK-004", "DS-WORK-007", "DS-WORK-008"}
 # The doctor is right to report a machine whose power the soak has cut three times.
 REPEATED_POWER_CUTS = "its machine has rebooted"
 SQS_FULL = "OverLimit"
-PUSHES = {"enqueue_order", "send_mail"}
-CALLS = {*PUSHES, "write_price", "read_price", "cache_page", "count_request", "hold_lock"}
+PUSHES = {"enqueue_order", "send_mail", "push_invoice"}
+FIRST_CALLS = {"enqueue_order", "send_mail", "write_price", "read_price", "cache_page", "count_request", "hold_lock"}
+REDIS_CALLS = {"push_to_lists", "pop_reliably", "pop_plainly", "limit_rate", "publish"}
+CALLS = {*FIRST_CALLS, *REDIS_CALLS, "add_point", "replace_banner", "push_invoice", "take_invoices"}
 # Their timeout is so short that they may fail throughout a fault.
 IMPATIENT_CALLS = {"write_pair", "read_pair", "visit"}
 
@@ -89,16 +94,18 @@ class Scenario:
             findings = [finding for finding in self._findings() if finding["id"] not in LASTING_FINDINGS]
             return [finding for finding in findings if REPEATED_POWER_CUTS not in finding["summary"]]
 
-        self._expect_service(CALLS | IMPATIENT_CALLS)
+        # A subscriber stays at its node, so it need not be served during a fault.
+        self._expect_service(CALLS | IMPATIENT_CALLS | {"subscribe"})
         self._expect("the backlog is done", start, 600, lambda: self._unfinished_django_tasks(start))
         self._expect("both workers finish tasks", start, 600, idle)
         self._expect("the doctor finds no fault", time.time(), 120, cluster_findings)
 
     def upgrade(self) -> None:
         self._begin("upgrade")
-        self._expect_service(CALLS)
+        self._expect_service(FIRST_CALLS)
         self._sleep(15)
         self.cluster.upgrade()
+        UPGRADED.touch()
         self._expect_recovery()
         self._upgraded = time.time()
 
@@ -131,12 +138,18 @@ class Scenario:
         self._expect_recovery()
         errors = Counter(error["call"] for error in self._journal.events()["error"] if error["at"] > start)
         print(f"  failed calls: {dict(errors)}", flush=True)
+        if any(fault.kind == Kind.FROZEN for fault in pair):
+            held = [held for held in retry_checks.overtaken(self._journal.events(), proxy.attempts()) if held["start"] > start]
+            routes = Counter(attempt["path"].rpartition("/")[0] for attempt in held)
+            print(f"  waited in the frozen node, and were executed elsewhere: {dict(routes)}", flush=True)
 
     def finish(self) -> None:
         self._begin("final checks")
         start = time.time()
         runs = len(self._journal.events()["cron"])
         self._expect("the cron job runs", start, 150, lambda: ["cron"] if len(self._journal.events()["cron"]) == runs else [])
+        self._expect("no list has lost a job", start, 150, lambda: [*redis_checks.lost_list_jobs(self._journal.events(), start)])
+        self._expect("no invoice is lost", start, 150, lambda: checks.unfinished(self._journal.events(), "invoice", start))
         self.application.stop(*HOSTS)
         self._sleep(30)
         # Celery's lease is 30 minutes, so a task whose delivery was cut off may still be waiting for its retry.
@@ -146,6 +159,9 @@ class Scenario:
         violations = [checks.lost_tasks(events, stored), checks.double_grants(events), checks.stale_reads(events)]
         violations += [checks.lost_increments(events), checks.frequent_exceptions(events, (start - self._start) / 60)]
         violations += [checks.torn_transactions(events, self._upgraded), self.application.refused_follow_ups(SQS_FULL)]
+        violations += [redis_checks.double_pops(events), redis_checks.exceeded_limits(events)]
+        violations += [redis_checks.broken_subscriptions(events), checks.idle_loads(events, (start - self._upgraded) / 60)]
+        violations += [retry_checks.double_changes(events), retry_checks.untested_retries(events, proxy.attempts())]
         for found in *violations, self.cluster.crashes:
             if problems := list(found):
                 self._fail(f"{len(problems)} problems, such as {problems[:5]}")

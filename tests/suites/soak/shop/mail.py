@@ -5,7 +5,7 @@ from manual import celery_app
 from shop.journal import record
 
 app = celery_app("https://localhost:8080")
-# The soak has outages of the whole cluster, and no chain may be lost in them.
+# The soak has outages in which a message reaches no node. The manual names this setting to keep the chains then.
 app.conf.task_acks_on_failure_or_timeout = False
 
 

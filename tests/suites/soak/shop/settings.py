@@ -21,5 +21,7 @@ globals()["CACHES"]["impatient"] = default_cache | {
     "LOCATION": default_cache["LOCATION"].replace("/0", "/1"),
     "OPTIONS": default_cache["OPTIONS"] | {"SOCKET_TIMEOUT": 0.2},
 }
+# Nothing is evicted from a database with lists, so they need their own.
+globals()["CACHES"]["queues"] = default_cache | {"LOCATION": default_cache["LOCATION"].replace("/0", "/2")}
 SESSION_CACHE_ALIAS = "impatient"
 SECRET_KEY = "only for the soak"

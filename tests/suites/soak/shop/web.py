@@ -12,6 +12,7 @@ import time
 import uuid
 from collections import deque
 from collections.abc import Callable
+from functools import partial, update_wrapper
 from threading import Thread
 
 import django
@@ -21,8 +22,8 @@ from django.tasks import default_task_backend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django_ratelimit import core as ratelimit
 
-from shop import impatient, mail, tasks
-from shop.journal import BACKLOG, BROKEN, record
+from shop import impatient, limiter, lists, mail, news, proxied, tasks
+from shop.journal import BACKLOG, BROKEN, UPGRADED, record
 from shop.recipes import block
 
 HOST = int(sys.argv[1])
@@ -155,6 +156,10 @@ def repeat(call: Callable[[], None], pause: float) -> None:
         time.sleep(pause)
 
 
+def at_this_host(call: Callable[[int], None]) -> Callable[[], None]:
+    return update_wrapper(partial(call, HOST), call)
+
+
 TRAFFIC: list[tuple[Callable[[], None], float]] = [
     (enqueue_order, 2),
     *[(enqueue_backlog, 2)] * 2,
@@ -173,7 +178,23 @@ TRAFFIC: list[tuple[Callable[[], None], float]] = [
     (hold_lock, 2),
     (run_cron_job, 1),
 ]
+TRAFFIC_AFTER_UPGRADE: list[tuple[Callable[[], None], float]] = [
+    (lists.push_to_lists, 4),
+    (at_this_host(lists.pop_reliably), 0.5),
+    (lists.pop_plainly, 0.5),
+    (limiter.limit_rate, 0.5),
+    (at_this_host(news.publish), 2),
+    (at_this_host(news.subscribe), 1),
+    (at_this_host(proxied.add_point), 2),
+    (at_this_host(proxied.replace_banner), 2),
+    (proxied.push_invoice, 2),
+    (proxied.take_invoices, 2),
+]
 
 django.setup()
 for arguments in TRAFFIC:
+    Thread(target=repeat, args=arguments).start()
+while not UPGRADED.exists():
+    time.sleep(1)
+for arguments in TRAFFIC_AFTER_UPGRADE:
     Thread(target=repeat, args=arguments).start()
