@@ -14,8 +14,8 @@ from systemd_machines import Machine
 
 # The short freezes end before the proxy closes its connections, and the long one after the waiting requests have expired.
 # The last freeze follows them, and lasts until the cluster has forgotten those requests.
-FREEZE_SECONDS = (3, 3, 3, 14)
-THAW_SECONDS = 3
+# Each pair is the seconds of a freeze and of the pause after it, in which the proxy must start to use the node again.
+FREEZES = ((3, 3), (3, 3), (3, 3), (14, 8))
 
 
 @contextmanager
@@ -32,10 +32,10 @@ def frozen(machine: Machine, token: str) -> Iterator[None]:
 @contextmanager
 def frozen_repeatedly(machine: Machine, token: str) -> Iterator[None]:
     def freeze(last: ExitStack) -> None:
-        for seconds in FREEZE_SECONDS:
+        for seconds, pause in FREEZES:
             with frozen(machine, token):
                 time.sleep(seconds)
-            time.sleep(THAW_SECONDS)
+            time.sleep(pause)
         last.enter_context(frozen(machine, token))
 
     with ExitStack() as last, ThreadPoolExecutor() as pool:
