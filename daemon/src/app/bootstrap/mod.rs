@@ -30,7 +30,7 @@ use crate::raft::storage::identity::Identity;
 use crate::raft::storage::log::{LogEndFile, LogOptions, LogStore};
 use crate::raft::storage::snapshot::SnapshotStore;
 use crate::raft::{
-    COMMAND_MAX, Core, Engine, EngineOptions, Leadership, Machine, RaftGroup, Transport,
+    COMMAND_MAX, Core, Engine, EngineOptions, Leadership, Machine, RaftGroup, RaftNode, Transport,
     run_log_compaction, spawn_leadership_monitor,
 };
 use crate::roles::leader::LeaderClient;
@@ -200,6 +200,26 @@ impl Started {
 }
 
 impl RaftBase {
+    /// Refuses to start with the data of a member that is still running at its last address.
+    async fn refuse_copy_of_running_member(&self) -> Result<(), CannotStart> {
+        let NodeConfig { node_id, advertise, .. } = &self.config;
+        let last = self.identity.lock().last_address().map(str::to_owned);
+        if let Some(address) = last.filter(|last| last != advertise) {
+            let original = RaftNode { node: node_id.clone(), address };
+            if self.transport.is_original_running(&original).await {
+                let RaftNode { node, address } = original;
+                let what = Explanation::new(format!(
+                    "DATA_DIR is a copy of the data of {node}, which is running at {address}"
+                ));
+                return Err(CannotStart::config(what.with_fix_in_message(
+                    "Give this node its own NODE_ID and an empty DATA_DIR. To move the member \
+                     instead, stop it first, and then copy its data again",
+                )));
+            }
+        }
+        self.identity.lock().save_address(advertise).map_err(CannotStart::from_data_dir_error)
+    }
+
     /// Starts a Raft group for the state machine in `replicated`, and the role on top of it.
     async fn start<M: Machine>(
         self,
@@ -208,6 +228,8 @@ impl RaftBase {
         stop: &CancellationToken,
         role: impl FnOnce(LeaderClient<M>, &NodeConfig) -> RunningRole,
     ) -> Result<(Common, Started), CannotStart> {
+        // This comes before the engine, which may campaign or lead as soon as it starts.
+        self.refuse_copy_of_running_member().await?;
         let Self { config, nodes, own_hello, forwarder, identity, transport, log, snapshots } =
             self;
         let Replicated { machine, command_max, noop } = replicated;

@@ -308,6 +308,9 @@ impl Members {
         at: Option<LogId>,
         voters: BTreeSet<RaftId>,
     ) -> Result<(), String> {
+        // These positions are how a node without `JOIN` knows at its next start that it has members.
+        self.engine.record_follower_positions();
+        self.engine.save_peer_log_positions().await;
         let fresh = self.commit_noop().await.map_err(|error| error.to_string())?;
         let until = Instant::now() + WITHIN;
         while let Some(blocker) = self.member_states(fresh).voter_change_blocker(&voters) {
@@ -361,7 +364,8 @@ impl Members {
             let hello = peer.hello.as_ref().ok().filter(|hello| hello.address == peer.address)?;
             let old = membership.membership().get_node(&hello.raft_id)?;
             let is_new = old.address != peer.address
-                && (is_loopback(&old.address) || !is_loopback(&peer.address));
+                && (is_loopback(&old.address) || !is_loopback(&peer.address))
+                && !self.engine.transport().is_at_logged_address(hello.raft_id, old);
             is_new.then(|| {
                 (hello.raft_id, RaftNode { node: old.node.clone(), address: peer.address.clone() })
             })

@@ -366,6 +366,12 @@ impl Transport {
         Ok(Destination { cluster, to, from: self.raft_id })
     }
 
+    /// Returns whether a member is running at its address in the log. A process that has its raft
+    /// id at another address is then a copy, and the member has not moved.
+    pub(crate) fn is_at_logged_address(&self, id: RaftId, member: &RaftNode) -> bool {
+        self.nodes.with_clusters(|all, now| all.is_running_at(now, id, &member.address))
+    }
+
     /// Connects to a member at its address in the directory; if this fails, at its address in the
     /// log, because the directory may be outdated.
     ///
@@ -385,6 +391,7 @@ impl Transport {
         let hail = self.own_hello.client_hello(plane);
         let wrong_addresses = self.wrong_addresses.lock().get(&id).cloned();
         let known = self.nodes.address_of(&member.node);
+        let known = known.filter(|_| !self.is_at_logged_address(id, member));
         let known = known.filter(|a| *a != member.address && Some(a) != wrong_addresses.as_ref());
         if let Some(address) = known
             && let Ok(open) = PeerConnection::open(&self.net, &address, &hail, within).await

@@ -207,6 +207,7 @@ impl Identity {
                 cluster: None,
                 starts: 0,
                 incarnation: 0,
+                address: None,
                 log: None,
                 seen: VecMap::new(),
                 terms: Terms::default(),
@@ -252,6 +253,22 @@ impl Identity {
     /// lost, unless the clock was set back.
     pub fn incarnation(&self) -> u64 {
         self.stored.incarnation
+    }
+
+    /// Returns the address that the node advertised when it last ran, if that is known.
+    pub fn last_address(&self) -> Option<&str> {
+        self.stored.address.as_deref()
+    }
+
+    /// Stores the address that the node advertises, if it has changed. Blocks.
+    ///
+    /// # Errors
+    /// [`IdentityError::Io`].
+    pub fn save_address(&mut self, address: &str) -> Result<(), IdentityError> {
+        if self.last_address() == Some(address) {
+            return Ok(());
+        }
+        self.save(Stored { address: Some(address.to_owned()), ..self.stored.clone() })
     }
 
     /// Returns the stored log positions of the other nodes, keyed by raft id.

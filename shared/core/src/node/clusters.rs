@@ -57,6 +57,12 @@ pub struct Greeted {
     is_silent: bool,
 }
 
+impl Greeted {
+    const fn is_running(&self, now_ms: u64) -> bool {
+        !self.is_silent && now_ms.saturating_sub(self.at_ms) < RUNNING_MS
+    }
+}
+
 /// The cluster to which this node forwards the requests for another role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Served {
@@ -135,9 +141,12 @@ impl Clusters {
 
     /// Returns the running nodes of a role.
     pub fn running_nodes(&self, now_ms: u64, role: Role) -> impl Iterator<Item = &Greeted> + Clone {
-        let runs =
-            move |one: &&Greeted| !one.is_silent && now_ms.saturating_sub(one.at_ms) < RUNNING_MS;
-        self.heard.values().filter(move |one| one.role == role).filter(runs)
+        self.heard.values().filter(move |one| one.role == role && one.is_running(now_ms))
+    }
+
+    /// Returns whether the node with this raft id is running at `address`.
+    pub fn is_running_at(&self, now_ms: u64, raft_id: RaftId, address: &str) -> bool {
+        self.at(address).is_some_and(|one| one.raft_id == raft_id && one.is_running(now_ms))
     }
 
     /// Groups the running voters of a role by cluster. If this node has already chosen a cluster

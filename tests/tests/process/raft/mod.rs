@@ -2,6 +2,7 @@
 
 mod backups;
 mod belonging;
+mod copies;
 mod disks;
 mod downtime;
 mod growing;

@@ -27,6 +27,8 @@ pub(super) struct Stored {
     pub(super) starts: u64,
     /// Increases with every start, whatever the clock shows.
     pub(super) incarnation: u64,
+    /// The address that the node advertised when it last ran.
+    pub(super) address: Option<String>,
     /// The end of the log.
     pub(super) log: Option<LogEnd>,
     /// The log positions of other nodes, by raft id.
@@ -39,11 +41,12 @@ pub(super) struct Stored {
 
 /// Formats the whole file.
 pub(super) fn encode(stored: &Stored) -> String {
-    let Stored { node, role, raft_id, cluster, starts, incarnation, log, seen, terms, halted } =
-        stored;
+    let Stored { node, role, raft_id, cluster, starts, incarnation, .. } = stored;
+    let Stored { address, log, seen, terms, halted, .. } = stored;
     let later = cluster.is_some_and(|cluster| cluster.format().has(Replay::FormatInIdentity));
     let head = if later { LATER } else { FORMAT };
     let cluster = cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string());
+    let address = address.as_ref().map_or_else(String::new, |at| format!("address={at}\n"));
     let log = log.map_or_else(String::new, |log| format!("log={log}\n"));
     let seen = seen.iter().map(|(id, at)| format!("{id:x}:{:x}:{:x}", at.term, at.index));
     let seen = seen.collect::<Vec<_>>().join(",");
@@ -58,7 +61,7 @@ pub(super) fn encode(stored: &Stored) -> String {
     let halted = halted.as_ref().map_or_else(String::new, |why| format!("halted={why}\n"));
     let text = format!(
         "{head}\nnode={node}\nrole={role}\nraft_id={raft_id:016x}\ncluster={cluster}\n\
-         starts={starts}\nincarnation={incarnation}\n{log}{seen}{terms}{halted}"
+         starts={starts}\nincarnation={incarnation}\n{address}{log}{seen}{terms}{halted}"
     );
     let checksum = xxh3_64(text.as_bytes());
     format!("{text}checksum={checksum:016x}\n")
@@ -98,6 +101,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Stored, String> {
         starts: number("starts")?,
         // Files of the first versions do not have this line.
         incarnation: if value("incarnation").is_ok() { number("incarnation")? } else { 0 },
+        address: value("address").ok().map(str::to_owned),
         log: value("log").ok().map(str::parse).transpose()?,
         seen: value("seen").map_or_else(|_| Ok(VecMap::new()), parse_peer_log_positions)?,
         terms: value("terms").map_or_else(|_| Ok(Terms::default()), parse_terms)?,
@@ -138,6 +142,7 @@ mod tests {
             cluster: Some(ClusterId(9)),
             starts: 3,
             incarnation: 4,
+            address: Some("[::1]:8001".to_owned()),
             log: "1:2:3".parse().ok(),
             seen: VecMap::from_iter([
                 (u64::MAX, LogRange { term: 1, index: 200 }),
@@ -148,6 +153,7 @@ mod tests {
         };
         assert_eq!(decode(encode(&stored).as_bytes()), Ok(stored.clone()));
         let bare = Stored {
+            address: None,
             log: None,
             seen: VecMap::new(),
             terms: Terms::default(),

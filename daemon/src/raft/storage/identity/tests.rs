@@ -161,6 +161,7 @@ fn identity_file_format_is_stable() {
         cluster,
         starts: 3,
         incarnation,
+        address: None,
         log,
         seen,
         terms: Terms::default(),
