@@ -97,6 +97,9 @@ async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<Clust
         }
         let roles: Vec<_> = told.iter().map(|one| one.upgrade.clone()).collect();
         format::Upgrade::check_roles(&roles)?;
+        if args.only.role.is_none() {
+            check_no_role_is_down(&roles, &replies, backend)?;
+        }
         for one in &mut told {
             match finish_role_upgrade(one, backend).await {
                 Ok(()) => {}
@@ -119,6 +122,30 @@ async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<Clust
     }
     let upgrades: Vec<_> = told.into_iter().map(|one| one.upgrade).collect();
     Ok(ClusterUpgrade::from_upgrades(upgrades, &pending_upgrades(&replies)))
+}
+
+/// Refuses to activate a format while a role that has not reported may have nodes. They could have
+/// the earlier version, and the other roles could then no longer go back to it.
+fn check_no_role_is_down(
+    reported: &[format::Upgrade],
+    replies: &[NodeReply<NodeInfo>],
+    backend: &dyn Backend,
+) -> Result<()> {
+    let is_reported = |role: &Role| reported.iter().any(|one| one.role == *role);
+    if reported.iter().all(format::Upgrade::is_finished) || Role::ALL.iter().all(is_reported) {
+        return Ok(());
+    }
+    let others = replies.iter().filter(|one| !one.known.role.as_ref().is_some_and(is_reported));
+    let mut down: Vec<_> = others.map(|one| one.known.label().to_owned()).collect();
+    down.extend(survey::never_reached_addresses(replies));
+    if down.is_empty() {
+        return Ok(());
+    }
+    let text = format!("the version of these nodes is unknown: {}", down.join(", "));
+    Err(Error::new(Code::Conflict, text).hint(format!(
+        "nothing was changed; start them, or finish the other roles one at a time with {}",
+        backend.spell("role")
+    )))
 }
 
 /// Returns the format upgrades that are in the logs of the reachable nodes, but not yet committed.

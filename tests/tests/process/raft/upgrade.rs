@@ -7,9 +7,9 @@
 use dsync_core::compat::format::Format;
 use dsync_core::config::Timers;
 use dsync_core::node::Role;
-use dsync_tests::process::Cluster;
 use dsync_tests::process::dsctl::{self, Run};
 use dsync_tests::process::local::{Local, wait_until};
+use dsync_tests::process::{Cluster, Plan};
 use serde_json::{Value, json};
 
 const PREVIOUS: Format = Format(Format::LATEST.0 - 1);
@@ -115,6 +115,29 @@ async fn no_role_finishes_its_upgrade_while_another_role_is_not_ready() {
     restart(&mut queues, &[0, 1, 2], 2).await;
     finish(&format!("{},{}", locks.endpoints(), queues.endpoints()), 73).await;
     assert_eq!(upgrade_status(&locks.endpoints()).await["finished"], false);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_role_finishes_its_upgrade_while_another_role_is_down() {
+    let locks = start_unfinished(Role::Lock).await;
+    let nodes = &locks.endpoints();
+    wait_until_all_have_announced(nodes).await;
+    let lines = format!("CLUSTER_ADDRESSES={nodes}");
+    let plan = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
+    let mut queues = Cluster::start_plan(plan).await;
+    for node in nodes.split(',') {
+        let is_known = async || {
+            run(node, "cluster status").await.stdout.contains("node-queue-1").then_some(())
+        };
+        wait_until("the queue node to be known", is_known).await;
+    }
+    queues.kill_all();
+    let refused = finish(nodes, 73).await;
+    assert!(refused.to_string().contains("node-queue-1"), "{refused:#}");
+    assert_eq!(upgrade_status(nodes).await["finished"], false);
+
+    run(nodes, "cluster upgrade --finish --role lock --timeout 30s").await.expect(0);
+    assert_eq!(upgrade_status(nodes).await["finished"], true);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
