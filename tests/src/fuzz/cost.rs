@@ -22,6 +22,8 @@ pub struct Cost {
     /// The memory that the target may use regardless of the input's length.
     granted: usize,
     time: Duration,
+    /// The time that the target may use regardless of the input's length.
+    granted_time: Duration,
 }
 
 impl Target {
@@ -36,11 +38,18 @@ impl Target {
         let memory = Meter.current_usage();
         let time = processor_time();
         (self.read)(&input);
+        let (granted, granted_ms) = match self.name {
+            // A Redis transaction may hold 32 MiB of commands and another 32 MiB of replies.
+            "redis_commands" => (80 * MIB, 500),
+            // A script is stopped after a second, or at 64 MiB in Lua or in one buffer, which grows by doubling.
+            "script_libraries" => (200 * MIB, 1_500),
+            _ => (8 * MIB, 500),
+        };
         Cost {
             length: input.len(),
             memory: Meter.peak_usage().saturating_sub(memory),
-            // A Redis transaction may hold 32 MiB of commands and another 32 MiB of replies.
-            granted: if self.name == "redis_commands" { 80 * MIB } else { 8 * MIB },
+            granted,
+            granted_time: Duration::from_millis(granted_ms),
             time: processor_time().saturating_sub(time),
         }
     }
@@ -55,7 +64,8 @@ impl Cost {
     /// Returns whether the CPU time is proportional to the input's length. The limit allows for a
     /// fuzzing build, which is ten times slower.
     pub fn has_fair_time(&self) -> bool {
-        self.time.as_micros() <= 500_000 + 40 * u128::try_from(self.length).unwrap_or(0)
+        self.time.as_micros()
+            <= self.granted_time.as_micros() + 40 * u128::try_from(self.length).unwrap_or(0)
     }
 }
 

@@ -10,6 +10,7 @@ mod gateways;
 mod jobs;
 mod machines;
 mod resp;
+mod scripts;
 mod texts;
 mod wire;
 
@@ -21,6 +22,7 @@ pub use gateways::{http_requests, sqs_requests};
 pub use jobs::{exports, schedules};
 pub use machines::{backups, commands, state_after};
 pub use resp::redis_commands;
+pub use scripts::script_libraries;
 pub use texts::{compose_files, credentials, dockerfiles, env_files};
 pub use wire::{first_bytes, frames, greetings, peer_requests, requests};
 
@@ -42,7 +44,7 @@ macro_rules! targets {
 pub const TARGETS: &[Target] = targets![
     greetings first_bytes frames requests peer_requests commands backups log_segments snapshots
     env_files credentials dockerfiles compose_files redis_commands http_requests sqs_requests exports
-    schedules
+    schedules script_libraries
 ];
 
 /// Returns the corpus folder, which has a subfolder of saved inputs for each target.

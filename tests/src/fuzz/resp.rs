@@ -4,6 +4,7 @@ use dsync_core::cache::command::{CommandResult, Query, QueryResult, Task};
 use dsync_core::cache::executor::{self, Input, Pace, Source};
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::op::VALUE_MAX;
+use dsync_core::cache::scripts::Interpreter;
 use dsync_core::cache::stream::{
     self, BatchResult, SenderId, Transaction, Write, WriteBatch, WriteResult,
 };
@@ -87,14 +88,18 @@ fn run_command(machine: &mut BackingMachine, words: &[Vec<u8>], db: u8) -> Resul
     }
     let context = Context { db, now_us: 1 << 50, is_queued: false, discarded: None };
     match parse(table::resolve_command(&words)?, &words, &context) {
-        Request::Keys(call) => execute(machine, &call).map_or(Ok(()), Err),
+        Request::Keys(call) => execute(machine, &call, None).map_or(Ok(()), Err),
         Request::Answer(reply) | Request::Refused(reply, _) => Err(reply),
         _ => Ok(()),
     }
 }
 
 /// Executes a command as the leader does, applies its effects, and returns its reply.
-fn execute(machine: &mut BackingMachine, call: &Call) -> Option<Reply> {
+pub(super) fn execute(
+    machine: &mut BackingMachine,
+    call: &Call,
+    interpreter: Option<&dyn Interpreter>,
+) -> Option<Reply> {
     let writes = vec![Write::Transaction(Transaction::new([call.clone()]))];
     let requests = vec![stream::Request { age_ms: 0, late: None, reply_bytes: 0, writes }];
     let sender = SenderId { node: 1, incarnation: 1 };
@@ -102,8 +107,14 @@ fn execute(machine: &mut BackingMachine, call: &Call) -> Option<Reply> {
         Task::Write(WriteBatch { sender, number: machine.index() + 1, received_ms: 0, requests });
     let now_ms = machine.now_ms() + 1;
     let input = Input { term: 1, now_ms, wall_ms: 1 << 40, limit: 4 << 20, ..Input::default() };
-    let proposal = executor::execute(Source::Held(machine), input, &[task], Pace::Slow)
-        .expect("only a quick run can be too slow");
+    let proposal = executor::execute_with_scripts(
+        Source::Held(machine),
+        input,
+        &[task],
+        Pace::Slow,
+        interpreter,
+    )
+    .expect("only a quick run can be too slow");
     let mut applied = Vec::new();
     for entry in &proposal.entries {
         applied =

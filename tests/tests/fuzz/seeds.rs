@@ -49,6 +49,8 @@ pub(super) fn all() -> Vec<Seed> {
     ));
     seeds.push(("frames", "nested".to_owned(), deeply_nested_request()));
     seeds.extend(text_seeds());
+    seeds.extend(collection_seeds());
+    seeds.extend(script_seeds());
     for (role, entries) in [(0, lock_entries()), (1, queue_entries()), (2, cache_entries())] {
         let bytes = [&[role][..], &entries].concat();
         let state = [&[role][..], &state_after(&bytes), &entries].concat();
@@ -176,6 +178,46 @@ fn text_seeds() -> Vec<Seed> {
         ("env_files", "cache".to_owned(), read("envs/cache_node1.env")),
         ("env_files", "odd".to_owned(), env.to_vec()),
     ]
+}
+
+/// Returns commands for each type of collection. A fuzzer would take long to guess their options.
+fn collection_seeds() -> [Seed; 5] {
+    [
+        ("hash", "hset h a 1 b 2\nhincrby h a -3\nhincrbyfloat h b 1e2\nhrandfield h -3 withvalues\n\
+                  hscan h 0 match a* count 1\nhdel h a\ncopy h g db 1 replace\nrenamenx h g\n"),
+        ("list", "rpush l 3 1 2 1\nlinsert l before 2 x\nlset l -1 y\nlpos l 1 rank -1 count 0 maxlen 3\n\
+                  lrem l -1 1\nlrange l 0 -2\nlmove l m left right\nltrim l 1 -1\n\
+                  sort l by w_* limit 0 2 get # get h_*->f desc alpha store s\nlmpop 2 l m right count 2\n"),
+        ("set", "sadd s a b c\nsadd t b\nsintercard 2 s t limit 1\nsdiffstore d s t\nsunion s t\n\
+                 srandmember s -2\nsmove s t a\nsscan s 0 count 1\nspop s 2\n"),
+        ("sorted_set", "zadd z gt ch 1 a -inf b 2.5 c\nzincrby z inf b\nzrange z (3 -inf byscore rev limit 0 2 withscores\n\
+                        zrangestore y z [a + bylex\nzunionstore u 2 z y weights 0 inf aggregate max\n\
+                        zrandmember z -2 withscores\nzremrangebyrank z 0 -3\nzmpop 1 z min count 2\n"),
+        ("bits", "setbit b 9 1\nbitfield b overflow sat incrby i5 #1 100 set u8 3 7 get i64 0\n\
+                  bitcount b 1 -2 bit\nbitpos b 0 1 -1 byte\nbitop xor c b b\n\
+                  lcs b c idx minmatchlen 1 withmatchlen\nexpire b 5 gt\n"),
+    ]
+    .map(|(name, lines)| ("redis_commands", name.to_owned(), format!("\x10{lines}").into_bytes()))
+}
+
+/// Returns a valid input for each script of the target.
+fn script_seeds() -> Vec<Seed> {
+    let inputs: [(&str, &[u8]); 7] = [
+        ("json", b"\n{\"a\":[1,-2.5e3,true,null],\"\\u00e9\\ud83d\\ude00\":{\"\":\"\\n\"}}"),
+        (
+            "msgpack",
+            b"\n\x82\xa1a\x93\xcd\x01\x02\xd0\xff\xc0\x01\xcb\x3f\xf0\0\0\0\0\0\0\xdc\0\x01\xc3",
+        ),
+        ("struct", b">!4bi2xsc2<d\n\x01\0\0\x02\0a\0bc\0\0\0\0\0\0\0\0\0\xf0\x3f"),
+        ("pattern", b"^(%a+)%s*[^%d_-]-%b()%f[%w]()%1?.$\nab x(y)ab?z"),
+        ("format", b"(%5.2s) %08.3f%%\n12.5"),
+        ("number", b"10\n 0x1fp-2 "),
+        ("call", b"{\"map\":{\"a\":{\"err\":\"x\"}}}\n[\"hset\",\"h\",1.5,\"v\"]"),
+    ];
+    let seed = |(script, (name, input)): (u8, (&str, &[u8]))| {
+        ("script_libraries", name.to_owned(), [&[script], input].concat())
+    };
+    (0..).zip(inputs).map(seed).collect()
 }
 
 /// Returns lock log entries that create sessions, grants and waiters of every kind.
