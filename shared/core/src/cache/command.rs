@@ -263,8 +263,8 @@ pub enum QueryResult {
     Sample(Vec<Candidate>),
     /// Result of `Loading`.
     Loading {
-        /// A load is in progress.
-        is_claimed: bool,
+        /// The request whose load is in progress, if there is one.
+        holder: Option<WriteId>,
         /// The value that has expired, if it is still kept, and for how many milliseconds it has
         /// been expired.
         expired: Option<(Item<Value>, u64)>,

@@ -344,7 +344,7 @@ impl BackingMachine {
             Query::Usage => QueryResult::Usage(self.usage(now)),
             Query::Sample(runs) => QueryResult::Sample(self.records.sample(runs)),
             Query::Loading(key) => QueryResult::Loading {
-                is_claimed: self.marks.get(now, key).load.is_some(),
+                holder: self.marks.get(now, key).load.map(|load| load.holder),
                 expired: self.expired_item(now, key),
             },
             Query::Items(keys) => QueryResult::Items(self.items(now, keys)),

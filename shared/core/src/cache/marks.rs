@@ -145,6 +145,13 @@ impl Marks {
         all
     }
 
+    /// Ends all loads, and keeps the fences.
+    pub(crate) fn end_loads(&mut self) {
+        for (key, mark) in self.by_key.clone() {
+            self.put(&key, Mark { load: None, ..mark });
+        }
+    }
+
     /// Returns the memory used by all marks.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes

@@ -362,6 +362,10 @@ impl BackingMachine {
         if self.format.has(Replay::CacheLoads) {
             machine.cancel_all_loads();
         }
+        if self.format.has(Replay::OneCache) {
+            // These loads cannot store their values, so nobody must wait for them.
+            machine.marks.end_loads();
+        }
         machine.streams = self.streams.after_restore(machine.version);
         machine.writes = Writes { pieces: None, ..self.writes.clone() };
         machine.index = self.index;

@@ -380,7 +380,7 @@ fn what_the_memory_tells() {
         QueryResult::Size(size()),
         QueryResult::Usage(usage()),
         QueryResult::Sample(vec![Candidate { key: key(), version: 300, bytes: 400 }]),
-        QueryResult::Loading { is_claimed: true, expired: Some((item(), 400)) },
+        QueryResult::Loading { holder: Some(7), expired: Some((item(), 400)) },
         QueryResult::Items(vec![ordered::held()]),
         QueryResult::Removal(300, true),
         QueryResult::Elements(reports::contents()),

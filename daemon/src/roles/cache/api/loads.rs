@@ -121,10 +121,11 @@ impl Cache {
                 return Ok(Some(LoadTurn::Value(got)));
             }
             let loading = self.backing.query(Query::Loading(key.clone()), until).await?;
-            let QueryResult::Loading { is_claimed, expired } = loading else {
+            let QueryResult::Loading { holder, expired } = loading else {
                 return Err(unexpected_reply());
             };
-            if is_claimed {
+            // A retry claims the key again, which returns the ticket of its first attempt.
+            if holder.is_some_and(|holder| holder != *id) {
                 let expired = expired.filter(|(_, age)| *stale_ms > 0 && age <= stale_ms);
                 return Ok(expired.map(|(item, age)| {
                     increment_counter(&self.counters.stale);

@@ -338,3 +338,14 @@ fn chosen_keys_are_evicted_only_if_expired_keys_do_not_free_as_much() {
     assert_eq!(cache.execute(Task::Evict(chosen.to_vec())), CommandResult::Evicted(2));
     assert_eq!((cache.machine.keys(), cache.length("lasting2")), (98, Some(3)));
 }
+
+#[test]
+fn a_restore_ends_the_loads_in_its_backup() {
+    let mut cache = Cache::new(Policy::Evict, 0);
+    let claim = |id| Task::Claim { key: key("k"), id, lease_ms: 5_000 };
+    let CommandResult::Claimed(old) = cache.execute(claim(1)) else { panic!("not claimed") };
+    cache.machine = cache.machine.restore_backup(cache.machine.backup(0), 0).unwrap();
+    let renew = Task::RenewLoad { key: key("k"), ticket: old, lease_ms: 5_000 };
+    assert_eq!(cache.execute(renew), CommandResult::Is(false));
+    assert!(matches!(cache.execute(claim(2)), CommandResult::Claimed(new) if new > old));
+}
