@@ -35,6 +35,29 @@ async fn locks_and_counters_without_a_time_to_live_are_not_evicted() {
 }
 
 #[tokio::test]
+async fn locks_that_scripts_keep_in_collections_are_not_evicted() {
+    let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\n").await;
+    let mut client = connect(&nodes, 0).await;
+    let take = |key: &str, holder: &str| {
+        [("sorted", "'zadd',KEYS[1],1,ARGV[1]"), ("hash", "'hincrby',KEYS[1],ARGV[1],1")].map(
+            |(kind, add)| {
+                format!(
+                    "EVAL if(redis.call('exists',KEYS[1])==1)then\treturn(0)end;redis.call({add});\
+                     return(redis.call('pexpire',KEYS[1],600000)) 1 {kind}-{key} {holder}"
+                )
+            },
+        )
+    };
+    let pinned_bytes = async || nodes.client(0).usage().await.unwrap().pinned_bytes;
+    assert_eq!(client.pipeline(&take("limit", "tokens")).await, [":1"; 2]);
+    assert_eq!(pinned_bytes().await, 0, "the bucket of a rate limiter is no lock");
+    assert_eq!(client.pipeline(&take("lock", "1f0c2a9e-4b7d-first")).await, [":1"; 2]);
+    assert!(pinned_bytes().await > 0);
+    overfill(&mut client).await;
+    assert_eq!(client.pipeline(&take("lock", "1f0c2a9e-4b7d-second")).await, [":0"; 2]);
+}
+
+#[tokio::test]
 async fn locks_without_a_time_to_live_take_at_most_half_of_the_cache() {
     let nodes = Nodes::start(false, "CACHE_MEMORY_BYTES=1MiB\n").await;
     let mut client = connect(&nodes, 0).await;

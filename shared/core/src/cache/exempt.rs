@@ -17,6 +17,11 @@ pub const EXEMPT_PERCENT: u64 = 90;
 /// there the job that it has just popped, and loses the job if that is refused. The share is above
 /// the level at which a full cache evicts, so that an `HSET` can precede its `EXPIRE`.
 pub(super) const RESERVE_PERCENT: u64 = 98;
+/// The share for all writes while the `EXPIRE` of every collection may still follow. It is above the
+/// level at which a full cache evicts, and leaves a part of the reserve to workers.
+pub(super) const NEWLY_EXEMPT_PERCENT: u64 = 96;
+/// For how long after the creation of a collection its `EXPIRE` is expected.
+pub(super) const NEW_COLLECTION_MS: u64 = 1_000;
 
 /// Returns the database that a key counts for.
 pub(super) fn database_of(key: &Key) -> usize {

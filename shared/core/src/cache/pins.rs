@@ -4,16 +4,24 @@
 //!   until an unconditional write replaces it.
 //! - So is a token that a script stores with `SET` and a time to live, after it has found the key
 //!   missing.
+//! - So is a small hash or sorted set of tokens to which a script gives a time to live, after it has
+//!   read the key. Symfony and Redisson keep their locks like that.
 //! - A counter is pinned while it has no time to live, because a sequence must not start again.
 //!
 //! Pins without a time to live are *lasting*, and have a share of the cache of their own, beyond
 //! which new ones are refused. Other pins are only a heuristic, so once they use
 //! [`PINNED_PERCENT`] of the limit, new long-lived keys are stored unpinned.
 
+use super::collection::{Collection, Hash, SortedSet};
 use super::op::Key;
 
 /// Maximum size of a value that may be a lock.
 pub const LOCK_BYTES_MAX: usize = 128;
+/// Maximum number of elements of a collection that may be a lock, and their total size.
+const HOLDERS_MAX: usize = 32;
+const HOLDERS_BYTES_MAX: u64 = 4_096;
+/// Minimum length of a token in a collection. Rate limiters have shorter names for their fields.
+const TOKEN_BYTES_MIN: usize = 16;
 /// The substring that identifies Django's session keys. They are not pinned, although Django
 /// creates them in the same way as locks and may never write them again.
 pub(crate) const SESSION_NAME: &str = "django.contrib.sessions.cache";
@@ -82,6 +90,17 @@ pub(super) fn pin_after(
         (_, Some(Pin::Counter)) => counter.filter(|_| is_number(value)),
         (_, Some(Pin::Lock)) => Some(Pin::Lock),
     }
+}
+
+/// Returns whether a collection may list the holders of a lock.
+pub(super) fn may_list_holders(collection: &Collection) -> bool {
+    let is_token = |name: &[u8]| name.len() >= TOKEN_BYTES_MIN && !is_count(name);
+    let in_hash = |hash: &Hash| hash.iter().any(|(name, _)| is_token(name.as_slice()));
+    let in_set = |set: &SortedSet| set.iter_from(0).any(|(name, _)| is_token(name.as_slice()));
+    collection.len() <= HOLDERS_MAX
+        && collection.data_bytes() <= HOLDERS_BYTES_MAX
+        && (collection.as_hash().is_some_and(in_hash)
+            || collection.as_sorted_set().is_some_and(in_set))
 }
 
 /// Returns whether a value is a number that is too short to be a random token.

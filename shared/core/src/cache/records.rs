@@ -351,9 +351,17 @@ impl Records {
 
     /// Returns a collection that makes a database exempt: the largest of the first few.
     pub(super) fn exempting_collection(&self, db: usize) -> Option<&Key> {
+        let first = self.first_lasting_collections(db);
+        first.max_by_key(|(key, record)| record.cost(key)).map(|(key, _)| key)
+    }
+
+    /// Returns the first few collections of a database that have no time to live.
+    pub(super) fn first_lasting_collections(
+        &self,
+        db: usize,
+    ) -> impl Iterator<Item = (&Key, &Record)> {
         let of_db = self.lasting_collections.range((db, None)..(db + 1, None)).take(64);
-        let keys = of_db.filter_map(|(_, key)| self.by_key.get_key_value(key.as_ref()?));
-        keys.max_by_key(|(key, record)| record.cost(key)).map(|(key, _)| key)
+        of_db.filter_map(|(_, key)| self.by_key.get_key_value(key.as_ref()?))
     }
 
     pub(super) fn oldest_evictable_key(&self) -> Option<Key> {

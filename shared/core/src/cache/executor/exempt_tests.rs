@@ -118,6 +118,15 @@ fn a_collection_can_get_its_time_to_live_later_in_a_full_cache() {
     assert_eq!(cache.run("hset session user 7"), Reply::Integer(1));
     assert_eq!(cache.run("expire session 60"), Reply::Integer(1));
     assert_eq!(cache.run(&set("another", 100)), Reply::OK);
+
+    // Other clients write between the commands of the first one.
+    cache.wait(5_000);
+    assert_eq!(cache.run("lpush recent a"), Reply::Integer(1));
+    assert_eq!(cache.run(&set("meanwhile", 1)), Reply::OK);
+    assert_eq!(cache.run("lpush recent b"), Reply::Integer(2));
+    cache.wait(5_000);
+    let full = WriteResult::Refused(Refusal::ExemptFull(Some(key("recent"))));
+    assert_eq!(cache.write(multi(&["lpush recent c"])), full, "it is a queue after all");
 }
 
 #[test]

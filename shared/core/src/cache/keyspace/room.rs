@@ -4,7 +4,10 @@ use super::{Entry, Keyspace, Stop, Totals};
 use crate::cache::collection::Kind;
 use crate::cache::effect::Cause;
 use crate::cache::eviction::Policy;
-use crate::cache::exempt::{self, EXEMPT_PERCENT, Exempt, RESERVE_PERCENT, database_of};
+use crate::cache::exempt::{
+    self, EXEMPT_PERCENT, Exempt, NEW_COLLECTION_MS, NEWLY_EXEMPT_PERCENT, RESERVE_PERCENT,
+    database_of,
+};
 use crate::cache::op::Key;
 use crate::cache::pins::{ALL_PINS_PERCENT, LASTING_PERCENT};
 use crate::cache::stream::Refusal;
@@ -73,10 +76,15 @@ impl Keyspace<'_> {
         let Some(db) = grown.filter(|_| after.bytes_of(exempt) > before.bytes_of(exempt)) else {
             return;
         };
-        let percent = if self.may_use_reserve() { RESERVE_PERCENT } else { EXEMPT_PERCENT };
-        let Some(share) = self.share(percent) else { return };
         let kept =
             |it: &Totals| it.sizes.pinned + it.mark_bytes + it.sizes.tallies.bytes_of(exempt);
+        let percent = match self.share(EXEMPT_PERCENT) {
+            Some(share) if kept(&self.totals) <= share => return,
+            _ if self.may_use_reserve() => RESERVE_PERCENT,
+            _ if self.is_newly_exempt(db) => NEWLY_EXEMPT_PERCENT,
+            _ => EXEMPT_PERCENT,
+        };
+        let Some(share) = self.share(percent) else { return };
         while kept(&self.totals) > share && self.spend(1).is_ok() {
             if !self.remove_expired() {
                 let refusal = || Stop::Refused(Refusal::ExemptFull(self.exempting_collection(db)));
@@ -91,6 +99,15 @@ impl Keyspace<'_> {
         changed
             .filter_map(|(key, _)| self.entries.get(key))
             .all(|entry| entry.record.kind().is_some_and(|kind| kind != Kind::List))
+    }
+
+    /// Returns whether only new collections make a database exempt.
+    fn is_newly_exempt(&self, db: usize) -> bool {
+        let since = self.setup.now.saturating_sub(NEW_COLLECTION_MS);
+        // The time is 0 if it is unknown.
+        self.source.read(|machine| {
+            machine.records.first_lasting_collections(db).all(|(_, it)| it.accepted_ms > since)
+        })
     }
 
     fn exempting_collection(&self, db: usize) -> Option<Key> {

@@ -1,6 +1,7 @@
 //! Changes keys and their marks in the overlay, and logs the effects.
 
 use super::{Entry, Keyspace, Stop};
+use crate::cache::collection::Collection;
 use crate::cache::cost;
 use crate::cache::effect::{Cause, Content, Effect, Stamp};
 use crate::cache::eviction::Policy;
@@ -51,21 +52,38 @@ impl Keyspace<'_> {
             return;
         };
         stamp.apply(&mut record);
-        let value = record.value.bytes.as_slice();
-        let small =
-            Some(value).filter(|it| it.len() <= LOCK_BYTES_MAX && record.collection.is_none());
         let ttl_ms = self.time_left(&record);
-        let was_plain = exists && pin.is_none();
-        let pin = pins::pin_after(method, pin, key, small, ttl_ms).filter(|_| match ttl_ms {
-            // A lock's first time to live counts against the share of expiring pins. But refusing
-            // the `EXPIRE` after a `SETNX` would leave the lock held forever.
-            Some(ms) => had_ttl || (is_committed && ms <= SHORT_TTL_MAX_MS) || self.may_pin(ms),
-            // Refusing to increment an unpinned number would not protect it from eviction either.
-            None => !(was_plain && self.lasting_pins_exceed_share(record.cost(key))),
-        });
+        let pin = if let Some(collection) = &record.collection {
+            ttl_ms.and_then(|ms| self.pin_of_collection(key, collection, method, pin, ms))
+        } else {
+            let small = Some(record.value.bytes.as_slice()).filter(|it| it.len() <= LOCK_BYTES_MAX);
+            let was_plain = exists && pin.is_none();
+            pins::pin_after(method, pin, key, small, ttl_ms).filter(|_| match ttl_ms {
+                // A lock's first time to live counts against the share of expiring pins. But
+                // refusing the `EXPIRE` after a `SETNX` would leave the lock held forever.
+                Some(ms) => had_ttl || (is_committed && ms <= SHORT_TTL_MAX_MS) || self.may_pin(ms),
+                // Refusing to increment an unpinned number would not protect it from eviction either.
+                None => !(was_plain && self.lasting_pins_exceed_share(record.cost(key))),
+            })
+        };
         (stamp.traits.is_lock, stamp.is_counter) = (pin.is_some(), pin == Some(Pin::Counter));
         record.is_counter = stamp.is_counter;
         self.put(key, content, stamp, record, method != Method::Touch);
+    }
+
+    /// Returns the pin of a collection with a time to live after a write.
+    fn pin_of_collection(
+        &mut self,
+        key: &Key,
+        collection: &Collection,
+        method: Method,
+        before: Option<Pin>,
+        ttl_ms: u64,
+    ) -> Option<Pin> {
+        let takes = method == Method::Touch
+            && self.running.as_ref().is_some_and(|script| script.inspected.contains(key));
+        let is_lock = (takes || before.is_some()) && pins::may_list_holders(collection);
+        (is_lock && (before.is_some() || self.may_pin(ttl_ms))).then_some(Pin::Lock)
     }
 
     /// Gives a key an entry that it had in a transaction that was undone. Its content must be a
