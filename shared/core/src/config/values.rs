@@ -95,6 +95,8 @@ pub(super) struct Values {
     /// Secrets in files that the environment overrides with another value.
     hidden: Vec<(Key, SourcedValue)>,
     refused: VecSet<Key>,
+    /// The problem for a line that was meant to list the other nodes.
+    misspelled_peers: Option<Problem>,
     /// The removed settings that have caused a warning.
     removed: VecSet<String>,
     settings: VecMap<Key, Setting>,
@@ -138,6 +140,10 @@ impl Values {
             values.set_value(flag.key, flag.value, format!("flag {}", flag.name));
         }
         values.refuse_unexpanded_variables();
+        // Each node would found a cluster of its own, and grant the same locks.
+        if values.get(Key::Join).is_none() && values.get(Key::PeerAddresses).is_none() {
+            values.problems.extend(values.misspelled_peers.take());
+        }
         values
     }
 
@@ -188,10 +194,15 @@ impl Values {
             stem.is_some_and(|stem| stem.contains('_') && name.starts_with(stem))
         };
         match Key::nearest(name).or_else(|| Key::ALL.into_iter().find(has_stem)) {
-            Some(key) => self.warn_about_mistake(
-                place,
-                format!("{name_shown} is not a key; did you mean {}?", key.name()),
-            ),
+            Some(key) => {
+                if matches!(key, Key::Join | Key::PeerAddresses) {
+                    let message = format!("{name_shown} is not a key, so no other node is listed");
+                    let fix = format!("write {}, or delete the line", key.name());
+                    self.misspelled_peers = Some(Problem::new(place, message, fix));
+                }
+                let message = format!("{name_shown} is not a key; did you mean {}?", key.name());
+                self.warn_about_mistake(place, message);
+            }
             None => {
                 self.warn(place, format!("{name_shown} is not a key of dsync and has no effect"));
             }

@@ -60,7 +60,7 @@ fn each_mistake_is_reported_with_its_location() {
     let port = change(&|files| set(&mut files[0], "NODE_PORT", "none"));
     assert_root_cause(port, Verdict::Failed, CheckId::FilesValid, "envs/lock_node1.env:2: ");
     let key = change(&|files| files[1].file.lines[2].key = "PEER_ADRESSES".to_owned());
-    assert_root_cause(key, Verdict::Degraded, CheckId::SuspiciousSettings, "PEER_ADRESSES");
+    assert_root_cause(key, Verdict::Failed, CheckId::FilesValid, "PEER_ADRESSES");
     let id = change(&|files| set(&mut files[2], "NODE_ID", "lock-1"));
     assert_root_cause(
         id,

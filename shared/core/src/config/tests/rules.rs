@@ -224,14 +224,20 @@ fn members_are_equal_however_they_are_spelt() {
 
 #[test]
 fn node_without_peers_gets_a_warning() {
-    let text = "NODE_ID=a\nNODE_TYPE=lock\nNODE_PORT=1\nPEER_ADDRESES=b:1\n";
     assert_eq!(
-        warnings(&resolve_file(text).unwrap()),
-        [
-            "node.env:4: \"PEER_ADDRESES\" is not a key; did you mean PEER_ADDRESSES?",
-            "not set: PEER_ADDRESSES lists no other node: this node forms a cluster of one",
-        ]
+        warnings(&resolve_file("NODE_ID=a\nNODE_TYPE=lock\nNODE_PORT=1\n").unwrap()),
+        ["not set: PEER_ADDRESSES lists no other node: this node forms a cluster of one"]
     );
+}
+
+#[test]
+fn misspelled_list_of_nodes_is_refused_unless_another_line_has_one() {
+    for (typo, meant) in [("JION", "JOIN"), ("PEER_ADDRESES", "PEER_ADDRESSES")] {
+        let text = format!("NODE_ID=a\nNODE_TYPE=lock\nNODE_PORT=1\n{typo}=localhost:2\n");
+        let refusal = resolve_file(&text).unwrap_err().to_string();
+        assert!(refusal.contains(&format!("write {meant}, or delete")), "{refusal}");
+        assert!(resolve_file(&format!("{text}{meant}=localhost:2\n")).is_ok());
+    }
 }
 
 #[test]
