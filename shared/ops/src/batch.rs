@@ -1,9 +1,9 @@
 //! Batches: verbs with several items, each of which may fail.
 //!
-//! The answer has a result for each item, and counts the failures in `failed`. If every item
-//! failed, the HTTP gateway responds with the error from
-//! [`Answer::batch_error`](crate::Answer::batch_error) instead, so status 200 always means that at
-//! least one item succeeded.
+//! The answer has a result for each item, and counts the failures in `failed`. If a job or a change
+//! of a key was refused, the HTTP gateway responds with the error from
+//! [`Answer::batch_error`](crate::Answer::batch_error) instead, because a caller that checks only the
+//! status would lose it. A stale receipt loses nothing, so receipts fail only if all of them do.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -25,7 +25,8 @@ pub enum BatchItem {
     Key(KeyResult),
 }
 
-/// Attaches the per-item results to the error of a batch in which every item failed.
-pub(crate) fn with_items(error: Error, items: &[impl Serialize]) -> Error {
-    error.with_field("failed", items.len().into()).with_field("items", json!(items))
+/// Attaches the per-item results to the error of a batch in which `failed` items have failed.
+pub(crate) fn with_items(error: Error, failed: usize, items: &[impl Serialize]) -> Error {
+    let error = if failed < items.len() { error.with_effect_done() } else { error };
+    error.with_field("failed", failed.into()).with_field("items", json!(items))
 }

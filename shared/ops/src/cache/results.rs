@@ -121,10 +121,10 @@ impl KeyResults {
         Ok(Self { items, failed, verdict })
     }
 
-    /// Returns the error for the whole batch if every change failed.
+    /// Returns the error for the whole batch if a change failed.
     pub(super) fn batch_error(&self) -> Option<Error> {
-        let Verdict::Failed(error) = &self.verdict else { return None };
-        Some(batch::with_items(error.clone(), &self.items))
+        let (Verdict::Failed(error) | Verdict::Partly(error)) = &self.verdict else { return None };
+        Some(batch::with_items(error.clone(), self.failed, &self.items))
     }
 
     pub(super) fn view(&self, document: Document) -> View {

@@ -52,7 +52,7 @@ pub struct AcquireOptions {
     #[arg(long, short = 'w', value_name = "DURATION", value_parser = parse::wait, allow_hyphen_values = true)]
     #[param(about = "Maximum time to wait, at most 24h; see poll")]
     wait: Option<Duration>,
-    /// A longer wait is answered with a ticket after this time, unless field is given; at most 20s [default: 20s]
+    /// A longer wait is answered with a ticket after this time, unless field is given; at most 20s [default: no ticket]
     #[arg(skip)]
     pub poll: Option<Duration>,
     /// Owner: a label for the holder [default: the caller's token and address]

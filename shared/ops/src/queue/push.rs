@@ -158,7 +158,7 @@ impl Operation for PushBatch {
             item.code = Some(Reason::RequestIdReused.as_str());
         }
         let error = repetition::mark_done_if_pushed(&pushed, reused_id_error(self.queue.as_str()));
-        Err(batch::with_items(error, &list.items).with_field("failed", list.failed.into()))
+        Err(batch::with_items(error, list.failed, &list.items))
     }
 }
 

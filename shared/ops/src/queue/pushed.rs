@@ -244,9 +244,8 @@ impl Answer for QueuePushList {
     }
 
     fn batch_error(&self) -> Option<Error> {
-        let first =
-            self.items.first()?.refusal.clone().filter(|_| self.failed == self.items.len())?;
-        Some(batch::with_items(first, &self.items))
+        let first = self.items.iter().find_map(|item| item.refusal.clone())?;
+        Some(batch::with_items(first, self.failed, &self.items))
     }
 }
 

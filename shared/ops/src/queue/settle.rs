@@ -373,7 +373,7 @@ impl Answer for QueueReceiptList {
 
     fn batch_error(&self) -> Option<Error> {
         let error = self.stale_receipts_error().filter(|_| self.failed == self.items.len())?;
-        Some(batch::with_items(error, &self.items))
+        Some(batch::with_items(error, self.failed, &self.items))
     }
 }
 

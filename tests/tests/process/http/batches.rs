@@ -18,7 +18,7 @@ fn summarize_batch(document: &Value, field: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_queue_batch_fails_only_if_every_item_fails() {
+async fn a_queue_batch_fails_if_a_job_is_refused_or_every_receipt_is_stale() {
     for store in [Store::Raft, Store::Redis] {
         let nodes = Nodes::start(Role::Queue, store, 1).await;
         let node = &nodes.addresses()[0];
@@ -26,7 +26,8 @@ async fn a_queue_batch_fails_only_if_every_item_fails() {
             async |verb: &str, body: Value| post(node, &format!("queue/{verb}/q"), &body).await;
         post("limit", json!({"max_jobs": 1})).await.expect(200);
         let jobs = json!({"jobs": [{"payload": "a"}, {"payload": "b"}]});
-        let partly = post("push-batch", jobs.clone()).await.expect(200);
+        let partly = post("push-batch", jobs.clone()).await.expect(429);
+        assert_eq!(partly["outcome"], "done");
         assert_eq!(summarize_batch(&partly, "status"), json!([1, ["created", "refused"]]));
         let full = post("push-batch", jobs).await.expect(429);
         assert_eq!(summarize_batch(&full, "status"), json!([2, ["refused", "refused"]]));
@@ -50,7 +51,7 @@ async fn a_queue_batch_fails_only_if_every_item_fails() {
 }
 
 #[tokio::test]
-async fn a_cache_batch_fails_if_every_item_fails() {
+async fn a_cache_batch_fails_if_an_item_fails() {
     let nodes = Nodes::start(Role::Cache, Store::Raft, 1).await;
     let node = &nodes.addresses()[0];
     let items = json!({"items": [{"key": "a", "value": "1"}, {"key": "b", "value": "2"}]});
@@ -61,4 +62,6 @@ async fn a_cache_batch_fails_if_every_item_fails() {
     }
     let refused = post(node, "cache/del?fence=6", &json!({"keys": ["a", "b"]})).await.expect(409);
     assert_eq!(summarize_batch(&refused, "result"), json!([2, ["failed", "failed"]]));
+    let partly = post(node, "cache/del?fence=6", &json!({"keys": ["c", "a"]})).await.expect(409);
+    assert_eq!((&partly["failed"], &partly["outcome"]), (&json!(1), &json!("done")), "{partly}");
 }

@@ -118,15 +118,14 @@ async fn a_wounded_holder_is_promised_only_the_grace_period() {
     }
 }
 
-/// The first release of the Python client retries a poll for 15 s, and does not acquire again.
+/// `curl -f` and `raise_for_status` would take a ticket for a grant.
 #[tokio::test]
-async fn a_ticket_issued_without_the_poll_parameter_has_a_longer_poll_deadline() {
+async fn a_wait_without_the_poll_parameter_gets_no_ticket() {
     let dev = Dev::start();
-    acquire_token(&dev.lock, "a", "ttl=1h").await;
+    acquire_token(&dev.lock, "a", "ttl=22s").await;
     let mut web = Web::open(&dev.lock).await;
     web.send_request("POST /v1/lock/acquire/a?ttl=1h&wait=1h", &[], b"").await;
-    let ticket = web.read_response().await.unwrap().expect(202);
-    assert!((15_000..=30_000).contains(&ticket["poll_within_ms"].as_u64().unwrap()), "{ticket}");
+    assert_eq!(web.read_response().await.unwrap().expect(200)["kind"], "LockGrant");
 }
 
 #[tokio::test]

@@ -120,7 +120,8 @@ async fn names_bodies_and_events_pass_through_a_proxy_unchanged() {
         events.read_until("events of locks").await;
         // nginx handles each of these request forms in a different `location` block.
         let key = format!("{kind:?}");
-        let ways = [("", None), ("", Some(("Idempotency-Key", &*key))), ("&field=name", None)];
+        let keyed = Some(("Idempotency-Key", &*key));
+        let ways = [("&poll=9s", None), ("&poll=9s", keyed), ("", None), ("&field=name", None)];
         for (number, (more, header)) in ways.into_iter().enumerate() {
             let name = format!("{key}{number}%2F%2Fu%2F..%2Fa%20%25%3F");
             let line = format!("POST /v1/lock/acquire/{name}?wait=1m{more}");

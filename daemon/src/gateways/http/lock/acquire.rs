@@ -24,10 +24,6 @@ use crate::gateways::http::openapi::Responses;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
 
-/// Maximum lease of a ticket if the caller did not ask for polling. It cannot be short: the first
-/// Python client retries a poll for 15 s, and fails if its ticket has expired.
-const DEFAULT_TICKET_LEASE_MAX: Duration = Duration::from_secs(30);
-
 impl OwnEndpoint for Acquire {
     fn endpoint() -> Endpoint {
         let route = Route::post("/v1/lock/acquire/{name}");
@@ -84,11 +80,10 @@ async fn serve(
     options: AcquireOptions,
     single: bool,
 ) -> Result<Reply> {
-    let comes_back_soon = options.poll.is_some() || context.backend.has_key;
-    let poll = options.poll.unwrap_or(WAIT_MAX).min(WAIT_MAX);
-    // Never issue a ticket to a caller that selects one field, because it would mistake the
-    // ticket's field for that of a grant.
-    let poll = if context.given.field()?.is_some() { Duration::MAX } else { poll };
+    // Only a caller that asks for a ticket gets one, because others take any success for a grant. So
+    // would one that selects a field, whatever it has asked for.
+    let has_field = context.given.field()?.is_some();
+    let poll = options.poll.filter(|_| !has_field).map_or(Duration::MAX, |poll| poll.min(WAIT_MAX));
     let id = options.id.clone();
     let request = options.build_request(
         &context.backend,
@@ -97,11 +92,8 @@ async fn serve(
     )?;
     caller::warn_about_shared_key(&context);
     let line = caller::owner_chain(&context, &request.owner, id.as_ref())?;
-    let mut request = AcquireRequest { line, ..request };
+    let request = AcquireRequest { line, ..request };
     let is_final = request.wait <= poll;
-    if !is_final && !comes_back_soon {
-        request.waiting = request.ttl.min(DEFAULT_TICKET_LEASE_MAX);
-    }
     let _permit = context.wait(request.wait.min(poll))?;
     let backend = &context.backend;
     let waiter = NodeWaiter::new(&context.backend);
