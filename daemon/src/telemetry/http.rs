@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dsync::net::Stream;
+use dsync::protocol_sniff::begins_tls;
 use dsync::secure::Acceptor;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -158,8 +159,8 @@ const fn listen_error_fix(kind: io::ErrorKind) -> &'static str {
 async fn serve(mut listener: Limited, pages: Pages, stop: CancellationToken) {
     let pages = Arc::new(pages);
     let connections = TaskTracker::new();
-    while let Some((stream, slot)) = stop.run_until_cancelled(listener.accept()).await {
-        connections.spawn(serve_connection(stream, slot, Arc::clone(&pages), stop.clone()));
+    while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+        connections.spawn(serve_connection(accepted, Arc::clone(&pages), stop.clone()));
     }
     drop(listener);
     connections.close();
@@ -167,10 +168,11 @@ async fn serve(mut listener: Limited, pages: Pages, stop: CancellationToken) {
 }
 
 /// Serves a connection until it closes, is evicted, reaches [`LIFE_MAX`], or the server stops.
-async fn serve_connection(stream: Stream, slot: Slot, pages: Arc<Pages>, stop: CancellationToken) {
+async fn serve_connection(accepted: Accepted, pages: Arc<Pages>, stop: CancellationToken) {
+    let Accepted { stream, slot, is_tls } = accepted;
     let service = service_fn(move |request: Request<Incoming>| {
         let pages = Arc::clone(&pages);
-        async move { Ok::<_, Infallible>(pages.answer(&request.map(drop)).await) }
+        async move { Ok::<_, Infallible>(pages.answer(&request.map(drop), is_tls).await) }
     });
     let mut http = http1::Builder::new();
     http.header_read_timeout(None); // `LIFE_MAX` already limits the connection
@@ -200,7 +202,7 @@ struct Pages {
 }
 
 impl Pages {
-    async fn answer(&self, request: &Request<()>) -> Page {
+    async fn answer(&self, request: &Request<()>, is_tls: bool) -> Page {
         let path = request.uri().path();
         if !matches!(path, "/metrics" | "/livez" | "/readyz") {
             return page(StatusCode::NOT_FOUND, "");
@@ -212,7 +214,7 @@ impl Pages {
         if let Err(why) = origin::check_cross_site(request.headers(), true) {
             return page(StatusCode::FORBIDDEN, format!("{why}\n"));
         }
-        match (path, self.check_access(request.headers())) {
+        match (path, self.check_access(request.headers(), is_tls)) {
             ("/metrics", None) => self.metrics().await,
             ("/metrics", Some(refusal)) => refusal,
             ("/readyz", refusal) => self.readyz(refusal.is_none()),
@@ -221,14 +223,20 @@ impl Pages {
     }
 
     /// Returns an error response if the caller may not see cluster details, or `None` if it may.
-    fn check_access(&self, headers: &HeaderMap) -> Option<Page> {
+    fn check_access(&self, headers: &HeaderMap, is_tls: bool) -> Option<Page> {
         let Some(security) = &self.security else {
             // Only browsers have their `Host` header checked: a scraper may use any host name.
             origin::is_from_browser(headers).then_some(())?;
             let why = origin::check_host(headers, &self.names).err()?;
             return Some(page(StatusCode::MISDIRECTED_REQUEST, format!("{why}: see TLS_NAMES\n")));
         };
-        match security.admit_http_client(token(headers).as_deref()) {
+        let token = token(headers);
+        // The mistake must show at the first scrape, or every later one would expose the token too.
+        if token.is_some() && !is_tls {
+            let why = "the token was sent unencrypted: use https, and replace the token\n";
+            return Some(page(StatusCode::BAD_REQUEST, why));
+        }
+        match security.admit_http_client(token.as_deref()) {
             Ok(caller) if caller.has_no_prefix_limit() => None,
             Ok(_) => Some(page(
                 StatusCode::FORBIDDEN,
@@ -283,8 +291,15 @@ fn with_header(mut page: Page, (name, value): (HeaderName, HeaderValue)) -> Page
     page
 }
 
+/// A connection that has sent data, and has finished its TLS handshake if it began one.
+struct Accepted {
+    stream: Stream,
+    slot: Slot,
+    is_tls: bool,
+}
+
 /// A connection that is waiting for its first bytes or its TLS handshake.
-type PendingConnection = Pin<Box<dyn Future<Output = Option<(Stream, Slot)>> + Send>>;
+type PendingConnection = Pin<Box<dyn Future<Output = Option<Accepted>> + Send>>;
 
 /// A listener that limits the number of its connections.
 struct Limited {
@@ -306,7 +321,7 @@ async fn prepare_connection(
     silent: Slot,
     speaking: Arc<HandshakeSlots>,
     from: SocketAddr,
-) -> Option<(Stream, Slot)> {
+) -> Option<Accepted> {
     let mut first = [0];
     let spoken = tokio::select! {
         spoken = tokio::time::timeout(BEGIN_MAX, stream.peek(&mut first)) => spoken,
@@ -319,19 +334,18 @@ async fn prepare_connection(
     speaking.wait_for_free_slot().await;
     let slot = speaking.acquire_slot(from.ip()).ok()?;
     let Some(acceptor) = acceptor else {
-        let stream: Stream = Box::new(stream);
-        return Some((stream, slot));
+        return Some(Accepted { stream: Box::new(stream), slot, is_tls: false });
     };
     let shaken = tokio::select! {
         shaken = tokio::time::timeout(BEGIN_MAX, acceptor.accept_either(Box::new(stream))) => shaken,
         () = slot.wait_for_eviction() => return None,
     };
-    Some((shaken.ok()?.ok()?, slot))
+    Some(Accepted { stream: shaken.ok()?.ok()?, slot, is_tls: begins_tls(&first) })
 }
 
 impl Limited {
     /// Returns the next connection that has sent data.
-    async fn accept(&mut self) -> (Stream, Slot) {
+    async fn accept(&mut self) -> Accepted {
         loop {
             let accepted = tokio::select! {
                 // Poll existing connections first, because active ones would otherwise wait behind

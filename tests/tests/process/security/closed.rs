@@ -102,6 +102,12 @@ async fn metrics_are_served_over_tls_and_require_a_token() {
         assert!(page.contains("\ndsync_build_info"), "{page}");
         let page = curl(metrics, "/metrics", &["--cacert", &authority]);
         assert!(page.contains("a token is required"), "{page}");
+        let authorization = format!("Bearer {}", token.expose());
+        let request = format!("GET /metrics HTTP/1.0\r\nAuthorization: {authorization}\r\n\r\n");
+        let mut plain = std::net::TcpStream::connect(metrics).unwrap();
+        std::io::Write::write_all(&mut plain, request.as_bytes()).unwrap();
+        let page = std::io::read_to_string(plain).unwrap();
+        assert!(page.starts_with("HTTP/1.0 400") && page.contains("unencrypted"), "{page}");
         let page = curl(metrics, "/livez", &[]);
         assert!(page.starts_with("curl: (60)"), "an unknown authority counts: {page}");
     }
