@@ -18,6 +18,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -192,6 +193,7 @@ fn spawn(
     let Some((program, arguments)) = command.split_first() else {
         return Err(Failure::usage("a command is missing after --"));
     };
+    let arguments = &with_wait_for_setsid(program, arguments);
     let cannot_start = |error: io::Error| start_failure(program, &error);
     // The command's parent may be a guardian, so `$PPID` does not identify dsctl.
     let own_id = std::process::id().to_string();
@@ -240,6 +242,15 @@ fn spawn(
         leftovers: None,
         warned: Warned::default(),
     })
+}
+
+/// Returns the arguments of a command. The command leads its process group, so setsid(1) would fork
+/// and report success at once, while its program runs without the lease. `-w` makes it wait.
+fn with_wait_for_setsid(program: &OsString, arguments: &[OsString]) -> Vec<OsString> {
+    let is_setsid = Path::new(program).ends_with("setsid");
+    let mut options = arguments.iter().take_while(|it| it.as_encoded_bytes().starts_with(b"-"));
+    let waits = is_setsid && !options.any(|option| option == "-f" || option == "--fork");
+    waits.then(|| "-w".into()).into_iter().chain(arguments.iter().cloned()).collect()
 }
 
 /// Starts a command that has no guardian.

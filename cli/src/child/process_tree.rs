@@ -6,7 +6,8 @@ use std::fs;
 use std::io::Write as _;
 
 use rustix::fs::{Mode, OFlags, open};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use super::GUARDIAN_NAME;
 use super::platform::for_each_process_id;
@@ -57,6 +58,12 @@ impl Process {
     /// permission is denied.
     pub(super) fn send(self, signal: Signal) -> bool {
         Pid::from_raw(self.id).is_some_and(|pid| kill_process(pid, signal).is_ok())
+    }
+
+    /// Returns whether the process is running, and this user may not signal it.
+    pub(super) fn is_out_of_reach(self) -> bool {
+        let is_denied = |pid| test_kill_process(pid) == Err(Errno::PERM);
+        !self.is_zombie && Pid::from_raw(self.id).is_some_and(is_denied)
     }
 
     /// Returns whether the process ignores `signal`. For example, the background processes of a

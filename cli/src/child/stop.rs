@@ -260,18 +260,22 @@ impl Child {
     /// only the command is killed, as `--foreground` promises.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::KILL);
-        let Some(guardian) = &self.guardian else { return };
+        let Some(guardian) = self.guardian.as_ref().map(|it| it.pid) else { return };
         if self.spares_daemons() {
             return process_tree::kill_all(|| self.running_processes().unwrap_or_default());
         }
-        if self.check_signalable() == Err(rustix::io::Errno::PERM) {
-            let group = self.pid.as_raw_pid();
+        // `sudo` itself can be killed, but not the program that it has started.
+        let foreign = descendants(guardian).into_iter().filter(|one| one.is_out_of_reach());
+        let ids: Vec<_> = foreign.map(|one| one.id.to_string()).collect();
+        if !ids.is_empty() {
+            self.warn_cannot_signal();
             self.out.note_in_background(format!(
                 "processes of another user are still running without the lease: stop them with \
-                 `sudo kill -KILL -- -{group}`"
+                 `sudo kill -KILL {}`",
+                ids.join(" ")
             ));
         }
-        process_tree::kill_all(|| descendants(guardian.pid));
+        process_tree::kill_all(|| descendants(guardian));
     }
 
     /// Returns whether the command was told to stop or died of a signal, instead of exiting by

@@ -187,3 +187,12 @@ async fn removing_a_member_at_a_terminal_needs_a_confirmation() {
     );
     run_script(&Shell::start(), &script).await;
 }
+
+#[tokio::test]
+async fn a_command_behind_setsid_is_awaited() {
+    let script = "fails 3 dsctl lock run l -- setsid sh -c 'sleep 0.2; exit 3'
+        dsctl lock run l -- setsid -f sh -c 'exit 3'
+        dsctl queue push q x --max-attempts 1
+        fails 82 dsctl queue work q --drain -- setsid sh -c 'sleep 0.2; exit 3'";
+    run_script(&Shell::start(), script).await;
+}

@@ -211,7 +211,8 @@ async fn a_command_of_another_user_that_cannot_be_signalled_is_reported() {
     let mut run = Command::new("setpriv");
     // The lock name must be unique, because the search below also sees processes of other tests.
     run.args(["--reuid=12345", "--regid=12345", "--clear-groups", tool, "lock", "run", "setuid"]);
-    run.args(["--", become_root, "--reuid=0", "sleep", "6"]).env_clear();
+    // Like sudo, the shell can be signalled, and starts its program in another session.
+    run.args(["--", "sh", "-c", "setsid $0 --reuid=0 sleep 6 & wait", become_root]).env_clear();
     run.env("DSCTL_ENDPOINTS", cluster.endpoints()).env("PATH", "/usr/bin:/bin");
     let ended = tokio::spawn(dsctl::run_command(run));
     let runs = async || {
@@ -227,6 +228,7 @@ async fn a_command_of_another_user_that_cannot_be_signalled_is_reported() {
     let said = &run.expect(80).stderr;
     assert!(said.contains("run `sudo dsctl … -- COMMAND`"), "{run}");
     assert!(said.contains("still running without the lease"), "{run}");
+    assert!(said.contains("dsctl has no permission to stop it"), "{run}");
 }
 
 /// The first process of a container inherits all orphans.
