@@ -88,7 +88,7 @@ async fn assert_closed(cluster: &Cluster) {
         let Some(mut client) = Resp::try_open(&node.listen).await else { continue };
         cluster.wait_until("the node to report the import", has_heard).await;
         let reply = client.ask("SET lock mine NX PX 60000").await;
-        assert!(reply.starts_with("-MASTERDOWN"), "{}: {reply}", node.name);
+        assert_eq!(reply, "", "{} closes the connection", node.name);
     }
 }
 

@@ -165,6 +165,20 @@ async fn a_node_that_stops_or_is_cut_off_sends_its_waiters_away() {
 }
 
 #[tokio::test]
+async fn a_node_that_stops_lets_a_worker_record_the_job_that_it_has_popped() {
+    let mut nodes = Nodes::start(false, "").await;
+    nodes.make_leader(2).await;
+    let mut idle = block(&nodes, 0, "BLPOP other 0", 1).await;
+    let mut worker = connect(&nodes, 0).await;
+    worker.expect(&[("RPUSH q job", ":1"), ("BLPOP q 0", "*2 $1 q $3 job")]).await;
+    nodes.cluster.nodes[0].signal(Signal::TERM);
+    assert_eq!(idle.reply().await, "", "the stop has begun");
+    sleep(Duration::from_millis(100)).await;
+    worker.expect(&[("HSET unacked job 1", ":1")]).await;
+    assert_eq!(nodes.cluster.node(0).exit_code(Duration::from_secs(60)).await, 0);
+}
+
+#[tokio::test]
 async fn a_node_without_the_cache_role_names_the_cache_nodes() {
     let nodes = Nodes::start(false, "").await;
     let lock = nodes.start_lock_node().await;

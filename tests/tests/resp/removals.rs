@@ -210,7 +210,7 @@ async fn expire_commands_that_time_out_in_an_outage_still_take_effect() {
     for node in others {
         node.signal(Signal::CONT);
     }
-    assert!(replies[0].starts_with("-UNCERTAIN outcome unknown"), "{}", replies[0]);
+    assert_eq!(replies[0], "", "the node has no leader, so it closes the connection");
     for key in [&keys[0], &keys[599]] {
         wait_for_reply(&nodes, &format!("PERSIST {key}"), ":1").await;
     }

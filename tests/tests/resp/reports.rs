@@ -129,3 +129,16 @@ async fn the_doctor_names_the_prefixes_of_counters_that_fill_their_share() {
     let place = |prefix: &str| report.find(&format!("begin with \\\"{prefix}\\\"")).unwrap();
     assert!(place("views:page:") < place("seen/"), "{report}");
 }
+
+#[tokio::test]
+async fn the_doctor_reports_a_script_that_keeps_exceeding_a_limit() {
+    let nodes = Nodes::start(false, "").await;
+    let mut client = connect(&nodes, 0).await;
+    let is_reported = async || {
+        let reply = client.ask("EVAL return(('x'):rep(9000000)) 0").await;
+        assert!(reply.starts_with("-REFUSED"), "{reply:.80}");
+        let report = nodes.cluster.dsctl(&["doctor", "cluster", "health", "-o", "json"]).await;
+        report.stdout.contains("fewer elements at a time").then_some(())
+    };
+    nodes.cluster.wait_until("the doctor to report it", is_reported).await;
+}

@@ -43,6 +43,8 @@ async fn a_node_reports_itself_as_master_only_while_it_can_serve() {
         http_get(&nodes.cluster.nodes[0].metrics, "/readyz").await.contains("503").then_some(())
     };
     nodes.cluster.wait_until("the probe to fail", is_unready).await;
-    assert!(client.ask("GET k").await.starts_with("-MASTERDOWN"));
-    assert_eq!(client.reply().await, "", "so that the client looks for another node");
+    assert_eq!(client.ask("GET k").await, "", "so that the client looks for another node");
+    for command in ["RPUSH q x", "WATCH k", "SCAN 0"] {
+        assert_eq!(connect(&nodes, 0).await.ask(command).await, "", "{command}");
+    }
 }

@@ -401,7 +401,7 @@ impl StartedRole {
             }
             RunningRole::Cache(role) => {
                 drop(tokio::time::timeout(LATE_WRITES_TIMEOUT, role.finish_late_writes()).await);
-                role.leave();
+                role.leave().await;
             }
         }
         if let Some(raft) = self.raft() {

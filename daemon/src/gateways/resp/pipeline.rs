@@ -115,8 +115,8 @@ impl Session {
         Some(reply)
     }
 
-    /// Executes work in order, and returns the reply to each element. The replies end early if
-    /// [`Self::fail_exec`] closes the connection.
+    /// Executes work in order, and returns the reply to each element. The replies end early if a
+    /// failure closes the connection.
     pub(super) async fn run(&mut self, all: Vec<Work>) -> Vec<Reply> {
         let mut transactions = Vec::with_capacity(all.len());
         let mut shapes = Vec::with_capacity(all.len());
@@ -159,29 +159,28 @@ impl Session {
         let mut replies = Vec::with_capacity(shapes.len());
         let mut answered = shapes.len();
         for (position, shape) in shapes.into_iter().enumerate() {
-            replies.push(match shape {
+            let reply = match shape {
                 Shape::Known(reply, count) => {
-                    answers
-                        .by_ref()
-                        .take(count)
-                        .filter_map(Result::err)
-                        .for_each(|it| self.record_failure(&it));
-                    reply
+                    for failure in answers.by_ref().take(count).filter_map(Result::err) {
+                        self.record_failure(&failure);
+                    }
+                    Some(reply)
                 }
-                Shape::Command => answers.next().map_or_else(not_authenticated, |answer| {
-                    self.reply_for(answer.map(|replies| combine(replies.into_iter().flatten())))
-                }),
+                Shape::Command => match answers.next() {
+                    Some(answer) => self
+                        .reply_unless_closing(answer.map(|all| combine(all.into_iter().flatten()))),
+                    None => Some(not_authenticated()),
+                },
                 Shape::Exec(commands, uses_keys) => {
                     let answer = uses_keys.then(|| answers.next()).flatten();
-                    let answer = answer.unwrap_or(Ok(Some(Vec::new())));
-                    let Some(reply) = self.finish_exec(commands, answer).await else {
-                        // Later failures must still be recorded, because they may be late writes.
-                        answered = answered.min(position);
-                        continue;
-                    };
-                    reply
+                    self.finish_exec(commands, answer.unwrap_or(Ok(Some(Vec::new())))).await
                 }
-            });
+            };
+            match reply {
+                Some(reply) => replies.push(reply),
+                // Later failures must still be recorded, because they may be late writes.
+                None => answered = answered.min(position),
+            }
         }
         replies.truncate(answered);
         replies

@@ -19,6 +19,8 @@ const NAME_MAX: usize = 20;
 pub(super) const TOKEN_FIX: &str =
     "set the client's password to a token with the required right: `dsctl token create`";
 pub(super) const VALUE_SIZE_FIX: &str = "change the client to store smaller or compressed values";
+pub(super) const LESS_WORK_FIX: &str =
+    "change the client to read or move fewer elements at a time: see docs/reference/guarantees.md";
 
 pub(super) fn record_refusal(
     authenticator: &dyn Authenticator,

@@ -182,14 +182,13 @@ impl Session {
 
     /// Refuses a command that was too long to be read.
     pub(super) fn refuse_oversized_command(&mut self, refusal: Reply) -> Request {
-        self.record_size_refusal("a long Redis command", &refusal);
+        self.record_limit_refusal("a long Redis command", &refusal, refusals::VALUE_SIZE_FIX);
         self.refuse(refusal)
     }
 
-    fn record_size_refusal(&self, asked: &str, refusal: &Reply) {
+    fn record_limit_refusal(&self, asked: &str, refusal: &Reply, fix: &str) {
         if let Reply::Error(why) = refusal {
             let (authenticator, node) = (&*self.state.authenticator, self.node.as_ref());
-            let fix = refusals::VALUE_SIZE_FIX;
             refusals::record_refusal(authenticator, node, Code::LimitReached, asked, why, fix);
         }
     }
@@ -213,7 +212,7 @@ impl Session {
         };
         let request = request::parse(command, words, &context);
         if let Request::Refused(refusal, _) = &request {
-            self.record_size_refusal("a Redis write", refusal);
+            self.record_limit_refusal("a Redis write", refusal, refusals::VALUE_SIZE_FIX);
             self.count_refusal(refusal);
             if command.name == "watch" {
                 self.multi.fail_watch();
@@ -323,15 +322,28 @@ impl Session {
         })
     }
 
+    /// Like [`Self::reply_for`], but returns `None` if the failure closes the connection. As with a
+    /// Redis that stops, the client then gets no error: Celery's worker would exit, and phpredis
+    /// would take it for a missing value.
+    pub(super) fn reply_unless_closing(&mut self, result: Result<Reply, Failure>) -> Option<Reply> {
+        result.map_or_else(|it| (!self.record_failure(&it)).then(|| it.reply()), Some)
+    }
+
     /// Closes the connection if this node cannot serve, because libraries only fail over when their
-    /// connection ends.
-    pub(super) fn record_failure(&mut self, failure: &Failure) {
+    /// connection ends. Returns whether it does.
+    pub(super) fn record_failure(&mut self, failure: &Failure) -> bool {
         let is_cache =
             self.node.as_ref().is_some_and(|node| node.access.local_cache().state().is_some());
-        self.ends |= failure.is_outage()
+        let closes = failure.is_outage()
             && !self.gone.is_cancelled()
             && (!is_cache || self.local_cache_cannot_serve());
+        self.ends |= closes;
         self.has_late_write |= matches!(failure, Failure::Unknown(_));
+        if matches!(failure, Failure::Refused(_) | Failure::TooLong(_)) {
+            let asked = "a Redis command or script";
+            self.record_limit_refusal(asked, &failure.reply(), refusals::LESS_WORK_FIX);
+        }
+        closes
     }
 
     /// Executes a single command outside of a pipeline batch. Most commands have one reply.
@@ -347,6 +359,10 @@ impl Session {
             self.ends |= reply.is_none();
             return Vec::from_iter(reply);
         }
+        if matches!(request, Request::Listing(..)) {
+            let result = Box::pin(self.execute_cache_query(request)).await;
+            return Vec::from_iter(self.reply_unless_closing(result));
+        }
         let Request::Control(control) = request else {
             return vec![self.execute_non_key_command(request).await];
         };
@@ -360,7 +376,7 @@ impl Session {
                 self.publish_client();
                 return replies;
             }
-            Control::Watch(call) => Box::pin(self.watch(call)).await,
+            Control::Watch(call) => return Vec::from_iter(Box::pin(self.watch(call)).await),
             Control::Multi | Control::Discard | Control::Exec => {
                 self.execute_non_key_command(Request::Control(control)).await
             }

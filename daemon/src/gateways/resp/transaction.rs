@@ -219,25 +219,26 @@ impl Session {
     /// a batch of jobs. It does not name itself, and other such clients take a list of errors for
     /// success. A closed connection is the only failure that all of them raise.
     pub(super) fn fail_exec(&mut self, failure: Failure) -> Option<Reply> {
-        let error = self.reply_for(Err(failure));
+        let error = self.reply_unless_closing(Err(failure))?;
         let may_be_phpredis = self.client.is_anonymous() && self.multi.is_exec_in_capitals;
         self.ends |= may_be_phpredis;
         (!may_be_phpredis).then_some(error)
     }
 
-    pub(super) async fn watch(&mut self, call: Call) -> Reply {
+    /// Returns the reply to `WATCH`, or `None` if the connection must close without one.
+    pub(super) async fn watch(&mut self, call: Call) -> Option<Reply> {
         if self.multi.is_open() {
-            return Reply::error("WATCH inside MULTI is not allowed");
+            return Some(Reply::error("WATCH inside MULTI is not allowed"));
         }
         let keys = call.keys();
         let reply = if self.multi.watched.len() + keys.len() > WATCHED_MAX {
             Reply::refusal(format!("at most {WATCHED_MAX} keys can be watched"))
         } else {
-            self.run(vec![Work::Call(call)]).await.pop().unwrap_or(Reply::Nil)
+            self.run(vec![Work::Call(call)]).await.pop()?
         };
         let Reply::Array(versions) = reply else {
             self.multi.fail_watch();
-            return reply;
+            return Some(reply);
         };
         for (key, version) in keys.into_iter().zip(versions) {
             // A key that is watched again keeps its first version.
@@ -248,6 +249,6 @@ impl Session {
                 self.multi.watched.push(Watch { key, version, existed });
             }
         }
-        Reply::OK
+        Some(Reply::OK)
     }
 }

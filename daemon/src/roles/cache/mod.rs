@@ -187,9 +187,11 @@ impl CacheRole {
         }
     }
 
-    /// Tells clients from now on to use another node. Their requests are still served.
-    pub fn leave(&self) {
+    /// Tells clients from now on to use another node. Their requests are still served. Returns once
+    /// the workers that have just popped a job have had time to record it.
+    pub async fn leave(&self) {
         self.0.leaving.cancel();
+        self.0.wait_for_follow_ups_of_pops().await;
     }
 
     /// Refuses further writes, and waits until those in flight are answered. If the node stopped

@@ -27,6 +27,9 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(8);
 /// How often a full cache may refuse the elements that are pushed back, and the pause in between.
 const PUSH_BACK_ATTEMPTS: usize = 60;
 const PUSH_BACK_PAUSE: Duration = Duration::from_secs(1);
+/// How long a stopping node accepts writes after a pop. Celery's worker records its job with a second
+/// command, and drops the job if that fails.
+const FOLLOW_UP_TIME: Duration = Duration::from_secs(1);
 
 /// Serves blocking pops on a cache node.
 #[derive(Debug)]
@@ -116,6 +119,15 @@ impl BlockingPops {
 }
 
 impl Cache {
+    /// Waits until the workers have had time to record what they popped. The node must be leaving,
+    /// so that no more pops begin.
+    pub(in crate::roles::cache) async fn wait_for_follow_ups_of_pops(&self) {
+        let remaining = || FOLLOW_UP_TIME.checked_sub(self.last_pop.lock().as_ref()?.elapsed());
+        while let Some(time) = remaining().filter(|time| !time.is_zero()) {
+            sleep(time).await;
+        }
+    }
+
     /// Waits until the command should run. Returns `None` if it has timed out, and a linearizable
     /// read has found no element.
     async fn wait_for_turn(
@@ -176,6 +188,7 @@ impl Cache {
         mut turn: Turn,
     ) {
         turn.begin().await;
+        *self.last_pop.lock() = Some(Instant::now());
         // The permit makes a stopping node wait for the pop, and for its elements to be pushed back.
         let Ok(_permit) = self.writes.try_acquire() else { return };
         let write = |transaction: Transaction| {
@@ -192,6 +205,7 @@ impl Cache {
             }),
             None => Err(Failure::Unknown("the result of the pop did not arrive".to_owned())),
         };
+        *self.last_pop.lock() = Some(Instant::now());
         let (delivered, delivery) = oneshot::channel();
         drop(caller.send(reply.clone().map(|reply| Popped { reply, delivered: Some(delivered) })));
         let (Ok(reply), Err(_)) = (reply, delivery.await) else { return };

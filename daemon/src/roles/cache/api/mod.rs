@@ -13,7 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::protocol::name::Name;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::blocking::BlockingPops;
@@ -48,6 +50,8 @@ pub(super) struct Cache {
     stop: CancellationToken,
     /// Each write holds a permit until it is answered.
     writes: Semaphore,
+    /// When a blocking pop last began to write, or delivered its elements.
+    last_pop: Mutex<Option<Instant>>,
     watchers: Watchers,
     counters: Counters,
 }
@@ -92,6 +96,7 @@ impl Cache {
             leaving,
             stop,
             writes,
+            last_pop: Mutex::default(),
             watchers,
             counters,
         }
