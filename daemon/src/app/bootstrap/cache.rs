@@ -60,8 +60,8 @@ pub(super) async fn start(
     let budget = config.cache.memory_bytes;
     let ground = RaftBase::open(config, telemetry, host)?;
     let incarnation = ground.identity.lock().incarnation();
-    let replicated =
-        Replicated { machine: BackingState::new(), command_max: COMMAND_MAX, noop: noop(budget) };
+    let noop = noop(cache.memory_bytes);
+    let replicated = Replicated { machine: BackingState::new(), command_max: COMMAND_MAX, noop };
     let role = |to_leader, _: &NodeConfig| {
         let parts = Parts {
             node,

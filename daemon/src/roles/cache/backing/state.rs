@@ -93,7 +93,8 @@ impl Machine for BackingState {
         self.feed.record_entry(at.index, self.machine.take_messages());
         let dropped = self.machine.take_dropped();
         if dropped.iter().map(|collection| collection.len()).sum::<usize>() > INLINE_DROP_MAX {
-            std::thread::spawn(move || drop(dropped));
+            // If no thread can be started, the collections are dropped here.
+            drop(std::thread::Builder::new().spawn(move || drop(dropped)));
         }
         self.publish();
         done
