@@ -30,6 +30,9 @@ pub(crate) const SESSION_TTL_MIN_MS: u64 = 3_600_000;
 /// Once pinned data uses this percentage of the limit, an evicting cache refuses new fences and
 /// stops pinning long-lived keys.
 pub const PINNED_PERCENT: u64 = 50;
+/// Collections are pinned only below this percentage, and never refused. The windows of many rate
+/// limiters look the same, and must leave room for other locks.
+pub(super) const COLLECTIONS_PERCENT: u64 = 25;
 /// Short-lived locks are pinned until pinned data uses this percentage of the limit, and are
 /// refused after that.
 pub const PINNED_PERCENT_MAX: u64 = 75;

@@ -9,7 +9,8 @@ use crate::cache::item::Expiry;
 use crate::cache::marks::Mark;
 use crate::cache::op::Key;
 use crate::cache::pins::{
-    self, LOCK_BYTES_MAX, Method, PINNED_PERCENT, PINNED_PERCENT_MAX, Pin, SHORT_TTL_MAX_MS,
+    self, COLLECTIONS_PERCENT, LOCK_BYTES_MAX, Method, PINNED_PERCENT, PINNED_PERCENT_MAX, Pin,
+    SHORT_TTL_MAX_MS,
 };
 use crate::cache::records::{LastWrite, Record, Traits};
 use crate::cache::stream::Refusal;
@@ -54,7 +55,7 @@ impl Keyspace<'_> {
         stamp.apply(&mut record);
         let ttl_ms = self.time_left(&record);
         let pin = if let Some(collection) = &record.collection {
-            ttl_ms.and_then(|ms| self.pin_of_collection(key, collection, method, pin, ms))
+            ttl_ms.and_then(|_| self.pin_of_collection(key, collection, method, pin))
         } else {
             let small = Some(record.value.bytes.as_slice()).filter(|it| it.len() <= LOCK_BYTES_MAX);
             let was_plain = exists && pin.is_none();
@@ -78,12 +79,13 @@ impl Keyspace<'_> {
         collection: &Collection,
         method: Method,
         before: Option<Pin>,
-        ttl_ms: u64,
     ) -> Option<Pin> {
         let takes = method == Method::Touch
             && self.running.as_ref().is_some_and(|script| script.inspected.contains(key));
         let is_lock = (takes || before.is_some()) && pins::may_list_holders(collection);
-        (is_lock && (before.is_some() || self.may_pin(ttl_ms))).then_some(Pin::Lock)
+        let mut has_room =
+            || !self.expiring_pins_reach(COLLECTIONS_PERCENT) && !self.all_pins_exceed_share(0);
+        (is_lock && (before.is_some() || has_room())).then_some(Pin::Lock)
     }
 
     /// Gives a key an entry that it had in a transaction that was undone. Its content must be a
