@@ -119,11 +119,10 @@ async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
 }
 
 #[tokio::test]
-async fn a_flush_is_answered_while_the_cache_has_no_majority() {
+async fn a_flush_ends_while_the_cache_has_no_majority() {
     let mut nodes = Nodes::start(false, "").await;
     let mut client = connect(&nodes, 0).await;
     nodes.cluster.node(1).kill();
     nodes.cluster.node(2).kill();
-    let reply = client.ask("FLUSHDB").await;
-    assert!(reply.starts_with('-'), "{reply:?}");
+    assert_eq!(client.ask("FLUSHDB").await, "", "the node closes the connection");
 }

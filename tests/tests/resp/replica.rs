@@ -61,7 +61,8 @@ async fn a_paused_node_never_answers_from_its_outdated_replica() {
         assert!(reader.send(&frame(["GET", "written"])).await);
         nodes.cluster.node(paused).signal(Signal::CONT);
         let reply = reader.reply().await;
-        assert!(reply == format!("$1 {value}") || reply.starts_with('-'), "{paused}: {reply}");
+        let has_failed = reply.is_empty() || reply.starts_with('-');
+        assert!(reply == format!("$1 {value}") || has_failed, "{paused}: {reply}");
     }
 }
 

@@ -281,6 +281,11 @@ impl Connection {
                 let replies =
                     run_watching_client(&mut self.wire, is_out, self.session.execute(request))
                         .await?;
+                if replies.is_empty() && is_last {
+                    // An outage closes the connection. The sum of the earlier parts would look like
+                    // a success.
+                    return Ok(());
+                }
                 for reply in replies {
                     combiner.add(reply);
                 }

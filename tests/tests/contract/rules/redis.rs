@@ -44,7 +44,7 @@ async fn check_and_release(cell: &Cell<'_>, driver: &Driver, lock: &str, token: 
 }
 
 /// The node forwards writes but gets no replies, so their outcome is unknown. Later it notices that
-/// it is isolated, and rejects writes without effect.
+/// it is isolated, and closes the connections of writes, which have no effect.
 pub(crate) async fn changes_are_in_doubt(cell: &Cell<'_>) {
     let driver = start_command_driver(cell, ONCE).await;
     // These first writes open the client's connections, and the connections from its node to the
@@ -62,8 +62,8 @@ pub(crate) async fn changes_are_in_doubt(cell: &Cell<'_>) {
     for (key, reply) in replies {
         let is_set = cell.observer.value(&key).await.is_some();
         match (reply.as_str(), is_set) {
-            ("True", true) | ("failed:unknown", false) => {}
-            ("failed:none", false) => refused += 1,
+            ("True", true) => {}
+            ("failed:none" | "failed:unknown", false) => refused += 1,
             ("failed:unknown", true) => done_unheard += 1,
             _ => panic!("the reply for {key} was {reply}; is it set? {is_set}"),
         }
@@ -256,5 +256,5 @@ pub(crate) async fn the_node_of_a_holder_is_cut_off(cell: &Cell<'_>) {
     cell.at_barrier(async |world| world.inject_fault()).await;
     cell.observer.set(cell.name, "next").await;
     driver.send_step("check");
-    driver.expect("failed none MasterDownError").await;
+    driver.expect("failed unknown ConnectionError").await;
 }
