@@ -59,6 +59,8 @@ type Error struct {
 	Hint      string
 	Outcome   string // whether the request took effect: "none", "done" or "unknown"
 	Retryable bool
+	Failed    int               // for a batch, the number of items that failed
+	Items     []json.RawMessage // for a batch, the result of each item
 }
 
 func (e *Error) Error() string { return strings.TrimSuffix("dsync: "+e.Detail+"; "+e.Hint, "; ") }

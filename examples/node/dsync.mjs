@@ -54,8 +54,8 @@ export class DsyncError extends Error {
   /** Set by `push`. @type {string | undefined} */
   jobId;
 
-  /** @param {{detail: string, hint?: string, status?: number, code?: string, outcome?: string, retryable?: boolean}} problem */
-  constructor({ detail, hint, status = 0, code = "unavailable", outcome = "unknown", retryable = true }) {
+  /** @param {{detail: string, hint?: string, status?: number, code?: string, outcome?: string, retryable?: boolean, failed?: number, items?: object[]}} problem */
+  constructor({ detail, hint, status = 0, code = "unavailable", outcome = "unknown", retryable = true, ...batch }) {
     super(hint ? `${detail}; ${hint}` : detail);
     this.hint = hint;
     /** 0 if no node responded. */
@@ -64,6 +64,10 @@ export class DsyncError extends Error {
     /** Whether the request took effect: "none", "done" or "unknown". */
     this.outcome = outcome;
     this.retryable = retryable;
+    /** For a batch, the number of items that failed. */
+    this.failed = batch.failed ?? 0;
+    /** For a batch, the result of each item. */
+    this.items = batch.items ?? [];
     /** The wait could never end. Release the enclosing locks, and try again. */
     this.deadlock = code === "deadlock";
     /** Somebody else held the lock until the wait ended, or there is a deadlock. */

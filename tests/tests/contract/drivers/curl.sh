@@ -30,9 +30,9 @@ case $1 in
     ;;
   batch)
     jobs=$(jq -n --argjson count "$3" '{jobs: [range($count) | {payload: "ok"}]}')
-    if ! ask "queue/push-batch/$2" -d "$jobs"; then
-      failed
-    elif (($(field '.failed // 0') > 0)); then echo partly; else echo pushed; fi
+    if ask "queue/push-batch/$2" -d "$jobs"; then
+      echo pushed
+    elif [[ $(field .outcome) == 'done' ]] && (($(field .failed) > 0)); then echo partly; else failed; fi
     ;;
   reuse)
     DS_KEY=$(new_key)

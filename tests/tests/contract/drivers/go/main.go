@@ -133,10 +133,11 @@ func batch(queue string, count int) {
 	for index := range jobs {
 		jobs[index] = dsync.Params{"payload": "ok"}
 	}
-	var reply struct{ Failed int }
+	var refusal *dsync.Error
 	request := dsync.Request{Route: "queue/push-batch", Name: queue, Params: dsync.Params{"jobs": jobs}}
-	if err := client.Do(background, request, &reply); reply.Failed > 0 {
-		report(err, "partly")
+	err := client.Do(background, request, nil)
+	if errors.As(err, &refusal) && 0 < refusal.Failed && refusal.Failed < len(refusal.Items) {
+		report(nil, "partly")
 	} else {
 		report(err, "pushed")
 	}

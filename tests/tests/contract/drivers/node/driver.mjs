@@ -113,8 +113,13 @@ async function push(queue, payload, id) {
  */
 async function batch(queue, count) {
   const params = { jobs: Array(count).fill({ payload: "ok" }) };
-  const pushing = client.request({ route: "queue/push-batch", name: queue, params });
-  await pushing.then(({ failed }) => console.log(failed > 0 ? "partly" : "pushed"), report);
+  try {
+    await client.request({ route: "queue/push-batch", name: queue, params });
+    console.log("pushed");
+  } catch (error) {
+    if (error instanceof DsyncError && 0 < error.failed && error.failed < error.items.length) console.log("partly");
+    else report(error);
+  }
 }
 
 /**
