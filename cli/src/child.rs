@@ -248,8 +248,10 @@ fn spawn(
 /// and report success at once, while its program runs without the lease. `-w` makes it wait.
 fn with_wait_for_setsid(program: &OsString, arguments: &[OsString]) -> Vec<OsString> {
     let is_setsid = Path::new(program).ends_with("setsid");
-    let mut options = arguments.iter().take_while(|it| it.as_encoded_bytes().starts_with(b"-"));
-    let waits = is_setsid && !options.any(|option| option == "-f" || option == "--fork");
+    let words = arguments.iter().map(|word| word.as_encoded_bytes());
+    // Only `--fork` and its short form have this letter.
+    let forks = words.take_while(|word| word.starts_with(b"-")).any(|word| word.contains(&b'f'));
+    let waits = is_setsid && !forks;
     waits.then(|| "-w".into()).into_iter().chain(arguments.iter().cloned()).collect()
 }
 

@@ -95,11 +95,10 @@ pub(crate) enum Command {
         before_help = "Example:\n  dsctl events --since 1h\n  dsctl events --follow -o jsonl"
     )]
     Events(Events),
-    /// Save all Raft data and the tokens of the cluster to one file
+    /// Save the locks, jobs, cached values and tokens of the cluster to one file
     ///
     /// The cluster keeps serving. An earlier backup of this cluster is replaced when the new one is
-    /// complete and verified, and any other file only after a confirmation. Cached values in
-    /// Redis are not saved, and the result says so.
+    /// complete and verified, and any other file only after a confirmation.
     #[command(before_help = "Example:\n  dsctl backup dsync.backup")]
     Backup(BackupFile),
     /// Restore a backup: it adds the locks and tokens, and replaces the jobs and cached values

@@ -152,8 +152,8 @@ pub(super) const CHECKS: &[Entry] = &[
         "no node has stopped because of an error",
         "A node has stopped or cannot start, and has reported the reason: its configuration is \
          not valid, its port or DATA_DIR is in use, its disk is full, or its data is damaged. Fix \
-         that before you start it again. Delete the address of a removed member from every list \
-         except JOIN.",
+         that before you start it again. Delete the address of a removed member from \
+         CLUSTER_ADDRESSES and from the clients.",
     ),
     define_check(
         CheckId::AdvertisedAddress,

@@ -14,8 +14,8 @@ use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route};
 
 /// Show how full the cache is, and what it does when it is full
 ///
-/// Two kinds of keys are never evicted: locks, counters and fences (PINNED), and all keys of a
-/// Redis database that holds a collection without a time to live (EXEMPT).
+/// Two kinds of keys are never evicted: locks, fences and counters without a time to live (PINNED),
+/// and all keys of a Redis database that holds a collection without a time to live (EXEMPT).
 #[derive(Debug, Args, Parameters)]
 #[command(before_help = "Example:\n  dsctl cache policy")]
 pub struct Policy;
