@@ -49,13 +49,37 @@ pub(super) fn check_packet_loss(machines: &Observations) -> Option<Check> {
 /// Turns the warnings about speed into evidence if a node lacks CPU time. They would send the
 /// operator to disks and networks that are in order.
 pub(super) fn attribute_to_cpu(checks: &mut Vec<Check>) {
-    if checks.iter().all(|check| check.id != CheckId::Cpu) {
+    let starved = checks.iter().filter(|check| check.id == CheckId::Cpu);
+    let starved: Vec<_> = starved.map(|check| check.node.clone()).collect();
+    if starved.is_empty() {
         return;
     }
-    let is_slowness =
-        |check: &mut Check| check.status == Status::Warn && OF_SPEED.contains(&check.id);
+    let is_slowness = |check: &mut Check| {
+        // Each node times its own flushes, which another node's CPU cannot delay.
+        let is_unrelated = check.id == CheckId::DiskSpeed && !starved.contains(&check.node);
+        check.status == Status::Warn && OF_SPEED.contains(&check.id) && !is_unrelated
+    };
     let effects = checks.extract_if(.., is_slowness).map(|check| check.summary).collect();
     if let Some(cause) = checks.iter_mut().find(|check| check.id == CheckId::Cpu) {
         cause.add_new_evidence(effects);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_cpu_time_explains_only_the_slow_disk_of_the_same_node() {
+        let warning = |id, node: &str| Check::warn(id, format!("at {node}")).at(node);
+        let mut checks = vec![
+            warning(CheckId::Cpu, "m2"),
+            warning(CheckId::DiskSpeed, "m1"),
+            warning(CheckId::DiskSpeed, "m2"),
+            warning(CheckId::FollowerAcks, "m3"),
+        ];
+        attribute_to_cpu(&mut checks);
+        let left: Vec<_> = checks.iter().map(|check| (check.id, check.node.as_deref())).collect();
+        assert_eq!(left, [(CheckId::Cpu, Some("m2")), (CheckId::DiskSpeed, Some("m1"))]);
     }
 }

@@ -229,7 +229,7 @@ impl RaftBase {
         role: impl FnOnce(LeaderClient<M>, &NodeConfig) -> RunningRole,
     ) -> Result<(Common, Started), CannotStart> {
         // This comes before the engine, which may campaign or lead as soon as it starts.
-        self.refuse_copy_of_running_member().await?;
+        Box::pin(self.refuse_copy_of_running_member()).await?;
         let Self { config, nodes, own_hello, forwarder, identity, transport, log, snapshots } =
             self;
         let Replicated { machine, command_max, noop } = replicated;
