@@ -18,9 +18,11 @@ fn in_database(db: u8, line: &str) -> Write {
     Write::Transaction(Transaction::new([Call::new(db, &words)]))
 }
 
-/// Repeats a command until it is refused. Returns how often it ran, and the refusal.
+/// Repeats a command until it is refused, which takes seconds. Returns how often it ran, and the
+/// refusal.
 fn fill(cache: &mut Cache, line: impl Fn(i64) -> String) -> (i64, Refusal) {
     let refusal = (0..2_000).find_map(|n| {
+        cache.wait(20);
         let WriteResult::Refused(why) = cache.write(multi(&[line(n)])) else { return None };
         Some((n, why))
     });
@@ -109,9 +111,9 @@ fn a_worker_can_record_its_job_after_producers_have_refilled_the_cache() {
 
 #[test]
 fn a_collection_can_get_its_time_to_live_later_in_a_full_cache() {
-    let mut cache = Cache::new(Policy::Evict, LIMIT);
+    let mut cache = Cache::new(Policy::Evict, 4 * LIMIT);
     let mut pages = 0;
-    while cache.machine.used_bytes() < LIMIT * 93 / 100 {
+    while cache.machine.used_bytes() < 4 * LIMIT * 93 / 100 {
         pages += 1;
         cache.run(&set(&format!("page{pages}"), 100));
     }

@@ -103,10 +103,11 @@ impl Keyspace<'_> {
 
     /// Returns whether only new collections make a database exempt.
     fn is_newly_exempt(&self, db: usize) -> bool {
-        let since = self.setup.now.saturating_sub(NEW_COLLECTION_MS);
-        // The time is 0 if it is unknown.
+        // These times are 0 if they are unknown, and an earlier leader's clock may have been ahead.
+        let now = self.acceptance.at_ms;
+        let is_new = |created: u64| created > 0 && created.abs_diff(now) < NEW_COLLECTION_MS;
         self.source.read(|machine| {
-            machine.records.first_lasting_collections(db).all(|(_, it)| it.accepted_ms > since)
+            machine.records.first_lasting_collections(db).all(|(_, it)| is_new(it.accepted_ms))
         })
     }
 
