@@ -296,7 +296,7 @@ async fn build_role_service(
 ) -> Result<(RoleService, watch::Receiver<Leadership>), CannotStart> {
     let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid_config)?;
     other_store::warn_if_store_changed(&config, &*host.fs, &telemetry.recent);
-    let (common, started) = start_role(config, telemetry, host, stop).await?;
+    let (common, started) = Box::pin(start_role(config, telemetry, host, stop)).await?;
     let Common { config, nodes, own_hello, forwarder, incarnation, raft_id } = common;
     let parts = Parts {
         served: ServedFile::load(&*host.fs, &config, &nodes),
@@ -365,7 +365,7 @@ async fn start_role(
         }
         (Role::Cache, _) => {
             old_cache_files::prepare(&config, &*host.fs, &telemetry.recent)?;
-            cache::start(config, telemetry, host, stop).await
+            Box::pin(cache::start(config, telemetry, host, stop)).await
         }
     }
 }
