@@ -27,7 +27,7 @@ each_requirement() {
 
   $visit "$manual|$scenarios|process (lock::levels::|cli::shell_leftovers::|cli::shell_strangers::a_shell_releases|cli::shell_doubts::lines_are_jobs|http::(quick::curl|frozen::the_recipe|interrupted_recipes))" need_program jq
   $visit "$manual|$scenarios|process (raft::growing|docs::kubernetes|http::(closed|proxies|probes))::" need_program curl
-  $visit 'process (security::closed::metrics|http::(quick::curl|frozen::the_recipe|interrupted_recipes|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
+  $visit 'process (admission::table::(every_operation|the_metrics)|security::closed::metrics|http::(quick::curl|frozen::the_recipe|interrupted_recipes|locks::(a_lock_is_taken_by_one_curl|two_hosts)))' need_program curl
   $visit "$tls_clients" need_program wget
   $visit 'process (cli::shell_matrix|docs::shell_recipes)::' need_program make
   $visit 'process cli::shells::zsh' need_program zsh

@@ -43,7 +43,7 @@ async fn a_node_whose_disk_fills_up_stops_with_the_raft_log_error() {
     let why = shutdown_reason(&node).await;
     assert!(why.starts_with("the Raft log has stopped: cannot write /data/"), "{why}");
     assert!(why.ends_with("; fix: free space on that disk, then start the node again"), "{why}");
-    drop(node);
+    node.stop().await;
 
     fs.crash(Crash::Process);
     fs.limit_free_space(Some(0));

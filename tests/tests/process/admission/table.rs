@@ -4,6 +4,7 @@
 //! required roles are in the snapshot of `wire/basic/rights.rs`.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 use std::time::Duration;
 
 use dsync::NodeConnection;
@@ -66,10 +67,15 @@ impl Nodes {
                 _ => Verdict::Allowed,
             };
         }
-        let (web, request) = match request.strip_prefix("METRICS ") {
-            Some(request) => (Web::open(&self.node_with_role(Role::Lock).metrics).await, request),
-            None => (Web::open_tls(self.entry_address()).await, request),
-        };
+        if let Some(path) = request.strip_prefix("METRICS GET ") {
+            return match scrape(&self.node_with_role(Role::Lock).metrics, path, token, headers).0 {
+                401 => Verdict::Unauthenticated,
+                403 => Verdict::Denied,
+                200 | 503 => Verdict::Allowed,
+                status => panic!("{request}: {status}"),
+            };
+        }
+        let web = Web::open_tls(self.entry_address()).await;
         let answer = send_on(web, token, request, headers).await.read_response().await.unwrap();
         match (answer.status, answer.header("x-amzn-query-error")) {
             (401, _) | (403, "InvalidClientTokenId;Sender") => Verdict::Unauthenticated,
@@ -81,6 +87,21 @@ impl Nodes {
     fn count_audit_lines(&self) -> usize {
         self.node_with_role(Role::Lock).logged().matches("admin action: ").count()
     }
+}
+
+/// Returns the status and the text of a page on the metrics port. The status is 0 if the node does
+/// not answer. That port refuses the protocol that the tests' own TLS client offers.
+fn scrape(address: &str, path: &str, token: &str, headers: &[(&str, &str)]) -> (u16, String) {
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--insecure", "--noproxy", "*", "--write-out", "%{http_code}"]);
+    let bearer = format!("Bearer {token}");
+    let authorization = (!token.is_empty()).then_some(("Authorization", bearer.as_str()));
+    for (name, value) in headers.iter().copied().chain(authorization) {
+        curl.arg("--header").arg(format!("{name}: {value}"));
+    }
+    let output = curl.arg(format!("https://{address}{path}")).output().unwrap();
+    let mut text = String::from_utf8(output.stdout).unwrap();
+    (text.split_off(text.len() - 3).parse().unwrap(), text)
 }
 
 fn expand_script_placeholder(word: &str) -> &str {
@@ -263,17 +284,11 @@ async fn the_metrics_port_hides_readiness_details_from_prefix_tokens() {
     )
     .unwrap();
     node.spawn();
-    let reason = async |token: &str| {
-        let web = Web::try_open(&node.metrics).await.ok()?;
-        Some(send_on(web, token, "GET /readyz", &[]).await.read_response().await?.text())
-    };
-    let tells = async || {
-        reason(&token_with_right(Right::Reader))
-            .await
-            .filter(|text| text.contains(&port.to_string()))
-    };
+    let reason = |token: &str| scrape(&node.metrics, "/readyz", token, &[]).1;
+    let tells =
+        async || reason(&token_with_right(Right::Reader)).contains(&port.to_string()).then_some(());
     super::wait_until("the reason", tells).await;
-    assert_eq!(reason(&limited).await.unwrap(), "not ready\n");
+    assert_eq!(reason(&limited), "not ready\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
