@@ -60,7 +60,7 @@ impl Local {
         for config in &mut local.configs {
             config.timers = timers;
         }
-        assign_cluster_id(&local.folder(0), &local.config(0).node_id, role, format);
+        assign_cluster_id(&local.folder(0), &local.config(0).node_id, role, format).await;
         local.run_all().await
     }
 
@@ -227,11 +227,16 @@ impl Local {
 
 /// Gives the first node of a new cluster a cluster id of `format`, so that the cluster starts in
 /// that format. The files are the same as after a crash just before the cluster is formed.
-pub fn assign_cluster_id(dir: &Path, node: &str, role: Role, format: Format) {
+pub async fn assign_cluster_id(dir: &Path, node: &str, role: Role, format: Format) {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let mut identity = Identity::open(Arc::clone(&fs), dir, node, role, 1, 1).expect("it is new");
     identity.save_cluster_id(ClusterId::formed_at(format, 0xabc)).expect("it has no cluster");
-    drop(LogStore::open(fs, &dir.join("log"), LogOptions::default()).expect("a log can be made"));
+    let log =
+        LogStore::open(fs, &dir.join("log"), LogOptions::default()).expect("a log can be made");
+    let watch = log.watch();
+    drop(log);
+    // The log's writer holds the lock until it has ended.
+    watch.closed().await;
 }
 
 /// Returns the nodes' common state hash once all have applied the same entries. Panics if the

@@ -214,7 +214,7 @@ async fn a_token_of_a_lost_cluster_cannot_renew_or_release_in_the_new_one() {
 async fn an_upgrade_keeps_the_token_counter() {
     let mut cluster = prepare(Role::Lock, 1, "");
     let node = &cluster.nodes[0];
-    assign_cluster_id(&node.data_dir, &node.name, node.role, Format::FIRST);
+    assign_cluster_id(&node.data_dir, &node.name, node.role, Format::FIRST).await;
     spawn_and_wait_for_leader(&mut cluster).await;
     assert_eq!(run_json(&cluster, "lock acquire a --ttl 1h").await["token"], "1");
 }
