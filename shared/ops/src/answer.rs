@@ -47,7 +47,7 @@ pub trait Answer: Serialize + JsonSchema + Send {
         Verdict::Done
     }
 
-    /// Returns the error for a batch in which every item failed. The HTTP gateway responds with
+    /// Returns the error if a batch counts as failed. The HTTP gateway responds with
     /// this error instead of the answer; see [`crate::batch`].
     fn batch_error(&self) -> Option<Error> {
         None
