@@ -18,7 +18,6 @@ use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -35,7 +34,7 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::Output;
 
-use self::guardian::Guardian;
+use self::guardian::{Change, Guardian};
 use self::leftovers::Leftovers;
 use self::platform::{HAS_GUARDIAN, Relay};
 use self::start_errors::start_failure;
@@ -117,6 +116,8 @@ struct Launch<'a> {
     variables: Vec<(&'static str, &'a str)>,
     pipes: Pipes,
     setup: Setup,
+    /// Whether the program that setsid(1) forks takes the place of the command.
+    follows_setsid: bool,
 }
 
 /// Starts a command without a shell.
@@ -193,7 +194,6 @@ fn spawn(
     let Some((program, arguments)) = command.split_first() else {
         return Err(Failure::usage("a command is missing after --"));
     };
-    let arguments = &with_wait_for_setsid(program, arguments);
     let cannot_start = |error: io::Error| start_failure(program, &error);
     // The command's parent may be a guardian, so `$PPID` does not identify dsctl.
     let own_id = std::process::id().to_string();
@@ -208,7 +208,8 @@ fn spawn(
         is_at_terminal: options.group && terminal::is_in_foreground(),
         deadline: options.deadline,
     };
-    let launch = Launch { program, arguments, variables, pipes, setup };
+    let follows_setsid = !gives_setsid_a_mode(command);
+    let launch = Launch { program, arguments, variables, pipes, setup, follows_setsid };
     // Install a SIGCHLD handler. If dsctl has inherited SIGCHLD as ignored, the kernel would
     // otherwise discard the exit statuses of its children.
     let no_handler = |error| run_failed_error(format!("cannot supervise the command: {error}"));
@@ -244,15 +245,16 @@ fn spawn(
     })
 }
 
-/// Returns the arguments of a command. The command leads its process group, so setsid(1) would fork
-/// and report success at once, while its program runs without the lease. `-w` makes it wait.
-fn with_wait_for_setsid(program: &OsString, arguments: &[OsString]) -> Vec<OsString> {
-    let is_setsid = Path::new(program).ends_with("setsid");
-    let words = arguments.iter().map(|word| word.as_encoded_bytes());
-    // Only `--fork` and its short form have this letter.
-    let forks = words.take_while(|word| word.starts_with(b"-")).any(|word| word.contains(&b'f'));
-    let waits = is_setsid && !forks;
-    waits.then(|| "-w".into()).into_iter().chain(arguments.iter().cloned()).collect()
+/// Returns whether a command, or a script in its arguments, tells setsid(1) to fork or to wait. Then
+/// `setsid` behaves as it does without dsctl.
+fn gives_setsid_a_mode(command: &[OsString]) -> bool {
+    let line = command.join(" ".as_ref());
+    let line = line.to_string_lossy();
+    line.split("setsid ").skip(1).any(|rest| {
+        let mut options = rest.split_whitespace().take_while(|word| word.starts_with('-'));
+        // Only `--fork`, `--wait` and their short forms have these letters.
+        options.any(|option| option.contains(['f', 'w']))
+    })
 }
 
 /// Starts a command that has no guardian.
@@ -323,11 +325,17 @@ impl Child {
                 continue;
             }
             let Some(guardian) = &mut self.guardian else { break Err(Errno::CHILD.into()) };
-            if let Ok(status) = tokio::time::timeout(POLL_INTERVAL, guardian.next_status()).await {
-                match status.stopped_signal() {
+            match tokio::time::timeout(POLL_INTERVAL, guardian.next_change()).await {
+                Ok(Change::Status(status)) => match status.stopped_signal() {
                     Some(signal) => self.stopped = Signal::from_named_raw(signal),
                     None => self.status = Some(status),
+                },
+                Ok(Change::Successor) => {
+                    self.pid = guardian.command;
+                    // The successor has no terminal, so the keys must reach dsctl again.
+                    (self.terminal, self.relay) = (None, None);
                 }
+                Err(_) => {}
             }
         };
         let ended = ended

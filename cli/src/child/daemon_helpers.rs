@@ -33,12 +33,12 @@ impl PipeEnd {
 }
 
 /// Returns the ids of the processes whose stdin and stdout are both pipes to a daemon, and of their
-/// descendants. The daemons are those of `all` that are not in `session`.
+/// descendants. The daemons are those of `all` that are in none of `sessions`.
 ///
 /// Holding the same end of a pipe does not count, because a daemon and a background step may both
 /// have inherited it.
-pub(super) fn daemon_helpers(all: &[Process], session: i32) -> BTreeSet<i32> {
-    let daemons = all.iter().filter(|one| one.session != session);
+pub(super) fn daemon_helpers(all: &[Process], sessions: [i32; 2]) -> BTreeSet<i32> {
+    let daemons = all.iter().filter(|one| !sessions.contains(&one.session));
     let links = daemons.filter_map(|one| fs::read_dir(format!("/proc/{}/fd", one.id)).ok());
     let daemon_ends: BTreeSet<_> =
         links.flatten().filter_map(|link| PipeEnd::read(&link.ok()?.path())).collect();

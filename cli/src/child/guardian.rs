@@ -12,6 +12,9 @@
 //! The guardian starts the command itself. If the command leaves no process behind, the guardian
 //! can start [another one](super::idle_guardians).
 //!
+//! A command leads its process group, so setsid(1) forks and exits at once, where it would otherwise
+//! replace itself with its program. The guardian then makes that program the command's *successor*.
+//!
 //! This module is the side of `dsctl`. The guardian's own process exists only on Linux, and is in
 //! [`platform`](super::platform).
 
@@ -45,8 +48,19 @@ pub(super) const HAS_CHILDREN: i32 = 1 << 30;
 pub(super) const SIGNALLED: i32 = 1 << 29;
 /// The report that the lease has ended, and that the guardian is killing all processes.
 pub(super) const TIMER_FIRED: i32 = 1 << 28;
+/// Flag that marks a report as the process id of the command's successor.
+pub(super) const SUCCESSOR: i32 = 1 << 27;
 /// A time on the boot clock that no machine reaches.
 const NO_DEADLINE: Duration = Duration::from_secs(1 << 32);
+
+/// What has happened to a command.
+#[derive(Debug)]
+pub(super) enum Change {
+    /// It has stopped or ended.
+    Status(ExitStatus),
+    /// Another process has taken its place, and is now [`Guardian::command`].
+    Successor,
+}
 
 /// The handle through which `dsctl` receives reports from a guardian process.
 #[derive(Debug)]
@@ -144,19 +158,19 @@ impl Guardian {
         Some(i32::from_ne_bytes(bytes))
     }
 
-    /// Waits until the command stops or ends.
+    /// Waits until the command stops, ends or gets a successor.
     ///
     /// # Cancel safety
     /// Cancel safe, because each report is written and read in one piece.
-    pub(super) async fn next_status(&mut self) -> ExitStatus {
+    pub(super) async fn next_change(&mut self) -> Change {
         while let Some(report) = self.read_guardian_report().await {
-            if let Some(status) = self.handle_report(report) {
-                return status;
+            if let Some(change) = self.handle_report(report) {
+                return change;
             }
         }
         // The socket is closed, so the guardian was killed.
         self.kill_former_descendants();
-        ExitStatus::from_raw(Signal::KILL.as_raw())
+        Change::Status(ExitStatus::from_raw(Signal::KILL.as_raw()))
     }
 
     /// Waits until the guardian exits, which it does after its last descendant.
@@ -184,14 +198,17 @@ impl Guardian {
         (rustix::io::read(&self.reports, &mut bytes) == Ok(4)).then(|| i32::from_ne_bytes(bytes))
     }
 
-    /// Acts on a report, and returns the command's status if it contains one.
-    fn handle_report(&mut self, report: i32) -> Option<ExitStatus> {
+    /// Acts on a report, and returns the change of the command if it contains one.
+    fn handle_report(&mut self, report: i32) -> Option<Change> {
         if report == TIMER_FIRED {
             self.has_expired = true;
+        } else if report & SUCCESSOR != 0 {
+            self.command = Pid::from_raw(report & !SUCCESSOR)?;
+            return Some(Change::Successor);
         } else if report & SIGNALLED == 0 {
             self.has_children = report & HAS_CHILDREN != 0;
             self.has_received_term = false;
-            return Some(ExitStatus::from_raw(report & !HAS_CHILDREN));
+            return Some(Change::Status(ExitStatus::from_raw(report & !HAS_CHILDREN)));
         } else if let Some(signal) = Signal::from_named_raw(report & !SIGNALLED) {
             self.has_received_term |= signal == Signal::TERM;
             self.raise_task = Some(tokio::spawn(raise_signal_unless_received(signal)));

@@ -158,10 +158,12 @@ impl Child {
         // The guardian is alive, so an empty list has missed a process.
         let known = Process::read(guardian.as_raw_pid()).filter(|_| !all.is_empty());
         let Some(Process { id, session, .. }) = known else { return Some(all) };
-        let helpers = daemon_helpers(&all, session);
+        // A command that leads a session has taken its background processes along.
+        let sessions = [session, self.pid.as_raw_pid()];
+        let helpers = daemon_helpers(&all, sessions);
         // A daemon may never reap a child that it has forked before it left the session.
         let is_awaited = |one: &Process| {
-            one.session == session
+            sessions.contains(&one.session)
                 && (!one.is_zombie || one.parent == id)
                 && !helpers.contains(&one.id)
         };

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::platform::become_subreaper;
 use super::process_tree::{Process, descendants, descendants_in, kill_all};
-use super::system::{clock_ticks, peek_exited_child};
+use super::system::{clock_ticks, peek_child};
 
 /// The number of daemons that are remembered. Older ones are told apart by their start times.
 const DAEMONS_KEPT: usize = 256;
@@ -85,7 +85,7 @@ async fn reap_on_sigchld() {
 
 fn reap_orphans() {
     while IS_REAPING.get()
-        && let Some(ended) = peek_exited_child()
+        && let Ok(Some(ended)) = peek_child(libc::WEXITED)
     {
         // Stop at a child that its handle must reap. `forget` resumes reaping afterwards.
         if SPAWNED_CHILDREN.with_borrow(|own| own.contains(&ended.as_raw_pid()))

@@ -1,5 +1,5 @@
-//! Finds processes in `/proc`. The [guardian](super::guardian) uses [`Process::read`] and [`for_each`], so these
-//! must not allocate memory. On a system without `/proc`, no process is found.
+//! Finds processes in `/proc`. The [guardian](super::guardian) uses [`Process::read`], [`is_named`] and
+//! [`for_each`], so these must not allocate memory. On a system without `/proc`, no process is found.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -35,13 +35,7 @@ pub(super) struct Process {
 impl Process {
     /// Reads `/proc/PID/stat`. Returns `None` if there is no such process.
     pub(super) fn read(id: i32) -> Option<Self> {
-        let mut path = [0; 32];
-        let mut stat = [0; 512];
-        write!(path.as_mut_slice(), "/proc/{id}/stat").ok()?;
-        let path = std::ffi::CStr::from_bytes_until_nul(&path).ok()?;
-        let file = open(path, OFlags::CLOEXEC, Mode::empty()).ok()?;
-        let length = rustix::io::read(file, &mut stat).ok()?;
-        Self::parse(id, stat.get(..length)?)
+        Self::parse(id, read_proc_file_into(id, "stat", &mut [0; 512])?)
     }
 
     fn parse(id: i32, stat: &[u8]) -> Option<Self> {
@@ -80,7 +74,7 @@ impl Process {
     }
 
     pub(super) fn is_guardian(self) -> bool {
-        self.read_proc_file("comm").trim_end().as_bytes() == GUARDIAN_NAME.to_bytes()
+        is_named(self.id, GUARDIAN_NAME.to_bytes())
     }
 
     /// Returns the name and id of the process, for use in messages.
@@ -96,6 +90,20 @@ impl Process {
         String::from_utf8_lossy(&fs::read(format!("/proc/{}/{name}", self.id)).unwrap_or_default())
             .into()
     }
+}
+
+fn read_proc_file_into<'a>(id: i32, name: &str, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+    let mut path = [0; 32];
+    write!(path.as_mut_slice(), "/proc/{id}/{name}").ok()?;
+    let path = std::ffi::CStr::from_bytes_until_nul(&path).ok()?;
+    let file = open(path, OFlags::CLOEXEC, Mode::empty()).ok()?;
+    let length = rustix::io::read(file, &mut *buffer).ok()?;
+    buffer.get(..length)
+}
+
+/// Returns whether a process has this name, which it keeps until it is reaped.
+pub(super) fn is_named(id: i32, name: &[u8]) -> bool {
+    read_proc_file_into(id, "comm", &mut [0; 32]).is_some_and(|it| it.trim_ascii_end() == name)
 }
 
 pub(super) fn parse_number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {

@@ -115,18 +115,18 @@ pub(super) fn give_terminal(tty: impl AsFd, group: Pid) -> rustix::io::Result<()
     }
 }
 
-/// Returns a child process that has exited but has not been reaped, without reaping it.
-pub(super) fn peek_exited_child() -> Option<Pid> {
-    let how = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
-    // SAFETY: waitid fills `found`, which outlives the call; without a child it stays zero.
-    let pid = unsafe {
+/// Returns a child process that has had one of these `changes` of waitid(2), without consuming the
+/// change. Fails if there are no children.
+pub(super) fn peek_child(changes: libc::c_int) -> io::Result<Option<Pid>> {
+    let how = changes | libc::WNOHANG | libc::WNOWAIT;
+    // SAFETY: waitid fills `found`, which outlives the call; without a change it stays zero.
+    unsafe {
         let mut found = std::mem::zeroed::<libc::siginfo_t>();
         match libc::waitid(libc::P_ALL, 0, &raw mut found, how) {
-            0 => found.si_pid(),
-            _ => 0,
+            0 => Ok(Pid::from_raw(found.si_pid())),
+            _ => Err(io::Error::last_os_error()),
         }
-    };
-    Pid::from_raw(pid)
+    }
 }
 
 /// Ends this process by a signal, as timeout(1) does after its command: a shell stops a loop only

@@ -3,6 +3,7 @@
 mod guardian;
 mod launch;
 mod relay;
+mod setsid;
 
 use std::io;
 use std::mem::MaybeUninit;

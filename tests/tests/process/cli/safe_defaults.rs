@@ -190,9 +190,25 @@ async fn removing_a_member_at_a_terminal_needs_a_confirmation() {
 
 #[tokio::test]
 async fn a_command_behind_setsid_is_awaited() {
-    let script = "fails 3 dsctl lock run l -- setsid sh -c 'sleep 0.2; exit 3'
-        dsctl lock run l -- setsid -f sh -c 'exit 3'
+    let script = r#"echo 'sleep 0.2; exit 3' > job; echo 'sleep 0.1 & exec setsid "$@"' > wrapper
+        for wrapper in setsid 'env setsid' 'nice setsid' 'setsid -w' 'sh wrapper'; do
+          fails 3 dsctl lock run l -- $wrapper sh job
+          fails 4 dsctl lock run l -- $wrapper sh -c 'exit 4'
+          dsctl lock run l -- $wrapper sh -c '(sleep 0.3; touch step) &'; rm step
+        done
+        fails 3 dsctl lock run l -- bash -c 'setsid sh job'
+        dsctl lock run l -- setsid -f sh job
+        dsctl lock run l -- bash -c 'setsid --fork sh job'
         dsctl queue push q x --max-attempts 1
-        fails 82 dsctl queue work q --drain -- setsid sh -c 'sleep 0.2; exit 3'";
+        fails 82 dsctl queue work q --drain -- env setsid sh job"#;
+    run_script(&Shell::start(), script).await;
+}
+
+#[tokio::test]
+async fn a_command_behind_setsid_gets_signals_and_ends_with_its_lease() {
+    let script = r#"echo 'trap "exit 5" USR1; echo $$ > pid; while :; do sleep 0.05; done' > job
+        start() { rm -f pid; dsctl lock run l "$@" -- env setsid sh job & until [ -s pid ]; do sleep 0.05; done; }
+        start; sleep 0.2; kill -USR1 $!; fails 5 wait $!
+        start --max-hold 3s; fails 80 wait $!; fails 1 kill -0 $(cat pid)"#;
     run_script(&Shell::start(), script).await;
 }

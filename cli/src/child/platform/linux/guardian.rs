@@ -14,16 +14,18 @@ use std::{fs, io, iter, mem, ptr};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{
     Pid, Resource, Signal, WaitOptions, getpid, getppid, getrlimit, kill_process,
-    kill_process_group, set_child_subreaper, setpgid, wait,
+    kill_process_group, set_child_subreaper, setpgid, waitpid,
 };
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
 };
 
 use super::launch::{Launcher, Starter, channel, send_number};
+use super::setsid::find_successor;
 use crate::child::Launch;
-use crate::child::guardian::{GUARDIAN_NAME, HAS_CHILDREN, SIGNALLED, TIMER_FIRED};
+use crate::child::guardian::{GUARDIAN_NAME, HAS_CHILDREN, SIGNALLED, SUCCESSOR, TIMER_FIRED};
 use crate::child::process_tree::{self, Process, parse_number, stat_fields};
+use crate::child::system::peek_child;
 
 /// The address and length of the command line, which a forked process overwrites with its title.
 static COMMAND_LINE: LazyLock<Option<(usize, usize)>> = LazyLock::new(argv_address_and_length);
@@ -138,9 +140,11 @@ fn serve(
     while let Some(request) = starter.receive() {
         // Signals that arrived while no command was running concern none.
         while next_signal(signals).is_some() {}
+        let follows_setsid = request.follows_setsid();
         let Some(command) = starter.start(request, socket, inherited_mask) else { return };
-        let is_idle = Cell::new(false);
-        let guardian = GuardianProcess { dsctl, command, socket, signals, timer, is_idle };
+        let (command, is_idle) = (Cell::new(command), Cell::new(false));
+        let guardian =
+            GuardianProcess { dsctl, command, follows_setsid, socket, signals, timer, is_idle };
         guardian.run();
         if !guardian.is_idle.get() {
             return;
@@ -151,7 +155,8 @@ fn serve(
 /// The state of the guardian process while it supervises one command.
 struct GuardianProcess<'a> {
     dsctl: Pid,
-    command: Pid,
+    command: Cell<Pid>,
+    follows_setsid: bool,
     socket: BorrowedFd<'a>,
     signals: BorrowedFd<'a>,
     timer: BorrowedFd<'a>,
@@ -187,13 +192,18 @@ impl GuardianProcess<'_> {
     fn reap(&self) -> bool {
         let mut command_status = None;
         let has_children = loop {
-            match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-                Ok(Some((pid, status))) if pid == self.command => {
-                    command_status = Some(status.as_raw());
-                }
-                Ok(Some(_)) => {}
+            // Only a child that has not been reaped yet can be identified.
+            let changed = match peek_child(libc::WEXITED | libc::WSTOPPED) {
+                Ok(Some(changed)) => changed,
                 Ok(None) => break true,
                 Err(_) => break false,
+            };
+            self.follow_setsid();
+            if let Ok(Some((_, status))) =
+                waitpid(Some(changed), WaitOptions::NOHANG | WaitOptions::UNTRACED)
+                && changed == self.command.get()
+            {
+                command_status = Some(status.as_raw());
             }
         };
         if let Some(status) = command_status {
@@ -203,6 +213,16 @@ impl GuardianProcess<'_> {
             self.is_idle.set(!has_children);
         }
         has_children
+    }
+
+    /// Replaces the command with its successor, if it has one.
+    fn follow_setsid(&self) {
+        if self.follows_setsid
+            && let Some(successor) = find_successor(self.command.get())
+        {
+            self.command.set(successor);
+            send_number(self.socket, SUCCESSOR | successor.as_raw_pid());
+        }
     }
 
     /// Forwards the signals that the guardian has received to `dsctl`.
@@ -237,7 +257,7 @@ impl GuardianProcess<'_> {
     /// Kills all descendants, one generation at a time: the children of a killed process are
     /// reparented to the guardian.
     fn kill_descendants(&self) {
-        kill_process_group(self.command, Signal::KILL).unwrap_or_default();
+        kill_process_group(self.command.get(), Signal::KILL).unwrap_or_default();
         let mut has_killed = true;
         while mem::take(&mut has_killed) && self.reap() {
             let guardian = getpid().as_raw_pid();

@@ -43,9 +43,10 @@ struct Header {
     /// How many of the words are arguments. The others are the environment.
     arguments: usize,
     setup: Setup,
+    follows_setsid: bool,
 }
 
-type EncodedHeader = [[u8; 8]; 6];
+type EncodedHeader = [[u8; 8]; 7];
 
 impl Header {
     fn encode(self) -> EncodedHeader {
@@ -53,18 +54,21 @@ impl Header {
         let nanos = deadline.and_then(|time| u64::try_from(time.as_nanos()).ok());
         let [length, arguments] =
             [self.length, self.arguments].map(|count| u64::try_from(count).unwrap_or(u64::MAX));
-        let [group, takes, at] = [has_group, takes_terminal, is_at_terminal].map(u64::from);
-        [length, arguments, group, takes, at, nanos.unwrap_or(u64::MAX)].map(u64::to_ne_bytes)
+        let flags = [has_group, takes_terminal, is_at_terminal, self.follows_setsid];
+        let [group, takes, at, follows] = flags.map(u64::from);
+        let nanos = nanos.unwrap_or(u64::MAX);
+        [length, arguments, group, takes, at, follows, nanos].map(u64::to_ne_bytes)
     }
 
     fn decode(bytes: EncodedHeader) -> Option<Self> {
-        let [length, arguments, group, takes, at, nanos] = bytes.map(u64::from_ne_bytes);
+        let [length, arguments, group, takes, at, follows, nanos] = bytes.map(u64::from_ne_bytes);
         let [has_group, takes_terminal, is_at_terminal] = [group, takes, at].map(|flag| flag != 0);
         let deadline = Some(Duration::from_nanos(nanos));
         Some(Self {
             length: length.try_into().ok()?,
             arguments: arguments.try_into().ok()?,
             setup: Setup { has_group, takes_terminal, is_at_terminal, deadline },
+            follows_setsid: follows != 0,
         })
     }
 }
@@ -121,7 +125,8 @@ impl Launcher {
             return Err(io::ErrorKind::ArgumentListTooLong.into());
         }
         let arguments = launch.arguments.len() + 1;
-        let header = Header { length: words.len(), arguments, setup: launch.setup };
+        let Launch { setup, follows_setsid, .. } = *launch;
+        let header = Header { length: words.len(), arguments, setup, follows_setsid };
         let message = [header.encode().as_flattened(), &words].concat();
 
         // SAFETY: the standard streams stay open.
@@ -170,6 +175,12 @@ pub(super) struct Starter {
 pub(super) struct Request {
     header: Header,
     streams: [OwnedFd; 3],
+}
+
+impl Request {
+    pub(super) const fn follows_setsid(&self) -> bool {
+        self.header.follows_setsid
+    }
 }
 
 /// What the command's process needs until its exec.
