@@ -34,7 +34,9 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
     let meta = if args.keepalive {
         BY_KEEPALIVE.to_owned()
     } else {
-        Caller::identify(&args.verb.name, id).session_description()
+        let caller = Caller::identify(&args.verb.name, id);
+        caller.record_request();
+        caller.session_description()
     };
     let mut ask = args.verb.options.build_request(ctx, vec![args.verb.name], meta)?;
     ctx.extend_deadline(ask.wait);

@@ -10,6 +10,7 @@ use dsync_core::protocol::name::Name;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::ancestors::{Process, pid_namespace_id, self_and_ancestors};
+use super::asking_subshells::AskingSubshells;
 
 /// Maximum number of processes recorded for a script. The nearest ancestors suffice to identify it.
 const RECORDED_PROCESSES_MAX: usize = 16;
@@ -57,6 +58,17 @@ impl Caller {
         }
     }
 
+    /// Notes that the caller asks for the lock itself, whether or not it will get it.
+    pub(super) fn record_request(&self) {
+        if let (None, [subshells @ .., _]) = (&self.id, self.shells.as_slice()) {
+            self.asking_subshells().record(subshells);
+        }
+    }
+
+    fn asking_subshells(&self) -> AskingSubshells<'_> {
+        AskingSubshells { namespace: &self.namespace, lock: &self.lock }
+    }
+
     /// Builds the session description for `lock acquire`.
     pub(super) fn session_description(&self) -> String {
         let Self { lock, id, namespace, shells, .. } = self;
@@ -82,10 +94,14 @@ impl Caller {
     }
 
     /// A lock belongs to the subshell that acquired it, and passes to its parent when the subshell
-    /// exits. The owner's own subshells may release it, because `$(…)` and pipelines run in them.
-    /// Its parent and its siblings may not, because they run in parallel with it.
+    /// exits. The owner's own subshells may release it, because `$(…)` and pipelines run in them,
+    /// unless they have asked for the lock themselves. Its parent and its siblings may not, because
+    /// they run in parallel with it.
     fn distance_to_shell(&self, recorded: &[&str]) -> Option<usize> {
         let owner = recorded.iter().find(|key| Process::is_running(key))?;
-        self.command.iter().chain(&self.shells).position(|key| key == owner)
+        let lineage = || self.command.iter().chain(&self.shells);
+        let distance = lineage().position(|key| key == owner)?;
+        let asking = self.asking_subshells();
+        (!lineage().take(distance).any(|key| asking.contains(key))).then_some(distance)
     }
 }

@@ -3,6 +3,7 @@
 mod acquire;
 mod ancestors;
 mod args;
+mod asking_subshells;
 mod calling_script;
 mod convert;
 pub(crate) mod lease;

@@ -10,7 +10,6 @@ use dsync_core::problem::{Condition, Explanation, Fix};
 use dsync_core::text::shell_word;
 use dsync_ops::doctor::notes;
 
-use crate::app::exit_reason;
 use crate::raft::storage::fs::RealFs;
 use crate::raft::storage::identity::Owner;
 
@@ -23,7 +22,7 @@ fn data_dir_record_file(config: &NodeConfig) -> Option<PathBuf> {
 
 /// Records the DATA_DIR of a node that has started.
 pub(super) fn record_data_dir(config: &NodeConfig) {
-    exit_reason::create_notes_dir();
+    notes::create_notes_directory();
     if let Some(note) = data_dir_record_file(config) {
         drop(fs::write(note, &config.data_dir));
     }

@@ -3,8 +3,7 @@
 //! The reason is sent to the other nodes. It is also written to a file on this machine, in case no
 //! other node is running or trusts this one.
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,11 +55,6 @@ pub(super) fn remove_exit_reason(port: u16) {
     }
 }
 
-/// Creates the directory for the doctor's notes if it does not exist.
-pub(super) fn create_notes_dir() {
-    drop(DirBuilder::new().mode(0o700).create(notes::notes_directory()));
-}
-
 /// Masks the names of configured files that do not exist, because the operator may have entered a
 /// secret instead of a path.
 fn mask_missing_files(config: &NodeConfig, why: &str) -> String {
@@ -92,7 +86,7 @@ async fn write_exit_note(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let there =
         dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, PORT_CHECK_TIMEOUT).await;
     (there.class == DialClass::Refused.as_str()).then_some(())?;
-    create_notes_dir();
+    notes::create_notes_directory();
     let node = node_id.clone();
     let address = advertise.clone();
     let reason = why.clone();

@@ -1,8 +1,8 @@
-//! Files that nodes leave on their machine, such as exit reports, in a folder that only their user
-//! can read.
+//! Files that nodes and `dsctl` leave on their machine, such as exit reports, in a folder that only
+//! their user can read.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -34,6 +34,11 @@ fn current_uid() -> u32 {
 /// Returns the path of this user's folder for notes, which may not exist yet.
 pub fn notes_directory() -> PathBuf {
     std::env::temp_dir().join(format!("dsync-{}", current_uid()))
+}
+
+/// Creates the folder for notes if it does not exist.
+pub fn create_notes_directory() {
+    drop(fs::DirBuilder::new().mode(0o700).create(notes_directory()));
 }
 
 /// Returns the path of the exit report of the node that used `port`.
