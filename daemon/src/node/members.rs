@@ -9,7 +9,6 @@ use dsync_core::problem::{
     CheckId, Condition, ExitReport, Explanation, Fix, PEERS_IN_FORCE, Problem,
 };
 use dsync_core::protocol::error::CausedFault;
-use dsync_core::raft::admission::{NAME_PEERS, NO_PEERS};
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::raft::formation::PeerAnswer;
 
@@ -29,13 +28,10 @@ impl RoleService {
         request: MemberRequest,
     ) -> Result<AdminReply, CausedFault> {
         let storage = &self.parts.storage;
-        let discovery = &self.parts.discovery;
-        let (me, peers) = match &request {
+        let me = match &request {
             // Run discovery first, because a new node may have contacted only a follower so far.
-            MemberRequest::Add(_) => self.send_hellos().await,
-            MemberRequest::Show | MemberRequest::Remove(_) => {
-                (self.own_hello().await, discovery.answers())
-            }
+            MemberRequest::Add(_) => self.send_hellos().await.0,
+            MemberRequest::Show | MemberRequest::Remove(_) => self.own_hello().await,
         };
         let list = match request {
             MemberRequest::Add(nodes) | MemberRequest::Remove(nodes)
@@ -47,17 +43,17 @@ impl RoleService {
                 ));
             }
             MemberRequest::Show => {
-                storage.require_raft()?.change_members(Wanted::Nothing, &me, &peers).await
+                storage.require_raft()?.change_members(Wanted::Nothing, &me).await
             }
             MemberRequest::Remove(nodes) => {
-                storage.require_raft()?.change_members(Wanted::Removed(&nodes), &me, &peers).await
+                storage.require_raft()?.change_members(Wanted::Removed(&nodes), &me).await
             }
             MemberRequest::Add(nodes) => {
                 let answers =
                     join_few(nodes.iter().map(|node| self.contact_new_member(node, &me))).await;
                 let answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
                 self.replace_same_name_voters(&me, &answers).await;
-                storage.require_raft()?.change_members(Wanted::Added(&answers), &me, &peers).await
+                storage.require_raft()?.change_members(Wanted::Added(&answers), &me).await
             }
         };
         list.map(|list| AdminReply::Members(Box::new(list)))
@@ -160,10 +156,12 @@ impl RoleService {
         let fix = Fix::restart(if config.has_all_roles {
             format!("set JOIN={},{}", config.advertise, peers.join(","))
         } else {
-            format!("{NAME_PEERS} (JOIN={})", peers.join(","))
+            format!("replace PEER_ADDRESSES with JOIN={}", peers.join(","))
         });
+        let text = "it has no JOIN, and its PEER_ADDRESSES is empty, so if it loses its disk and no \
+                    member reaches it, it creates a second cluster";
         (config.peers.is_empty() && !config.has_join_addresses())
-            .then(|| Problem::warning(CheckId::PeersConfigured, NO_PEERS).fix(fix))
+            .then(|| Problem::warning(CheckId::PeersConfigured, text).fix(fix))
     }
 
     /// Returns a problem if a process with all roles was removed from this role's Raft group. The

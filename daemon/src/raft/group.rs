@@ -232,9 +232,8 @@ impl RaftGroup {
         &self,
         wanted: Wanted<'_>,
         me: &Hello,
-        peers: &[PeerAnswer],
     ) -> Result<MemberList, CausedFault> {
-        self.members.handle_member_request(wanted, me, peers).await
+        self.members.handle_member_request(wanted, me).await
     }
 
     /// Returns each member's address as recorded in the log, keyed by name.

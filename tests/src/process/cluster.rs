@@ -121,15 +121,19 @@ impl Cluster {
         cluster
     }
 
-    /// Starts only the first node of a plan, without peers. The other nodes are configured with it
-    /// as their peer.
+    /// Founds a cluster of only the first node of a plan, whose `JOIN` names itself. The other nodes
+    /// are configured with it as their peer.
     pub async fn start_alone(plan: Plan) -> Self {
         let mut cluster = Self::prepare(plan);
         let first = cluster.node(0).advertise.clone();
         cluster.nodes.iter().for_each(|node| node.set_peer_addresses(&[&first]));
-        cluster.node(0).set_peer_addresses(&[]);
+        cluster.node(0).replace_peers(&format!("JOIN={first}"));
         cluster.start_proxies().await;
         cluster.node(0).spawn();
+        cluster.nodes[0].wait_until_logged("dsctl cluster init").await;
+        dsctl::run(&cluster.nodes[0].listen, &["cluster", "init", "--timeout", "30s"])
+            .await
+            .expect(0);
         cluster.wait_for_leader().await;
         cluster
     }

@@ -116,7 +116,6 @@ impl Members {
         self: &Arc<Self>,
         wanted: Wanted<'_>,
         me: &Hello,
-        peers: &[PeerAnswer],
     ) -> Result<MemberList, CausedFault> {
         let format = self.engine.format();
         let mut advice = Vec::new();
@@ -127,8 +126,7 @@ impl Members {
             self.propose_member_request(wanted, me).await?;
             let seats = self.member_states(0);
             let roster = self.engine.roster();
-            advice =
-                Admission { me, seats: &seats, roster: &roster, format }.operator_warnings(peers);
+            advice = Admission { me, seats: &seats, roster: &roster, format }.operator_warnings();
         }
         self.drive_pending_change();
         Ok(MemberList {

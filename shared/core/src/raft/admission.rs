@@ -34,7 +34,8 @@ impl Admission<'_> {
     ///
     /// # Errors
     /// Returns `Unavailable` if a node does not answer, `Conflict` if a node cannot become a
-    /// member, and `LimitReached` if there would be too many voters.
+    /// member or the leader is configured as a cluster of one, and `LimitReached` if there would be
+    /// too many voters.
     pub fn add(&self, answers: &[PeerAnswer]) -> Result<Option<Intent>, Fault> {
         let mut newcomers: Vec<Newcomer> = Vec::new();
         for answer in answers {
@@ -49,7 +50,25 @@ impl Admission<'_> {
                 format!("the cluster would have {voters} voters, but the limit is {VOTERS_MAX}");
             return Err(Fault::new(Code::LimitReached, text).hint("more nodes make writes slower"));
         }
-        Ok((!newcomers.is_empty()).then_some(Intent::Add(newcomers)))
+        if newcomers.is_empty() {
+            return Ok(None);
+        }
+        self.check_leader_cannot_found_alone(&newcomers)?;
+        Ok(Some(Intent::Add(newcomers)))
+    }
+
+    /// A node that lists no other forms a cluster whenever it starts empty. With other members, that
+    /// would be a second cluster, which grants the same locks.
+    fn check_leader_cannot_found_alone(&self, newcomers: &[Newcomer]) -> Result<(), Fault> {
+        let Hello { node, address, members, .. } = self.me;
+        if members.len() > 1 || self.me.uses_join_list() {
+            return Ok(());
+        }
+        let others: Vec<_> = newcomers.iter().map(|new| new.address.as_str()).collect();
+        Err(conflict_error(
+            format!("{node} has no JOIN, so it would create a second cluster if it lost its disk"),
+            format!("restart {node} with JOIN={address},{}, and try again", others.join(",")),
+        ))
     }
 
     fn validate_newcomer(&self, answer: &PeerAnswer) -> Result<Option<Newcomer>, Fault> {
@@ -178,9 +197,8 @@ impl Admission<'_> {
         Ok(Some(Intent::Retire(leaving.map(member).collect())))
     }
 
-    /// Returns warnings for the operator after a request was added to the roster. `peers` holds the
-    /// answers of the other members.
-    pub fn operator_warnings(&self, peers: &[PeerAnswer]) -> Vec<String> {
+    /// Returns warnings for the operator after a request was added to the roster.
+    pub fn operator_warnings(&self) -> Vec<String> {
         let joining = self.roster.joining().iter();
         let mut voters: Vec<&String> =
             self.remaining_voters(&[]).into_iter().map(|seat| &seat.node).collect();
@@ -196,21 +214,9 @@ impl Admission<'_> {
                 count - 1
             ));
         }
-        let hellos = peers.iter().filter_map(|peer| peer.hello.as_ref().ok()).chain([self.me]);
-        let stays = |hello: &&Hello| voters.iter().any(|node| *node == hello.node.as_str());
-        let is_alone =
-            |hello: &&Hello| count > 1 && hello.members.len() == 1 && !hello.uses_join_list();
-        let alone = hellos.filter(stays).filter(is_alone);
-        advice.extend(alone.map(|hello| format!("{}: {NO_PEERS}; {NAME_PEERS}", hello.node)));
         advice
     }
 }
-
-/// The warning for a member whose configuration still describes a single-node cluster.
-pub const NO_PEERS: &str = "it has no JOIN, and its PEER_ADDRESSES is empty, so if it loses its disk and no member reaches it, it creates a second cluster";
-/// The suggested fix for `NO_PEERS`.
-pub const NAME_PEERS: &str =
-    "replace PEER_ADDRESSES with JOIN, listing the addresses of the members";
 
 #[cfg(test)]
 mod tests {
@@ -241,7 +247,8 @@ mod tests {
         removed: &[u64],
         ask: impl FnOnce(Admission<'_>) -> T,
     ) -> T {
-        let me = Hello { cluster: Some(ClusterId(6)), ..hello(1) };
+        let members = vec!["n1:1".to_owned(), "n2:1".to_owned()];
+        let me = Hello { cluster: Some(ClusterId(6)), members, ..hello(1) };
         ask(Admission {
             me: &me,
             seats: &seats(letters),
@@ -326,10 +333,21 @@ mod tests {
     }
 
     #[test]
-    fn advice_warns_of_an_even_voter_count_and_an_empty_peer_list() {
-        let counts = ["v", "vv", "vvv"].map(|letters| {
-            with_admission(letters, &[], |group| group.operator_warnings(&[]).len())
-        });
-        assert_eq!(counts, [0, 2, 1]);
+    fn advice_warns_of_an_even_voter_count() {
+        let counts = ["v", "vv", "vvv"]
+            .map(|letters| with_admission(letters, &[], |group| group.operator_warnings().len()));
+        assert_eq!(counts, [0, 1, 0]);
+    }
+
+    #[test]
+    fn a_cluster_of_one_grows_only_with_join() {
+        let add = |me: &Hello| {
+            let (seats, roster) = (&seats("v"), &roster(&[], &[]));
+            Admission { me, seats, roster, format: Format(3) }.add(&[answer(hello(2))])
+        };
+        let refused = add(&hello(1)).unwrap_err();
+        assert!(format!("{refused:?}").contains("JOIN=n1:1,n2:1"), "{refused:?}");
+        let fingerprint = !super::super::formation::fingerprint(&hello(1).members);
+        assert!(matches!(add(&Hello { fingerprint, ..hello(1) }), Ok(Some(Intent::Add(_)))));
     }
 }

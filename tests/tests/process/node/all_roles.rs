@@ -42,13 +42,21 @@ fn same_voters_for_every_role(names: &[&str]) -> Vec<BTreeSet<String>> {
 async fn a_single_node_keeps_its_data_and_grows_to_three_and_five_nodes() {
     let mut cluster = machines::prepare(5, 1, "");
     let join = format!("JOIN={}\n", cluster.nodes[0].listen);
-    cluster.node(0).edit_env_file(&join, "");
+    cluster.node(0).edit_env_file(&join, "# no JOIN\n");
     cluster.node(0).spawn();
     wait_until_all_roles_serve(&cluster).await;
     put(&cluster, "a").await;
     cluster.node(0).kill();
     cluster.spawn_all().await;
     assert_eq!(has(&cluster, "a").await, [true; 3]);
+
+    let [first, second] = [0, 1].map(|at| cluster.nodes[at].listen.clone());
+    let refused = dsctl::run(&first, &["cluster", "add", &second, "--timeout", "60s"]).await;
+    let hint = format!("restart m1 with JOIN={first},{second}");
+    assert!(refused.expect(73).stderr.contains(&hint), "{refused}");
+    cluster.node(0).kill();
+    cluster.node(0).edit_env_file("# no JOIN", &format!("JOIN={first},{second}"));
+    cluster.node(0).spawn();
 
     for (new, all) in [(1..3, &["m1", "m2", "m3"][..]), (3..5, &["m1", "m2", "m3", "m4", "m5"])] {
         let mut add = vec!["cluster", "add", "--timeout", "60s"];

@@ -177,8 +177,8 @@ async fn a_cluster_member_refuses_to_start_empty_from_another_directory() {
     cluster.node(1).spawn();
     let dsd = format!("NODE_TYPE=all NODE_ID=m1 NODE_PORT={port} timeout 60 dsd");
     let script = format!(
-        "export DSCTL_ENDPOINTS={first} DSCTL_TIMEOUT=60s; {dsd} 2>log &
-         dsctl cluster wait --for leader; dsctl cluster add {}
+        "export DSCTL_ENDPOINTS={first} DSCTL_TIMEOUT=60s; JOIN={first} {dsd} 2>log &
+         dsctl cluster init; dsctl cluster add {}
          kill -9 $(cat /proc/$!/task/$!/children); wait; mkdir other; cd other; {dsd}",
         cluster.nodes[1].listen
     );

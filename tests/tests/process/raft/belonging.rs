@@ -181,6 +181,8 @@ async fn a_removed_node_that_forms_its_own_cluster_is_ignored_and_reported() {
     }
     queue.kill();
     cluster.node(0).wipe();
+    let join = format!("JOIN={}", cluster.nodes[0].advertise);
+    cluster.node(0).edit_env_file(&join, "PEER_ADDRESSES=");
     cluster.node(0).spawn();
     wait_until_serving(&cluster, &cluster.nodes[0]).await;
     queue.spawn();

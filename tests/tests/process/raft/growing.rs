@@ -155,8 +155,13 @@ async fn the_first_node_forms_no_second_cluster_from_old_data_or_settings() {
     cluster.node(0).spawn();
     cluster.wait_for_leader().await;
     cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "30s"]).await.expect(0);
-    let added = spawn_and_add(&mut cluster, &[1, 2]).await;
-    assert!(added["advice"].to_string().contains("its PEER_ADDRESSES is empty"), "{added:#}");
+    spawn_and_add(&mut cluster, &[1, 2]).await;
+    // Version 0.1 let a node grow without `JOIN`.
+    let join = format!("JOIN={}", cluster.nodes[0].advertise);
+    cluster.node(0).edit_env_file(&join, "PEER_ADDRESSES=");
+    cluster.node(0).kill();
+    cluster.node(0).spawn();
+    cluster.wait_for_convergence().await;
     let found = Diagnosis::of(&cluster.endpoints()).await;
     assert!(found.findings().iter().any(|(id, ..)| id == "DS-RAFT-017"), "{}", found.run);
 
