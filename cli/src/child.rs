@@ -9,6 +9,7 @@ mod leftovers;
 mod orphans;
 mod platform;
 mod process_tree;
+mod setsid_use;
 mod start_errors;
 mod stop;
 mod system;
@@ -37,6 +38,7 @@ use crate::output::Output;
 use self::guardian::{Change, Guardian};
 use self::leftovers::Leftovers;
 use self::platform::{HAS_GUARDIAN, Relay};
+use self::setsid_use::SetsidUse;
 use self::start_errors::start_failure;
 use self::stop::Stop;
 use self::system::Setup;
@@ -78,6 +80,7 @@ pub(crate) struct Child {
     /// On Linux, a command has a guardian if it has its own process group.
     guardian: Option<Guardian>,
     status: Option<ExitStatus>,
+    setsid: SetsidUse,
     /// The name of the command in messages about its leftover processes.
     pub(crate) label: String,
     out: Output,
@@ -208,7 +211,8 @@ fn spawn(
         is_at_terminal: options.group && terminal::is_in_foreground(),
         deadline: options.deadline,
     };
-    let follows_setsid = !gives_setsid_a_mode(command);
+    let setsid = SetsidUse::of(command);
+    let follows_setsid = setsid != SetsidUse::ForksOrWaits;
     let launch = Launch { program, arguments, variables, pipes, setup, follows_setsid };
     // Install a SIGCHLD handler. If dsctl has inherited SIGCHLD as ignored, the kernel would
     // otherwise discard the exit statuses of its children.
@@ -232,6 +236,7 @@ fn spawn(
         has_group: options.group,
         guardian,
         status: None,
+        setsid,
         label: "the command".to_owned(),
         out: options.out.clone(),
         stopped: None,
@@ -242,18 +247,6 @@ fn spawn(
         stop: Stop::new(options.deadline),
         leftovers: None,
         warned: Warned::default(),
-    })
-}
-
-/// Returns whether a command, or a script in its arguments, tells setsid(1) to fork or to wait. Then
-/// `setsid` behaves as it does without dsctl.
-fn gives_setsid_a_mode(command: &[OsString]) -> bool {
-    let line = command.join(" ".as_ref());
-    let line = line.to_string_lossy();
-    line.split("setsid ").skip(1).any(|rest| {
-        let mut options = rest.split_whitespace().take_while(|word| word.starts_with('-'));
-        // Only `--fork`, `--wait` and their short forms have these letters.
-        options.any(|option| option.contains(['f', 'w']))
     })
 }
 
@@ -334,6 +327,13 @@ impl Child {
                     self.pid = guardian.command;
                     // The successor has no terminal, so the keys must reach dsctl again.
                     (self.terminal, self.relay) = (None, None);
+                    if self.setsid == SetsidUse::Unknown {
+                        self.out.note_in_background(format!(
+                            "{} has become setsid; waiting for its program (pid {}). To leave that \
+                             running as a daemon, start setsid without exec",
+                            self.label, self.pid
+                        ));
+                    }
                 }
                 Err(_) => {}
             }

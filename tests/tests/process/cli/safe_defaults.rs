@@ -191,12 +191,15 @@ async fn removing_a_member_at_a_terminal_needs_a_confirmation() {
 #[tokio::test]
 async fn a_command_behind_setsid_is_awaited() {
     let script = r#"echo 'sleep 0.2; exit 3' > job; echo 'sleep 0.1 & exec setsid "$@"' > wrapper
-        for wrapper in setsid 'env setsid' 'nice setsid' 'setsid -w' 'sh wrapper'; do
+        for wrapper in setsid 'env setsid' 'nice setsid' 'sh wrapper'; do
           fails 3 dsctl lock run l -- $wrapper sh job
           fails 4 dsctl lock run l -- $wrapper sh -c 'exit 4'
           dsctl lock run l -- $wrapper sh -c '(sleep 0.3; touch step) &'; rm step
         done
         fails 3 dsctl lock run l -- bash -c 'setsid sh job'
+        fails 3 dsctl lock run l -- setsid -w sh job
+        # The program often exits before the guardian looks for it.
+        for _ in $(seq 20); do fails 3 dsctl lock run l -- setsid sh -c 'sleep 0.05 & exit 3'; done
         dsctl lock run l -- setsid -f sh job
         dsctl lock run l -- bash -c 'setsid --fork sh job'
         dsctl queue push q x --max-attempts 1

@@ -19,15 +19,23 @@ pub(super) fn find_successor(command: Pid) -> Option<Pid> {
     if ended.exit_status() != Some(0) || !process_tree::is_named(command, b"setsid") {
         return None;
     }
-    // A script may have left other children before it became `setsid`, but those are older.
+    // Earlier steps of a script may have left children, and so may the program if it has already
+    // exited. Of those, only daemons lead a session too, and they are still running.
     let guardian = getpid().as_raw_pid();
-    let mut youngest = None;
+    let (mut oldest_exited, mut youngest) = (None, None);
     process_tree::for_each(|one| {
-        if one.parent == guardian && one.id != command {
-            youngest = youngest.max(Some((one.started, one.id)));
+        let is_forked = || one.session == one.id || process_tree::is_named(one.id, b"setsid");
+        // The process may call setsid(2) and exec between these two reads.
+        let leads_now = || Process::read(one.id).is_some_and(|now| now.session == now.id);
+        if one.parent == guardian && one.id != command && (is_forked() || leads_now()) {
+            let age = (one.started, one.id);
+            youngest = youngest.max(Some(age));
+            if one.is_zombie {
+                oldest_exited = Some(age.min(oldest_exited.unwrap_or(age)));
+            }
         }
     });
-    let (_, id) = youngest?;
+    let (_, id) = oldest_exited.or(youngest)?;
     // Until the process has called setsid(2), no signal to its process group would reach it.
     for _ in 0..SESSION_CHECKS {
         if Process::read(id).is_none_or(|one| one.session == id || one.is_zombie) {
