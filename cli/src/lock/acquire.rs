@@ -31,13 +31,9 @@ impl Execute for Acquire {
 /// Acquires a lock and prints the grant; with --keepalive holds it until interrupted.
 async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
     let id = owner::named_id(ctx, args.common.id.as_ref(), args.owner_flag.0.as_ref());
-    let meta = if args.keepalive {
-        BY_KEEPALIVE.to_owned()
-    } else {
-        let caller = Caller::identify(&args.verb.name, id);
-        caller.record_request();
-        caller.session_description()
-    };
+    let caller = Caller::identify(&args.verb.name, id);
+    caller.record_request();
+    let meta = if args.keepalive { BY_KEEPALIVE.to_owned() } else { caller.session_description() };
     let mut ask = args.verb.options.build_request(ctx, vec![args.verb.name], meta)?;
     ctx.extend_deadline(ask.wait);
     let around = &ctx.settings.lock_ids;

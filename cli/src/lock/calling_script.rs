@@ -60,7 +60,7 @@ impl Caller {
 
     /// Notes that the caller asks for the lock itself, whether or not it will get it.
     pub(super) fn record_request(&self) {
-        if let (None, [subshells @ .., _]) = (&self.id, self.shells.as_slice()) {
+        if let [subshells @ .., _] = self.shells.as_slice() {
             self.asking_subshells().record(subshells);
         }
     }

@@ -158,11 +158,12 @@ async fn a_refused_subshell_leaves_the_lock_of_its_parent_alone() {
     let text = "cat > job <<'END'
         dsctl lock acquire a --ttl 5m >/dev/null
         (dsctl lock acquire a; dsctl lock release a) >/dev/null; echo $?
+        (dsctl lock acquire a --id job; dsctl lock release a) >/dev/null; echo $?
         (trap 'dsctl lock release a >&2; echo $?' EXIT; token=$(dsctl lock acquire a -o token))
         (dsctl lock acquire b; dsctl lock release b; dsctl lock release a) >/dev/null; echo $?
 END";
     for program in ["sh", "bash"] {
-        assert_prints(&shell, &format!("{text}\n{program} job"), "77\n77\n0\n").await;
+        assert_prints(&shell, &format!("{text}\n{program} job"), "77\n77\n77\n0\n").await;
     }
 }
 
