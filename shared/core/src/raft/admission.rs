@@ -34,7 +34,7 @@ impl Admission<'_> {
     ///
     /// # Errors
     /// Returns `Unavailable` if a node does not answer, `Conflict` if a node cannot become a
-    /// member or the leader is configured as a cluster of one, and `LimitReached` if there would be
+    /// member or the only voter has no `JOIN`, and `LimitReached` if there would be
     /// too many voters.
     pub fn add(&self, answers: &[PeerAnswer]) -> Result<Option<Intent>, Fault> {
         let mut newcomers: Vec<Newcomer> = Vec::new();
@@ -61,7 +61,7 @@ impl Admission<'_> {
     /// would be a second cluster, which grants the same locks.
     fn check_leader_cannot_found_alone(&self, newcomers: &[Newcomer]) -> Result<(), Fault> {
         let Hello { node, address, members, .. } = self.me;
-        if members.len() > 1 || self.me.uses_join_list() {
+        if members.len() > 1 || self.me.uses_join_list() || self.remaining_voters(&[]).len() > 1 {
             return Ok(());
         }
         let others: Vec<_> = newcomers.iter().map(|new| new.address.as_str()).collect();

@@ -48,6 +48,15 @@ async fn grow_to_three_voters(size: usize) -> Cluster {
     cluster
 }
 
+/// Gives the first node the settings that it has if it grew under version 0.1.
+async fn restart_first_node_without_join(cluster: &mut Cluster) {
+    let join = format!("JOIN={}", cluster.nodes[0].advertise);
+    cluster.node(0).edit_env_file(&join, "PEER_ADDRESSES=");
+    cluster.node(0).kill();
+    cluster.node(0).spawn();
+    cluster.wait_for_convergence().await;
+}
+
 pub(super) async fn assert_lock_still_held(endpoints: &str) {
     let refused = ["lock", "acquire", "kept", "--owner", "other", "--timeout", "30s", "-o", "json"];
     let run = dsctl::run(endpoints, &refused).await;
@@ -156,12 +165,7 @@ async fn the_first_node_forms_no_second_cluster_from_old_data_or_settings() {
     cluster.wait_for_leader().await;
     cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "30s"]).await.expect(0);
     spawn_and_add(&mut cluster, &[1, 2]).await;
-    // Version 0.1 let a node grow without `JOIN`.
-    let join = format!("JOIN={}", cluster.nodes[0].advertise);
-    cluster.node(0).edit_env_file(&join, "PEER_ADDRESSES=");
-    cluster.node(0).kill();
-    cluster.node(0).spawn();
-    cluster.wait_for_convergence().await;
+    restart_first_node_without_join(&mut cluster).await;
     let found = Diagnosis::of(&cluster.endpoints()).await;
     assert!(found.findings().iter().any(|(id, ..)| id == "DS-RAFT-017"), "{}", found.run);
 
@@ -183,6 +187,7 @@ async fn the_first_node_forms_no_second_cluster_from_old_data_or_settings() {
 #[tokio::test]
 async fn the_first_node_can_remove_itself_and_rejoin_after_a_wipe() {
     let mut cluster = grow_to_three_voters(3).await;
+    restart_first_node_without_join(&mut cluster).await;
     let first = cluster.node(0).listen.clone();
     dsctl::run(&first, &["cluster", "remove", "node-lock-1", "--timeout", "30s"]).await.expect(0);
     assert_eq!(cluster.node(0).exit_code(LONG).await, EXIT_REMOVED);
