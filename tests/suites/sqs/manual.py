@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from celery import Celery
+from celery.signals import celeryd_init
 
 MANUAL = (Path(__file__).parents[3] / "docs/clients/sqs.md").read_text()
 
@@ -22,8 +23,10 @@ def celery_app(node: str) -> Any:
     code = _block("@localhost:9001").replace("localhost:9001", address)
     if scheme == "https":
         code = _block("dsync.example.org:9001").replace("dsync.example.org:9001", address) + code.split("\n", 2)[2]
-    names: dict[str, Any] = {"Celery": Celery, "os": os}
+    names: dict[str, Any] = {"Celery": Celery, "celeryd_init": celeryd_init, "os": os}
     exec(code, names)
+    # As a module would, this keeps the recipe's signal handler alive: Celery holds only a weak reference.
+    names["app"].recipe = names
     return names["app"]
 
 
