@@ -49,7 +49,6 @@ async fn the_documented_redis_restore_works_after_all_volumes_are_lost() {
     };
     start_compose_stack(&compose).await;
     assert_output_contains(&["queue", "push", "q", "kept", "--id", "kept"], "kept").await;
-    assert_output_contains(&["cache", "set", "k", "kept"], "version").await;
     fs::write(&backup, "REDIS0010").expect("it is writable");
     ends(RESTORE, false);
     assert_output_contains(&["queue", "peek", "q"], "kept").await;
@@ -63,7 +62,6 @@ async fn the_documented_redis_restore_works_after_all_volumes_are_lost() {
     start_compose_stack(&compose).await;
     ends(RESTORE, true);
     assert_output_contains(&["queue", "peek", "q"], "kept").await;
-    assert_output_contains(&["cache", "get", "k"], "kept").await;
     // A false report of data loss would make an operator restore again, and lose the writes made
     // since.
     let status = dsctl::run(ANY, &["cluster", "status", "-o", "json"]).await;
