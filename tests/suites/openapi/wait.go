@@ -25,7 +25,7 @@ func main() {
 	locks := dsync.NewAPIClient(configuration).LockAPI
 
 	held := must(locks.LockAcquire(ctx, "go").Owner("holder").Ttl("5m").Execute()).LockGrant
-	waiting := must(locks.LockAcquire(ctx, "go").Owner("waiter").Wait("60s").Execute())
+	waiting := must(locks.LockAcquire(ctx, "go").Owner("waiter").Wait("60s").Poll("1s").Execute())
 	if waiting.LockGrant != nil || waiting.LockTicket == nil {
 		log.Fatalf("a held lock was not answered with a ticket: %+v", waiting)
 	}

@@ -10,7 +10,7 @@ async function main(): Promise<void> {
   const held = await locks.lockAcquire({ name, owner: "holder", ttl: "5m" });
   if (held.kind !== "LockGrant") throw new Error("a free lock was not granted");
 
-  const waiting = await locks.lockAcquire({ name, owner: "waiter", wait: "60s" });
+  const waiting = await locks.lockAcquire({ name, owner: "waiter", wait: "60s", poll: "1s" });
   // @ts-expect-error: a caller that has not looked at the kind gets no token.
   waiting.token;
   if (waiting.kind !== "LockTicket") throw new Error("a held lock was not answered with a ticket");
