@@ -1,6 +1,5 @@
 """Tests the backup timer of the package, and that a failed backup leaves the earlier ones unchanged."""
 
-import os
 import time
 
 from systemd_machines import Failure, Machine, until
@@ -78,24 +77,16 @@ def back_up_without_local_node(machine: Machine) -> None:
     machine.sh("systemctl start dsd@node")
 
 
-def start_and_kill(machine: Machine) -> None:
-    before = set(files(machine))
-    machine.sh(f"{START} --no-block")
-    until("dsctl creates its temporary file", lambda: set(os.listdir(machine.file(FOLDER))) - before)
-    machine.sh("systemctl kill --signal KILL dsync-backup.service")
-    until("the killed unit has failed", lambda: machine.succeeds("systemctl is-failed dsync-backup.service"))
-
-
 def fail_during_outage(nodes: list[Machine]) -> None:
     machine, good = nodes[0], files(nodes[0])
-    # Frozen nodes accept connections but never answer, so dsctl is still running when it is killed.
-    for node in nodes:
-        node.sh("systemctl kill --signal STOP dsd@node")
+    # SIGXFSZ kills dsctl at its first write to the temporary file.
+    override(machine, "dsync-backup.service", "[Service]\nLimitFSIZE=1\nLimitCORE=0\n")
     for _ in range(2):
-        start_and_kill(machine)
+        require(machine, "the backup fails if dsctl is killed", not machine.succeeds(START))
         require(machine, "temporary files do not accumulate", len(files(machine)) == KEEP + 1)
+    override(machine, "dsync-backup.service", "")
     for node in nodes:
-        node.sh("systemctl kill --signal CONT dsd@node; systemctl stop dsd@node")
+        node.sh("systemctl stop dsd@node")
     require(machine, "the backup fails if the cluster is down", not machine.succeeds(START))
     require(machine, "the unit has failed", machine.succeeds("systemctl is-failed dsync-backup.service"))
     require(machine, "exactly the seven good files remain", files(machine) == good)
