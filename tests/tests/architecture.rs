@@ -151,11 +151,12 @@ const OWNERS: [Owner; 10] = [
             // The generated name for NODE_ID=auto, and the files of a dev cluster.
             "daemon/src/app/config.rs",
             "daemon/src/app/dev.rs",
-            // Local notes on where a node kept its data, and why it exited.
+            // Local notes on where a node kept its data, why it exited, and who asked for a lock.
             "daemon/src/app/data_dir.rs",
             "daemon/src/app/exit_reason.rs",
             "daemon/src/app/start_history.rs",
             "daemon/src/app/stored_name.rs",
+            "cli/src/lock/asking_subshells.rs",
             "cli/src/output",
             "cli/src/settings/files.rs",
             "cli/src/debug",
