@@ -80,7 +80,7 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
         add_or_merge_check(&mut checks, check.clone());
     }
     checks.extend(network::passed_checks(&machines, &checks));
-    speed::attribute_to_cpu(&mut checks);
+    speed::attribute_to_cpu(&machines, &mut checks);
     users::name_largest_users(observed, &mut checks);
     security::refine_certificate_findings(&machines, &mut checks);
     fixes::adapt_to_deployment(&machines, &mut checks);

@@ -18,6 +18,9 @@ const OF_SPEED: [CheckId; 8] = [
     CheckId::Stalls,
 ];
 
+/// The longest flush that waiting for a CPU explains: a few periods of a container's CPU quota.
+const CPU_DELAY_MAX_US: u64 = 500_000;
+
 /// Reports lost packets at the node that most lossy links have in common.
 pub(super) fn check_packet_loss(machines: &Observations) -> Option<Check> {
     let mut links: VecMap<&str, Vec<String>> = VecMap::new();
@@ -48,38 +51,52 @@ pub(super) fn check_packet_loss(machines: &Observations) -> Option<Check> {
 
 /// Turns the warnings about speed into evidence if a node lacks CPU time. They would send the
 /// operator to disks and networks that are in order.
-pub(super) fn attribute_to_cpu(checks: &mut Vec<Check>) {
+pub(super) fn attribute_to_cpu(machines: &Observations, checks: &mut Vec<Check>) {
     let starved = checks.iter().filter(|check| check.id == CheckId::Cpu);
     let starved: Vec<_> = starved.map(|check| check.node.clone()).collect();
-    if starved.is_empty() {
-        return;
-    }
-    let is_slowness = |check: &mut Check| {
-        // Each node times its own flushes, which another node's CPU cannot delay.
-        let is_unrelated = check.id == CheckId::DiskSpeed && !starved.contains(&check.node);
-        check.status == Status::Warn && OF_SPEED.contains(&check.id) && !is_unrelated
-    };
-    let effects = checks.extract_if(.., is_slowness).map(|check| check.summary).collect();
-    if let Some(cause) = checks.iter_mut().find(|check| check.id == CheckId::Cpu) {
-        cause.add_new_evidence(effects);
+    for node in starved {
+        let has_slow_disk = machines.nodes.iter().any(|one| {
+            node.as_ref() == Some(&one.node)
+                && one.latest_raft_state().is_some_and(|raft| raft.fsync_p99_us > CPU_DELAY_MAX_US)
+        });
+        let is_slowness = |check: &mut Check| {
+            // Each node times its own flushes, which another node's CPU cannot delay.
+            let is_unrelated =
+                check.id == CheckId::DiskSpeed && (check.node != node || has_slow_disk);
+            check.status == Status::Warn && OF_SPEED.contains(&check.id) && !is_unrelated
+        };
+        let effects = checks.extract_if(.., is_slowness).map(|check| check.summary).collect();
+        let is_cause = |check: &&mut Check| check.id == CheckId::Cpu && check.node == node;
+        if let Some(cause) = checks.iter_mut().find(is_cause) {
+            cause.add_new_evidence(effects);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::healthy_cluster;
 
     #[test]
-    fn a_lack_of_cpu_time_explains_only_the_slow_disk_of_the_same_node() {
+    fn a_lack_of_cpu_time_explains_only_a_slightly_slow_disk_of_the_same_node() {
+        let mut machines = healthy_cluster();
+        for raft in &mut machines.nodes[2].raft {
+            raft.fsync_p99_us = 700_000;
+        }
         let warning = |id, node: &str| Check::warn(id, format!("at {node}")).at(node);
         let mut checks = vec![
-            warning(CheckId::Cpu, "m2"),
-            warning(CheckId::DiskSpeed, "m1"),
-            warning(CheckId::DiskSpeed, "m2"),
-            warning(CheckId::FollowerAcks, "m3"),
+            warning(CheckId::Cpu, "lock-3"),
+            warning(CheckId::Cpu, "lock-2"),
+            warning(CheckId::DiskSpeed, "lock-1"),
+            warning(CheckId::DiskSpeed, "lock-2"),
+            warning(CheckId::DiskSpeed, "lock-3"),
+            warning(CheckId::FollowerAcks, "lock-1"),
         ];
-        attribute_to_cpu(&mut checks);
-        let left: Vec<_> = checks.iter().map(|check| (check.id, check.node.as_deref())).collect();
-        assert_eq!(left, [(CheckId::Cpu, Some("m2")), (CheckId::DiskSpeed, Some("m1"))]);
+        attribute_to_cpu(&machines, &mut checks);
+        let left: Vec<_> = checks.iter().map(|it| (it.id, it.node.as_deref().unwrap())).collect();
+        let disks = [(CheckId::DiskSpeed, "lock-1"), (CheckId::DiskSpeed, "lock-3")];
+        assert_eq!(left, [[(CheckId::Cpu, "lock-3"), (CheckId::Cpu, "lock-2")], disks].concat());
+        assert_eq!(checks[1].evidence, ["at lock-2"]);
     }
 }
