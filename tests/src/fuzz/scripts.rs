@@ -12,12 +12,15 @@ use dsync_core::resp::reply::Reply;
 const SCRIPTS: [&str; 7] = [
     "local text = cjson.encode(cjson.decode(ARGV[2]))
      if not pcall(cjson.decode, text) then return 'violated' end",
+    // `pcall` must not get the results: Lua 5.1 then uses a spare slot, which its debug checks forbid.
     "local bytes = cmsgpack.pack(cmsgpack.unpack(ARGV[2]))
-     if bytes ~= '' and not pcall(cmsgpack.unpack, bytes) then return 'violated' end",
+     if bytes ~= '' and not pcall(function() cmsgpack.unpack(bytes) end) then return 'violated' end",
     "local values = {struct.unpack(ARGV[1], ARGV[2])}
      if table.remove(values) > #ARGV[2] + 1 then return 'violated' end
      return struct.size(ARGV[1]) + #struct.pack(ARGV[1], unpack(values))",
-    "local first, last = ARGV[2]:find(ARGV[1])
+    // In Lua 5.1, a zero byte ends a pattern for `match`, but not for `find`.
+    "if ARGV[1]:find('%z') then return end
+     local first, last = ARGV[2]:find(ARGV[1])
      if first and (first < 1 or last > #ARGV[2]) then return 'violated' end
      if (first == nil) ~= (ARGV[2]:match(ARGV[1]) == nil) then return 'violated' end
      for _ in ARGV[2]:gmatch(ARGV[1]) do end",
