@@ -76,7 +76,8 @@ async fn fill_with_locks(nodes: &Nodes, counter: &str) -> Vec<String> {
     let cache = nodes.client(0);
     let mut locks = Vec::new();
     let lock = Set::new("0").if_absent().ttl(Duration::from_secs(3_600));
-    cache.set(counter, lock.clone()).await.expect("it has room");
+    // With a time to live, the counter would lose its pin when it gains a digit.
+    cache.set(counter, Set::new("0").if_absent()).await.expect("it has room");
     // With the eviction policy, locks could take only half of the store.
     cache.set_policy(Policy::Refuse).await.expect("it is set");
     while cache.usage().await.expect("it has a usage").pinned_bytes < (1 << 20) - 12_000 {

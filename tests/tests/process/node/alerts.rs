@@ -406,8 +406,9 @@ mod long {
         let is_down = async || (metric(first, "dsync_queue_redis_up").await == 0.0).then_some(());
         queue.wait_until("a node to miss its Redis", is_down).await;
         let mut watch = Watch::default();
-        look(&mut watch, &queue).await;
-        look(&mut watch, &queue).await;
+        for _ in 0..3 {
+            look(&mut watch, &queue).await;
+        }
         assert_alerts(&watch, &["DsyncRedisDown"]);
     }
 }
