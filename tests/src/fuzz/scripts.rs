@@ -13,8 +13,10 @@ const SCRIPTS: [&str; 7] = [
     "local text = cjson.encode(cjson.decode(ARGV[2]))
      if not pcall(cjson.decode, text) then return 'violated' end",
     // `pcall` must not get the results: Lua 5.1 then uses a spare slot, which its debug checks forbid.
+    // As in Redis, a table that is nested too deeply is packed as nil, even if it is a key.
     "local bytes = cmsgpack.pack(cmsgpack.unpack(ARGV[2]))
-     if bytes ~= '' and not pcall(function() cmsgpack.unpack(bytes) end) then return 'violated' end",
+     local _, why = pcall(function() cmsgpack.unpack(bytes) end)
+     if bytes ~= '' and why and not tostring(why):find('index is nil') then return 'violated' end",
     "local values = {struct.unpack(ARGV[1], ARGV[2])}
      if table.remove(values) > #ARGV[2] + 1 then return 'violated' end
      return struct.size(ARGV[1]) + #struct.pack(ARGV[1], unpack(values))",
