@@ -44,5 +44,6 @@ pub fn script_libraries(bytes: &[u8]) {
     words.extend(rest.splitn(2, |byte| *byte == b'\n'));
     let call = Call::new(0, &words);
     let reply = super::resp::execute(&mut BackingMachine::new(), &call, Some(&**INTERPRETER));
-    assert_ne!(reply.expect("a script has a reply"), Reply::bulk("violated"));
+    // A script that exceeds its limits is refused, and has no reply.
+    assert_ne!(reply, Some(Reply::bulk("violated")));
 }
