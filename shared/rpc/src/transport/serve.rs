@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
+use futures::{FutureExt as _, SinkExt as _, StreamExt as _, poll};
 use serde::de::DeserializeOwned;
 use tarpc::server::{BaseChannel, Channel as _, Config, Requests, Serve};
 use tarpc::{ChannelError, ClientMessage, RequestName, Response, ServerError};
@@ -240,6 +240,9 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
                         request.execute(TarpcAdapter(service)).await;
                         drop(pass);
                     });
+                    // Start the request before the next one is decoded. Only its handler charges it
+                    // to a memory budget, and decoded it may take thirty times its length.
+                    while poll!(running.next()) == Poll::Ready(Some(())) {}
                 }
                 Some(Err(error)) => return Err(channel_error_to_io(error)),
                 None => return Ok(()),
