@@ -11,6 +11,10 @@ use crate::cache::op::Bytes;
 use crate::collections::sequence::{Item, Sequence};
 use crate::limits::memory::records_size;
 
+/// From this many members on, a change may build the set anew. That is several times as fast as
+/// changing both trees member by member, during which the node answers nobody.
+const REBUILD_MIN: usize = 32;
+
 impl Value for Score {
     const BYTES: usize = 8;
     const TREE_BYTES: u64 = 48;
@@ -54,6 +58,14 @@ fn position(ranked: &Sequence<Ranked>, score: Score, member: &[u8]) -> usize {
 }
 
 impl SortedSet {
+    /// Builds a set from members in rank order. Returns `None` if a member is repeated.
+    fn from_ranked(ranked: Sequence<Ranked>) -> Option<Self> {
+        let entries = ranked.iter().map(|ranked| (ranked.member.clone(), ranked.score));
+        let scores = Table::from_unsorted(ranked.len(), entries)?;
+        let strings = Footprint::of(ranked.iter().map(|ranked| &ranked.member));
+        Some(Self { ranked, scores, strings })
+    }
+
     /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.ranked.len()
@@ -111,6 +123,15 @@ impl SortedSet {
     }
 
     pub(super) fn set_scores(&mut self, scores: &[(Bytes, Score)]) {
+        if self.is_empty() && scores.len() >= REBUILD_MIN {
+            let mut all: Vec<_> =
+                scores.iter().cloned().map(|(member, score)| Ranked { score, member }).collect();
+            all.sort_unstable();
+            if let Some(built) = Self::from_ranked(all.into_iter().collect()) {
+                *self = built;
+                return;
+            }
+        }
         for &(ref member, score) in scores {
             self.scores.upsert(member, |existing| {
                 match existing {
@@ -136,6 +157,15 @@ impl SortedSet {
     }
 
     pub(super) fn remove_range(&mut self, ranks: Range<usize>) {
+        let count = ranks.end.min(self.len()).saturating_sub(ranks.start);
+        if count >= REBUILD_MIN.max(self.len() / 2) {
+            let mut kept = self.ranked.clone();
+            kept.remove_range(ranks.clone());
+            if let Some(built) = Self::from_ranked(kept) {
+                *self = built;
+                return;
+            }
+        }
         for Ranked { member, .. } in self.ranked.iter_from(ranks.start).take(ranks.len()) {
             self.scores.remove(member.as_slice());
             self.strings.subtract(member);
@@ -150,10 +180,7 @@ impl<'de> Deserialize<'de> for SortedSet {
         if !ranked.iter().is_sorted() {
             return Err(D::Error::custom("the members of a sorted set are unsorted"));
         }
-        let entries = ranked.iter().map(|ranked| (ranked.member.clone(), ranked.score));
-        let scores = Table::from_unsorted(ranked.len(), entries)
-            .ok_or_else(|| D::Error::custom("a member of a sorted set is repeated"))?;
-        let strings = Footprint::of(ranked.iter().map(|ranked| &ranked.member));
-        Ok(Self { ranked, scores, strings })
+        Self::from_ranked(ranked)
+            .ok_or_else(|| D::Error::custom("a member of a sorted set is repeated"))
     }
 }

@@ -213,10 +213,22 @@ fn only_small_sets_of_canonical_integers_are_ascending() {
 }
 
 #[test]
-fn a_large_sorted_set_survives_a_round_trip() {
-    let mut collection = Collection::new(Kind::SortedSet);
-    let scores = (0..5_000).map(|number| (bytes(&number), score(f64::from(number % 7))));
-    assert!(apply(&mut collection, &Change::SetScores(scores.collect())));
+fn a_large_change_of_a_sorted_set_equals_its_single_steps() {
+    // With the smaller number, members are repeated.
+    for members in [5_000, 4_999] {
+        let [mut at_once, mut in_steps] = [Kind::SortedSet; 2].map(Collection::new);
+        let scored = |number| (bytes(&(number % members)), score(f64::from(number % 7)));
+        assert!(apply(&mut at_once, &Change::SetScores((0..5_000).map(scored).collect())));
+        for number in 0..5_000 {
+            in_steps.apply(&Change::SetScores(vec![scored(number)]));
+        }
+        assert_eq!(at_once, in_steps);
+        assert!(apply(&mut at_once, &Change::RemoveRanks { start: 100, count: 4_000 }));
+        for _ in 0..4_000 {
+            in_steps.apply(&Change::RemoveRanks { start: 100, count: 1 });
+        }
+        assert_eq!(at_once, in_steps);
+    }
 }
 
 #[test]
