@@ -75,11 +75,10 @@ impl Job {
         }
     }
 
-    fn remove_progress(&mut self) {
+    fn take_progress(&mut self) -> Option<String> {
+        let progress = self.extra.as_mut()?.progress.take();
         self.extra.take_if(|extra| extra.has_only_progress());
-        if let Some(extra) = &mut self.extra {
-            extra.progress = None;
-        }
+        progress
     }
 }
 
@@ -150,13 +149,16 @@ impl Queue {
         count_as_u64(jobs.len())
     }
 
+    /// Returns the number of removed reports. A job whose [`Extra`] has become empty loses it too,
+    /// but does not count, because Redis stores nothing for it.
     fn trim_progress(&mut self, most: usize) -> usize {
         let sets = [&self.order.live, &self.order.letters].map(|set| &set.memory.old_progress.jobs);
         let jobs: Vec<JobNo> = sets.into_iter().flatten().take(most).copied().collect();
-        for no in &jobs {
-            self.change(*no, Job::remove_progress);
+        let mut reports = 0;
+        for no in jobs {
+            self.change(no, |job| reports += usize::from(job.take_progress().is_some()));
         }
-        jobs.len()
+        reports
     }
 
     /// Returns the number and the memory of the dead letters that may be deleted to free memory.
