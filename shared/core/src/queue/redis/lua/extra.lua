@@ -124,7 +124,8 @@ parts.extra = is_rare and function()
     local id = one.id
     if one.how == 'stale' then return need('groups').free_place(one.detail .. id) end
     local extra = get(id)
-    if one.how == 'returned' and one.result then enqueue('tail', priority_of(one.detail), id) end
+    if one.how == 'returned' and one.result == 'tail' then enqueue('tail', priority_of(one.detail), id) end
+    if one.how == 'returned' and one.result == 'due' then call('ZADD', Z, integer(now), one.detail) end
     if one.how == 'returned' then return after_return(id, one.detail, extra) end
     local has_successor = extra.successor
     if next(extra) then call('HDEL', U, id) end

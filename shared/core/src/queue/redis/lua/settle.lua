@@ -161,10 +161,10 @@ parts.settle = (is_rare or (s.due > 0 and s.due <= now) or string.find(ARGV[3], 
     local member, _, _, ends, priority = member_of(head, id), unpackb(HEAD, head)
     add('marks', id, marks)
     if ends > 0 then add('live', integer(ends), member) end
-    -- The jobs that groups admit go to the tail when the ends are written, so this one must take its turn there.
-    local joins_tail_later = extras and pause == 0 and at == 'tail'
+    -- Admitted jobs and successors go to the tail when the ends are written, so this one must take its turn there.
+    local joins_tail_later = extras and pause == 0 and at ~= 'head' and at
     if pause > 0 or at == 'due' then
-      add('delay', integer(now + pause), member)
+      if not joins_tail_later then add('delay', integer(now + pause), member) end
     else
       if not joins_tail_later then enqueue(at, priority, id) end
       woken = true
