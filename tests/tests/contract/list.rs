@@ -68,6 +68,7 @@ fn request_scenarios() -> Vec<Scenario> {
     let on_both_stores = [
         rule!(1, Queue, requests::the_answer_of_a_push_is_lost).proxied(),
         rule!(1, Queue, jobs::the_answer_of_a_pop_is_lost).proxied(),
+        rule!(1, Queue, jobs::all_answers_of_a_pop_are_lost).proxied(),
         rule!(1, Queue, requests::an_identity_is_reused_for_a_job).needs(Feature::OwnIdentity),
         rule!(3, Queue, requests::a_queue_is_full).include_in_sample(),
     ];

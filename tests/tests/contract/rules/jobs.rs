@@ -39,12 +39,22 @@ async fn exit_code_of_drain(cell: &Cell<'_>) -> i32 {
 }
 
 pub(crate) async fn the_answer_of_a_pop_is_lost(cell: &Cell<'_>) {
-    let worker = start_idle_worker(cell, ["work", cell.name, LONG], PATIENT).await;
+    lose_answers_of_a_pop(cell, PATIENT, 0).await;
+}
+
+/// The call ends as `unknown`, so the worker itself must repeat it under the same id.
+pub(crate) async fn all_answers_of_a_pop_are_lost(cell: &Cell<'_>) {
+    lose_answers_of_a_pop(cell, Options { timeout: Some(3), ..PATIENT }, 30).await;
+}
+
+async fn lose_answers_of_a_pop(cell: &Cell<'_>, options: Options, seconds: u64) {
+    let worker = start_idle_worker(cell, ["work", cell.name, LONG], options).await;
     // Give the worker time to get the reply to its acknowledgement and to request the next job.
     sleep_secs(1).await;
     cell.at_barrier(async |world| world.hold_answers()).await;
     cell.observer.push(cell.name, "ok").await;
     cell.observer.await_counts(cell.name, &[("leased", 1)]).await;
+    sleep_secs(seconds).await;
     cell.at_barrier(async |world| world.break_connections().await).await;
     expect_job_done(&worker).await;
     cell.observer.await_counts(cell.name, &[("acked", 2), ("dead", 0)]).await;
