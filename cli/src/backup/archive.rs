@@ -41,6 +41,14 @@ impl Kind {
         }
     }
 
+    pub(super) const fn role(self) -> Option<Role> {
+        match self {
+            Self::State(role) => Some(role),
+            Self::Queues => Some(Role::Queue),
+            Self::Tokens => None,
+        }
+    }
+
     fn file_name(self) -> String {
         match self {
             Self::State(role) => format!("{role}.snap"),

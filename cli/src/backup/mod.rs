@@ -21,7 +21,7 @@ use dsync_core::{Code, Effect};
 use dsync_ops::Backend as _;
 use dsync_ops::cluster::survey;
 use dsync_ops::node::{NodeRef, NodeRoute};
-use dsync_ops::raft::{Restored, group_route};
+use dsync_ops::raft::{OfRole, Restored, group_route};
 use serde_json::json;
 
 use self::archive::{Draft, Kind, Part};
@@ -51,10 +51,16 @@ pub(crate) struct BackupFile {
 
 /// The arguments of `dsctl restore`.
 #[derive(Debug, Args)]
+#[command(mut_arg("role", |arg| {
+    arg.help("Restore only this role, and no tokens")
+        .conflicts_with("dry_run")
+}))]
 pub(crate) struct Restore {
     /// Path of the backup file
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    #[command(flatten)]
+    of: OfRole,
     /// Only verify the file, and show what it holds
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -143,7 +149,7 @@ pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
 async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -> Result<View> {
     let failed = |error: io::Error| file_error("write", file, &error);
     let mut draft = Draft::create_next_to(file).map_err(failed)?;
-    let mut absent = Vec::new();
+    let (mut absent, mut have_queues_changed) = (Vec::new(), false);
     for (role, storage) in roles {
         match storage {
             RoleStorage::Raft(_) => {
@@ -160,7 +166,7 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
             RoleStorage::Redis => {
                 let store = fetch_cluster_id(ctx).await?;
                 let mut write_line = |line: &str| draft.write(line.as_bytes()).map_err(failed);
-                queues::save(&mut write_line, store, ctx).await?;
+                have_queues_changed = queues::save(&mut write_line, store, ctx).await?;
                 // Check afterwards, so that a loss during the export is found too.
                 data_loss::refuse_backup(ctx).await?;
                 draft.finish_part(Kind::Queues).map_err(failed)?;
@@ -185,6 +191,12 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
         .table(table)
         .with_name_field("file")
         .note(format!("{} was written and verified.", file.display()));
+    if have_queues_changed {
+        view = view.note(
+            "The queues in Redis changed during the backup. If a job finished meanwhile, its \
+             follow-up may be missing; `docker/redis-data save` takes one instant of all queues.",
+        );
+    }
     if !absent.is_empty() {
         view = view.note(format!(
             "Not saved: no {} nodes were found through the endpoints.",
@@ -203,9 +215,17 @@ pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     if is_snapshot(&mut from) {
-        return snapshot::restore(file, None, ctx).await;
+        return snapshot::restore(file, args.of.role(), ctx).await;
     }
-    let (parts, queues) = verify_archive(&from, file)?;
+    let (mut parts, queues) = verify_archive(&from, file)?;
+    if let Some(role) = args.of.role() {
+        parts.retain(|part| part.kind.role() == Some(role));
+        if parts.is_empty() {
+            let text = format!("{} has no {role} part", file.display());
+            return Err(Failure::new(Code::WrongRole, text)
+                .hint("nothing was changed; `dsctl restore --dry-run FILE` shows its parts"));
+        }
+    }
     for part in &parts {
         check_destination(&from, file, *part, &queues, ctx).await?;
     }
@@ -236,7 +256,7 @@ pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
     let table = Table::from_documents(view.document.array_field("parts"), "PART:part,RESTORED")
         .fill("RESTORED", results);
     let mut view = view.table(table).with_name_field("file");
-    if !names.contains(&Role::Queue.as_str()) {
+    if args.of.role().is_none() && !names.contains(&Role::Queue.as_str()) {
         view = view.note("No jobs were restored, because the backup has no queue part.");
     }
     ctx.out.show(&view)?;
@@ -300,8 +320,8 @@ async fn find_required_raft_route(role: Role, ctx: &Ctx) -> Result<NodeRoute> {
 fn wrong_role_error(role: Role, why: &str) -> Failure {
     let text = format!("the backup has a {role} part, but the {role} nodes here {why}");
     Failure::new(Code::WrongRole, text).hint(format!(
-        "restore it into a cluster with {role} nodes on Raft; or extract the parts with `tar -xf \
-         FILE`, then run `dsctl restore` on each .snap file that you need"
+        "restore it into a cluster with {role} nodes on Raft; or restore the other roles one by \
+         one, with --role"
     ))
 }
 

@@ -72,17 +72,19 @@ async fn list_queues(ctx: &Ctx) -> Result<Vec<Stats>> {
     }
 }
 
-/// Exports all queues, one after the other.
+/// Exports all queues, one after the other. Returns whether any has changed meanwhile.
 pub(super) async fn save(
     write_line: &mut dyn FnMut(&str) -> Result<()>,
     store: Option<ClusterId>,
     ctx: &Ctx,
-) -> Result<()> {
+) -> Result<bool> {
     write_line(&format!("{}\n", json!(FirstLine { store: store.map(|id| id.0) })))?;
+    let mut has_changed = false;
     for stats in list_queues(ctx).await? {
-        Source::new(ctx, &stats, write_line).with_fences().write_export(None).await?;
+        let copied = Source::new(ctx, &stats, write_line).with_fences().write_export(None).await?;
+        has_changed |= copied.has_changed;
     }
-    Ok(())
+    Ok(has_changed)
 }
 
 /// Returns a reader of `range`. It shares its position with `from`.

@@ -297,7 +297,7 @@ async fn the_cache_is_restored_from_a_backup_after_losing_all_disks() {
     cluster.spawn_all().await;
     let changed = [
         ("dsctl lock raise-token ", "true "),
-        ("locks.snap", "values.snap"),
+        ("lock.snap", "values.snap"),
         ("--role lock", "--role cache"),
     ];
     run_procedure(&mut cluster, 0, FORMED, &changed).await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dsync_core::queue::{Command, IfExists, NewJob};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
+use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl, machines};
 use serde_json::{Value, json};
 
 use super::queue_export::{
@@ -91,8 +91,10 @@ async fn a_backup_has_every_job_although_all_keep_moving() {
     }
     let is_over = Cell::new(false);
     let backup = async {
-        let file = back_up(&cluster).await;
+        let file = file_path(&cluster, "dsync.backup");
+        let run = cluster.dsctl(&["backup", &file, "-o", "table"]).await;
         is_over.set(true);
+        assert!(run.code == 0 && run.to_string().contains("changed during the backup"), "{run}");
         file
     };
     let churn = async {
@@ -201,6 +203,33 @@ async fn a_flushed_redis_displaces_no_backup_or_export_until_it_is_restored() {
     let is_marked = redis::cmd("EXISTS").arg("dsync:lost").query::<bool>(&mut redis.connection());
     assert!(!is_marked.unwrap());
     back_up(&cluster).await;
+}
+
+#[tokio::test]
+async fn the_hint_after_a_loss_in_redis_restores_only_the_jobs() {
+    let redis = Redis::start(RedisPlan::default()).await;
+    let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
+    let cluster = machines::start(1, &lines).await;
+    run_queue(&cluster, "push q x").await.ok();
+    let file = back_up(&cluster).await;
+    cluster.dsctl(&["cache", "set", "later", "x"]).await.expect(0);
+
+    redis::cmd("FLUSHALL").exec(&mut redis.connection()).unwrap();
+    let refused = cluster.dsctl(&["backup", &file, "--yes"]).await;
+    let hint = refused.stderr.split('`').find_map(|it| it.strip_prefix("dsctl restore FILE"));
+    let options = hint.unwrap_or_else(|| panic!("{refused}")).split_whitespace();
+    let command: Vec<_> = ["restore", &file, "--yes"].into_iter().chain(options).collect();
+    cluster.dsctl(&command).await.expect(0);
+    assert_eq!(QueueTestClient::new(cluster.client("user"), "q").counts().await, [1, 0, 0, 0]);
+    cluster.dsctl(&["cache", "get", "later"]).await.expect(0);
+}
+
+#[tokio::test]
+async fn restoring_a_role_that_the_backup_lacks_is_refused() {
+    let cluster = start_on_raft().await;
+    let file = back_up(&cluster).await;
+    let refused = cluster.dsctl(&["restore", &file, "--role", "cache", "--yes"]).await;
+    assert!(refused.code == 76 && refused.stderr.contains("has no cache part"), "{refused}");
 }
 
 #[tokio::test]
