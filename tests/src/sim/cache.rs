@@ -11,6 +11,8 @@ use dsd::app::bootstrap::RunningNode;
 use dsd::raft::Leadership;
 use dsd::raft::runtime::seed_this_thread;
 use dsync::Client;
+use dsync::api::CacheRequest;
+use dsync_core::cache::eviction::Policy;
 use dsync_core::config::CacheConfig;
 use dsync_core::limits::tunable_limit::override_limits_from_seed;
 use dsync_core::node::Role;
@@ -232,11 +234,9 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
         let hands = test_clients(&hosts, &format!("client-{number}"), patience);
         work(number, setup.seed, setup.mix, hands, Arc::clone(&shared)).boxed_local()
     });
-    spawn_clients(
-        &mut sim,
-        CLIENTS,
-        clients.chain(read_only_clients(&hosts, setup, &shared)).collect(),
-    );
+    let clients = clients.chain(read_only_clients(&hosts, setup, &shared));
+    let admin = (setup.faults == Faults::Late).then(|| forbid_eviction(&hosts));
+    spawn_clients(&mut sim, CLIENTS, clients.chain(admin).collect());
     let changes = add_outsiders(&mut sim, &hosts, setup.seed);
     let mut figures = CacheRunStats { seeds: 1, ..CacheRunStats::default() };
     let mut plan = setup.fault_schedule().into_iter().peekable();
@@ -268,6 +268,17 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     let mut violations = shared.journal.violations();
     violations.extend(end.found);
     CacheRun { violations, figures, trace: hosts.trace().lines() }
+}
+
+/// Returns a task that sets the policy `refuse`. Under `evict`, a write that arrives after its
+/// caller has gone may evict its key, which the journal cannot tell from a lost value.
+fn forbid_eviction(hosts: &Hosts) -> LocalBoxFuture<'static, ()> {
+    let admin = CacheTestClient::new(hosts.client("admin"));
+    Box::pin(async move {
+        while admin.ask(CacheRequest::SetPolicy(Policy::Refuse)).await.is_err() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    })
 }
 
 /// Returns one read-only client task for each node.
