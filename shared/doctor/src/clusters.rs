@@ -60,6 +60,8 @@ fn check_separate_clusters(role: Role, clusters: &[Members<'_>]) -> Option<Check
     let is_missed = |node: &NodeObservation| voters().any(|(name, _)| *name == node.node);
     let strayed = others.iter().flatten().all(|(node, _)| is_missed(node));
     let strangers = format_node_names(&others.concat());
+    let key =
+        |node: &NodeObservation| if node.has_join_setting() { "JOIN" } else { "PEER_ADDRESSES" };
     let (text, fix) = if strayed && node.peers().is_empty() && !node.has_join_setting() {
         let addresses: Vec<String> = first.iter().map(|(node, _)| node.address.clone()).collect();
         (
@@ -86,16 +88,20 @@ fn check_separate_clusters(role: Role, clusters: &[Members<'_>]) -> Option<Check
         let all: Vec<String> = clusters.iter().map(|members| format_node_names(members)).collect();
         (
             format!("the {role} nodes form {} separate clusters: {}", all.len(), all.join("; ")),
-            "if they should be one: name the other nodes in PEER_ADDRESSES of each, save the data \
-             that you need (dsctl raft snapshot save FILE), stop the nodes, move their DATA_DIR away \
-             and start them again; if not, give dsctl the endpoints of one cluster only".into(),
+            format!(
+                "if they should be one: name the other nodes in {} of each, save the data that you \
+                 need (dsctl raft snapshot save FILE), stop the nodes, move their DATA_DIR away and \
+                 start them again; if not, give dsctl the endpoints of one cluster only",
+                key(node)
+            )
+            .into(),
         )
     };
     let lists = clusters.iter().flatten().map(|(node, _)| {
         let cluster = node.cluster.map_or_else(|| "none yet".to_owned(), |id| id.to_string());
-        let peers = node.peers();
+        let peers = if node.has_join_setting() { node.addresses("JOIN") } else { node.peers() };
         let peers = if peers.is_empty() { "empty".to_owned() } else { format_list(&peers) };
-        format!("{}: cluster {cluster}, PEER_ADDRESSES {peers}", node.node)
+        format!("{}: cluster {cluster}, {} {peers}", node.node, key(node))
     });
     Some(
         Check::fail(CheckId::PeerRoleAndCluster, text)

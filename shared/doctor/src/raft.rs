@@ -306,7 +306,7 @@ fn check_voter_count(group: &Group<'_>) -> Option<Check> {
     }
     Some(
         check.with_fix(
-            "run three nodes: start more with a member in JOIN, then `dsctl cluster add`",
+            "run three nodes: list all of them in JOIN of each, then `dsctl cluster add`",
         ),
     )
 }
