@@ -290,7 +290,7 @@ impl Core {
         self.confirm_leadership(timeout).await?;
         let corrected = tokio::time::timeout_at(until, self.wait_for_downtime_correction()).await;
         corrected
-            .map_err(|_| ProposeError::NoQuorum("the length of the outage is not logged".into()))?
+            .map_err(|_| ProposeError::NoQuorum("the new leader is still taking over".into()))?
             .map_err(|_| ProposeError::NotLeader)
     }
 

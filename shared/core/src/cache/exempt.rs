@@ -69,6 +69,6 @@ pub fn full_message(collection: Option<&Key>) -> String {
         collection.map_or_else(|| "a collection".to_owned(), |key| format!("the collection {key}"));
     format!(
         "{DATABASE_IS_FULL}, because {name} has no time to live: keep cached values in another \
-         database than queues"
+         database than queues, or raise CACHE_MEMORY_BYTES"
     )
 }
