@@ -52,7 +52,8 @@ pub(crate) struct BackupFile {
 /// The arguments of `dsctl restore`.
 #[derive(Debug, Args)]
 #[command(mut_arg("role", |arg| {
-    arg.help("Restore only this role, and no tokens")
+    arg.help("Restore only this role (lock, queue or cache), and no tokens")
+        .hide_possible_values(true)
         .conflicts_with("dry_run")
 }))]
 pub(crate) struct Restore {
