@@ -61,10 +61,16 @@ async fn a_copy_that_has_missed_the_original_at_its_start_stops_alone() {
     cluster.kill_all();
     cluster.node(COPY).spawn();
     cluster.nodes[COPY].wait_until_logged("listening").await;
+    // If the copy won the first election, the original would be the one that is behind.
+    cluster.node(COPY).signal(Signal::STOP);
     for at in [ORIGINAL, 0, 1] {
         cluster.node(at).spawn();
     }
+    let copy = cluster.nodes.pop().unwrap();
+    machines::wait_until_all_roles_serve(&cluster).await;
     machines::put(&cluster, "both").await;
+    cluster.nodes.push(copy);
+    cluster.node(COPY).signal(Signal::CONT);
     assert_eq!(cluster.node(COPY).exit_code(LONG).await, 70);
     assert_original_serves(&mut cluster).await;
 }
