@@ -1,5 +1,6 @@
 """Times the commands of an operator with N and with 10 N keys, jobs and locks. Their cost must not depend on N."""
 
+import ssl
 import time
 import urllib.request
 from collections.abc import Callable
@@ -23,8 +24,11 @@ SECONDS = 0.15
 
 def metrics(server: Dsync) -> None:
     # The leader has the most to report.
-    url = f"http://127.0.0.1:{server.cluster.metrics_ports[1]}/metrics"
-    with urllib.request.urlopen(urllib.request.Request(url, headers={"Authorization": f"Bearer {server.token}"})) as page:
+    url = f"https://127.0.0.1:{server.cluster.metrics_ports[1]}/metrics"
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {server.token}"})
+    context = ssl.create_default_context(cafile=server.ca)
+    context.check_hostname = False  # The certificate names the cluster, not an address.
+    with urllib.request.urlopen(request, context=context) as page:
         expect(b"dsync_" in page.read(), True)
 
 
