@@ -42,7 +42,7 @@ pub(super) async fn clear(ctx: &Ctx) -> Result<()> {
     }
 }
 
-async fn route_to_queue_node(ctx: &Ctx) -> Result<NodeRoute> {
+pub(super) async fn route_to_queue_node(ctx: &Ctx) -> Result<NodeRoute> {
     ctx.renew_time();
     let nodes = node_infos(ctx).await?;
     let serving = nodes.iter().find(|node| {

@@ -150,7 +150,7 @@ pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
 async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -> Result<View> {
     let failed = |error: io::Error| file_error("write", file, &error);
     let mut draft = Draft::create_next_to(file).map_err(failed)?;
-    let (mut absent, mut have_queues_changed) = (Vec::new(), false);
+    let mut absent = Vec::new();
     for (role, storage) in roles {
         match storage {
             RoleStorage::Raft(_) => {
@@ -167,7 +167,7 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
             RoleStorage::Redis => {
                 let store = fetch_cluster_id(ctx).await?;
                 let mut write_line = |line: &str| draft.write(line.as_bytes()).map_err(failed);
-                have_queues_changed = queues::save(&mut write_line, store, ctx).await?;
+                queues::save(&mut write_line, store, ctx).await?;
                 // Check afterwards, so that a loss during the export is found too.
                 data_loss::refuse_backup(ctx).await?;
                 draft.finish_part(Kind::Queues).map_err(failed)?;
@@ -192,12 +192,6 @@ async fn write_backup(file: &Path, roles: Vec<(Role, RoleStorage)>, ctx: &Ctx) -
         .table(table)
         .with_name_field("file")
         .note(format!("{} was written and verified.", file.display()));
-    if have_queues_changed {
-        view = view.note(
-            "The queues in Redis changed during the backup. If a job finished meanwhile, its \
-             follow-up may be missing; `docker/redis-data save` takes one instant of all queues.",
-        );
-    }
     if !absent.is_empty() {
         view = view.note(format!(
             "Not saved: no {} nodes were found through the endpoints.",

@@ -7,17 +7,23 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Take};
 use std::ops::Range;
 use std::path::Path;
+use std::time::Duration;
 
+use dsync::api::AdminRequest;
 use dsync_core::node::ClusterId;
 use dsync_core::protocol::name::Name;
+use dsync_core::queue::redis::{BACKUP_LIFE_MS, BackupStep};
 use dsync_core::queue::{Command, JobId, Query, QueryResult, Stats};
 use dsync_core::schedule::NewSchedule;
 use dsync_core::{Code, Effect};
+use dsync_ops::Backend as _;
 use dsync_ops::queue::service::query;
 use dsync_ops::queue::{blank_job, read_job};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::time::sleep;
 
+use super::data_loss::route_to_queue_node;
 use crate::ctx::Ctx;
 use crate::error::Result;
 use crate::input::bad_data_error;
@@ -28,6 +34,7 @@ use crate::raft::snapshot::file_error;
 
 /// More than the length of the first line.
 const FIRST_LINE_MAX: u64 = 1_024;
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(BACKUP_LIFE_MS / 6);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct FirstLine {
@@ -72,19 +79,40 @@ async fn list_queues(ctx: &Ctx) -> Result<Vec<Stats>> {
     }
 }
 
-/// Exports all queues, one after the other. Returns whether any has changed meanwhile.
+/// Exports all queues, with every job that exists now.
 pub(super) async fn save(
     write_line: &mut dyn FnMut(&str) -> Result<()>,
     store: Option<ClusterId>,
     ctx: &Ctx,
-) -> Result<bool> {
+) -> Result<()> {
     write_line(&format!("{}\n", json!(FirstLine { store: store.map(|id| id.0) })))?;
-    let mut has_changed = false;
-    for stats in list_queues(ctx).await? {
-        let copied = Source::new(ctx, &stats, write_line).with_fences().write_export(None).await?;
-        has_changed |= copied.has_changed;
-    }
-    Ok(has_changed)
+    let backup = rand::random();
+    let run_step = async |step| -> Result<()> {
+        let route = route_to_queue_node(ctx).await?;
+        ctx.admin_at(&route, AdminRequest::RedisBackup { backup, step }).await?;
+        Ok(())
+    };
+    let export = async {
+        for stats in list_queues(ctx).await? {
+            Source::new(ctx, &stats, write_line).for_backup(backup).write_export(None).await?;
+        }
+        // Fails if Redis has stopped keeping finished jobs in the meantime.
+        run_step(BackupStep::Renew).await
+    };
+    let renew = async {
+        loop {
+            sleep(RENEWAL_INTERVAL).await;
+            run_step(BackupStep::Renew).await?;
+        }
+    };
+    run_step(BackupStep::Begin).await?;
+    tokio::select! {
+        exported = export => exported,
+        failed = renew => failed,
+    }?;
+    // The backup is complete even if this fails, and the copies expire by themselves.
+    drop(run_step(BackupStep::End).await);
+    Ok(())
 }
 
 /// Returns a reader of `range`. It shares its position with `from`.

@@ -8,6 +8,7 @@ use dsync_core::compat::format::Format;
 use dsync_core::node::same_node;
 use dsync_core::problem::{NodeReport, ProbeReport, ProbeRequest};
 use dsync_core::protocol::error::CausedFault;
+use dsync_core::queue::redis::BackupStep;
 use dsync_core::work::usage::UsageReport;
 use dsync_core::{Code, Effect};
 use futures::future::join;
@@ -165,6 +166,16 @@ impl RoleService {
         Ok(AdminReply::Done("cleared".to_owned()))
     }
 
+    async fn run_backup_step(
+        &self,
+        backup: u64,
+        step: BackupStep,
+    ) -> Result<AdminReply, CausedFault> {
+        let no_redis = || CausedFault::new(Code::WrongRole, "this node keeps no jobs in Redis");
+        self.parts.storage.redis().ok_or_else(no_redis)?.run_backup_step(backup, step).await?;
+        Ok(AdminReply::Done("done".to_owned()))
+    }
+
     async fn replace_voter(&self, node: String) -> Result<String, CausedFault> {
         let raft = self.parts.storage.require_raft()?;
         // Run discovery again, because the node's last hello may predate the loss of its data.
@@ -254,6 +265,9 @@ impl RoleService {
             }
             AdminRequest::CheckDataLoss => Box::pin(self.check_data_loss()).await,
             AdminRequest::ClearDataLoss => Box::pin(self.clear_data_loss()).await,
+            AdminRequest::RedisBackup { backup, step } => {
+                Box::pin(self.run_backup_step(backup, step)).await
+            }
             AdminRequest::DialCheck { address } => {
                 let address = self.address_of_target(&address)?;
                 Ok(AdminReply::Dial(self.dial_check(&address).await))

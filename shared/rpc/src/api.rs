@@ -5,6 +5,7 @@
 use dsync_core::compat::format::{Format, Upgrade};
 use dsync_core::node::{ALL_ROLES, ClusterId, DirectoryEntry, RaftId, Role};
 use dsync_core::problem;
+use dsync_core::queue::redis::BackupStep;
 use dsync_core::raft::change::{MemberList, MemberRequest};
 use serde::{Deserialize, Serialize};
 
@@ -181,6 +182,9 @@ pub enum AdminRequest {
     /// Returns the largest clients, producers, keys and scripts of the node.
     #[doc(hidden)]
     Usage,
+    /// Makes the node's Redis keep the jobs that finish during a backup.
+    #[doc(hidden)]
+    RedisBackup { backup: u64, step: BackupStep },
 }
 
 /// Replies of the admin service.
@@ -197,7 +201,7 @@ pub enum AdminReply {
     /// Reply to `RaftProbe`.
     Probe(Probe),
     /// Reply to `RaftTransfer`, `RaftReplace`, `CheckRestore`, `CheckDataLoss`, `ClearDataLoss`,
-    /// `Init`, `Found` and `Accept`, and to every `SnapshotWrite` but the last.
+    /// `RedisBackup`, `Init`, `Found` and `Accept`, and to every `SnapshotWrite` but the last.
     Done(String),
     /// Reply to `SnapshotRead`.
     Snapshot {

@@ -9,6 +9,7 @@ mod promises;
 mod raft;
 mod raft_state;
 mod redis;
+mod redis_backups;
 mod redis_chunking;
 mod redis_durability;
 mod redis_errors;

@@ -100,7 +100,7 @@ impl Bench {
         let keys = census.into_order().keys;
         while ids.len() < keys.len() {
             let keys = keys.iter().skip(ids.len()).take(FETCH_MAX).cloned().collect();
-            let page = self.ask(Query::Fetch { queue: self.queue.clone(), keys });
+            let page = self.ask(Query::Fetch { queue: self.queue.clone(), keys, backup: None });
             let QueryResult::Fetched(page) = page else { panic!("{page:?}") };
             ids.extend(page.jobs.into_iter().map(|job| job.unwrap().details.view.id.to_string()));
         }

@@ -29,8 +29,8 @@ pub(crate) struct Source<'a> {
     before: &'a Stats,
     write_line: &'a mut dyn FnMut(&str) -> Result<()>,
     copied: Copied,
-    /// Whether the header includes the queue's fences.
-    has_fences: bool,
+    /// The id of the backup that this export is a part of.
+    backup: Option<u64>,
     /// Whether the queue has a group limit.
     is_limited: bool,
     /// The store's time when the first jobs were fetched.
@@ -53,7 +53,7 @@ impl<'a> Source<'a> {
             before,
             write_line,
             copied: Copied::default(),
-            has_fences: false,
+            backup: None,
             is_limited: false,
             begun_ms: None,
             numbers: Vec::new(),
@@ -61,9 +61,9 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Includes the queue's fences, as a backup does.
-    pub(crate) fn with_fences(self) -> Self {
-        Self { has_fences: true, ..self }
+    /// Includes the queue's fences, and the finished jobs that Redis keeps for this backup.
+    pub(crate) fn for_backup(self, backup: u64) -> Self {
+        Self { backup: Some(backup), ..self }
     }
 
     /// Writes the whole export: the header, the jobs, the schedules and the end line.
@@ -72,7 +72,7 @@ impl<'a> Source<'a> {
         ctx.renew_time();
         let QueueDetails { settings, fences, .. } =
             fetch_details(ctx, queue).await?.unwrap_or_default();
-        let fences = if self.has_fences { fences } else { Vec::new() };
+        let fences = if self.backup.is_some() { fences } else { Vec::new() };
         let fences = fences.into_iter().map(|it| FenceFields { name: it.name, token: it.token });
         let report = fetch_report(ctx, queue, None).await?;
         let head = Head {
@@ -112,7 +112,8 @@ impl<'a> Source<'a> {
         Ok(now.is_none_or(|now| activity_counters(&now.found) != activity_counters(self.before)))
     }
 
-    async fn list_jobs(&self, mut census: Census) -> Result<Order> {
+    async fn list_jobs(&self, census: Census) -> Result<Order> {
+        let mut census = census.for_backup(self.backup);
         let read = |result| if let QueryResult::Census(page) = result { Some(page) } else { None };
         while let Some(next) = census.query() {
             self.ctx.renew_time();
@@ -134,7 +135,7 @@ impl<'a> Source<'a> {
         while done < order.keys.len() {
             self.ctx.renew_time();
             let keys = order.keys.iter().skip(done).take(FETCH_MAX).cloned().collect();
-            let fetch = Query::Fetch { queue: self.queue.clone(), keys };
+            let fetch = Query::Fetch { queue: self.queue.clone(), keys, backup: self.backup };
             let page = query(self.ctx, fetch, read).await?.found;
             for job in page.jobs {
                 if let Some(job) = job {

@@ -148,6 +148,7 @@ pub(super) const fn admin_request_scope(request: &AdminRequest) -> NameScope<'_>
         | AdminRequest::SnapshotWrite { .. }
         | AdminRequest::CheckRestore(_)
         | AdminRequest::ClearDataLoss
+        | AdminRequest::RedisBackup { .. }
         | AdminRequest::RaftProbe
         | AdminRequest::RaftTransfer { .. }
         | AdminRequest::RaftReplace { .. }

@@ -31,6 +31,7 @@ use super::server::Server;
 use super::upgrade::Wait;
 use crate::task::spawn;
 
+mod backup;
 mod data_loss;
 mod durable_write;
 mod format;

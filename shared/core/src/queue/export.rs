@@ -94,6 +94,7 @@ pub struct Fetched {
 pub struct Census {
     queue: Name,
     with_dead: bool,
+    backup: Option<u64>,
     cursor: Option<Vec<u8>>,
     /// The jobs found so far, each with its position among the ready jobs if known.
     jobs: BTreeMap<JobKey, (Counted, Option<u64>)>,
@@ -125,7 +126,15 @@ impl Census {
     pub fn new(queue: Name, with_dead: bool) -> Self {
         let cursor = Some(Vec::new());
         let jobs = BTreeMap::new();
-        Self { queue, with_dead, cursor, jobs, positions: 0, known: Default::default() }
+        Self {
+            queue,
+            with_dead,
+            backup: None,
+            cursor,
+            jobs,
+            positions: 0,
+            known: Default::default(),
+        }
     }
 
     /// Creates a census of the jobs that an export has missed so far. It has asked for `keys`, and
@@ -136,11 +145,17 @@ impl Census {
         Self { known: (keys, numbers), ..Self::new(queue, true) }
     }
 
+    /// Includes the finished jobs that Redis keeps for `backup`.
+    #[must_use]
+    pub fn for_backup(self, backup: Option<u64>) -> Self {
+        Self { backup, ..self }
+    }
+
     /// Returns the query for the next page, or `None` once all pages have been read.
     pub fn query(&self) -> Option<Query> {
         let queue = self.queue.clone();
         let cursor = self.cursor.clone()?;
-        Some(Query::Census { queue, cursor, with_dead: self.with_dead })
+        Some(Query::Census { queue, cursor, with_dead: self.with_dead, backup: self.backup })
     }
 
     /// Adds the jobs of `page` to the census and advances the cursor.

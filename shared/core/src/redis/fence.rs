@@ -59,8 +59,12 @@ mod tests {
         assert!(check.contains(&format!("FORMAT_MAX = {}\n", Format::LATEST)));
         assert!(check.contains(&format!("FORMAT_MIN = {}\n", Format::OLDEST_SERVED)));
         assert!(check.contains(UNFENCED));
-        let of_queue =
-            [queue::redis::COMMANDS.as_str(), queue::redis::READS, queue::redis::MEMBERS];
+        let of_queue = [
+            queue::redis::COMMANDS.as_str(),
+            queue::redis::READS,
+            queue::redis::MEMBERS,
+            queue::redis::BACKUP,
+        ];
         assert!(of_queue.iter().all(|script| script.starts_with(check)));
     }
 }

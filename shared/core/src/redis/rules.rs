@@ -46,6 +46,7 @@ mod tests {
             queue::redis::COMMANDS.as_str(),
             queue::redis::READS,
             queue::redis::MEMBERS,
+            queue::redis::BACKUP,
             cache::import::layout::SCRIPT,
             FENCE,
         ];

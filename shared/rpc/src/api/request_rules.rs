@@ -138,6 +138,7 @@ impl ServiceRequest for AdminRequest {
             Self::CheckRestore(_) => spec("raft snapshot check", Admin, ReadOnly).unaudited(),
             Self::CheckDataLoss => read_only_spec("data loss check", Kind::Admin),
             Self::ClearDataLoss => spec("restore", Admin, Idempotent),
+            Self::RedisBackup { .. } => spec("backup", Admin, Idempotent).unaudited(),
             Self::FinishUpgrade => spec("cluster upgrade --finish", Admin, Idempotent).slow(),
             Self::Init | Self::Found(_) => spec("cluster init", Admin, NotIdempotent),
             Self::Accept(_) => spec("cluster accept", Admin, Idempotent).slow(),

@@ -77,7 +77,7 @@ impl Export {
 
     fn fetch(&mut self, site: &mut Site<'_>, mut keys: VecDeque<JobKey>, is_limited: bool) -> Part {
         let some = keys.iter().take(2).cloned().collect();
-        let query = Query::Fetch { queue: site.queue.clone(), keys: some };
+        let query = Query::Fetch { queue: site.queue.clone(), keys: some, backup: None };
         let QueryResult::Fetched(page) = site.ask(query) else { panic!("no jobs") };
         keys.drain(..page.jobs.len());
         for job in page.jobs.into_iter().flatten() {

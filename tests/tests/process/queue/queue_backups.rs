@@ -91,10 +91,8 @@ async fn a_backup_has_every_job_although_all_keep_moving() {
     }
     let is_over = Cell::new(false);
     let backup = async {
-        let file = file_path(&cluster, "dsync.backup");
-        let run = cluster.dsctl(&["backup", &file, "-o", "table"]).await;
+        let file = back_up(&cluster).await;
         is_over.set(true);
-        assert!(run.code == 0 && run.to_string().contains("changed during the backup"), "{run}");
         file
     };
     let churn = async {
@@ -113,6 +111,54 @@ async fn a_backup_has_every_job_although_all_keep_moving() {
     assert_eq!(ids.len(), 3_000);
     assert_eq!(restore(&cluster, &file).await, 3_000);
     assert_eq!(user.counts().await.iter().sum::<u64>(), 3_000);
+}
+
+#[tokio::test]
+async fn a_backup_has_every_chain_of_jobs_that_moves_between_queues() {
+    const CHAINS: usize = 100;
+    let redis = Redis::start(RedisPlan::default()).await;
+    for cluster in [start_on_raft().await, start_on_redis(&redis).await] {
+        let first = QueueTestClient::new(cluster.client("user"), "a");
+        let last = first.at("z");
+        // This queue is saved between the two others, which gives the chains time to move.
+        first.at("m").create((0..1_000).map(|at| job(&at.to_string(), "other"))).await;
+        let link = |payload| job(&rand::random::<u64>().to_string(), payload);
+        for (queue, chains) in [(&first, 0..CHAINS / 2), (&last, CHAINS / 2..CHAINS)] {
+            queue.create(chains.map(|chain| link(format!("chain {chain}").into_bytes()))).await;
+        }
+        let is_over = Cell::new(false);
+        let work = async |from: &QueueTestClient, to: &QueueTestClient| {
+            while !is_over.get() {
+                let jobs = from.pop(5, LEASE, Duration::from_millis(100)).await;
+                if !jobs.is_empty() {
+                    to.create(jobs.iter().map(|it| link(it.payload.clone()))).await;
+                    from.ack(receipts(&jobs)).await;
+                }
+            }
+        };
+        let backups = async {
+            let mut files = Vec::new();
+            for number in 0..4 {
+                files.push(file_path(&cluster, &format!("{number}.backup")));
+                cluster.dsctl(&["backup", &files[number]]).await.expect(0);
+            }
+            is_over.set(true);
+            files
+        };
+        let (files, (), ()) = tokio::join!(backups, work(&first, &last), work(&last, &first));
+        for file in files {
+            restore(&cluster, &file).await;
+            let mut chains = BTreeSet::new();
+            for queue in [&first, &last] {
+                while let jobs = queue.pop(100, LEASE, Duration::ZERO).await
+                    && !jobs.is_empty()
+                {
+                    chains.extend(jobs.into_iter().map(|it| it.payload));
+                }
+            }
+            assert_eq!(chains.len(), CHAINS, "{file}");
+        }
+    }
 }
 
 #[tokio::test]

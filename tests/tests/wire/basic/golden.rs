@@ -351,6 +351,7 @@ pub(super) fn all_admin_requests() -> Vec<AdminRequest> {
         AdminRequest::CheckDataLoss,
         AdminRequest::ClearDataLoss,
         AdminRequest::Usage,
+        AdminRequest::RedisBackup { backup: 1, step: dsync_core::queue::redis::BackupStep::Renew },
     ]
 }
 
@@ -362,7 +363,7 @@ fn admin_requests() {
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
             SnapshotRead SnapshotWrite DialCheck Surroundings Logs Formats FinishUpgrade
             Members Report ClientProbe Init Found Accept Tokens CheckRestore
-            CheckDataLoss ClearDataLoss Usage)
+            CheckDataLoss ClearDataLoss Usage RedisBackup)
     ));
 }
 

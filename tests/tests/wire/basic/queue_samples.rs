@@ -111,8 +111,8 @@ pub(super) fn queries() -> [Query; 10] {
         Query::Details { queue: name("q") },
         Query::Schedules { queue: name("q"), filter: ScheduleFilter::DueBy(1) },
         Query::lookup_awaited_job(name("q"), id(), 300),
-        Query::Census { queue: name("q"), cursor: vec![1], with_dead: true },
-        Query::Fetch { queue: name("q"), keys: vec![JobKey(vec![1])] },
+        Query::Census { queue: name("q"), cursor: vec![1], with_dead: true, backup: Some(2) },
+        Query::Fetch { queue: name("q"), keys: vec![JobKey(vec![1])], backup: Some(2) },
         Query::Facts { queue: name("q"), group: Some(name("g")), lately_ms: 1 },
         Query::Memory(vec![name("q")]),
     ]

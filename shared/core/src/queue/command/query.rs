@@ -94,12 +94,13 @@ pub enum Query {
     #[doc(hidden)]
     Awaited { queue: Name, id: JobId, generation: u64 },
     /// Returns one page of the job list for an export. The list includes every job that stays in
-    /// the queue from the first page to the last.
+    /// the queue from the first page to the last, and the finished jobs that Redis keeps for
+    /// `backup`.
     #[doc(hidden)]
-    Census { queue: Name, cursor: Vec<u8>, with_dead: bool },
+    Census { queue: Name, cursor: Vec<u8>, with_dead: bool, backup: Option<u64> },
     /// Returns the jobs for `keys` with full payloads, stopping when the reply is full.
     #[doc(hidden)]
-    Fetch { queue: Name, keys: Vec<JobKey> },
+    Fetch { queue: Name, keys: Vec<JobKey>, backup: Option<u64> },
     /// Returns the data needed to diagnose a queue, including a sample of the jobs that occupy the
     /// slots of `group`, and the number of dead letters that are at most `lately_ms` old.
     #[doc(hidden)]

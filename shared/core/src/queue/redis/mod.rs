@@ -28,6 +28,7 @@
 //! See `lua/common.lua`. All keys of a partition have the same hash tag, so that a call affects
 //! only one node of a Redis Cluster.
 
+mod backup;
 mod calls;
 mod coalesce;
 mod decode;
@@ -40,6 +41,7 @@ mod record;
 
 use std::sync::LazyLock;
 
+pub use backup::{BACKUP, BACKUP_LIFE_MS, BackupStep};
 pub use calls::{Calls, StoredAnswers};
 pub use coalesce::Kind;
 pub use decode::{ScriptResult, decode};

@@ -79,12 +79,13 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
             let renamed = id_bytes(&id.renamed_for_generation(*generation));
             one(queue, vec!["G".into(), id_bytes(id), generation.to_be_bytes().to_vec(), renamed])
         }
-        Query::Census { queue, cursor, with_dead } => {
-            one(queue, vec!["I".into(), cursor.clone(), encode_decimal(*with_dead)])
+        Query::Census { queue, cursor, with_dead, backup } => {
+            let backup = optional_number(*backup);
+            one(queue, vec!["I".into(), cursor.clone(), encode_decimal(*with_dead), backup])
         }
-        Query::Fetch { queue, keys } => {
+        Query::Fetch { queue, keys, backup } => {
             let keys = keys.iter().take(FETCH_MAX).map(|key| key.0.clone());
-            one(queue, std::iter::once("F".into()).chain(keys).collect())
+            one(queue, ["F".into(), optional_number(*backup)].into_iter().chain(keys).collect())
         }
         Query::Successor { queue, id } => one(queue, vec!["N".into(), id_bytes(id)]),
         Query::Facts { queue, group, lately_ms } => {

@@ -189,6 +189,7 @@ parts.extra = is_rare and function()
   local function discard(id, head, how)
     local size, headers = unpackb('>I4I2', head, 20)
     s.bytes, s.purged, work = s.bytes - size, s.purged + 1, work + (size + headers) / FREED
+    keep_for_backups({ id }, false)
     call('HDEL', B, id)
     call('HDEL', M, id)
     call('ZREM', E, member_of(head, id))

@@ -10,9 +10,9 @@ local CENSUS_PAGE = 1000
 
 -- A view with what else there is: the token of its lease, and its EXTRA. The number of bytes that is sent,
 -- and the EXTRA as a table.
-local function details(found)
+local function details(found, kept_extra)
   local id, state = found[1], found[2]
-  local value = call('HGET', base .. (state == 'x' and 'v' or 'u'), id)
+  local value = kept_extra or call('HGET', base .. (state == 'x' and 'v' or 'u'), id)
   local extra = value and cmsgpack.unpack(value) or {}
   local held = state == 'l' and call('HGET', W, id)
   local is_instant = extra.at and state == 'z' and tonumber(call('ZSCORE', Z, member_of(found[3], id))) == extra.at
@@ -84,6 +84,20 @@ local function count_jobs(jobs, key, cursor, share)
   return after
 end
 
+-- The same for the finished jobs that a backup has kept. They were delivered before all others, as leased jobs were.
+local function count_kept_jobs(jobs, key, cursor, share)
+  local after, found = unpack(call('HSCAN', key, cursor, 'COUNT', max(1, floor(share * call('HLEN', key)))))
+  for at = 1, #found, 2 do
+    local id, copy = found[at], found[at + 1]
+    if id ~= '' and copy ~= '' and call('HEXISTS', B, id) == 0 then
+      local record, _, value = unpack(cmsgpack.unpack(copy))
+      local group = value and cmsgpack.unpack(value).group or ''
+      jobs[#jobs + 1] = member_of(record, id) .. 'l' .. pack('>I8', 0) .. char(#group) .. group
+    end
+  end
+  return after
+end
+
 -- Returns the cursor of HSCAN that has advanced less. Cursors count with their bits reversed, and 0 is the end.
 local function earlier_cursor(one, other)
   if one == '0' or other == '0' then return one == '0' and other or one end
@@ -92,19 +106,21 @@ local function earlier_cursor(one, other)
   return left % 2 == 0 and one or other
 end
 
--- A page of a census from the cursor ARGV[3], with the dead letters if ARGV[4] says so: jobs; a priority, and ids from
--- its list; the next cursor, or false. A cursor is b or a priority, and a number.
+-- A page of a census from the cursor ARGV[3], with the dead letters if ARGV[4] says so, and the jobs kept for the backup
+-- ARGV[5]: jobs; a priority, and ids from its list; the next cursor, or false. A cursor is b or a priority, and a number.
 local function census()
   local part, at = string.match(ARGV[3], '^([b%d])(%d+)$')
   if not part then part, at = 'b', '0' end
   load_state(load_of(base) or string.rep('\0', 160))
   if part == 'b' then
     -- Redis hands over whole records, so their size limits a page too.
-    local count = call('HLEN', B) + call('HLEN', D)
-    local jobs, share = {}, min(SCAN_PAGE / max(count, 1), READ_BYTES / 2 / max(s.bytes + s.dead_bytes, 1))
-    -- A cursor is a position among the hash values of ids, whatever the size of the table. Both hashes are read from
+    local kept = base .. 'F' .. ARGV[5]
+    local count = call('HLEN', B) + call('HLEN', D) + call('HLEN', kept)
+    local bytes = s.bytes + s.dead_bytes + (call('HGET', kept, '') or 0)
+    local jobs, share = {}, min(SCAN_PAGE / max(count, 1), READ_BYTES / 2 / max(bytes, 1))
+    -- A cursor is a position among the hash values of ids, whatever the size of the table. All hashes are read from
     -- the same position in one call, so a job is listed even if it keeps moving between them.
-    local after = count_jobs(jobs, B, at, share)
+    local after = earlier_cursor(count_jobs(jobs, B, at, share), count_kept_jobs(jobs, kept, at, share))
     if ARGV[4] == '1' then after = earlier_cursor(after, count_jobs(jobs, D, at, share)) end
     return { jobs, 0, '', (after == '0' and '9' or 'b') .. after }
   end
@@ -117,20 +133,31 @@ local function census()
   return { {}, 0, '', false }
 end
 
--- The first jobs of the ids from ARGV[3] on, each with its standing, whether it is superseded, its stored limit of
--- attempts, the time that is left for its retries, and its number; false: it is gone.
+-- The view of a finished job that was kept for a backup, and its EXTRA. A successor is a job of its own by now.
+local function kept_job(backup, id)
+  local copy = call('HGET', base .. 'F' .. backup, id)
+  if not copy or copy == '' then return false end
+  local record, marks, value = unpack(cmsgpack.unpack(copy))
+  local extra = value and cmsgpack.unpack(value) or {}
+  extra.successor = nil
+  return { id, 'r', record, marks, 0, false, false }, cmsgpack.pack(extra)
+end
+
+-- The first jobs of the ids from ARGV[4] on, for the backup ARGV[3], each with its standing, whether it is superseded, its
+-- stored limit of attempts, the time that is left for its retries, and its number; false: it is gone.
 local function fetch_jobs()
   local items, bytes = {}, 0
   is_whole = true
-  for at = 3, #ARGV do
-    local found = job(ARGV[at])
-    items[at - 2] = false
+  for at = 4, #ARGV do
+    local found, kept_extra = job(ARGV[at]), nil
+    if not found then found, kept_extra = kept_job(ARGV[3], ARGV[at]) end
+    items[at - 3] = false
     if found then
-      local answer, size, extra = details(found)
+      local answer, size, extra = details(found, kept_extra)
       local standing = (extra.begun and 2) or ((extra.admitted or extra.waiting) and 1) or 0
       local most, retry_for = unpackb('>I4', found[3], 26), extra.retry_until and max(extra.retry_until - now, 1) or 0
       local number = unpackb('>I6', found[3])
-      items[at - 2], bytes = { answer, standing, extra.superseded and 1 or 0, most, retry_for, number }, bytes + size
+      items[at - 3], bytes = { answer, standing, extra.superseded and 1 or 0, most, retry_for, number }, bytes + size
     end
     if bytes >= SCAN_BYTES then break end
   end

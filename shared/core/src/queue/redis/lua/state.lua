@@ -193,8 +193,33 @@ local function write(name, key, list)
 end
 
 -- Writes what a run of commands collected.
+-- Copies jobs that are about to be removed for the backups that are running: see `backup.rs`. A job that takes the id of
+-- a kept one may be its successor or replacement, so it is kept in turn.
+local function keep_for_backups(ids, are_finished)
+  local backups = call('HGETALL', BACKUPS)
+  for at = 1, #backups, 2 do
+    local key, pushed_by, ends = base .. 'F' .. backups[at], unpackb('>I6I6', backups[at + 1])
+    if ends > now then
+      for _, id in ipairs(ids) do
+        local record = call('HGET', B, id)
+        work = work + #(record or '')
+        if record and (unpackb('>I6', record, 7) <= pushed_by or call('HEXISTS', key, id) == 1) then
+          if are_finished then
+            call('HSET', key, id, cmsgpack.pack({ record, call('HGET', M, id), call('HGET', base .. 'u', id) }))
+            call('HINCRBY', key, '', #record)
+          else
+            call('HSETNX', key, id, '')
+          end
+        end
+      end
+      call('PEXPIREAT', key, integer(ends))
+    end
+  end
+end
+
 local function flush()
   write('HSET', B, 'records')
+  if later.gone then keep_for_backups(later.gone, true) end
   write('HDEL', B, 'gone')
   write('ZADD', L, 'lease')
   write('ZREM', L, 'unlease')

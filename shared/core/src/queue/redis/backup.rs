@@ -1,0 +1,71 @@
+//! Keeps finished jobs for a running backup.
+//!
+//! A backup exports one queue after the other while workers run. A job may push a follow-up into a
+//! queue that is already saved, and finish before its own queue is, so that the backup would have
+//! neither. Therefore Redis keeps a copy of each job that existed when the backup began, until the
+//! backup ends. The backup's census and fetches return these copies as ready jobs.
+//!
+//! Partitions cannot begin at one instant. So each first keeps all finished jobs, and only once all
+//! do so, the first renewal excludes jobs that are pushed later. The copies then take no more memory
+//! than the jobs did.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Call, PARTITIONS, Reply, names_key};
+use crate::Code;
+use crate::protocol::error::CausedFault;
+
+/// The script that begins, renews and ends a backup in one partition.
+pub const BACKUP: &str = concat!(
+    include_str!("../../redis/lua/format.lua"),
+    include_str!("../../redis/lua/served.lua"),
+    include_str!("lua/names.lua"),
+    include_str!("lua/backup.lua")
+);
+
+/// How long Redis keeps the copies after the last renewal, in case the backup was killed.
+pub const BACKUP_LIFE_MS: u64 = 60_000;
+
+/// A step in the life of a backup. Each may be repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupStep {
+    /// Starts to keep finished jobs.
+    Begin,
+    /// Keeps them for another [`BACKUP_LIFE_MS`]. Fails if the backup has lapsed.
+    Renew,
+    /// Deletes the copies.
+    End,
+}
+
+impl BackupStep {
+    /// Encodes the calls of [`BACKUP`] in rounds. A round must end before the next one begins.
+    pub fn encode(self, backup: u64) -> Vec<Vec<Call>> {
+        let rounds: &[&str] = match self {
+            Self::Begin => &["begin", "renew"],
+            Self::Renew => &["renew"],
+            Self::End => &["end"],
+        };
+        let round = |word: &&str| {
+            let args = [(*word).to_owned(), backup.to_string(), BACKUP_LIFE_MS.to_string()];
+            let args = args.map(String::into_bytes).to_vec();
+            let call = |partition| Call { keys: vec![names_key(partition)], args: args.clone() };
+            (0..PARTITIONS).map(call).collect()
+        };
+        rounds.iter().map(round).collect()
+    }
+
+    /// Checks the reply to one call.
+    ///
+    /// # Errors
+    /// `Conflict` if the backup has lapsed, so that it may lack jobs.
+    pub fn check_reply(reply: &Reply) -> Result<(), CausedFault> {
+        if *reply == Reply::Int(1) {
+            return Ok(());
+        }
+        let text = format!(
+            "the backup may lack jobs, because it was paused for {} s or Redis has lost data",
+            BACKUP_LIFE_MS / 1_000
+        );
+        Err(CausedFault::new(Code::Conflict, text).hint("run the backup again"))
+    }
+}
