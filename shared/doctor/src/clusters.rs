@@ -60,9 +60,8 @@ fn check_separate_clusters(role: Role, clusters: &[Members<'_>]) -> Option<Check
     let is_missed = |node: &NodeObservation| voters().any(|(name, _)| *name == node.node);
     let strayed = others.iter().flatten().all(|(node, _)| is_missed(node));
     let strangers = format_node_names(&others.concat());
-    let key =
-        |node: &NodeObservation| if node.has_join_setting() { "JOIN" } else { "PEER_ADDRESSES" };
-    let (text, fix) = if strayed && node.peers().is_empty() && !node.has_join_setting() {
+    let uses_join = |node: &NodeObservation| node.has_join_setting() || node.has_all_roles();
+    let (text, fix) = if strayed && node.peers().is_empty() && !uses_join(node) {
         let addresses: Vec<String> = first.iter().map(|(node, _)| node.address.clone()).collect();
         (
             format!("{} has no PEER_ADDRESSES, and has formed a cluster of its own", node.node),
@@ -75,33 +74,43 @@ fn check_separate_clusters(role: Role, clusters: &[Members<'_>]) -> Option<Check
     } else if strayed {
         let (verb, them) =
             if strangers.contains(' ') { ("belong", "them") } else { ("belongs", "it") };
+        let lacks_join = node.has_all_roles() && !node.has_join_setting();
+        let setting = if lacks_join { " and the JOIN of the others" } else { "" };
         (
             format!("{strangers} {verb} to another cluster than {}", format_node_names(first)),
             format!(
                 "start {strangers} with the right DATA_DIR; if it is lost, move the current one \
-                 away and start {them} with an empty one: the data is then copied from {}",
+                 away and start {them} with an empty one{setting}: the data is then copied from {}",
                 format_node_names(first)
             )
             .into(),
         )
     } else {
         let all: Vec<String> = clusters.iter().map(|members| format_node_names(members)).collect();
+        let start = if uses_join(node) {
+            "list all nodes in JOIN of each, start them, run `dsctl cluster init`"
+        } else {
+            "name the other nodes in PEER_ADDRESSES of each, start them"
+        };
         (
             format!("the {role} nodes form {} separate clusters: {}", all.len(), all.join("; ")),
             format!(
-                "if they should be one: name the other nodes in {} of each, save the data that you \
-                 need (dsctl raft snapshot save FILE), stop the nodes, move their DATA_DIR away and \
-                 start them again; if not, give dsctl the endpoints of one cluster only",
-                key(node)
+                "if they should be one: save the cluster to keep (dsctl -e NODE backup FILE), stop the \
+                 nodes, move their DATA_DIR away, {start}, and restore the backup; if not, give dsctl \
+                 the endpoints of one cluster only"
             )
             .into(),
         )
     };
     let lists = clusters.iter().flatten().map(|(node, _)| {
         let cluster = node.cluster.map_or_else(|| "none yet".to_owned(), |id| id.to_string());
-        let peers = if node.has_join_setting() { node.addresses("JOIN") } else { node.peers() };
+        let (key, peers) = if uses_join(node) {
+            ("JOIN", node.addresses("JOIN"))
+        } else {
+            ("PEER_ADDRESSES", node.peers())
+        };
         let peers = if peers.is_empty() { "empty".to_owned() } else { format_list(&peers) };
-        format!("{}: cluster {cluster}, {} {peers}", node.node, key(node))
+        format!("{}: cluster {cluster}, {key} {peers}", node.node)
     });
     Some(
         Check::fail(CheckId::PeerRoleAndCluster, text)

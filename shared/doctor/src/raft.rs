@@ -304,11 +304,9 @@ fn check_voter_count(group: &Group<'_>) -> Option<Check> {
             first.node
         ));
     }
-    Some(
-        check.with_fix(
-            "run three nodes: list all of them in JOIN of each, then `dsctl cluster add`",
-        ),
-    )
+    Some(check.with_fix(
+        "run three nodes: list all of them in JOIN of each, restart them, then `dsctl cluster add`",
+    ))
 }
 
 fn check_formation(group: &Group<'_>) -> Option<Check> {

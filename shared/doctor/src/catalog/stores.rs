@@ -129,8 +129,8 @@ pub(super) const CHECKS: &[Entry] = &[
         29,
         "Redis has its data",
         "A node found that all its data in Redis is gone: the server was emptied, started \
-         without its files, or is a different server. Restore a backup; until then, `dsctl \
-         backup` fails. The finding clears after a restore, or when that server is restarted.",
+         without its files, or is a different server. Run `dsctl restore FILE --role queue`; until \
+         then, `dsctl backup` fails. The finding clears after a restore, or when that server is restarted.",
     ),
     define_check(
         CheckId::Sentinels,

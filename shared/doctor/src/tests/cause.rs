@@ -101,6 +101,16 @@ fn separate_clusters_are_not_one_with_three_leaders() {
     let report = diagnose_and_validate(&observed);
     let ids: Vec<CheckId> = findings(&report).iter().map(|(id, _)| *id).collect();
     assert_eq!(ids, [CheckId::PeerRoleAndCluster, CheckId::VoterCount], "{report:#?}");
+
+    // Nodes with all roles refuse PEER_ADDRESSES.
+    observed.nodes.iter_mut().for_each(|node| set(node, "NODE_TYPE", "all"));
+    assert_root_cause_and_fix(
+        &observed,
+        Verdict::Failed,
+        CheckId::PeerRoleAndCluster,
+        Some("lock-2"),
+        "list all nodes in JOIN of each, start them, run `dsctl cluster init`",
+    );
 }
 
 /// A member comes back with the data of another cluster, whose log is longer.
