@@ -28,8 +28,8 @@ pub(crate) async fn find(ctx: &Ctx) -> Result<Option<String>> {
 pub(super) async fn refuse_backup(ctx: &Ctx) -> Result<()> {
     let Some(loss) = find(ctx).await? else { return Ok(()) };
     Err(Failure::new(Code::Conflict, format!("no backup was written: {loss}")).hint(
-        "run `dsctl restore FILE --role queue`; to continue without the lost jobs, restart Redis \
-         with its current files",
+        "run `dsctl restore FILE --role queue`, which also deletes the jobs pushed since; to \
+         continue without the lost jobs, restart Redis with its current files",
     ))
 }
 

@@ -52,7 +52,7 @@ pub(crate) struct BackupFile {
 /// The arguments of `dsctl restore`.
 #[derive(Debug, Args)]
 #[command(mut_arg("role", |arg| {
-    arg.help("Restore only this role (lock, queue or cache), and no tokens")
+    arg.help("Restore only this role (lock, queue or cache), and the tokens")
         .hide_possible_values(true)
         .conflicts_with("dry_run")
 }))]
@@ -214,8 +214,9 @@ pub(crate) async fn restore(args: &Restore, ctx: &Ctx) -> Result<Exit> {
     }
     let (mut parts, queues) = verify_archive(&from, file)?;
     if let Some(role) = args.of.role() {
-        parts.retain(|part| part.kind.role() == Some(role));
-        if parts.is_empty() {
+        // Tokens are only merged, and a new cluster has no other way to get them.
+        parts.retain(|part| part.kind.role().is_none_or(|its| its == role));
+        if parts.iter().all(|part| part.kind == Kind::Tokens) {
             let text = format!("{} has no {role} part", file.display());
             return Err(Failure::new(Code::WrongRole, text)
                 .hint("nothing was changed; `dsctl restore --dry-run FILE` shows its parts"));

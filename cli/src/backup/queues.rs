@@ -18,7 +18,7 @@ use dsync_core::schedule::NewSchedule;
 use dsync_core::{Code, Effect};
 use dsync_ops::Backend as _;
 use dsync_ops::queue::service::query;
-use dsync_ops::queue::{blank_job, read_job};
+use dsync_ops::queue::{blank_job, cron, read_job};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
@@ -79,13 +79,20 @@ async fn list_queues(ctx: &Ctx) -> Result<Vec<Stats>> {
     }
 }
 
-/// Exports all queues, with every job that exists now.
+/// Exports all queues with the jobs that exist now.
 pub(super) async fn save(
     write_line: &mut dyn FnMut(&str) -> Result<()>,
     store: Option<ClusterId>,
     ctx: &Ctx,
 ) -> Result<()> {
     write_line(&format!("{}\n", json!(FirstLine { store: store.map(|id| id.0) })))?;
+    // Read these first, so that a run whose job the backup leaves out is still due in it.
+    let mut schedules = BTreeMap::new();
+    for Stats { queue, .. } in list_queues(ctx).await? {
+        ctx.renew_time();
+        let all = cron::all(ctx, &queue).await?;
+        schedules.insert(queue, all);
+    }
     let backup = rand::random();
     let run_step = async |step| -> Result<()> {
         let route = route_to_queue_node(ctx).await?;
@@ -94,7 +101,9 @@ pub(super) async fn save(
     };
     let export = async {
         for stats in list_queues(ctx).await? {
-            Source::new(ctx, &stats, write_line).for_backup(backup).write_export(None).await?;
+            let schedules = schedules.remove(&stats.queue).unwrap_or_default();
+            let source = Source::new(ctx, &stats, write_line).for_backup(backup, schedules);
+            source.write_export(None).await?;
         }
         // Fails if Redis has stopped keeping finished jobs in the meantime.
         run_step(BackupStep::Renew).await

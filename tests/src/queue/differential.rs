@@ -250,7 +250,7 @@ impl<'a> Differential<'a> {
             Query::lookup_awaited_job(queue(), id.clone(), 1),
             Query::lookup_awaited_job(queue(), id.clone(), u64::MAX),
             Query::Lookup { queue: queue(), id: id.clone(), whole: false },
-            Query::Successor { queue: queue(), id },
+            Query::Successor { queue: queue(), id, backup: None },
         ]
     }
 

@@ -1,9 +1,9 @@
-//! Which finished jobs Redis keeps for a running backup.
+//! Which jobs Redis shows to a running backup.
 
 use std::time::Duration;
 
 use dsync_core::protocol::name::Name;
-use dsync_core::queue::export::{Census, FETCH_MAX};
+use dsync_core::queue::export::Census;
 use dsync_core::queue::redis::{BACKUP, BackupStep};
 use dsync_core::queue::{Command, IfExists, JobChange, NewJob, Outcome, Query, QueryResult};
 use dsync_tests::jobs::QueueTestClient;
@@ -46,6 +46,12 @@ impl Store {
         }
     }
 
+    fn reject_one(&mut self) {
+        let pop = QueueTestClient::pop_command(1, 1, Duration::from_mins(1), false);
+        let Outcome::Popped(popped) = self.run(pop) else { panic!("not popped") };
+        self.run(Command::Reject { receipts: receipts(&popped.jobs), error: "no".to_owned() });
+    }
+
     /// Returns whether the step succeeds.
     async fn step(&mut self, backup: u64, step: BackupStep) -> bool {
         let connection = self.scripts.connection();
@@ -66,12 +72,17 @@ impl Store {
             let QueryResult::Census(page) = ask(query) else { panic!("no census") };
             census.add_page(page);
         }
-        let (keys, mut jobs) = (census.into_order().keys, Vec::new());
-        while jobs.len() < keys.len() {
-            let keys = keys.iter().skip(jobs.len()).take(FETCH_MAX).cloned().collect();
-            let page = ask(Query::Fetch { queue: self.queue.clone(), keys, backup });
-            let QueryResult::Fetched(page) = page else { panic!("{page:?}") };
-            jobs.extend(page.jobs.into_iter().map(|job| job.unwrap().into_item(0, false)));
+        let mut jobs = Vec::new();
+        for key in census.into_order().keys {
+            let page = ask(Query::Fetch { queue: self.queue.clone(), keys: vec![key], backup });
+            let QueryResult::Fetched(mut page) = page else { panic!("{page:?}") };
+            let job = page.jobs.remove(0).unwrap();
+            let id = job.details.view.id.clone();
+            let next = ask(Query::Successor { queue: self.queue.clone(), id, backup });
+            let QueryResult::Successor(next) = next else { panic!("{next:?}") };
+            assert_eq!(job.details.has_successor, next.is_some());
+            jobs.push(job.into_item(0, false));
+            jobs.extend(next.map(|next| *next));
         }
         jobs
     }
@@ -89,6 +100,12 @@ impl Store {
     }
 }
 
+fn sorted(texts: impl IntoIterator<Item: Into<String>>) -> Vec<String> {
+    let mut texts: Vec<_> = texts.into_iter().map(Into::into).collect();
+    texts.sort();
+    texts
+}
+
 #[tokio::test]
 async fn a_backup_has_the_jobs_of_its_beginning_although_they_have_finished() {
     for at_once in [false, true] {
@@ -104,9 +121,10 @@ async fn a_backup_has_the_jobs_of_its_beginning_although_they_have_finished() {
         assert!(store.step(1, BackupStep::Begin).await);
         store.push(job("later", "x"));
         store.drain(at_once);
+        store.push(job("latest", "later"));
 
         assert_eq!(store.export(Some(1)), before);
-        assert_eq!(store.export(None), []);
+        assert_eq!(store.payloads(None), ["later"]);
         assert!(store.step(1, BackupStep::Renew).await && store.step(1, BackupStep::End).await);
         assert_eq!(store.keys_of_backups(), [""; 0]);
     }
@@ -122,17 +140,32 @@ async fn a_backup_has_the_job_that_has_taken_the_place_of_another() {
     assert!(store.step(1, BackupStep::Begin).await);
     store.push(NewJob { if_exists: IfExists::Replace, ..job("replaced", "replacement") });
     store.run(Command::ChangeJob { id: job("cancelled", "").id, change: JobChange::Cancel });
+    let saved = ["replacement", "old", "successor"];
+    assert_eq!(sorted(store.payloads(Some(1))), sorted(saved));
     store.drain(false);
-    assert_eq!(store.payloads(Some(1)), ["replacement", "successor"]);
+    for id in ["replaced", "followed"] {
+        store.push(NewJob { if_exists: IfExists::Replace, ..job(id, "later") });
+    }
+    assert_eq!(sorted(store.payloads(Some(1))), sorted(saved));
+    store.drain(false);
+    assert_eq!(sorted(store.payloads(Some(1))), sorted(saved));
+}
+
+#[tokio::test]
+async fn a_backup_has_the_successor_of_a_job_that_dies() {
+    let mut store = Store::new().await;
+    store.push(job("a", "dead"));
+    store.push(NewJob { if_exists: IfExists::Again, ..job("a", "successor") });
+    assert!(store.step(1, BackupStep::Begin).await);
+    store.reject_one();
+    assert_eq!(store.payloads(Some(1)), ["successor", "dead"]);
 }
 
 #[tokio::test]
 async fn a_backup_has_a_dead_letter_that_is_redriven_and_finished() {
     let mut store = Store::new().await;
     store.push(job("dead", "x"));
-    let pop = QueueTestClient::pop_command(1, 1, Duration::from_mins(1), false);
-    let Outcome::Popped(popped) = store.run(pop) else { panic!("not popped") };
-    store.run(Command::Reject { receipts: receipts(&popped.jobs), error: "no".to_owned() });
+    store.reject_one();
     assert!(store.step(1, BackupStep::Begin).await);
     store.run(Command::Redrive { ids: Vec::new(), max: 1 });
     store.drain(false);

@@ -141,7 +141,7 @@ pub(crate) async fn a_successor_keeps_the_options_of_its_push(place: &Deployment
     assert_eq!(user.push([next.clone()]).await, [Pushed::Follows]);
 
     // An export reads the successor with this query.
-    let query = Query::Successor { queue: user.queue().clone(), id: next.id.clone() };
+    let query = Query::Successor { queue: user.queue().clone(), id: next.id.clone(), backup: None };
     let QueryResult::Successor(Some(stored)) = user.query(query).await else { panic!("none") };
     assert_eq!(NewJob { headers: next.headers.clone(), ..*stored }, next);
 

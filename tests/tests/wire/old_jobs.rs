@@ -147,7 +147,8 @@ fn a_successor_keeps_its_optional_fields_in_snapshots_since_format_7() {
         let restored = QueueMachine::restore(postcard::from_bytes(&bytes).unwrap()).unwrap();
         let kept = Some(Box::new(NewJob { redrive_ttl_ms: kept_ms, ..next }));
         for machine in [machine, restored] {
-            let found = machine.query(1, &Query::Successor { queue: name("q"), id: id() });
+            let found =
+                machine.query(1, &Query::Successor { queue: name("q"), id: id(), backup: None });
             assert_eq!(found, QueryResult::Successor(kept.clone()), "format {format}");
         }
     }

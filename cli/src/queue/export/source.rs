@@ -7,6 +7,7 @@ use dsync_core::queue::export::{Census, Exported, FETCH_MAX, Order};
 use dsync_core::queue::{
     IfExists, JobDetails, JobId, Limits, NewJob, Query, QueryResult, QueueDetails, Stats, Totals,
 };
+use dsync_core::schedule::ScheduleView;
 use dsync_ops::queue::cron;
 use dsync_ops::queue::service::{fetch_details, fetch_report, find, query};
 
@@ -31,6 +32,8 @@ pub(crate) struct Source<'a> {
     copied: Copied,
     /// The id of the backup that this export is a part of.
     backup: Option<u64>,
+    /// The schedules, if they were read before the export.
+    schedules: Option<Vec<ScheduleView>>,
     /// Whether the queue has a group limit.
     is_limited: bool,
     /// The store's time when the first jobs were fetched.
@@ -54,6 +57,7 @@ impl<'a> Source<'a> {
             write_line,
             copied: Copied::default(),
             backup: None,
+            schedules: None,
             is_limited: false,
             begun_ms: None,
             numbers: Vec::new(),
@@ -61,9 +65,9 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Includes the queue's fences, and the finished jobs that Redis keeps for this backup.
-    pub(crate) fn for_backup(self, backup: u64) -> Self {
-        Self { backup: Some(backup), ..self }
+    /// Exports the jobs that existed when `backup` began, the queue's fences, and these `schedules`.
+    pub(crate) fn for_backup(self, backup: u64, schedules: Vec<ScheduleView>) -> Self {
+        Self { backup: Some(backup), schedules: Some(schedules), ..self }
     }
 
     /// Writes the whole export: the header, the jobs, the schedules and the end line.
@@ -193,7 +197,11 @@ impl<'a> Source<'a> {
         }
         self.ctx.renew_time();
         let read = |result| if let QueryResult::Successor(job) = result { Some(job) } else { None };
-        let successor = Query::Successor { queue: self.queue.clone(), id: job.view.id.clone() };
+        let successor = Query::Successor {
+            queue: self.queue.clone(),
+            id: job.view.id.clone(),
+            backup: self.backup,
+        };
         let Some(mut next) = query(self.ctx, successor, read).await?.found else { return Ok(None) };
         next.if_exists = if is_leaving { IfExists::Keep } else { IfExists::Again };
         Ok(Some(*next))
@@ -206,7 +214,11 @@ impl<'a> Source<'a> {
 
     async fn export_schedules(&mut self) -> Result<()> {
         self.ctx.renew_time();
-        for schedule in cron::all(self.ctx, self.queue).await? {
+        let schedules = match self.schedules.take() {
+            Some(schedules) => schedules,
+            None => cron::all(self.ctx, self.queue).await?,
+        };
+        for schedule in schedules {
             self.copied.counts.schedules += 1;
             (self.write_line)(&Line::Schedule(ScheduleLine::from_view(&schedule)).json_line())?;
         }

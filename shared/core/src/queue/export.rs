@@ -145,7 +145,7 @@ impl Census {
         Self { known: (keys, numbers), ..Self::new(queue, true) }
     }
 
-    /// Includes the finished jobs that Redis keeps for `backup`.
+    /// Makes Redis list the jobs that existed when `backup` began.
     #[must_use]
     pub fn for_backup(self, backup: Option<u64>) -> Self {
         Self { backup, ..self }

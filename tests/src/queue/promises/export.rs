@@ -119,7 +119,8 @@ impl Export {
 }
 
 fn successor_item(site: &mut Site<'_>, job: &JobDetails, is_leaving: bool) -> Option<NewJob> {
-    let query = Query::Successor { queue: site.queue.clone(), id: job.view.id.clone() };
+    let query =
+        Query::Successor { queue: site.queue.clone(), id: job.view.id.clone(), backup: None };
     let QueryResult::Successor(Some(mut next)) = site.ask(query) else { return None };
     next.if_exists = if is_leaving { IfExists::Keep } else { IfExists::Again };
     Some(*next)

@@ -182,7 +182,7 @@ impl<'a> Site<'a> {
             Query::Details { queue: queue() },
             Query::Audit { queue: queue() },
         ];
-        let followers = followed.map(|id| Query::Successor { queue: queue(), id });
+        let followers = followed.map(|id| Query::Successor { queue: queue(), id, backup: None });
         let queries: Vec<_> = peeks.into_iter().chain(others).chain(followers).collect();
         let mut sight = VisibleState::default();
         for result in self.store.ask(&queries, self.now) {

@@ -18,6 +18,7 @@ use super::queue_export::{
     start_on_redis,
 };
 use crate::raft::memory::small_queue_plan;
+use crate::security::cluster_tokens::enable_cluster_secret;
 
 const LEASE: Duration = Duration::from_secs(600);
 
@@ -268,6 +269,17 @@ async fn the_hint_after_a_loss_in_redis_restores_only_the_jobs() {
     cluster.dsctl(&command).await.expect(0);
     assert_eq!(QueueTestClient::new(cluster.client("user"), "q").counts().await, [1, 0, 0, 0]);
     cluster.dsctl(&["cache", "get", "later"]).await.expect(0);
+}
+
+#[tokio::test]
+async fn the_restore_of_one_role_brings_the_tokens_to_a_new_cluster() {
+    let secret = enable_cluster_secret();
+    let (lost, new) = tokio::join!(machines::start(1, &secret), machines::start(1, &secret));
+    lost.dsctl(&["token", "create", "shop", "--role", "writer"]).await.expect(0);
+    let file = back_up(&lost).await;
+    new.dsctl(&["restore", &file, "--role", "lock", "--yes"]).await.expect(0);
+    let tokens = new.dsctl(&["token", "list", "-o", "json"]).await;
+    assert!(tokens.stdout.contains("shop"), "{tokens}");
 }
 
 #[tokio::test]

@@ -107,7 +107,7 @@ pub(super) fn queries() -> [Query; 10] {
     [
         Query::Lookup { queue: name("q"), id: id(), whole: true },
         Query::Scan { queue: name("q"), state: State::Dead, cursor: vec![1], whole: false },
-        Query::Successor { queue: name("q"), id: id() },
+        Query::Successor { queue: name("q"), id: id(), backup: None },
         Query::Details { queue: name("q") },
         Query::Schedules { queue: name("q"), filter: ScheduleFilter::DueBy(1) },
         Query::lookup_awaited_job(name("q"), id(), 300),

@@ -76,6 +76,8 @@ pub enum Query {
         queue: Name,
         /// The id that the job and its successor share.
         id: JobId,
+        /// The backup for which Redis may keep that job.
+        backup: Option<u64>,
     },
     /// Returns a queue's settings, fences, and counts of schedules and waiting jobs.
     Details {
@@ -94,8 +96,8 @@ pub enum Query {
     #[doc(hidden)]
     Awaited { queue: Name, id: JobId, generation: u64 },
     /// Returns one page of the job list for an export. The list includes every job that stays in
-    /// the queue from the first page to the last, and the finished jobs that Redis keeps for
-    /// `backup`.
+    /// the queue from the first page to the last. With `backup`, Redis lists the jobs that existed
+    /// when that backup began.
     #[doc(hidden)]
     Census { queue: Name, cursor: Vec<u8>, with_dead: bool, backup: Option<u64> },
     /// Returns the jobs for `keys` with full payloads, stopping when the reply is full.

@@ -1,13 +1,14 @@
-//! Keeps finished jobs for a running backup.
+//! Lets a backup read the jobs that existed at its start.
 //!
 //! A backup exports one queue after the other while workers run. A job may push a follow-up into a
 //! queue that is already saved, and finish before its own queue is, so that the backup would have
-//! neither. Therefore Redis keeps a copy of each job that existed when the backup began, until the
-//! backup ends. The backup's census and fetches return these copies as ready jobs.
+//! neither. Therefore Redis keeps a copy of each job that existed at the start when it finishes, and
+//! the backup reads that copy as a ready job. Later jobs are left out, because the restored ones push
+//! them again; only the job that replaces an unfinished one stands in for it.
 //!
 //! Partitions cannot begin at one instant. So each first keeps all finished jobs, and only once all
-//! do so, the first renewal excludes jobs that are pushed later. The copies then take no more memory
-//! than the jobs did.
+//! do so, the first renewal fixes the start. A job that finishes in those milliseconds is saved
+//! together with its follow-up.
 
 use serde::{Deserialize, Serialize};
 

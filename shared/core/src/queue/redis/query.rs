@@ -87,7 +87,9 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
             let keys = keys.iter().take(FETCH_MAX).map(|key| key.0.clone());
             one(queue, ["F".into(), optional_number(*backup)].into_iter().chain(keys).collect())
         }
-        Query::Successor { queue, id } => one(queue, vec!["N".into(), id_bytes(id)]),
+        Query::Successor { queue, id, backup } => {
+            one(queue, vec!["N".into(), id_bytes(id), optional_number(*backup)])
+        }
         Query::Facts { queue, group, lately_ms } => {
             let group = name_bytes(group.as_ref()).into();
             one(

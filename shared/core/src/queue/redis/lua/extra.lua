@@ -138,6 +138,7 @@ parts.extra = is_rare and function()
       if one.how == 'dead' then
         extra.successor, extra.superseded, extra.generation = nil, nil, nil
         put(id, extra, V)
+        keep_for_backups({ id }, false)
         need('dead').rename(id)
       else
         need('window').forget_id(id)

@@ -67,32 +67,30 @@ local function awaited()
   return find_generation(ARGV[3]) or find_generation(ARGV[5])
 end
 
--- Adds MEMBER, state1, time8 and group (1+) of some jobs of `b` or `d` to `jobs`. Returns the next cursor of Redis.
-local function count_jobs(jobs, key, cursor, share)
-  local after, found = unpack(call('HSCAN', key, cursor, 'COUNT', max(1, floor(share * call('HLEN', key)))))
-  for at = 1, #found, 2 do
-    local id, record, state, time, _ = found[at], found[at + 1], 'x', 0, nil
-    if key == D then time, _, _, record = open_dead(record) end
-    local member, value = member_of(record, id), call('HGET', base .. (key == D and 'v' or 'u'), id)
-    if key == B then
-      time = tonumber(call('ZSCORE', Z, member) or 0)
-      state = (time > 0 and 'z') or (call('HEXISTS', W, id) == 1 and 'l') or 'r'
-    end
-    local group = value and cmsgpack.unpack(value).group or ''
-    jobs[#jobs + 1] = member .. state .. pack('>I8', time) .. char(#group) .. group
-  end
-  return after
+-- The hash of the finished jobs that are kept for a backup. Without a backup, it does not exist.
+local function kept_for(backup)
+  return base .. 'F' .. backup
 end
 
--- The same for the finished jobs that a backup has kept. They were delivered before all others, as leased jobs were.
-local function count_kept_jobs(jobs, key, cursor, share)
+-- Adds MEMBER, state1, time8 and group (1+) of some jobs of `b`, `d` or `kept` to `jobs`. Of `b`, only those count that
+-- were pushed by `pushed_by` or stand in for such a job. Returns the next cursor of Redis.
+local function count_jobs(jobs, key, cursor, share, kept, pushed_by)
   local after, found = unpack(call('HSCAN', key, cursor, 'COUNT', max(1, floor(share * call('HLEN', key)))))
   for at = 1, #found, 2 do
-    local id, copy = found[at], found[at + 1]
-    if id ~= '' and copy ~= '' and call('HEXISTS', B, id) == 0 then
-      local record, _, value = unpack(cmsgpack.unpack(copy))
+    local id, record, state, time, value, _ = found[at], found[at + 1], nil, 0, nil, nil
+    local copy = pushed_by < NEVER and key ~= kept and call('HGET', kept, id)
+    if key == kept then
+      -- A finished job was delivered before the others, as a leased one was.
+      if id ~= '' and record ~= '' then state, record, _, value = 'l', unpack(cmsgpack.unpack(record)) end
+    elseif key == D and (not copy or copy == '') then
+      state, value, time, _, _, record = 'x', call('HGET', base .. 'v', id), open_dead(record)
+    elseif key == B and (copy == '' or (not copy and unpackb('>I6', record, 7) <= pushed_by)) then
+      time, value = tonumber(call('ZSCORE', Z, member_of(record, id)) or 0), call('HGET', base .. 'u', id)
+      state = (time > 0 and 'z') or (call('HEXISTS', W, id) == 1 and 'l') or 'r'
+    end
+    if state then
       local group = value and cmsgpack.unpack(value).group or ''
-      jobs[#jobs + 1] = member_of(record, id) .. 'l' .. pack('>I8', 0) .. char(#group) .. group
+      jobs[#jobs + 1] = member_of(record, id) .. state .. pack('>I8', time) .. char(#group) .. group
     end
   end
   return after
@@ -106,22 +104,25 @@ local function earlier_cursor(one, other)
   return left % 2 == 0 and one or other
 end
 
--- A page of a census from the cursor ARGV[3], with the dead letters if ARGV[4] says so, and the jobs kept for the backup
--- ARGV[5]: jobs; a priority, and ids from its list; the next cursor, or false. A cursor is b or a priority, and a number.
+-- A page of a census from the cursor ARGV[3], with the dead letters if ARGV[4] says so, as of the start of the backup
+-- ARGV[5], if any: jobs; a priority, and ids from its list; the next cursor, or false. A cursor is b or a priority, and a number.
 local function census()
   local part, at = string.match(ARGV[3], '^([b%d])(%d+)$')
   if not part then part, at = 'b', '0' end
   load_state(load_of(base) or string.rep('\0', 160))
   if part == 'b' then
     -- Redis hands over whole records, so their size limits a page too.
-    local kept = base .. 'F' .. ARGV[5]
+    local kept, backup = kept_for(ARGV[5]), call('HGET', BACKUPS, ARGV[5])
+    local pushed_by = backup and unpackb('>I6', backup) or NEVER
     local count = call('HLEN', B) + call('HLEN', D) + call('HLEN', kept)
     local bytes = s.bytes + s.dead_bytes + (call('HGET', kept, '') or 0)
     local jobs, share = {}, min(SCAN_PAGE / max(count, 1), READ_BYTES / 2 / max(bytes, 1))
     -- A cursor is a position among the hash values of ids, whatever the size of the table. All hashes are read from
     -- the same position in one call, so a job is listed even if it keeps moving between them.
-    local after = earlier_cursor(count_jobs(jobs, B, at, share), count_kept_jobs(jobs, kept, at, share))
-    if ARGV[4] == '1' then after = earlier_cursor(after, count_jobs(jobs, D, at, share)) end
+    local after = '0'
+    for _, key in ipairs(ARGV[4] == '1' and { B, kept, D } or { B, kept }) do
+      after = earlier_cursor(after, count_jobs(jobs, key, at, share, kept, pushed_by))
+    end
     return { jobs, 0, '', (after == '0' and '9' or 'b') .. after }
   end
   at = min(tonumber(at), NEVER)
@@ -133,14 +134,22 @@ local function census()
   return { {}, 0, '', false }
 end
 
--- The view of a finished job that was kept for a backup, and its EXTRA. A successor is a job of its own by now.
+-- The view of a finished job that is kept for a backup, its EXTRA, and its successor. It has run to its end although a
+-- later push may have superseded it.
 local function kept_job(backup, id)
-  local copy = call('HGET', base .. 'F' .. backup, id)
+  local copy = call('HGET', kept_for(backup), id)
   if not copy or copy == '' then return false end
-  local record, marks, value = unpack(cmsgpack.unpack(copy))
+  local record, marks, value, successor = unpack(cmsgpack.unpack(copy))
   local extra = value and cmsgpack.unpack(value) or {}
-  extra.successor = nil
-  return { id, 'r', record, marks, 0, false, false }, cmsgpack.pack(extra)
+  extra.superseded, extra.successor = nil, successor and true or nil
+  return { id, 'r', record, marks, 0, false, false }, cmsgpack.pack(extra), successor
+end
+
+-- The job that follows the one of id ARGV[3], for the backup ARGV[4].
+local function successor()
+  local found, _, kept = kept_job(ARGV[4], ARGV[3])
+  if found then return kept end
+  return call('HGET', base .. 's', ARGV[3])
 end
 
 -- The first jobs of the ids from ARGV[4] on, for the backup ARGV[3], each with its standing, whether it is superseded, its
@@ -149,8 +158,8 @@ local function fetch_jobs()
   local items, bytes = {}, 0
   is_whole = true
   for at = 4, #ARGV do
-    local found, kept_extra = job(ARGV[at]), nil
-    if not found then found, kept_extra = kept_job(ARGV[3], ARGV[at]) end
+    local found, kept_extra = kept_job(ARGV[3], ARGV[at])
+    found = found or job(ARGV[at])
     items[at - 3] = false
     if found then
       local answer, size, extra = details(found, kept_extra)
@@ -349,7 +358,7 @@ end
 
 local READ = {
   S = function() return stats_of(base) end,
-  N = function() return call('HGET', base .. 's', ARGV[3]) end,
+  N = successor,
   J = function() return job(ARGV[3]) end,
   Q = queues, V = peek, C = audit, L = lookup, A = scan, D = queue_details, Y = schedules, G = awaited, I = census,
   F = fetch_jobs, E = queue_facts, M = queue_memory

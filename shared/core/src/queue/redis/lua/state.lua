@@ -193,23 +193,21 @@ local function write(name, key, list)
 end
 
 -- Writes what a run of commands collected.
--- Copies jobs that are about to be removed for the backups that are running: see `backup.rs`. A job that takes the id of
--- a kept one may be its successor or replacement, so it is kept in turn.
+-- Tells the running backups of jobs that give up their ids: see `backup.rs`. Call it before their records are removed.
 local function keep_for_backups(ids, are_finished)
   local backups = call('HGETALL', BACKUPS)
   for at = 1, #backups, 2 do
     local key, pushed_by, ends = base .. 'F' .. backups[at], unpackb('>I6I6', backups[at + 1])
     if ends > now then
       for _, id in ipairs(ids) do
-        local record = call('HGET', B, id)
+        -- A dead letter has no record here.
+        local record, kept = call('HGET', B, id), call('HGET', key, id)
         work = work + #(record or '')
-        if record and (unpackb('>I6', record, 7) <= pushed_by or call('HEXISTS', key, id) == 1) then
-          if are_finished then
-            call('HSET', key, id, cmsgpack.pack({ record, call('HGET', M, id), call('HGET', base .. 'u', id) }))
-            call('HINCRBY', key, '', #record)
-          else
-            call('HSETNX', key, id, '')
-          end
+        if kept == '' or (not kept and (not record or unpackb('>I6', record, 7) <= pushed_by)) then
+          local copy = are_finished and record
+            and cmsgpack.pack({ record, call('HGET', M, id), call('HGET', base .. 'u', id), call('HGET', base .. 's', id) })
+          call('HSET', key, id, copy or '')
+          if copy then call('HINCRBY', key, '', #copy) end
         end
       end
       call('PEXPIREAT', key, integer(ends))
