@@ -7,7 +7,7 @@ use std::io::Read as _;
 use std::process::Stdio;
 use std::time::Duration;
 
-use dsync_core::queue::{Command, IfExists, NewJob};
+use dsync_core::queue::{Command, IfExists, NewJob, State};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl, machines};
@@ -151,6 +151,9 @@ async fn a_backup_has_every_chain_of_jobs_that_moves_between_queues() {
             restore(&cluster, &file).await;
             let mut chains = BTreeSet::new();
             for queue in [&first, &last] {
+                // A backup from Raft has the leases too.
+                let (leased, _) = queue.peek(State::Leased, 0, 100).await;
+                chains.extend(leased.into_iter().map(|it| it.payload));
                 while let jobs = queue.pop(100, LEASE, Duration::ZERO).await
                     && !jobs.is_empty()
                 {
