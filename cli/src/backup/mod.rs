@@ -52,7 +52,7 @@ pub(crate) struct BackupFile {
 /// The arguments of `dsctl restore`.
 #[derive(Debug, Args)]
 #[command(mut_arg("role", |arg| {
-    arg.help("Restore only this role (lock, queue or cache), and the tokens")
+    arg.help("Restore only this role (lock, queue or cache); tokens are always merged")
         .hide_possible_values(true)
         .conflicts_with("dry_run")
 }))]

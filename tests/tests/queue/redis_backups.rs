@@ -5,7 +5,10 @@ use std::time::Duration;
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::Census;
 use dsync_core::queue::redis::{BACKUP, BackupStep};
-use dsync_core::queue::{Command, IfExists, JobChange, NewJob, Outcome, Query, QueryResult};
+use dsync_core::queue::{
+    Command, IfExists, JobChange, NewJob, Outcome, Query, QueryResult, Receipt, SettingsChange,
+    Trim,
+};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::process::{Redis, RedisPlan};
@@ -33,23 +36,25 @@ impl Store {
         self.run(Command::push(vec![job]));
     }
 
-    /// Finishes all ready jobs. With `at_once`, the pop acknowledges them.
+    /// With `at_once`, the pop acknowledges its jobs.
+    fn pop(&mut self, max: u32, at_once: bool) -> Vec<Receipt> {
+        let pop =
+            QueueTestClient::pop_command(rand::random(), max, Duration::from_mins(1), at_once);
+        let Outcome::Popped(popped) = self.run(pop) else { panic!("not popped") };
+        receipts(&popped.jobs)
+    }
+
     fn drain(&mut self, at_once: bool) {
-        loop {
-            let lease = Duration::from_mins(1);
-            let pop = QueueTestClient::pop_command(rand::random(), 100, lease, at_once);
-            let Outcome::Popped(popped) = self.run(pop) else { panic!("not popped") };
-            if popped.jobs.is_empty() {
-                return;
-            }
-            self.run(Command::ack(receipts(&popped.jobs)));
+        while let receipts = self.pop(100, at_once)
+            && !receipts.is_empty()
+        {
+            self.run(Command::ack(receipts));
         }
     }
 
     fn reject_one(&mut self) {
-        let pop = QueueTestClient::pop_command(1, 1, Duration::from_mins(1), false);
-        let Outcome::Popped(popped) = self.run(pop) else { panic!("not popped") };
-        self.run(Command::Reject { receipts: receipts(&popped.jobs), error: "no".to_owned() });
+        let receipts = self.pop(1, false);
+        self.run(Command::Reject { receipts, error: "no".to_owned() });
     }
 
     /// Returns whether the step succeeds.
@@ -77,6 +82,7 @@ impl Store {
             let page = ask(Query::Fetch { queue: self.queue.clone(), keys: vec![key], backup });
             let QueryResult::Fetched(mut page) = page else { panic!("{page:?}") };
             let job = page.jobs.remove(0).unwrap();
+            assert!(!job.is_leaving(), "an export would leave out {job:?}");
             let id = job.details.view.id.clone();
             let next = ask(Query::Successor { queue: self.queue.clone(), id, backup });
             let QueryResult::Successor(next) = next else { panic!("{next:?}") };
@@ -98,12 +104,6 @@ impl Store {
         };
         [keys("*:F*"), keys("*:backups")].concat()
     }
-}
-
-fn sorted(texts: impl IntoIterator<Item: Into<String>>) -> Vec<String> {
-    let mut texts: Vec<_> = texts.into_iter().map(Into::into).collect();
-    texts.sort();
-    texts
 }
 
 #[tokio::test]
@@ -131,24 +131,34 @@ async fn a_backup_has_the_jobs_of_its_beginning_although_they_have_finished() {
 }
 
 #[tokio::test]
-async fn a_backup_has_the_job_that_has_taken_the_place_of_another() {
-    let mut store = Store::new().await;
-    for id in ["replaced", "followed", "cancelled"] {
-        store.push(job(id, "old"));
+async fn a_backup_does_not_see_what_becomes_of_an_id() {
+    const IDS: [&str; 3] = ["replaced", "followed", "cancelled"];
+    for (delay_ms, is_leased) in [(0, false), (0, true), (600_000, false)] {
+        let mut store = Store::new().await;
+        for id in IDS {
+            store.push(NewJob { delay_ms, ..job(id, id) });
+        }
+        store.push(NewJob { if_exists: IfExists::Again, ..job("followed", "successor") });
+        let leased = if is_leased { store.pop(3, false) } else { Vec::new() };
+        assert!(store.step(1, BackupStep::Begin).await);
+        let check = |store: &mut Store| {
+            assert_eq!(store.payloads(Some(1)), ["replaced", "followed", "successor", "cancelled"]);
+            assert_eq!(store.export(Some(1))[0].delay_ms > 0, delay_ms > 0);
+        };
+
+        store.push(NewJob { if_exists: IfExists::Replace, ..job("replaced", "later") });
+        store.push(NewJob { if_exists: IfExists::Again, ..job("followed", "later") });
+        store.run(Command::ChangeJob { id: job("cancelled", "").id, change: JobChange::Cancel });
+        check(&mut store);
+        store.run(Command::ack(leased));
+        store.drain(false);
+        for id in IDS {
+            store.push(NewJob { if_exists: IfExists::Replace, ..job(id, "latest") });
+        }
+        check(&mut store);
+        store.drain(false);
+        check(&mut store);
     }
-    store.push(NewJob { if_exists: IfExists::Again, ..job("followed", "successor") });
-    assert!(store.step(1, BackupStep::Begin).await);
-    store.push(NewJob { if_exists: IfExists::Replace, ..job("replaced", "replacement") });
-    store.run(Command::ChangeJob { id: job("cancelled", "").id, change: JobChange::Cancel });
-    let saved = ["replacement", "old", "successor"];
-    assert_eq!(sorted(store.payloads(Some(1))), sorted(saved));
-    store.drain(false);
-    for id in ["replaced", "followed"] {
-        store.push(NewJob { if_exists: IfExists::Replace, ..job(id, "later") });
-    }
-    assert_eq!(sorted(store.payloads(Some(1))), sorted(saved));
-    store.drain(false);
-    assert_eq!(sorted(store.payloads(Some(1))), sorted(saved));
 }
 
 #[tokio::test]
@@ -198,4 +208,27 @@ async fn a_killed_backup_leaves_only_keys_that_expire() {
         let ttl: i64 = redis::cmd("TTL").arg(&key).query(store.scripts.connection()).unwrap();
         assert!((1..=60).contains(&ttl), "{key}: {ttl}");
     }
+}
+
+#[tokio::test]
+async fn the_copies_count_as_memory_of_their_queue_and_evict_no_dead_letter() {
+    let mut store = Store::new().await;
+    let deletes = SettingsChange { deletes_dead_letters: Some(true), ..SettingsChange::default() };
+    store.push(job("dead", "x"));
+    store.run(Command::Adjust(Box::new(deletes)));
+    store.reject_one();
+    store.push(job("large", vec![b'x'; 400_000]));
+    assert!(store.step(1, BackupStep::Begin).await);
+    store.drain(false);
+    let memory = store.scripts.ask(&[Query::Memory(vec![store.queue.clone()])], None).unwrap();
+    let [QueryResult::Memory(memory)] = &memory[..] else { panic!("{memory:?}") };
+    assert!(memory[0].bytes.jobs > 400_000, "{memory:?}");
+
+    let fill =
+        redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1"]).exec(store.scripts.connection());
+    fill.unwrap();
+    let trim = Command::Trim(Trim::DeadLetters { count: 1 });
+    assert_eq!(store.run(trim.clone()), Outcome::Moved(0));
+    assert!(store.step(1, BackupStep::End).await);
+    assert_eq!(store.run(trim), Outcome::Moved(1));
 }

@@ -2,9 +2,9 @@
 //!
 //! A backup exports one queue after the other while workers run. A job may push a follow-up into a
 //! queue that is already saved, and finish before its own queue is, so that the backup would have
-//! neither. Therefore Redis keeps a copy of each job that existed at the start when it finishes, and
-//! the backup reads that copy as a ready job. Later jobs are left out, because the restored ones push
-//! them again; only the job that replaces an unfinished one stands in for it.
+//! neither. Therefore Redis copies each job of the start before it finishes, or is cancelled, replaced
+//! or given a successor, and the backup reads that copy. Later jobs are left out, because the restored
+//! ones push them again. A purge makes no copies: it must take constant time.
 //!
 //! Partitions cannot begin at one instant. So each first keeps all finished jobs, and only once all
 //! do so, the first renewal fixes the start. A job that finishes in those milliseconds is saved
@@ -30,9 +30,9 @@ pub const BACKUP_LIFE_MS: u64 = 60_000;
 /// A step in the life of a backup. Each may be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupStep {
-    /// Starts to keep finished jobs.
+    /// Starts to copy jobs.
     Begin,
-    /// Keeps them for another [`BACKUP_LIFE_MS`]. Fails if the backup has lapsed.
+    /// Keeps the copies for another [`BACKUP_LIFE_MS`]. Fails if the backup has lapsed.
     Renew,
     /// Deletes the copies.
     End,
@@ -64,7 +64,7 @@ impl BackupStep {
             return Ok(());
         }
         let text = format!(
-            "the backup may lack jobs, because it was paused for {} s or Redis has lost data",
+            "no backup was written, because it was paused for {} s or Redis has lost data",
             BACKUP_LIFE_MS / 1_000
         );
         Err(CausedFault::new(Code::Conflict, text).hint("run the backup again"))

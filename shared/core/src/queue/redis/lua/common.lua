@@ -50,9 +50,8 @@
 --   j    HASH    id -> END: ended6, kept until6, c (cancelled), d (done) or r and the result. A capital letter is followed
 --                by generation8; such an END is under id generation8 once another job has the id
 --   i    ZSET    field of `j` -> until when its END is kept
---   FID  HASH    id -> RECORD, MARKS, EXTRA and successor in MessagePack: a finished job, kept for the backup ID. Empty if
---                the next job with that id stands in for one that was removed unfinished. The field without a name has
---                the bytes of the copies
+--   FID  HASH    id -> RECORD, MARKS, EXTRA, successor and due ms in MessagePack: a job as the backup ID must see it. Empty if
+--                the job has died, and its successor stands in for it. The field without a name has the bytes of the copies
 --   f    HASH    name of a fence -> token8
 --   q    HASH    name -> SCHEDULE: stamp8, next?, definition
 --   o    ZSET    name of a schedule -> next ms, or NEVER

@@ -138,7 +138,7 @@ parts.extra = is_rare and function()
       if one.how == 'dead' then
         extra.successor, extra.superseded, extra.generation = nil, nil, nil
         put(id, extra, V)
-        keep_for_backups({ id }, false)
+        keep_for_backups({ id })
         need('dead').rename(id)
       else
         need('window').forget_id(id)
@@ -190,7 +190,7 @@ parts.extra = is_rare and function()
   local function discard(id, head, how)
     local size, headers = unpackb('>I4I2', head, 20)
     s.bytes, s.purged, work = s.bytes - size, s.purged + 1, work + (size + headers) / FREED
-    keep_for_backups({ id }, false)
+    keep_for_backups({ id })
     call('HDEL', B, id)
     call('HDEL', M, id)
     call('ZREM', E, member_of(head, id))

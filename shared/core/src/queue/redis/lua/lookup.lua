@@ -67,7 +67,7 @@ local function awaited()
   return find_generation(ARGV[3]) or find_generation(ARGV[5])
 end
 
--- The hash of the finished jobs that are kept for a backup. Without a backup, it does not exist.
+-- The hash of the jobs that are copied for a backup. Without a backup, it does not exist.
 local function kept_for(backup)
   return base .. 'F' .. backup
 end
@@ -80,8 +80,11 @@ local function count_jobs(jobs, key, cursor, share, kept, pushed_by)
     local id, record, state, time, value, _ = found[at], found[at + 1], nil, 0, nil, nil
     local copy = pushed_by < NEVER and key ~= kept and call('HGET', kept, id)
     if key == kept then
-      -- A finished job was delivered before the others, as a leased one was.
-      if id ~= '' and record ~= '' then state, record, _, value = 'l', unpack(cmsgpack.unpack(record)) end
+      if id ~= '' and record ~= '' then
+        record, _, value, _, time = unpack(cmsgpack.unpack(record))
+        -- Most have finished, so they come before the others, as leased jobs do.
+        state, time = time and 'z' or 'l', tonumber(time or 0)
+      end
     elseif key == D and (not copy or copy == '') then
       state, value, time, _, _, record = 'x', call('HGET', base .. 'v', id), open_dead(record)
     elseif key == B and (copy == '' or (not copy and unpackb('>I6', record, 7) <= pushed_by)) then
@@ -134,15 +137,13 @@ local function census()
   return { {}, 0, '', false }
 end
 
--- The view of a finished job that is kept for a backup, its EXTRA, and its successor. It has run to its end although a
--- later push may have superseded it.
+-- The view of a job that is copied for a backup, its EXTRA, and its successor.
 local function kept_job(backup, id)
   local copy = call('HGET', kept_for(backup), id)
   if not copy or copy == '' then return false end
-  local record, marks, value, successor = unpack(cmsgpack.unpack(copy))
-  local extra = value and cmsgpack.unpack(value) or {}
-  extra.superseded, extra.successor = nil, successor and true or nil
-  return { id, 'r', record, marks, 0, false, false }, cmsgpack.pack(extra), successor
+  local record, marks, value, successor, due = unpack(cmsgpack.unpack(copy))
+  local wait = due and tonumber(due) < NEVER and max(due - now, 0) or 0
+  return { id, due and 'z' or 'r', record, marks, wait, false, false }, value or cmsgpack.pack({}), successor
 end
 
 -- The job that follows the one of id ARGV[3], for the backup ARGV[4].
@@ -272,9 +273,12 @@ local function queue_memory()
   for _, id in ipairs(sample) do sampled_bytes = sampled_bytes + call('HSTRLEN', base .. 'j', id) end
   local live_bytes, live_count = long_errors(M, function(marks) return marks end)
   local dead_bytes, dead_count = long_errors(D, function(letter) return (select(3, open_dead(letter))) end)
-  local rate, reserved = rate_bytes(slices or ''), reserved_bytes()
+  local rate, reserved, copies = rate_bytes(slices or ''), reserved_bytes(), 0
+  for _, backup in ipairs(call('HKEYS', BACKUPS)) do
+    copies = copies + (call('HGET', kept_for(backup), '') or 0) + call('HLEN', kept_for(backup)) * ITEM_BYTES
+  end
   return {
-    s.bytes + call('HLEN', B) * ITEM_BYTES + reserved, s.dead_bytes + call('HLEN', D) * ITEM_BYTES,
+    s.bytes + call('HLEN', B) * ITEM_BYTES + reserved + copies, s.dead_bytes + call('HLEN', D) * ITEM_BYTES,
     ends * (ITEM_BYTES + sampled_bytes / max(#sample, 1)), live_bytes + dead_bytes,
     rate + call('HLEN', base .. 'q') * 1024,
     ends, live_count + dead_count, tonumber(results or 0), tonumber(errors or 0), tonumber(letters or 0),

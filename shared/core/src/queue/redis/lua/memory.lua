@@ -108,6 +108,8 @@ parts.memory = is_rare and function()
     if used < limit * 0.8 then return 0, at + 2 end
     if ARGV[at + 1] == 'dead' then
       work = WORK_MAX
+      -- The memory that a backup takes is free again when it ends.
+      if call('EXISTS', BACKUPS) == 1 then return 0, at + 2 end
       -- Another node may have made room already.
       return used >= limit * 0.9 and delete_letters(most) or 0, at + 2
     elseif keep then

@@ -94,6 +94,7 @@ parts.options = is_rare and function()
   local function remove(id, how)
     local record = call('HGET', B, id)
     work = work + #record
+    keep_for_backups({ id })
     extra_of.take_out(id, member_of(record, id))
     extra_of.discard(id, record, how)
     flush()
@@ -119,6 +120,7 @@ parts.options = is_rare and function()
       s.duplicates = s.duplicates + 1
       return state
     elseif state == 'l' or (is_pending and options.exists == AGAIN) then
+      keep_for_backups({ id })
       local extra = extra_of.get(id)
       if is_after_cancel then extra_of.end_generation(id, extra) end
       local displaces = extra.successor
@@ -144,6 +146,7 @@ parts.options = is_rare and function()
 
   -- A leased job keeps its lease, and its place in its group: its consumer may still be at work.
   local function cancel(id, state)
+    keep_for_backups({ id })
     local extra = extra_of.get(id)
     if extra.successor then call('HDEL', base .. 's', id) end
     -- The last push of the id is cancelled, whatever becomes of this job.

@@ -193,8 +193,8 @@ local function write(name, key, list)
 end
 
 -- Writes what a run of commands collected.
--- Tells the running backups of jobs that give up their ids: see `backup.rs`. Call it before their records are removed.
-local function keep_for_backups(ids, are_finished)
+-- Copies jobs for the running backups before they are first removed, cancelled or given a successor: see `backup.rs`.
+local function keep_for_backups(ids)
   local backups = call('HGETALL', BACKUPS)
   for at = 1, #backups, 2 do
     local key, pushed_by, ends = base .. 'F' .. backups[at], unpackb('>I6I6', backups[at + 1])
@@ -204,8 +204,10 @@ local function keep_for_backups(ids, are_finished)
         local record, kept = call('HGET', B, id), call('HGET', key, id)
         work = work + #(record or '')
         if kept == '' or (not kept and (not record or unpackb('>I6', record, 7) <= pushed_by)) then
-          local copy = are_finished and record
-            and cmsgpack.pack({ record, call('HGET', M, id), call('HGET', base .. 'u', id), call('HGET', base .. 's', id) })
+          local copy = record and cmsgpack.pack({
+            record, call('HGET', M, id), call('HGET', base .. 'u', id), call('HGET', base .. 's', id),
+            call('ZSCORE', Z, member_of(record, id))
+          })
           call('HSET', key, id, copy or '')
           if copy then call('HINCRBY', key, '', #copy) end
         end
@@ -217,7 +219,7 @@ end
 
 local function flush()
   write('HSET', B, 'records')
-  if later.gone then keep_for_backups(later.gone, true) end
+  if later.gone then keep_for_backups(later.gone) end
   write('HDEL', B, 'gone')
   write('ZADD', L, 'lease')
   write('ZREM', L, 'unlease')
