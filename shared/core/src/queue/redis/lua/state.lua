@@ -192,7 +192,6 @@ local function write(name, key, list)
   end
 end
 
--- Writes what a run of commands collected.
 -- Copies jobs for the running backups before they are first removed, cancelled or given a successor: see `backup.rs`.
 local function keep_for_backups(ids)
   local backups = call('HGETALL', BACKUPS)
@@ -217,6 +216,7 @@ local function keep_for_backups(ids)
   end
 end
 
+-- Writes what a run of commands collected.
 local function flush()
   write('HSET', B, 'records')
   if later.gone then keep_for_backups(later.gone) end
