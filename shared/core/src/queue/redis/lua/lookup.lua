@@ -258,6 +258,8 @@ local function long_errors(key, marks_of)
     seen, long, bytes, read = seen + 1, long + min(spare, 1), bytes + spare, read + #value
     if read >= READ_BYTES then break end
   end
+  -- Redis 8 counts Lua's garbage as used memory, and this runs when memory is short.
+  if read > 16384 then collectgarbage() end
   local scale = call('HLEN', key) / max(seen, 1)
   return bytes * scale, long * scale
 end

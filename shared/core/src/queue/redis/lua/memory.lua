@@ -111,7 +111,10 @@ parts.memory = is_rare and function()
       -- The memory that a backup takes is free again when it ends.
       if call('EXISTS', BACKUPS) == 1 then return 0, at + 2 end
       -- Another node may have made room already.
-      return used >= limit * 0.9 and delete_letters(most) or 0, at + 2
+      count = used >= limit * 0.9 and delete_letters(most) or 0
+      -- Redis 8 counts Lua's garbage as used memory, so what was read would take the room that was made.
+      collectgarbage()
+      return count, at + 2
     elseif keep then
       count = trim_results(most, keep)
     else
@@ -124,6 +127,7 @@ parts.memory = is_rare and function()
       count = count + trim_errors('v', drop_progress, most - count)
     end
     work = WORK_MAX
+    collectgarbage()
     return count, at + 2
   end
 
