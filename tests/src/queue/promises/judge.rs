@@ -197,10 +197,12 @@ impl Ledger {
     fn record_rename(&mut self, job: &JobView, may_drop: bool) -> Verdict {
         let serial = serial_of(&job.payload);
         let mut entry = self.entry(serial).clone();
+        // An import numbers its jobs anew, so the new id may be that of a purged dead letter.
+        let former = self.last.insert(job.id.clone(), serial);
         let is_expected = job.state == State::Dead
             && job.id.as_str().starts_with(&format!("{}~dead-", entry.sent.id))
             && self.last.get(&entry.sent.id) != Some(&serial)
-            && self.last.insert(job.id.clone(), serial).is_none();
+            && former.is_none_or(|former| self.entry(former).stage == Stage::Gone);
         check_promise(Promise::NeverLost, is_expected, || format!("{job:?} was {entry:?}"))?;
         // The waiters stay with a successor.
         if self.pushes.range(serial + 1..).any(|(_, later)| later.lineage == entry.lineage) {

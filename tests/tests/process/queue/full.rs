@@ -177,6 +177,10 @@ async fn a_failing_backlog_is_delivered_and_blocks_no_other_queue(cluster: &Clus
         left += 100;
     }
     while left > 0 {
+        if left <= 100 {
+            // A node reads the memory of Redis every 2 s, and the other jobs may fail sooner.
+            tokio::time::sleep(Duration::from_secs(4)).await;
+        }
         let jobs = queue.pop(100, LEASE, Duration::ZERO).await;
         assert!(!jobs.is_empty(), "{left} jobs are not delivered");
         let fail = |receipt: Receipt| {
