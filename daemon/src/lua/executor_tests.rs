@@ -23,6 +23,8 @@ struct Cache {
     machine: BackingMachine,
     outbox: Outbox,
     pool: Pool,
+    /// The size of the cache; 0 means no limit.
+    limit: u64,
 }
 
 fn write(words: &[&str]) -> Vec<Write> {
@@ -37,7 +39,8 @@ fn replied(reply: Reply) -> WriteResult {
 impl Cache {
     fn new() -> Self {
         let outbox = Outbox::new(SenderId { node: 1, incarnation: 1 });
-        let mut cache = Self { machine: BackingMachine::new(), outbox, pool: Pool::default() };
+        let mut cache =
+            Self { machine: BackingMachine::new(), outbox, pool: Pool::default(), limit: 0 };
         let evict = Command::SetPolicy { policy: Policy::Evict, if_none: false };
         cache.apply(&Batch { commands: vec![evict, Command::Open], limit: 0 });
         cache
@@ -50,7 +53,8 @@ impl Cache {
     /// Commits a copy of the current batch, without telling the outbox.
     fn commit(&mut self) -> Vec<Vec<WriteResult>> {
         let tasks = [Task::Write(self.outbox.send(0).unwrap())];
-        let (source, input) = (Source::Held(&self.machine), Input { term: 1, ..Input::default() });
+        let input = Input { term: 1, limit: self.limit, ..Input::default() };
+        let source = Source::Held(&self.machine);
         let proposal =
             execute_with_scripts(source, input, &tasks, Pace::Slow, Some(&self.pool)).unwrap();
         let applied = self.apply(&proposal.entries[0]);
@@ -89,6 +93,28 @@ fn a_late_script_changes_older_values_and_evicts_only_what_it_overwrites_blindly
         assert_eq!(cache.finish(), WriteResult::Late);
         assert_eq!(cache.run(&["get", "k"]), replied(expected), "{script}");
         assert_eq!(cache.run(&["exists", "tags"]), replied(Reply::Integer(0)));
+    }
+}
+
+#[test]
+fn a_lock_in_a_hash_is_refused_rather_than_stored_where_it_could_be_evicted() {
+    let take = "if redis.call('exists', KEYS[1]) == 1 then return 0 end \
+        redis.call('hset', KEYS[1], 'a-token-of-the-holder', 1) \
+        return redis.call('pexpire', KEYS[1], 30000)";
+    let mut cache = Cache { limit: 100_000, ..Cache::new() };
+    let granted = replied(Reply::Integer(1));
+    let is_refused = |n: &u32| cache.run(&["eval", take, "1", &format!("lock{n}")]) != granted;
+    let count = (0..1_000).find(is_refused).unwrap();
+    assert_eq!(cache.run(&["eval", take, "1", "more"]), WriteResult::Refused(Refusal::PinsFull));
+    assert_eq!(cache.run(&["set", "other", "me", "nx", "px", "9000"]), replied(Reply::OK));
+    for n in 0..100 {
+        cache.run(&["set", &format!("value{n}"), &"x".repeat(2_000)]);
+    }
+    for n in 0..count {
+        assert_eq!(
+            cache.run(&["eval", take, "1", &format!("lock{n}")]),
+            replied(Reply::Integer(0))
+        );
     }
 }
 

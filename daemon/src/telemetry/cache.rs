@@ -33,7 +33,6 @@ pub struct CacheMetrics {
     entries: Level,
     serving: Level,
     writes: Counter,
-    unpinned: Counter,
     store: StoreMetrics,
 }
 
@@ -82,11 +81,6 @@ impl CacheMetrics {
         registry.register("entries", "Keys in this node's replica", self.entries.clone());
         registry.register("serving", "1 while this node can answer requests", self.serving.clone());
         registry.register("writes", "Changes requested at this node", self.writes.clone());
-        registry.register(
-            "unpinned",
-            "Lock-like keys stored without protection from eviction",
-            self.unpinned.clone(),
-        );
         self.store.register(registry);
         for from in CacheRead::ALL {
             drop(self.reads.get_or_create(&ByRead { from: *from }));
@@ -96,9 +90,8 @@ impl CacheMetrics {
         }
     }
 
-    /// Copies a node's statistics into the metrics. `unpinned` is the estimated number of writes
-    /// that stored a lock-like key without protection from eviction.
-    pub fn update(&self, stats: &CacheStats, is_serving: bool, unpinned: u64) {
+    /// Copies a node's statistics into the metrics.
+    pub fn update(&self, stats: &CacheStats, is_serving: bool) {
         if let Some(usage) = &stats.usage {
             self.store.update_from_usage(usage);
         }
@@ -118,7 +111,6 @@ impl CacheMetrics {
         self.entries.set(stats.entries);
         self.serving.set(u64::from(is_serving));
         raise_counter_to(&self.writes, stats.writes);
-        raise_counter_to(&self.unpinned, unpinned);
     }
 }
 

@@ -62,8 +62,7 @@ fn check_free_space(usage: &Usage) -> Check {
     if limit > 0 && fixed >= limit / 100 * NEARLY_FULL_PERCENT {
         return if evicts {
             warn("keys that look like locks (set with NX and a TTL) and fencing tokens cannot be evicted, and use about half of the cache or more")
-                .with_evidence("above 50 %, new locks that last over an hour can be evicted, and new fences \
-                     are refused")
+                .with_evidence("above 50 %, new fences and new locks that last over an hour are refused")
                 .with_evidence(format!("above {PINNED_PERCENT_MAX} %, shorter locks are refused too"))
                 .with_fix(format!(
                     "{RAISE_LIMIT_FIX}; or set fewer small values with NX, and use fencing tokens on fewer keys per hour"

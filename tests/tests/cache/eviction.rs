@@ -195,18 +195,20 @@ async fn counters_and_locks_survive_ordinary_caching() {
     let add = |ttl| Set::new(vec![0; 128]).if_absent().ttl(ttl);
     let values = numbered_keys("unread", 3_000);
     let locks = numbered_keys("lock", 20);
-    set_all(&cache, &values, &add(24 * HOUR)).await;
+    let mut stored = Vec::new();
+    for keys in values.chunks(50) {
+        let done = cache.set_many(keys.iter().map(|key| (key.clone(), add(24 * HOUR)))).await;
+        for (key, done) in keys.iter().zip(done.unwrap()) {
+            assert!(matches!(done, Ok(_) | Err(CacheError::NoRoom(_))), "{done:?}");
+            stored.extend(done.is_ok().then(|| key.clone()));
+        }
+    }
     // The counters are pinned too, but have a share of their own.
     let usage = cache.usage().await.unwrap();
     assert!((usage.pinned_bytes - usage.lasting_bytes).abs_diff(LIMIT / 2) < 2_000, "{usage:?}");
     set_all(&cache, &locks, &add(HOUR)).await;
     flood(&cache).await;
-    assert_eq!(count_present(&cache, &[locks, numbered_keys("unread", 200)].concat()).await, 220);
-    let is_counted = async || {
-        let page = http_get(&nodes.cluster.nodes.first()?.metrics, "/metrics").await;
-        let count =
-            page.lines().find_map(|line| line.strip_prefix("dsync_cache_unpinned_total "))?;
-        (1_500..2_700).contains(&count.parse::<u32>().ok()?).then_some(())
-    };
-    nodes.cluster.wait_until("the count of unpinned keys", is_counted).await;
+    for keys in [locks, stored].concat().chunks(200) {
+        assert_eq!(count_present(&cache, keys).await, keys.len());
+    }
 }

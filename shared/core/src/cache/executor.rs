@@ -111,9 +111,6 @@ pub struct Proposal {
     pub entries: Vec<Batch>,
     /// The results that hold once the entries are applied.
     pub answers: Answers,
-    /// The number of keys that look like locks, but that there was no room to pin (protect from
-    /// eviction).
-    pub unpinned: u64,
 }
 
 /// The result of each task, or `None` for a command that is logged as it is, whose result comes
@@ -206,7 +203,6 @@ pub fn execute_with_scripts(
             }
         });
     }
-    let unpinned = executor.keyspace.totals.unpinned;
     let mut entries = if commands.len() < tasks.len() {
         let Keyspace { effects: list, totals, .. } = executor.keyspace;
         let effects = Effects { version: totals.version, clock: clocks.absolute, list };
@@ -217,7 +213,7 @@ pub fn execute_with_scripts(
     if let Some(last) = entries.last_mut() {
         last.commands.append(&mut commands);
     }
-    Ok(Proposal { entries, answers: Answers(answers), unpinned })
+    Ok(Proposal { entries, answers: Answers(answers) })
 }
 
 fn cut_into_pieces(guard: Guard, effects: &Effects, size: usize, limit: u64) -> Vec<Batch> {

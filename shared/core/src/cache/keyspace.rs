@@ -81,8 +81,6 @@ pub(super) struct Totals {
     drained: usize,
     /// The number of changes that have brought new data.
     additions: usize,
-    /// The number of keys that look like locks, but that there was no room to pin.
-    pub(super) unpinned: u64,
     /// The ranks of the next candidates for making room.
     next_due: usize,
     next_victim: u64,

@@ -8,9 +8,8 @@
 //!   read the key. Symfony and Redisson keep their locks like that.
 //! - A counter is pinned while it has no time to live, because a sequence must not start again.
 //!
-//! Pins without a time to live are *lasting*, and have a share of the cache of their own, beyond
-//! which new ones are refused. Other pins are only a heuristic, so once they use
-//! [`PINNED_PERCENT`] of the limit, new long-lived keys are stored unpinned.
+//! Pins have shares of the cache, beyond which new ones are refused: storing a lock without its pin
+//! would let it be granted twice. Those without a time to live are *lasting*, and have their own.
 
 use super::collection::{Collection, Hash, SortedSet};
 use super::op::Key;
@@ -28,19 +27,18 @@ pub(crate) const SESSION_NAME: &str = "django.contrib.sessions.cache";
 /// Minimum TTL of a Django session key. A shorter-lived key may be a lock named after a session.
 pub(crate) const SESSION_TTL_MIN_MS: u64 = 3_600_000;
 /// Once pinned data uses this percentage of the limit, an evicting cache refuses new fences and
-/// stops pinning long-lived keys.
+/// long-lived locks.
 pub const PINNED_PERCENT: u64 = 50;
-/// Collections are pinned only below this percentage, and never refused. The windows of many rate
-/// limiters look the same, and must leave room for other locks.
-pub(super) const COLLECTIONS_PERCENT: u64 = 25;
-/// Short-lived locks are pinned until pinned data uses this percentage of the limit, and are
-/// refused after that.
+/// The same for short-lived locks in collections. The windows of many rate limiters look the same,
+/// and must leave room for other locks.
+pub(super) const COLLECTIONS_PERCENT: u64 = 65;
+/// The same for all other short-lived locks.
 pub const PINNED_PERCENT_MAX: u64 = 75;
 /// Maximum TTL with which a key counts as short-lived for pinning.
 pub(crate) const SHORT_TTL_MAX_MS: u64 = 3_600_000;
 /// Once lasting pins use this percentage of the limit, an evicting cache refuses new ones.
 pub const LASTING_PERCENT: u64 = 50;
-/// Once all pins together use this percentage of the limit, only short-lived locks are pinned. The
+/// Once all pins together use this percentage of the limit, only short-lived locks are accepted. The
 /// other shares add up to the whole cache, and would leave no room for such locks or for values.
 pub(crate) const ALL_PINS_PERCENT: u64 = 85;
 

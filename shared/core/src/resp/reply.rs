@@ -374,7 +374,10 @@ impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         let full = |why: &str| Self::Full(why.to_owned());
         match refusal {
-            Refusal::Full { .. } | Refusal::NoRoom(_) | Refusal::PinsFull => full(MAXMEMORY),
+            Refusal::Full { .. } | Refusal::NoRoom(_) => full(MAXMEMORY),
+            Refusal::PinsFull => full(&format!(
+                "{MAXMEMORY} Keys that look like locks, such as small values set with NX, are never evicted and have used up their share: set cached values without NX, or raise CACHE_MEMORY_BYTES"
+            )),
             Refusal::NodesFull => full(
                 "the disks or the memory of the nodes are nearly full: run `dsctl doctor cluster health`",
             ),

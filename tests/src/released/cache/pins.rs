@@ -1,4 +1,4 @@
-//! Fills a cache with lock keys, so that a log holds pinned and unpinned ones.
+//! Fills a cache with lock keys, until it refuses them.
 
 use dsync_core::cache::command::Command;
 use dsync_core::cache::edit::{Edit, EditKind};
@@ -30,9 +30,8 @@ pub(super) fn fill_with_locks(script: &mut Script<'_, BackingMachine>) {
     }
     let half = pinned_bytes(script);
     let outcome = write(script, key(KEYS_MAX), lock(SHORT_TTL_MS + 1));
-    let is_unpinned = matches!(outcome, Some(WriteResult::Changed(Outcome::Set, _)))
-        && pinned_bytes(script) == half;
-    script.require("a long-lived lock key is stored unpinned", is_unpinned);
+    let is_refused = outcome == Some(WriteResult::Refused(Refusal::PinsFull));
+    script.require("a long-lived lock key is refused", is_refused);
 
     let is_full = keys.any(|next| {
         write(script, next, lock(SHORT_TTL_MS)) == Some(WriteResult::Refused(Refusal::PinsFull))

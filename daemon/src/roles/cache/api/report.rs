@@ -163,11 +163,7 @@ impl Cache {
     /// Updates the metrics.
     pub(in crate::roles::cache) fn update_metrics(&self, metrics: &CacheMetrics) {
         let stats = self.local_stats(self.evictor.last_usage());
-        metrics.update(
-            &stats,
-            self.unavailable_reason().is_none(),
-            load(&self.backing.leader.unpinned),
-        );
+        metrics.update(&stats, self.unavailable_reason().is_none());
     }
 
     fn local_stats(&self, usage: Option<Usage>) -> CacheStats {

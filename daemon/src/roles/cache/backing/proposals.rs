@@ -28,20 +28,11 @@ pub struct Leader {
     /// The last term whose first entry this node has applied.
     opened_term: AtomicU64,
     pub(super) interpreters: Arc<Pool>,
-    /// The number of keys that look like locks, but that there was no room to pin (protect from
-    /// eviction).
-    pub(crate) unpinned: AtomicU64,
 }
 
 impl Leader {
     pub(super) fn new(client: LeaderClient<BackingState>, budget: u64) -> Self {
-        Self {
-            client,
-            budget,
-            opened_term: AtomicU64::new(0),
-            interpreters: Arc::default(),
-            unpinned: AtomicU64::new(0),
-        }
+        Self { client, budget, opened_term: AtomicU64::new(0), interpreters: Arc::default() }
     }
 
     /// Returns the configured limit on the size of all keys, capped by the memory that a majority
@@ -122,7 +113,7 @@ impl Batched for BackingState {
         if tasks.is_empty() {
             return Ok(vec![None; has_task.len()]);
         }
-        let Proposal { entries, answers, unpinned } = leader.execute(term, tasks).await?;
+        let Proposal { entries, answers } = leader.execute(term, tasks).await?;
         let mut results = Vec::new();
         for entry in entries {
             results = engine.propose(&entry).await?;
@@ -130,7 +121,6 @@ impl Batched for BackingState {
                 break;
             }
         }
-        leader.unpinned.fetch_add(unpinned, Relaxed);
         let mut results = answers.complete(results).into_iter();
         Ok(has_task.into_iter().map(|has_task| has_task.then(|| results.next())??).collect())
     }

@@ -72,21 +72,25 @@ fn lasting_pins_take_at_most_half_of_the_cache() {
 }
 
 #[test]
-fn a_later_expire_does_not_bypass_the_share_of_expiring_pins() {
+fn long_locks_are_refused_beyond_their_share_and_none_is_evicted() {
     let mut cache = Cache::new(Policy::Evict, LIMIT);
-    for n in 0..400 {
-        cache.write(multi(&[format!("setnx s{n} 1"), format!("expire s{n} 86400")]));
+    let refusal = fill_until_refused(&mut cache, |n| format!("set l{n} me nx ex 86400"));
+    assert_eq!((refusal, cache.machine.pinned_bytes() / 1_000), (Refusal::PinsFull, 50));
+    let in_two_steps = multi(&["setnx both me", "expire both 86400"]);
+    assert_eq!(cache.write(in_two_steps), WriteResult::Refused(Refusal::PinsFull));
+    cache.run("setnx later me");
+    assert_eq!(cache.run("expire later 86400"), Reply::Integer(1));
+    assert_eq!(cache.run("set short me nx px 100"), Reply::OK);
+    cache.fill("other", 1_000);
+    for name in ["l0", "later", "short"] {
+        assert!(cache.length(name).is_some(), "{name} was evicted");
     }
-    assert_eq!(cache.machine.pinned_bytes() / 1_000, 50);
-    assert_eq!(cache.run("set lock me nx px 100"), Reply::OK);
 }
 
 #[test]
 fn counters_and_long_pins_together_leave_room_for_locks_and_values() {
     let mut cache = Cache::new(Policy::Evict, LIMIT);
-    for n in 0..200 {
-        cache.run(&format!("set s{n} 1 nx ex 86400"));
-    }
+    fill_until_refused(&mut cache, |n| format!("set s{n} 1 nx ex 86400"));
     assert_eq!(fill_until_refused(&mut cache, |n| format!("incr n{n}")), Refusal::LastingFull);
     assert_eq!(cache.run("set lock me nx px 100"), Reply::OK);
     assert_eq!(cache.run(&set("page", 5_000)), Reply::OK);
@@ -96,10 +100,7 @@ fn counters_and_long_pins_together_leave_room_for_locks_and_values() {
 fn short_locks_are_refused_beyond_their_share_until_some_expire() {
     let mut cache = Cache::new(Policy::Evict, LIMIT);
     let refusal = fill_until_refused(&mut cache, |n| format!("set l{n} me nx px 100"));
-    let pinned = cache.machine.pinned_bytes();
-    assert_eq!((refusal, pinned / 1_000), (Refusal::PinsFull, 75));
-    assert_eq!(cache.run("set long me nx ex 86400"), Reply::OK);
-    assert_eq!(cache.machine.pinned_bytes(), pinned);
+    assert_eq!((refusal, cache.machine.pinned_bytes() / 1_000), (Refusal::PinsFull, 75));
     cache.wait(100);
     assert_eq!(cache.run("set new me nx px 100"), Reply::OK);
 }

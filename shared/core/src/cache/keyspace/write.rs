@@ -55,14 +55,14 @@ impl Keyspace<'_> {
         stamp.apply(&mut record);
         let ttl_ms = self.time_left(&record);
         let pin = if let Some(collection) = &record.collection {
-            ttl_ms.and_then(|_| self.pin_of_collection(key, collection, method, pin))
+            ttl_ms.and_then(|ms| self.pin_of_collection(key, collection, method, pin, ms))
         } else {
             let small = Some(record.value.bytes.as_slice()).filter(|it| it.len() <= LOCK_BYTES_MAX);
             let was_plain = exists && pin.is_none();
             pins::pin_after(method, pin, key, small, ttl_ms).filter(|_| match ttl_ms {
                 // A lock's first time to live counts against the share of expiring pins. But
                 // refusing the `EXPIRE` after a `SETNX` would leave the lock held forever.
-                Some(ms) => had_ttl || (is_committed && ms <= SHORT_TTL_MAX_MS) || self.may_pin(ms),
+                Some(ms) => had_ttl || is_committed || self.admit_lock(ms, PINNED_PERCENT_MAX),
                 // Refusing to increment an unpinned number would not protect it from eviction either.
                 None => !(was_plain && self.lasting_pins_exceed_share(record.cost(key))),
             })
@@ -79,13 +79,13 @@ impl Keyspace<'_> {
         collection: &Collection,
         method: Method,
         before: Option<Pin>,
+        ttl_ms: u64,
     ) -> Option<Pin> {
         let takes = method == Method::Touch
             && self.running.as_ref().is_some_and(|script| script.inspected.contains(key));
         let is_lock = (takes || before.is_some()) && pins::may_list_holders(collection);
-        let mut has_room =
-            || !self.expiring_pins_reach(COLLECTIONS_PERCENT) && !self.all_pins_exceed_share(0);
-        (is_lock && (before.is_some() || has_room())).then_some(Pin::Lock)
+        (is_lock && (before.is_some() || self.admit_lock(ttl_ms, COLLECTIONS_PERCENT)))
+            .then_some(Pin::Lock)
     }
 
     /// Gives a key an entry that it had in a transaction that was undone. Its content must be a
@@ -160,18 +160,18 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Returns whether a new lock with this time to live is pinned, and refuses it if it is short
-    /// and cannot be.
-    fn may_pin(&mut self, ttl_ms: u64) -> bool {
-        if !self.expiring_pins_reach(PINNED_PERCENT) && !self.all_pins_exceed_share(0) {
-            return true;
-        }
-        let is_short = ttl_ms <= SHORT_TTL_MAX_MS;
-        if is_short && self.expiring_pins_reach(PINNED_PERCENT_MAX) {
+    /// Returns whether there is room to pin a new lock with this time to live, and refuses the
+    /// transaction otherwise. `short_percent` is the share that applies if the lock is short-lived.
+    fn admit_lock(&mut self, ttl_ms: u64, short_percent: u64) -> bool {
+        let is_full = if ttl_ms <= SHORT_TTL_MAX_MS {
+            self.expiring_pins_reach(short_percent)
+        } else {
+            self.expiring_pins_reach(PINNED_PERCENT) || self.all_pins_exceed_share(0)
+        };
+        if is_full {
             self.stop(Stop::Refused(Refusal::PinsFull));
         }
-        self.totals.unpinned += u64::from(!is_short);
-        is_short
+        !is_full
     }
 
     /// Takes a key's entry out of the overlay, and keeps it for an undo.
