@@ -33,6 +33,7 @@ impl RoleService {
             MemberRequest::Add(_) => self.send_hellos().await.0,
             MemberRequest::Show | MemberRequest::Remove(_) => self.own_hello().await,
         };
+        let peers = self.parts.discovery.answers();
         let list = match request {
             MemberRequest::Add(nodes) | MemberRequest::Remove(nodes)
                 if !(1..=NODES_MAX).contains(&nodes.len()) =>
@@ -43,17 +44,17 @@ impl RoleService {
                 ));
             }
             MemberRequest::Show => {
-                storage.require_raft()?.change_members(Wanted::Nothing, &me).await
+                storage.require_raft()?.change_members(Wanted::Nothing, &me, &peers).await
             }
             MemberRequest::Remove(nodes) => {
-                storage.require_raft()?.change_members(Wanted::Removed(&nodes), &me).await
+                storage.require_raft()?.change_members(Wanted::Removed(&nodes), &me, &peers).await
             }
             MemberRequest::Add(nodes) => {
                 let answers =
                     join_few(nodes.iter().map(|node| self.contact_new_member(node, &me))).await;
                 let answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
                 self.replace_same_name_voters(&me, &answers).await;
-                storage.require_raft()?.change_members(Wanted::Added(&answers), &me).await
+                storage.require_raft()?.change_members(Wanted::Added(&answers), &me, &peers).await
             }
         };
         list.map(|list| AdminReply::Members(Box::new(list)))

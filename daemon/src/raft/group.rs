@@ -232,8 +232,9 @@ impl RaftGroup {
         &self,
         wanted: Wanted<'_>,
         me: &Hello,
+        peers: &[PeerAnswer],
     ) -> Result<MemberList, CausedFault> {
-        self.members.handle_member_request(wanted, me).await
+        self.members.handle_member_request(wanted, me, peers).await
     }
 
     /// Returns each member's address as recorded in the log, keyed by name.

@@ -116,6 +116,7 @@ impl Members {
         self: &Arc<Self>,
         wanted: Wanted<'_>,
         me: &Hello,
+        peers: &[PeerAnswer],
     ) -> Result<MemberList, CausedFault> {
         let format = self.engine.format();
         let mut advice = Vec::new();
@@ -123,10 +124,11 @@ impl Members {
             self.engine.wait_for_read_barrier(WITHIN).await.map_err(unavailable_fault)?;
         } else {
             let _turn = self.request_lock.lock().await;
-            self.propose_member_request(wanted, me).await?;
+            self.propose_member_request(wanted, me, peers).await?;
             let seats = self.member_states(0);
             let roster = self.engine.roster();
-            advice = Admission { me, seats: &seats, roster: &roster, format }.operator_warnings();
+            advice =
+                Admission { me, peers, seats: &seats, roster: &roster, format }.operator_warnings();
         }
         self.drive_pending_change();
         Ok(MemberList {
@@ -139,6 +141,7 @@ impl Members {
         &self,
         wanted: Wanted<'_>,
         me: &Hello,
+        peers: &[PeerAnswer],
     ) -> Result<(), CausedFault> {
         let is_removal = matches!(wanted, Wanted::Removed(_));
         let recent =
@@ -148,8 +151,13 @@ impl Members {
             self.engine.wait_for_read_barrier(WITHIN).await.map_err(unavailable_fault)?;
             let seats = self.member_states(recent);
             let roster = self.engine.roster();
-            let group =
-                Admission { me, seats: &seats, roster: &roster, format: self.engine.format() };
+            let group = Admission {
+                me,
+                peers,
+                seats: &seats,
+                roster: &roster,
+                format: self.engine.format(),
+            };
             match wanted {
                 Wanted::Nothing => break None,
                 Wanted::Added(answers) => {

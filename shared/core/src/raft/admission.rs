@@ -1,5 +1,7 @@
 //! Decides whether a leader accepts a request to add or remove members. A refusal changes nothing.
 
+use std::collections::BTreeMap;
+
 use super::change::{Blocker, Seat, Seats};
 use super::formation::PeerAnswer;
 use super::roster::{Intent, Newcomer, Roster};
@@ -20,6 +22,8 @@ fn conflict_error(text: String, hint: impl Into<String>) -> Fault {
 pub struct Admission<'a> {
     /// The leader's own hello.
     pub me: &'a Hello,
+    /// The latest answers of the other members.
+    pub peers: &'a [PeerAnswer],
     /// The current members of the group.
     pub seats: &'a Seats,
     /// The membership changes requested so far.
@@ -34,7 +38,7 @@ impl Admission<'_> {
     ///
     /// # Errors
     /// Returns `Unavailable` if a node does not answer, `Conflict` if a node cannot become a
-    /// member or the only voter has no `JOIN`, and `LimitReached` if there would be
+    /// member or the change could lead to a second cluster, and `LimitReached` if there would be
     /// too many voters.
     pub fn add(&self, answers: &[PeerAnswer]) -> Result<Option<Intent>, Fault> {
         let mut newcomers: Vec<Newcomer> = Vec::new();
@@ -53,21 +57,49 @@ impl Admission<'_> {
         if newcomers.is_empty() {
             return Ok(None);
         }
-        self.check_leader_cannot_found_alone(&newcomers)?;
+        self.check_founders_keep_majority(&newcomers, &[])?;
         Ok(Some(Intent::Add(newcomers)))
     }
 
-    /// A node that lists no other forms a cluster whenever it starts empty. With other members, that
-    /// would be a second cluster, which grants the same locks.
-    fn check_leader_cannot_found_alone(&self, newcomers: &[Newcomer]) -> Result<(), Fault> {
-        let Hello { node, address, members, .. } = self.me;
-        if members.len() > 1 || self.me.uses_join_list() || self.remaining_voters(&[]).len() > 1 {
+    /// Nodes without `JOIN` whose lists agree are *founders*: they form a cluster whenever they all
+    /// start empty. If this cluster could go on without them, both would grant the same locks.
+    fn check_founders_keep_majority(&self, new: &[Newcomer], gone: &[String]) -> Result<(), Fault> {
+        let staying = self.remaining_voters(gone).into_iter().map(|it| (&*it.node, &*it.address));
+        let joining = self.roster.joining().iter().filter(|it| !gone.contains(&it.node)).chain(new);
+        let voters: BTreeMap<&str, &str> =
+            staying.chain(joining.map(|it| (&*it.node, &*it.address))).collect();
+        let answered = self.peers.iter().filter_map(|it| it.hello.as_ref().ok());
+        let hellos: Vec<_> = answered.chain([self.me]).collect();
+        // A silent node still has its file, unless it has moved away from that address.
+        let is_silent_node = |address: &str| {
+            let is_removed = |(node, last)| last == Some(address) && !voters.contains_key(node);
+            self.seats.all.iter().any(|seat| seat.address == address)
+                || self.roster.removed().any(is_removed)
+        };
+        let agrees =
+            |with: &Hello, address: &str| match hellos.iter().find(|it| it.address == address) {
+                Some(hello) => hello.fingerprint == with.fingerprint,
+                None => is_silent_node(address),
+            };
+        let is_outvoted_founder = |hello: &&&Hello| {
+            let is_listed = |address: &&&str| hello.members.iter().any(|it| it == **address);
+            self.seats.all.iter().any(|seat| seat.id == hello.raft_id)
+                && !hello.uses_join_list()
+                && hello.members.iter().all(|address| agrees(hello, address))
+                && voters.values().filter(is_listed).count() * 2 <= voters.len()
+        };
+        let Some(Hello { node, members, .. }) = hellos.iter().find(is_outvoted_founder) else {
             return Ok(());
-        }
-        let others: Vec<_> = newcomers.iter().map(|new| new.address.as_str()).collect();
+        };
+        let danger = if members.len() > 1 {
+            "it and its peers could create a second cluster if they lost their disks"
+        } else {
+            "it would create a second cluster if it lost its disk"
+        };
+        let join = voters.into_values().collect::<Vec<_>>().join(",");
         Err(conflict_error(
-            format!("{node} has no JOIN, so it would create a second cluster if it lost its disk"),
-            format!("restart {node} with JOIN={address},{}, and try again", others.join(",")),
+            format!("{node} has no JOIN, so after this change {danger}"),
+            format!("restart {node} with JOIN={join} and without PEER_ADDRESSES, and try again"),
         ))
     }
 
@@ -139,8 +171,8 @@ impl Admission<'_> {
     /// were already removed.
     ///
     /// # Errors
-    /// Returns `NotFound` if a node is not a member, and `Conflict` if an address is ambiguous or
-    /// the remaining voters would have no majority.
+    /// Returns `NotFound` if a node is not a member, and `Conflict` if an address is ambiguous,
+    /// the remaining voters would have no majority, or the change could lead to a second cluster.
     pub fn remove(&self, given: &[String]) -> Result<Option<Intent>, Fault> {
         let seats = self.seats.all.iter().map(|seat| (seat.id, &seat.node, &seat.address));
         let joining = self.roster.joining().iter().map(|one| (one.id, &one.node, &one.address));
@@ -188,6 +220,9 @@ impl Admission<'_> {
             );
             return Err(conflict_error(format!("the group would lose its majority: {why}"), hint));
         }
+        if has_voter {
+            self.check_founders_keep_majority(&[], &nodes)?;
+        }
         let leaving = all.iter().filter(|(_, node, _)| nodes.contains(node));
         let member = |&(id, node, address): &(_, &String, &String)| Newcomer {
             id,
@@ -221,6 +256,7 @@ impl Admission<'_> {
 #[cfg(test)]
 mod tests {
     use super::super::change::tests::{roster, seats};
+    use super::super::formation::fingerprint;
     use super::*;
     use crate::node::{ClusterId, Role};
     use crate::protocol::name::Name;
@@ -242,15 +278,19 @@ mod tests {
         }
     }
 
+    fn with_join(hello: Hello) -> Hello {
+        Hello { fingerprint: !fingerprint(&hello.members), ..hello }
+    }
+
     fn with_admission<T>(
         letters: &str,
         removed: &[u64],
         ask: impl FnOnce(Admission<'_>) -> T,
     ) -> T {
-        let members = vec!["n1:1".to_owned(), "n2:1".to_owned()];
-        let me = Hello { cluster: Some(ClusterId(6)), members, ..hello(1) };
+        let me = Hello { cluster: Some(ClusterId(6)), ..with_join(hello(1)) };
         ask(Admission {
             me: &me,
+            peers: &[],
             seats: &seats(letters),
             roster: &roster(&[], removed),
             format: Format(3),
@@ -323,6 +363,7 @@ mod tests {
         seats.all.iter_mut().skip(2).for_each(|seat| seat.address = "old:1".to_owned());
         let group = Admission {
             me: &hello(1),
+            peers: &[],
             seats: &seats,
             roster: &roster(&[], &[]),
             format: Format(3),
@@ -343,11 +384,29 @@ mod tests {
     fn a_cluster_of_one_grows_only_with_join() {
         let add = |me: &Hello| {
             let (seats, roster) = (&seats("v"), &roster(&[], &[]));
-            Admission { me, seats, roster, format: Format(3) }.add(&[answer(hello(2))])
+            Admission { me, peers: &[], seats, roster, format: Format(3) }.add(&[answer(hello(2))])
         };
         let refused = add(&hello(1)).unwrap_err();
         assert!(format!("{refused:?}").contains("JOIN=n1:1,n2:1"), "{refused:?}");
-        let fingerprint = !super::super::formation::fingerprint(&hello(1).members);
-        assert!(matches!(add(&Hello { fingerprint, ..hello(1) }), Ok(Some(Intent::Add(_)))));
+        assert!(matches!(add(&with_join(hello(1))), Ok(Some(Intent::Add(_)))));
+    }
+
+    #[test]
+    fn founders_stay_a_majority_until_one_of_them_has_join() {
+        let founder = |id| {
+            let members: Vec<_> = (1..=3).map(|id| format!("n{id}:1")).collect();
+            Hello { fingerprint: fingerprint(&members), members, ..hello(id) }
+        };
+        let new = [4, 5, 6].map(|id| answer(hello(id)));
+        for (second, is_allowed) in [(founder(2), false), (with_join(founder(2)), true)] {
+            // The third founder is silent.
+            let (me, peers, roster) = (&founder(1), &[answer(second)], &roster(&[], &[]));
+            let three = Admission { me, peers, seats: &seats("vvv"), roster, format: Format(3) };
+            assert!(three.add(&new[..2]).is_ok());
+            assert_eq!(three.add(&new).is_ok(), is_allowed);
+            let five = Admission { seats: &seats("vvvvv"), ..three };
+            assert!(five.remove(&["n3".to_owned(), "n4".to_owned()]).is_ok());
+            assert_eq!(five.remove(&["n2".to_owned(), "n3".to_owned()]).is_ok(), is_allowed);
+        }
     }
 }

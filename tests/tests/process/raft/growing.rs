@@ -185,11 +185,19 @@ async fn the_first_node_forms_no_second_cluster_from_old_data_or_settings() {
 }
 
 #[tokio::test]
-async fn the_first_node_can_remove_itself_and_rejoin_after_a_wipe() {
+async fn the_first_node_needs_join_to_remove_itself_and_can_rejoin_after_a_wipe() {
     let mut cluster = grow_to_three_voters(3).await;
     restart_first_node_without_join(&mut cluster).await;
     let first = cluster.node(0).listen.clone();
-    dsctl::run(&first, &["cluster", "remove", "node-lock-1", "--timeout", "30s"]).await.expect(0);
+    let remove = ["cluster", "remove", "node-lock-1", "--timeout", "30s"];
+    let refused = dsctl::run(&first, &remove).await;
+    assert!(refused.expect(73).stderr.contains("restart node-lock-1 with JOIN="), "{refused}");
+    let join = format!("JOIN={}", cluster.nodes[1].advertise);
+    cluster.node(0).replace_peers(&join);
+    cluster.node(0).kill();
+    cluster.node(0).spawn();
+    cluster.wait_for_convergence().await;
+    dsctl::run(&first, &remove).await.expect(0);
     assert_eq!(cluster.node(0).exit_code(LONG).await, EXIT_REMOVED);
     assert!(cluster.nodes[0].tail(3).contains(&cluster.nodes[1].listen), "it names the members");
     cluster.node(0).wipe();
