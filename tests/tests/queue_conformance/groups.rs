@@ -23,8 +23,8 @@ fn group_job(group: &str, id: &str) -> Job {
     job(id, "").group(group).unwrap()
 }
 
-pub(crate) async fn a_group_limit_of_one_delivers_jobs_serially_in_push_order(place: &Deployment) {
-    let it = library_with_group_limit(place, 1).await;
+pub(crate) async fn by_default_a_group_delivers_jobs_serially_in_push_order(place: &Deployment) {
+    let it = Library::for_deployment(place);
     let jobs = [
         group_job("g", "a"),
         group_job("g", "b"),

@@ -121,7 +121,7 @@ suite! {
         the_reason_for_a_release_reaches_the_next_consumer
         an_http_pop_can_carry_the_results_of_earlier_jobs;
     groups:
-        a_group_limit_of_one_delivers_jobs_serially_in_push_order
+        by_default_a_group_delivers_jobs_serially_in_push_order
         a_group_limit_of_three_holds_across_many_consumers
         a_large_group_does_not_hold_up_a_small_one
         a_group_limit_also_applies_to_jobs_that_failed_before_it_was_set

@@ -91,7 +91,7 @@ impl<'a> Source<'a> {
             fences: fences.collect(),
         };
         (self.write_line)(&Line::Export(head).json_line())?;
-        self.is_limited = settings.is_some_and(|settings| settings.max_per_group > 0);
+        self.is_limited = settings.unwrap_or_default().max_per_group > 0;
         let order = self.list_jobs(Census::new(queue.clone(), true)).await?;
         self.export_jobs(&order).await?;
         // A Redis that restarts or fails over invalidates its cursors, even in an idle queue.

@@ -208,6 +208,8 @@ rules! {
         WoundsNeedConsent,
         /// A job records that neither its producer nor its queue has chosen its limit of attempts.
         DefaultAttempts,
+        /// A queue runs one job of each group at a time, unless its settings say otherwise.
+        SerialGroups,
         /// From its second failed attempt on, a job returns to the tail even without a delay.
         FailuresJoinTail,
         /// Dead letters have no limit by count or age, and final states none by count.

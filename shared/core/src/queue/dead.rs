@@ -74,7 +74,7 @@ impl Queue {
 
     /// Removes all ready, delayed and leased jobs, and returns their number.
     pub(super) fn purge(&mut self, step: &mut Step<'_>) -> u64 {
-        if step.format.has(Replay::PurgeKeepsPlaces) && self.group_limit().is_some() {
+        if step.format.has(Replay::PurgeKeepsPlaces) && self.group_limit(step.format).is_some() {
             self.reserve_leased_slots_before_purge();
         }
         let jobs = self.jobs.take_live();

@@ -127,7 +127,7 @@ impl Queue {
         self.warn_after_ms = change.warn_after_ms.unwrap_or(self.warn_after_ms);
         self.deletes_dead_letters =
             change.deletes_dead_letters.unwrap_or(self.deletes_dead_letters);
-        let settings = change.settings(self.extra.settings);
+        let settings = change.settings_or(self.extra.settings, Settings::default_in(step.format));
         self.set_limits(step, &change.limits(&self.limits));
         settings.map_or(Outcome::Set, |settings| self.configure(step, &settings))
     }
@@ -146,7 +146,11 @@ impl Queue {
     }
 
     fn configure(&mut self, step: &mut Step<'_>, settings: &Settings) -> Outcome {
-        let before = self.extra.settings.replace(*settings).unwrap_or_default();
+        let before = self
+            .extra
+            .settings
+            .replace(*settings)
+            .unwrap_or_else(|| Settings::default_in(step.format));
         if before.max_per_group != settings.max_per_group {
             self.extra.readmission = Some(Readmission::default());
             self.readmit(step);

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::extra::{Place, Readmission};
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, rank};
-use super::{JobId, Receipt};
+use super::{JobId, Receipt, Settings};
 use crate::collections::rank_map::RankMap;
 use crate::compat::format::Format;
 use crate::migrate::Replay;
@@ -202,19 +202,34 @@ impl Groups {
     }
 }
 
+/// A queue and its limit of jobs per group.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Slots<'a> {
+    pub(crate) queue: &'a Queue,
+    pub(crate) limit: Option<u32>,
+}
+
+impl Slots<'_> {
+    /// Returns whether a group has capacity for another job. `jobs` returns the number of jobs that
+    /// count toward the limit.
+    pub(crate) fn has_room(self, jobs: impl FnOnce() -> usize) -> bool {
+        self.limit.is_none_or(|limit| u32::try_from(jobs()).is_ok_and(|jobs| jobs < limit))
+    }
+}
+
 /// A policy that decides which jobs of a group get its slots.
 pub(crate) trait Admission {
     /// Returns the ticket that orders `job` among the waiting jobs of its group.
-    fn ticket(&self, queue: &Queue, no: JobNo, job: &Job) -> Ticket;
+    fn ticket(&self, slots: Slots<'_>, no: JobNo, job: &Job) -> Ticket;
 
     /// Returns the next waiting job of `group`, if a slot is available for it.
-    fn next_job_to_admit(&self, queue: &Queue, group: &Name) -> Option<JobNo>;
+    fn next_job_to_admit(&self, slots: Slots<'_>, group: &Name) -> Option<JobNo>;
 
     /// Returns whether a job that has become due is admitted without waiting.
-    fn may_join(&self, queue: &Queue, group: &Name, ticket: Ticket) -> bool;
+    fn may_join(&self, slots: Slots<'_>, group: &Name, ticket: Ticket) -> bool;
 
     /// Returns whether an admitted job still has its slot when a pop reaches it.
-    fn may_run(&self, queue: &Queue, group: &Name, ticket: Ticket, job: &Job) -> bool;
+    fn may_run(&self, slots: Slots<'_>, group: &Name, ticket: Ticket, job: &Job) -> bool;
 }
 
 fn admission_policy(format: Format) -> &'static dyn Admission {
@@ -226,49 +241,47 @@ struct ByOrder;
 
 impl ByOrder {
     /// Returns whether the unleased job with `ticket` is entitled to a slot.
-    fn is_entitled_to_slot(queue: &Queue, group: &Name, ticket: Ticket) -> bool {
-        let groups = &queue.order.groups;
-        let limit = queue.group_limit();
-        queue.is_within_limit(|| {
+    fn is_entitled_to_slot(slots: Slots<'_>, group: &Name, ticket: Ticket) -> bool {
+        let groups = &slots.queue.order.groups;
+        slots.has_room(|| {
             groups.lease_count(group)
-                + groups.admitted.count_ahead(group, limit, ticket)
-                + groups.waiting.count_ahead(group, limit, ticket)
+                + groups.admitted.count_ahead(group, slots.limit, ticket)
+                + groups.waiting.count_ahead(group, slots.limit, ticket)
         })
     }
 }
 
 impl Admission for ByOrder {
-    fn ticket(&self, _: &Queue, no: JobNo, job: &Job) -> Ticket {
+    fn ticket(&self, _: Slots<'_>, no: JobNo, job: &Job) -> Ticket {
         job.ticket(no)
     }
 
-    fn next_job_to_admit(&self, queue: &Queue, group: &Name) -> Option<JobNo> {
-        let next = queue.order.groups.waiting.first(group, queue.group_limit())?;
-        Self::is_entitled_to_slot(queue, group, next).then_some(next.1)
+    fn next_job_to_admit(&self, slots: Slots<'_>, group: &Name) -> Option<JobNo> {
+        let next = slots.queue.order.groups.waiting.first(group, slots.limit)?;
+        Self::is_entitled_to_slot(slots, group, next).then_some(next.1)
     }
 
-    fn may_join(&self, queue: &Queue, group: &Name, ticket: Ticket) -> bool {
-        let limit = queue.group_limit();
+    fn may_join(&self, slots: Slots<'_>, group: &Name, ticket: Ticket) -> bool {
+        let Slots { queue, limit } = slots;
         // After a limit change, jobs entitled to a slot may still be waiting. Do not overtake them.
         let next = queue.order.groups.waiting.first(group, limit);
         next.is_none_or(|next| sort_key(limit, ticket) <= sort_key(limit, next))
-            && Self::is_entitled_to_slot(queue, group, ticket)
+            && Self::is_entitled_to_slot(slots, group, ticket)
     }
 
-    fn may_run(&self, queue: &Queue, group: &Name, ticket: Ticket, _: &Job) -> bool {
-        Self::is_entitled_to_slot(queue, group, ticket)
+    fn may_run(&self, slots: Slots<'_>, group: &Name, ticket: Ticket, _: &Job) -> bool {
+        Self::is_entitled_to_slot(slots, group, ticket)
     }
 }
 
 impl Queue {
-    pub(crate) fn group_limit(&self) -> Option<u32> {
-        self.extra.settings.map(|settings| settings.max_per_group).filter(|limit| *limit > 0)
+    pub(super) fn group_limit(&self, format: Format) -> Option<u32> {
+        let settings = self.extra.settings.unwrap_or_else(|| Settings::default_in(format));
+        (settings.max_per_group > 0).then_some(settings.max_per_group)
     }
 
-    /// Returns whether a group has capacity for another job. `jobs` returns the number of jobs that
-    /// count toward the limit.
-    pub(crate) fn is_within_limit(&self, jobs: impl FnOnce() -> usize) -> bool {
-        self.group_limit().is_none_or(|limit| u32::try_from(jobs()).is_ok_and(|jobs| jobs < limit))
+    fn slots(&self, step: &Step<'_>) -> Slots<'_> {
+        Slots { queue: self, limit: self.group_limit(step.format) }
     }
 
     fn move_to_waiting(&mut self, (rank, no): Ticket) {
@@ -283,8 +296,8 @@ impl Queue {
         let Some(job) = self.jobs.get(no) else { return true };
         let Some((group, Place::Outside)) = job.group() else { return true };
         let admission = admission_policy(step.format);
-        let ticket = admission.ticket(self, no, job);
-        if !admission.may_join(self, group, ticket) {
+        let ticket = admission.ticket(self.slots(step), no, job);
+        if !admission.may_join(self.slots(step), group, ticket) {
             self.move_to_waiting(ticket);
             return false;
         }
@@ -320,7 +333,8 @@ impl Queue {
     /// those of a raised limit to [`Self::readmit`].
     pub(super) fn admit(&mut self, step: &mut Step<'_>, group: &Name) {
         for _ in 0..ADMITTED_MAX {
-            let Some(no) = admission_policy(step.format).next_job_to_admit(self, group) else {
+            let Some(no) = admission_policy(step.format).next_job_to_admit(self.slots(step), group)
+            else {
                 return;
             };
             let state = self.next_ready_state(End::Tail);
@@ -342,7 +356,7 @@ impl Queue {
                 return;
             };
             self.admit(step, &group);
-            if admission_policy(step.format).next_job_to_admit(self, &group).is_none() {
+            if admission_policy(step.format).next_job_to_admit(self.slots(step), &group).is_none() {
                 self.extra.readmission = Some(Readmission { after: Some(group) });
             }
             if !step.charge(1) {
@@ -353,12 +367,14 @@ impl Queue {
 
     /// Moves a ready job to the waiting state if it has lost its slot. Returns whether it did.
     pub(super) fn wait_if_slot_lost(&mut self, step: &mut Step<'_>, no: JobNo) -> bool {
-        let Some(job) = self.group_limit().and_then(|_| self.jobs.get(no)) else { return false };
+        let Some(job) = self.group_limit(step.format).and_then(|_| self.jobs.get(no)) else {
+            return false;
+        };
         let Some((group, _)) = job.group() else { return false };
         let admission = admission_policy(step.format);
         let group = group.clone();
-        let ticket = admission.ticket(self, no, job);
-        if admission.may_run(self, &group, ticket, job) {
+        let ticket = admission.ticket(self.slots(step), no, job);
+        if admission.may_run(self.slots(step), &group, ticket, job) {
             return false;
         }
         self.move_to_waiting(ticket);

@@ -179,7 +179,8 @@ impl Queue {
         let token = *step.token;
         let until_ms = step.now_ms.saturating_add(options.lease_ms);
         let leased_ms = (step.format.has(Replay::LeaseStartTime)).then_some(step.now_ms);
-        let is_limited = step.format.has(Replay::OneOrderPerGroup) && self.group_limit().is_some();
+        let is_limited =
+            step.format.has(Replay::OneOrderPerGroup) && self.group_limit(step.format).is_some();
         self.change(no, |job| {
             job.state = JobState::Leased { token, until_ms };
             job.rare.leased_ms = leased_ms;

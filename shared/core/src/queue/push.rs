@@ -195,8 +195,11 @@ impl Queue {
             self.dead_letter(step, no, cause);
         } else if job.group.is_some() {
             let was_delivered = past.is_some_and(|past| past.consumer.is_some());
-            let usual =
-                Standing::infer(due_ms.is_none(), was_delivered, self.group_limit().is_some());
+            let usual = Standing::infer(
+                due_ms.is_none(),
+                was_delivered,
+                self.group_limit(step.format).is_some(),
+            );
             self.place_in_group(step, no, job.standing.unwrap_or(usual));
         }
     }

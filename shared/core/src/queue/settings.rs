@@ -3,12 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Backoff, DEFAULT_LEASE_MS, Limits};
+use crate::compat::format::Format;
+use crate::migrate::Replay;
 
 /// How long a result or a cancellation is kept if neither the job nor the queue sets a retention.
 pub const DEFAULT_RETENTION_MS: u64 = 3_600_000;
 
 /// Settings of one queue. A queue that has them exists even while it is empty.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// Default lease duration, for pops that do not specify one.
     pub lease_ms: Option<u64>,
@@ -19,6 +21,7 @@ pub struct Settings {
     /// Default retention of a job's final state and result. 0 means that they are not kept.
     pub retention_ms: Option<u64>,
     /// Maximum number of jobs per group that are running or waiting for a retry. 0 means no limit.
+    /// The default is 1.
     pub max_per_group: u32,
     /// A delivery rate that overrides [`Limits::rate_per_s`]. Changing that limit clears this
     /// field.
@@ -59,7 +62,26 @@ impl Rate {
     }
 }
 
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            lease_ms: None,
+            max_attempts: None,
+            backoff: None,
+            retention_ms: None,
+            max_per_group: 1,
+            rate: None,
+            sqs: SqsSettings::default(),
+        }
+    }
+}
+
 impl Settings {
+    /// Returns the settings that apply to a queue without any, in a log entry of `format`.
+    pub(super) fn default_in(format: Format) -> Self {
+        Self { max_per_group: format.has(Replay::SerialGroups).into(), ..Self::default() }
+    }
+
     /// Returns the lease duration for a pop that requests `wanted`, where 0 selects the default.
     pub(super) fn lease_ms(settings: Option<&Self>, wanted: u64) -> u64 {
         let default = || settings.and_then(|all| all.lease_ms).unwrap_or(DEFAULT_LEASE_MS);

@@ -86,7 +86,7 @@ pub fn explain_queue(
         workers: activity.workers.clone(),
         timings: activity.tally.recent_counts().timings,
         has_unlimited_groups: facts.has_groups
-            && facts.settings.is_none_or(|settings| settings.max_per_group == 0),
+            && facts.settings.is_some_and(|settings| settings.max_per_group == 0),
     }
 }
 

@@ -104,7 +104,7 @@ pub(super) struct Properties {
         about = "Time to live, at most ten years: a job that is not done by then moves to the dead letters; 0: none"
     )]
     ttl: Option<Duration>,
-    /// Group of the job: a queue can limit how many jobs of one group run at once
+    /// Group of the job: the jobs of a group run one at a time, unless the queue's --max-per-group allows more
     #[arg(long, value_name = "NAME", value_parser = parse::name)]
     group: Option<Name>,
     /// Maximum time of one delivery, after which its lease is not extended; 0: none

@@ -37,7 +37,7 @@ pub struct Limit {
     /// Maximum number of jobs leased at the same time; 0: no limit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..), allow_negative_numbers = true)]
     max_in_flight: Option<u32>,
-    /// Maximum number of jobs of one group that run, or wait for a retry, at the same time; 0: no limit
+    /// Maximum number of jobs of one group that run, or wait for a retry, at the same time; at first 1, and 0 is no limit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..), allow_negative_numbers = true)]
     max_per_group: Option<u32>,
     /// Maximum deliveries, on average: 50 or 0.5 per second, 100/m or 1/10s; 0: no limit

@@ -345,6 +345,8 @@ async fn queue_show_flags_job_groups_without_a_concurrency_limit() {
         cluster.dsctl(&["queue", "push", "mails", "x"]).await.expect(0);
         assert!(!has_note().await);
         cluster.dsctl(&["queue", "push", "mails", "x", "--group", "customer"]).await.expect(0);
+        assert!(!has_note().await);
+        cluster.dsctl(&["queue", "limit", "mails", "--max-per-group", "0"]).await.expect(0);
         assert!(has_note().await);
         cluster.dsctl(&["queue", "limit", "mails", "--max-per-group", "1"]).await.expect(0);
         assert!(!has_note().await);

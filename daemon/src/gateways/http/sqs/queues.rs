@@ -67,7 +67,9 @@ async fn store_first_settings(
     change: SettingsChange,
     exists: bool,
 ) -> Result<()> {
-    let creation = SettingsChange { creates: true, only_if_new: true, ..change };
+    // In a standard queue of SQS, the messages of one `MessageGroupId` run in parallel.
+    let max_per_group = (!exists).then_some(0);
+    let creation = SettingsChange { creates: true, only_if_new: true, max_per_group, ..change };
     let mut backend = call.backend.clone();
     if !exists && backend.node.access.caller().admission.right == Right::Writer {
         backend.node.access = backend.node.access.with_admin_role();

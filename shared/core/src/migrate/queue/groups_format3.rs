@@ -3,32 +3,32 @@
 //! A job is admitted only when a slot is free, even if it sorts before a job that holds one.
 
 use crate::protocol::name::Name;
-use crate::queue::groups::{Admission, Ticket};
+use crate::queue::groups::{Admission, Slots, Ticket};
 use crate::queue::state::{Job, JobNo, Queue};
 
 pub(crate) struct ByFreePlaces;
 
 impl Admission for ByFreePlaces {
-    fn ticket(&self, queue: &Queue, no: JobNo, job: &Job) -> Ticket {
+    fn ticket(&self, slots: Slots<'_>, no: JobNo, job: &Job) -> Ticket {
         // With a limit of 1, give all jobs the same rank, so that they wait in push order.
-        if queue.group_limit() == Some(1) { (0, no) } else { job.ticket(no) }
+        if slots.limit == Some(1) { (0, no) } else { job.ticket(no) }
     }
 
-    fn next_job_to_admit(&self, queue: &Queue, group: &Name) -> Option<JobNo> {
-        let (_, no) = next_waiting(queue, group)?;
-        queue.is_within_limit(|| occupied_slot_count(queue, group)).then_some(no)
+    fn next_job_to_admit(&self, slots: Slots<'_>, group: &Name) -> Option<JobNo> {
+        let (_, no) = next_waiting(slots.queue, group)?;
+        slots.has_room(|| occupied_slot_count(slots.queue, group)).then_some(no)
     }
 
-    fn may_join(&self, queue: &Queue, group: &Name, _: Ticket) -> bool {
-        !queue.order.groups.has_waiting(group)
-            && queue.is_within_limit(|| occupied_slot_count(queue, group))
+    fn may_join(&self, slots: Slots<'_>, group: &Name, _: Ticket) -> bool {
+        !slots.queue.order.groups.has_waiting(group)
+            && slots.has_room(|| occupied_slot_count(slots.queue, group))
     }
 
-    fn may_run(&self, queue: &Queue, group: &Name, ticket: Ticket, job: &Job) -> bool {
+    fn may_run(&self, slots: Slots<'_>, group: &Name, ticket: Ticket, job: &Job) -> bool {
         let is_behind = |next| job.rare.consumer.is_none() && next < ticket;
         // Subtract the slot that this job itself occupies.
-        queue.is_within_limit(|| occupied_slot_count(queue, group).saturating_sub(1))
-            && !next_waiting(queue, group).is_some_and(is_behind)
+        slots.has_room(|| occupied_slot_count(slots.queue, group).saturating_sub(1))
+            && !next_waiting(slots.queue, group).is_some_and(is_behind)
     }
 }
 

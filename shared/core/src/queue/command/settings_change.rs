@@ -94,7 +94,12 @@ impl SettingsChange {
     /// Returns the settings that result from applying this update to `now`, or `None` if the queue
     /// has no settings and needs none.
     pub fn settings(&self, now: Option<Settings>) -> Option<Settings> {
-        let old = now.unwrap_or_default();
+        self.settings_or(now, Settings::default())
+    }
+
+    /// Like [`Self::settings`], for a queue that has `default` while it has no settings.
+    pub(crate) fn settings_or(&self, now: Option<Settings>, default: Settings) -> Option<Settings> {
+        let old = now.unwrap_or(default);
         let new = Settings {
             lease_ms: self.lease_ms.unwrap_or(old.lease_ms),
             max_attempts: self.max_attempts.unwrap_or(old.max_attempts),

@@ -55,10 +55,15 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     return max(1, min(500, floor(BATCH_BYTES_MAX / max(each, 1))))
   end
 
+  -- Whether a ready job may have to wait for its group. Every queue has a limit by default, so that alone must cost nothing.
+  local function has_limited_groups()
+    return limits.group > 0 and extras and call('EXISTS', base .. 'k') == 1
+  end
+
   -- Takes up to so many jobs and bytes, one job at least.
   local function fill_pool(want, room)
     -- A job that is set aside may admit another, which comes before the rest.
-    want = limits.group > 0 and 1 or min(want, records_at_once())
+    want = (want == 1 or has_limited_groups()) and 1 or min(want, records_at_once())
     local ids, lists = {}, {}
     for priority = 9, 0, -1 do
       local mask = bit.lshift(1, priority)
@@ -229,7 +234,8 @@ parts.pop = string.find(ARGV[3], 't', 1, true) and function()
     local ends = integer(now + lease)
     local token = max(s.token, now_us)
     local first, noted = token + 1, 0
-    while given < most and noted < MARKS_MAX and (limits.group == 0 or given < GROUPED_MAX) do
+    local at_most = most > GROUPED_MAX and has_limited_groups() and GROUPED_MAX or most
+    while given < at_most and noted < MARKS_MAX do
       local at, life, size, headers = next_job(
         max(wanted, most) - given, BATCH_BYTES_MAX - bytes, MARKS_MAX - noted, given == 0, not at_once and lease)
       if not at then break end

@@ -69,7 +69,7 @@ local function set_limits(text)
   local jobs, drop, in_flight, rate, burst, dedup = 0, 0, 0, 0, 0, DEFAULT_DEDUP
   if text and text ~= '' then jobs, drop, in_flight, rate, burst, dedup = unpackb('>I8I1I4I4I4I8', text) end
   limits = {
-    jobs = jobs, drop = drop, in_flight = in_flight, rate = rate, per = 1000, burst = burst, dedup = dedup, group = 0
+    jobs = jobs, drop = drop, in_flight = in_flight, rate = rate, per = 1000, burst = burst, dedup = dedup, group = 1
   }
   settings = nil
   if not packed_settings then return end
