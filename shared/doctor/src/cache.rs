@@ -63,9 +63,10 @@ fn check_free_space(usage: &Usage) -> Check {
         return if evicts {
             warn("keys that look like locks (set with NX and a TTL) and fencing tokens cannot be evicted, and use about half of the cache or more")
                 .with_evidence("above 50 %, new fences and new locks that last over an hour are refused")
-                .with_evidence(format!("above {PINNED_PERCENT_MAX} %, shorter locks are refused too"))
+                .with_evidence(format!("other locks follow, until all are refused at {PINNED_PERCENT_MAX} %"))
                 .with_fix(format!(
-                    "{RAISE_LIMIT_FIX}; or set fewer small values with NX, and use fencing tokens on fewer keys per hour"
+                    "{RAISE_LIMIT_FIX}; or delete such keys that are not locks with dsctl cache invalidate --prefix PREFIX, \
+                     set fewer small values with NX, and use fencing tokens on fewer keys per hour"
                 ))
         } else {
             // Eviction would free little, because it spares the exempt databases.

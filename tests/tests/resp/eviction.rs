@@ -56,11 +56,14 @@ async fn locks_that_scripts_keep_in_collections_are_not_evicted() {
     overfill(&mut client).await;
     assert_eq!(client.pipeline(&take("lock", "1f0c2a9e-4b7d-second")).await, [":0"; 2]);
 
+    let mut replies = Vec::new();
     for visitor in 0..10 {
         let windows =
             (0..100).flat_map(|n| take(&format!("{visitor}-{n}"), "a-request-of-a-visitor"));
-        assert_eq!(client.pipeline(&windows.collect::<Vec<_>>()).await, [":1"; 200]);
+        replies.extend(client.pipeline(&windows.collect::<Vec<_>>()).await);
     }
+    let refused: Vec<_> = replies.iter().skip_while(|reply| *reply == ":1").collect();
+    assert!(!refused.is_empty() && refused.iter().all(|it| it.starts_with("-OOM")), "{refused:?}");
     assert_eq!(client.ask("SET other me NX PX 30000").await, "+OK", "they leave room for locks");
 }
 

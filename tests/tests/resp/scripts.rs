@@ -99,7 +99,6 @@ async fn only_locks_are_pinned(nodes: &Nodes, client: &mut Resp) {
     let pinned = async || nodes.at(0).usage().await.unwrap().pinned_bytes;
     let if_missing = format!("if redis.call('exists', KEYS[1]) == 0 then {CALL} end");
     let before = pinned().await;
-    assert_eq!(eval(client, &if_missing, "1 added setex added 600 b:1;").await, "+OK");
     assert_eq!(eval(client, &if_missing, "1 hits set hits 1 px 600000").await, "+OK");
     assert_eq!(eval(client, CALL, "0 set plain token px 600000").await, "+OK");
     assert_eq!(pinned().await, before);
@@ -109,6 +108,9 @@ async fn only_locks_are_pinned(nodes: &Nodes, client: &mut Resp) {
     let if_owned = format!("if redis.call('get', KEYS[1]) == 'token' then {CALL} end");
     assert_eq!(eval(client, &if_owned, "1 lock set lock token px 900000").await, "+OK");
     assert_eq!(pinned().await, with_lock);
+    // Laravel's `Cache::add`, which its scheduler uses as a mutex.
+    assert_eq!(eval(client, &if_missing, "1 added setex added 600 b:1;").await, "+OK");
+    assert!(pinned().await > with_lock);
 }
 
 #[tokio::test]

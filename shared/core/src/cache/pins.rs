@@ -2,8 +2,7 @@
 //!
 //! - A small value that was set on condition that the key is missing may be a lock. It is pinned
 //!   until an unconditional write replaces it.
-//! - So is a token that a script stores with `SET` and a time to live, after it has found the key
-//!   missing.
+//! - So is a token that a script stores with a time to live, after it has found the key missing.
 //! - So is a small hash or sorted set of tokens to which a script gives a time to live, after it has
 //!   read the key. Symfony and Redisson keep their locks like that.
 //! - A counter is pinned while it has no time to live, because a sequence must not start again.
@@ -29,9 +28,12 @@ pub(crate) const SESSION_TTL_MIN_MS: u64 = 3_600_000;
 /// Once pinned data uses this percentage of the limit, an evicting cache refuses new fences and
 /// long-lived locks.
 pub const PINNED_PERCENT: u64 = 50;
+/// The same for locks without a time to live. An `EXPIRE` may follow, which cannot be refused
+/// because the lock would then be held forever.
+const UNTIMED_PERCENT: u64 = 60;
 /// The same for short-lived locks in collections. The windows of many rate limiters look the same,
 /// and must leave room for other locks.
-pub(super) const COLLECTIONS_PERCENT: u64 = 65;
+const COLLECTIONS_PERCENT: u64 = 65;
 /// The same for all other short-lived locks.
 pub const PINNED_PERCENT_MAX: u64 = 75;
 /// Maximum TTL with which a key counts as short-lived for pinning.
@@ -90,6 +92,16 @@ pub(super) fn pin_after(
         // A sequence that is set to another number remains a sequence.
         (_, Some(Pin::Counter)) => counter.filter(|_| is_number(value)),
         (_, Some(Pin::Lock)) => Some(Pin::Lock),
+    }
+}
+
+/// Returns the percentage of the cache that expiring pins may use for a new lock to be accepted.
+pub(super) const fn percent_for_lock(ttl_ms: Option<u64>, is_collection: bool) -> u64 {
+    match ttl_ms {
+        None => UNTIMED_PERCENT,
+        Some(ms) if ms > SHORT_TTL_MAX_MS => PINNED_PERCENT,
+        Some(_) if is_collection => COLLECTIONS_PERCENT,
+        Some(_) => PINNED_PERCENT_MAX,
     }
 }
 

@@ -376,7 +376,7 @@ impl From<Refusal> for Failure {
         match refusal {
             Refusal::Full { .. } | Refusal::NoRoom(_) => full(MAXMEMORY),
             Refusal::PinsFull => full(&format!(
-                "{MAXMEMORY} Keys that look like locks, such as small values set with NX, are never evicted and have used up their share: set cached values without NX, or raise CACHE_MEMORY_BYTES"
+                "{MAXMEMORY} Keys that look like locks, such as small values set with NX, are never evicted and have used up their share: raise CACHE_MEMORY_BYTES, or run `dsctl doctor cluster health`"
             )),
             Refusal::NodesFull => full(
                 "the disks or the memory of the nodes are nearly full: run `dsctl doctor cluster health`",

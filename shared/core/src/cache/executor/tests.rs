@@ -75,7 +75,7 @@ fn lasting_pins_take_at_most_half_of_the_cache() {
 fn long_locks_are_refused_beyond_their_share_and_none_is_evicted() {
     let mut cache = Cache::new(Policy::Evict, LIMIT);
     let refusal = fill_until_refused(&mut cache, |n| format!("set l{n} me nx ex 86400"));
-    assert_eq!((refusal, cache.machine.pinned_bytes() / 1_000), (Refusal::PinsFull, 50));
+    assert_eq!((refusal, cache.machine.pinned_bytes() / 1_000), (Refusal::PinsFull, 49));
     let in_two_steps = multi(&["setnx both me", "expire both 86400"]);
     assert_eq!(cache.write(in_two_steps), WriteResult::Refused(Refusal::PinsFull));
     cache.run("setnx later me");
@@ -85,6 +85,19 @@ fn long_locks_are_refused_beyond_their_share_and_none_is_evicted() {
     for name in ["l0", "later", "short"] {
         assert!(cache.length(name).is_some(), "{name} was evicted");
     }
+}
+
+#[test]
+fn locks_that_expire_later_leave_room_for_short_locks_and_rate_limiters() {
+    let mut cache = Cache::new(Policy::Evict, LIMIT);
+    for n in 0..400 {
+        cache.write(multi(&[format!("setnx s{n} 1")]));
+        cache.run(&format!("expire s{n} 86400"));
+    }
+    assert_eq!(cache.machine.pinned_bytes() / 1_000, 60);
+    assert_eq!(cache.run("set lock me nx px 100"), Reply::OK);
+    let counted = cache.write(multi(&["set hits 0 nx ex 86400", "incr hits"]));
+    assert_eq!(counted, WriteResult::Replies(vec![Reply::OK, Reply::Integer(1)]));
 }
 
 #[test]
@@ -100,7 +113,7 @@ fn counters_and_long_pins_together_leave_room_for_locks_and_values() {
 fn short_locks_are_refused_beyond_their_share_until_some_expire() {
     let mut cache = Cache::new(Policy::Evict, LIMIT);
     let refusal = fill_until_refused(&mut cache, |n| format!("set l{n} me nx px 100"));
-    assert_eq!((refusal, cache.machine.pinned_bytes() / 1_000), (Refusal::PinsFull, 75));
+    assert_eq!((refusal, cache.machine.pinned_bytes() / 1_000), (Refusal::PinsFull, 74));
     cache.wait(100);
     assert_eq!(cache.run("set new me nx px 100"), Reply::OK);
 }

@@ -9,7 +9,7 @@ use crate::cache::exempt::{
     database_of,
 };
 use crate::cache::op::Key;
-use crate::cache::pins::{ALL_PINS_PERCENT, LASTING_PERCENT};
+use crate::cache::pins::{self, ALL_PINS_PERCENT, LASTING_PERCENT, PINNED_PERCENT, Pin};
 use crate::cache::stream::Refusal;
 use crate::limits::tunable_limit::TunableLimit;
 
@@ -43,6 +43,8 @@ impl Keyspace<'_> {
             self.totals.sizes.lasting > before.sizes.lasting && self.lasting_pins_exceed_share(0);
         if self.totals.additions > before.additions && !self.setup.has_room && !self.drains() {
             self.stop(Stop::Refused(Refusal::NodesFull));
+        } else if self.totals.sizes.pinned > before.sizes.pinned && self.new_lock_exceeds_share() {
+            self.stop(Stop::Refused(Refusal::PinsFull));
         } else if is_beyond_share && self.has_new_lasting_pin() {
             let stop = self.wait_for_sweep().unwrap_or(Stop::Refused(Refusal::LastingFull));
             self.stop(stop);
@@ -121,7 +123,7 @@ impl Keyspace<'_> {
     }
 
     /// Returns whether all pins, with `more` bytes, exceed their common share.
-    pub(super) fn all_pins_exceed_share(&self, more: u64) -> bool {
+    fn all_pins_exceed_share(&self, more: u64) -> bool {
         let pinned = self.totals.sizes.pinned + self.totals.mark_bytes + more;
         self.share(ALL_PINS_PERCENT).is_some_and(|share| pinned > share)
     }
@@ -130,6 +132,23 @@ impl Keyspace<'_> {
     pub(super) fn lasting_pins_exceed_share(&self, more: u64) -> bool {
         self.share(LASTING_PERCENT).is_some_and(|share| self.totals.sizes.lasting + more > share)
             || self.all_pins_exceed_share(more)
+    }
+
+    /// Returns whether the transaction leaves a new lock for which the pins have no room. Only its
+    /// result counts, because a rate limiter's script creates a key like a lock and then counts in it.
+    fn new_lock_exceeds_share(&mut self) -> bool {
+        let is_lock = |entry: &&Entry| entry.pin() == Some(Pin::Lock);
+        let percent = (self.checkpoint.entries.iter())
+            .filter(|(_, before)| before.as_ref().and_then(Entry::pin) != Some(Pin::Lock))
+            .filter_map(|(key, _)| self.entries.get(key).filter(is_lock))
+            .map(|it| {
+                pins::percent_for_lock(self.time_left(&it.record), it.record.collection.is_some())
+            })
+            .min();
+        percent.is_some_and(|percent| {
+            self.expiring_pins_reach(percent)
+                || (percent == PINNED_PERCENT && self.all_pins_exceed_share(0))
+        })
     }
 
     /// Returns whether the transaction has given a key a pin without a time to live.

@@ -20,8 +20,6 @@ use crate::resp::unsupported::exists_in_redis;
 pub(super) struct Running {
     /// The keys that it has read.
     pub(super) inspected: BTreeSet<Key>,
-    /// The name of its current command.
-    command: &'static str,
     /// The result of its first `TIME`.
     microseconds: Option<u64>,
 }
@@ -87,7 +85,6 @@ impl ScriptHost<'_, '_> {
         let Keyspace { running: Some(running), blind_writes, db, .. } = &mut *self.keyspace else {
             return;
         };
-        running.command = command.name;
         let Some(blind_writes) = blind_writes else { return };
         let intent = command.intent(|| arguments.to_vec());
         if matches!(intent, Intent::Replace | Intent::Remove) {
@@ -141,8 +138,7 @@ impl Keyspace<'_> {
     /// Returns the method of a script's write. A script tests its conditions itself, so a plain
     /// `SET` of a key that it has read may take or renew a lock.
     ///
-    /// Only `SET` with a time to live takes one: caches add their values with `SETEX`, and rate
-    /// limiters store numbers.
+    /// Only a write with a time to live takes one, and not of a number, as rate limiters store.
     pub(super) fn method_in_script(
         &mut self,
         key: &Key,
@@ -150,12 +146,13 @@ impl Keyspace<'_> {
         method: Method,
         expiry: Expiry,
     ) -> Method {
-        let running = self.running.as_ref().filter(|_| method == Method::Overwrite);
-        let Some(running) = running.filter(|it| it.inspected.contains(key)) else { return method };
-        let may_take = running.command == "set" && expiry != Expiry::Never;
+        let is_inspected = self.running.as_ref().is_some_and(|it| it.inspected.contains(key));
+        if method != Method::Overwrite || !is_inspected {
+            return method;
+        }
         if self.exists(key) {
             Method::Replace
-        } else if may_take && !pins::is_count(value) {
+        } else if expiry != Expiry::Never && !pins::is_count(value) {
             Method::Take
         } else {
             method

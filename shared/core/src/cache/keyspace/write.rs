@@ -1,6 +1,6 @@
 //! Changes keys and their marks in the overlay, and logs the effects.
 
-use super::{Entry, Keyspace, Stop};
+use super::{Entry, Keyspace};
 use crate::cache::collection::Collection;
 use crate::cache::cost;
 use crate::cache::effect::{Cause, Content, Effect, Stamp};
@@ -8,12 +8,8 @@ use crate::cache::eviction::Policy;
 use crate::cache::item::Expiry;
 use crate::cache::marks::Mark;
 use crate::cache::op::Key;
-use crate::cache::pins::{
-    self, COLLECTIONS_PERCENT, LOCK_BYTES_MAX, Method, PINNED_PERCENT, PINNED_PERCENT_MAX, Pin,
-    SHORT_TTL_MAX_MS,
-};
+use crate::cache::pins::{self, LOCK_BYTES_MAX, Method, Pin};
 use crate::cache::records::{LastWrite, Record, Traits};
-use crate::cache::stream::Refusal;
 
 /// A change of a key that leaves it in existence.
 #[derive(Debug)]
@@ -46,26 +42,19 @@ impl Keyspace<'_> {
             self.remove(key, Cause::Expired);
         }
         let before = source.or(self.take(key)).map(|entry| entry.record);
-        let previous = before.as_ref().filter(|_| exists);
-        let had_ttl = previous.is_some_and(|it| it.until.is_some());
-        let is_committed = previous.is_some_and(|it| it.version <= self.checkpoint.totals.version);
         let Some(mut record) = content.apply(before) else {
             return;
         };
         stamp.apply(&mut record);
         let ttl_ms = self.time_left(&record);
         let pin = if let Some(collection) = &record.collection {
-            ttl_ms.and_then(|ms| self.pin_of_collection(key, collection, method, pin, ms))
+            ttl_ms.and_then(|_| self.pin_of_collection(key, collection, method, pin))
         } else {
             let small = Some(record.value.bytes.as_slice()).filter(|it| it.len() <= LOCK_BYTES_MAX);
-            let was_plain = exists && pin.is_none();
-            pins::pin_after(method, pin, key, small, ttl_ms).filter(|_| match ttl_ms {
-                // A lock's first time to live counts against the share of expiring pins. But
-                // refusing the `EXPIRE` after a `SETNX` would leave the lock held forever.
-                Some(ms) => had_ttl || is_committed || self.admit_lock(ms, PINNED_PERCENT_MAX),
-                // Refusing to increment an unpinned number would not protect it from eviction either.
-                None => !(was_plain && self.lasting_pins_exceed_share(record.cost(key))),
-            })
+            // Refusing to increment an unpinned number would not protect it from eviction either.
+            let was_plain = exists && pin.is_none() && ttl_ms.is_none();
+            pins::pin_after(method, pin, key, small, ttl_ms)
+                .filter(|_| !(was_plain && self.lasting_pins_exceed_share(record.cost(key))))
         };
         (stamp.traits.is_lock, stamp.is_counter) = (pin.is_some(), pin == Some(Pin::Counter));
         record.is_counter = stamp.is_counter;
@@ -74,18 +63,15 @@ impl Keyspace<'_> {
 
     /// Returns the pin of a collection with a time to live after a write.
     fn pin_of_collection(
-        &mut self,
+        &self,
         key: &Key,
         collection: &Collection,
         method: Method,
         before: Option<Pin>,
-        ttl_ms: u64,
     ) -> Option<Pin> {
         let takes = method == Method::Touch
             && self.running.as_ref().is_some_and(|script| script.inspected.contains(key));
-        let is_lock = (takes || before.is_some()) && pins::may_list_holders(collection);
-        (is_lock && (before.is_some() || self.admit_lock(ttl_ms, COLLECTIONS_PERCENT)))
-            .then_some(Pin::Lock)
+        ((takes || before.is_some()) && pins::may_list_holders(collection)).then_some(Pin::Lock)
     }
 
     /// Gives a key an entry that it had in a transaction that was undone. Its content must be a
@@ -158,20 +144,6 @@ impl Keyspace<'_> {
             is_counter: false,
             traits: Traits { is_lock: false, stale_ms: until.map_or(0, |_| stale_ms) },
         }
-    }
-
-    /// Returns whether there is room to pin a new lock with this time to live, and refuses the
-    /// transaction otherwise. `short_percent` is the share that applies if the lock is short-lived.
-    fn admit_lock(&mut self, ttl_ms: u64, short_percent: u64) -> bool {
-        let is_full = if ttl_ms <= SHORT_TTL_MAX_MS {
-            self.expiring_pins_reach(short_percent)
-        } else {
-            self.expiring_pins_reach(PINNED_PERCENT) || self.all_pins_exceed_share(0)
-        };
-        if is_full {
-            self.stop(Stop::Refused(Refusal::PinsFull));
-        }
-        !is_full
     }
 
     /// Takes a key's entry out of the overlay, and keeps it for an undo.
